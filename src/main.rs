@@ -1,8 +1,8 @@
 //! The `pitstop` binary: parses the arguments, runs the command and maps the result to an exit code.
 
-use pitstop::app::{self, ProcessSession};
 use pitstop::cli::{Cli, CliCommand, complete, format_usage_error};
-use pitstop::headless::{Exit, print_error, print_error_json, print_notice};
+use pitstop::commands::headless::{Exit, print_error, print_error_json, print_notice};
+use pitstop::commands::{self, ProcessSession};
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::process::ExitCode;
@@ -34,7 +34,7 @@ fn main() -> ExitCode {
         }
     };
     let is_json = cli.command.as_ref().is_some_and(CliCommand::is_json);
-    let exit = ProcessSession::start(&cli).and_then(|session| app::dispatch(cli, &session));
+    let exit = ProcessSession::start(&cli).and_then(|session| commands::dispatch(cli, &session));
     let exit = exit.unwrap_or_else(|failure| {
         tracing::error!("{failure}");
         if is_json {

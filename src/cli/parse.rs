@@ -1,8 +1,8 @@
 //! Parses the command line, accepting kubectl's flag syntax, and formats usage errors as one line with a suggestion.
 
 use super::{Action, Cli};
+use crate::commands::headless::print_notice;
 use crate::domain::version::Version;
-use crate::headless::print_notice;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgAction, Command, CommandFactory, FromArgMatches, ValueEnum};
 use std::collections::BTreeSet;

@@ -11,7 +11,7 @@ const KUBECTL_VERBS: &str = "annotate apply auth cnpg config cordon create debug
 const OFFLINE: [&str; 6] = ["demo", "sim", "replay", "completions", "man", "--help"];
 
 /// Literals that are not printed commands, by path prefix and text.
-const EXEMPT: [(&str, &str); 14] = [
+const EXEMPT: [(&str, &str); 15] = [
     // Templates that are passed to `command::render`.
     ("crates/domain/src/kinds", "\"kubectl "),
     ("crates/domain/src/kinds", "\"pitstop "),
@@ -21,13 +21,14 @@ const EXEMPT: [(&str, &str); 14] = [
     ("crates/domain/src/kinds/reboot.rs", "with pitstop roll NODE..."),
     ("crates/domain/src/upgrade/failures.rs", "(pitstop plan replace)"),
     ("crates/domain/src/upgrade/failures.rs", "what pitstop check says"),
-    ("src/backend/kube/fault.rs", "pitstop runs it without"),
-    ("src/backend/host/ssh_config.rs", "ssh -G "),
-    ("src/compare/mod.rs", "that pitstop capture wrote"),
-    ("src/config/mistake.rs", "pitstop info --sample-config"),
-    ("src/console", "kubectl debug"),
-    ("src/console/shell/mod.rs", "see `pitstop run`"),
-    ("src/headless/watch/probes.rs", "that pitstop watch --baseline wrote"),
+    ("crates/backend/src/kube/api_error.rs", "pitstop runs it without"),
+    ("crates/backend/src/host/ssh_config.rs", "ssh -G "),
+    ("src/commands/compare/mod.rs", "that pitstop capture wrote"),
+    ("src/config/diagnostics.rs", "pitstop info --sample-config"),
+    ("crates/console/src", "kubectl debug"),
+    ("src/tui", "kubectl debug"),
+    ("src/tui/mod.rs", "see `pitstop run`"),
+    ("src/commands/headless/watch/probes.rs", "that pitstop watch --baseline wrote"),
 ];
 
 /// Literals in which a placeholder after a program name is not an argument.

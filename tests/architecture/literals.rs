@@ -1,7 +1,7 @@
 //! Finds the string literals of production code.
 
-use super::collect_sources;
 use super::lexer::{skip_comment_or_literal, strip_comments_and_literals};
+use super::{PRODUCT_DIRS, collect_sources};
 use std::path::{Path, PathBuf};
 
 /// A string literal outside test code.
@@ -22,8 +22,8 @@ pub fn production_files() -> Vec<(PathBuf, String)> {
 
 fn production_files_in(root: &Path) -> Vec<(PathBuf, String)> {
     let mut paths = Vec::new();
-    for dir in ["src", "crates/domain/src", "crates/rows/src"] {
-        collect_sources(&root.join(dir), &mut paths);
+    for dir in PRODUCT_DIRS.map(|dir| root.join(dir)).iter().filter(|dir| dir.is_dir()) {
+        collect_sources(dir, &mut paths);
     }
     paths.sort();
     let relative = paths.iter().map(|path| path.strip_prefix(root).unwrap());

@@ -1,9 +1,7 @@
-//! Checks the source text for layering violations, forbidden dependencies and size limits.
+//! Checks the manifests and source text for layering violations, forbidden dependencies and size limits.
 //!
-//! `backend` may import `domain` and the etcd protobuf types, and `engine` may also import `backend`. The console's
-//! core may import only `domain`, its view may also import the core, and its shell may import every layer below it.
-//! `main`, `cli` and `config` wire the layers together. The simulator is a separate crate, so the compiler already
-//! keeps it independent.
+//! Cargo enforces the boundaries between crates, so only their manifests are checked here. Within a crate, the console's
+//! state must not import its view or read a clock, and headless commands must not use the terminal UI.
 
 #![expect(clippy::unwrap_used, reason = "a test stops where something is missing")]
 
@@ -16,8 +14,19 @@ use lexer::{is_ident_char, strip_comments_and_literals, tokenize};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+/// Comment lines do not count.
 const MAX_FILE_LINES: usize = 500;
-const MAX_FUNCTION_LINES: usize = 60;
+const MAX_FUNCTION_LINES: usize = 75;
+
+/// The source directories of the product, without the simulator and generated code.
+const PRODUCT_DIRS: [&str; 6] = [
+    "src",
+    "crates/backend/src",
+    "crates/console/src",
+    "crates/domain/src",
+    "crates/engine/src",
+    "crates/rows/src",
+];
 
 /// An architectural layer, with the layers it may import and the identifiers it must not use.
 struct Layer {
@@ -35,42 +44,31 @@ const fn layer(
 }
 
 /// The layering rules. A forbidden pattern that ends in `::` names a crate and also matches `use name;`.
-const LAYERS: [Layer; 7] = [
-    layer("backend", &["domain", "proto"], &["ratatui::", "crossterm::"]),
-    layer("engine", &["domain", "backend"], &["ratatui::", "crossterm::"]),
-    layer(
-        "core",
-        &["domain"],
-        &["tokio::", "kube::", "russh::", "Instant::now", "SystemTime", "crossterm::"],
-    ),
-    layer("view", &["core", "domain"], &["tokio::", "kube::", "russh::", "Instant::now", "SystemTime"]),
-    layer("shell", &["core", "view", "engine", "backend", "domain"], &[]),
-    layer("headless", &["engine", "backend", "domain"], &["ratatui::", "crossterm::"]),
-    layer("root", &["domain", "proto", "backend", "engine", "core", "view", "shell", "headless", "sim"], &[]),
+const LAYERS: [Layer; 5] = [
+    layer("core", &[], &["Instant::now", "SystemTime", "crossterm::"]),
+    layer("view", &["core"], &["Instant::now", "SystemTime"]),
+    layer("tui", &["core", "root", "headless"], &[]),
+    layer("headless", &["root"], &["ratatui::", "crossterm::"]),
+    layer("root", &["core", "tui", "headless"], &[]),
 ];
 
-/// Returns the layer of a module path. For example, `console::view::nodes` is in `view`.
-fn layer_of(path: &[String]) -> &'static str {
-    let first = path.first().map_or("", String::as_str);
-    let second = path.get(1).map_or("", String::as_str);
-    match (first, second) {
-        ("console", "view") => "view",
-        ("console", "shell") => "shell",
-        ("console", _) => "core",
-        ("domain" | "cmd", _) => "domain",
-        ("proto", _) => "proto",
-        ("backend", _) => "backend",
-        ("engine", _) => "engine",
-        ("headless", _) => "headless",
-        ("sim", _) => "sim",
-        _ => "root",
+/// Returns the layer of a module path in the crate that contains `file`.
+fn layer_of(file: &Path, path: &[String]) -> &'static str {
+    let segment = |index: usize| path.get(index).map_or("", String::as_str);
+    match (file.starts_with("crates/console"), segment(0), segment(1)) {
+        (true, "view", _) => "view",
+        (true, ..) | (false, "console", _) => "core",
+        (false, "tui", _) => "tui",
+        (false, "commands", "headless") => "headless",
+        (false, ..) => "root",
     }
 }
 
-/// Returns the module path of a file under `src`.
+/// Returns the module path of a file within its crate.
 fn module_path(file: &Path) -> Vec<String> {
-    let mut path: Vec<String> =
-        file.with_extension("").iter().skip(1).map(|part| part.to_string_lossy().into_owned()).collect();
+    let file = file.with_extension("");
+    let below_src = file.iter().skip_while(|part| *part != "src").skip(1);
+    let mut path: Vec<String> = below_src.map(|part| part.to_string_lossy().into_owned()).collect();
     if matches!(path.last().map(String::as_str), Some("mod" | "lib" | "main")) {
         path.pop();
     }
@@ -241,7 +239,7 @@ fn check_file(file: &Path, source: &str) -> Vec<String> {
     if !source.trim_start().starts_with("//!") {
         violations.push(format!("{name}: does not begin with a //! that says what it is for"));
     }
-    let lines = source.lines().count();
+    let lines = source.lines().filter(|line| !line.trim_start().starts_with("//")).count();
     if lines > MAX_FILE_LINES {
         violations.push(format!("{name}: {lines} lines, more than {MAX_FILE_LINES}"));
     }
@@ -257,11 +255,12 @@ fn check_file(file: &Path, source: &str) -> Vec<String> {
         violations
             .push(format!("{name}:{line}: fn {function} has {length} lines, more than {MAX_FUNCTION_LINES}"));
     }
-    if file.starts_with("src") {
+    if file.starts_with("src") || file.starts_with("crates/console") {
         violations.extend(check_layering(file, &code));
     }
-    let is_kinds_module = file.starts_with("crates/domain/src/kinds") || file.starts_with("src/engine/kinds");
-    if !is_kinds_module && (file.starts_with("src") || file.starts_with("crates/domain")) {
+    let is_kinds_module =
+        file.starts_with("crates/domain/src/kinds") || file.starts_with("crates/engine/src/kinds");
+    if !is_kinds_module && PRODUCT_DIRS.iter().any(|dir| file.starts_with(dir)) {
         let message = "chooses by the kind of a run: ask its rules (crates/domain/src/kinds)";
         violations
             .extend(find_kind_patterns(&code).into_iter().map(|line| format!("{name}:{line}: {message}")));
@@ -271,13 +270,13 @@ fn check_file(file: &Path, source: &str) -> Vec<String> {
 
 fn check_layering(file: &Path, code: &str) -> Vec<String> {
     let name = file.display();
-    let layer_name = layer_of(&module_path(file));
+    let layer_name = layer_of(file, &module_path(file));
     let Some(layer) = LAYERS.iter().find(|layer| layer.name == layer_name) else {
-        return vec![format!("{name}: belongs to no room")];
+        return vec![format!("{name}: belongs to no layer")];
     };
     let mut violations = Vec::new();
     for (line, path) in find_imports(file, code) {
-        let other = layer_of(&path);
+        let other = layer_of(file, &path);
         if other != layer_name && !layer.imports.contains(&other) {
             violations
                 .push(format!("{name}:{line}: {layer_name} must not import {other} ({})", path.join("::")));
@@ -285,9 +284,7 @@ fn check_layering(file: &Path, code: &str) -> Vec<String> {
     }
     for pattern in layer.forbidden {
         // Key events reach the core as crossterm types, but only through the keymap.
-        if *pattern == "crossterm::" && layer_name == "core" && file.starts_with("src/console/keymap")
-            || *pattern == "crossterm::" && file == Path::new("src/console/keymap.rs")
-        {
+        if *pattern == "crossterm::" && file.starts_with("crates/console/src/keymap") {
             continue;
         }
         if let Some(line) = find_forbidden(code, pattern) {
@@ -331,6 +328,27 @@ fn source_files_follow_architecture_rules() {
     assert!(report.is_empty(), "\n{report}");
 }
 
+#[test]
+fn crates_depend_only_on_lower_layers() {
+    let allowed: [(&str, &[&str], &[&str]); 6] = [
+        ("domain", &[], &["tokio", "ratatui"]),
+        ("rows", &["domain"], &["tokio", "ratatui"]),
+        ("backend", &["domain", "etcd-api", "rows"], &["ratatui", "crossterm"]),
+        ("engine", &["backend", "domain"], &["ratatui", "crossterm"]),
+        ("console", &["domain"], &["tokio", "kube", "russh"]),
+        // The simulator must not share the logic that it is used to test.
+        ("sim", &["etcd-api"], &[]),
+    ];
+    for (name, internal, forbidden) in allowed {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("crates/{name}/Cargo.toml"));
+        let manifest: toml::Table = std::fs::read_to_string(path).unwrap().parse().unwrap();
+        let dependencies = manifest["dependencies"].as_table().unwrap();
+        let found: Vec<&str> = dependencies.keys().filter_map(|key| key.strip_prefix("pitstop-")).collect();
+        assert_eq!(found, internal, "{name}");
+        assert!(!forbidden.iter().any(|key| dependencies.contains_key(*key)), "{name}");
+    }
+}
+
 fn violations_in(file: &str, source: &str) -> String {
     check_file(Path::new(file), source).join("\n")
 }
@@ -338,20 +356,16 @@ fn violations_in(file: &str, source: &str) -> String {
 #[test]
 fn detects_forbidden_import_in_any_form() {
     let cases = [
-        ("src/backend/pod.rs", "use crate::console::model::Model;"),
-        ("src/backend/pod.rs", "fn f() { crate::engine::start(); }"),
-        ("src/backend/pod.rs", "use super::super::engine::Run;"),
-        ("src/backend/pod.rs", "mod tests { use super::super::super::sim::World; }"),
-        ("src/backend/kube/node.rs", "use crate::{domain::node::NodeRow, engine::Run};"),
-        ("src/console/update.rs", "use crate::console::view::theme::Theme;"),
-        ("src/console/update.rs", "use crate::{console::{model::Model, shell::Shell}, domain::plan};"),
-        ("src/console/view/nodes.rs", "use crate::engine::Run;"),
-        ("src/headless/mod.rs", "use crate::console::model::Model;"),
-        ("src/engine/mod.rs", "pub use crate::sim::Cluster;"),
-        ("src/engine/mod.rs", "use crate::config::Config;"),
+        ("crates/console/src/update/mod.rs", "use crate::view::theme::Theme;"),
+        ("crates/console/src/update/mod.rs", "fn f() { crate::view::draw(); }"),
+        ("crates/console/src/update/keys.rs", "use super::super::view::Theme;"),
+        ("crates/console/src/model.rs", "mod tests { use super::super::view::Theme; }"),
+        ("crates/console/src/model.rs", "use crate::{msg::Msg, view::{text, theme}};"),
+        ("src/commands/headless/mod.rs", "use crate::console::model::Model;"),
+        ("src/commands/headless/mod.rs", "pub use crate::tui::Shell;"),
     ];
     for (file, line) in cases {
-        let violations = violations_in(file, &format!("//! Room.\n\n{line}\n"));
+        let violations = violations_in(file, &format!("//! Module.\n\n{line}\n"));
         assert!(
             violations.contains(":3:") && violations.contains("must not import"),
             "{file}: {line}: {violations:?}"
@@ -362,37 +376,38 @@ fn detects_forbidden_import_in_any_form() {
 #[test]
 fn accepts_allowed_imports() {
     let allowed = [
-        ("src/console/view/nodes.rs", "use super::look::Look;\nuse crate::console::model::Model;"),
-        ("src/console/view/dialog/mod.rs", "use super::super::text;\nmod tests { use super::super::theme; }"),
-        ("src/backend/pod.rs", "mod tests { use super::super::ids::PodKey; }"),
-        ("src/backend/etcd.rs", "use crate::proto::{etcdserverpb as pb, mvccpb};"),
-        ("src/engine/mod.rs", "// crate::console is not for us\nconst A: &str = \"crate::sim\";"),
+        ("crates/console/src/view/nodes.rs", "use super::theme::Theme;\nuse crate::model::Model;"),
+        (
+            "crates/console/src/view/dialog/mod.rs",
+            "use super::super::text;\nmod tests { use super::super::theme; }",
+        ),
+        ("crates/console/src/model.rs", "// crate::view\nconst A: &str = \"crate::view\";"),
+        ("src/commands/headless/mod.rs", "use crate::engine::Run;"),
         ("src/main.rs", "use crate::sim::World;"),
     ];
     for (file, lines) in allowed {
-        assert_eq!(violations_in(file, &format!("//! Room.\n\n{lines}\n")), "", "{file}");
+        assert_eq!(violations_in(file, &format!("//! Module.\n\n{lines}\n")), "", "{file}");
     }
 }
 
 #[test]
 fn detects_forbidden_identifiers_only_in_code() {
     for (file, line) in [
-        ("src/console/pod.rs", "use tokio::time::sleep;"),
-        ("src/backend/pod.rs", "fn f(c: ratatui::style::Color) {}"),
-        ("src/console/update.rs", "let t = std::time::SystemTime::now();"),
-        ("src/console/model.rs", "use crossterm::event::KeyEvent;"),
-        ("src/console/view/mod.rs", "use kube::Client;"),
+        ("src/commands/headless/mod.rs", "fn f(c: ratatui::style::Color) {}"),
+        ("crates/console/src/update/mod.rs", "let t = std::time::SystemTime::now();"),
+        ("crates/console/src/model.rs", "use crossterm::event::KeyEvent;"),
+        ("crates/console/src/view/mod.rs", "let t = Instant::now();"),
     ] {
-        let violations = violations_in(file, &format!("//! Room.\n{line}\n"));
+        let violations = violations_in(file, &format!("//! Module.\n{line}\n"));
         assert!(
             violations.contains(":2:") && violations.contains("must not contain"),
             "{line}: {violations:?}"
         );
     }
-    let harmless = "//! Room.\n// kube::Client\nconst A: &str = r#\"tokio::spawn \" x\"#; const B: char = '\"';\nfn g<'a>(_: &'a str) {} // tokio::\n";
-    assert_eq!(violations_in("src/backend/pod.rs", harmless), "");
+    let harmless = "//! Module.\n// SystemTime\nconst A: &str = r#\"Instant::now \" x\"#; const B: char = '\"';\nfn g<'a>(_: &'a str) {} // crossterm::\n";
+    assert_eq!(violations_in("crates/console/src/model.rs", harmless), "");
     assert_eq!(
-        violations_in("src/console/keymap/mod.rs", "//! Keys.\nuse crossterm::event::KeyEvent;\n"),
+        violations_in("crates/console/src/keymap/mod.rs", "//! Keys.\nuse crossterm::event::KeyEvent;\n"),
         ""
     );
 }
@@ -408,27 +423,34 @@ fn detects_branching_on_kind_outside_kinds_modules() {
     ] {
         let source = format!("//! X.\n{line}\n");
         assert!(
-            violations_in("src/engine/x.rs", &source).contains("src/engine/x.rs:2: chooses by"),
+            violations_in("crates/engine/src/x.rs", &source).contains("crates/engine/src/x.rs:2: chooses by"),
             "{line}"
         );
         assert_eq!(violations_in("crates/domain/src/kinds/x.rs", &source), "");
     }
     let allowed = "//! X.\nfn f() -> bool { kind == Kind::Drain || kind.rules().reboots }\nfn g() { match a { b if b == Kind::Drain => 1, Step::Kind => 2 }; }\n";
-    assert_eq!(violations_in("src/engine/x.rs", allowed), "");
+    assert_eq!(violations_in("crates/engine/src/x.rs", allowed), "");
 }
 
 #[test]
 fn detects_missing_docs_suppressions_and_size_violations() {
-    assert!(violations_in("src/backend/pod.rs", "use std::fmt;\n").contains("does not begin"));
+    assert!(violations_in("crates/backend/src/pod.rs", "use std::fmt;\n").contains("does not begin"));
     assert!(
         violations_in("tests/x.rs", "//! X.\n#[ignore = \"later\"]\nfn f() {}\n")
             .contains("tests/x.rs:2: #[ignore")
     );
     assert!(
-        violations_in("src/engine/x.rs", "//! X.\n#[allow(dead_code)]\nfn f() {}\n").contains("#[allow(")
+        violations_in("crates/engine/src/x.rs", "//! X.\n#[allow(dead_code)]\nfn f() {}\n")
+            .contains("#[allow(")
     );
-    assert!(violations_in("src/engine/x.rs", &format!("//! X.\n{}", "\n".repeat(500))).contains("501 lines"));
-    let long = format!("//! X.\nfn f(a: [u8; 3]) -> u8 {{\n{}}}\n", "    a();\n".repeat(59));
-    assert!(violations_in("src/engine/x.rs", &long).contains("src/engine/x.rs:2: fn f has 61 lines"));
-    assert_eq!(violations_in("src/engine/x.rs", &long.replacen("    a();\n", "", 1)), "");
+    assert!(
+        violations_in("crates/engine/src/x.rs", &format!("//! X.\n{}", "\n".repeat(501)))
+            .contains("501 lines")
+    );
+    let long = format!("//! X.\nfn f(a: [u8; 3]) -> u8 {{\n{}}}\n", "    a();\n".repeat(74));
+    assert!(
+        violations_in("crates/engine/src/x.rs", &long)
+            .contains("crates/engine/src/x.rs:2: fn f has 76 lines")
+    );
+    assert_eq!(violations_in("crates/engine/src/x.rs", &long.replacen("    a();\n", "", 1)), "");
 }

@@ -2,7 +2,7 @@
 
 use crate::captured::capture_to_string;
 use crate::test_env::TestEnv;
-use pitstop::compare::Side;
+use pitstop::commands::compare::Side;
 use pitstop::domain::comparison::compare;
 
 const BASE_SCENARIO: &str = r#"

@@ -2,7 +2,7 @@
 
 use crate::driver::{self, ConsoleDriver, with_console};
 use crossterm::event::{Event, KeyCode, KeyEvent, KeyModifiers};
-use pitstop::console::shell::replay::{Playback, ReplayOptions, read, run_event_loop};
+use pitstop::tui::replay::{Playback, ReplayOptions, read, run_event_loop};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::buffer::Buffer;

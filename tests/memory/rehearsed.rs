@@ -2,8 +2,9 @@
 
 use crate::captured::capture_to_string;
 use crate::test_env::TestEnv;
-use pitstop::app::RunFlags;
 use pitstop::cli::{Action, DrainFlags, Intervals, RollFlags, RunTarget};
+use pitstop::commands::RunFlags;
+use pitstop::commands::rehearse::{Simulation, run_trials};
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, grant};
 use pitstop::domain::ids::OpId;
@@ -13,7 +14,6 @@ use pitstop::domain::rehearsal::{Listener, Rehearsal, RehearsedBlock};
 use pitstop::domain::run::RunState;
 use pitstop::engine::report::{RunReport, render_markdown};
 use pitstop::engine::{PlanInput, journal, plan, simulations, start};
-use pitstop::rehearse::{Simulation, run_trials};
 use pitstop::sim::Scenario;
 use pitstop::sim::store::resources::PODS;
 use std::time::Duration;

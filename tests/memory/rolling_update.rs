@@ -6,7 +6,6 @@ use crate::test_env::TestEnv;
 use futures::FutureExt;
 use pitstop::backend::clock::now;
 use pitstop::backend::kube::observe;
-use pitstop::console::shell::ConnectBackends;
 use pitstop::domain::cluster::ClusterState;
 use pitstop::domain::feed::TableKind;
 use pitstop::domain::ids::Generation;
@@ -14,6 +13,7 @@ use pitstop::domain::rolling_update::{
     NodePhase, RollEnd, RollPace, RollStage as State, RollingUpdate, TimelineEvent, UpdateTarget, WatchArgs,
 };
 use pitstop::domain::time::Stamp;
+use pitstop::tui::ConnectBackends;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;

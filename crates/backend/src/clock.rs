@@ -1,0 +1,81 @@
+//! A wall clock that also follows tokio's clock when a test pauses and advances it.
+
+use pitstop_domain::time::Stamp;
+use std::sync::OnceLock;
+use tokio::time::Instant;
+
+/// The readings of both monotonic clocks at the first call to `now`.
+struct ClockOrigin {
+    tokio: Instant,
+    real: StdInstant,
+}
+
+#[expect(clippy::disallowed_types, reason = "the difference to tokio's clock is what this file is about")]
+type StdInstant = std::time::Instant;
+
+static ORIGIN: OnceLock<ClockOrigin> = OnceLock::new();
+
+/// Returns the current time in milliseconds since the Unix epoch.
+///
+/// This is the system time, so it stays correct across a suspend. If tokio's clock is paused and advanced, the
+/// difference is added so that timestamps move with the timers.
+pub fn now() -> Stamp {
+    let origin = ORIGIN.get_or_init(|| ClockOrigin { tokio: Instant::now(), real: StdInstant::now() });
+    // Compute in microseconds. Rounding three values to milliseconds would make the clock jitter backwards.
+    let wall = jiff::Timestamp::now().as_microsecond();
+    let tokio_elapsed = micros(Instant::now().saturating_duration_since(origin.tokio));
+    let real_elapsed = micros(origin.real.elapsed());
+    Stamp(wall.saturating_add(tokio_elapsed).saturating_sub(real_elapsed).div_euclid(1000))
+}
+
+fn micros(duration: std::time::Duration) -> i64 {
+    i64::try_from(duration.as_micros()).unwrap_or(i64::MAX)
+}
+
+/// Returns the time `duration` before now.
+pub fn ago(duration: std::time::Duration) -> Stamp {
+    Stamp(now().0.saturating_sub(millis(duration)))
+}
+
+fn millis(duration: std::time::Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
+}
+
+/// Formats a timestamp as RFC 3339 in UTC with second precision, like `metav1.Time`.
+pub fn rfc3339(stamp: Stamp) -> String {
+    jiff::Timestamp::from_millisecond(stamp.0).map_or_else(
+        |_| String::from("1970-01-01T00:00:00Z"),
+        |time| time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+    )
+}
+
+/// Formats a timestamp as RFC 3339 in UTC with microsecond precision, like `metav1.MicroTime`.
+pub fn rfc3339_micro(stamp: Stamp) -> String {
+    jiff::Timestamp::from_millisecond(stamp.0).map_or_else(
+        |_| String::from("1970-01-01T00:00:00.000000Z"),
+        |time| time.strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[tokio::test(start_paused = true)]
+    async fn advances_with_paused_tokio_clock() {
+        let before = now();
+        tokio::time::advance(Duration::from_hours(1)).await;
+        let elapsed = now().since(before);
+        assert!((3599..=3601).contains(&elapsed.as_secs()), "{elapsed:?}");
+    }
+
+    #[test]
+    fn rfc3339_round_trips() {
+        let stamp = Stamp(1_790_000_000_123);
+        assert_eq!(rfc3339(stamp), "2026-09-21T14:13:20Z");
+        assert_eq!(rfc3339_micro(stamp), "2026-09-21T14:13:20.123000Z");
+        assert_eq!(Stamp::parse(&rfc3339_micro(stamp)), Some(stamp));
+        assert_eq!(Stamp::parse("yesterday"), None);
+    }
+}

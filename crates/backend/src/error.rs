@@ -1,0 +1,226 @@
+//! The error type shared by all backends. Callers branch on its kind, and its text is only for display.
+
+pub use super::kube::refusal::RefusalClass;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::host::LoginFailure;
+use pitstop_domain::text::sanitize;
+use std::error::Error as StdError;
+use std::fmt;
+use std::time::Duration;
+
+/// Bounds the walk over an error's sources, which could form a cycle.
+const MAX_CHAIN: usize = 17;
+
+/// A failed call to an external system.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Error {
+    pub kind: FailureKind,
+    /// The operation that failed, as a verb phrase such as `list nodes` or `evict`.
+    pub op: &'static str,
+    /// The object name, file or address that the operation applied to. May be empty.
+    pub target: String,
+    pub message: String,
+    /// The sanitized chain of causes, outermost first.
+    pub causes: Vec<String>,
+    pub hint: Option<String>,
+    /// The delay that the server requested before a retry.
+    pub retry_after: Option<Duration>,
+    /// The HTTP status or the command's exit status, if there was one.
+    pub code: Option<u16>,
+    /// Why the API server refused the request, if it was classified.
+    pub refusal: Option<RefusalClass>,
+    /// Why an SSH login was not possible, if it was classified.
+    pub no_login: Option<LoginFailure>,
+    /// Whether an established connection broke before the full response arrived.
+    pub is_connection_lost: bool,
+    /// A watch was forbidden, and the feed polls instead.
+    pub is_polling: bool,
+}
+
+impl Error {
+    /// Creates an error, sanitizing `target` and `message` for display.
+    pub fn new(
+        kind: FailureKind,
+        op: &'static str,
+        target: impl AsRef<str>,
+        message: impl AsRef<str>,
+    ) -> Self {
+        Self {
+            kind,
+            op,
+            target: sanitize(target.as_ref()),
+            message: sanitize(message.as_ref()),
+            causes: Vec::new(),
+            hint: None,
+            retry_after: None,
+            code: None,
+            refusal: None,
+            no_login: None,
+            is_connection_lost: false,
+            is_polling: false,
+        }
+    }
+
+    /// Creates a timeout error with the message `WHAT within N s`.
+    pub fn timeout(op: &'static str, target: impl AsRef<str>, message: &str, limit: Duration) -> Self {
+        Self::new(FailureKind::Timeout, op, target, format!("{message} within {} s", limit.as_secs()))
+    }
+
+    /// Appends a sanitized cause.
+    #[must_use]
+    pub fn because(mut self, cause: impl AsRef<str>) -> Self {
+        self.causes.push(sanitize(cause.as_ref()));
+        self
+    }
+
+    /// Sets a hint on how to fix the problem.
+    #[must_use]
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
+        self.hint = Some(hint.into());
+        self
+    }
+
+    /// Merges several errors into one, or returns `None` if there are none.
+    ///
+    /// Errors that differ only in their target are reported once with all targets. Any others become causes of the
+    /// first.
+    pub fn merge(errors: impl IntoIterator<Item = Self>) -> Option<Self> {
+        let mut groups: Vec<Self> = Vec::new();
+        for error in errors {
+            let is_duplicate = |existing: &&mut Self| {
+                (existing.op, &existing.message, &existing.causes)
+                    == (error.op, &error.message, &error.causes)
+            };
+            match groups.iter_mut().find(is_duplicate) {
+                Some(existing) if existing.target.split(", ").any(|target| target == error.target) => {}
+                Some(existing) => existing.target = format!("{}, {}", existing.target, error.target),
+                None => groups.push(error),
+            }
+        }
+        let others = groups.split_off(1.min(groups.len()));
+        let first = groups.pop()?;
+        Some(others.iter().fold(first, |first, other| first.because(other.to_string())))
+    }
+
+    /// Returns the target names, message and hint as one line, without the operation or the causes.
+    pub fn summary(&self) -> String {
+        let names = self.target.split(", ").map(|target| target.split(" (").next().unwrap_or(target));
+        let names = names.collect::<Vec<_>>().join(", ");
+        let separator = if names.is_empty() { "" } else { ": " };
+        let mut hint = self.hint.clone().unwrap_or_default();
+        if let Some(first) = hint.get_mut(..1) {
+            first.make_ascii_uppercase();
+        }
+        let hint_separator = if hint.is_empty() { "" } else { ". " };
+        format!("{names}{separator}{}{hint_separator}{hint}", self.message)
+    }
+
+    /// Records why an SSH login was not possible.
+    #[must_use]
+    pub fn with_login_problem(mut self, reason: Option<LoginFailure>) -> Self {
+        self.no_login = reason;
+        self
+    }
+
+    /// Sets the HTTP status or exit status.
+    #[must_use]
+    pub fn with_code(mut self, code: u16) -> Self {
+        self.code = Some(code);
+        self
+    }
+
+    /// Converts the error into a user-facing failure.
+    pub fn to_failure(&self) -> Failure {
+        let message = if self.target.is_empty() {
+            format!("could not {}", self.op)
+        } else {
+            format!("could not {} {}", self.op, self.target)
+        };
+        let mut failure = Failure::new(self.kind, message);
+        if !self.message.is_empty() {
+            failure = failure.with_cause(&self.message);
+        }
+        for cause in &self.causes {
+            failure = failure.with_cause(cause);
+        }
+        failure.hint.clone_from(&self.hint);
+        failure.no_login = self.no_login;
+        failure
+    }
+}
+
+/// Turns a [`FailureKind::NotFound`] error into `Ok(None)`.
+pub(super) fn ignore_not_found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if error.kind == FailureKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Iterates over an error and its sources, outermost first.
+pub(super) fn error_chain<'a>(
+    error: &'a (dyn StdError + 'static),
+) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
+    std::iter::successors(Some(error), |&error| error.source()).take(MAX_CHAIN)
+}
+
+/// Returns the innermost source of an error, or the error itself if it has none.
+pub(super) fn root_cause<'a>(error: &'a (dyn StdError + 'static)) -> &'a (dyn StdError + 'static) {
+    error_chain(error).last().unwrap_or(error)
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.to_failure().to_line())
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        error.to_failure()
+    }
+}
+
+/// Converts a refusal by pitstop itself, such as a missing permit, into an error of the refused call.
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        let mut error = Error::new(failure.kind, "go on", "", failure.message);
+        error.causes = failure.causes;
+        error.hint = failure.hint;
+        error.no_login = failure.no_login;
+        error
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merge_groups_identical_errors() {
+        let refused = |target: &str| Error::new(FailureKind::Unreachable, "connect to", target, "refused");
+        let timed_out = Error::new(FailureKind::Timeout, "ask", "c", "late");
+        let all = [refused("a"), refused("b"), refused("a"), timed_out];
+        let text = Error::merge(all).map(|error| error.to_string());
+        assert_eq!(text.as_deref(), Some("could not connect to a, b: refused: could not ask c: late"));
+        assert_eq!(Error::merge([]), None);
+        let unknown = |target: &str| {
+            Error::new(FailureKind::Identity, "trust", target, "host key unknown").hint("log in once")
+        };
+        let all = Error::merge(["cp-1 (10.0.0.1:22)", "cp-2 (10.0.0.2:22)"].map(unknown));
+        assert_eq!(
+            all.map(|error| error.summary()).as_deref(),
+            Some("cp-1, cp-2: host key unknown. Log in once")
+        );
+    }
+
+    #[test]
+    fn display_includes_causes_and_hint() {
+        let error = Error::new(FailureKind::Forbidden, "list", "nodes", "denied\x1b[2J")
+            .because("no rule")
+            .hint("ask for the role");
+        assert_eq!(error.to_string(), "could not list nodes: denied: no rule (ask for the role)");
+    }
+}

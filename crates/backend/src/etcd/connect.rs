@@ -1,0 +1,362 @@
+//! Opens one gRPC connection per etcd member, over the first route that works.
+//!
+//! The TLS handshake is done here instead of in the gRPC client so that its errors can be classified.
+
+use super::options::EtcdRoute;
+use super::slots::MemberEndpoint;
+use super::{Etcd, MemberSlot, fault};
+use crate::dial::Stream;
+use crate::error::Error;
+use crate::host::split_address;
+use crate::{local, pipe};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, Shared};
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use hyper_util::rt::TokioIo;
+use pitstop_domain::failure::FailureKind;
+use pitstop_etcd_api::cluster_client::ClusterClient;
+use pitstop_etcd_api::kv_client::KvClient;
+use pitstop_etcd_api::lease_client::LeaseClient;
+use pitstop_etcd_api::maintenance_client::MaintenanceClient;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncReadExt;
+use tokio::time::timeout;
+use tonic::Status;
+use tonic::transport::{Channel, Endpoint, Uri};
+
+/// Timeout for a direct connection, from dialing to the end of the TLS handshake.
+const DIRECT_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for a connection through a tunnel, which may have to be opened first.
+const TUNNEL_CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
+/// Delay between the starts of concurrent attempts.
+pub(super) const STAGGER: Duration = Duration::from_secs(1);
+/// How long to wait for a TLS alert after the handshake.
+const TLS_ALERT_TIMEOUT: Duration = Duration::from_millis(500);
+/// HTTP/2 flow-control window in bytes. A snapshot through a tunnel needs more than the default of 64 KiB.
+const WINDOW_SIZE: u32 = 4 * 1024 * 1024;
+
+/// A connection attempt in progress. Clones await the same attempt.
+pub(super) type PendingConnection = Shared<BoxFuture<'static, Result<MemberConnection, Error>>>;
+
+/// An open connection to one member. Clones share the channel.
+#[derive(Clone)]
+pub(super) struct MemberConnection {
+    channel: Channel,
+    pub(super) route: EtcdRoute,
+}
+
+impl MemberConnection {
+    /// Returns a client for etcd's Maintenance service.
+    pub(super) fn maintenance(&self) -> MaintenanceClient<Channel> {
+        MaintenanceClient::new(self.channel.clone())
+    }
+
+    /// Returns a client for etcd's Cluster service.
+    pub(super) fn cluster(&self) -> ClusterClient<Channel> {
+        ClusterClient::new(self.channel.clone())
+    }
+
+    pub(super) fn lease(&self) -> LeaseClient<Channel> {
+        LeaseClient::new(self.channel.clone())
+    }
+
+    /// Returns a client for etcd's KV service.
+    pub(super) fn kv(&self) -> KvClient<Channel> {
+        KvClient::new(self.channel.clone())
+    }
+}
+
+impl EtcdRoute {
+    fn connect_timeout(self) -> Duration {
+        match self {
+            Self::Direct => DIRECT_CONNECT_TIMEOUT,
+            Self::Ssh | Self::PortForward | Self::Command => TUNNEL_CONNECT_TIMEOUT,
+        }
+    }
+}
+
+impl Etcd {
+    /// Sends a request to one member with a timeout.
+    ///
+    /// If a cached connection turns out to be dead, the request is retried once on a new one, so it must be idempotent.
+    pub(super) async fn call_with_reconnect<T, F>(
+        &self,
+        slot: &Arc<MemberSlot>,
+        op: &'static str,
+        time_limit: Duration,
+        call: impl Fn(MemberConnection) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        let (connection, is_new) = self.connection(slot).await?;
+        let route = connection.route;
+        match self.call_once(slot, op, time_limit, call(connection)).await {
+            Err((error, true)) if is_new => Err(self.diagnose_early_failure(slot, route, error).await),
+            Err((_, true)) => {
+                let (connection, _) = self.connection(slot).await?;
+                self.call_once(slot, op, time_limit, call(connection)).await.map_err(|(error, _)| error)
+            }
+            Err((error, false)) => Err(error),
+            Ok(response) => Ok(response),
+        }
+    }
+
+    /// Makes one call without retrying. The flag in the error is set if the transport failed.
+    ///
+    /// Drops the cached connection after a transport failure or a timeout.
+    pub(super) async fn call_once<T>(
+        &self,
+        slot: &MemberSlot,
+        op: &'static str,
+        time_limit: Duration,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, (Error, bool)> {
+        let (error, is_transport) = match timeout(time_limit, call).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(status)) => {
+                (fault::from_grpc_status(op, &slot.label, &status), fault::is_transport_error(&status))
+            }
+            Err(_) => (Error::timeout(op, &slot.label, "no answer", time_limit), false),
+        };
+        if is_transport || error.kind == FailureKind::Timeout {
+            slot.connection.lock().take();
+        }
+        Err((error, is_transport))
+    }
+
+    /// Returns the member's connection, opening it if necessary. The flag is set if it was just opened.
+    pub(super) async fn connection(&self, slot: &Arc<MemberSlot>) -> Result<(MemberConnection, bool), Error> {
+        let cached = slot.connection.lock().clone();
+        match cached {
+            Some(connection) => Ok((connection, false)),
+            None => self.pending_connection(slot).await.map(|connection| (connection, true)),
+        }
+    }
+
+    /// Returns the connection attempt in progress, or starts one.
+    ///
+    /// The attempt continues in the background if all callers stop waiting, so that a slow host is connected in time
+    /// for the next request.
+    fn pending_connection(&self, slot: &Arc<MemberSlot>) -> PendingConnection {
+        let mut cached = slot.pending.lock();
+        if let Some(pending) = cached.as_ref().filter(|pending| pending.peek().is_none()) {
+            return pending.clone();
+        }
+        let (etcd, task_slot) = (self.clone(), Arc::clone(slot));
+        let task = tokio::spawn(async move { etcd.connect_and_cache(&task_slot).await });
+        let label = slot.label.clone();
+        let attempt = async move {
+            let on_join_error = |error: tokio::task::JoinError| {
+                Err(Error::new(FailureKind::Unexpected, "connect to", label, error.to_string()))
+            };
+            task.await.unwrap_or_else(on_join_error)
+        };
+        cached.insert(attempt.boxed().shared()).clone()
+    }
+
+    async fn connect_and_cache(&self, slot: &MemberSlot) -> Result<MemberConnection, Error> {
+        let tls = if slot.is_plaintext() { None } else { Some(self.tls_config().await?) };
+        let endpoint_count = u32::try_from(slot.endpoints.len()).unwrap_or(1);
+        let time_limit = TUNNEL_CONNECT_TIMEOUT + STAGGER * endpoint_count;
+        let opened = timeout(time_limit, self.connect_any(slot, tls.as_ref())).await;
+        let connection = opened.unwrap_or_else(|_| Err(connect_timeout_error(slot, time_limit)))?;
+        *slot.connection.lock() = Some(connection.clone());
+        Ok(connection)
+    }
+
+    /// Tries the member's endpoints in order, starting them a second apart, and returns the first connection that
+    /// succeeds. Records the failed attempts in the slot.
+    async fn connect_any(
+        &self,
+        slot: &MemberSlot,
+        tls: Option<&Arc<ClientConfig>>,
+    ) -> Result<MemberConnection, Error> {
+        let mut attempts: FuturesUnordered<_> = slot
+            .endpoints
+            .iter()
+            .zip(0..)
+            .map(|(endpoint, index)| async move {
+                if index > 0 {
+                    tokio::time::sleep(STAGGER * index).await;
+                }
+                let time_limit = endpoint.route.connect_timeout();
+                let opened = timeout(time_limit, self.connect_endpoint(slot, endpoint, tls)).await;
+                (endpoint.route, opened.unwrap_or_else(|_| Err(connect_timeout_error(slot, time_limit))))
+            })
+            .collect();
+        let mut failed = Vec::new();
+        let mut opened = None;
+        while let Some((route, result)) = attempts.next().await {
+            match result {
+                Ok(connection) => {
+                    opened = Some(connection);
+                    break;
+                }
+                Err(error) => failed.push((route, error)),
+            }
+        }
+        failed.sort_by_key(|(route, _)| slot.endpoints.iter().position(|endpoint| endpoint.route == *route));
+        let messages = failed.iter().map(|(route, error)| format!("{}: {error}", route.label())).collect();
+        *slot.failed_attempts.lock() = messages;
+        opened.ok_or_else(|| all_routes_failed(slot, failed))
+    }
+
+    async fn connect_endpoint(
+        &self,
+        slot: &MemberSlot,
+        endpoint: &MemberEndpoint,
+        tls: Option<&Arc<ClientConfig>>,
+    ) -> Result<MemberConnection, Error> {
+        let stream = self.open_stream(slot, endpoint.route, endpoint.authority()).await?;
+        let stream: Stream = match tls.filter(|_| !endpoint.is_plaintext()) {
+            None => stream,
+            Some(tls) => match tls_handshake(stream, tls, &self.server_name(endpoint), &slot.label).await {
+                Ok(stream) => Box::new(stream),
+                Err(error) => {
+                    self.invalidate_tls_if_rejected(&error).await;
+                    return Err(error);
+                }
+            },
+        };
+        grpc_channel(stream, &slot.label)
+            .await
+            .map(|channel| MemberConnection { channel, route: endpoint.route })
+    }
+
+    /// Opens a connection to a member's client port for HTTP/1.1 requests.
+    pub(super) async fn http_stream(
+        &self,
+        slot: &MemberSlot,
+        endpoint: &MemberEndpoint,
+    ) -> Result<Stream, Error> {
+        let stream = self.open_stream(slot, endpoint.route, endpoint.authority()).await?;
+        if endpoint.is_plaintext() {
+            return Ok(stream);
+        }
+        let mut tls = ClientConfig::clone(&*self.tls_config().await?);
+        tls.alpn_protocols.clear();
+        Ok(Box::new(tls_handshake(stream, &Arc::new(tls), &self.server_name(endpoint), &slot.label).await?))
+    }
+
+    /// Returns the name that the member's certificate must be valid for.
+    fn server_name(&self, endpoint: &MemberEndpoint) -> String {
+        let discovered = || self.location().and_then(|location| location.server_name()).map(str::to_owned);
+        let name = self.inner.options.server_name.clone().or_else(discovered);
+        name.unwrap_or_else(|| split_address(endpoint.authority(), 0).0)
+    }
+
+    /// Opens a raw byte stream to `address` over `route`.
+    pub(super) async fn open_stream(
+        &self,
+        slot: &MemberSlot,
+        route: EtcdRoute,
+        address: &str,
+    ) -> Result<Stream, Error> {
+        let fail = |kind, reason: &str| Error::new(kind, "connect to", &slot.label, reason);
+        let (host, port) = split_address(address, 0);
+        match (route, &self.inner.hosts, &slot.row) {
+            (EtcdRoute::Direct, ..) => self
+                .inner
+                .dialer
+                .dial(address)
+                .await
+                .map_err(|error| fail(FailureKind::Unreachable, &error.to_string())),
+            (EtcdRoute::Ssh, Some(hosts), Some(row)) => hosts.tunnel(row, address).await,
+            (EtcdRoute::Ssh, ..) => {
+                let reason = "it is not a node of the cluster, so there is no host to go through";
+                Err(fail(FailureKind::Local, reason))
+            }
+            (EtcdRoute::PortForward, ..) => match (self.inner.kube.get(), &slot.pod) {
+                (Some(cluster), Some(pod)) => cluster.port_forward(pod, port).await,
+                _ => Err(fail(
+                    FailureKind::Local,
+                    "no pod that is known runs it, so there is no port to forward",
+                )),
+            },
+            (EtcdRoute::Command, ..) => {
+                let args = self.inner.options.command.iter();
+                let args: Vec<String> = args.map(|arg| arg.replace("{port}", &port.to_string())).collect();
+                pipe::spawn_stream(&local::expand_template(&args, slot.node.as_str(), Some(&host))?)
+            }
+        }
+    }
+
+    /// Determines why a new connection failed on first use.
+    ///
+    /// With TLS 1.3, a member rejects a client certificate only after the handshake, and the alert is often lost. A
+    /// connection that sends nothing can receive it.
+    async fn diagnose_early_failure(&self, slot: &MemberSlot, route: EtcdRoute, error: Error) -> Error {
+        let probe = async {
+            let endpoint =
+                slot.endpoints.iter().find(|endpoint| endpoint.route == route && !endpoint.is_plaintext());
+            let Some(endpoint) = endpoint else { return Ok(()) };
+            let (tls, name) = (self.tls_config().await?, self.server_name(endpoint));
+            let stream = self.open_stream(slot, route, endpoint.authority()).await?;
+            let mut stream = tls_handshake(stream, &tls, &name, &slot.label).await?;
+            match timeout(TLS_ALERT_TIMEOUT, stream.read_u8()).await {
+                Ok(Err(alert)) if alert.kind() != io::ErrorKind::UnexpectedEof => {
+                    Err(fault::from_tls_error(&slot.label, &name, &alert))
+                }
+                _ => Ok(()),
+            }
+        };
+        let diagnosis = match timeout(TUNNEL_CONNECT_TIMEOUT, probe).await {
+            Ok(Err(diagnosis)) => diagnosis,
+            _ => error,
+        };
+        self.invalidate_tls_if_rejected(&diagnosis).await;
+        diagnosis
+    }
+}
+
+/// Returns the error for a member that could not be connected to in time.
+pub(super) fn connect_timeout_error(slot: &MemberSlot, time_limit: Duration) -> Error {
+    Error::timeout("connect to", &slot.label, "no connection", time_limit)
+}
+
+/// Combines the errors of all routes into one with the kind of the first. A single error is returned unchanged.
+fn all_routes_failed(slot: &MemberSlot, mut failed: Vec<(EtcdRoute, Error)>) -> Error {
+    if failed.len() == 1 {
+        return failed.remove(0).1;
+    }
+    let kind = failed.first().map_or(FailureKind::Unreachable, |(_, error)| error.kind);
+    let mut combined = Error::new(kind, "connect to", &slot.label, "no way leads there");
+    for (route, error) in &failed {
+        combined = combined.because(format!("{}: {error}", route.label()));
+    }
+    combined.hint = failed.into_iter().find_map(|(_, error)| error.hint);
+    combined
+}
+
+async fn tls_handshake(
+    stream: Stream,
+    tls: &Arc<ClientConfig>,
+    name: &str,
+    label: &str,
+) -> Result<tokio_rustls::client::TlsStream<Stream>, Error> {
+    let server_name = ServerName::try_from(name.to_owned())
+        .map_err(|error| Error::new(FailureKind::Local, "connect to", label, format!("{name}: {error}")))?;
+    let connector = tokio_rustls::TlsConnector::from(Arc::clone(tls));
+    connector.connect(server_name, stream).await.map_err(|error| fault::from_tls_error(label, name, &error))
+}
+
+/// Builds a gRPC channel over `stream`. The channel cannot reconnect, so it must be replaced if the stream breaks.
+async fn grpc_channel(stream: Stream, label: &str) -> Result<Channel, Error> {
+    let mut unused_stream = Some(stream);
+    let connector = tower::service_fn(move |_: Uri| {
+        let stream = unused_stream.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected));
+        std::future::ready(stream.map(TokioIo::new))
+    });
+    Endpoint::from_static("http://etcd.invalid:2379")
+        .origin(Uri::from_static("https://etcd.invalid:2379"))
+        .initial_stream_window_size(WINDOW_SIZE)
+        .initial_connection_window_size(WINDOW_SIZE)
+        .connect_with_connector(connector)
+        .await
+        .map_err(|error| Error::new(FailureKind::Unreachable, "connect to", label, error.to_string()))
+}

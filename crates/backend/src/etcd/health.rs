@@ -1,0 +1,168 @@
+//! Reads etcd members without a client certificate, through the plaintext health port on each host's loopback
+//! interface.
+//!
+//! The port exposes only one member's metrics and health. The member list, Raft terms and hashes are unavailable, so
+//! anything derived from them stays unknown.
+
+use super::health_view::HealthResponse;
+use super::metrics::MemberMetrics;
+use super::options::EtcdRoute;
+use super::slots::with_port;
+use super::status::query_all;
+use super::view::MemberReply;
+use super::{Etcd, MemberSlot};
+use crate::clock;
+use crate::error::{Error, root_cause};
+use crate::http::send;
+use bytes::Bytes;
+use pitstop_domain::etcd::EtcdView;
+use pitstop_domain::failure::FailureKind;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// The health port used by kubeadm, k3s and RKE2 (`--listen-metrics-urls=http://127.0.0.1:2381`).
+const DEFAULT_PORT: u16 = 2381;
+/// Timeout for reading one member over one route.
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(6);
+/// Timeout for each of `/health` and `/readyz`.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_BODY_SIZE: usize = 8 * 1024 * 1024;
+const OP: &str = "read the health port of";
+const CONFIGURE_HINT: &str = "set [cluster.NAME.ssh] or [cluster.NAME.etcd] in the configuration";
+
+impl Etcd {
+    /// Builds a view from the members' health ports, as a fallback when there is no certificate.
+    ///
+    /// If no port responds, the error includes `no_certificate`.
+    pub(super) async fn fetch_from_health_ports(&self, no_certificate: &Error) -> Result<EtcdView, Error> {
+        let location = self.location();
+        let port = location.as_ref().map_or(Some(DEFAULT_PORT), |location| location.health_port);
+        let Some(port) = port else {
+            let reason = "its etcd has no health port that could be read without one";
+            return Err(no_certificate.clone().because(reason));
+        };
+        let slots = self.slots();
+        let responses = query_all(&slots, |slot| self.read_health_port(slot, port)).await;
+        let replies: Vec<MemberReply<HealthResponse>> = slots
+            .iter()
+            .zip(responses)
+            .map(|(slot, response)| MemberReply {
+                node: slot.node.clone(),
+                row: slot.row.clone(),
+                address: String::new(),
+                response,
+            })
+            .collect();
+        if replies.iter().all(|reply| reply.response.is_err()) {
+            let reason = replies.into_iter().filter_map(|reply| reply.response.err());
+            let merged = Error::merge(std::iter::once(no_certificate.clone()).chain(reason));
+            return Err(merged.unwrap_or_else(|| no_certificate.clone()).hint(CONFIGURE_HINT));
+        }
+        Ok(self.lock_cache().build_health_view(&replies, no_certificate, clock::now()))
+    }
+
+    /// Reads the quota that a member enforces from its metrics, on the client port or else on the health port.
+    pub(super) async fn enforced_quota(&self, slot: &Arc<MemberSlot>) -> Option<u64> {
+        let (link, _) = self.connection(slot).await.ok()?;
+        let endpoint = slot.endpoints.iter().find(|endpoint| endpoint.route == link.route)?;
+        let client_port = async {
+            let (_, text) = http_get(self.http_stream(slot, endpoint).await.ok()?, "/metrics").await.ok()?;
+            MemberMetrics::parse(&text).quota
+        };
+        if let Ok(Some(quota)) = timeout(ROUTE_TIMEOUT, client_port).await {
+            return Some(quota);
+        }
+        let port = self.location()?.health_port.filter(|_| endpoint.route != EtcdRoute::Direct)?;
+        let address = with_port(&endpoint.address, port);
+        let (_, text) =
+            timeout(ROUTE_TIMEOUT, self.get_health_path(slot, endpoint.route, &address, "/metrics"))
+                .await
+                .ok()?
+                .ok()?;
+        MemberMetrics::parse(&text).quota
+    }
+
+    /// Reads one member's health port over the first route that works.
+    async fn read_health_port(&self, slot: &Arc<MemberSlot>, port: u16) -> Result<HealthResponse, Error> {
+        let mut first_error: Option<Error> = None;
+        for endpoint in slot.endpoints.iter().filter(|endpoint| endpoint.route != EtcdRoute::Direct) {
+            let address = with_port(&endpoint.address, port);
+            let started = Instant::now();
+            let exchange = self.fetch_metrics(slot, endpoint.route, &address);
+            let timed_out = || Err(Error::timeout(OP, &slot.label, "no answer", ROUTE_TIMEOUT));
+            match timeout(ROUTE_TIMEOUT, exchange).await.unwrap_or_else(|_| timed_out()) {
+                Ok(metrics) if metrics.id.is_some() => {
+                    let latency = started.elapsed();
+                    return Ok(HealthResponse { metrics, latency, route: endpoint.route });
+                }
+                Ok(_) => {
+                    let reason = format!("what listens on port {port} does not tell a member's id");
+                    first_error =
+                        first_error.or(Some(Error::new(FailureKind::Unexpected, OP, &slot.label, reason)));
+                }
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
+        }
+        Err(first_error.unwrap_or_else(|| {
+            Error::new(FailureKind::Local, OP, &slot.label, "it listens on the host's own loopback only")
+        }))
+    }
+
+    async fn fetch_metrics(
+        &self,
+        slot: &MemberSlot,
+        route: EtcdRoute,
+        address: &str,
+    ) -> Result<MemberMetrics, Error> {
+        let (status, text) = self.get_health_path(slot, route, address, "/metrics").await?;
+        if status != 200 {
+            return Err(Error::new(FailureKind::Unexpected, OP, &slot.label, format!("it answers {status}")));
+        }
+        let mut metrics = MemberMetrics::parse(&text);
+        // Without quorum, etcd 3.5 and later block a readiness request for six seconds.
+        let (health, ready) = futures::join!(
+            timeout(PROBE_TIMEOUT, self.get_health_path(slot, route, address, "/health")),
+            timeout(PROBE_TIMEOUT, self.get_health_path(slot, route, address, "/readyz?verbose")),
+        );
+        match health.ok().transpose()? {
+            Some((status, text)) => metrics.parse_health_response(status, &text),
+            None => metrics.record_probe_timeout("health"),
+        }
+        match ready.ok().transpose()? {
+            Some((status, text)) => metrics.parse_readyz_response(status, &text),
+            None => metrics.record_probe_timeout("readiness"),
+        }
+        Ok(metrics)
+    }
+
+    /// Sends a GET request to the health port and returns the status and body. Falls back to `curl` on hosts that
+    /// forbid SSH forwarding.
+    async fn get_health_path(
+        &self,
+        slot: &MemberSlot,
+        route: EtcdRoute,
+        address: &str,
+        path: &str,
+    ) -> Result<(u16, String), Error> {
+        match (self.open_stream(slot, route, address).await, route, &self.inner.hosts, &slot.row) {
+            (Ok(stream), ..) => http_get(stream, path).await.map_err(|reason| {
+                Error::new(FailureKind::Unreachable, OP, &slot.label, "the connection was lost")
+                    .because(reason)
+            }),
+            (Err(error), EtcdRoute::Ssh, Some(hosts), Some(row)) if error.kind == FailureKind::Forbidden => {
+                hosts.curl(row, &format!("http://{address}{path}")).await
+            }
+            (Err(error), ..) => Err(error),
+        }
+    }
+}
+
+async fn http_get(stream: crate::dial::Stream, path: &str) -> Result<(u16, String), String> {
+    let request = http::Request::get(path).header(http::header::HOST, "127.0.0.1").body(Bytes::new());
+    let request = request.map_err(|error| root_cause(&error).to_string())?;
+    let response = send(stream, request).await.map_err(|error| root_cause(&error).to_string())?;
+    let status = response.status().as_u16();
+    let body = response.into_body().read(MAX_BODY_SIZE).await.map_err(|error| error.to_string())?;
+    Ok((status, String::from_utf8_lossy(&body).into_owned()))
+}

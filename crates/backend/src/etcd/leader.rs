@@ -1,0 +1,216 @@
+//! Cluster-wide etcd operations: leadership transfer, linearizable reads and keyspace hashes.
+
+use super::status::REQUEST_TIMEOUT;
+use super::{Etcd, MemberSlot};
+use crate::error::Error;
+use pitstop_domain::change::Change;
+use pitstop_domain::etcd::{EtcdView, HashReading, KeyspaceHash, MemberRow};
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::guard::Permit;
+use pitstop_domain::ids::NodeName;
+use pitstop_etcd_api::{HashKvRequest, MoveLeaderRequest, RangeRequest};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+use tonic::Code;
+
+/// Timeout for a leadership transfer. The server gives up after its election timeout, which is 5s on k3s.
+const MOVE_LEADER_TIMEOUT: Duration = Duration::from_secs(12);
+/// Timeout and polling interval for confirming the new leader.
+const CONFIRM_TIMING: (Duration, Duration) = (Duration::from_secs(5), Duration::from_millis(100));
+const HASH_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Which member serves a read, relative to a given node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReadVia {
+    /// A healthy voter on another node, which tests what remains while the node is down.
+    OtherMember,
+    /// The node's own member, which tests that it serves again in the same manner as etcd's `/readyz`.
+    OwnMember,
+}
+
+/// Returns the voters on other nodes that can take over leadership. A NOSPACE alarm does not prevent that.
+pub(super) fn successors<'a>(view: &'a EtcdView, node: &'a NodeName) -> impl Iterator<Item = &'a MemberRow> {
+    view.members.iter().filter(move |member| {
+        let is_elsewhere = member.node.as_ref().is_some_and(|host| host != node);
+        is_elsewhere && !member.learner && (member.health.is_healthy() || member.has_only_nospace())
+    })
+}
+
+impl Etcd {
+    /// Transfers leadership off a node in every etcd cluster that it leads. Returns the names of the resulting leaders.
+    pub async fn move_leader(&self, from_node: &NodeName, permit: &Permit) -> Result<String, Error> {
+        let mut leaders = vec![self.move_cluster_leader(from_node, permit).await?];
+        for other in self.extra_clusters() {
+            leaders.push(other.move_cluster_leader(from_node, permit).await?);
+        }
+        leaders.dedup();
+        Ok(leaders.join(", "))
+    }
+
+    /// Transfers leadership of this cluster off a node and returns the name of the resulting leader. Sends no request
+    /// if another member already leads.
+    async fn move_cluster_leader(&self, from_node: &NodeName, permit: &Permit) -> Result<String, Error> {
+        permit.check(&Change::MoveLeader(from_node.clone()))?;
+        let view = self.fetch_full_view("move the leadership of").await?;
+        let applied = |member: &&MemberRow| member.status.as_ref().map(|status| status.applied);
+        self.transfer_leadership(from_node, &view, successors(&view, from_node).max_by_key(applied)).await
+    }
+
+    /// Transfers leadership to the most up-to-date healthy voter on another node and returns its name.
+    ///
+    /// Waits until two members confirm the new leader, or all responding members if there are fewer.
+    pub(super) async fn transfer_leadership(
+        &self,
+        from_node: &NodeName,
+        view: &EtcdView,
+        target: Option<&MemberRow>,
+    ) -> Result<String, Error> {
+        let fail = |kind: FailureKind, reason: String| {
+            Error::new(kind, "move the etcd leader away from", from_node.as_str(), reason)
+        };
+        let Some(leader) = view.leader() else {
+            return Err(fail(FailureKind::Unreachable, "no leader that a majority names".to_owned()));
+        };
+        if leader.node.as_ref() != Some(from_node) {
+            return Ok(leader.label());
+        }
+        let Some(target) = target else {
+            return Err(fail(FailureKind::Denied, "no other healthy voter could lead".to_owned()));
+        };
+        let slot = self.slot_for_member(leader).ok_or_else(|| {
+            fail(FailureKind::NotFound, format!("the leader {} is on no known node", leader.label()))
+        })?;
+        let (connection, _) = self.connection(&slot).await?;
+        let request = MoveLeaderRequest { target_id: target.id };
+        let transfer = async move { connection.maintenance().move_leader(request).await };
+        let response =
+            self.call_once(&slot, "move the etcd leader away from", MOVE_LEADER_TIMEOUT, transfer).await;
+        // What the members report is authoritative, whatever the response was.
+        match (self.confirm_leader(view, target.id).await, response) {
+            (true, _) => Ok(target.label()),
+            (false, Err((error, _))) => Err(error),
+            (false, Ok(_)) => Err(fail(
+                FailureKind::Timeout,
+                format!("members do not see {} as the leader", target.label()),
+            )),
+        }
+    }
+
+    /// Polls the members until enough of them report `leader`. Returns `false` on timeout.
+    async fn confirm_leader(&self, view: &EtcdView, leader: u64) -> bool {
+        let slots: Vec<Arc<MemberSlot>> = view
+            .members
+            .iter()
+            .filter(|member| member.is_responsive())
+            .filter_map(|m| self.slot_for_member(m))
+            .collect();
+        let (time_limit, interval) = CONFIRM_TIMING;
+        let polling = async {
+            loop {
+                let responses =
+                    futures::future::join_all(slots.iter().map(|slot| self.fetch_member_status(slot))).await;
+                let responded = responses.iter().filter(|response| response.is_ok()).count();
+                let agree =
+                    responses.iter().flatten().filter(|response| response.status.leader == leader).count();
+                if agree > 0 && agree >= responded.min(2) {
+                    return;
+                }
+                tokio::time::sleep(interval).await;
+            }
+        };
+        timeout(time_limit, polling).await.is_ok()
+    }
+
+    /// Hashes the keyspace of this cluster and of every additional one.
+    pub async fn hash_all(&self) -> Result<Vec<KeyspaceHash>, Error> {
+        let others = self.extra_clusters();
+        let clusters = std::iter::once(self).chain(&others);
+        futures::future::join_all(clusters.map(Self::hash_kv)).await.into_iter().collect()
+    }
+
+    /// Hashes the keyspace on every responding voter of this cluster, at the lowest revision that they all have.
+    ///
+    /// This reads the whole keyspace, so use it to verify a change, not for regular polling.
+    pub async fn hash_kv(&self) -> Result<KeyspaceHash, Error> {
+        let view = self.fetch_full_view("hash the keys of").await?;
+        let voters = || view.members.iter().filter(|member| !member.learner && member.is_responsive());
+        let revision = voters().filter_map(|member| Some(member.status.as_ref()?.revision)).min();
+        let Some(revision) = revision else {
+            return Err(Error::new(FailureKind::Unreachable, "hash the keys of", "etcd", "no voter answers"));
+        };
+        let requests = voters().filter_map(|member| Some((member, self.slot_for_member(member)?))).map(
+            |(member, slot)| async move {
+                let response = self.call_with_reconnect(
+                    &slot,
+                    "hash the keys of",
+                    HASH_TIMEOUT,
+                    |connection| async move {
+                        Ok(connection.maintenance().hash_kv(HashKvRequest { revision }).await?.into_inner())
+                    },
+                );
+                let response = response.await?;
+                Ok(HashReading {
+                    member: member.label(),
+                    hash: response.hash,
+                    compacted: response.compact_revision,
+                })
+            },
+        );
+        let readings: Result<Vec<HashReading>, Error> =
+            futures::future::join_all(requests).await.into_iter().collect();
+        Ok(KeyspaceHash { revision, readings: readings? })
+    }
+
+    /// Performs a linearizable read in every cluster and returns the highest latency.
+    ///
+    /// When reading through the node's own members, clusters without one are skipped, but at least one must exist.
+    pub async fn linearizable_read(&self, node: &NodeName, via: ReadVia) -> Result<Duration, Error> {
+        let others = self.extra_clusters();
+        let clusters = std::iter::once(self).chain(&others);
+        let latencies =
+            futures::future::join_all(clusters.map(|etcd| etcd.read_from_cluster(node, via))).await;
+        let latencies: Vec<Option<Duration>> = latencies.into_iter().collect::<Result<_, _>>()?;
+        latencies.into_iter().flatten().max().ok_or_else(|| {
+            let reason = format!("no member is known on {node}");
+            Error::new(FailureKind::Unreachable, "read from", "etcd", reason)
+        })
+    }
+
+    /// Reads one key from this cluster using `ReadIndex`, which adds no log entry, and returns the latency.
+    ///
+    /// Returns `None` if the read must use the node's own member and there is none.
+    async fn read_from_cluster(&self, node: &NodeName, via: ReadVia) -> Result<Option<Duration>, Error> {
+        let view = self.fetch_full_view("read from").await?;
+        let is_elsewhere = |member: &&MemberRow| {
+            !member.learner
+                && member.health.is_healthy()
+                && member.node.as_ref().is_some_and(|host| host != node)
+        };
+        let chosen = match via {
+            ReadVia::OtherMember => view.members.iter().find(is_elsewhere),
+            ReadVia::OwnMember if view.member_on(node).is_none() => return Ok(None),
+            ReadVia::OwnMember => view.member_on(node),
+        };
+        let Some(slot) = chosen.and_then(|member| self.slot_for_member(member)) else {
+            let reason = format!("no healthy voter besides {node}");
+            return Err(Error::new(FailureKind::Unreachable, "read from", "etcd", reason));
+        };
+        self.call_with_reconnect(&slot, "read from", REQUEST_TIMEOUT, |connection| async move {
+            let started = Instant::now();
+            let request = RangeRequest { key: b"health".to_vec(), limit: 1, ..RangeRequest::default() };
+            match connection.kv().range(request).await {
+                // With etcd authentication enabled, a permission error still proves that there is a quorum.
+                Err(status) if status.code() != Code::PermissionDenied => Err(status),
+                _ => Ok(Some(started.elapsed())),
+            }
+        })
+        .await
+    }
+
+    /// Returns the slot for the node that hosts `member`.
+    pub(super) fn slot_for_member(&self, member: &MemberRow) -> Option<Arc<MemberSlot>> {
+        let node = member.node.as_ref()?;
+        self.slots().into_iter().find(|slot| slot.node == *node)
+    }
+}

@@ -1,0 +1,109 @@
+//! Removes a lost member by ID, through a healthy member.
+
+use super::{Etcd, MemberSlot};
+use crate::error::Error;
+use pitstop_domain::change::Change;
+use pitstop_domain::etcd::MemberRow;
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::guard::Permit;
+use pitstop_domain::ids::NodeName;
+use pitstop_etcd_api::{MemberListRequest, MemberRemoveRequest};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(12);
+/// Timeout and polling interval for confirming a removal.
+const CONFIRM_TIMING: (Duration, Duration) = (Duration::from_secs(5), Duration::from_millis(200));
+const OP: &str = "remove the etcd member of";
+
+impl Etcd {
+    /// Returns the client for the etcd cluster called `name`, which may be this one.
+    pub fn cluster_by_name(&self, name: &str) -> Option<Self> {
+        if self.name() == name {
+            return Some(self.clone());
+        }
+        self.named_extra_clusters()
+            .into_iter()
+            .find(|(cluster_name, _)| cluster_name == name)
+            .map(|(_, etcd)| etcd)
+    }
+
+    /// Removes the member `id`, which must be on the node `lost` and must not respond. Nothing is sent until
+    /// `before_send` succeeds.
+    ///
+    /// Returns the name of the member that confirmed the removal, or `None` if the member was already gone and no
+    /// request was sent.
+    pub async fn remove_member(
+        &self,
+        lost: &NodeName,
+        id: u64,
+        permit: &Permit,
+        before_send: impl Future<Output = Result<(), Error>> + Send,
+    ) -> Result<Option<String>, Error> {
+        permit.check(&Change::RemoveMember { node: lost.clone(), member: id })?;
+        let fail = |kind: FailureKind, reason: String| Error::new(kind, OP, lost.as_str(), reason);
+        let view = self.fetch_full_view(OP).await?;
+        let Some(member) = view.members.iter().find(|member| member.id == id) else { return Ok(None) };
+        if member.node.as_ref() != Some(lost) {
+            let host = member.node.as_ref().map_or("a node that is unknown", NodeName::as_str);
+            return Err(fail(FailureKind::Identity, format!("member {id:x} is on {host}")));
+        }
+        if member.is_responsive() {
+            return Err(fail(FailureKind::Denied, format!("member {id:x} answers, so it is not lost")));
+        }
+        if view.leader().is_some_and(|leader| leader.id == id) {
+            let reason = format!("member {id:x} leads etcd, so it is not lost");
+            return Err(fail(FailureKind::Denied, reason));
+        }
+        let quorum = view.quorum().filter(|quorum| quorum.can_remove(member));
+        if quorum.is_none() {
+            let quorum_summary = view.quorum().map(|quorum| quorum.describe_removal(member));
+            let reason = quorum_summary.unwrap_or_else(|| "the quorum is unknown".to_owned());
+            return Err(fail(FailureKind::Denied, format!("the others would have no quorum: {reason}")));
+        }
+        let can_serve = |row: &&MemberRow| row.id != id && !row.learner && row.health.is_healthy();
+        let mut others =
+            view.members.iter().filter(can_serve).filter_map(|row| Some((row, self.slot_for_member(row)?)));
+        let Some((first, slot)) = others.next() else {
+            return Err(fail(FailureKind::Unreachable, "no other healthy voter can be reached".to_owned()));
+        };
+        // Prefer to confirm the removal with a member other than the one that handled it.
+        let (witness, other) = others.next().unwrap_or_else(|| (first, Arc::clone(&slot)));
+        let (connection, _) = self.connection(&slot).await?;
+        before_send.await?;
+        let removal = async move { connection.cluster().member_remove(MemberRemoveRequest { id }).await };
+        let response = self.call_once(&slot, OP, REMOVE_TIMEOUT, removal).await;
+        match (self.confirm_removed(&other, id).await, response) {
+            (true, _) => Ok(Some(witness.label())),
+            (false, Err((error, _))) => Err(error),
+            (false, Ok(_)) => {
+                let reason = format!("{} still lists member {id:x}", witness.label());
+                Err(fail(FailureKind::Timeout, reason))
+            }
+        }
+    }
+
+    /// Polls a member until its list no longer contains `id`. Returns `false` on timeout.
+    async fn confirm_removed(&self, slot: &Arc<MemberSlot>, id: u64) -> bool {
+        let deadline = Instant::now() + CONFIRM_TIMING.0;
+        loop {
+            let listing = self.call_with_reconnect(
+                slot,
+                "list the members of",
+                super::status::REQUEST_TIMEOUT,
+                |connection| async move {
+                    let request = MemberListRequest { linearizable: false };
+                    Ok(connection.cluster().member_list(request).await?.into_inner())
+                },
+            );
+            if listing.await.is_ok_and(|list| !list.members.iter().any(|member| member.id == id)) {
+                return true;
+            }
+            if Instant::now() >= deadline {
+                return false;
+            }
+            sleep(CONFIRM_TIMING.1).await;
+        }
+    }
+}

@@ -1,0 +1,289 @@
+//! Fetches the status of all etcd members concurrently, with a separate timeout for each request.
+
+use super::connect::connect_timeout_error;
+use super::options::EtcdRoute;
+use super::view::{MemberReply, MemberResponse};
+use super::{Etcd, MemberSlot};
+use crate::clock;
+use crate::error::Error;
+use futures::FutureExt as _;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use pitstop_domain::etcd::{EtcdUpdate, EtcdView, MemberStatus, parse_version};
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::feed::Liveness;
+use pitstop_domain::text::sanitize;
+use pitstop_etcd_api::{MemberListRequest, StatusRequest, StatusResponse};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+/// Timeout for a single status, member list or read request.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for the remaining members after the first one responds.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Etcd {
+    /// Fetches `Status` and the member list from every member concurrently, with a 2s timeout per request.
+    ///
+    /// Neither request needs a quorum or adds a log entry, since alarms are taken from `Status`. A member that does not
+    /// respond stays in the view with its last known status. Fails only if no member has ever responded or there is no
+    /// route to etcd.
+    pub async fn fetch_status(&self) -> Result<EtcdView, Error> {
+        let (own, others) = futures::join!(self.fetch_cluster_view(), async {
+            let others = self.extra_clusters();
+            let fetches = others.iter().map(|other| async move { (other, other.fetch_cluster_view().await) });
+            let views = futures::future::join_all(fetches).await;
+            views.into_iter().map(|(other, view)| other.named_view(view)).collect::<Vec<_>>()
+        });
+        let mut view = own?;
+        view.name = self.name();
+        view.others = others;
+        Ok(view)
+    }
+
+    /// Labels the view of an additional cluster with its name. An error becomes an empty view that records the reason.
+    fn named_view(&self, view: Result<EtcdView, Error>) -> EtcdView {
+        let empty_view = |error: Error| EtcdView {
+            at: clock::now(),
+            unseen: Some(format!("etcd {} cannot be looked at: {error}", self.name())),
+            ..EtcdView::default()
+        };
+        EtcdView { name: self.name(), ..view.unwrap_or_else(empty_view) }
+    }
+
+    /// Returns the discovered name of this etcd cluster, or an empty string.
+    pub(super) fn name(&self) -> String {
+        self.location().map(|location| location.name).unwrap_or_default()
+    }
+
+    /// Fetches the view of this cluster only, falling back to the health ports if no certificate is available.
+    pub(super) async fn fetch_cluster_view(&self) -> Result<EtcdView, Error> {
+        let routes = self.routes()?;
+        let slots = self.slots();
+        if slots.is_empty() {
+            let reason = "no control-plane node is known yet";
+            return Err(Error::new(FailureKind::NotFound, "find etcd members", "", reason)
+                .hint("name the members in etcd.endpoints if they are not on control-plane nodes"));
+        }
+        // An open connection no longer needs the certificate.
+        let is_closed = |slot: &Arc<MemberSlot>| slot.connection.lock().is_none();
+        if slots.iter().all(is_closed)
+            && slots.iter().any(|slot| !slot.is_plaintext())
+            && let Err(error) = self.tls_config().await
+        {
+            return match error.kind {
+                // Invalid configured files must be fixed, not worked around.
+                _ if self.inner.options.cert_files().is_some() => Err(error),
+                // No host responds, so the health ports would be unreachable too.
+                _ if error.code.is_none() && routes == [EtcdRoute::Ssh] => Err(error),
+                _ => self.fetch_from_health_ports(&error).await,
+            };
+        }
+        let replies = query_all(&slots, |slot| self.query_member(slot)).await;
+        let locations =
+            slots.iter().map(|slot| (slot.node.clone(), slot.row.clone(), slot.address().to_owned()));
+        let replies: Vec<MemberReply> = locations
+            .zip(replies)
+            .map(|((node, row, address), response)| MemberReply { node, row, address, response })
+            .collect();
+        let (access, tried) = describe_routes(&routes, &slots);
+        let mut view = self.lock_cache().build_view(&replies, &access, clock::now())?;
+        view.tried = tried;
+        if let Some(location) = self.location() {
+            let statuses = view.members.iter_mut().filter_map(|member| member.status.as_mut());
+            statuses.for_each(|status| status.quota = status.quota.or(location.quota));
+        }
+        Ok(view)
+    }
+
+    /// Fetches the view of this cluster, failing if it is only partial. For operations that need gRPC access to the
+    /// members.
+    pub(super) async fn fetch_full_view(&self, op: &'static str) -> Result<EtcdView, Error> {
+        let view = self.fetch_cluster_view().await?;
+        match view.unseen {
+            Some(unseen) => Err(Error::new(FailureKind::Local, op, "etcd", unseen)),
+            None => Ok(view),
+        }
+    }
+
+    async fn query_member(&self, slot: &Arc<MemberSlot>) -> Result<MemberResponse, Error> {
+        let status = self.fetch_member_status(slot).await?;
+        let list = self
+            .call_with_reconnect(slot, "list the members of", REQUEST_TIMEOUT, |connection| async move {
+                let request = MemberListRequest { linearizable: false };
+                Ok(connection.cluster().member_list(request).await?.into_inner())
+            })
+            .await;
+        // Learners do not serve the member list.
+        Ok(MemberResponse { members: list.ok().map(|list| list.members), ..status })
+    }
+
+    /// Fetches one member's status, without the member list.
+    pub(super) async fn fetch_member_status(&self, slot: &Arc<MemberSlot>) -> Result<MemberResponse, Error> {
+        let (response, latency) = self
+            .call_with_reconnect(slot, "read the status of", REQUEST_TIMEOUT, |connection| async move {
+                let started = Instant::now();
+                let response = connection.maintenance().status(StatusRequest {}).await?.into_inner();
+                Ok((response, started.elapsed()))
+            })
+            .await?;
+        let Some(header) = &response.header else {
+            let reason = "its answer has no header";
+            return Err(Error::new(FailureKind::Unexpected, "read the status of", &slot.label, reason));
+        };
+        Ok(MemberResponse {
+            cluster_id: header.cluster_id,
+            member_id: header.member_id,
+            learner: response.is_learner,
+            status: to_member_status(&response, latency),
+            members: None,
+        })
+    }
+}
+
+/// Runs `query` on all slots concurrently and returns the results in slot order.
+///
+/// After the first success, the rest get `STRAGGLER_TIMEOUT` so that a host that is down does not hold up the others.
+pub(super) async fn query_all<'a, T, F>(
+    slots: &'a [Arc<MemberSlot>],
+    query: impl Fn(&'a Arc<MemberSlot>) -> F,
+) -> Vec<Result<T, Error>>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let mut results: Vec<Result<T, Error>> =
+        slots.iter().map(|slot| Err(connect_timeout_error(slot, STRAGGLER_TIMEOUT))).collect();
+    let mut pending: FuturesUnordered<_> = slots
+        .iter()
+        .map(&query)
+        .enumerate()
+        .map(|(index, pending)| pending.map(move |response| (index, response)))
+        .collect();
+    let mut deadline: Option<Instant> = None;
+    while let Some((index, response)) = match deadline {
+        None => pending.next().await,
+        Some(deadline) => timeout_at(deadline, pending.next()).await.ok().flatten(),
+    } {
+        if response.is_ok() {
+            deadline.get_or_insert_with(|| Instant::now() + STRAGGLER_TIMEOUT);
+        }
+        results[index] = response;
+    }
+    results
+}
+
+/// Returns the routes in use and the failed connection attempts, for display.
+fn describe_routes(routes: &[EtcdRoute], slots: &[Arc<MemberSlot>]) -> (String, Vec<String>) {
+    let (mut used, mut tried) = (BTreeSet::new(), Vec::new());
+    for slot in slots {
+        let Some(route) = slot.connection.lock().as_ref().map(|connection| connection.route) else {
+            continue;
+        };
+        used.insert(route);
+        tried.extend(slot.failed_attempts.lock().iter().map(|label| format!("{}: {label}", slot.node)));
+    }
+    let label = |route: &EtcdRoute| route.label();
+    let access: Vec<&str> =
+        if used.is_empty() { routes.iter().map(label).collect() } else { used.iter().map(label).collect() };
+    (access.join(", "), tried)
+}
+
+fn to_member_status(response: &StatusResponse, latency: Duration) -> MemberStatus {
+    let size = |bytes: i64| u64::try_from(bytes).unwrap_or(0);
+    let header = response.header.unwrap_or_default();
+    MemberStatus {
+        at: clock::now(),
+        latency,
+        version: sanitize(&response.version),
+        leader: response.leader,
+        term: response.raft_term.max(header.raft_term),
+        index: response.raft_index,
+        applied: response.raft_applied_index,
+        db_size: size(response.db_size),
+        db_in_use: size(response.db_size_in_use),
+        quota: reliable_quota(&response.version, size(response.db_size_quota)),
+        revision: header.revision,
+        errors: response.errors.iter().map(|error| sanitize(error).trim().to_owned()).collect(),
+        downgrading: response.downgrade_info.as_ref().is_some_and(|info| info.enabled),
+    }
+}
+
+/// Returns the reported quota if it is reliable. etcd 3.6 reports a wrong value before 3.6.6.
+fn reliable_quota(version: &str, reported: u64) -> Option<u64> {
+    let is_reliable = parse_version(version).is_some_and(|version| version >= (3, 6, 6));
+    (is_reliable && reported > 0).then_some(reported)
+}
+
+/// Polls etcd in a background task until cancelled or the receiver is dropped.
+///
+/// Sends the view after each successful poll, the liveness after every poll, and the member hosts whenever they change.
+pub fn observe_etcd(etcd: Etcd, period: Duration, cancel: CancellationToken) -> mpsc::Receiver<EtcdUpdate> {
+    let (sender, receiver) = mpsc::channel(4);
+    tokio::spawn(async move {
+        let polling = async {
+            let mut ticks = interval(period.max(Duration::from_millis(100)));
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            let (mut last_seen, mut hosts) = (None, BTreeSet::new());
+            loop {
+                ticks.tick().await;
+                let result = etcd.fetch_status().await;
+                let current_hosts = etcd.hosts();
+                if current_hosts != hosts {
+                    hosts.clone_from(&current_hosts);
+                    if sender.send(EtcdUpdate::Hosts(current_hosts)).await.is_err() {
+                        return;
+                    }
+                }
+                let liveness = liveness_of(&result, &mut last_seen);
+                if let Ok(view) = result
+                    && sender.send(EtcdUpdate::View(view)).await.is_err()
+                {
+                    return;
+                }
+                if sender.send(EtcdUpdate::Liveness(liveness)).await.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            () = polling => {}
+            () = cancel.cancelled() => {}
+            () = sender.closed() => {}
+        }
+    });
+    receiver
+}
+
+fn liveness_of(
+    result: &Result<EtcdView, Error>,
+    last_seen: &mut Option<pitstop_domain::time::Stamp>,
+) -> Liveness {
+    match result {
+        Err(error) if error.kind == FailureKind::Local => Liveness::Absent(error.to_failure().to_line()),
+        Err(error) if error.kind == FailureKind::NotFound && last_seen.is_none() => Liveness::Connecting,
+        Err(error) => Liveness::Failing { last: *last_seen, report: error.to_failure() },
+        Ok(view) => {
+            let newest = view
+                .members
+                .iter()
+                .filter(|member| member.is_responsive())
+                .filter_map(|member| Some(member.status.as_ref()?.at))
+                .max();
+            if let Some(timestamp) = newest {
+                *last_seen = Some(timestamp);
+                return Liveness::Live(timestamp);
+            }
+            let first_failure = view.members.iter().find_map(|member| match &member.health {
+                pitstop_domain::etcd::MemberHealth::Silent(failure) => Some(failure.clone()),
+                _ => None,
+            });
+            let failure = first_failure.unwrap_or_else(|| {
+                pitstop_domain::failure::Failure::new(FailureKind::Unreachable, "no etcd member answers")
+            });
+            Liveness::Failing { last: *last_seen, report: failure }
+        }
+    }
+}

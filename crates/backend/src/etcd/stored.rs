@@ -1,0 +1,53 @@
+//! Reads the member list from each member's own database, by streaming a snapshot until the list has arrived. Nothing
+//! is written to disk.
+
+use super::snapshot::with_idle_timeout;
+use super::{Etcd, MemberSlot};
+use crate::error::Error;
+use crate::store::pages::MemberScanner;
+use futures::future::join_all;
+use pitstop_domain::etcd::EtcdView;
+use pitstop_domain::etcd::stored::StoredMembers;
+use pitstop_domain::failure::FailureKind;
+use pitstop_etcd_api::SnapshotRequest;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const OP: &str = "read the members in the database of";
+
+impl Etcd {
+    /// Reads the stored member list of every member in `view` concurrently.
+    ///
+    /// The results are in member order, with an error for each member that fails or times out.
+    pub async fn fetch_stored_members(
+        &self,
+        view: &EtcdView,
+        time_limit: Duration,
+    ) -> Vec<Result<StoredMembers, Error>> {
+        join_all(view.members.iter().map(|member| async move {
+            let fail = |kind, reason: String| Error::new(kind, OP, member.label(), reason);
+            let slot = self.slot_for_member(member);
+            let slot =
+                slot.ok_or_else(|| fail(FailureKind::NotFound, "it is on no known node".to_owned()))?;
+            let timed_out =
+                |_| fail(FailureKind::Timeout, format!("not all came within {} s", time_limit.as_secs()));
+            timeout(time_limit, self.read_stored_members(&slot)).await.map_err(timed_out)?
+        }))
+        .await
+    }
+
+    async fn read_stored_members(&self, slot: &Arc<MemberSlot>) -> Result<StoredMembers, Error> {
+        let fail = |reason: &str| Error::new(FailureKind::Unexpected, OP, &slot.label, reason);
+        let (connection, _) = self.connection(slot).await?;
+        let mut client = connection.maintenance();
+        let mut stream = with_idle_timeout(slot, client.snapshot(SnapshotRequest {})).await?.into_inner();
+        let mut pages = MemberScanner::default();
+        while let Some(message) = with_idle_timeout(slot, stream.message()).await? {
+            if let Some(members) = pages.feed(&message.blob).map_err(fail)? {
+                return Ok(members);
+            }
+        }
+        Err(fail("it ended before all of them had come"))
+    }
+}

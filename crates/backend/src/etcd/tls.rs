@@ -1,0 +1,110 @@
+//! Builds and caches the TLS client configuration for all members, from local files or from the first host that
+//! provides credentials. They are kept only in memory.
+
+use super::Etcd;
+use super::connect::STAGGER;
+use super::credentials::Credentials;
+use crate::error::Error;
+use crate::host::Hosts;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::node::NodeRow;
+use rustls::ClientConfig;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// Timeout for reading credentials from the hosts, which takes a login through any jump hosts and a few commands.
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long to wait before retrying hosts that refused, since every attempt appears in their logs.
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(30);
+
+/// The cached state of the TLS client configuration.
+#[derive(Default)]
+pub(super) enum TlsState {
+    #[default]
+    NotLoaded,
+    Ready(Arc<ClientConfig>),
+    Refused(Instant, Box<Error>),
+}
+
+impl Etcd {
+    /// Returns the TLS client configuration, loading it on first use and again after it was rejected, since
+    /// certificates are renewed in place.
+    pub(super) async fn tls_config(&self) -> Result<Arc<ClientConfig>, Error> {
+        let mut state = self.inner.tls.lock().await;
+        match &*state {
+            TlsState::Ready(tls) => return Ok(Arc::clone(tls)),
+            TlsState::Refused(refused_at, error) if refused_at.elapsed() < REFUSAL_BACKOFF => {
+                return Err((**error).clone());
+            }
+            TlsState::Refused(..) | TlsState::NotLoaded => {}
+        }
+        let credentials = match (self.inner.options.cert_files(), &self.inner.hosts) {
+            (Some(files), _) => Credentials::from_files(files),
+            (None, Some(hosts)) => self.fetch_credentials(hosts).await,
+            (None, None) => Err(no_certificates_error()),
+        };
+        let config = credentials.and_then(|credentials| credentials.client_config());
+        *state = match &config {
+            Ok(tls) => TlsState::Ready(Arc::clone(tls)),
+            // The host responded but provided no certificate.
+            Err(error) if error.code.is_some() => TlsState::Refused(Instant::now(), Box::new(error.clone())),
+            Err(_) => TlsState::NotLoaded,
+        };
+        config
+    }
+
+    /// Drops the cached configuration if `error` shows that either side rejected the other's certificate.
+    pub(super) async fn invalidate_tls_if_rejected(&self, error: &Error) {
+        if matches!(error.kind, FailureKind::Unauthorized | FailureKind::Identity) {
+            *self.inner.tls.lock().await = TlsState::NotLoaded;
+        }
+    }
+
+    /// Reads credentials from the hosts, starting them a second apart, and returns the first success. A host that is
+    /// down does not block the others.
+    async fn fetch_credentials(&self, hosts: &Hosts) -> Result<Credentials, Error> {
+        let location = self.location();
+        let rows: Vec<NodeRow> = self.slots().iter().filter_map(|slot| slot.row.clone()).collect();
+        let mut attempts: FuturesUnordered<_> = rows
+            .iter()
+            .zip(0..)
+            .map(|(row, index)| {
+                let location = location.as_ref();
+                async move {
+                    if index > 0 {
+                        tokio::time::sleep(STAGGER * index).await;
+                    }
+                    Credentials::from_host(hosts, row, location).await
+                }
+            })
+            .collect();
+        let mut failed = Vec::new();
+        let first_success = async {
+            while let Some(result) = attempts.next().await {
+                match result {
+                    Ok(credentials) => return Some(credentials),
+                    Err(error) => failed.push(error),
+                }
+            }
+            None
+        };
+        if let Ok(Some(credentials)) = timeout(READ_TIMEOUT, first_success).await {
+            return Ok(credentials);
+        }
+        // Prefer errors from hosts that responded.
+        let has_responded = |error: &Error| error.code.is_some();
+        let any_responded = failed.iter().any(has_responded);
+        let first = failed.iter().find(|error| has_responded(error) == any_responded).cloned();
+        let Some(first) = first else { return Err(no_certificates_error()) };
+        let similar = failed.into_iter().filter(|error| error.message == first.message);
+        Err(Error::merge(similar).unwrap_or(first))
+    }
+}
+
+fn no_certificates_error() -> Error {
+    let reason = "no certificates are configured, and none could be read from a host";
+    Error::new(FailureKind::Local, "reach etcd", "", reason)
+        .hint("set etcd.ca, etcd.cert and etcd.key, or ssh, in the configuration")
+}

@@ -1,0 +1,320 @@
+//! SSH authentication with public keys and certificates, from an agent or from files. Passwords are not supported.
+
+use super::keys::{self, KeyFile, KeyUnavailable, fingerprint, is_same_key};
+use super::prompts::PromptState;
+use super::route::Hop;
+use super::trust::HostKeyVerifier;
+use crate::clock::now;
+use crate::error::Error;
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::host::SshPrompt;
+use russh::Signer;
+use russh::client::{AuthResult, Handle};
+use russh::keys::agent::AgentIdentity;
+use russh::keys::agent::client::AgentClient;
+use russh::keys::signature::Signer as _;
+use russh::keys::ssh_key::Signature;
+use russh::keys::ssh_key::private::KeypairData;
+use russh::keys::{Algorithm, HashAlg, PrivateKey, PrivateKeyWithHashAlg};
+use std::sync::Arc;
+use tokio::net::UnixStream;
+
+/// Stays below the server's default `MaxAuthTries` of six.
+const MAX_ATTEMPTS: usize = 5;
+
+type Agent = AgentClient<UnixStream>;
+
+/// Offers keys until one is accepted. On failure, the error lists the result for each key.
+///
+/// Registers a passphrase prompt for every encrypted key that could not be tried.
+pub(super) async fn authenticate(
+    handle: &mut Handle<HostKeyVerifier>,
+    hop: &Hop,
+    prompts: &PromptState,
+) -> Result<(), Error> {
+    let mut login = SshLogin {
+        handle,
+        user: &hop.user,
+        notes: Vec::new(),
+        attempts: 0,
+        is_finished: false,
+        needs_second_factor: false,
+    };
+    let files = keys::load_key_files(&hop.identity_files, &hop.certificates, prompts, &mut login.notes);
+    if files.is_empty() {
+        login.notes.push("no key files".to_owned());
+    }
+    let mut agent = connect_agent(hop, &mut login.notes).await;
+    let (configured, others): (Vec<_>, Vec<_>) = match &mut agent {
+        Some(agent) => list_identities(agent, &mut login.notes).await,
+        None => Vec::new(),
+    }
+    .into_iter()
+    .partition(|identity| files.iter().any(|file| matches_key_file(identity, file)));
+    if let Some(agent) = &mut agent
+        && login.try_agent_keys(agent, &configured).await
+    {
+        return Ok(());
+    }
+    let is_in_agent = |file: &KeyFile| configured.iter().any(|identity| matches_key_file(identity, file));
+    for file in &files {
+        // A key held by the agent was already tried, but its certificate files were not.
+        let signing_agent = agent.as_mut().filter(|_| is_in_agent(file));
+        if login.try_certificates(file, signing_agent).await
+            || (!is_in_agent(file) && login.try_key_file(file).await)
+        {
+            return Ok(());
+        }
+    }
+    if let Some(agent) = &mut agent
+        && !hop.identities_only
+        && login.try_agent_keys(agent, &others).await
+    {
+        return Ok(());
+    }
+    for file in files
+        .iter()
+        .filter(|file| matches!(file.private, Err(KeyUnavailable::Encrypted)) && !is_in_agent(file))
+    {
+        prompts.add(SshPrompt::Passphrase(file.path.display().to_string()));
+    }
+    Err(authentication_error(&login, hop))
+}
+
+fn matches_key_file(identity: &AgentIdentity, file: &KeyFile) -> bool {
+    file.public.as_ref().is_some_and(|key| is_same_key(key, &identity.public_key()))
+}
+
+fn authentication_error(login: &SshLogin<'_>, hop: &Hop) -> Error {
+    let notes = &login.notes;
+    let (message, hint) = if login.needs_second_factor {
+        (
+            format!("a key alone is not enough for {}", hop.user),
+            "let this login in with its key (sshd_config: Match User …, AuthenticationMethods publickey)",
+        )
+    } else {
+        (
+            format!("no key was accepted for {}", hop.user),
+            "give the key's passphrase when asked, add the right key to the agent (ssh-add), or name it in ssh.identity_files",
+        )
+    };
+    let mut error =
+        Error::new(FailureKind::Unauthorized, "log in to", hop.target.label(), message).hint(hint);
+    error.causes = notes.iter().map(|note| pitstop_domain::text::sanitize(note)).collect();
+    error
+}
+
+/// The state of one authentication exchange.
+struct SshLogin<'a> {
+    handle: &'a mut Handle<HostKeyVerifier>,
+    user: &'a str,
+    /// The result for each key, reported if authentication fails.
+    notes: Vec<String>,
+    attempts: usize,
+    /// Whether further attempts are pointless.
+    is_finished: bool,
+    /// Whether a key was accepted but the server requires another method too.
+    needs_second_factor: bool,
+}
+
+impl SshLogin<'_> {
+    /// Counts an attempt. Returns `false` if no more attempts are allowed.
+    fn begin_attempt(&mut self, key_label: &str) -> bool {
+        if self.is_finished || self.attempts >= MAX_ATTEMPTS {
+            self.notes.push(format!("{key_label}: not offered, {} keys were refused before", self.attempts));
+            return false;
+        }
+        self.attempts += 1;
+        true
+    }
+
+    async fn try_agent_keys(&mut self, agent: &mut Agent, identities: &[AgentIdentity]) -> bool {
+        for identity in identities {
+            let public = identity.public_key();
+            let key_label = format!("agent key {}", fingerprint(&public));
+            let Some(hash) = self.select_hash(&public.algorithm(), &key_label).await else { continue };
+            if !self.begin_attempt(&key_label) {
+                continue;
+            }
+            let result = match identity {
+                AgentIdentity::PublicKey { key, .. } => {
+                    self.handle.authenticate_publickey_with(self.user, key.clone(), hash, agent).await
+                }
+                AgentIdentity::Certificate { certificate, .. } => {
+                    self.handle
+                        .authenticate_certificate_with(self.user, certificate.clone(), hash, agent)
+                        .await
+                }
+            };
+            if self.record_result(&key_label, result.map_err(|error| error.to_string())) {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn try_certificates(&mut self, file: &KeyFile, signing_agent: Option<&mut Agent>) -> bool {
+        let Some(public) = &file.public else { return false };
+        let mut signer = match (&file.private, signing_agent) {
+            (Ok(key), _) => CertificateSigner::File(Arc::clone(key)),
+            (Err(_), Some(agent)) => CertificateSigner::Agent(agent, Box::new(public.clone().into())),
+            (Err(_), None) => return false,
+        };
+        for certificate in &file.certificates {
+            let key_label = format!("{} with certificate {:?}", file.path.display(), certificate.key_id());
+            if u64::try_from(now().0 / 1000).is_ok_and(|now| now >= certificate.valid_before()) {
+                self.notes.push(format!("{key_label}: the certificate has expired, get a new one"));
+                continue;
+            }
+            let Some(hash) = self.select_hash(&public.algorithm(), &key_label).await else { continue };
+            if !self.begin_attempt(&key_label) {
+                continue;
+            }
+            let result = self
+                .handle
+                .authenticate_certificate_with(self.user, certificate.clone(), hash, &mut signer)
+                .await;
+            if self.record_result(&key_label, result.map_err(|SigningError(reason)| reason.to_owned())) {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn try_key_file(&mut self, file: &KeyFile) -> bool {
+        let key_label = file.path.display().to_string();
+        let key = match &file.private {
+            Ok(key) => Arc::clone(key),
+            Err(KeyUnavailable::Encrypted) => {
+                self.notes.push(format!("{key_label}: needs a passphrase"));
+                return false;
+            }
+            Err(KeyUnavailable::PublicOnly) => {
+                self.notes.push(format!("{key_label}: is a public key, and no agent holds its private half"));
+                return false;
+            }
+            Err(KeyUnavailable::Invalid(reason)) => {
+                self.notes.push(format!("{key_label}: {reason}"));
+                return false;
+            }
+        };
+        let Some(hash) = self.select_hash(&key.algorithm(), &key_label).await else { return false };
+        if !self.begin_attempt(&key_label) {
+            return false;
+        }
+        let result =
+            self.handle.authenticate_publickey(self.user, PrivateKeyWithHashAlg::new(key, hash)).await;
+        self.record_result(&key_label, result.map_err(|error| error.to_string()))
+    }
+
+    /// Selects the signature hash: SHA-2 for RSA and none for other keys. The outer `None` means that the host supports
+    /// only SHA-1.
+    async fn select_hash(&mut self, algorithm: &Algorithm, key_label: &str) -> Option<Option<HashAlg>> {
+        if !matches!(algorithm, Algorithm::Rsa { .. }) {
+            return Some(None);
+        }
+        match self.handle.best_supported_rsa_hash().await {
+            Ok(Some(None)) => {
+                self.notes
+                    .push(format!("{key_label}: the host accepts RSA only with SHA-1, which is not used"));
+                None
+            }
+            Ok(Some(hash)) => Some(hash),
+            // The host does not advertise its hashes. OpenSSH has supported this one since 7.2.
+            Ok(None) | Err(_) => Some(Some(HashAlg::Sha256)),
+        }
+    }
+
+    /// Returns whether the attempt succeeded, and records the reason if it did not.
+    fn record_result(&mut self, key_label: &str, result: Result<AuthResult, String>) -> bool {
+        match result {
+            Ok(AuthResult::Success) => return true,
+            Ok(AuthResult::Failure { partial_success: true, .. }) => {
+                self.notes.push(format!("{key_label}: accepted, but the host asks for more than a key"));
+                (self.is_finished, self.needs_second_factor) = (true, true);
+            }
+            Ok(AuthResult::Failure { .. }) => self.notes.push(format!("{key_label}: refused")),
+            Err(reason) => {
+                self.notes.push(format!("{key_label}: {reason}"));
+                self.is_finished = self.handle.is_closed();
+            }
+        }
+        false
+    }
+}
+
+/// The holder of the private key that signs for a certificate.
+enum CertificateSigner<'a> {
+    File(Arc<PrivateKey>),
+    Agent(&'a mut Agent, Box<AgentIdentity>),
+}
+
+struct SigningError(&'static str);
+
+impl From<russh::SendError> for SigningError {
+    fn from(_: russh::SendError) -> Self {
+        Self("the connection was lost")
+    }
+}
+
+impl Signer for CertificateSigner<'_> {
+    type Error = SigningError;
+
+    async fn auth_sign(
+        &mut self,
+        _: &AgentIdentity,
+        hash: Option<HashAlg>,
+        mut to_sign: Vec<u8>,
+    ) -> Result<Vec<u8>, SigningError> {
+        let key = match self {
+            Self::File(key) => key,
+            Self::Agent(agent, identity) => {
+                let signed = agent.sign_request(identity, hash, to_sign).await;
+                return signed.map_err(|_| SigningError("the agent does not sign"));
+            }
+        };
+        let signature: Signature = match key.key_data() {
+            // An RSA key signs with the negotiated hash.
+            KeypairData::Rsa(key) => {
+                (key, hash).try_sign(&to_sign).map_err(|_| SigningError("the key cannot sign"))?
+            }
+            _ => key.try_sign(&to_sign).map_err(|_| SigningError("the key cannot sign"))?,
+        };
+        // The signature is an RFC 4251 string that contains two strings: the algorithm name and the signature bytes.
+        let (name, value) = (signature.algorithm().to_string(), signature.as_bytes().to_vec());
+        let inner = [encode_ssh_string(name.as_bytes()), encode_ssh_string(&value)].concat();
+        to_sign.extend_from_slice(&encode_ssh_string(&inner));
+        Ok(to_sign)
+    }
+}
+
+fn encode_ssh_string(bytes: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(bytes.len()).unwrap_or_default();
+    [&length.to_be_bytes(), bytes].concat()
+}
+
+async fn connect_agent(hop: &Hop, notes: &mut Vec<String>) -> Option<Agent> {
+    let socket = hop.agent.as_ref()?;
+    match AgentClient::connect_uds(socket).await {
+        Ok(agent) => Some(agent),
+        Err(error) => {
+            notes.push(format!("agent at {}: {error}", socket.display()));
+            None
+        }
+    }
+}
+
+async fn list_identities(agent: &mut Agent, notes: &mut Vec<String>) -> Vec<AgentIdentity> {
+    match agent.request_identities().await {
+        Ok(identities) => {
+            if identities.is_empty() {
+                notes.push("agent: holds no keys".to_owned());
+            }
+            identities
+        }
+        Err(error) => {
+            notes.push(format!("agent: {error}"));
+            Vec::new()
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Loads SSH private keys and their certificates from files. Errors describe the problem without quoting file contents.
+
+use super::prompts::PromptState;
+use crate::state_file::with_suffix;
+use russh::keys::{Certificate, HashAlg, PrivateKey, PublicKey};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Why a private key cannot be used.
+#[derive(Debug)]
+pub(super) enum KeyUnavailable {
+    /// The key is encrypted and has not been unlocked.
+    Encrypted,
+    /// Only the public key is present. It selects a key held by an agent.
+    PublicOnly,
+    /// The file is unreadable, insecure or malformed.
+    Invalid(String),
+}
+
+/// An identity file and the certificates for its key.
+pub(super) struct KeyFile {
+    pub(super) path: PathBuf,
+    /// The public key, which most formats expose even if the private key is encrypted.
+    pub(super) public: Option<PublicKey>,
+    pub(super) private: Result<Arc<PrivateKey>, KeyUnavailable>,
+    pub(super) certificates: Vec<Certificate>,
+}
+
+/// Loads the identity files and attaches the certificates that match each key. Unreadable certificates are reported in
+/// `notes`.
+pub(super) fn load_key_files(
+    paths: &[PathBuf],
+    certificates: &[PathBuf],
+    prompts: &PromptState,
+    notes: &mut Vec<String>,
+) -> Vec<KeyFile> {
+    let mut configured = Vec::new();
+    for path in certificates {
+        match Certificate::read_file(path) {
+            Ok(certificate) => configured.push(certificate),
+            Err(_) => notes.push(format!("{}: is not a certificate that can be read", path.display())),
+        }
+    }
+    paths
+        .iter()
+        .map(|path| {
+            let mut file = load_key_file(path, prompts);
+            let adjacent = Certificate::read_file(&with_suffix(path, "-cert.pub")).ok();
+            let matches_key = |certificate: &&Certificate| {
+                file.public.as_ref().is_some_and(|key| key.key_data() == certificate.public_key())
+            };
+            let matching: Vec<Certificate> =
+                adjacent.iter().chain(&configured).filter(matches_key).cloned().collect();
+            file.certificates.extend(matching);
+            file
+        })
+        .collect()
+}
+
+fn load_key_file(path: &Path, prompts: &PromptState) -> KeyFile {
+    let read_pub_file = || PublicKey::read_openssh_file(with_suffix(path, ".pub")).ok();
+    let fail = |public: Option<PublicKey>, reason: KeyUnavailable| KeyFile {
+        path: path.to_owned(),
+        public: public.or_else(read_pub_file),
+        private: Err(reason),
+        certificates: Vec::new(),
+    };
+    let invalid = |reason: String| fail(None, KeyUnavailable::Invalid(reason));
+    let text = match std::fs::read_to_string(path) {
+        Ok(text) => zeroize::Zeroizing::new(text),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound && read_pub_file().is_some() => {
+            return fail(None, KeyUnavailable::PublicOnly);
+        }
+        Err(error) => return invalid(error.to_string()),
+    };
+    if let Ok(public) = PublicKey::from_openssh(text.trim()) {
+        return fail(Some(public), KeyUnavailable::PublicOnly);
+    }
+    if let Ok(certificate) = Certificate::from_openssh(text.trim()) {
+        let public = PublicKey::new(certificate.public_key().clone(), "");
+        return KeyFile { certificates: vec![certificate], ..fail(Some(public), KeyUnavailable::PublicOnly) };
+    }
+    let is_insecure = path.metadata().is_ok_and(|meta| meta.permissions().mode() & 0o077 != 0);
+    if is_insecure {
+        return invalid("others may read it; ssh would not use it either: chmod 600".to_owned());
+    }
+    let usable = |key: Arc<PrivateKey>| KeyFile {
+        path: path.to_owned(),
+        public: Some(key.public_key().clone()),
+        private: Ok(key),
+        certificates: Vec::new(),
+    };
+    let parsed = PrivateKey::from_openssh(text.as_str()).ok();
+    let is_encrypted = parsed.as_ref().is_some_and(PrivateKey::is_encrypted)
+        || text.contains("BEGIN ENCRYPTED PRIVATE KEY")
+        || text.contains("Proc-Type: 4,ENCRYPTED");
+    let public = parsed.map(|key| key.public_key().clone());
+    if is_encrypted {
+        return match prompts.unlocked_key(path) {
+            // Use the key that was unlocked earlier, unless the file now contains a different one.
+            Some(key) if public.as_ref().is_none_or(|public| is_same_key(public, key.public_key())) => {
+                usable(key)
+            }
+            _ => fail(public, KeyUnavailable::Encrypted),
+        };
+    }
+    match russh::keys::decode_secret_key(&text, None) {
+        Ok(key) => usable(Arc::new(key)),
+        Err(_) => fail(public, KeyUnavailable::Invalid("is not a private key in a known format".to_owned())),
+    }
+}
+
+/// Reads the key at `path` and decrypts it with `passphrase`.
+pub(super) fn decrypt_key_file(path: &Path, passphrase: &str) -> Result<PrivateKey, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+    let text = zeroize::Zeroizing::new(text);
+    russh::keys::decode_secret_key(&text, Some(passphrase)).map_err(|_| "the passphrase is wrong".to_owned())
+}
+
+/// Returns whether two public keys have the same key data, ignoring comments.
+pub(super) fn is_same_key(a: &PublicKey, b: &PublicKey) -> bool {
+    a.key_data() == b.key_data()
+}
+
+/// Returns the SHA-256 fingerprint in the format of `ssh-keygen -l`.
+pub(super) fn fingerprint(key: &PublicKey) -> String {
+    key.fingerprint(HashAlg::Sha256).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_invalid_key_files_without_leaking_contents() {
+        let dir = tempfile::tempdir().expect("dir");
+        let prompts = PromptState::default();
+        let write = |name: &str, text: &str, mode: u32| {
+            let path = dir.path().join(name);
+            std::fs::write(&path, text).expect("write");
+            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).expect("mode");
+            format!("{:?}", load_key_file(&path, &prompts).private.expect_err("not usable"))
+        };
+        assert!(write("open", "SECRET", 0o644).contains("chmod 600"));
+        assert!(!write("junk", "SECRET", 0o600).contains("SECRET"));
+        let encrypted = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nMIIB\n-----END ENCRYPTED PRIVATE KEY-----\n";
+        assert_eq!(write("pkcs8", encrypted, 0o600), "Passphrase");
+        let missing = load_key_file(&dir.path().join("none"), &prompts).private.expect_err("missing");
+        assert!(matches!(missing, KeyUnavailable::Invalid(reason) if reason.contains("No such file")));
+    }
+
+    #[test]
+    fn public_key_file_selects_agent_key() {
+        let dir = tempfile::tempdir().expect("dir");
+        let line = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAILM+rvN+ot98qgEN796jTiQfZfG1KaT0PtFDJ/XFSqti user@example.com\n";
+        std::fs::write(dir.path().join("work.pub"), line).expect("write");
+        for name in ["work.pub", "work"] {
+            let file = load_key_file(&dir.path().join(name), &PromptState::default());
+            assert!(matches!(file.private, Err(KeyUnavailable::PublicOnly)), "{name}");
+            assert_eq!(file.public, PublicKey::from_openssh(line).ok(), "{name}");
+        }
+    }
+}

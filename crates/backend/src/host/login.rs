@@ -1,0 +1,78 @@
+//! Builds an `ssh` command line that connects to a host with pitstop's SSH settings.
+
+use super::{Hosts, is_host_name};
+use crate::error::Error;
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::node::NodeRow;
+use std::path::Path;
+
+impl Hosts {
+    /// Returns the `ssh` command and arguments that open a shell on the node's host.
+    ///
+    /// Options that are not set in pitstop's configuration are left for `ssh` to resolve.
+    pub fn ssh_command(&self, node: &NodeRow) -> Result<Vec<String>, Error> {
+        let target = self.target(node);
+        if !is_host_name(&target.host) {
+            let args = "its address is not a valid one";
+            return Err(Error::new(FailureKind::Denied, "log in to", target.label(), args)
+                .hint("give its address in ssh.addresses"));
+        }
+        let options = &self.inner.options;
+        let mut args = vec!["ssh".to_owned()];
+        match &options.openssh {
+            Some(ssh) => {
+                args[0] = ssh.program.display().to_string();
+                let config = ssh.config.iter().map(|config| config.display().to_string());
+                args.extend(config.flat_map(|config| ["-F".to_owned(), config]));
+            }
+            None => args.extend(["-F".to_owned(), "none".to_owned()]),
+        }
+        let port = if target.port == 0 { options.port } else { Some(target.port) };
+        let mut set = |name: &str, value: &str| args.extend(["-o".to_owned(), format!("{name}={value}")]);
+        if let Some(user) = &options.user {
+            set("User", user);
+        }
+        if let Some(port) = port {
+            set("Port", &port.to_string());
+        }
+        for file in &options.identity_files {
+            set("IdentityFile", &quote_path(file));
+        }
+        for file in &options.certificates {
+            set("CertificateFile", &quote_path(file));
+        }
+        match (&options.agent_socket, options.use_agent) {
+            (_, false) => set("IdentityAgent", "none"),
+            (Some(socket), true) => set("IdentityAgent", &quote_path(socket)),
+            (None, true) => {}
+        }
+        if !options.known_hosts.is_empty() {
+            let files: Vec<String> = options.known_hosts.iter().map(|file| quote_path(file)).collect();
+            set("UserKnownHostsFile", &files.join(" "));
+        }
+        // Also trust host keys that the user accepted in the console.
+        if let Some(record) = options.accepted_keys_file.as_ref().filter(|file| file.exists()) {
+            let default_files = "/etc/ssh/ssh_known_hosts /etc/ssh/ssh_known_hosts2";
+            set("GlobalKnownHostsFile", &format!("{default_files} {}", quote_path(record)));
+        }
+        match options.jump_hosts.as_deref() {
+            Some([]) => set("ProxyJump", "none"),
+            Some(jump) => set("ProxyJump", &jump.join(",")),
+            None => {}
+        }
+        // Reuse the route of the cached session, if there is one.
+        let cached = self.slot(node.name.as_str()).try_lock().ok().and_then(|slot| slot.clone());
+        let (destination, host) =
+            cached.map_or((target.host.clone(), target.host), |session| session.host.clone());
+        if destination != host {
+            set("HostName", &host);
+        }
+        args.extend(["--".to_owned(), destination]);
+        Ok(args)
+    }
+}
+
+/// Wraps a path in double quotes for use in an `ssh -o` option.
+fn quote_path(file: &Path) -> String {
+    format!("\"{}\"", file.display())
+}

@@ -1,0 +1,163 @@
+//! Determines whether the SSH user may reboot a host, based on sudo rules from files, LDAP or SSSD.
+//!
+//! Sources: sudo(8) and sudoers(5). The last matching rule wins.
+
+use super::readiness::REBOOT_COMMAND;
+use super::{HostTarget, Hosts};
+use crate::error::Error;
+use pitstop_domain::host::Privilege;
+use pitstop_domain::text::{matches_glob, sanitize};
+
+/// The prefixes that start an entry in the output of `sudo -l -l`.
+const ENTRY_HEADERS: [&str; 3] = ["Sudoers entry:", "LDAP Role:", "SSSD Role:"];
+
+impl Hosts {
+    /// Determines whether the SSH user may reboot the host.
+    ///
+    /// No single sudo query is sufficient: `sudo -n true` fails if a rule covers only the reboot command, `sudo -n -l
+    /// COMMAND` succeeds even if the rule requires a password, and the rule list contains several kinds of unexpanded
+    /// patterns.
+    pub(super) async fn check_privilege(&self, target: &HostTarget) -> Result<Privilege, Error> {
+        if self.uid(target).await? == 0 {
+            return Ok(Privilege::Root);
+        }
+        match self.run_in_c_locale(target, &["sudo", "-n", "true"]).await?.status {
+            Some(0) => return Ok(Privilege::Sudo),
+            Some(127) => return Ok(Privilege::Doubtful("sudo is not there".to_owned())),
+            _ => {}
+        }
+        let command = ["sudo", "-n", "-l", REBOOT_COMMAND[0], REBOOT_COMMAND[1]];
+        let (allowed, listing) = tokio::join!(
+            self.run_in_c_locale(target, &command),
+            self.run_in_c_locale(target, &["sudo", "-n", "-l", "-l"])
+        );
+        let (allowed, listing) = (allowed?, listing?);
+        let is_passwordless =
+            allowed.status == Some(0) && runs_without_password(&listing.stdout, &REBOOT_COMMAND.join(" "));
+        if listing.status == Some(0) && is_passwordless {
+            return Ok(Privilege::RebootOnly);
+        }
+        let rule = || format!("USER ALL=(root) NOPASSWD: {}", REBOOT_COMMAND.join(" "));
+        let reason = match listing.status {
+            Some(0) => format!("no sudo rule without a password covers the reboot. Add {}", rule()),
+            _ if listing.stderr.contains("password is required") => {
+                format!("sudo asks for a password. Allow this without one: {}", rule())
+            }
+            _ if listing.stderr.contains("have a tty") => {
+                "sudo needs a terminal here (requiretty). Allow it without one: Defaults:USER !requiretty"
+                    .to_owned()
+            }
+            _ => sanitize(&listing.failure_reason()),
+        };
+        Ok(Privilege::Doubtful(reason))
+    }
+}
+
+/// An entry in the output of `sudo -l -l`.
+struct SudoRule<'a> {
+    is_passwordless: bool,
+    runs_as_root: bool,
+    commands: Vec<&'a str>,
+}
+
+/// Returns whether an allowed command runs without a password, given the output of `sudo -l -l`.
+///
+/// This is the case if no rule requires a password, or if the last rule matching the command does not.
+fn runs_without_password(listing: &str, command: &str) -> bool {
+    let rules = parse_rules(listing);
+    if rules.iter().all(|rule| rule.is_passwordless) {
+        return !rules.is_empty();
+    }
+    let mut root_rules = rules.iter().rev().filter(|rule| rule.runs_as_root);
+    root_rules
+        .find(|rule| rule.commands.iter().any(|pattern| matches_command(pattern, command)))
+        .is_some_and(|rule| rule.is_passwordless)
+}
+
+fn parse_rules(listing: &str) -> Vec<SudoRule<'_>> {
+    let lines: Vec<&str> = listing.lines().map(str::trim).collect();
+    let mut parts = lines.split(|line| ENTRY_HEADERS.iter().any(|header| line.starts_with(header)));
+    // The user's defaults precede the first entry.
+    let is_passwordless =
+        parts.next().is_some_and(|lines| lines.iter().any(|line| list_contains(line, "!authenticate")));
+    parts.map(|lines| parse_rule(lines, is_passwordless)).collect()
+}
+
+fn parse_rule<'a>(lines: &[&'a str], is_passwordless: bool) -> SudoRule<'a> {
+    let value = |key: &str| lines.iter().find_map(|line| line.strip_prefix(key)).unwrap_or_default().trim();
+    let (options, users) = (value("Options:"), value("RunAsUsers:"));
+    let commands = lines.iter().skip_while(|line| **line != "Commands:").skip(1);
+    SudoRule {
+        is_passwordless: list_contains(options, "!authenticate")
+            || (is_passwordless && !list_contains(options, "authenticate")),
+        runs_as_root: users.is_empty() || list_contains(users, "root") || list_contains(users, "ALL"),
+        commands: commands.copied().filter(|line| !line.is_empty()).collect(),
+    }
+}
+
+fn list_contains(list: &str, item: &str) -> bool {
+    list.split(',').any(|entry| entry.trim() == item)
+}
+
+/// Returns whether the command pattern of a sudoers(5) rule matches `command`.
+///
+/// A pattern matches if it is `ALL`, the bare program (which allows any arguments), or a glob matching the whole
+/// command line. `/bin` is treated as `/usr/bin`, since they are the same directory on systemd hosts.
+fn matches_command(rule: &str, command: &str) -> bool {
+    let program = command.split(' ').next().unwrap_or(command);
+    let rule = match rule.strip_prefix("/bin/") {
+        Some(rest) => format!("/usr/bin/{rest}"),
+        None => rule.to_owned(),
+    };
+    rule == "ALL" || rule == program || matches_glob(&rule, command)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const REBOOT: &str = "/usr/bin/systemctl reboot";
+    const REBOOT_ONLY_RULE: &str = "User ops may run the following commands on cp-1:\n\nSudoers entry: /etc/sudoers.d/ops\n    \
+        RunAsUsers: root\n    Options: !authenticate\n    Commands:\n\t/usr/bin/systemctl reboot\n";
+    const PASSWORD_RULE: &str =
+        "\nSudoers entry:\n    RunAsUsers: ALL\n    RunAsGroups: ALL\n    Commands:\n\tALL\n";
+
+    #[test]
+    fn last_matching_rule_wins() {
+        let is_passwordless = |text: &str| runs_without_password(text, REBOOT);
+        assert!(is_passwordless(REBOOT_ONLY_RULE) && !is_passwordless("") && !is_passwordless(PASSWORD_RULE));
+        let (narrow_last, narrow_first) =
+            (format!("{PASSWORD_RULE}{REBOOT_ONLY_RULE}"), format!("{REBOOT_ONLY_RULE}{PASSWORD_RULE}"));
+        assert!(is_passwordless(&narrow_last));
+        assert!(!is_passwordless(&narrow_first), "sudo would ask for a password");
+        for other in ["systemctl", "systemctl re*"] {
+            assert!(is_passwordless(&narrow_last.replace("systemctl reboot", other)), "{other}");
+        }
+        assert!(is_passwordless(&narrow_last.replace("/usr/bin/", "/bin/")));
+        for other in ["systemctl reboot --force", "systemctl \"\"", "id"] {
+            assert!(!is_passwordless(&narrow_last.replace("systemctl reboot", other)), "{other}");
+        }
+        assert!(!is_passwordless(&narrow_last.replace("RunAsUsers: root", "RunAsUsers: backup")));
+    }
+
+    #[test]
+    fn parses_ldap_and_sssd_rules() {
+        for header in ["LDAP Role: node-reboot", "SSSD Role: node-reboot", "LDAP Role: UNKNOWN"] {
+            let text = format!("{PASSWORD_RULE}{REBOOT_ONLY_RULE}")
+                .replace("Sudoers entry: /etc/sudoers.d/ops", header);
+            assert!(runs_without_password(&text, REBOOT), "{header}");
+            let text = text.replace("    Options: !authenticate\n", "    Options: setenv\n    Order: 3\n");
+            assert!(!runs_without_password(&text, REBOOT), "{header}");
+        }
+    }
+
+    #[test]
+    fn honors_passwordless_default() {
+        let text = format!(
+            "Matching Defaults entries for ops on cp-1:\n    env_reset, !authenticate\n{PASSWORD_RULE}"
+        );
+        assert!(runs_without_password(&text, REBOOT));
+        let text = text.replace("    Commands:", "    Options: authenticate\n    Commands:");
+        assert!(!runs_without_password(&text, REBOOT));
+    }
+}

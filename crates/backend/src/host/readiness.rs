@@ -1,0 +1,269 @@
+//! Read-only checks of whether a host can be rebooted safely.
+//!
+//! Sources: systemctl(1), according to which a reboot can silently become a kexec or a soft reboot, and
+//! systemd-logind's `/run/systemd/shutdown/scheduled`.
+
+use super::{CommandOutput, HostTarget, Hosts, inhibitors};
+use crate::clock;
+use crate::error::Error;
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::host::{HostFinding, HostReadiness, Privilege};
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::text::sanitize;
+use std::time::Duration;
+use tokio::net::lookup_host;
+use tokio::time::timeout;
+
+/// The reboot command, without sudo. A least-privilege sudoers rule must match it exactly.
+pub(super) const REBOOT_COMMAND: [&str; 2] = ["/usr/bin/systemctl", "reboot"];
+
+const PREPARING_FOR_SHUTDOWN_QUERY: [&str; 6] = [
+    "busctl",
+    "get-property",
+    "org.freedesktop.login1",
+    "/org/freedesktop/login1",
+    "org.freedesktop.login1.Manager",
+    "PreparingForShutdown",
+];
+
+const DNS_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Hosts {
+    /// Checks whether the host can be rebooted and reports any obstacles. Checks whose program is not installed are
+    /// skipped.
+    pub async fn check_readiness(&self, node: &NodeRow) -> Result<HostReadiness, Error> {
+        let target = self.target(node);
+        let privilege = self.check_privilege(&target).await?;
+        let as_root = privilege.can_read_as_root();
+        let mut findings = Vec::new();
+        if let Privilege::Doubtful(reason) = &privilege {
+            findings.push(finding(
+                "privilege",
+                false,
+                format!("the login may not be allowed to reboot: {reason}"),
+            ));
+        }
+        findings.extend(self.check_reboot_mode(&target).await?);
+        findings.extend(self.check_shutdown_state(&target).await?);
+        let changes = self.check_running_updates(&target, as_root).await?;
+        // packages are expected to be half-configured while a package manager is running
+        if !changes.iter().any(|finding| finding.blocks) {
+            findings.extend(self.unfinished_packages(&target).await?);
+        }
+        findings.extend(changes);
+        findings.extend(self.check_boot_space(&target).await?);
+        findings.extend(self.check_boot_config(&target, node, as_root).await?);
+        findings.extend(self.check_certificate_expiry(&target, node, as_root, clock::now()).await?);
+        Ok(HostReadiness { at: clock::now(), privilege, findings })
+    }
+
+    /// Warns if the host holds the API server's virtual IP, which has to fail over during the reboot.
+    ///
+    /// The node's own addresses are ignored. Returns `None` if the check is inconclusive.
+    pub async fn check_api_vip(&self, node: &NodeRow, server: &str) -> Option<HostFinding> {
+        let host = server.rsplit_once(':').map_or(server, |(host, _)| host).trim_matches(['[', ']']);
+        // IP addresses resolve immediately. Only host names need a DNS lookup.
+        let resolved = timeout(DNS_TIMEOUT, lookup_host((host, 0))).await.ok()?.ok()?;
+        let is_own = |address: &String| node.addresses.contains(address);
+        let addresses = resolved
+            .map(|socket_addr| socket_addr.ip())
+            .filter(|ip| !ip.is_loopback())
+            .map(|ip| ip.to_string());
+        let addresses: Vec<String> = addresses.filter(|address| !is_own(address)).collect();
+        if addresses.is_empty() {
+            return None;
+        }
+        let output = self.run_in_c_locale(&self.target(node), &["ip", "-o", "addr", "show"]).await.ok()?;
+        find_assigned_address(&output.stdout, &addresses).map(|address| {
+            let text = format!(
+                "holds the API's address {address}: connections break until another control plane takes it"
+            );
+            finding("api-address", false, text)
+        })
+    }
+
+    /// Describes what is delaying the host's shutdown, or returns `None` if the host does not report that it is
+    /// shutting down.
+    pub async fn describe_shutdown_delay(&self, node: &NodeRow) -> Result<Option<String>, Error> {
+        let target = self.target(node);
+        let (state, jobs, preparing, inhibitors) = tokio::join!(
+            self.run_in_c_locale(&target, &["systemctl", "is-system-running"]),
+            self.run_in_c_locale(&target, &["systemctl", "list-jobs", "--no-legend", "--no-pager"]),
+            self.run_in_c_locale(&target, &PREPARING_FOR_SHUTDOWN_QUERY),
+            self.run_in_c_locale(&target, &["systemd-inhibit", "--list", "--no-pager"]),
+        );
+        let (state, jobs, preparing) = (state?, jobs?, preparing?);
+        let is_shutting_down = completed_stdout(&state)?.trim() == "stopping"
+            || completed_stdout(&preparing)?.trim() == "b true"
+            || completed_stdout(&jobs)?.lines().any(is_shutdown_job);
+        let stopping_units = jobs.stdout.lines().filter_map(|line| {
+            let fields: Vec<&str> = line.split_whitespace().collect();
+            matches!(fields[..], [_, _, "stop", "running"]).then(|| sanitize(fields[1]))
+        });
+        let delays: Vec<String> =
+            stopping_units.chain(inhibitors::delay_inhibitors(&inhibitors?.stdout)).collect();
+        let delays = match &delays[..] {
+            [] => "its services stop".to_owned(),
+            all => format!("it waits for {}", all.join(", ")),
+        };
+        Ok(is_shutting_down.then_some(delays))
+    }
+
+    /// Checks whether a reboot would become a kexec or a soft reboot.
+    async fn check_reboot_mode(&self, target: &HostTarget) -> Result<Vec<HostFinding>, Error> {
+        let (kexec, next_root) = tokio::join!(
+            self.run_in_c_locale(target, &["cat", "/sys/kernel/kexec_loaded"]),
+            self.run_in_c_locale(target, &["test", "-e", "/run/nextroot"]),
+        );
+        let mut findings = Vec::new();
+        if successful_stdout(&kexec?)?.is_some_and(|text| text.trim() == "1") {
+            findings.push(finding("kexec", false, "a kernel is loaded: the reboot becomes a kexec"));
+        }
+        let next_root = next_root?;
+        check_exit_status(&next_root)?;
+        if next_root.status == Some(0) {
+            let text =
+                "/run/nextroot exists: the reboot becomes a soft reboot, and the boot id will not change";
+            findings.push(finding("soft-reboot", true, text));
+        }
+        Ok(findings)
+    }
+
+    /// Checks for scheduled or running shutdowns, inhibitor locks and a degraded system.
+    async fn check_shutdown_state(&self, target: &HostTarget) -> Result<Vec<HostFinding>, Error> {
+        let (scheduled, inhibitors, state, jobs) = tokio::join!(
+            self.run_in_c_locale(target, &["cat", "/run/systemd/shutdown/scheduled"]),
+            self.run_in_c_locale(target, &["systemd-inhibit", "--list", "--no-pager", "--mode=block"]),
+            self.run_in_c_locale(target, &["systemctl", "is-system-running"]),
+            self.run_in_c_locale(target, &["systemctl", "list-jobs", "--no-legend", "--no-pager"]),
+        );
+        let mut findings = Vec::new();
+        if let Some(text) = successful_stdout(&scheduled?)? {
+            findings.push(finding("scheduled-shutdown", true, describe_scheduled_shutdown(text)));
+        }
+        findings.extend(inhibitors::evaluate(&inhibitors?)?);
+        match completed_stdout(&state?)?.trim() {
+            "stopping" => findings.push(finding("system", true, "the system is going down already")),
+            "degraded" | "maintenance" => {
+                findings.push(finding("system", false, "the system is degraded: systemctl --failed"));
+            }
+            _ => {}
+        }
+        for line in completed_stdout(&jobs?)?.lines().filter(|line| is_shutdown_job(line)) {
+            let job = sanitize(&line.split_whitespace().collect::<Vec<_>>().join(" "));
+            findings.push(finding("shutdown-job", true, format!("a job takes it down already: {job}")));
+        }
+        Ok(findings)
+    }
+}
+
+/// Describes a shutdown from logind's schedule file, which has lines such as `USEC=` (Unix time in microseconds) and
+/// `MODE=reboot`.
+fn describe_scheduled_shutdown(text: &str) -> String {
+    let value = |key: &str| text.lines().find_map(|line| line.trim().strip_prefix(key)?.strip_prefix('='));
+    let time = value("USEC").and_then(|usec| jiff::Timestamp::from_microsecond(usec.parse().ok()?).ok());
+    let when = time.map_or_else(String::new, |time| format!(" for {}", time.strftime("%Y-%m-%d %H:%MZ")));
+    let mode = sanitize(value("MODE").unwrap_or("shutdown"));
+    format!("a {mode} is scheduled already{when}: shutdown -c cancels it")
+}
+
+/// Returns the stdout of a command regardless of its exit status. Fails if the connection was lost before it exited.
+fn completed_stdout(output: &CommandOutput) -> Result<&str, Error> {
+    match output.status {
+        Some(_) => Ok(output.stdout.as_str()),
+        None => Err(Error::new(
+            FailureKind::Unreachable,
+            "check the host",
+            "",
+            sanitize(&output.failure_reason()),
+        )),
+    }
+}
+
+/// Returns whether a line of `systemctl list-jobs` is a job that shuts the system down.
+fn is_shutdown_job(line: &str) -> bool {
+    let targets = [
+        "reboot.target",
+        "poweroff.target",
+        "halt.target",
+        "kexec.target",
+        "soft-reboot.target",
+        "shutdown.target",
+    ];
+    line.split_whitespace().nth(1).is_some_and(|unit| targets.contains(&unit))
+}
+
+/// Creates a finding for `check`. If `blocks` is false, it is only a warning.
+pub(super) fn finding(check: &str, blocks: bool, text: impl Into<String>) -> HostFinding {
+    HostFinding { check: check.to_owned(), blocks, text: text.into() }
+}
+
+/// Returns the stdout of a command that exited 0 and printed something. Fails unless the exit status is 0, 1 or 127.
+pub(super) fn successful_stdout(output: &CommandOutput) -> Result<Option<&str>, Error> {
+    check_exit_status(output)?;
+    Ok((output.status == Some(0) && !output.stdout.trim().is_empty()).then_some(output.stdout.as_str()))
+}
+
+/// Fails unless a check exited 0 (found), 1 (not found) or 127 (program not installed).
+fn check_exit_status(output: &CommandOutput) -> Result<(), Error> {
+    match output.status {
+        Some(0 | 1 | 127) => Ok(()),
+        Some(_) => {
+            Err(Error::new(FailureKind::Unexpected, "check the host", "", sanitize(&output.failure_reason())))
+        }
+        None => Err(Error::new(
+            FailureKind::Unreachable,
+            "check the host",
+            "",
+            sanitize(&output.failure_reason()),
+        )),
+    }
+}
+
+/// Returns the first address in the output of `ip -o addr show` that is one of `addresses`.
+fn find_assigned_address<'a>(ip_output: &'a str, addresses: &[String]) -> Option<&'a str> {
+    let mut assigned = ip_output.split_whitespace().filter_map(|field| Some(field.split_once('/')?.0));
+    assigned.find(|candidate| addresses.iter().any(|address| address == candidate))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_virtual_ip_among_host_addresses() {
+        let ip_output = "1: lo    inet 127.0.0.1/8 scope host lo\\  valid_lft forever\n\
+                     2: eth0    inet 10.0.0.11/24 brd 10.0.0.255 scope global eth0\n\
+                     2: eth0    inet 10.0.0.100/32 scope global eth0:vip\n\
+                     2: eth0    inet6 fd00::64/128 scope global\n";
+        let find = |address: &str| find_assigned_address(ip_output, &[address.to_owned()]);
+        assert_eq!(find("10.0.0.100"), Some("10.0.0.100"));
+        assert_eq!(find("fd00::64"), Some("fd00::64"));
+        assert_eq!(find("10.0.0.10"), None, "the beginning of an address is another one");
+    }
+
+    #[test]
+    fn describes_scheduled_shutdown() {
+        let text = "USEC=1797562175092395\nWARN_WALL=1\nMODE=reboot\nUID=0\n";
+        assert_eq!(
+            describe_scheduled_shutdown(text),
+            "a reboot is scheduled already for 2026-12-18 02:49Z: shutdown -c cancels it"
+        );
+        assert_eq!(
+            describe_scheduled_shutdown("odd"),
+            "a shutdown is scheduled already: shutdown -c cancels it"
+        );
+    }
+
+    #[test]
+    fn unexpected_exit_status_is_an_error() {
+        let output =
+            |status| CommandOutput { stdout: "1".into(), stderr: String::new(), status, signal: None };
+        assert_eq!(successful_stdout(&output(Some(0))).unwrap(), Some("1"));
+        assert_eq!(successful_stdout(&output(Some(1))).unwrap(), None);
+        assert_eq!(successful_stdout(&output(Some(127))).unwrap(), None);
+        for lost in [None, Some(2), Some(255)] {
+            assert!(successful_stdout(&output(lost)).is_err(), "{lost:?}");
+        }
+    }
+}

@@ -1,0 +1,311 @@
+//! An SSH connection and its channels. The connection is only established if the host key is known.
+
+use super::auth::authenticate;
+use super::known_hosts::KnownHosts;
+use super::prompts::PromptState;
+use super::route::Hop;
+use super::trust::{HostKeyVerifier, RejectedKey, untrusted_key_error};
+use super::{HostTarget, known_hosts_command, proxy_command};
+use crate::dial::{Dialer, Stream};
+use crate::error::Error;
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::host::LoginFailure;
+use russh::client::{self, Config, Handle, Msg};
+use russh::keys::Algorithm;
+use russh::{Channel, ChannelOpenFailure, Disconnect, Preferred, SshId};
+use std::borrow::Cow;
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
+
+/// The default timeout for a host to accept a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for the handshake and authentication. A slow directory service or DNS can take half of it, and a host
+/// that goes down mid-login is only detected when it expires.
+const LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
+/// OpenSSH's default `MaxSessions`. A lower limit on the server is detected at runtime.
+const MAX_SESSIONS: usize = 10;
+const CHANNEL_OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The keepalive interval, and the number of missed replies after which the connection is closed.
+const KEEPALIVE: (Duration, usize) = (Duration::from_secs(5), 3);
+
+/// An open, authenticated SSH connection.
+pub(super) struct HostSession {
+    handle: Handle<HostKeyVerifier>,
+    /// The address or jump host chain that the session was opened for.
+    pub(super) cache_key: String,
+    /// The destination as it would be passed to `ssh`, and the host name or address it resolved to.
+    pub(super) host: (String, String),
+    /// The jump host session that carries this one, held to keep it open.
+    _via: Option<Arc<Self>>,
+    pub(super) used: AtomicBool,
+    carries_tunnels: AtomicBool,
+    /// The number of concurrent commands that the server is assumed to allow.
+    max_channels: AtomicUsize,
+    channel_permits: Arc<Semaphore>,
+    pub(super) uid: tokio::sync::OnceCell<u32>,
+}
+
+impl HostSession {
+    /// Performs the handshake over `stream`, verifies the host key and authenticates, all within `LOGIN_TIMEOUT`.
+    pub(super) async fn open(
+        hop: &Hop,
+        cache_key: String,
+        via: Option<Arc<Self>>,
+        stream: Stream,
+        prompts: &PromptState,
+    ) -> Result<Self, Error> {
+        match timeout(LOGIN_TIMEOUT, Self::handshake(hop, cache_key, via, stream, prompts)).await {
+            Ok(result) => result,
+            Err(_) => Err(timeout_error(hop, "no login", LOGIN_TIMEOUT)),
+        }
+    }
+
+    async fn handshake(
+        hop: &Hop,
+        cache_key: String,
+        via: Option<Arc<Self>>,
+        stream: Stream,
+        prompts: &PromptState,
+    ) -> Result<Self, Error> {
+        let target = &hop.target;
+        let known_hosts = KnownHosts::load(&hop.known_hosts).map_err(|(path, error)| {
+            let message = format!("{}: {error}", path.display());
+            Error::new(FailureKind::Local, "connect to", target.label(), message)
+        })?;
+        let mut all_known_hosts = known_hosts.clone();
+        if let Some(command) = &hop.known_hosts_command {
+            let lines = known_hosts_command::run(command, &hop.names, None).await.map_err(|reason| {
+                let message = format!("{}: {reason}", known_hosts_command::OPTION_NAME);
+                Error::new(FailureKind::Local, "connect to", target.label(), message)
+            })?;
+            all_known_hosts.add(known_hosts_command::OPTION_NAME, lines);
+        }
+        let config = Arc::new(client_config(
+            &all_known_hosts.algorithms(hop.all_names()),
+            all_known_hosts.has_authority(hop.all_names()),
+        ));
+        let refused = RejectedKey::default();
+        let guard = HostKeyVerifier::new(known_hosts, hop, Arc::clone(&refused));
+        // A tunnel that closes indicates nothing about the host at its far end.
+        let is_direct = via.is_none() && hop.proxy_command.is_none();
+        let handshake_timeout = hop.connect_timeout.unwrap_or(LOGIN_TIMEOUT);
+        let opened = timeout(handshake_timeout, client::connect_stream(config, stream, guard)).await;
+        let mut handle =
+            opened.map_err(|_| timeout_error(hop, "no answer", handshake_timeout))?.map_err(|error| {
+                match refused.lock().take() {
+                    Some((verdict, key)) => untrusted_key_error(&verdict, &key, hop, prompts)
+                        .with_login_problem(Some(LoginFailure::NotAccepted)),
+                    None => map_ssh_error("connect to", target, &error)
+                        .with_login_problem(is_direct.then_some(LoginFailure::NotAccepted)),
+                }
+            })?;
+        let logged_in = authenticate(&mut handle, hop, prompts).await;
+        logged_in.map_err(|error| error.with_login_problem(Some(LoginFailure::NotAccepted)))?;
+        Ok(Self {
+            handle,
+            cache_key,
+            host: (hop.destination.clone(), target.host.clone()),
+            _via: via,
+            used: AtomicBool::new(true),
+            carries_tunnels: AtomicBool::new(false),
+            max_channels: AtomicUsize::new(MAX_SESSIONS),
+            channel_permits: Arc::new(Semaphore::new(MAX_SESSIONS)),
+            uid: tokio::sync::OnceCell::new(),
+        })
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.handle.is_closed()
+    }
+
+    /// Returns whether the session was used since the last call, and resets the flag. A session that has opened a
+    /// tunnel always counts as used.
+    pub(super) fn take_used(&self) -> bool {
+        self.used.swap(false, Ordering::Relaxed) || self.carries_tunnels.load(Ordering::Relaxed)
+    }
+
+    /// Opens a channel for a command, waiting if the server's `MaxSessions` limit has been reached.
+    pub(super) async fn open_command_channel(
+        &self,
+        target: &HostTarget,
+    ) -> Result<(Channel<Msg>, OwnedSemaphorePermit), Error> {
+        loop {
+            let permit = Arc::clone(&self.channel_permits).acquire_owned().await;
+            let permit =
+                permit.map_err(|_| map_ssh_error("open a channel to", target, &russh::Error::Disconnect))?;
+            let open = || timeout(CHANNEL_OPEN_TIMEOUT, self.handle.channel_open_session());
+            let is_full = |opened: &_| matches!(opened, Ok(Err(russh::Error::ChannelOpenFailure(_))));
+            let mut opened = open().await;
+            if is_full(&opened) {
+                // OpenSSH counts a closed session until it has processed all pending input. It has done so by the time
+                // it replies, so retry once.
+                opened = open().await;
+            }
+            // Keep at least one permit, or the waiting commands would deadlock.
+            let decrement = |max: usize| max.checked_sub(1).filter(|max| *max > 0);
+            if is_full(&opened)
+                && self.max_channels.fetch_update(Ordering::AcqRel, Ordering::Acquire, decrement).is_ok()
+            {
+                permit.forget();
+                continue;
+            }
+            return map_channel_result(target, opened).map(|channel| (channel, permit));
+        }
+    }
+
+    /// Opens a stream to `host:port` that is forwarded through this session.
+    pub(super) async fn tunnel(&self, target: &HostTarget, host: &str, port: u16) -> Result<Stream, Error> {
+        let opened = self.handle.channel_open_direct_tcpip(host, u32::from(port), "127.0.0.1", 0);
+        let channel = map_channel_result(target, timeout(CHANNEL_OPEN_TIMEOUT, opened).await)?;
+        self.carries_tunnels.store(true, Ordering::Relaxed);
+        Ok(Box::new(channel.into_stream()))
+    }
+
+    pub(super) async fn disconnect(&self) {
+        // An error means that the connection is already closed.
+        let _ = self.handle.disconnect(Disconnect::ByApplication, "", "").await;
+    }
+}
+
+/// Opens a stream to a hop through the jump session `via`, through its `ProxyCommand`, or over TCP.
+pub(super) async fn dial(
+    hop: &Hop,
+    via: Option<&Arc<HostSession>>,
+    dialer: &Dialer,
+) -> Result<Stream, Error> {
+    let target = &hop.target;
+    if let Some(jump) = via {
+        return jump.tunnel(target, &target.host, target.port).await;
+    }
+    let connect_timeout = hop.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
+    let dialed = async {
+        match &hop.proxy_command {
+            Some(command) => proxy_command::spawn(command),
+            None => dialer.dial(&target.address()).await,
+        }
+    };
+    match timeout(connect_timeout, dialed).await {
+        Ok(dialed) => dialed.map_err(|error| {
+            Error::new(FailureKind::Unreachable, "connect to", target.label(), error.to_string())
+                .with_login_problem(classify_dial_error(&error))
+        }),
+        Err(_) => Err(timeout_error(hop, "no connection", connect_timeout)),
+    }
+}
+
+fn timeout_error(hop: &Hop, problem: &str, duration: Duration) -> Error {
+    Error::timeout("connect to", hop.target.label(), problem, duration)
+        .with_login_problem(Some(LoginFailure::Silent))
+}
+
+/// Classifies a failed connection attempt. DNS errors have no `ErrorKind` of their own and are matched by message.
+fn classify_dial_error(error: &std::io::Error) -> Option<LoginFailure> {
+    match error.kind() {
+        ErrorKind::ConnectionRefused => Some(LoginFailure::Refused),
+        ErrorKind::TimedOut => Some(LoginFailure::Silent),
+        ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable | ErrorKind::AddrNotAvailable => {
+            Some(LoginFailure::NoRoute)
+        }
+        _ if error.to_string().contains("lookup address") => Some(LoginFailure::NoRoute),
+        _ => None,
+    }
+}
+
+fn map_channel_result<T>(
+    target: &HostTarget,
+    opened: Result<Result<T, russh::Error>, Elapsed>,
+) -> Result<T, Error> {
+    match opened {
+        Ok(opened) => opened.map_err(|error| map_ssh_error("open a channel to", target, &error)),
+        Err(_) => Err(Error::timeout("open a channel to", target.label(), "no answer", CHANNEL_OPEN_TIMEOUT)),
+    }
+}
+
+/// Builds the client configuration, excluding SHA-1 host key algorithms.
+///
+/// Algorithms with a recorded key are preferred, so that the host presents a key that can be verified if it has one
+/// (see `order_hostkeyalgs` in OpenSSH's `sshconnect2.c`). Certificates are requested only if an authority is recorded
+/// for the host, and then take precedence over plain keys.
+fn client_config(recorded: &[String], has_authority: bool) -> Config {
+    let is_strong = |key: &&Algorithm| !matches!(key, Algorithm::Rsa { hash: None } | Algorithm::Dsa);
+    let mut keys: Vec<Algorithm> = Preferred::DEFAULT.key.iter().filter(is_strong).cloned().collect();
+    keys.sort_by_key(|key| {
+        let name = match key {
+            Algorithm::Rsa { .. } => "ssh-rsa",
+            other => other.as_str(),
+        };
+        !recorded.iter().any(|known| known == name)
+    });
+    let certificates = if has_authority { keys.clone() } else { Vec::new() };
+    Config {
+        client_id: SshId::Standard(Cow::Borrowed(concat!("SSH-2.0-pitstop_", env!("CARGO_PKG_VERSION")))),
+        preferred: Preferred {
+            key: Cow::Owned(keys),
+            host_key_certificates: Cow::Owned(certificates),
+            ..Preferred::DEFAULT
+        },
+        keepalive_interval: Some(KEEPALIVE.0),
+        keepalive_max: KEEPALIVE.1,
+        nodelay: true,
+        ..Config::default()
+    }
+}
+
+/// Converts a russh error from the operation `op` into an `Error`.
+pub(super) fn map_ssh_error(op: &'static str, target: &HostTarget, error: &russh::Error) -> Error {
+    let (kind, message, hint) = match error {
+        russh::Error::ChannelOpenFailure(ChannelOpenFailure::AdministrativelyProhibited) => (
+            FailureKind::Forbidden,
+            "the host's SSH server forbids it".to_owned(),
+            Some("allow it there: AllowTcpForwarding local"),
+        ),
+        russh::Error::ChannelOpenFailure(ChannelOpenFailure::ConnectFailed) => (
+            FailureKind::Unreachable,
+            "the host could not connect, or has no more sessions to give (MaxSessions)".to_owned(),
+            None,
+        ),
+        russh::Error::ChannelOpenFailure(reason) => {
+            (FailureKind::Refused, format!("refused: {reason:?}"), None)
+        }
+        russh::Error::NoCommonAlgo { kind, theirs, .. } => (
+            FailureKind::Unexpected,
+            format!("no common algorithm for {kind:?}; the host offers {}", theirs.join(", ")),
+            None,
+        ),
+        russh::Error::IO(error) => (FailureKind::Unreachable, error.to_string(), None),
+        russh::Error::KeepaliveTimeout | russh::Error::ConnectionTimeout => {
+            (FailureKind::Unreachable, "the connection went silent".to_owned(), None)
+        }
+        russh::Error::Disconnect
+        | russh::Error::HUP
+        | russh::Error::SendError
+        | russh::Error::RecvError
+        | russh::Error::Join(_) => (FailureKind::Unreachable, "the connection was lost".to_owned(), None),
+        other => (FailureKind::Unexpected, other.to_string(), None),
+    };
+    Error { hint: hint.map(str::to_owned), ..Error::new(kind, op, target.label(), message) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prefers_recorded_algorithms_and_excludes_sha1() {
+        let names = |recorded: &[&str]| -> Vec<String> {
+            let recorded: Vec<String> = recorded.iter().map(|name| (*name).to_owned()).collect();
+            client_config(&recorded, false).preferred.key.iter().map(|key| key.as_str().to_owned()).collect()
+        };
+        assert_eq!(names(&[])[0], "ssh-ed25519");
+        assert_eq!(names(&["ssh-rsa"])[..2], ["rsa-sha2-512", "rsa-sha2-256"]);
+        // The recorded algorithms keep their default relative order.
+        let both = names(&["ssh-rsa", "ecdsa-sha2-nistp384"]);
+        assert_eq!(both[..3], ["ecdsa-sha2-nistp384", "rsa-sha2-512", "rsa-sha2-256"]);
+        assert!(!names(&["ssh-rsa"]).contains(&"ssh-rsa".to_owned()));
+    }
+}

@@ -1,0 +1,181 @@
+//! Read-only inspection of a host's Kubernetes packages and package repositories.
+
+use super::{CommandOutput, HostTarget, Hosts};
+use crate::error::Error;
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::text::sanitize;
+use pitstop_domain::upgrade::{HostSoftware, Image, PACKAGE_MANAGERS, PackageManager, RepositoryFile};
+use pitstop_domain::version::Version;
+
+const REPOSITORY_PATHS: [&str; 4] =
+    ["/etc/apt/sources.list", "/etc/apt/sources.list.d", "/etc/yum.repos.d", "/etc/zypp/repos.d"];
+/// The locations where kubelet flags may be set.
+const KUBELET_FLAG_PATHS: [&str; 5] = [
+    "/etc/default/kubelet",
+    "/etc/sysconfig/kubelet",
+    "/etc/systemd/system/kubelet.service",
+    "/etc/systemd/system/kubelet.service.d",
+    "/usr/lib/systemd/system/kubelet.service.d",
+];
+/// The files that may specify the container runtime endpoint.
+const RUNTIME_CONFIG_FILES: [&str; 3] = [
+    "/var/lib/kubelet/config.yaml",
+    "/var/lib/kubelet/instance-config.yaml",
+    "/var/lib/kubelet/kubeadm-flags.env",
+];
+
+impl Hosts {
+    /// Fetches the packages, repositories, disk usage and kubelet settings that an upgrade depends on.
+    ///
+    /// Fails if the host has no supported package manager or the SSH user cannot run commands as root.
+    pub async fn fetch_software(&self, node: &NodeRow) -> Result<HostSoftware, Error> {
+        let target = self.target(node);
+        let programs: Vec<&str> = [&["ls"], &PACKAGE_MANAGERS.map(|(path, _)| path)[..]].concat();
+        let (installed, os_release) = tokio::try_join!(
+            self.run_in_c_locale(&target, &programs),
+            self.run_in_c_locale(&target, &["cat", "/etc/os-release"])
+        )?;
+        let Some(manager) = PackageManager::detect(&installed.stdout, &os_release.stdout) else {
+            let reason = "it has none of apt, dnf, yum and zypper";
+            return Err(Error::new(FailureKind::Refused, "find the packages of", target.label(), reason)
+                .hint(format!(
+                    "see its documentation, or see [cluster.X.command.NAME] and {}",
+                    crate::cmd!("pitstop roll --action command:NAME")
+                )));
+        };
+        self.require_root(&target).await?;
+        let query = manager.query_command();
+        let sources = [&["grep", "-rsE", r"/v1\.[0-9]+/(deb|rpm)"], &REPOSITORY_PATHS[..]].concat();
+        let flags =
+            [&["grep", "-rlsE", "^[^#]*--pod-infra-container-image"], &KUBELET_FLAG_PATHS[..]].concat();
+        let etcd = self.as_root(&target, &["du", "-sk", "/var/lib/etcd"]).await?;
+        let socket =
+            [&["grep", "-hoisE", "container-?runtime-?endpoint[=:] *[^ ]+"], &RUNTIME_CONFIG_FILES[..]]
+                .concat();
+        let socket = self.as_root(&target, &socket).await?;
+        let (packages, sources, free, etcd, socket, cgroup, flags) = tokio::try_join!(
+            self.run_in_c_locale(&target, &query),
+            self.run_in_c_locale(&target, &sources),
+            self.run_in_c_locale(&target, &["df", "-Pk", "/etc/kubernetes"]),
+            self.run_in_c_locale(&target, &etcd),
+            self.run_in_c_locale(&target, &socket),
+            self.run_in_c_locale(&target, &["stat", "-fc", "%T", "/sys/fs/cgroup"]),
+            self.run_in_c_locale(&target, &flags),
+        )?;
+        let (packages, held) = PackageManager::parse_packages(&packages.stdout);
+        let lines = |text: &str| text.lines().map(sanitize).filter(|line| !line.is_empty()).collect();
+        Ok(HostSoftware {
+            manager,
+            packages,
+            held,
+            sources: sources.stdout.lines().filter_map(parse_repository).collect(),
+            free: free.stdout.lines().nth(1).and_then(|line| line.split_whitespace().nth(3)?.parse().ok()),
+            etcd: etcd.stdout.split_whitespace().next().and_then(|size| size.parse().ok()),
+            socket: socket.stdout.lines().filter_map(parse_runtime_endpoint).next_back(),
+            cgroup: sanitize(cgroup.stdout.trim()),
+            old_flags: lines(&flags.stdout),
+        })
+    }
+
+    /// Lists the kubeadm versions of the given minor releases that the host's repositories provide.
+    pub async fn list_available_versions(
+        &self,
+        node: &NodeRow,
+        minors: [u32; 2],
+    ) -> Result<Vec<Version>, Error> {
+        let task = self.fetch_software(node).await?.list_versions_task(minors);
+        let argv: Vec<&str> = task.argv.iter().map(String::as_str).collect();
+        Ok(HostSoftware::parse_versions(&self.run_in_c_locale(&self.target(node), &argv).await?.stdout))
+    }
+
+    /// Lists the images that the host's kubeadm uses for a Kubernetes version. Returns an empty list if kubeadm is from
+    /// another minor release.
+    pub async fn list_kubeadm_images(&self, node: &NodeRow, version: Version) -> Result<Vec<Image>, Error> {
+        let target = self.target(node);
+        let kubeadm_version = self.run_in_c_locale(&target, &["kubeadm", "version", "-o", "short"]).await?;
+        if Version::parse_lenient(&kubeadm_version.stdout)
+            .is_none_or(|kubeadm_version| kubeadm_version.minor != version.minor)
+        {
+            return Ok(Vec::new());
+        }
+        let version = version.to_string();
+        let list = self
+            .run_in_c_locale(
+                &target,
+                &["kubeadm", "config", "images", "list", "--kubernetes-version", &version],
+            )
+            .await?;
+        Ok(Image::parse_list(&clean_lines(&list.stdout)))
+    }
+
+    async fn require_root(&self, target: &HostTarget) -> Result<(), Error> {
+        let argv = self.as_root(target, &["true"]).await?;
+        let output: CommandOutput = self.run_in_c_locale(target, &argv).await?;
+        if output.status == Some(0) {
+            return Ok(());
+        }
+        Err(Error::new(
+            FailureKind::Forbidden,
+            "act as root on",
+            target.label(),
+            sanitize(&output.failure_reason()),
+        )
+        .hint("an upgrade runs packages and kubeadm as root: allow it in sudoers (NOPASSWD: ALL)"))
+    }
+}
+
+fn clean_lines(text: &str) -> String {
+    text.lines().map(sanitize).collect::<Vec<_>>().join("\n")
+}
+
+/// Parses the value of `containerRuntimeEndpoint: "unix:///run/x.sock"` or
+/// `container-runtime-endpoint=unix:///run/x.sock`.
+fn parse_runtime_endpoint(line: &str) -> Option<String> {
+    let (_, value) = line.split_once(['=', ':'])?;
+    let value = sanitize(value.trim().trim_matches('"'));
+    (!value.is_empty()).then_some(value)
+}
+
+/// Parses a Kubernetes repository from a line of `grep` output, such as `/etc/apt/sources.list.d/kubernetes.list:deb
+/// https://pkgs.k8s.io/core:/stable:/v1.35/deb/ /`.
+fn parse_repository(line: &str) -> Option<RepositoryFile> {
+    let (file, text) = line.split_once(':')?;
+    if text.trim_start().starts_with('#') || text.contains("cri-o") {
+        return None;
+    }
+    let minor = text.split("/v1.").skip(1).find_map(|rest| {
+        let (minor, after) = rest.split_once('/')?;
+        (after.starts_with("deb") || after.starts_with("rpm")).then(|| minor.parse().ok())?
+    })?;
+    Some(RepositoryFile { file: file.to_owned(), minor })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_minor_version_from_any_mirror() {
+        let minor = |line: &str| parse_repository(line).map(|source| source.minor);
+        let deb = "/etc/apt/sources.list.d/k.list:deb [signed-by=/k.gpg] https://pkgs.k8s.io/core:/stable:/v1.35/deb/ /";
+        assert_eq!(minor(deb), Some(35));
+        assert_eq!(minor("/etc/yum.repos.d/k.repo:baseurl=http://mirror.lab/k8s/v1.36/rpm/"), Some(36));
+        assert_eq!(minor("/etc/apt/sources.list:# deb https://pkgs.k8s.io/core:/stable:/v1.31/deb/ /"), None);
+        assert_eq!(minor("/etc/apt/sources.list:deb http://deb.debian.org/debian trixie main"), None);
+        let runtime = "/etc/apt/sources.list.d/cri-o.list:deb https://download.opensuse.org/repositories/isv:/cri-o:/stable:/v1.33/deb/ /";
+        assert_eq!(minor(runtime), None);
+    }
+
+    #[test]
+    fn parses_runtime_endpoint() {
+        let socket = Some("unix:///run/containerd/containerd.sock".to_owned());
+        for line in [
+            "containerRuntimeEndpoint: \"unix:///run/containerd/containerd.sock\"",
+            "container-runtime-endpoint=unix:///run/containerd/containerd.sock\"",
+        ] {
+            assert_eq!(parse_runtime_endpoint(line), socket, "{line}");
+        }
+        assert_eq!(parse_runtime_endpoint("containerRuntimeEndpoint: \"\""), None);
+    }
+}

@@ -1,0 +1,123 @@
+//! Checks RBAC permissions up front, so that a run does not fail midway on a missing one.
+
+use super::Cluster;
+use super::request::ApiRequest;
+use super::shapes::KubeObject;
+use crate::error::Error;
+use pitstop_domain::access::{AccessReview, Permission};
+use pitstop_domain::text::sanitize;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::json;
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct AccessStatus {
+    allowed: bool,
+    reason: String,
+    evaluation_error: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct SubjectReviewStatus {
+    user_info: UserInfo,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct UserInfo {
+    username: String,
+    groups: Vec<String>,
+}
+
+/// The superuser group, which bypasses RBAC.
+const SUPERUSER_GROUP: &str = "system:masters";
+
+impl Cluster {
+    /// Returns the authenticated user name from a SelfSubjectReview, with a warning appended if the user is in
+    /// `system:masters`.
+    pub async fn whoami(&self) -> Result<String, Error> {
+        let body = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
+        let url = "/apis/authentication.k8s.io/v1/selfsubjectreviews".to_owned();
+        let review: KubeObject<IgnoredAny, SubjectReviewStatus> =
+            self.inner.fetch(&ApiRequest::review("ask who we are", url, &body)).await?;
+        let UserInfo { username, groups } = review.status.user_info;
+        let warning = if groups.iter().any(|group| group == SUPERUSER_GROUP) {
+            format!("; in group {SUPERUSER_GROUP}, whose rights no role limits: better a user of your own")
+        } else {
+            String::new()
+        };
+        Ok(format!("{}{warning}", sanitize(&username)))
+    }
+
+    /// Checks one permission with a SelfSubjectAccessReview. Returns `None` if it is allowed, or a description of the
+    /// missing rule.
+    ///
+    /// An empty group means the core group.
+    pub async fn review_permission(&self, permission: &Permission) -> Result<Option<String>, Error> {
+        let namespace = if permission.in_namespace { self.maintenance_namespace() } else { "" };
+        // A role may be restricted to the maintenance lease by name, except for `create`.
+        let name = if permission.is_for_lease() && permission.verb != "create" {
+            super::lease::LEASE_NAME
+        } else {
+            ""
+        };
+        let Permission { verb, group, resource, subresource, .. } = permission;
+        self.submit_access_review([verb, group, resource, subresource, namespace, name]).await
+    }
+
+    /// Checks several permissions concurrently and pairs each with its denial reason, if any.
+    pub async fn review_permissions(&self, permissions: Vec<Permission>) -> Result<Vec<AccessReview>, Error> {
+        let reviews = permissions.into_iter().map(|permission| async move {
+            let denial = self.review_permission(&permission).await?;
+            Ok((permission, denial))
+        });
+        futures::future::join_all(reviews).await.into_iter().collect()
+    }
+
+    /// Checks whether the user may perform `verb` on a resource. Returns `None` if it is allowed, or a description of
+    /// the missing rule.
+    ///
+    /// An empty `group` means the core group. An empty `subresource` or `namespace` means none.
+    pub async fn review_access(
+        &self,
+        verb: &str,
+        group: &str,
+        resource: &str,
+        subresource: &str,
+        namespace: &str,
+    ) -> Result<Option<String>, Error> {
+        self.submit_access_review([verb, group, resource, subresource, namespace, ""]).await
+    }
+
+    async fn submit_access_review(&self, attributes: [&str; 6]) -> Result<Option<String>, Error> {
+        let [verb, group, resource, subresource, namespace, name] = attributes;
+        let body = json!({
+            "apiVersion": "authorization.k8s.io/v1",
+            "kind": "SelfSubjectAccessReview",
+            "spec": {"resourceAttributes": {
+                "verb": verb, "group": group, "resource": resource, "subresource": subresource, "namespace": namespace,
+                "name": name,
+            }},
+        });
+        let url = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews".to_owned();
+        let review: KubeObject<IgnoredAny, AccessStatus> =
+            self.inner.fetch(&ApiRequest::review("ask for permission", url, &body)).await?;
+        if review.status.allowed {
+            return Ok(None);
+        }
+        let group_suffix = if group.is_empty() { String::new() } else { format!(".{group}") };
+        let subresource_suffix =
+            if subresource.is_empty() { String::new() } else { format!("/{subresource}") };
+        let scope = if namespace.is_empty() { String::new() } else { format!(" in namespace {namespace}") };
+        let mut message = format!("may not {verb} {resource}{subresource_suffix}{group_suffix}{scope}");
+        for reason in [review.status.reason, review.status.evaluation_error] {
+            if !reason.is_empty() {
+                message.push_str(": ");
+                message.push_str(&sanitize(&reason));
+            }
+        }
+        Ok(Some(message))
+    }
+}

@@ -1,0 +1,320 @@
+//! Classifies failed API requests by status code, reason and error source, and adds messages and hints.
+
+use super::denial::Denial;
+use super::refusal;
+use super::request::ApiRequest;
+use super::transport::retry_delay;
+use crate::error::{Error, error_chain, root_cause};
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::text::sanitize;
+use serde::Deserialize;
+use std::error::Error as StdError;
+use std::time::Duration;
+
+/// The `Status` object in an API error response.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct ApiStatus {
+    pub message: String,
+    pub reason: String,
+    pub code: u16,
+    pub details: Option<StatusDetails>,
+}
+
+/// The `details` of a `Status`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct StatusDetails {
+    pub name: String,
+    pub kind: String,
+    pub causes: Option<Vec<StatusCause>>,
+    pub retry_after_seconds: u64,
+}
+
+/// An entry in `details.causes`. The API serializes its type as `reason`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct StatusCause {
+    pub reason: String,
+    pub message: String,
+}
+
+impl ApiStatus {
+    /// Parses an error response. A body that is not a `Status`, such as a proxy's error page or a load-shedding
+    /// message, is truncated and used as the message.
+    pub(super) fn from_body(body: &[u8]) -> Self {
+        let parsed: Option<Self> = serde_json::from_slice(body).ok();
+        parsed.filter(|status| status.code != 0 || !status.message.is_empty()).unwrap_or_else(|| {
+            let text: String = String::from_utf8_lossy(body).chars().take(300).collect();
+            Self { message: text.trim().to_owned(), ..Self::default() }
+        })
+    }
+
+    pub(super) fn causes(&self) -> &[StatusCause] {
+        self.details.as_ref().and_then(|details| details.causes.as_deref()).unwrap_or_default()
+    }
+}
+
+/// Returns whether a 403 came from the authorizer (`User "ann" cannot list resource "nodes"`) rather than from
+/// admission.
+pub(super) fn is_rbac_denial(body: &[u8]) -> bool {
+    let status = ApiStatus::from_body(body);
+    status.message.contains("User \"") && status.message.contains("\" cannot ")
+}
+
+/// The client's identity, used in authentication and authorization errors.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ClientIdentity {
+    /// The name of the kubeconfig user, or empty if there is none.
+    pub user: String,
+    pub context: String,
+    /// The kind of credentials, such as `token` or `client certificate`.
+    pub credentials: &'static str,
+    /// The user impersonated with `--as`.
+    pub impersonating: Option<String>,
+}
+
+/// Converts an HTTP error response into an `Error`. For an eviction or deletion, also classifies the refusal.
+pub(super) fn from_response(
+    request: &ApiRequest,
+    code: u16,
+    retry_after: Option<Duration>,
+    body: &[u8],
+    identity: &ClientIdentity,
+) -> Error {
+    let status = ApiStatus { code, ..ApiStatus::from_body(body) };
+    let error = from_status(request, &status, retry_after, identity);
+    match &request.eviction {
+        Some(pod) => refusal::annotate_error(pod, request.removal_permission(), &status, error),
+        None => error,
+    }
+}
+
+/// Converts a failure `Status` into an `Error` with a hint.
+pub(super) fn from_status(
+    request: &ApiRequest,
+    status: &ApiStatus,
+    retry_after: Option<Duration>,
+    identity: &ClientIdentity,
+) -> Error {
+    let status_delay = status.details.as_ref().and_then(|details| retry_delay(details.retry_after_seconds));
+    let code = status.code;
+    let mut error = Error::new(
+        failure_kind(status, request.is_write()),
+        request.op,
+        &request.target,
+        status_message(code, status),
+    )
+    .with_code(code);
+    error.retry_after = retry_after.or(status_delay);
+    for cause in status.causes() {
+        if !cause.message.is_empty() && !status.message.contains(&cause.message) {
+            error = error.because(&cause.message);
+        }
+    }
+    match Denial::parse(&status.message) {
+        Some(Denial::WebhookUnavailable { .. }) => {
+            return Error { kind: FailureKind::Unreachable, ..error }.hint(refusal::WEBHOOK_UNAVAILABLE_HINT);
+        }
+        // A 409 or 429 keeps its kind, because eviction callers classify it by its cause.
+        Some(_) if !matches!(code, 409 | 429) => {
+            return Error { kind: FailureKind::Refused, ..error }.hint(refusal::ADMISSION_DENIED_HINT);
+        }
+        _ => {}
+    }
+    match error.kind {
+        FailureKind::Unauthorized => describe_unauthorized(error, identity),
+        FailureKind::Forbidden => {
+            let rule = request.rbac_rule().map_or_else(String::new, |rule| format!(": {rule}"));
+            match &identity.impersonating {
+                Some(name) => error
+                    .hint(format!("pitstop acts as {name} (--as); a role of that user must allow it{rule}")),
+                None if status.message.contains("\"system:anonymous\"") => {
+                    error.hint(anonymous_hint(identity))
+                }
+                None => error.hint(format!("a role bound to this user must allow it{rule}")),
+            }
+        }
+        _ => error,
+    }
+}
+
+fn anonymous_hint(identity: &ClientIdentity) -> String {
+    format!("context {} names no user, so no credentials were sent: add one to it", identity.context)
+}
+
+fn describe_unauthorized(error: Error, identity: &ClientIdentity) -> Error {
+    if identity.user.is_empty() && identity.credentials.is_empty() {
+        return error.hint(anonymous_hint(identity));
+    }
+    let credentials = if identity.credentials.is_empty() { "credentials" } else { identity.credentials };
+    let user =
+        if identity.user.is_empty() { String::new() } else { format!(" of user \"{}\"", identity.user) };
+    let mut error = error;
+    error.message = format!("the server refused the {credentials}{user} (401)");
+    error.hint(format!("log in again for context {}, then retry", identity.context))
+}
+
+fn status_message(code: u16, status: &ApiStatus) -> String {
+    if status.message.is_empty() { format!("the server answered {code}") } else { status.message.clone() }
+}
+
+/// Message fragments that the API server relays from an etcd that has no leader, has lost quorum or is shutting down.
+/// These errors have no reason or cause.
+const ETCD_UNAVAILABLE_MESSAGES: [&str; 3] = ["etcdserver: ", "code = Unavailable", "transport is closing"];
+
+fn failure_kind(status: &ApiStatus, is_write: bool) -> FailureKind {
+    match (status.code, status.reason.as_str()) {
+        // A 500 on a read comes from the server itself, whereas on a write it may be a webhook's denial.
+        (500, _)
+            if !is_write
+                || ETCD_UNAVAILABLE_MESSAGES.iter().any(|fragment| status.message.contains(fragment)) =>
+        {
+            FailureKind::Timeout
+        }
+        (410, _) | (_, "Expired") => FailureKind::Gone,
+        (401, _) => FailureKind::Unauthorized,
+        (403, _) => FailureKind::Forbidden,
+        (404, _) => FailureKind::NotFound,
+        (409, _) => FailureKind::Conflict,
+        (429, _) => FailureKind::Throttled,
+        (408 | 504, _) | (_, "Timeout" | "ServerTimeout") => FailureKind::Timeout,
+        // A proxy in front of a dead server returns 502 or 503.
+        (502 | 503, _) => FailureKind::Unreachable,
+        (400..=499, _) => FailureKind::Refused,
+        _ => FailureKind::Unexpected,
+    }
+}
+
+/// Converts an error that occurred before any response. The flag is `true` if no connection was established, so another
+/// endpoint may be tried.
+pub(super) fn from_transport(request: &ApiRequest, server: &str, error: &::kube::Error) -> (Error, bool) {
+    if let Some(auth) = find_source::<::kube::client::AuthError>(error) {
+        return (from_auth(request.op, auth), false);
+    }
+    if let Some(tls) = find_source::<rustls::Error>(error) {
+        return (from_tls(request, server, tls), false);
+    }
+    let is_connect = find_source::<hyper_util::client::legacy::Error>(error)
+        .is_some_and(hyper_util::client::legacy::Error::is_connect);
+    let error_kind = find_source::<std::io::Error>(error).map(std::io::Error::kind);
+    let new_error = |kind, message: String| Error::new(kind, request.op, &request.target, message);
+    if is_connect {
+        let (kind, reason) = match error_kind {
+            Some(std::io::ErrorKind::ConnectionRefused) => (FailureKind::Unreachable, "refuses connections"),
+            Some(std::io::ErrorKind::TimedOut) => (FailureKind::Unreachable, "does not answer"),
+            _ => (FailureKind::Unreachable, "cannot be reached"),
+        };
+        let failure = new_error(kind, format!("{server} {reason}"))
+            .because(root_cause(error).to_string())
+            .hint(format!(
+                "{} shows the address; when it is right, look at the API server's host",
+                crate::cmd!("kubectl config view")
+            ));
+        return (failure, true);
+    }
+    let failure = new_error(FailureKind::Unreachable, format!("the connection to {server} was lost"));
+    (Error { is_connection_lost: true, ..failure.because(root_cause(error).to_string()) }, false)
+}
+
+/// Like `from_transport`, but attributes a connection failure to the proxy in front of the server.
+pub(super) fn from_proxy_transport(
+    request: &ApiRequest,
+    server: &str,
+    proxy: &str,
+    error: &::kube::Error,
+) -> (Error, bool) {
+    let (failure, is_unconnected) = from_transport(request, server, error);
+    if !is_unconnected {
+        return (failure, false);
+    }
+    let message = format!("the proxy {proxy} gives no connection to {server}");
+    let proxy_error = failure
+        .causes
+        .iter()
+        .fold(Error::new(failure.kind, request.op, &request.target, message), Error::because);
+    let hint = "is it the right one? It is named by proxy-url in the kubeconfig, or by HTTPS_PROXY; NO_PROXY excepts servers";
+    (proxy_error.hint(hint), true)
+}
+
+/// Converts a failure to obtain credentials. A plugin's stdout is omitted because it may contain a token.
+pub(super) fn from_auth(op: &'static str, error: &::kube::client::AuthError) -> Error {
+    use ::kube::client::AuthError;
+    let failure = |message: String| Error::new(FailureKind::Unauthorized, op, "", message);
+    match error {
+        AuthError::AuthExecRun { out, .. } => {
+            let stderr = sanitize(String::from_utf8_lossy(&out.stderr).trim());
+            let failure = failure(format!("the credential plugin failed ({})", out.status));
+            let failure = if stderr.is_empty() { failure } else { failure.because(stderr) };
+            failure.hint("pitstop runs it without a terminal: log in with kubectl first, then retry")
+        }
+        AuthError::ReadTokenFile(cause, path) => {
+            failure(format!("the token file {} cannot be read", path.display())).because(cause.to_string())
+        }
+        other => failure("the credentials could not be obtained".into()).because(other.to_string()),
+    }
+}
+
+fn from_tls(request: &ApiRequest, server: &str, error: &rustls::Error) -> Error {
+    use rustls::CertificateError as Bad;
+    let failure = |kind, message: String| {
+        Error::new(kind, request.op, &request.target, message).because(error.to_string())
+    };
+    match error {
+        rustls::Error::InvalidCertificate(problem) => {
+            let (reason, hint) = match problem {
+                Bad::Expired | Bad::ExpiredContext { .. } => {
+                    ("has expired", "renew it on that control-plane node")
+                }
+                Bad::NotValidYet | Bad::NotValidYetContext { .. } => {
+                    ("is not valid yet", "compare the clocks")
+                }
+                Bad::NotValidForName | Bad::NotValidForNameContext { .. } => (
+                    "is for another name",
+                    "set tls-server-name in the kubeconfig's cluster to a name that it holds",
+                ),
+                Bad::UnknownIssuer => (
+                    "is not signed by the authority of the kubeconfig",
+                    "set certificate-authority in the kubeconfig's cluster to the authority of this API server",
+                ),
+                _ => ("is not accepted", "correct server in the kubeconfig's cluster, or renew the certificate there: kubeadm certs renew apiserver"),
+            };
+            failure(FailureKind::Identity, format!("the certificate of {server} {reason}")).hint(hint)
+        }
+        rustls::Error::AlertReceived(_) => {
+            failure(FailureKind::Unauthorized, format!("{server} refused the TLS connection"))
+                .hint("renew the client certificate of the kubeconfig: kubeadm kubeconfig user, or log in again")
+        }
+        _ => failure(FailureKind::Identity, format!("TLS with {server} failed"))
+            .hint("correct server in the kubeconfig's cluster: it has to be an API server's HTTPS port, usually 6443"),
+    }
+}
+
+/// Finds an error of type `T` in the source chain. Also descends into `io::Error`, whose `source` skips the error it
+/// wraps.
+fn find_source<'a, T: StdError + 'static>(error: &'a (dyn StdError + 'static)) -> Option<&'a T> {
+    let mut next = Some(error);
+    for _ in 0..16 {
+        let current = next?;
+        if let Some(found) = current.downcast_ref::<T>() {
+            return Some(found);
+        }
+        next = match current.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
+            Some(inner) => Some(inner),
+            None => current.source(),
+        };
+    }
+    None
+}
+
+/// Joins the messages of the source chain, outermost first, skipping repeats.
+pub(super) fn format_chain(error: &(dyn StdError + 'static)) -> String {
+    let mut messages = vec![error.to_string()];
+    for source in error_chain(error).skip(1) {
+        let text = source.to_string();
+        if !messages.iter().any(|message| message.contains(&text)) {
+            messages.push(text);
+        }
+    }
+    messages.join(": ")
+}

@@ -1,0 +1,250 @@
+//! Builds an API client from kubeconfig files, resolving the context, cluster, user, proxy and credentials as kubectl
+//! does.
+
+mod document;
+mod files;
+mod identity;
+mod oidc;
+mod overrides;
+mod plugin;
+mod target;
+
+pub use files::{KubeconfigNames, kubeconfig_names};
+pub use overrides::KubeconfigOverrides;
+pub use plugin::capture_plugin_output;
+pub use target::command_target;
+
+use super::api_error::{self, ClientIdentity};
+use super::endpoints::Route;
+use super::{Cluster, KubeOptions};
+use crate::error::{Error, root_cause};
+use crate::proxy;
+use ::kube::config::{AuthInfo, Config, Kubeconfig};
+use ::kube::{Client, client::ClientBuilder};
+use files::KubeconfigSource;
+use pitstop_domain::failure::FailureKind;
+use secrecy::ExposeSecret as _;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const OP: &str = "read the kubeconfig";
+
+impl Cluster {
+    /// Loads the kubeconfig and creates a client. Does not contact the API server, although obtaining credentials may
+    /// use the network.
+    pub async fn connect(options: &KubeOptions) -> Result<Self, Error> {
+        // The crypto provider is process-wide. If one is already installed, it is this one.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let (config, user_name) = load_config(options)?;
+        let target = command_target(options);
+        let authenticated = build_client(config.clone(), None).await?;
+        let origin = CredentialOrigin::new(options, &user_name, &config);
+
+        Ok(Self {
+            target,
+            ..Self::from_route(Route::primary(config, authenticated, origin), user_name, options)
+        })
+    }
+}
+
+fn load_config(options: &KubeOptions) -> Result<(Config, ClientIdentity), Error> {
+    match files::find(options)? {
+        KubeconfigSource::Files { config, source } => resolve_config(&config, &source, options),
+        KubeconfigSource::InCluster => load_in_cluster(options),
+    }
+}
+
+/// The kubeconfig that credentials were loaded from, where a new login may store newer ones.
+pub(super) struct CredentialOrigin {
+    options: KubeOptions,
+    server: http::Uri,
+}
+
+impl CredentialOrigin {
+    fn new(options: &KubeOptions, user_name: &ClientIdentity, config: &Config) -> Self {
+        // Pin the context, because the current one may later point to another cluster.
+        let context =
+            options.cluster.is_none().then(|| user_name.context.clone()).or(options.context.clone());
+        let options = KubeOptions { context, ..options.clone() };
+        Self { options, server: config.cluster_url.clone() }
+    }
+
+    /// Reloads the user from the kubeconfig. Returns `None` if it cannot be read or now points to another server.
+    pub(super) fn reload_user(&self) -> Option<AuthInfo> {
+        let (config, _) = load_config(&self.options).ok()?;
+        (config.cluster_url == self.server).then_some(config.auth_info)
+    }
+}
+
+/// Creates a client with the same credentials and its own connection pool.
+pub(super) type ClientFactory = Arc<dyn Fn() -> Result<Client, ::kube::Error> + Send + Sync>;
+
+/// A client together with the lifetime of its credentials.
+#[derive(Clone)]
+pub(super) struct AuthenticatedClient {
+    pub client: Client,
+    pub factory: ClientFactory,
+    /// When the credentials expire. If `None`, they are used until the server rejects them.
+    pub expires_at: Option<jiff::Timestamp>,
+    pub created_at: Instant,
+}
+
+/// Builds a client that does not retry on its own. Only a credential plugin may read from the terminal.
+///
+/// `rejected_since` is when the credentials that the server rejected were first used, if any. Older cached credentials
+/// are not reused.
+pub(super) async fn build_client(
+    mut config: Config,
+    rejected_since: Option<Instant>,
+) -> Result<AuthenticatedClient, Error> {
+    // By default kube retries any request on 429, 503 and 504, including evictions.
+    config.default_retry = false;
+    config.connect_timeout = Some(CONNECT_TIMEOUT);
+    config.read_timeout = None;
+    let local_error = |message| Error::new(FailureKind::Local, "connect", "", message);
+    prefer_token_file(&mut config.auth_info);
+    let mut expires_at = None;
+    if let Some(credential) = plugin::obtain_credential(&config.auth_info, rejected_since).await? {
+        expires_at = credential.expires_at;
+        credential.apply(&mut config.auth_info);
+    }
+    if let Some(token) = &config.auth_info.token {
+        let text = token.expose_secret().trim().to_owned();
+        if http::HeaderValue::from_str(&text).is_err() {
+            return Err(local_error("the token has a character that is not allowed")
+                .hint("copy it again, as one line"));
+        }
+        config.auth_info.token = Some(text.into());
+    }
+    // Building a client blocks: it reads files, and a legacy auth provider runs a program.
+    let factory: ClientFactory = Arc::new(move || Ok(ClientBuilder::try_from(config.clone())?.build()));
+    let connect = factory.clone();
+    let build = tokio::task::spawn_blocking(move || connect());
+    match build.await {
+        Ok(Ok(client)) => Ok(AuthenticatedClient { client, factory, expires_at, created_at: Instant::now() }),
+        Ok(Err(::kube::Error::Auth(error))) => Err(api_error::from_auth("connect", &error)),
+        Ok(Err(error)) => {
+            Err(local_error("the kubeconfig cannot be used").because(root_cause(&error).to_string()))
+        }
+        Err(_) => Err(local_error("making a client failed")),
+    }
+}
+
+/// Prefers `tokenFile` over an inline token, which may be stale.
+///
+/// A token with surrounding whitespace, such as a trailing newline, is trimmed and inlined. kubectl accepts such a
+/// file, but a header cannot contain it.
+fn prefer_token_file(user: &mut AuthInfo) {
+    let text =
+        user.token_file.as_ref().and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
+    let token = text.trim();
+    if !token.is_empty() {
+        user.token = (token != text).then(|| token.to_owned().into());
+    }
+}
+
+fn load_in_cluster(options: &KubeOptions) -> Result<(Config, ClientIdentity), Error> {
+    let mut config = Config::incluster().map_err(|error| {
+        Error::new(FailureKind::Local, OP, "", "the pod's service account cannot be used")
+            .because(error.to_string())
+    })?;
+    apply_impersonation(&mut config.auth_info, options);
+    let user_name = ClientIdentity {
+        user: "service account".into(),
+        context: "in-cluster".into(),
+        credentials: "token",
+        impersonating: options.as_user.clone(),
+    };
+    Ok((config, user_name))
+}
+
+fn resolve_config(
+    kubeconfig: &Kubeconfig,
+    source: &str,
+    options: &KubeOptions,
+) -> Result<(Config, ClientIdentity), Error> {
+    let invalid = |message: String| Error::new(FailureKind::Local, OP, source, message);
+    let mut selection =
+        files::select_context(kubeconfig, options).map_err(|(message, hint)| invalid(message).hint(hint))?;
+    options.overrides.apply(&mut selection);
+    let server = selection.cluster.server.clone().unwrap_or_default();
+    if server.is_empty() {
+        return Err(invalid(format!("cluster \"{}\" names no server", selection.cluster_name)));
+    }
+    let is_plain = selection.cluster.certificate_authority.is_none()
+        && selection.cluster.certificate_authority_data.is_none()
+        && !selection.cluster.insecure_skip_tls_verify.unwrap_or(false);
+    let url = match (server.contains("://"), is_plain) {
+        (true, _) => server.clone(),
+        (false, true) => format!("http://{server}"),
+        (false, false) => format!("https://{server}"),
+    };
+    let uri: http::Uri = url
+        .parse()
+        .ok()
+        .filter(|uri: &http::Uri| uri.host().is_some() && matches!(uri.scheme_str(), Some("http" | "https")))
+        .ok_or_else(|| {
+            invalid(format!("\"{server}\" of cluster \"{}\" is not a server's URL", selection.cluster_name))
+        })?;
+    let mut config = Config::new(uri);
+    config.default_namespace = selection.namespace.unwrap_or_else(|| "default".into());
+    config.accept_invalid_certs = selection.cluster.insecure_skip_tls_verify.unwrap_or(false);
+    config.tls_server_name = selection.cluster.tls_server_name.clone().filter(|name| !name.is_empty());
+    config.root_cert = identity::load_ca_certificates(&selection.cluster)
+        .map_err(|reason| invalid(format!("cluster \"{}\": {reason}", selection.cluster_name)))?;
+    let configured = selection.cluster.proxy_url.clone().filter(|proxy| !proxy.is_empty());
+    if let Some(proxy) = configured.or_else(|| proxy::ProxyEnv::from_env().proxy_for(&config.cluster_url)) {
+        let uri = proxy::normalize_proxy_url(&proxy)
+            .parse()
+            .map_err(|_| invalid("the proxy's URL cannot be read".into()))?;
+        config.proxy_url = Some(uri);
+    }
+    let mut user = selection.user;
+    identity::inline_client_certificate(&mut user)
+        .map_err(|reason| invalid(format!("user \"{}\": {reason}", selection.user_name)))?;
+    if let Some(exec) = user.exec.as_mut().filter(|exec| exec.provide_cluster_info) {
+        exec.cluster =
+            Some((&selection.cluster).try_into().map_err(|error: ::kube::config::KubeconfigError| {
+                invalid("the cluster cannot be described to the credential plugin".into())
+                    .because(error.to_string())
+            })?);
+    }
+    apply_impersonation(&mut user, options);
+    let user_name = ClientIdentity {
+        user: selection.user_name,
+        context: selection.context_name,
+        credentials: describe_credentials(&user),
+        impersonating: user.impersonate.clone(),
+    };
+    config.auth_info = user;
+    Ok((config, user_name))
+}
+
+fn apply_impersonation(user: &mut AuthInfo, options: &KubeOptions) {
+    if let Some(name) = &options.as_user {
+        user.impersonate = Some(name.clone());
+    }
+    if !options.as_groups.is_empty() {
+        user.impersonate_groups = Some(options.as_groups.clone());
+    }
+}
+
+fn describe_credentials(user: &AuthInfo) -> &'static str {
+    match user {
+        _ if user.exec.is_some() => "credential plugin's token",
+        _ if user.auth_provider.is_some() => "identity provider's token",
+        _ if user.token.is_some() || user.token_file.is_some() => "token",
+        _ if user.client_certificate.is_some() || user.client_certificate_data.is_some() => {
+            "client certificate"
+        }
+        _ if user.username.is_some() => "password",
+        _ => "",
+    }
+}
+
+#[cfg(test)]
+mod renewal_tests;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,364 @@
+//! Runs the kubeconfig's exec credential plugins, which print a token or a client certificate.
+//!
+//! Credentials from plugins and OIDC providers are cached for the whole process until they expire or a server rejects
+//! them. A plugin's messages to the user, such as a device code, are shown immediately: on stderr, or in the log while
+//! the console is open.
+
+use super::oidc;
+use crate::error::Error;
+use crate::process;
+use ::kube::config::{AuthInfo, ExecConfig, ExecInteractiveMode};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::secret::redact;
+use pitstop_domain::text::sanitize;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::{ChildStderr, Command};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+/// The timeout for a plugin that prints no messages while the console is open.
+const SILENT_TIMEOUT: Duration = Duration::from_mins(1);
+/// The extra time for a plugin that printed a message and may be waiting for a browser login. Device codes are valid
+/// for 15 minutes.
+const INTERACTIVE_TIMEOUT: Duration = Duration::from_mins(14);
+/// Credentials that expire within this margin are not used.
+pub(super) const EXPIRY_MARGIN: jiff::SignedDuration = jiff::SignedDuration::from_secs(10);
+/// The operation name in login errors.
+pub(super) const OP: &str = "log in";
+
+/// A token or client certificate from a plugin or OIDC provider.
+#[derive(Clone)]
+pub(super) struct Credential {
+    pub user: AuthInfo,
+    /// When the credential expires. If `None`, it is used until the server rejects it.
+    pub expires_at: Option<jiff::Timestamp>,
+    /// The latest OIDC refresh token.
+    pub refresh_token: Option<String>,
+    pub created_at: Instant,
+}
+
+impl Credential {
+    /// Creates a bearer token credential.
+    pub fn from_token(token: String, expires_at: Option<jiff::Timestamp>) -> Self {
+        let user = AuthInfo { token: Some(token.into()), ..AuthInfo::default() };
+        Self { user, expires_at, refresh_token: None, created_at: Instant::now() }
+    }
+
+    /// Replaces the user's plugin or auth provider with this credential.
+    pub fn apply(self, user: &mut AuthInfo) {
+        (user.exec, user.auth_provider) = (None, None);
+        user.token = self.user.token;
+        if self.user.client_certificate_data.is_some() {
+            user.client_certificate_data = self.user.client_certificate_data;
+            user.client_key_data = self.user.client_key_data;
+        }
+    }
+}
+
+type CredentialSlot = Arc<tokio::sync::Mutex<Option<Credential>>>;
+
+/// Cached credentials, keyed by the serialized plugin or provider configuration.
+static CACHE: Mutex<BTreeMap<String, CredentialSlot>> = Mutex::new(BTreeMap::new());
+static OUTPUT_SENDER: Mutex<Option<mpsc::Sender<String>>> = Mutex::new(None);
+
+/// Detaches credential plugins from the terminal, and returns a channel that receives their stderr lines.
+pub fn capture_plugin_output() -> mpsc::Receiver<String> {
+    let (tx, rx) = mpsc::channel(64);
+    *OUTPUT_SENDER.lock() = Some(tx);
+    rx
+}
+
+fn output_sender() -> Option<mpsc::Sender<String>> {
+    let sender = OUTPUT_SENDER.lock();
+    sender.clone().filter(|tx| !tx.is_closed())
+}
+
+/// Returns a cached or new credential from the user's plugin or OIDC provider.
+///
+/// Returns `None` if the user has neither, or has a static credential that takes precedence. `rejected_since` is when a
+/// rejected credential was first used, and cached credentials older than that are discarded.
+pub(super) async fn obtain_credential(
+    user: &AuthInfo,
+    rejected_since: Option<Instant>,
+) -> Result<Option<Credential>, Error> {
+    if let Some(provider) = &user.auth_provider
+        && provider.name == "gcp"
+        && !provider.config.contains_key("cmd-path")
+        && user.token.is_none()
+    {
+        let message =
+            "the kubeconfig has its old login (auth-provider gcp), which kubectl does not know any more";
+        return Err(Error::new(FailureKind::Unauthorized, OP, "at Google Cloud", message).hint(
+            "install gke-gcloud-auth-plugin, then: gcloud container clusters get-credentials CLUSTER",
+        ));
+    }
+    let provider = user.auth_provider.as_ref().filter(|provider| provider.name == "oidc");
+    let has_password = user.username.is_some() && user.password.is_some();
+    let exec = user.exec.as_ref().filter(|_| {
+        !(has_password || user.auth_provider.is_some() || user.token.is_some() || user.token_file.is_some())
+    });
+    let cache_key = match (provider, exec) {
+        (Some(provider), _) => format!("{:?}", provider.config.iter().collect::<BTreeMap<_, _>>()),
+        (None, Some(exec)) => serde_json::json!([exec, exec.cluster]).to_string(),
+        (None, None) => return Ok(None),
+    };
+    let slot = CACHE.lock().entry(cache_key).or_default().clone();
+    let mut slot = slot.lock().await;
+    let threshold = jiff::Timestamp::now() + EXPIRY_MARGIN;
+    let is_usable = |cached: &&Credential| {
+        cached.expires_at.is_none_or(|expires_at| expires_at > threshold)
+            && rejected_since.is_none_or(|rejected_since| cached.created_at > rejected_since)
+    };
+    if let Some(cached) = slot.as_ref().filter(is_usable) {
+        return Ok(Some(cached.clone()));
+    }
+    let refresh_token = slot.as_ref().and_then(|cached| cached.refresh_token.clone());
+    let credential = match (provider, exec) {
+        (Some(provider), _) => oidc::authenticate(provider, refresh_token, rejected_since.is_some()).await?,
+        (None, Some(exec)) => run_plugin(exec, output_sender()).await?,
+        (None, None) => return Ok(None),
+    };
+    *slot = Some(credential.clone());
+    Ok(Some(credential))
+}
+
+#[derive(Deserialize)]
+struct ExecCredential {
+    status: Option<ExecCredentialStatus>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ExecCredentialStatus {
+    expiration_timestamp: Option<String>,
+    token: Option<String>,
+    client_certificate_data: Option<String>,
+    client_key_data: Option<String>,
+}
+
+async fn run_plugin(exec: &ExecConfig, sender: Option<mpsc::Sender<String>>) -> Result<Credential, Error> {
+    let name = exec.command.as_deref().filter(|name| !name.is_empty()).ok_or_else(|| {
+        Error::new(FailureKind::Local, OP, "", "the kubeconfig's user has exec without a command")
+    })?;
+    let failure = |message: &str| Error::new(FailureKind::Unauthorized, OP, format!("with {name}"), message);
+    let mode = exec.interactive_mode.as_ref();
+    let is_interactive =
+        sender.is_none() && mode != Some(&ExecInteractiveMode::Never) && std::io::stdin().is_terminal();
+    if mode == Some(&ExecInteractiveMode::Always) && !is_interactive {
+        return Err(failure("this credential plugin asks questions, and nobody can answer them here")
+            .hint("log in with kubectl in a terminal first, then retry"));
+    }
+    let mut command = build_command(exec, name, is_interactive);
+    command.stderr(if sender.is_some() { Stdio::piped() } else { Stdio::inherit() });
+    let mut child = command.spawn().map_err(|error| spawn_error(failure, exec, &error))?;
+    let messages = Mutex::new(Vec::new());
+    let collected = || messages.lock().clone();
+    let output = match (child.stderr.take(), sender) {
+        (Some(stderr), Some(tx)) => {
+            let finished = async {
+                tokio::join!(child.wait_with_output(), forward_stderr(name, stderr, &tx, &messages)).0
+            };
+            let deadline = async {
+                tokio::time::sleep(SILENT_TIMEOUT).await;
+                if !collected().is_empty() {
+                    tokio::time::sleep(INTERACTIVE_TIMEOUT).await;
+                }
+            };
+            tokio::select! {
+                output = finished => output,
+                () = deadline => {
+                    let timed_out = collected().iter().fold(failure("the credential plugin does not end"), Error::because);
+                    return Err(timed_out.hint("log in with kubectl first, then retry"));
+                }
+            }
+        }
+        _ => child.wait_with_output().await,
+    };
+    let output = output.map_err(|error| failure("its output cannot be read").because(error.to_string()))?;
+    if !output.status.success() {
+        let failed = failure(&format!("the credential plugin failed ({})", output.status));
+        let failed = collected().iter().fold(failed, Error::because);
+        return Err(failed.hint("log in with kubectl first, then retry"));
+    }
+    parse_credential(&output.stdout).map_err(|reason| match extract_message(&output.stdout) {
+        None => failure(reason),
+        Some(collected) => failure("the credential plugin gave no credential").because(collected),
+    })
+}
+
+fn build_command(exec: &ExecConfig, name: &str, is_interactive: bool) -> Command {
+    let mut command = process::command(name);
+    command.args(exec.args.iter().flatten());
+    for pair in exec.env.iter().flatten() {
+        if let (Some(name), Some(value)) = (pair.get("name"), pair.get("value")) {
+            command.env(name, value);
+        }
+    }
+    let cluster = exec.cluster.as_ref().filter(|_| exec.provide_cluster_info);
+    let mut spec = serde_json::json!({ "interactive": is_interactive });
+    if let Some(cluster) = cluster {
+        spec["cluster"] = serde_json::json!(cluster);
+    }
+    let info = serde_json::json!({ "apiVersion": exec.api_version, "kind": "ExecCredential", "spec": spec });
+    command.env("KUBERNETES_EXEC_INFO", info.to_string());
+    command.stdin(if is_interactive { Stdio::inherit() } else { Stdio::null() });
+    command
+}
+
+fn spawn_error(failure: impl Fn(&str) -> Error, exec: &ExecConfig, error: &std::io::Error) -> Error {
+    let failed = match error.kind() {
+        std::io::ErrorKind::NotFound => {
+            failure("this credential plugin of the kubeconfig is not installed, or not on PATH")
+        }
+        _ => failure("this credential plugin of the kubeconfig cannot be started").because(error.to_string()),
+    };
+    match exec.install_hint.as_deref().map(sanitize).filter(|hint| !hint.trim().is_empty()) {
+        Some(hint) => failed.hint(hint.trim()),
+        None => failed.hint("install the command that the kubeconfig's user names under exec"),
+    }
+}
+
+/// Forwards the plugin's stderr to the console, and collects it for error messages.
+async fn forward_stderr(
+    name: &str,
+    stderr: ChildStderr,
+    tx: &mpsc::Sender<String>,
+    messages: &Mutex<Vec<String>>,
+) {
+    let mut lines = BufReader::new(stderr).lines();
+    while let Ok(Some(line)) = lines.next_line().await {
+        let line = sanitize(line.trim());
+        if line.is_empty() {
+            continue;
+        }
+        // The receiver is gone if the console is closing.
+        let _ = tx.send(format!("{name}: {line}")).await;
+        messages.lock().push(line);
+    }
+}
+
+/// Extracts a message such as `session expired, run ...` that a plugin printed instead of a credential. Output that is
+/// not prose may contain a token and is not returned.
+fn extract_message(output: &[u8]) -> Option<String> {
+    let text = String::from_utf8_lossy(output);
+    let line = text.lines().map(str::trim).find(|line| !line.is_empty())?;
+    let is_prose = line.split_whitespace().count() >= 3 && !line.contains(['{', '"', '=']);
+    is_prose.then(|| redact(&sanitize(line)).chars().take(200).collect())
+}
+
+fn parse_credential(output: &[u8]) -> Result<Credential, &'static str> {
+    let response: ExecCredential =
+        serde_saphyr::from_slice(output).map_err(|_| "the credential plugin's answer cannot be read")?;
+    let status = response.status.ok_or("the credential plugin's answer has no status")?;
+    let expires_at = match status.expiration_timestamp.as_deref().filter(|text| !text.is_empty()) {
+        Some(text) => Some(
+            text.parse().map_err(|_| "the credential plugin's answer ends at no time that can be read")?,
+        ),
+        None => None,
+    };
+    let mut user = AuthInfo {
+        token: status.token.filter(|token| !token.is_empty()).map(Into::into),
+        ..AuthInfo::default()
+    };
+    if let (Some(certificate), Some(key)) = (status.client_certificate_data, status.client_key_data) {
+        user.client_certificate_data = Some(STANDARD.encode(certificate));
+        user.client_key_data = Some(STANDARD.encode(key).into());
+    }
+    if user.token.is_none() && user.client_certificate_data.is_none() {
+        return Err("the credential plugin gave neither a token nor a client certificate with its key");
+    }
+    Ok(Credential { user, expires_at, refresh_token: None, created_at: Instant::now() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shell_plugin(script: &str) -> ExecConfig {
+        let text = serde_json::json!({
+            "apiVersion": "client.authentication.k8s.io/v1", "command": "sh", "args": ["-c", script],
+            "installHint": "Install corp-login from the wiki",
+        });
+        serde_json::from_value(text).expect("a plugin")
+    }
+
+    #[tokio::test]
+    async fn forwards_stderr_before_plugin_exits() {
+        let (tx, mut rx) = mpsc::channel(4);
+        let dir = tempfile::tempdir().expect("a directory");
+        let pipe = dir.path().join("go");
+        let script = format!(
+            "mkfifo {0}; echo 'enter ABCD-1234' >&2; read go < {0}; echo '{{\"status\":{{\"token\":\"t\"}}}}'",
+            pipe.display()
+        );
+        let login = tokio::spawn(async move { run_plugin(&shell_plugin(&script), Some(tx)).await });
+        assert_eq!(rx.recv().await.as_deref(), Some("sh: enter ABCD-1234"));
+        tokio::task::spawn_blocking(move || std::fs::write(pipe, "go\n"))
+            .await
+            .expect("a task")
+            .expect("told");
+        let credential = login.await.expect("a task").unwrap_or_else(|error| panic!("{error}"));
+        assert!(credential.user.token.is_some() && credential.expires_at.is_none());
+    }
+
+    #[tokio::test]
+    async fn errors_name_plugin_without_leaking_output() {
+        let (tx, _rx) = mpsc::channel(4);
+        let fails = async |exec: &ExecConfig| match run_plugin(exec, Some(tx.clone())).await {
+            Ok(_) => panic!("logged in"),
+            Err(error) => error.to_string(),
+        };
+        let message = fails(&shell_plugin("echo s3cret; echo expired >&2; exit 3")).await;
+        assert!(
+            message.contains("with sh") && message.contains("expired") && !message.contains("s3cret"),
+            "{message}"
+        );
+        let message = fails(&shell_plugin("echo s3cret")).await;
+        assert!(message.contains("cannot be read") && !message.contains("s3cret"), "{message}");
+        let message = fails(&shell_plugin("echo 'Session expired, run corp login --now'")).await;
+        assert!(message.contains("Session expired, run corp login --now"), "{message}");
+        let message = fails(&shell_plugin("echo '{}'")).await;
+        assert!(message.contains("no status"), "{message}");
+        let absent = ExecConfig { command: Some("no-such-login".to_owned()), ..shell_plugin("") };
+        let message = fails(&absent).await;
+        assert!(
+            message.contains("no-such-login") && message.contains("Install corp-login from the wiki"),
+            "{message}"
+        );
+    }
+
+    #[tokio::test]
+    async fn caches_credential_until_expired_or_rejected() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let count = dir.path().join("runs");
+        let counted = |expiry: &str| {
+            let response = format!("{{\"status\":{{\"token\":\"t\",\"expirationTimestamp\":\"{expiry}\"}}}}");
+            let exec = shell_plugin(&format!("echo run >> {}; echo '{response}'", count.display()));
+            AuthInfo { exec: Some(exec), ..AuthInfo::default() }
+        };
+        let runs = || std::fs::read_to_string(&count).map_or(0, |text| text.lines().count());
+        let exec = counted("2099-01-01T00:00:00Z");
+        let (first, second) = tokio::join!(obtain_credential(&exec, None), obtain_credential(&exec, None));
+        assert!(first.is_ok() && second.is_ok());
+        assert_eq!(runs(), 1);
+        let rejected_since = Instant::now();
+        for _ in 0..2 {
+            assert!(obtain_credential(&exec, Some(rejected_since)).await.is_ok());
+            assert_eq!(runs(), 2, "a newer one serves whoever was refused too");
+        }
+        let expired = counted("2001-01-01T00:00:00Z");
+        for expected in [3, 4] {
+            assert!(obtain_credential(&expired, None).await.is_ok());
+            assert_eq!(runs(), expected);
+        }
+    }
+}

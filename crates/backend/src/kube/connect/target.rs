@@ -1,0 +1,76 @@
+//! Derives the target of printed commands from the kubeconfig and the flags.
+
+use super::files::{self, KubeconfigSource};
+use crate::kube::KubeOptions;
+use pitstop_domain::command::CommandTarget;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Returns what a pasted command needs in order to reach the cluster that `options` select. Reads the kubeconfig.
+pub fn command_target(options: &KubeOptions) -> Arc<CommandTarget> {
+    let current_context = match files::find(options) {
+        Ok(KubeconfigSource::Files { config, .. }) => Some(config.current_context.unwrap_or_default()),
+        Ok(KubeconfigSource::InCluster) => None,
+        Err(_) => Some(String::new()),
+    };
+    let server = options.overrides.server.as_deref().map(without_credentials);
+    let overrides =
+        [("--cluster", options.cluster.clone()), ("--user", options.user.clone()), ("--server", server)];
+    let kubeconfig = options
+        .kubeconfig
+        .as_deref()
+        .map(absolute)
+        .filter(|path| Some(path) != default_kubeconfig().as_ref());
+    Arc::new(CommandTarget {
+        kubeconfig: kubeconfig.map(|path| path.display().to_string()),
+        context: options.context.clone().or_else(|| current_context.clone()).unwrap_or_default(),
+        current_context,
+        overrides: overrides
+            .into_iter()
+            .filter_map(|(flag, value)| Some((flag, value.filter(|value| !value.is_empty())?)))
+            .collect(),
+    })
+}
+
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
+
+/// The file that a command without `--kubeconfig` reads. A list in `$KUBECONFIG` equals no single path.
+fn default_kubeconfig() -> Option<PathBuf> {
+    let variable = std::env::var_os("KUBECONFIG").filter(|value| !value.is_empty()).map(PathBuf::from);
+    variable.or_else(|| Some(std::env::home_dir()?.join(".kube/config"))).as_deref().map(absolute)
+}
+
+fn without_credentials(url: &str) -> String {
+    match url.rsplit_once('@') {
+        Some((before, host)) => format!("{}{host}", before.find("://").map_or("", |at| &before[..at + 3])),
+        None => url.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_repeat_the_selection_without_secrets() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("config");
+        std::fs::write(&path, "current-context: blue\n").unwrap();
+        let mut options = KubeOptions {
+            kubeconfig: Some(path.clone()),
+            context: Some("blue".into()),
+            ..KubeOptions::default()
+        };
+        let file = format!("--kubeconfig {}", path.display());
+        assert_eq!(command_target(&options).flags(), file);
+        options.context = Some("green".into());
+        options.overrides.server = Some("https://ann:secret@lab.test:6443".into());
+        options.overrides.token = Some("secret".into());
+        assert_eq!(
+            command_target(&options).flags(),
+            format!("--context green --server https://lab.test:6443 {file}")
+        );
+    }
+}

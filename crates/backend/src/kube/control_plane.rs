@@ -1,0 +1,71 @@
+//! Reads the control-plane pods with their arguments, and ConfigMaps such as kubeadm's configuration.
+
+use super::Cluster;
+use super::request::{ApiRequest, path};
+use super::shapes::{ConfigMapWire, Items, PodObject};
+use crate::error::{Error, ignore_not_found};
+use pitstop_domain::etcd::discovery::ControlPod;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::text::sanitize;
+use std::collections::BTreeMap;
+
+/// The namespaces and label selectors of control-plane pods.
+const POD_SELECTORS: [(&str, &str); 3] = [
+    ("kube-system", "component in (etcd,kube-apiserver)"),
+    ("kube-system", "k8s-app in (etcd-manager-main,etcd-manager-events,kube-apiserver)"),
+    ("openshift-etcd", "app=etcd"),
+];
+
+impl From<PodObject> for ControlPod {
+    fn from(wire: PodObject) -> Self {
+        let env = wire.spec.containers.iter().flat_map(|item| &item.env);
+        // Keep only etcd's quota settings, because other variables may contain secrets.
+        let env = env.filter(|item| item.name.starts_with("ETCD_QUOTA"));
+        let env = env.map(|item| (sanitize(&item.name), sanitize(&item.value))).collect();
+        let args = wire.spec.containers.into_iter().flat_map(|item| [item.command, item.args].concat());
+        Self {
+            namespace: sanitize(&wire.metadata.namespace),
+            name: sanitize(&wire.metadata.name),
+            uid: sanitize(&wire.metadata.uid),
+            node: wire.spec.node_name.map(|name| NodeName(sanitize(&name).into())),
+            labels: wire
+                .metadata
+                .labels
+                .iter()
+                .map(|(key, value)| (sanitize(key), sanitize(value)))
+                .collect(),
+            args: args.map(|arg| sanitize(&arg)).collect(),
+            env,
+        }
+    }
+}
+
+impl Cluster {
+    /// Lists the etcd and kube-apiserver pods.
+    pub async fn list_control_plane_pods(&self) -> Result<Vec<ControlPod>, Error> {
+        let mut pods = Vec::new();
+        for (namespace, labels) in POD_SELECTORS {
+            let url = path(&["api", "v1", "namespaces", namespace, "pods"]);
+            let request =
+                ApiRequest::list("list the control plane's pods", url).query("labelSelector", labels);
+            let wire: Items<PodObject> = self.inner.fetch(&request).await?;
+            pods.extend(wire.items.into_iter().map(ControlPod::from));
+        }
+        Ok(pods)
+    }
+
+    /// Fetches the unsanitized data of a ConfigMap, or `None` if it does not exist.
+    pub async fn fetch_config_map(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<BTreeMap<String, String>>, Error> {
+        let url = path(&["api", "v1", "namespaces", namespace, "configmaps", name]);
+        let found = self.inner.fetch::<ConfigMapWire>(&ApiRequest::get("read config map", name, url)).await;
+        ignore_not_found(found.map(|wire| wire.data))
+    }
+}
+
+#[cfg(test)]
+#[path = "control_tests.rs"]
+mod tests;

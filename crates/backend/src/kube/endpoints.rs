@@ -1,0 +1,512 @@
+//! Tracks the routes to the API: the kubeconfig's server and the other API servers that the cluster lists.
+//!
+//! Failover happens when the preferred endpoint cannot be reached. Another endpoint's certificate must be signed by the
+//! same CA and be valid for the original server's name, or for `kubernetes` if the original is an IP address.
+
+use super::hedge::AttemptVia;
+use super::request::{ApiRequest, path};
+use super::shapes::{Items, Slice};
+use super::transport::timed;
+use super::{Cluster, connect};
+use crate::dial::joined;
+use crate::error::Error;
+use crate::store::part::hex;
+use ::kube::{Client, Config};
+use futures::future::join_all;
+use parking_lot::RwLock;
+use pitstop_domain::failure::FailureKind;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const REACHABILITY_TTL: Duration = Duration::from_secs(5);
+/// The minimum interval between reloads of rejected credentials.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
+const READYZ_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// An API server endpoint and its client.
+pub(super) struct Route {
+    address: String,
+    /// The configuration for building clients, or `None` if the client was supplied and cannot be rebuilt.
+    config: Option<Config>,
+    origin: Option<Arc<connect::CredentialOrigin>>,
+    slot: tokio::sync::Mutex<ClientSlot>,
+}
+
+#[derive(Default)]
+struct ClientSlot {
+    current: Option<connect::AuthenticatedClient>,
+    /// The number of times the client was rebuilt after its credentials were rejected.
+    generation: u64,
+    last_renewal: Option<Instant>,
+}
+
+impl From<connect::AuthenticatedClient> for ClientSlot {
+    fn from(authenticated: connect::AuthenticatedClient) -> Self {
+        Self { current: Some(authenticated), ..Self::default() }
+    }
+}
+
+impl Route {
+    /// Creates a route whose clients come from `connect` instead of a kubeconfig.
+    pub(super) fn from_factory(connect: Arc<dyn Fn() -> Client + Send + Sync>) -> Self {
+        let (client, created_at) = (connect(), Instant::now());
+        let factory: connect::ClientFactory = Arc::new(move || Ok(connect()));
+        let slot =
+            ClientSlot::from(connect::AuthenticatedClient { client, factory, expires_at: None, created_at })
+                .into();
+        Self { address: "the API server".into(), config: None, origin: None, slot }
+    }
+
+    /// Creates the route to the kubeconfig's server.
+    pub(super) fn primary(
+        config: Config,
+        authenticated: connect::AuthenticatedClient,
+        origin: connect::CredentialOrigin,
+    ) -> Self {
+        let address = host_port(&config.cluster_url);
+        let slot = ClientSlot::from(authenticated).into();
+        Self { address, config: Some(config), origin: Some(Arc::new(origin)), slot }
+    }
+
+    /// Returns the endpoint as `host:port`.
+    pub(super) fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Returns an identifier shared by all routes to a cluster: the SHA-256 of its CA certificates, or its address if
+    /// it has none.
+    fn identity(&self) -> String {
+        let roots = self.config.as_ref().and_then(|config| config.root_cert.as_ref());
+        let Some(roots) = roots.filter(|roots| !roots.is_empty()) else { return self.address.clone() };
+        hex(ring::digest::digest(&ring::digest::SHA256, &roots.concat()).as_ref())
+    }
+
+    /// Returns the `host:port` of the proxy for this route, if any.
+    pub(super) fn proxy(&self) -> Option<String> {
+        self.config.as_ref()?.proxy_url.as_ref().map(host_port)
+    }
+
+    /// Returns the client and its generation, building it on first use or when its credentials are about to expire.
+    pub(super) async fn client(&self) -> Result<(Client, u64), Error> {
+        let mut slot = self.slot.lock().await;
+        let threshold = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(10);
+        if let Some(authenticated) = slot
+            .current
+            .as_ref()
+            .filter(|authenticated| authenticated.expires_at.is_none_or(|expiry| expiry > threshold))
+        {
+            return Ok((authenticated.client.clone(), slot.generation));
+        }
+        let Some(config) = self.config.clone() else {
+            return Err(Error::new(FailureKind::Local, "connect", "", "this client cannot be made again"));
+        };
+        let authenticated = connect::build_client(config, None).await?;
+        let client = authenticated.client.clone();
+        slot.current = Some(authenticated);
+        Ok((client, slot.generation))
+    }
+
+    /// Builds a client with the same credentials and its own connection pool.
+    pub(super) async fn fresh_client(&self) -> Option<Client> {
+        let connect = self.slot.lock().await.current.as_ref()?.factory.clone();
+        tokio::task::spawn_blocking(move || connect()).await.ok()?.ok()
+    }
+
+    /// Returns a client with reloaded credentials, after the client of the given generation received a 401.
+    ///
+    /// Reloads the kubeconfig's user, token and certificate files, and plugin. Returns `None` if that was tried within
+    /// `RENEWAL_INTERVAL` or the client cannot be rebuilt.
+    pub(super) async fn renew_credentials(&self, generation: u64) -> Result<Option<Client>, Error> {
+        let mut slot = self.slot.lock().await;
+        if slot.generation != generation {
+            return Ok(slot.current.as_ref().map(|authenticated| authenticated.client.clone()));
+        }
+        let (Some(mut config), Some(origin)) = (self.config.clone(), &self.origin) else { return Ok(None) };
+        if slot.last_renewal.is_some_and(|time| time.elapsed() < RENEWAL_INTERVAL) {
+            return Ok(None);
+        }
+        slot.last_renewal = Some(Instant::now());
+        if let Some(user) = origin.reload_user() {
+            config.auth_info = user;
+        }
+        let created_at = slot.current.as_ref().map(|authenticated| authenticated.created_at);
+        let authenticated = connect::build_client(config, created_at).await?;
+        let client = authenticated.client.clone();
+        tracing::info!(server = self.address(), "the credentials were refused, and are read again");
+        slot.current = Some(authenticated);
+        slot.generation += 1;
+        Ok(Some(client))
+    }
+}
+
+/// All routes to a cluster, starting with the kubeconfig's server.
+pub(super) struct Routes {
+    state: RwLock<RouteState>,
+    restarts: watch::Sender<u64>,
+}
+
+struct RouteState {
+    all: Vec<Arc<Route>>,
+    preferred: usize,
+    /// The result of the last probe: its time, and the non-preferred routes that accepted a connection.
+    reachable: Option<(Instant, Vec<Arc<Route>>)>,
+    /// The warning about the last endpoint that accepted a request but did not respond.
+    stall_warning: Option<String>,
+}
+
+impl Routes {
+    pub(super) fn new(primary: Route) -> Self {
+        let state =
+            RouteState { all: vec![Arc::new(primary)], preferred: 0, reachable: None, stall_warning: None };
+        Self { state: state.into(), restarts: watch::Sender::default() }
+    }
+
+    /// Creates a set that shares the routes of `other` but tracks its own preference from now on.
+    pub(super) fn fork(other: &Self) -> Self {
+        let state = other.state.read();
+        let (all, preferred) = (state.all.clone(), state.preferred);
+        let state = RouteState { all, preferred, reachable: None, stall_warning: None };
+        Self { state: state.into(), restarts: watch::Sender::default() }
+    }
+
+    /// Subscribes to the restart counter. Watches reconnect whenever it changes.
+    pub(super) fn subscribe_restarts(&self) -> watch::Receiver<u64> {
+        self.restarts.subscribe()
+    }
+
+    /// Returns the number of times the watches were restarted.
+    pub(super) fn restart_count(&self) -> u64 {
+        *self.restarts.borrow()
+    }
+
+    /// Signals all watches to reconnect.
+    pub(super) fn restart_watches(&self) {
+        self.restarts.send_modify(|count| *count += 1);
+    }
+
+    /// Switches to the connection that responded after `stalled` did not, and restarts the watches, which may be
+    /// stalled too.
+    ///
+    /// `restart_count` is the counter's value when the request was sent, so concurrent requests switch only once.
+    pub(super) async fn switch_from_stalled(
+        &self,
+        stalled: &Arc<Route>,
+        via: AttemptVia,
+        restart_count: u64,
+    ) {
+        if self.restart_count() != restart_count {
+            return;
+        }
+        match via {
+            AttemptVia::Original => {}
+            AttemptVia::Alternate(route) => self.prefer(&route),
+            AttemptVia::NewConnection(client) => {
+                if let Some(authenticated) = &mut stalled.slot.lock().await.current {
+                    authenticated.client = client;
+                }
+            }
+        }
+        let warning = format!(
+            "{} accepted a request and did not answer it, another API server did. A load balancer has to test /readyz, not only the port",
+            stalled.address()
+        );
+        tracing::warn!("{warning}");
+        self.state.write().stall_warning = Some(warning);
+        self.restart_watches();
+    }
+
+    /// Returns the warning about the last stalled endpoint, if any.
+    pub(super) fn stall_warning(&self) -> Option<String> {
+        self.state.read().stall_warning.clone()
+    }
+
+    /// Returns all routes, starting with the preferred one.
+    pub(super) fn by_preference(&self) -> Vec<Arc<Route>> {
+        let state = self.state.read();
+        let first = state.all.get(state.preferred).cloned();
+        let others = state.all.iter().enumerate().filter(|(i, _)| *i != state.preferred);
+        first.into_iter().chain(others.map(|(_, route)| route.clone())).collect()
+    }
+
+    /// Returns the preferred route.
+    pub(super) fn current(&self) -> Arc<Route> {
+        let state = self.state.read();
+        state.all[state.preferred.min(state.all.len() - 1)].clone()
+    }
+
+    /// Returns the cluster's identifier, based on the kubeconfig's server.
+    pub(super) fn identity(&self) -> String {
+        let state = self.state.read();
+        state.all.first().map(|primary| primary.identity()).unwrap_or_default()
+    }
+
+    /// Makes `route` the preferred route.
+    pub(super) fn prefer(&self, route: &Arc<Route>) {
+        let current = self.current();
+        if Arc::ptr_eq(&current, route) {
+            return;
+        }
+        let mut state = self.state.write();
+        if let Some(index) = state.all.iter().position(|other| Arc::ptr_eq(other, route)) {
+            tracing::info!(
+                from = current.address(),
+                to = route.address(),
+                "another API endpoint is used now"
+            );
+            state.preferred = index;
+            state.reachable = None;
+        }
+    }
+
+    /// Returns the non-preferred routes that accept a TCP connection, cached for `REACHABILITY_TTL`.
+    ///
+    /// The routes are probed concurrently, so an unreachable network costs one second instead of a request timeout.
+    pub(super) async fn reachable(&self) -> Vec<Arc<Route>> {
+        let others = {
+            let state = self.state.read();
+            if let Some((time, cached)) = &state.reachable
+                && time.elapsed() < REACHABILITY_TTL
+            {
+                return cached.clone();
+            }
+            let preferred = state.all.get(state.preferred);
+            let is_other = |route: &&Arc<Route>| preferred.is_none_or(|cached| !Arc::ptr_eq(cached, route));
+            state.all.iter().filter(is_other).cloned().collect::<Vec<_>>()
+        };
+        if others.is_empty() {
+            return others;
+        }
+        let results = join_all(others.iter().map(|route| async {
+            let connected = tokio::net::TcpStream::connect(route.address());
+            matches!(tokio::time::timeout(PROBE_TIMEOUT, connected).await, Ok(Ok(_)))
+        }))
+        .await;
+        let reachable: Vec<_> =
+            others.into_iter().zip(results).filter(|(_, is_open)| *is_open).map(|(route, _)| route).collect();
+        let mut state = self.state.write();
+        state.reachable = Some((Instant::now(), reachable.clone()));
+        reachable
+    }
+
+    /// Returns all routes except the kubeconfig's server.
+    fn alternates(&self) -> Vec<Arc<Route>> {
+        let state = self.state.read();
+        state.all.iter().skip(1).cloned().collect()
+    }
+
+    /// Replaces the alternate routes with `addresses`. Existing routes keep their clients.
+    fn set_alternates(&self, addresses: &[String]) {
+        let mut state = self.state.write();
+        let primary = state.all[0].clone();
+        let Some(config) = primary.config.as_ref().filter(|config| supports_failover(config)) else { return };
+        let preferred = state.all[state.preferred.min(state.all.len() - 1)].clone();
+        let mut all = vec![primary.clone()];
+        for address in addresses.iter().filter(|address| **address != primary.address) {
+            let existing = state.all.iter().find(|route| route.address == *address).cloned();
+            let origin = || primary.origin.clone();
+            if let Some(route) = existing.or_else(|| alternate_route(config, address, origin()).map(Arc::new))
+            {
+                all.push(route);
+            }
+        }
+        state.reachable = None;
+        state.preferred = all.iter().position(|route| Arc::ptr_eq(route, &preferred)).unwrap_or(0);
+        state.all = all;
+    }
+}
+
+/// Returns whether failover to other endpoints is safe.
+///
+/// The server must be reached directly over HTTPS, since a URL path implies a proxy and plain HTTP a local one.
+/// Certificates must be verified, or any address that the cluster lists would receive the credentials.
+fn supports_failover(config: &Config) -> bool {
+    config.proxy_url.is_none()
+        && !config.accept_invalid_certs
+        && config.cluster_url.scheme_str() == Some("https")
+        && matches!(config.cluster_url.path(), "" | "/")
+}
+
+fn alternate_route(
+    config: &Config,
+    address: &str,
+    origin: Option<Arc<connect::CredentialOrigin>>,
+) -> Option<Route> {
+    let mut other = config.clone();
+    other.cluster_url = format!("https://{address}").parse().ok()?;
+    if other.tls_server_name.is_none() {
+        let host = config.cluster_url.host().unwrap_or_default().trim_matches(['[', ']']);
+        let name = if host.parse::<IpAddr>().is_ok() { "kubernetes" } else { host };
+        other.tls_server_name = Some(name.to_owned());
+    }
+    let slot = ClientSlot::default().into();
+    Some(Route { address: address.to_owned(), config: Some(other), origin, slot })
+}
+
+/// Returns the `host:port` of a URL, using the scheme's default port if it has none.
+pub(super) fn host_port(url: &http::Uri) -> String {
+    let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("http") { 80 } else { 443 });
+    format!("{}:{port}", url.host().unwrap_or_default())
+}
+
+impl Slice {
+    fn addresses(&self) -> impl Iterator<Item = String> {
+        let port = self.ports.iter().find_map(|port| port.port).unwrap_or(443);
+        self.endpoints
+            .iter()
+            .flat_map(|endpoint| &endpoint.addresses)
+            .map(move |address| joined(address, port))
+    }
+}
+
+/// An API server's address and its `/readyz` latency or error.
+pub type ServerReadiness = (String, Result<Duration, Error>);
+
+impl Cluster {
+    /// Lists the API server addresses from the `default/kubernetes` EndpointSlices and registers them for failover.
+    pub async fn discover_endpoints(&self) -> Result<Vec<String>, Error> {
+        let request = ApiRequest::get(
+            "read endpoints",
+            "default/kubernetes",
+            path(&["apis", "discovery.k8s.io", "v1", "namespaces", "default", "endpointslices"]),
+        )
+        .query("labelSelector", "kubernetes.io/service-name=kubernetes");
+        let slices: Items<Slice> = self.inner.fetch(&request).await?;
+        let mut addresses: Vec<String> = slices.items.iter().flat_map(Slice::addresses).collect();
+        addresses.sort();
+        addresses.dedup();
+        self.inner.routes.set_alternates(&addresses);
+        Ok(addresses)
+    }
+
+    /// Returns the API server addresses that the cluster lists, and the `/readyz` result of each.
+    ///
+    /// If none of them is directly reachable, as behind a load balancer, only the current server is probed.
+    pub async fn probe_api_servers(
+        &self,
+    ) -> (Result<Vec<String>, Error>, Result<Vec<ServerReadiness>, Error>) {
+        let listed = self.discover_endpoints().await;
+        let ready = self.probe_endpoints(&listed).await;
+        (listed, ready)
+    }
+
+    async fn probe_endpoints(
+        &self,
+        listed: &Result<Vec<String>, Error>,
+    ) -> Result<Vec<ServerReadiness>, Error> {
+        let others = self.inner.routes.alternates();
+        let results = join_all(others.iter().map(|route| self.probe_route(route))).await;
+        if results.iter().any(|(_, result)| has_responded(result)) {
+            let primary = self
+                .inner
+                .routes
+                .by_preference()
+                .into_iter()
+                .find(|route| !others.iter().any(|o| Arc::ptr_eq(o, route)));
+            let mut all = results;
+            // Include the kubeconfig's server if it is an API server rather than a load balancer.
+            if let Some(primary) = primary
+                && listed.as_ref().is_ok_and(|addresses| addresses.contains(&primary.address))
+            {
+                all.insert(0, self.probe_route(&primary).await);
+            }
+            return Ok(all);
+        }
+        let request =
+            ApiRequest::get("ask readiness", "", "/readyz".into()).with_fixed_timeout(READYZ_TIMEOUT);
+        let address = self.inner.routes.current().address().to_owned();
+        let result = timed(self.inner.execute(&request)).await;
+        Ok(vec![(address, result)])
+    }
+
+    async fn probe_route(&self, route: &Arc<Route>) -> ServerReadiness {
+        let request = ApiRequest::get("ask readiness", route.address(), "/readyz".into())
+            .with_fixed_timeout(READYZ_TIMEOUT);
+        let result = timed(self.inner.execute_on(&request, route)).await;
+        (route.address().to_owned(), result)
+    }
+}
+
+fn has_responded(result: &Result<Duration, Error>) -> bool {
+    result.as_ref().map_or_else(|error| error.code.is_some(), |_| true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn routes_to(url: &str) -> Routes {
+        let config = Config::new(url.parse().unwrap());
+        Routes::new(Route {
+            address: host_port(&config.cluster_url),
+            config: Some(config),
+            origin: None,
+            slot: ClientSlot::default().into(),
+        })
+    }
+
+    fn addresses(routes: &Routes) -> Vec<String> {
+        routes.by_preference().iter().map(|route| route.address.clone()).collect()
+    }
+
+    #[test]
+    fn preferred_route_survives_rediscovery() {
+        let routes = routes_to("https://10.0.0.1:6443");
+        routes.set_alternates(&["10.0.0.1:6443".into(), "10.0.0.2:6443".into(), "10.0.0.3:6443".into()]);
+        assert_eq!(addresses(&routes), ["10.0.0.1:6443", "10.0.0.2:6443", "10.0.0.3:6443"]);
+        routes.prefer(&routes.by_preference()[2]);
+        assert_eq!(addresses(&routes), ["10.0.0.3:6443", "10.0.0.1:6443", "10.0.0.2:6443"]);
+        routes.set_alternates(&["10.0.0.2:6443".into(), "10.0.0.3:6443".into()]);
+        assert_eq!(routes.current().address(), "10.0.0.3:6443");
+        routes.set_alternates(&[]);
+        assert_eq!(addresses(&routes), ["10.0.0.1:6443"]);
+    }
+
+    #[test]
+    fn alternates_keep_tls_server_name() {
+        let name = |url: &str| {
+            let routes = routes_to(url);
+            routes.set_alternates(&["10.0.0.9:6443".into()]);
+            routes.alternates()[0].config.as_ref().and_then(|config| config.tls_server_name.clone())
+        };
+        assert_eq!(name("https://api.example.org:6443").as_deref(), Some("api.example.org"));
+        assert_eq!(name("https://[fd00::1]:6443").as_deref(), Some("kubernetes"));
+    }
+
+    #[test]
+    fn no_failover_through_proxy() {
+        for url in ["http://127.0.0.1:8001", "https://rancher.example.org/k8s/clusters/c-1"] {
+            let routes = routes_to(url);
+            routes.set_alternates(&["10.0.0.9:6443".into()]);
+            assert!(routes.alternates().is_empty(), "{url}");
+        }
+    }
+
+    #[test]
+    fn no_failover_without_certificate_verification() {
+        let mut config = Config::new("https://10.0.0.1:6443".parse().unwrap());
+        config.accept_invalid_certs = true;
+        let address = host_port(&config.cluster_url);
+        let routes = Routes::new(Route {
+            address,
+            config: Some(config),
+            origin: None,
+            slot: ClientSlot::default().into(),
+        });
+        routes.set_alternates(&["10.0.0.9:6443".into()]);
+        assert!(routes.alternates().is_empty());
+    }
+
+    #[test]
+    fn parses_endpoint_slice_addresses() {
+        let slice: Slice = serde_json::from_value(serde_json::json!({
+            "endpoints": [{"addresses": ["10.0.0.1"]}, {"addresses": ["fd00::1"]}],
+            "ports": [{"name": "https", "port": 6443}],
+        }))
+        .unwrap();
+        assert_eq!(slice.addresses().collect::<Vec<_>>(), ["10.0.0.1:6443", "[fd00::1]:6443"]);
+    }
+}

@@ -1,0 +1,318 @@
+//! Fetches the details of one pod: its containers, Events and logs.
+
+use super::Cluster;
+use super::request::{ApiRequest, path};
+use super::rows::{Annotations, EventWire, WireCondition, nullable, time};
+use super::shapes::{ContainerWire, Items, KubeObject, PodSpec};
+use super::transport::{connection_lost_error, next_chunk};
+use crate::error::Error;
+use pitstop_domain::detail::{ContainerDetails, PodDetail, PodEvent};
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::ids::PodKey;
+use pitstop_domain::text::sanitize;
+use pitstop_domain::time::Stamp;
+use serde::Deserialize;
+use tokio::sync::mpsc;
+
+const DEFAULT_CONTAINER_ANNOTATION: &str = "kubectl.kubernetes.io/default-container";
+const TAIL_LINES: &str = "1000";
+const MAX_LINE_BYTES: usize = 4096;
+const MAX_EVENTS: usize = 50;
+
+/// Identifies the container log to stream.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogRequest {
+    pub pod: PodKey,
+    pub container: String,
+    /// Whether to read the previous container instance's log instead of following the current one.
+    pub previous: bool,
+}
+
+type PodWithContainers = KubeObject<PodSpec, PodStatus, Annotations>;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct PodStatus {
+    #[serde(deserialize_with = "nullable")]
+    conditions: Vec<WireCondition>,
+    #[serde(deserialize_with = "nullable")]
+    init_container_statuses: Vec<ContainerStatus>,
+    #[serde(deserialize_with = "nullable")]
+    container_statuses: Vec<ContainerStatus>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct ContainerStatus {
+    name: String,
+    ready: bool,
+    restart_count: u32,
+    #[serde(deserialize_with = "nullable")]
+    state: ContainerState,
+    #[serde(deserialize_with = "nullable")]
+    last_state: ContainerState,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct ContainerState {
+    waiting: Option<StateDetails>,
+    running: Option<StateDetails>,
+    terminated: Option<StateDetails>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct StateDetails {
+    #[serde(deserialize_with = "nullable")]
+    reason: String,
+    #[serde(deserialize_with = "nullable")]
+    message: String,
+    exit_code: i64,
+    #[serde(deserialize_with = "time")]
+    started_at: Option<Stamp>,
+    #[serde(deserialize_with = "time")]
+    finished_at: Option<Stamp>,
+}
+
+impl ContainerState {
+    /// Returns a description of the state and the time it was entered, if known.
+    fn describe(&self) -> (String, Option<Stamp>) {
+        let with_message = |head: String, message: &str| {
+            sanitize(&if message.trim().is_empty() { head } else { format!("{head}: {}", message.trim()) })
+        };
+        match self {
+            Self { running: Some(state), .. } => ("running".to_owned(), state.started_at),
+            Self { terminated: Some(state), .. } => {
+                let reason =
+                    if state.reason.is_empty() { String::new() } else { format!(" ({})", state.reason) };
+                (
+                    with_message(format!("ended with code {}{reason}", state.exit_code), &state.message),
+                    state.finished_at,
+                )
+            }
+            Self { waiting: Some(state), .. } => {
+                (with_message(format!("waiting: {}", state.reason), &state.message), None)
+            }
+            _ => ("not started yet".to_owned(), None),
+        }
+    }
+}
+
+impl PodWithContainers {
+    fn into_detail(self) -> PodDetail {
+        let main = self.metadata.annotations.get(DEFAULT_CONTAINER_ANNOTATION).map(|name| sanitize(name));
+        let exists = |name: &String| self.spec.containers.iter().any(|describe| describe.name == *name);
+        let main = main
+            .filter(exists)
+            .or_else(|| self.spec.containers.first().map(|describe| sanitize(&describe.name)));
+        let describe = |container: &ContainerWire, statuses: &[ContainerStatus], is_init: bool| {
+            let empty = ContainerStatus::default();
+            let status = statuses.iter().find(|status| status.name == container.name).unwrap_or(&empty);
+            let (state, since) = status.state.describe();
+            ContainerDetails {
+                name: sanitize(&container.name),
+                is_init,
+                image: sanitize(&container.image),
+                ready: status.ready,
+                state,
+                since,
+                restarts: status.restart_count,
+                last: status.last_state.terminated.is_some().then(|| status.last_state.describe().0),
+            }
+        };
+        let init = self.spec.init_containers.iter();
+        let init = init.map(|container| describe(container, &self.status.init_container_statuses, true));
+        let regular = self.spec.containers.iter();
+        let regular = regular.map(|container| describe(container, &self.status.container_statuses, false));
+        let unmet = self.status.conditions.iter().filter(|condition| condition.status != "True");
+        PodDetail {
+            containers: init.chain(regular).collect(),
+            main: main.unwrap_or_default(),
+            unmet: unmet
+                .map(|describe| {
+                    let parts = [describe.kind.trim(), describe.reason.trim(), describe.message.trim()];
+                    sanitize(
+                        &parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": "),
+                    )
+                })
+                .collect(),
+            events: Vec::new(),
+            no_events: None,
+        }
+    }
+}
+
+fn to_pod_event(event: &EventWire) -> PodEvent {
+    let text = sanitize(&format!("{}{}", event.reason, event.message_suffix()));
+    PodEvent { at: event.last_seen(), is_warning: event.is_warning(), text }
+}
+
+impl Cluster {
+    /// Fetches a pod's containers, unmet conditions and newest Events.
+    ///
+    /// Fails if the pod was replaced by another with the same name. A failure to list Events is reported in the result
+    /// instead.
+    pub async fn fetch_pod_detail(&self, pod: &PodKey) -> Result<PodDetail, Error> {
+        let url = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name]);
+        let request = ApiRequest::get("read pod", pod.to_string(), url);
+        let wire: PodWithContainers = self.inner.fetch(&request).await?;
+        if wire.metadata.uid != pod.uid {
+            let message = "the pod is gone; another one has its name now";
+            return Err(Error::new(FailureKind::NotFound, request.op, &request.target, message));
+        }
+        let mut detail = wire.into_detail();
+        let url = path(&["api", "v1", "namespaces", &pod.namespace, "events"]);
+        let events = ApiRequest::list("list events of the pod", url)
+            .query("fieldSelector", &format!("involvedObject.uid={}", pod.uid));
+        match self.inner.fetch::<Items<EventWire>>(&events).await {
+            Ok(events) => {
+                detail.events = events.items.iter().map(to_pod_event).collect();
+                detail.events.sort_by_key(|event| std::cmp::Reverse(event.at));
+                detail.events.truncate(MAX_EVENTS);
+            }
+            Err(error) => detail.no_events = Some(error.to_failure().to_line()),
+        }
+        Ok(detail)
+    }
+
+    /// Sends batches of sanitized log lines to the channel, until the log ends or the receiver is dropped.
+    pub async fn stream_pod_log(
+        &self,
+        log_request: &LogRequest,
+        tx: mpsc::Sender<Vec<String>>,
+    ) -> Result<(), Error> {
+        let LogRequest { pod, container, previous } = log_request;
+        let url = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name, "log"]);
+        let request = ApiRequest::get("read the log of", format!("{pod}, container {container}"), url)
+            .query("container", container)
+            .query("tailLines", TAIL_LINES);
+        let request =
+            if *previous { request.query("previous", "true") } else { request.query("follow", "true") };
+        let response = self.inner.with_timeout(&request, self.inner.send_request(&request)).await?;
+        if !response.status().is_success() {
+            return self.inner.read_response(&request, response).await.map(drop);
+        }
+        let mut body = response.into_body();
+        let mut lines = LineBuffer::default();
+        while let Some(chunk) = next_chunk(&mut body).await {
+            let chunk = chunk.map_err(|error| connection_lost_error(&request, &error))?;
+            let batch = lines.push(&chunk);
+            if !batch.is_empty() && tx.send(batch).await.is_err() {
+                return Ok(());
+            }
+        }
+        let rest = lines.finish();
+        if !rest.is_empty() {
+            let _ = tx.send(rest).await;
+        }
+        Ok(())
+    }
+}
+
+/// Splits a byte stream into lines, truncating each to `MAX_LINE_BYTES`.
+#[derive(Debug, Default)]
+struct LineBuffer {
+    partial: Vec<u8>,
+}
+
+impl LineBuffer {
+    fn push(&mut self, chunk: &[u8]) -> Vec<String> {
+        let mut lines = Vec::new();
+        for piece in chunk.split_inclusive(|byte| *byte == b'\n') {
+            let (text, is_complete) = piece.strip_suffix(b"\n").map_or((piece, false), |text| (text, true));
+            let capacity = MAX_LINE_BYTES.saturating_sub(self.partial.len());
+            self.partial.extend_from_slice(text.get(..capacity).unwrap_or(text));
+            if is_complete {
+                lines.push(sanitize_line(&std::mem::take(&mut self.partial)));
+            }
+        }
+        lines
+    }
+
+    fn finish(self) -> Vec<String> {
+        if self.partial.is_empty() { Vec::new() } else { vec![sanitize_line(&self.partial)] }
+    }
+}
+
+fn sanitize_line(line: &[u8]) -> String {
+    sanitize(&String::from_utf8_lossy(line).replace('\t', "    "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{error_response, json_response, mock_cluster, pod_key};
+    use super::*;
+    use axum::response::Response;
+    use serde_json::json;
+
+    #[test]
+    fn splits_truncates_and_sanitizes_lines() {
+        let mut lines = LineBuffer::default();
+        assert!(lines.push(b"level=in").is_empty());
+        assert_eq!(
+            lines.push(b"fo \x1b[31mred\x1b[0m\n\x1b]0;title\x07b\tc\nrest"),
+            ["level=info red", "]0;titleb    c"]
+        );
+        assert_eq!(lines.push(&[b'x'; 10_000]), Vec::<String>::new());
+        assert_eq!(lines.push(b"\n").first().map(String::len), Some(MAX_LINE_BYTES));
+        assert!(lines.finish().is_empty());
+    }
+
+    #[tokio::test]
+    async fn detail_includes_containers_events_and_conditions() {
+        let (cluster, _) = mock_cluster(|request| async move {
+            if request.uri.contains("/events") {
+                let event = json!({"reason": "BackOff", "message": "again", "type": "Warning", "count": 5});
+                return json_response(200, &json!({"items": [event]}));
+            }
+            json_response(
+                200,
+                &json!({
+                    "metadata": {"uid": "u1", "annotations": {DEFAULT_CONTAINER_ANNOTATION: "app"}},
+                    "spec": {"initContainers": [{"name": "setup"}], "containers": [{"name": "proxy"}, {"name": "app"}]},
+                    "status": {
+                        "conditions": [{"type": "Ready", "status": "False", "reason": "ContainersNotReady"}],
+                        "containerStatuses": [{"name": "app", "restartCount": 5,
+                            "state": {"waiting": {"reason": "CrashLoopBackOff"}},
+                            "lastState": {"terminated": {"exitCode": 1, "reason": "Error"}}}]
+                    }
+                }),
+            )
+        });
+        let detail = cluster.fetch_pod_detail(&pod_key("web-1", "u1")).await.unwrap();
+        let names: Vec<&str> = detail.containers.iter().map(|item| item.name.as_str()).collect();
+        assert_eq!((names, detail.main.as_str()), (vec!["setup", "proxy", "app"], "app"));
+        let app = detail.containers.last().unwrap();
+        assert_eq!((app.state.as_str(), app.restarts), ("waiting: CrashLoopBackOff", 5));
+        assert_eq!(app.last.as_deref(), Some("ended with code 1 (Error)"));
+        assert_eq!(detail.unmet, ["Ready: ContainersNotReady"]);
+        assert_eq!(detail.events.first().map(|item| item.text.as_str()), Some("BackOff: again (x5)"));
+        let other = pod_key("web-1", "u0");
+        let error = cluster.fetch_pod_detail(&other).await.unwrap_err();
+        assert!(error.to_failure().to_line().contains("another one has its name now"));
+    }
+
+    #[tokio::test]
+    async fn follows_log_and_reports_errors() {
+        let (cluster, log) = mock_cluster(|request| async move {
+            if request.uri.contains("previous=true") {
+                return error_response(400, "BadRequest", "previous terminated container not found");
+            }
+            Response::new(axum::body::Body::from("one\ntwo\n"))
+        });
+        let (tx, mut rx) = mpsc::channel(8);
+        let mut log_request =
+            LogRequest { pod: pod_key("web-1", "u1"), container: "app".to_owned(), previous: false };
+        cluster.stream_pod_log(&log_request, tx.clone()).await.unwrap();
+        assert_eq!(rx.recv().await.unwrap(), ["one", "two"]);
+        assert!(
+            log.all()
+                .iter()
+                .any(|request| request.uri.contains("follow=true&") || request.uri.ends_with("follow=true"))
+        );
+        log_request.previous = true;
+        let error = cluster.stream_pod_log(&log_request, tx).await.unwrap_err();
+        assert!(error.to_failure().to_line().contains("not found"), "{}", error.to_failure().to_line());
+    }
+}

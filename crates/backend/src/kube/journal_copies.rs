@@ -1,0 +1,83 @@
+//! Stores copies of run journals in the `pitstop` ConfigMap next to the maintenance lease, one key per run that holds
+//! or held the lease.
+//!
+//! Every write is conditional on the resource version that was read.
+
+use super::Cluster;
+use super::lease::LEASE_NAME;
+use super::request::{ApiRequest, path};
+use super::rows::FIELD_MANAGER;
+use super::shapes::ConfigMapWire;
+use crate::error::{Error, ignore_not_found};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use pitstop_domain::change::Change;
+use pitstop_domain::guard::Permit;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The request timeout, kept short because the run waits for these requests.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The contents of the ConfigMap.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct JournalCopies {
+    /// The resource version, or `None` if the ConfigMap does not exist.
+    pub version: Option<String>,
+    /// The journals by key. An entry that is not valid base64 is empty.
+    pub entries: BTreeMap<String, Vec<u8>>,
+}
+
+fn config_maps_path(namespace: &str) -> String {
+    path(&["api", "v1", "namespaces", namespace, "configmaps"])
+}
+
+impl Cluster {
+    /// Fetches the journal copies. Returns an empty set if the ConfigMap does not exist.
+    pub async fn fetch_journal_copies(&self) -> Result<JournalCopies, Error> {
+        let url = format!("{}/{LEASE_NAME}", config_maps_path(self.maintenance_namespace()));
+        let request =
+            ApiRequest::get("read the copies of runs", LEASE_NAME, url).with_fixed_timeout(REQUEST_TIMEOUT);
+        let found = ignore_not_found(self.inner.fetch::<ConfigMapWire>(&request).await)?;
+        let Some(wire) = found else { return Ok(JournalCopies::default()) };
+        let decoded = |(name, text): (String, String)| (name, STANDARD.decode(text).unwrap_or_default());
+        let entries = wire.binary_data.into_iter().map(decoded).collect();
+        Ok(JournalCopies { version: Some(wire.metadata.resource_version.into()), entries })
+    }
+
+    /// Writes `entries`, removing those that are `None`, and returns the new resource version. Creates the ConfigMap if
+    /// `version` is `None`.
+    ///
+    /// The copies belong to the maintenance lock and require the same permit.
+    pub async fn write_journal_copies(
+        &self,
+        version: Option<&str>,
+        entries: &BTreeMap<String, Option<Vec<u8>>>,
+        permit: &Permit,
+    ) -> Result<Option<String>, Error> {
+        permit.check(&Change::TakeLock)?;
+        let data: BTreeMap<&String, Value> = entries
+            .iter()
+            .filter(|(_, bytes)| version.is_some() || bytes.is_some())
+            .map(|(name, bytes)| (name, json!(bytes.as_ref().map(|bytes| STANDARD.encode(bytes)))))
+            .collect();
+        let url = config_maps_path(self.maintenance_namespace());
+        let mut body = json!({"metadata": {"resourceVersion": version}, "binaryData": data});
+        let request = if version.is_some() {
+            ApiRequest::merge_patch(
+                "keep a copy of the run",
+                LEASE_NAME,
+                format!("{url}/{LEASE_NAME}"),
+                &body,
+            )
+        } else {
+            body["metadata"] =
+                json!({"name": LEASE_NAME, "labels": {"app.kubernetes.io/managed-by": LEASE_NAME}});
+            ApiRequest::post("keep a copy of the run", LEASE_NAME, url, &body)
+                .query("fieldManager", FIELD_MANAGER)
+        };
+        let wire: ConfigMapWire = self.inner.fetch(&request.with_fixed_timeout(REQUEST_TIMEOUT)).await?;
+        Ok(Some(wire.metadata.resource_version.into()))
+    }
+}

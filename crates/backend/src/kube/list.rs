@@ -1,0 +1,125 @@
+//! Pipelined pagination of list requests. Each page is requested as soon as its continue token arrives, and is parsed
+//! while later pages download.
+
+use super::ClusterInner;
+use super::request::ApiRequest;
+use super::rows::{PageMeta, ParsedPage, Wire};
+use super::transport::decode_error;
+use super::watch::ListScope;
+use crate::error::Error;
+use parking_lot::Mutex;
+use pitstop_domain::failure::FailureKind;
+use std::sync::Arc;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::task::AbortOnDropHandle;
+
+/// The number of objects per page.
+pub(super) const PAGE_SIZE: usize = 500;
+/// The maximum number of pages queued ahead of the consumer.
+const MAX_PREFETCH: usize = 4;
+
+/// The rows of a list and the resource version to start watching from.
+pub(super) type ListSnapshot<W> = (Vec<<W as Wire>::Row>, String);
+type PendingPage<W> = AbortOnDropHandle<Result<ParsedPage<<W as Wire>::Row>, Error>>;
+
+/// Delivers a page's continue token as soon as it appears in the partial response.
+///
+/// The absence of a token is only reported once the page is parsed, because an error response that will be retried has
+/// none either.
+#[derive(Debug, Clone)]
+pub(super) struct ContinueTokenSender(Arc<Mutex<Option<oneshot::Sender<String>>>>);
+
+impl ContinueTokenSender {
+    /// Sends the continue token if `prefix`, the bytes received so far, contains one.
+    pub fn scan(&self, prefix: &[u8]) {
+        let is_waiting = self.0.lock().is_some();
+        let parse_meta = || PageMeta::peek(prefix).filter(|meta| !meta.r#continue.is_empty());
+        if let Some(meta) = is_waiting.then(parse_meta).flatten() {
+            self.send(meta.r#continue);
+        }
+    }
+
+    fn send(&self, token: String) {
+        if let Some(tx) = self.0.lock().take() {
+            // The receiver may have been dropped.
+            let _ = tx.send(token);
+        }
+    }
+}
+
+impl ClusterInner {
+    /// Lists all objects in `scope`, and returns their rows with the list's resource version.
+    pub(super) async fn list<W: Wire>(self: &Arc<Self>, scope: &ListScope) -> Result<ListSnapshot<W>, Error> {
+        let (mut rows, version): ListSnapshot<W> = self.list_into::<W, _>(scope).await?;
+        rows.shrink_to_fit();
+        Ok((rows, version))
+    }
+
+    /// Lists all objects in `scope` into a collection, adding each page while later ones download.
+    pub(super) async fn list_into<W: Wire, Rows: Default + Extend<W::Row>>(
+        self: &Arc<Self>,
+        scope: &ListScope,
+    ) -> Result<(Rows, String), Error> {
+        let request = scope.apply_selectors(ApiRequest::list(scope.list_op, scope.path.clone()));
+        match self.fetch_pages::<W, Rows>(request.clone().query("limit", &PAGE_SIZE.to_string())).await {
+            // The continue token expired, so list again without pagination.
+            Err(error) if error.kind == FailureKind::Gone => self.fetch_pages::<W, Rows>(request).await,
+            other => other,
+        }
+    }
+
+    /// Fetches all pages. No task is spawned for the common case of a single page.
+    async fn fetch_pages<W: Wire, Rows: Default + Extend<W::Row>>(
+        self: &Arc<Self>,
+        first: ApiRequest,
+    ) -> Result<(Rows, String), Error> {
+        let (mut rows, op) = (Rows::default(), first.op);
+        let (mut page, mut meta) = self.clone().fetch_page::<W>(first.clone()).await?;
+        let (tx, mut pending) = mpsc::channel(MAX_PREFETCH);
+        let prefetch = self.clone().prefetch_pages::<W>(first, meta.r#continue.clone(), tx);
+        let _prefetch = (!meta.r#continue.is_empty()).then(|| AbortOnDropHandle::new(tokio::spawn(prefetch)));
+        loop {
+            rows.extend(page);
+            // The list only ends at a page without a continue token.
+            if meta.r#continue.is_empty() {
+                return Ok((rows, meta.resource_version));
+            }
+            let next = pending.recv().await.ok_or_else(|| page_task_error(op, "a page is missing"))?;
+            (page, meta) = next.await.map_err(|error| page_task_error(op, error))??;
+        }
+    }
+
+    async fn prefetch_pages<W: Wire>(
+        self: Arc<Self>,
+        first: ApiRequest,
+        mut token: String,
+        pending: mpsc::Sender<PendingPage<W>>,
+    ) {
+        while !token.is_empty()
+            && let Ok(slot) = pending.reserve().await
+        {
+            let (tx, rx) = oneshot::channel();
+            let request = first
+                .clone()
+                .query("continue", &token)
+                .with_continue_sender(ContinueTokenSender(Arc::new(Mutex::new(Some(tx)))));
+            slot.send(AbortOnDropHandle::new(tokio::spawn(self.clone().fetch_page::<W>(request))));
+            token = rx.await.unwrap_or_default();
+        }
+    }
+
+    async fn fetch_page<W: Wire>(self: Arc<Self>, request: ApiRequest) -> Result<ParsedPage<W::Row>, Error> {
+        let body = self.execute(&request).await?.body;
+        let (op, next) = (request.op, request.continue_sender.clone());
+        let parse = move || W::parse_page(&body).map_err(|error| decode_error(&request, &error));
+        let Some(next) = next else { return parse() };
+        let page = tokio::task::spawn_blocking(parse).await.map_err(|error| page_task_error(op, error))??;
+        next.send(page.1.r#continue.clone());
+        Ok(page)
+    }
+}
+
+/// Returns the error for a page whose task failed or never delivered it.
+pub(super) fn page_task_error(op: &'static str, error: impl ToString) -> Error {
+    Error::new(FailureKind::Local, op, "", "the answer was not read").because(error.to_string())
+}

@@ -1,0 +1,493 @@
+//! The Kubernetes API client. Reads return rows, and the few writes require a permit.
+//!
+//! `Cluster` is a cheap handle to one cluster. Every method that modifies it takes a `Permit` and checks it. A write is
+//! only resent if that is harmless: it has a UID or resource version precondition, or it failed with a conflict (409)
+//! and is still valid after reading the object again.
+//!
+//! The main modules are:
+//!
+//! - `connect`: loading the kubeconfig
+//! - `endpoints`: choosing an API server
+//! - `request` and `api_error`: requests and their errors
+//! - `rows`: converting objects to rows
+//! - `watch` and `observe`: following changes
+//! - `cordon`, `evict` and `refusal`: draining
+//! - `owners` and `temporary`: diagnosing and remedying blocked evictions
+//! - `lease`: the maintenance lock
+//! - `access`: permission checks
+
+mod access;
+mod admission;
+mod api_error;
+mod backups;
+mod cache;
+mod connect;
+mod control_plane;
+mod cordon;
+mod daemonsets;
+mod denial;
+mod diagnostics;
+mod endpoints;
+mod events;
+mod evict;
+pub mod extract;
+mod hedge;
+mod inspect;
+mod journal_copies;
+mod kured;
+mod lease;
+mod list;
+mod manifest;
+mod observe;
+mod other_tools;
+mod owners;
+mod pods;
+mod port_forward;
+mod probe;
+pub mod refusal;
+mod removal;
+mod request;
+mod service;
+mod shapes;
+mod sizes;
+mod survey;
+mod taint;
+mod temporary;
+mod transport;
+mod versions;
+mod watch;
+
+#[cfg(test)]
+mod testing;
+
+pub use connect::{
+    KubeconfigNames, KubeconfigOverrides, capture_plugin_output, command_target, kubeconfig_names,
+};
+pub use endpoints::ServerReadiness;
+pub use inspect::LogRequest;
+pub use journal_copies::JournalCopies;
+pub use observe::observe;
+pub use owners::BudgetDetail;
+pub use refusal::RefusalClass;
+pub use survey::NotReadyCount;
+pub use temporary::{AutoscalerMinimum, ScaleObject};
+
+use crate::error::Error;
+use api_error::ClientIdentity;
+use endpoints::{Route, Routes};
+use futures::stream::BoxStream;
+use pitstop_domain::budget::BudgetRow;
+use pitstop_domain::cluster::infer_control_plane_roles;
+use pitstop_domain::command::CommandTarget;
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::feed::Delta;
+use pitstop_domain::ids::{NodeName, RunId};
+use pitstop_domain::job::JobRow;
+use pitstop_domain::lock::LeaseRow;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::placement::{SlotRow, VolumeRow};
+use pitstop_domain::pod::PodRow;
+use pitstop_domain::time::Stamp;
+use pitstop_rows as rows;
+use request::{ApiRequest, path};
+use rows::{BudgetWire, HeartbeatWire, NodeWire, PodWire, Wire as _};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use watch::ListScope;
+
+/// Converts a Node object to a row. Returns `None` if it is malformed.
+pub fn node_row(object: &serde_json::Value) -> Option<NodeRow> {
+    NodeWire::deserialize(object).ok()?.into_row()
+}
+
+/// Converts a Pod object to a row. Returns `None` if it is malformed.
+pub fn pod_row(object: &serde_json::Value) -> Option<PodRow> {
+    PodWire::deserialize(object).ok()?.into_row()
+}
+
+/// Options that select the cluster and user. Most mirror kubectl's flags.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KubeOptions {
+    /// The file from `--kubeconfig`. Defaults to `$KUBECONFIG`, then `~/.kube/config`, then the pod's service account.
+    pub kubeconfig: Option<PathBuf>,
+    /// The context to use instead of the current one (`--context`).
+    pub context: Option<String>,
+    /// The cluster to use instead of the context's (`--cluster`).
+    pub cluster: Option<String>,
+    /// The user to use instead of the context's (`--user`).
+    pub user: Option<String>,
+    pub overrides: KubeconfigOverrides,
+    /// The user to impersonate (`--as`).
+    pub as_user: Option<String>,
+    /// The groups to impersonate (`--as-group`).
+    pub as_groups: Vec<String>,
+    /// The value of `--request-timeout`. If `None`, each request uses its own default. Zero disables the timeout.
+    pub request_timeout: Option<Duration>,
+    /// The namespace of the maintenance lease. Defaults to `kube-system`.
+    pub maintenance_namespace: Option<String>,
+    pub read_only: bool,
+}
+
+/// An endless stream of changes to a resource, which reconnects and relists automatically.
+///
+/// An `Err` reports a failed attempt and does not end the stream. The next successful item is a `Delta::Reset`.
+pub type WatchStream<R> = BoxStream<'static, Result<Delta<R>, Error>>;
+
+/// A client for one cluster. Clones share their connections and caches.
+#[derive(Clone)]
+pub struct Cluster {
+    inner: Arc<ClusterInner>,
+    maintenance_namespace: Arc<str>,
+    target: Arc<CommandTarget>,
+}
+
+struct ClusterInner {
+    context: String,
+    routes: Routes,
+    identity: ClientIdentity,
+    request_timeout: Option<Duration>,
+    read_only: bool,
+    cache: cache::ListCache,
+    auth_errors: hedge::AuthErrorState,
+}
+
+/// The outcome of a successful eviction or deletion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Eviction {
+    /// The server accepted the request, and the pod terminates within its grace period.
+    Accepted,
+    /// The pod no longer exists.
+    Gone,
+}
+
+/// A request to acquire the maintenance lease.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LeaseClaim {
+    pub namespace: String,
+    /// The holder identity, as `user@host`.
+    pub holder: String,
+    pub run: RunId,
+    pub step: String,
+    pub node: Option<NodeName>,
+    pub duration: Duration,
+    /// Whether to take over a lease that is stale or was left by a failed run.
+    pub adopt: bool,
+    /// A lease that was observed without renewal for a full lease duration. It is only taken over if it is still
+    /// unchanged.
+    pub observed: Option<Box<LeaseRow>>,
+}
+
+/// The maintenance lease while this process holds it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HeldLease {
+    pub claim: LeaseClaim,
+    /// The previous holder, if the lease was taken over.
+    pub adopted: Option<LeaseRow>,
+    /// When this process acquired the lease. This distinguishes it from other processes that resume the same run.
+    pub since: Stamp,
+    /// The user who requested a handover of the run, if any.
+    pub handover_requested_by: Option<String>,
+    uid: String,
+    resource_version: String,
+}
+
+/// The error from an operation on the maintenance lease.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LeaseError {
+    /// Someone else holds the lease or left it behind.
+    Held(Box<LeaseRow>),
+    Failed(Error),
+}
+
+impl Cluster {
+    /// Creates a handle from an existing client, such as one for the simulated cluster.
+    pub fn from_client(client: ::kube::Client, context: &str) -> Self {
+        Self::from_client_factory(move || client.clone(), context)
+    }
+
+    /// Creates a handle that calls `connect` whenever it needs a new connection.
+    pub fn from_client_factory(
+        connect: impl Fn() -> ::kube::Client + Send + Sync + 'static,
+        context: &str,
+    ) -> Self {
+        let identity = ClientIdentity { context: context.to_owned(), ..ClientIdentity::default() };
+        Self::from_route(Route::from_factory(Arc::new(connect)), identity, &KubeOptions::default())
+    }
+
+    fn from_route(route: Route, identity: ClientIdentity, options: &KubeOptions) -> Self {
+        Self {
+            maintenance_namespace: options.maintenance_namespace.as_deref().unwrap_or("kube-system").into(),
+            target: CommandTarget::current(),
+            inner: Arc::new(ClusterInner {
+                context: identity.context.clone(),
+                routes: Routes::new(route),
+                identity,
+                request_timeout: options.request_timeout,
+                read_only: options.read_only,
+                cache: cache::ListCache::default(),
+                auth_errors: hedge::AuthErrorState::default(),
+            }),
+        }
+    }
+
+    /// Returns a handle to the same cluster that rejects all writes.
+    #[must_use]
+    pub fn read_only(&self) -> Self {
+        let inner = ClusterInner {
+            context: self.inner.context.clone(),
+            routes: Routes::fork(&self.inner.routes),
+            identity: self.inner.identity.clone(),
+            request_timeout: self.inner.request_timeout,
+            read_only: true,
+            cache: cache::ListCache::default(),
+            auth_errors: hedge::AuthErrorState::default(),
+        };
+        Self { inner: Arc::new(inner), ..self.clone() }
+    }
+
+    /// Returns the name of the kubeconfig context.
+    pub fn context(&self) -> &str {
+        &self.inner.context
+    }
+
+    /// Returns the target that printed commands need in order to reach this cluster.
+    pub fn command_target(&self) -> Arc<CommandTarget> {
+        Arc::clone(&self.target)
+    }
+
+    /// Returns the API server currently in use, as `host:port`.
+    pub fn server(&self) -> String {
+        self.inner.routes.current().address().to_owned()
+    }
+
+    /// Returns a warning if an API server was seen accepting requests without responding.
+    pub fn stall_warning(&self) -> Option<String> {
+        self.inner.routes.stall_warning()
+    }
+
+    /// Returns an identifier that distinguishes clusters with the same context name: a digest of the CA, or else the
+    /// server address.
+    pub fn identity(&self) -> String {
+        self.inner.routes.identity()
+    }
+
+    /// Sets the namespace of the maintenance lease, which may only be known once the context is resolved.
+    #[must_use]
+    pub fn with_maintenance_namespace(mut self, namespace: &str) -> Self {
+        self.maintenance_namespace = namespace.into();
+        self
+    }
+
+    pub fn maintenance_namespace(&self) -> &str {
+        &self.maintenance_namespace
+    }
+
+    /// Fetches the server version, such as `v1.34.2`.
+    pub async fn version(&self) -> Result<String, Error> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct VersionInfo {
+            git_version: String,
+        }
+        let version: VersionInfo =
+            self.inner.fetch(&ApiRequest::get("read the version", "", "/version".into())).await?;
+        Ok(pitstop_domain::text::sanitize(&version.git_version))
+    }
+
+    /// Lists all nodes without reading their Leases. Heartbeats come from the node status and may be minutes old.
+    pub async fn list_node_objects(&self) -> Result<Vec<NodeRow>, Error> {
+        let started = Instant::now();
+        let rows = self.infer_control_plane_roles(self.inner.list::<NodeWire>(&nodes_scope()).await?.0).await;
+        self.inner.cache.store_nodes(started, &rows);
+        Ok(rows)
+    }
+
+    /// If no node is labeled as a control plane, infers the role from the API endpoints and control-plane pods.
+    async fn infer_control_plane_roles(&self, mut rows: Vec<NodeRow>) -> Vec<NodeRow> {
+        if !rows.iter().any(NodeRow::is_control_plane) {
+            let url = path(&["api", "v1", "namespaces", "kube-system", "pods"]);
+            let scope = ListScope::new("list pods", "watch pods", url).labels("tier=control-plane");
+            let (addresses, pods) =
+                futures::join!(self.discover_endpoints(), self.inner.list::<PodWire>(&scope));
+            // Missing permissions are reported by the checks, so ignore errors here.
+            let pods = pods.map(|(pods, _)| pods).unwrap_or_default();
+            infer_control_plane_roles(&mut rows, &addresses.unwrap_or_default(), &pods);
+        }
+        rows
+    }
+
+    /// Like `list_node_objects`, but reuses a list that is at most two seconds old. Intended for predictions.
+    pub async fn list_node_objects_cached(&self) -> Result<Vec<NodeRow>, Error> {
+        match self.inner.cache.take_nodes() {
+            Some(rows) => Ok(rows),
+            None => self.list_node_objects().await,
+        }
+    }
+
+    /// Lists all nodes, each with the later of its status and Lease heartbeats.
+    ///
+    /// Kubelets renew their Lease every 10 seconds, but rewrite an unchanged status only every 5 minutes. If the Leases
+    /// cannot be read, the status heartbeat is used.
+    pub async fn list_nodes(&self) -> Result<Vec<NodeRow>, Error> {
+        Ok(self.list_nodes_with_leases().await?.0)
+    }
+
+    /// Like `list_nodes`, but also returns whether the node Leases could be read. Without them, the heartbeats are
+    /// stale.
+    pub async fn list_nodes_with_leases(&self) -> Result<(Vec<NodeRow>, Result<(), Error>), Error> {
+        let (node_scope, lease_scope) = (nodes_scope(), node_leases_scope());
+        let (nodes, heartbeats) = futures::join!(
+            self.inner.list::<NodeWire>(&node_scope),
+            self.inner.list::<HeartbeatWire>(&lease_scope)
+        );
+        let mut rows = self.infer_control_plane_roles(nodes?.0).await;
+        let (heartbeats, lease_result) = match heartbeats {
+            Ok((heartbeats, _)) => (heartbeats, Ok(())),
+            Err(error) => (Vec::new(), Err(error)),
+        };
+        let heartbeats: BTreeMap<NodeName, Stamp> =
+            heartbeats.into_iter().map(|heartbeat| (heartbeat.node, heartbeat.at)).collect();
+        for row in &mut rows {
+            row.heartbeat = row.heartbeat.max(heartbeats.get(&row.name).copied());
+        }
+        Ok((rows, lease_result))
+    }
+
+    /// Fetches a node without reading its Lease. The heartbeat comes from the node status and may be minutes old.
+    pub async fn fetch_node_object(&self, name: &NodeName) -> Result<NodeRow, Error> {
+        let request =
+            ApiRequest::get("read node", name.as_str(), path(&["api", "v1", "nodes", name.as_str()]));
+        let wire: NodeWire = self.inner.fetch(&request).await?;
+        wire.into_row().ok_or_else(|| {
+            Error::new(FailureKind::Unexpected, "read node", name.as_str(), "it is not a node")
+        })
+    }
+
+    /// Fetches a node, with the later of its status and Lease heartbeats.
+    pub async fn fetch_node(&self, name: &NodeName) -> Result<NodeRow, Error> {
+        let lease = format!("{}/{name}", lease::leases_path(lease::NODE_LEASE_NAMESPACE));
+        let heartbeat = ApiRequest::get("read the node's lease", name.as_str(), lease);
+        let (row, heartbeat) =
+            futures::join!(self.fetch_node_object(name), self.inner.fetch::<HeartbeatWire>(&heartbeat));
+        let mut row = row?;
+        row.heartbeat =
+            row.heartbeat.max(heartbeat.ok().and_then(HeartbeatWire::into_row).map(|heartbeat| heartbeat.at));
+        Ok(row)
+    }
+
+    /// Lists the pods in a namespace.
+    pub async fn list_pods_in_namespace(&self, namespace: &str) -> Result<Vec<PodRow>, Error> {
+        let url = path(&["api", "v1", "namespaces", namespace, "pods"]);
+        Ok(self.inner.list::<PodWire>(&ListScope::new("list pods", "watch pods", url)).await?.0)
+    }
+
+    /// Lists the pods bound to a node.
+    pub async fn list_pods_on_node(&self, node: &NodeName) -> Result<Vec<PodRow>, Error> {
+        Ok(self.inner.list::<PodWire>(&pods_scope().fields(format!("spec.nodeName={node}"))).await?.0)
+    }
+
+    /// Lists the PDBs in all namespaces.
+    pub async fn list_budgets(&self) -> Result<Vec<BudgetRow>, Error> {
+        let started = Instant::now();
+        let (rows, version) = self.inner.list::<BudgetWire>(&budgets_scope()).await?;
+        self.inner.cache.store_budgets(started, &rows, version);
+        Ok(rows)
+    }
+
+    /// Lists the volume attachment limits of each node, from CSINode objects.
+    pub async fn list_csi_nodes(&self) -> Result<Vec<SlotRow>, Error> {
+        Ok(self.inner.list::<rows::CsiNodeWire>(&csi_nodes_scope()).await?.0)
+    }
+
+    /// Lists the Jobs in all namespaces.
+    pub async fn list_jobs(&self) -> Result<Vec<JobRow>, Error> {
+        Ok(self.inner.list::<rows::JobWire>(&jobs_scope()).await?.0)
+    }
+
+    /// Lists the PersistentVolumes that constrain scheduling: local, zonal and attachable ones.
+    pub async fn list_volumes(&self) -> Result<Vec<VolumeRow>, Error> {
+        Ok(self.inner.list::<rows::VolumeWire>(&volumes_scope()).await?.0)
+    }
+
+    /// Lists the volumes attached to a node. An attachment without a volume name is listed under its own name.
+    pub async fn list_attachments(&self, node: &NodeName) -> Result<Vec<String>, Error> {
+        let scope = ListScope::new(
+            "list volume attachments",
+            "watch volume attachments",
+            path(&["apis", "storage.k8s.io", "v1", "volumeattachments"]),
+        );
+        let (attachments, _) = self.inner.list::<rows::AttachmentWire>(&scope).await?;
+        Ok(attachments
+            .into_iter()
+            .filter(|attachment| attachment.node == *node)
+            .map(|attachment| attachment.volume)
+            .collect())
+    }
+
+    /// Watches the pods bound to a node. A dead connection is detected within 25 seconds.
+    pub fn watch_node_pods(&self, node: &NodeName) -> WatchStream<PodRow> {
+        let scope = pods_scope().with_short_timeouts().fields(format!("spec.nodeName={node}"));
+        watch::spawn_watcher::<PodWire>(&self.inner, scope, None)
+    }
+
+    /// Watches all pods, resuming from a recently cached list if there is one. A dead connection is detected within 25
+    /// seconds.
+    pub fn watch_pods(&self) -> WatchStream<PodRow> {
+        watch::spawn_watcher::<PodWire>(
+            &self.inner,
+            pods_scope().with_short_timeouts(),
+            self.inner.cache.take_pods(),
+        )
+    }
+
+    /// Watches all PDBs, resuming from a recently cached list if there is one. A dead connection is detected within 25
+    /// seconds.
+    pub fn watch_budgets(&self) -> WatchStream<BudgetRow> {
+        let start = self.inner.cache.take_budgets();
+        watch::spawn_watcher::<BudgetWire>(&self.inner, budgets_scope().with_short_timeouts(), start)
+    }
+
+    /// Watches all PDBs starting from a new list, for callers that must see the effect of a recent change.
+    pub fn watch_budgets_uncached(&self) -> WatchStream<BudgetRow> {
+        watch::spawn_watcher::<BudgetWire>(&self.inner, budgets_scope().with_short_timeouts(), None)
+    }
+
+    /// Watches one node, resuming from the result of a cordon that just completed. A dead connection is detected within
+    /// 25 seconds.
+    pub fn watch_node(&self, node: &NodeName) -> WatchStream<NodeRow> {
+        let scope = nodes_scope().with_short_timeouts().fields(format!("metadata.name={node}"));
+        watch::spawn_watcher::<NodeWire>(&self.inner, scope, self.inner.cache.take_node(node))
+    }
+}
+
+fn nodes_scope() -> ListScope {
+    ListScope::new("list nodes", "watch nodes", "/api/v1/nodes".into())
+}
+
+fn node_leases_scope() -> ListScope {
+    ListScope::new("list node leases", "watch node leases", lease::leases_path(lease::NODE_LEASE_NAMESPACE))
+}
+
+fn pods_scope() -> ListScope {
+    ListScope::new("list pods", "watch pods", "/api/v1/pods".into())
+}
+
+fn budgets_scope() -> ListScope {
+    ListScope::new("list budgets", "watch budgets", "/apis/policy/v1/poddisruptionbudgets".into())
+}
+
+fn csi_nodes_scope() -> ListScope {
+    ListScope::new("list CSI nodes", "watch CSI nodes", "/apis/storage.k8s.io/v1/csinodes".into())
+}
+
+fn jobs_scope() -> ListScope {
+    ListScope::new("list jobs", "watch jobs", "/apis/batch/v1/jobs".into())
+}
+
+fn volumes_scope() -> ListScope {
+    ListScope::new("list persistent volumes", "watch persistent volumes", "/api/v1/persistentvolumes".into())
+}

@@ -1,0 +1,119 @@
+//! Lists pods across the cluster, or only in the relevant namespaces if that takes fewer requests.
+
+use super::list::{PAGE_SIZE, page_task_error};
+use super::rows::SharedPodWire;
+use super::{Cluster, pods_scope};
+use crate::error::Error;
+use futures::{StreamExt, TryStreamExt};
+use pitstop_domain::cluster::Pods;
+use pitstop_domain::pod::PodRow;
+use std::collections::BTreeSet;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+const MAX_CONCURRENT_LISTS: usize = 4;
+
+impl Cluster {
+    /// Lists all pods, using the result of `prefetch_pods` if one is pending.
+    pub async fn list_pods(&self) -> Result<Pods, Error> {
+        match self.inner.cache.take_prefetch() {
+            Some(prefetch) => prefetch.await.map_err(|error| page_task_error("list pods", error))?,
+            None => self.clone().fetch_all_pods().await,
+        }
+    }
+
+    /// Starts listing all pods in the background for the next `list_pods` call. This is the slowest request on a large
+    /// cluster.
+    pub fn prefetch_pods(&self) {
+        self.inner.cache.store_prefetch(AbortOnDropHandle::new(tokio::spawn(self.clone().fetch_all_pods())));
+    }
+
+    async fn fetch_all_pods(self) -> Result<Pods, Error> {
+        let started = Instant::now();
+        let (pods, version) = self.inner.list_into::<SharedPodWire, Pods>(&pods_scope()).await?;
+        self.inner.cache.store_pods(started, pods.rows(), version);
+        Ok(pods)
+    }
+
+    /// Returns the number of pods in the last full list, or `None` if there has been none.
+    pub fn last_pod_count(&self) -> Option<usize> {
+        self.inner.cache.pod_count()
+    }
+
+    /// Lists the pods in `extra_namespaces` and in every namespace where the last full list had a pod matching
+    /// `is_relevant`.
+    ///
+    /// Lists all pods instead if those namespaces are unknown, or if that takes no more requests.
+    pub async fn list_pods_in_relevant_namespaces(
+        &self,
+        is_relevant: impl Fn(&PodRow) -> bool,
+        extra_namespaces: BTreeSet<String>,
+    ) -> Result<Pods, Error> {
+        let cached =
+            self.inner.cache.namespaces().map(|cached| cached.into_iter().chain(extra_namespaces).collect());
+        let cached = cached.filter(|cached: &BTreeSet<String>| {
+            cached.len() < self.last_pod_count().unwrap_or_default().div_ceil(PAGE_SIZE)
+        });
+        let Some(namespaces) = cached else {
+            let all = self.list_pods().await?;
+            let relevant = all.all().filter(|pod| is_relevant(pod)).map(|pod| pod.key.namespace.to_string());
+            self.inner.cache.store_namespaces(relevant.collect());
+            return Ok(all);
+        };
+        let lists = namespaces
+            .into_iter()
+            .map(|namespace| async move { self.list_pods_in_namespace(&namespace).await });
+        let lists: Vec<Vec<PodRow>> =
+            futures::stream::iter(lists).buffer_unordered(MAX_CONCURRENT_LISTS).try_collect().await?;
+        Ok(lists.into_iter().flatten().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kube::testing::{RecordedRequest, json_response, mock_cluster};
+    use serde_json::{Value, json};
+
+    fn pod_objects(namespace: &str, count: usize) -> Vec<Value> {
+        let named = |number| format!("{namespace}-{number}");
+        let meta = |number| json!({"namespace": namespace, "name": named(number), "uid": named(number)});
+        let class = if namespace == "net" { "system-node-critical" } else { "" };
+        (0..count)
+            .map(|number| json!({"metadata": meta(number), "spec": {"priorityClassName": class}}))
+            .collect()
+    }
+
+    /// Lists twice, and returns both pod counts and the number of per-namespace requests.
+    async fn list_twice(in_shop: usize) -> ([usize; 2], usize) {
+        let (cluster, log) = mock_cluster(move |request: RecordedRequest| async move {
+            let all = [("kube-system", 3), ("net", 2), ("shop", in_shop)];
+            let is_requested = |namespace: &str| {
+                !request.uri.contains("/namespaces/")
+                    || request.uri.contains(&format!("/namespaces/{namespace}/"))
+            };
+            let requested = all.into_iter().filter(|(namespace, _)| is_requested(namespace));
+            let items: Vec<Value> =
+                requested.flat_map(|(namespace, count)| pod_objects(namespace, count)).collect();
+            json_response(200, &json!({"metadata": {"resourceVersion": "7"}, "items": items}))
+        });
+        let is_relevant = |pod: &PodRow| pod.priority_class.starts_with("system-");
+        let mut sizes = [0; 2];
+        for sizes in &mut sizes {
+            let extra_namespaces = BTreeSet::from(["kube-system".to_owned()]);
+            *sizes = cluster
+                .list_pods_in_relevant_namespaces(is_relevant, extra_namespaces)
+                .await
+                .expect("pods")
+                .rows()
+                .len();
+        }
+        (sizes, log.count("GET", "/namespaces/"))
+    }
+
+    #[tokio::test]
+    async fn lists_only_relevant_namespaces_in_large_cluster() {
+        assert_eq!(list_twice(1_200).await, ([1_205, 5], 2));
+        assert_eq!(list_twice(600).await, ([605, 605], 0), "two pages are no more than two namespaces");
+    }
+}

@@ -1,0 +1,91 @@
+//! Probes the API's readiness every few seconds.
+//!
+//! Each probe uses a new connection, so that behind a load balancer every API server is eventually probed, and a
+//! stalled one is detected before the watches on it time out.
+
+use super::ClusterInner;
+use super::request::ApiRequest;
+use crate::error::Error;
+use pitstop_domain::failure::FailureKind;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+const HEALTHY_INTERVAL: Duration = Duration::from_secs(5);
+const FAILING_INTERVAL: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Spawns a task that sends the result of each probe until the receiver is dropped.
+pub(super) fn spawn(inner: &Arc<ClusterInner>) -> mpsc::Receiver<Result<(), Error>> {
+    let (tx, rx) = mpsc::channel(1);
+    let inner = inner.clone();
+    tokio::spawn(async move {
+        let probe_loop = async {
+            let mut path = "/readyz";
+            loop {
+                let result = probe_once(&inner, &mut path).await;
+                let interval = if result.is_ok() { HEALTHY_INTERVAL } else { FAILING_INTERVAL };
+                if tx.send(result).await.is_err() {
+                    return;
+                }
+                tokio::time::sleep(interval).await;
+            }
+        };
+        tokio::select! {
+            () = tx.closed() => {}
+            () = probe_loop => {}
+        }
+    });
+    rx
+}
+
+/// Probes `/readyz`. If that is forbidden or missing, switches `path` to `/version`, which every user can read.
+async fn probe_once(inner: &ClusterInner, path: &mut &'static str) -> Result<(), Error> {
+    let mut request =
+        ApiRequest::get("reach the API", "", (*path).to_owned()).with_fixed_timeout(PROBE_TIMEOUT);
+    request.close_connection = true;
+    let (code, body) = inner.execute_raw(&request).await?;
+    match code {
+        200..=299 => Ok(()),
+        403 | 404 if *path == "/readyz" => {
+            *path = "/version";
+            inner
+                .execute(
+                    &ApiRequest::get("reach the API", "", (*path).to_owned())
+                        .with_fixed_timeout(PROBE_TIMEOUT),
+                )
+                .await
+                .map(drop)
+        }
+        // Repeat as a regular request to get the usual error for rejected credentials.
+        401 => inner.execute(&request).await.map(drop),
+        _ => {
+            let failed = failed_checks(&String::from_utf8_lossy(&body));
+            let message = if failed.is_empty() {
+                format!("it answered {code}")
+            } else {
+                format!("not ready: {failed}")
+            };
+            Err(Error::new(FailureKind::Unreachable, request.op, &request.target, message).with_code(code))
+        }
+    }
+}
+
+/// Returns the names of the failed checks, from the `[-]NAME failed: ...` lines of a `/readyz` response.
+fn failed_checks(text: &str) -> String {
+    let names =
+        text.lines().filter_map(|line| line.strip_prefix("[-]")).filter_map(|line| line.split(' ').next());
+    names.collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_failed_readyz_checks() {
+        let text = "[+]ping ok\n[-]etcd failed: reason withheld\n[-]etcd-readiness failed: reason withheld\nreadyz check failed";
+        assert_eq!(failed_checks(text), "etcd, etcd-readiness");
+        assert_eq!(failed_checks("Bad Gateway"), "");
+    }
+}

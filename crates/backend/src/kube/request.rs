@@ -1,0 +1,284 @@
+//! Describes an API request: its method, path, body, timeout and the labels used in its errors.
+
+use super::list::ContinueTokenSender;
+use super::rows::FIELD_MANAGER;
+use crate::error::Error;
+use ::kube::client::Body;
+use http::{Method, Request};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::ids::PodKey;
+use std::time::Duration;
+
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+const LIST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout for writes. The server allows itself 34 seconds for a create (`handlers/rest.go`).
+const WRITE_TIMEOUT: Duration = Duration::from_secs(40);
+/// How long a read may be pending before it is hedged.
+pub(super) const READ_HEDGE_DELAY: Duration = Duration::from_secs(3);
+/// How long a write may be pending before it is hedged. This is longer because admission webhooks can be slow.
+pub(super) const WRITE_HEDGE_DELAY: Duration = Duration::from_secs(8);
+
+/// A request to the API server, with the context needed to report its failure.
+#[derive(Debug, Clone)]
+pub(super) struct ApiRequest {
+    /// The operation as a verb phrase, such as `list nodes`.
+    pub op: &'static str,
+    /// The name of the object, or empty if there is none.
+    pub target: String,
+    /// The pod being evicted or deleted. If set, error responses get a refusal class.
+    pub eviction: Option<PodKey>,
+    method: Method,
+    path: String,
+    body: Option<(&'static str, Vec<u8>)>,
+    timeout: Duration,
+    is_timeout_fixed: bool,
+    /// How long to wait for a response before sending a duplicate, or `None` to never hedge.
+    ///
+    /// Duplicates are harmless because writes other than creates have a UID or `resourceVersion` precondition.
+    pub hedge_delay: Option<Duration>,
+    /// Whether an application responds through the API server's proxy, in which case a slow response does not mean that
+    /// the server is stalled.
+    pub is_proxied: bool,
+    /// Whether to close the connection after this request.
+    pub close_connection: bool,
+    pub(super) continue_sender: Option<ContinueTokenSender>,
+}
+
+impl ApiRequest {
+    fn new(
+        op: &'static str,
+        target: impl Into<String>,
+        method: Method,
+        path: String,
+        timeout: Duration,
+    ) -> Self {
+        let hedge_delay = match method {
+            Method::GET => Some(READ_HEDGE_DELAY),
+            Method::POST => None,
+            _ => Some(WRITE_HEDGE_DELAY),
+        };
+        Self {
+            hedge_delay,
+            op,
+            target: target.into(),
+            eviction: None,
+            method,
+            path,
+            body: None,
+            timeout,
+            is_timeout_fixed: false,
+            is_proxied: false,
+            close_connection: false,
+            continue_sender: None,
+        }
+    }
+
+    /// Creates a GET request with the read timeout.
+    pub(super) fn get(op: &'static str, target: impl Into<String>, path: String) -> Self {
+        Self::new(op, target, Method::GET, path, READ_TIMEOUT)
+    }
+
+    /// Creates a GET request with the longer list timeout.
+    pub(super) fn list(op: &'static str, path: String) -> Self {
+        Self::new(op, "", Method::GET, path, LIST_TIMEOUT)
+    }
+
+    /// Creates a POST request, which is not hedged by default.
+    pub(super) fn post(
+        op: &'static str,
+        target: impl Into<String>,
+        path: String,
+        body: &impl serde::Serialize,
+    ) -> Self {
+        Self::new(op, target, Method::POST, path, WRITE_TIMEOUT).json("application/json", body)
+    }
+
+    /// Creates a PUT request.
+    pub(super) fn put(
+        op: &'static str,
+        target: impl Into<String>,
+        path: String,
+        body: &impl serde::Serialize,
+    ) -> Self {
+        Self::new(op, target, Method::PUT, path, WRITE_TIMEOUT).json("application/json", body)
+    }
+
+    /// Builds a JSON merge patch that names pitstop as the field manager.
+    pub(super) fn merge_patch(
+        op: &'static str,
+        target: impl Into<String>,
+        path: String,
+        body: &impl serde::Serialize,
+    ) -> Self {
+        Self::new(op, target, Method::PATCH, path, WRITE_TIMEOUT)
+            .json("application/merge-patch+json", body)
+            .query("fieldManager", FIELD_MANAGER)
+    }
+
+    /// Creates a DELETE request with `DeleteOptions` as its body.
+    pub(super) fn delete(
+        op: &'static str,
+        target: impl Into<String>,
+        path: String,
+        body: &impl serde::Serialize,
+    ) -> Self {
+        Self::new(op, target, Method::DELETE, path, WRITE_TIMEOUT).json("application/json", body)
+    }
+
+    fn json(mut self, content_type: &'static str, body: &impl serde::Serialize) -> Self {
+        // Serializing plain maps and strings cannot fail.
+        self.body = Some((content_type, serde_json::to_vec(body).unwrap_or_default()));
+        self
+    }
+
+    /// Appends a query parameter, percent-encoding its value.
+    pub(super) fn query(mut self, key: &str, value: &str) -> Self {
+        self.path.push(if self.path.contains('?') { '&' } else { '?' });
+        self.path.push_str(key);
+        self.path.push('=');
+        self.path.push_str(&percent_encode(value));
+        self
+    }
+
+    /// Sets a timeout that `--request-timeout` does not override.
+    pub(super) fn with_fixed_timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self.is_timeout_fixed = true;
+        self
+    }
+
+    /// Sets how long to wait before hedging. `None` disables hedging.
+    pub(super) fn with_hedge_delay(mut self, hedge_delay: Option<Duration>) -> Self {
+        self.hedge_delay = hedge_delay;
+        self
+    }
+
+    /// Creates a POST request for an authentication or authorization review, which has no side effects and is hedged
+    /// like a read.
+    pub(super) fn review(op: &'static str, path: String, body: &impl serde::Serialize) -> Self {
+        Self::post(op, "", path, body).with_hedge_delay(Some(READ_HEDGE_DELAY))
+    }
+
+    /// Returns whether the request modifies the cluster. Reviews do not.
+    pub(super) fn is_write(&self) -> bool {
+        self.method != Method::GET && !self.path.starts_with("/apis/auth")
+    }
+
+    /// Describes the RBAC permission that an eviction or pod deletion needs.
+    pub(super) fn removal_permission(&self) -> &'static str {
+        if self.method == Method::DELETE { "delete pods" } else { "create pods/eviction" }
+    }
+
+    /// Returns the RBAC rule that allows the request, in manifest syntax, or `None` for a non-resource URL.
+    pub(super) fn rbac_rule(&self) -> Option<String> {
+        let (path, query) = self.path.split_once('?').unwrap_or((&self.path, ""));
+        let mut segments = path.split('/').filter(|segment| !segment.is_empty());
+        let group = match segments.next()? {
+            "api" => "",
+            "apis" => segments.next()?,
+            _ => return None,
+        };
+        let rest: Vec<&str> = segments.skip(1).collect();
+        let resource_path = match rest.as_slice() {
+            ["namespaces", _, object @ ..] if !object.is_empty() => object,
+            object => object,
+        };
+        let (resource, has_name) = match resource_path {
+            [] => return None,
+            [kind] => ((*kind).to_owned(), false),
+            [kind, _] => ((*kind).to_owned(), true),
+            [kind, _, subresource, ..] => (format!("{kind}/{subresource}"), true),
+        };
+        let verb = match self.method.as_str() {
+            "GET" if query.split('&').any(|pair| pair == "watch=true") => "watch",
+            "GET" if has_name => "get",
+            "GET" => "list",
+            "POST" => "create",
+            "PUT" => "update",
+            "PATCH" => "patch",
+            _ => "delete",
+        };
+        Some(format!("apiGroups: [\"{group}\"], resources: [\"{resource}\"], verbs: [\"{verb}\"]"))
+    }
+
+    /// Reports the continue token to `sender` as soon as it appears in the response.
+    pub fn with_continue_sender(self, sender: ContinueTokenSender) -> Self {
+        Self { continue_sender: Some(sender), ..self }
+    }
+
+    /// Returns `configured` (from `--request-timeout`) if it applies, or else the request's own timeout. Zero means no
+    /// timeout.
+    pub fn effective_timeout(&self, configured: Option<Duration>) -> Duration {
+        configured.filter(|_| !self.is_timeout_fixed).unwrap_or(self.timeout)
+    }
+
+    /// Builds the HTTP request.
+    pub fn to_http(&self) -> Result<Request<Body>, Error> {
+        let mut builder = Request::builder().method(self.method.clone()).uri(&self.path);
+        builder = builder.header(http::header::ACCEPT, "application/json");
+        if self.close_connection {
+            builder = builder.header(http::header::CONNECTION, "close");
+        }
+        let body = match &self.body {
+            Some((content_type, bytes)) => {
+                builder = builder.header(http::header::CONTENT_TYPE, *content_type);
+                Body::from(bytes.clone())
+            }
+            None => Body::empty(),
+        };
+        builder.body(body).map_err(|error| {
+            Error::new(FailureKind::Local, self.op, &self.target, "the request cannot be built")
+                .because(error.to_string())
+        })
+    }
+}
+
+/// Joins segments into an absolute path, percent-encoding each one.
+pub(super) fn path(segments: &[&str]) -> String {
+    segments.iter().map(|segment| format!("/{}", percent_encode(segment))).collect()
+}
+
+/// Percent-encodes all but the unreserved characters of `text`.
+pub(super) fn percent_encode(text: &str) -> String {
+    /// Everything except the unreserved characters of RFC 3986.
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn derives_rbac_rule_from_request() {
+        let rule = |request: ApiRequest| request.rbac_rule().unwrap_or_default();
+        let body = serde_json::json!({});
+        let evict = path(&["api", "v1", "namespaces", "shop", "pods", "web-1", "eviction"]);
+        assert_eq!(
+            rule(ApiRequest::post("evict", "", evict, &body)),
+            "apiGroups: [\"\"], resources: [\"pods/eviction\"], verbs: [\"create\"]"
+        );
+        let budgets = || ApiRequest::list("list", "/apis/policy/v1/poddisruptionbudgets".into());
+        assert!(rule(budgets().query("limit", "500")).ends_with("verbs: [\"list\"]"));
+        assert_eq!(
+            rule(budgets().query("watch", "true")),
+            "apiGroups: [\"policy\"], resources: [\"poddisruptionbudgets\"], verbs: [\"watch\"]"
+        );
+        assert!(
+            rule(ApiRequest::get("get", "", "/api/v1/nodes/n".into()))
+                .contains("[\"nodes\"], verbs: [\"get\"]")
+        );
+        assert!(rule(ApiRequest::get("get", "", "/api/v1/namespaces/n".into())).contains("[\"namespaces\"]"));
+        assert_eq!(ApiRequest::get("get", "", "/readyz".into()).rbac_rule(), None);
+    }
+
+    #[test]
+    fn encodes_paths_and_queries() {
+        assert_eq!(path(&["api", "v1", "nodes", "a/../b?x"]), "/api/v1/nodes/a%2F..%2Fb%3Fx");
+        let request = ApiRequest::list("list pods", path(&["api", "v1", "pods"]))
+            .query("fieldSelector", "spec.nodeName=a b")
+            .query("limit", "500");
+        assert_eq!(request.path, "/api/v1/pods?fieldSelector=spec.nodeName%3Da%20b&limit=500");
+    }
+}

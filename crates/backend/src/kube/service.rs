@@ -1,0 +1,37 @@
+//! Sends HTTP requests to Services through the API server's proxy, which works wherever the API is reachable.
+
+use super::Cluster;
+use super::request::ApiRequest;
+use super::transport::next_chunk;
+use crate::error::Error;
+use std::time::Duration;
+
+impl Cluster {
+    /// Sends a GET for `path` to a Service, given as `name:port` or `https:name:port`. Returns the status code and up
+    /// to `max_bytes` of the body.
+    pub async fn proxy_get(
+        &self,
+        namespace: &str,
+        service: &str,
+        path: &str,
+        timeout: Duration,
+        max_bytes: usize,
+    ) -> Result<(u16, String), Error> {
+        // The separators in the Service name and path must not be percent-encoded.
+        let url = format!("/api/v1/namespaces/{namespace}/services/{service}/proxy{path}");
+        let request = ApiRequest::get("ask the service", format!("{namespace}/{service}"), url)
+            .with_fixed_timeout(timeout);
+        let mut request = request.with_hedge_delay(Some(timeout / 2));
+        request.is_proxied = true;
+        let exchange = async {
+            let (parts, mut body) = self.inner.send_request(&request).await?.into_parts();
+            let mut bytes = Vec::new();
+            while bytes.len() < max_bytes {
+                let Some(Ok(chunk)) = next_chunk(&mut body).await else { break };
+                bytes.extend_from_slice(&chunk[..chunk.len().min(max_bytes - bytes.len())]);
+            }
+            Ok((parts.status.as_u16(), String::from_utf8_lossy(&bytes).into_owned()))
+        };
+        self.inner.with_timeout(&request, exchange).await
+    }
+}

@@ -1,0 +1,185 @@
+//! Partial Kubernetes objects for requests that do not need a row.
+//!
+//! Each type has only the fields that pitstop reads. A missing field is empty, and so is a list or an object that is `null`. The
+//! `k8s-openapi` types are stricter and take much longer to compile; large lists use `pitstop_rows`. Strings are not sanitized.
+//! Nothing here implements `Debug`, because arguments and environment variables can contain secrets.
+
+use super::rows::{Meta, WireCondition, nullable, time};
+use pitstop_domain::time::Stamp;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use std::collections::BTreeMap;
+
+/// A list whose items are read one by one.
+#[derive(Deserialize)]
+#[serde(bound = "T: Deserialize<'de>")]
+pub(super) struct Items<T> {
+    #[serde(default = "Vec::new", deserialize_with = "nullable")]
+    pub(super) items: Vec<T>,
+}
+
+/// An object of any kind. `spec`, `status` and the annotations (`A`) are skipped unless a type is given for them.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+#[serde(
+    bound = "Spec: Deserialize<'de> + Default, Status: Deserialize<'de> + Default, A: Deserialize<'de> + Default"
+)]
+pub(super) struct KubeObject<Spec = IgnoredAny, Status = IgnoredAny, A = IgnoredAny> {
+    pub metadata: Meta<A>,
+    #[serde(deserialize_with = "nullable")]
+    pub spec: Spec,
+    #[serde(deserialize_with = "nullable")]
+    pub status: Status,
+}
+
+/// The `status` of a pod or a built-in workload. A field that the kind does not have is empty.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct ObjectStatus {
+    #[serde(deserialize_with = "nullable")]
+    pub conditions: Vec<WireCondition>,
+    /// Set for a Job.
+    #[serde(deserialize_with = "time")]
+    pub completion_time: Option<Stamp>,
+    /// Set for a CronJob.
+    #[serde(deserialize_with = "time")]
+    pub last_successful_time: Option<Stamp>,
+    /// Set for a DaemonSet.
+    pub desired_number_scheduled: Option<usize>,
+}
+
+impl ObjectStatus {
+    /// Returns the condition of type `kind` if its status is `True`.
+    pub(super) fn true_condition(&self, kind: &str) -> Option<&WireCondition> {
+        self.conditions.iter().find(|condition| condition.kind == kind && condition.status == "True")
+    }
+}
+
+/// A pod, or the pod template of a workload.
+pub(super) type PodObject = KubeObject<PodSpec, ObjectStatus>;
+
+/// A Deployment, DaemonSet or Job.
+pub(super) type WorkloadObject<A = IgnoredAny> = KubeObject<WorkloadSpec, ObjectStatus, A>;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct WorkloadSpec {
+    pub template: PodObject,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct PodSpec {
+    pub node_name: Option<String>,
+    #[serde(deserialize_with = "nullable")]
+    pub host_network: bool,
+    #[serde(deserialize_with = "nullable")]
+    pub priority_class_name: String,
+    #[serde(deserialize_with = "nullable")]
+    pub containers: Vec<ContainerWire>,
+    #[serde(deserialize_with = "nullable")]
+    pub init_containers: Vec<ContainerWire>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ContainerWire {
+    pub name: String,
+    pub image: String,
+    #[serde(deserialize_with = "nullable")]
+    pub command: Vec<String>,
+    #[serde(deserialize_with = "nullable")]
+    pub args: Vec<String>,
+    #[serde(deserialize_with = "nullable")]
+    pub env: Vec<EnvWire>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct EnvWire {
+    pub name: String,
+    #[serde(deserialize_with = "nullable")]
+    pub value: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct ConfigMapWire {
+    pub metadata: Meta,
+    #[serde(deserialize_with = "nullable")]
+    pub data: BTreeMap<String, String>,
+    /// The values are in base64.
+    #[serde(deserialize_with = "nullable")]
+    pub binary_data: BTreeMap<String, String>,
+}
+
+/// An EndpointSlice.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Slice {
+    pub metadata: Meta,
+    #[serde(deserialize_with = "nullable")]
+    pub endpoints: Vec<EndpointWire>,
+    #[serde(deserialize_with = "nullable")]
+    pub ports: Vec<SlicePort>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct EndpointWire {
+    #[serde(deserialize_with = "nullable")]
+    pub addresses: Vec<String>,
+    #[serde(deserialize_with = "nullable")]
+    pub conditions: EndpointConditions,
+    #[serde(deserialize_with = "nullable")]
+    pub node_name: String,
+}
+
+/// An absent `ready` counts as true (the API's own rule).
+#[derive(Default, Deserialize)]
+pub(super) struct EndpointConditions {
+    pub ready: Option<bool>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct SlicePort {
+    pub port: Option<u16>,
+}
+
+/// A ValidatingWebhookConfiguration or MutatingWebhookConfiguration.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ConfigurationWire {
+    pub metadata: Meta,
+    #[serde(deserialize_with = "nullable")]
+    pub webhooks: Vec<WebhookWire>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct WebhookWire {
+    #[serde(deserialize_with = "nullable")]
+    pub client_config: ClientConfig,
+    pub match_policy: Option<String>,
+    #[serde(deserialize_with = "nullable")]
+    pub rules: Vec<WebhookRule>,
+}
+
+/// A webhook that is called by its URL has no Service: what serves it is not known to the cluster.
+#[derive(Default, Deserialize)]
+pub(super) struct ClientConfig {
+    pub service: Option<ServiceName>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct ServiceName {
+    pub namespace: String,
+    pub name: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct WebhookRule {
+    #[serde(deserialize_with = "nullable")]
+    pub api_versions: Vec<String>,
+}

@@ -1,0 +1,211 @@
+//! Cluster-wide queries for the checks: the server's clock, leader elections, DNS, DaemonSets and flapping nodes.
+
+use super::request::{ApiRequest, path};
+use super::rows::{Annotations, EventWire, LeaseWire, sanitize_owned};
+use super::shapes::{EndpointWire, Items, KubeObject, Slice, WorkloadObject};
+use super::transport::decode;
+use super::{Cluster, kured, lease};
+use crate::clock;
+use crate::error::{Error, ignore_not_found};
+use pitstop_domain::actor::{Actor, DaemonRow, Leader};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::time::Stamp;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const LEADER_ELECTED_COMPONENTS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
+const SYSTEM_NAMESPACE: &str = "kube-system";
+const DNS_SERVICE: &str = "kube-dns";
+const DNS_SELECTORS: [&str; 2] = ["k8s-app=kube-dns", "dns.operator.openshift.io/owning-dns=default"];
+
+impl Cluster {
+    /// Returns the API server's time from the `Date` header, in whole seconds. Falls back to the local clock.
+    ///
+    /// Compare timestamps written by servers and kubelets against this rather than the local clock.
+    pub async fn server_time(&self) -> Result<Stamp, Error> {
+        let request = ApiRequest::get("read the server's time", "", "/version".into())
+            .with_fixed_timeout(Duration::from_secs(10));
+        let response = self.inner.execute(&request).await?;
+        Ok(response.date.unwrap_or_else(clock::now))
+    }
+
+    /// Fetches the leaders of the controller manager and the scheduler. A component without a Lease is omitted.
+    pub async fn fetch_leaders(&self) -> Result<Vec<Leader>, Error> {
+        let (controller_manager, scheduler) = futures::join!(
+            self.fetch_leader(LEADER_ELECTED_COMPONENTS[0]),
+            self.fetch_leader(LEADER_ELECTED_COMPONENTS[1])
+        );
+        Ok([controller_manager?, scheduler?].into_iter().flatten().collect())
+    }
+
+    /// Fetches a component's leader from its Lease in `kube-system`, or else from the newest Lease of that name in any
+    /// namespace. OpenShift's scheduler uses its own namespace.
+    async fn fetch_leader(&self, component: &'static str) -> Result<Option<Leader>, Error> {
+        let request = |url| ApiRequest::get("read the leader's lease", component, url);
+        let usual = self
+            .inner
+            .fetch::<LeaseWire>(&request(format!("{}/{component}", lease::leases_path(SYSTEM_NAMESPACE))))
+            .await;
+        if let Some(wire) = ignore_not_found(usual)? {
+            return Ok(Some(wire.leader(component)));
+        }
+        let all = path(&["apis", "coordination.k8s.io", "v1", "leases"]);
+        let request = request(all).query("fieldSelector", &format!("metadata.name={component}"));
+        let list: Items<LeaseWire> = self.inner.fetch(&request).await?;
+        let matching = list.items.iter().filter(|wire| wire.metadata.name == component);
+        Ok(matching.map(|wire| wire.leader(component)).max_by_key(|leader| leader.renewed))
+    }
+
+    /// Returns the ready and total endpoint counts of the cluster DNS, or `None` if no DNS Service is found.
+    pub async fn count_dns_endpoints(&self) -> Result<Option<(usize, usize)>, Error> {
+        if let Some(list) = self.count_endpoints(SYSTEM_NAMESPACE, DNS_SERVICE).await? {
+            return Ok(Some(list));
+        }
+        for labels in DNS_SELECTORS {
+            let request = ApiRequest::get("find the name service", "", path(&["api", "v1", "services"]));
+            let list: Items<KubeObject> = self.inner.fetch(&request.query("labelSelector", labels)).await?;
+            if let Some(service) = list.items.first() {
+                let (namespace, name) = (&service.metadata.namespace, &service.metadata.name);
+                return Ok(Some(self.count_endpoints(namespace, name).await?.unwrap_or_default()));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the ready and total endpoint counts of a Service, or `None` if it has no EndpointSlices.
+    async fn count_endpoints(&self, namespace: &str, name: &str) -> Result<Option<(usize, usize)>, Error> {
+        let slices = path(&["apis", "discovery.k8s.io", "v1", "namespaces", namespace, "endpointslices"]);
+        let request = ApiRequest::get("read the name service's endpoints", name, slices)
+            .query("labelSelector", &format!("kubernetes.io/service-name={name}"));
+        let list: Items<Slice> = self.inner.fetch(&request).await?;
+        let endpoints: Vec<&EndpointWire> = list.items.iter().flat_map(|slice| &slice.endpoints).collect();
+        let ready = endpoints.iter().filter(|endpoint| endpoint.conditions.ready != Some(false)).count();
+        Ok((!list.items.is_empty()).then_some((ready, endpoints.len())))
+    }
+
+    /// Returns the node of each ready endpoint in a namespace, by Service name.
+    pub async fn list_ready_endpoints(
+        &self,
+        namespace: &str,
+    ) -> Result<BTreeMap<String, Vec<NodeName>>, Error> {
+        let slices = path(&["apis", "discovery.k8s.io", "v1", "namespaces", namespace, "endpointslices"]);
+        let list: Items<Slice> = self.inner.fetch(&ApiRequest::list("list endpoints", slices)).await?;
+        let mut ready: BTreeMap<String, Vec<NodeName>> = BTreeMap::new();
+        for slice in &list.items {
+            let Some(service) = slice.metadata.labels.get("kubernetes.io/service-name") else { continue };
+            let endpoints = slice.endpoints.iter();
+            let ready_endpoints = endpoints.filter(|endpoint| endpoint.conditions.ready != Some(false));
+            let nodes = ready_endpoints.map(|endpoint| sanitize_owned(endpoint.node_name.clone()));
+            ready.entry(sanitize_owned(service.clone())).or_default().extend(nodes);
+        }
+        Ok(ready)
+    }
+
+    /// Lists all DaemonSets, and the holders of any kured locks on them.
+    pub async fn list_daemonsets_and_locks(&self) -> Result<(Vec<DaemonRow>, Vec<Actor>), Error> {
+        let request = ApiRequest::get("list daemonsets", "", path(&["apis", "apps", "v1", "daemonsets"]));
+        let response = self.inner.execute(&request).await?;
+        let list: Items<DaemonWire> = decode(&request, &response.body)?;
+        let now = response.date.unwrap_or_else(clock::now);
+        let locks =
+            list.items.iter().flat_map(|daemon_set| kured::lock_holders(&daemon_set.metadata, now)).collect();
+        Ok((list.items.into_iter().map(DaemonWire::into_row).collect(), locks))
+    }
+
+    /// Counts how often each node became NotReady according to the retained Events, in total and after `since`.
+    pub async fn count_not_ready_events(
+        &self,
+        since: Stamp,
+    ) -> Result<BTreeMap<NodeName, NotReadyCount>, Error> {
+        let request = ApiRequest::get("list events of nodes", "", "/api/v1/events".into())
+            .query("fieldSelector", "involvedObject.kind=Node,reason=NodeNotReady");
+        let list: Items<EventWire> = self.inner.fetch(&request).await?;
+        Ok(count_transitions(&list.items, since))
+    }
+}
+
+/// Counts the NotReady transitions of each node.
+///
+/// A transition may be reported by the node controller, the kubelet or, for a reboot, both. The highest count from any
+/// one source is used.
+fn count_transitions(events: &[EventWire], since: Stamp) -> BTreeMap<NodeName, NotReadyCount> {
+    let mut by_source: BTreeMap<(NodeName, &str), NotReadyCount> = BTreeMap::new();
+    for event in events.iter().filter(|event| event.reason == "NodeNotReady") {
+        let Some(last) = event.last_seen() else { continue };
+        let count = event.count();
+        // A repeated Event only records its first and last occurrence.
+        let started_earlier = event.first_timestamp.is_some_and(|first| first < since);
+        let recent = if last < since { 0 } else { count.saturating_sub(u32::from(started_earlier)).max(1) };
+        let key = (sanitize_owned(event.involved_object.name.clone()), event.source.component.as_str());
+        let entry = by_source.entry(key).or_insert(NotReadyCount { total: 0, recent: 0, last });
+        entry.total += count;
+        entry.recent += recent;
+        entry.last = entry.last.max(last);
+    }
+    let mut by_node: BTreeMap<NodeName, NotReadyCount> = BTreeMap::new();
+    for ((node, _), counts) in by_source {
+        let entry = by_node.entry(node).or_insert(counts);
+        entry.total = entry.total.max(counts.total);
+        entry.recent = entry.recent.max(counts.recent);
+        entry.last = entry.last.max(counts.last);
+    }
+    by_node
+}
+
+/// How often a node became NotReady.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NotReadyCount {
+    /// The count over all retained Events, which usually cover one hour.
+    pub total: u32,
+    /// The count since the requested time.
+    pub recent: u32,
+    /// The time of the latest transition.
+    pub last: Stamp,
+}
+
+type DaemonWire = WorkloadObject<Annotations>;
+
+impl DaemonWire {
+    fn into_row(self) -> DaemonRow {
+        let KubeObject { metadata, spec, .. } = self.spec.template;
+        let app =
+            ["k8s-app", "app.kubernetes.io/name", "app"].iter().find_map(|key| metadata.labels.get(*key));
+        DaemonRow {
+            app: app.cloned().map(sanitize_owned).unwrap_or_default(),
+            namespace: sanitize_owned(self.metadata.namespace),
+            desired: self.status.desired_number_scheduled,
+            name: sanitize_owned(self.metadata.name),
+            host_network: spec.host_network,
+            priority_class: sanitize_owned(spec.priority_class_name),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn event(source: &str, count: u32, first: &str, last: &str) -> EventWire {
+        let time = |minute: &str| format!("2026-12-18T00:{minute}Z");
+        let event = json!({
+            "reason": "NodeNotReady", "count": count, "firstTimestamp": time(first), "lastTimestamp": time(last),
+            "involvedObject": {"name": "worker-2"}, "source": {"component": source},
+        });
+        serde_json::from_value(event).unwrap()
+    }
+
+    #[test]
+    fn counts_reboot_reported_by_two_sources_once() {
+        // Two reboots as a real cluster reports them. The first precedes `since`.
+        let events = [
+            event("node-controller", 2, "47:02", "52:11"),
+            event("kubelet", 1, "47:25", "47:25"),
+            event("kubelet", 1, "52:14", "52:14"),
+        ];
+        let since = pitstop_domain::time::Stamp::parse("2026-12-18T00:50:00Z").unwrap();
+        let counts = count_transitions(&events, since)[&NodeName::from("worker-2")];
+        assert_eq!((counts.total, counts.recent), (2, 1));
+        assert_eq!(Some(counts.last), pitstop_domain::time::Stamp::parse("2026-12-18T00:52:14Z"));
+    }
+}

@@ -1,0 +1,179 @@
+//! Applies and reverts the temporary changes that remedy a blocked eviction.
+//!
+//! Patches are conditional on the UID and `resourceVersion` that were read, and their responses are checked to confirm
+//! the change.
+
+use super::Cluster;
+use super::owners::{BudgetDetail, as_i32, budget_path, object_path, parse_budget_detail};
+use super::request::ApiRequest;
+use crate::error::Error;
+use pitstop_domain::change::{BudgetSpec, Change, ObjectKey};
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::guard::Permit;
+use serde_json::{Value, json};
+
+/// The `/scale` subresource of a workload.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ScaleObject {
+    /// The desired number of replicas (`spec.replicas`).
+    pub replicas: i32,
+    /// The workload's UID.
+    pub uid: String,
+    resource_version: String,
+}
+
+/// The minimum replica count of a HorizontalPodAutoscaler.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AutoscalerMinimum {
+    /// The value of `spec.minReplicas`, or `None` if it is unset, which the server treats as 1.
+    pub min: Option<i32>,
+    /// The autoscaler's UID.
+    pub uid: String,
+    resource_version: String,
+}
+
+/// Returns the API path of an object or one of its subresources. Fails if the kind is not built in.
+fn builtin_path(op: &'static str, key: &ObjectKey, subresource: &[&str]) -> Result<String, Error> {
+    object_path(key, subresource)
+        .ok_or_else(|| Error::new(FailureKind::Unexpected, op, key.to_string(), "it is of no built-in kind"))
+}
+
+fn string_or_empty(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}
+
+fn not_applied_error(request: &ApiRequest) -> Error {
+    let message = "the server accepted the change, but its answer does not show it";
+    Error::new(FailureKind::Unexpected, request.op, &request.target, message)
+        .hint("an admission webhook may have undone it")
+}
+
+impl Cluster {
+    /// Patches the spec of a PDB. Fails with a conflict (409) if the PDB changed in any respect since it was read.
+    pub async fn patch_budget(
+        &self,
+        current: &BudgetDetail,
+        spec: &BudgetSpec,
+        change: &Change,
+        permit: &Permit,
+    ) -> Result<BudgetDetail, Error> {
+        permit.check(change)?;
+        let key = &current.row.key;
+        let body = json!({
+            "metadata": {"uid": current.row.uid, "resourceVersion": current.resource_version},
+            "spec": spec.patch_from(&current.spec),
+        });
+        let request = ApiRequest::merge_patch("change budget", key.to_string(), budget_path(key), &body);
+        let response: Value = self.inner.fetch(&request).await?;
+        parse_budget_detail(&response)
+            .filter(|updated| updated.spec == *spec)
+            .ok_or_else(|| not_applied_error(&request))
+    }
+
+    /// Fetches the `/scale` subresource of a built-in workload.
+    pub async fn fetch_scale(&self, key: &ObjectKey) -> Result<ScaleObject, Error> {
+        let op = "read the scale of";
+        let url = builtin_path(op, key, &["scale"])?;
+        let object: Value = self.inner.fetch(&ApiRequest::get(op, key.to_string(), url)).await?;
+        parse_scale(&object)
+            .ok_or_else(|| Error::new(FailureKind::Unexpected, op, key.to_string(), "the answer is no scale"))
+    }
+
+    /// Sets a workload's replica count. Fails with a conflict if the workload changed since it was read.
+    pub async fn set_scale(
+        &self,
+        key: &ObjectKey,
+        current: &ScaleObject,
+        replicas: i32,
+        change: &Change,
+        permit: &Permit,
+    ) -> Result<ScaleObject, Error> {
+        permit.check(change)?;
+        let op = "scale";
+        let url = builtin_path(op, key, &["scale"])?;
+        let body = json!({
+            "metadata": {"uid": current.uid, "resourceVersion": current.resource_version},
+            "spec": {"replicas": replicas},
+        });
+        let request = ApiRequest::merge_patch(op, key.to_string(), url, &body);
+        let response: Value = self.inner.fetch(&request).await?;
+        parse_scale(&response)
+            .filter(|updated| updated.replicas == replicas)
+            .ok_or_else(|| not_applied_error(&request))
+    }
+
+    /// Fetches the minimum replica count of a HorizontalPodAutoscaler.
+    pub async fn fetch_min_replicas(&self, key: &ObjectKey) -> Result<AutoscalerMinimum, Error> {
+        let op = "read autoscaler";
+        let url = builtin_path(op, key, &[])?;
+        Ok(parse_min_replicas(&self.inner.fetch(&ApiRequest::get(op, key.to_string(), url)).await?))
+    }
+
+    /// Sets or clears an autoscaler's `minReplicas`. Fails with a conflict if the autoscaler changed since it was read.
+    pub async fn set_min_replicas(
+        &self,
+        key: &ObjectKey,
+        current: &AutoscalerMinimum,
+        min: Option<i32>,
+        change: &Change,
+        permit: &Permit,
+    ) -> Result<AutoscalerMinimum, Error> {
+        permit.check(change)?;
+        let op = "change autoscaler";
+        let url = builtin_path(op, key, &[])?;
+        let body = json!({
+            "metadata": {"uid": current.uid, "resourceVersion": current.resource_version},
+            "spec": {"minReplicas": min},
+        });
+        let request = ApiRequest::merge_patch(op, key.to_string(), url, &body);
+        let updated = parse_min_replicas(&self.inner.fetch(&request).await?);
+        // The server may default a removed field to 1.
+        let is_set = updated.min == min || (min.is_none() && updated.min == Some(1));
+        if is_set { Ok(updated) } else { Err(not_applied_error(&request)) }
+    }
+
+    /// Restarts a Deployment's rollout, as `kubectl rollout restart` does.
+    pub async fn restart_rollout(
+        &self,
+        key: &ObjectKey,
+        stamp: &str,
+        change: &Change,
+        permit: &Permit,
+    ) -> Result<(), Error> {
+        permit.check(change)?;
+        let op = "restart the rollout of";
+        let url = builtin_path(op, key, &[])?;
+        let annotations = json!({"kubectl.kubernetes.io/restartedAt": stamp});
+        let body = json!({
+            "metadata": {"uid": key.uid},
+            "spec": {"template": {"metadata": {"annotations": annotations}}},
+        });
+        let request = ApiRequest::merge_patch(op, key.to_string(), url, &body);
+        self.inner.execute(&request).await.map(drop)
+    }
+}
+
+fn parse_scale(object: &Value) -> Option<ScaleObject> {
+    let metadata = &object["metadata"];
+    Some(ScaleObject {
+        // The server omits a replica count of zero.
+        replicas: object["spec"]
+            .as_object()
+            .map(|spec| spec.get("replicas").and_then(as_i32).unwrap_or(0))?,
+        uid: string_or_empty(&metadata["uid"]),
+        resource_version: string_or_empty(&metadata["resourceVersion"]),
+    })
+}
+
+fn parse_min_replicas(object: &Value) -> AutoscalerMinimum {
+    let metadata = &object["metadata"];
+    AutoscalerMinimum {
+        min: as_i32(&object["spec"]["minReplicas"]),
+        uid: string_or_empty(&metadata["uid"]),
+        resource_version: string_or_empty(&metadata["resourceVersion"]),
+    }
+}
+
+#[cfg(test)]
+#[path = "borrow_tests.rs"]
+mod tests;

@@ -1,0 +1,301 @@
+//! Sends API requests and reads their responses, with timeouts and descriptive errors.
+//!
+//! A request that fails to connect is retried on another endpoint. A request that may have reached a server is only
+//! repeated if it is read-only, or by the `hedge` module.
+
+use super::endpoints::Route;
+use super::request::ApiRequest;
+use super::{ClusterInner, api_error};
+use crate::error::Error;
+use ::kube::Client;
+use ::kube::client::Body;
+use futures::future::BoxFuture;
+use http::{HeaderMap, Response};
+use http_body_util::BodyExt as _;
+use hyper::body::{Body as _, Frame};
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::time::Stamp;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const MAX_RETRY_AFTER: Duration = Duration::from_mins(1);
+const MAX_BODY_BYTES: usize = 512 << 20;
+/// The most memory to preallocate for a response that declares its length.
+const MAX_PREALLOC_BYTES: usize = 16 << 20;
+/// How often a read is retried, at one-second intervals, after its connection is lost.
+const MAX_READ_RETRIES: usize = 5;
+
+/// A successful (2xx) response with its complete body.
+#[derive(Debug)]
+pub(super) struct ApiResponse {
+    pub body: Vec<u8>,
+    /// The server's time, from the `Date` header.
+    pub date: Option<Stamp>,
+}
+
+impl ClusterInner {
+    /// Sends a request to the preferred endpoint, failing over to the others if it cannot connect.
+    pub(super) async fn send_with_failover(&self, request: &ApiRequest) -> Result<Response<Body>, Error> {
+        let first_error = match send_on_route(request, &self.routes.current()).await {
+            Ok(response) => return Ok(response),
+            Err((error, false)) => return Err(error),
+            Err((error, true)) => error,
+        };
+        for route in self.routes.reachable().await {
+            match send_on_route(request, &route).await {
+                Ok(response) => {
+                    self.routes.prefer(&route);
+                    return Ok(response);
+                }
+                // Skip endpoints that present the wrong certificate.
+                Err((error, is_unconnected)) if is_unconnected || error.kind == FailureKind::Identity => {}
+                Err((error, _)) => return Err(error),
+            }
+        }
+        Err(first_error)
+    }
+
+    /// Sends a request and reads the whole response within the request's timeout. A non-2xx status is an error.
+    ///
+    /// Reads are retried after a lost connection, because an API server that shuts down drops its connections before
+    /// the load balancer notices.
+    pub(super) async fn execute(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
+        let exchange = Box::pin(async {
+            let (mut is_lost, mut retries_left) =
+                (false, if request.is_write() { 0 } else { MAX_READ_RETRIES });
+            loop {
+                let result =
+                    async { self.read_response(request, self.send_request(request).await?).await }.await;
+                let Err(error) = &result else { return result };
+                is_lost |= error.is_connection_lost;
+                if !is_lost || retries_left == 0 || error.kind != FailureKind::Unreachable {
+                    return result;
+                }
+                retries_left -= 1;
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        });
+        self.with_timeout(request, exchange).await
+    }
+
+    /// Executes a request on the given endpoint, without failover or retries.
+    pub(super) async fn execute_on(&self, request: &ApiRequest, route: &Route) -> Result<ApiResponse, Error> {
+        let opened = async { send_on_route(request, route).await.map_err(|(error, _)| error) };
+        self.with_timeout(request, async { self.read_response(request, opened.await?).await }).await
+    }
+
+    /// Executes a request and deserializes the JSON response.
+    pub(super) async fn fetch<T: DeserializeOwned>(&self, request: &ApiRequest) -> Result<T, Error> {
+        let response = self.execute(request).await?;
+        decode(request, &response.body)
+    }
+
+    /// Sends a request and returns the status code and body, without treating any status as an error.
+    pub(super) async fn execute_raw(&self, request: &ApiRequest) -> Result<(u16, Vec<u8>), Error> {
+        let exchange = async {
+            let (parts, body) = self.send_request(request).await?.into_parts();
+            Ok((parts.status.as_u16(), read_body(request, body).await?))
+        };
+        self.with_timeout(request, exchange).await
+    }
+
+    /// Reads the response body, and converts a non-2xx status into an error.
+    pub(super) async fn read_response(
+        &self,
+        request: &ApiRequest,
+        response: Response<Body>,
+    ) -> Result<ApiResponse, Error> {
+        let (parts, body) = response.into_parts();
+        let body = read_body(request, body).await?;
+        if parts.status.is_success() {
+            return Ok(ApiResponse { body, date: parse_date_header(&parts.headers) });
+        }
+        Err(api_error::from_response(
+            request,
+            parts.status.as_u16(),
+            retry_after(&parts.headers),
+            &body,
+            &self.identity,
+        ))
+    }
+
+    /// Runs `call` with the request's timeout. A timeout of zero disables the limit.
+    pub(super) async fn with_timeout<T>(
+        &self,
+        request: &ApiRequest,
+        call: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let timeout = request.effective_timeout(self.request_timeout);
+        if timeout.is_zero() {
+            return call.await;
+        }
+        tokio::time::timeout(timeout, call)
+            .await
+            .unwrap_or_else(|_| Err(self.timeout_error(request, timeout)))
+    }
+
+    fn timeout_error(&self, request: &ApiRequest, timeout: Duration) -> Error {
+        let server = self.routes.current().address().to_owned();
+        let mut error = Error::new(
+            FailureKind::Timeout,
+            request.op,
+            &request.target,
+            format!("{server} did not answer within {}", pitstop_domain::time::format_duration(timeout)),
+        );
+        if request.is_write() {
+            error = error.because("it is unknown whether the request took effect");
+        }
+        error
+    }
+}
+
+/// Sends a request to one endpoint, renewing the credentials once after a 401. The flag in the error is `true` if no
+/// connection was established.
+///
+/// The future is boxed because it is large and is awaited deep inside a run.
+pub(super) fn send_on_route<'a>(
+    request: &'a ApiRequest,
+    route: &'a Route,
+) -> BoxFuture<'a, Result<Response<Body>, (Error, bool)>> {
+    let to_failure = |error: Error| (error, false);
+    Box::pin(async move {
+        let (client, generation) = route.client().await.map_err(to_failure)?;
+        let response = send_once(request, route, client).await?;
+        // Authentication happens first, so a request rejected with 401 had no effect and is safe to resend.
+        if response.status() == http::StatusCode::UNAUTHORIZED
+            && let Some(client) = route.renew_credentials(generation).await.map_err(to_failure)?
+        {
+            return send_once(request, route, client).await;
+        }
+        Ok(response)
+    })
+}
+
+/// Sends a request once with `client`. The flag in the error is `true` if no connection was established.
+pub(super) async fn send_once(
+    request: &ApiRequest,
+    route: &Route,
+    client: Client,
+) -> Result<Response<Body>, (Error, bool)> {
+    let http_request = request.to_http().map_err(|error| (error, false))?;
+    client.send(http_request).await.map_err(|error| match route.proxy() {
+        Some(proxy) => api_error::from_proxy_transport(request, route.address(), &proxy, &error),
+        None => api_error::from_transport(request, route.address(), &error),
+    })
+}
+
+/// Deserializes a JSON response body.
+pub(super) fn decode<T: DeserializeOwned>(request: &ApiRequest, body: &[u8]) -> Result<T, Error> {
+    serde_json::from_slice(body).map_err(|error| decode_error(request, &error))
+}
+
+/// Returns the error for a response body that cannot be deserialized.
+pub(super) fn decode_error(request: &ApiRequest, error: &serde_json::Error) -> Error {
+    Error::new(FailureKind::Unexpected, request.op, &request.target, "the answer cannot be read")
+        .because(error.to_string())
+        .hint("correct server in the kubeconfig's cluster: something else than an API server answers there")
+}
+
+/// Reads a body to its end. Fails if it exceeds `MAX_BODY_BYTES`.
+pub(super) async fn read_body(request: &ApiRequest, mut body: Body) -> Result<Vec<u8>, Error> {
+    let mut bytes =
+        Vec::with_capacity(usize::try_from(body.size_hint().lower()).unwrap_or(0).min(MAX_PREALLOC_BYTES));
+    while let Some(chunk) = next_chunk(&mut body).await {
+        let chunk = chunk.map_err(|error| connection_lost_error(request, &error))?;
+        if bytes.len() + chunk.len() > MAX_BODY_BYTES {
+            return Err(Error::new(
+                FailureKind::Unexpected,
+                request.op,
+                &request.target,
+                "the answer is too large",
+            ));
+        }
+        bytes.extend_from_slice(&chunk);
+        if let Some(next) = &request.continue_sender {
+            next.scan(&bytes);
+        }
+    }
+    Ok(bytes)
+}
+
+/// Returns the error for a connection that was lost while reading a response.
+pub(super) fn connection_lost_error(
+    request: &ApiRequest,
+    error: &(dyn std::error::Error + 'static),
+) -> Error {
+    let failure =
+        Error::new(FailureKind::Unreachable, request.op, &request.target, "the connection was lost");
+    Error { is_connection_lost: true, ..failure.because(api_error::format_chain(error)) }
+}
+
+/// Returns the next data frame of `body`, or `None` at its end.
+pub(super) async fn next_chunk(body: &mut Body) -> Option<Result<bytes::Bytes, ::kube::Error>> {
+    loop {
+        match body.frame().await?.map(Frame::into_data) {
+            Ok(Ok(data)) => return Some(Ok(data)),
+            Ok(Err(_trailers)) => {}
+            Err(error) => return Some(Err(::kube::Error::Service(error.into()))),
+        }
+    }
+}
+
+/// Parses the `Retry-After` header. Only seconds are supported, since the API server never sends a date.
+pub(super) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let value = headers.get(http::header::RETRY_AFTER)?.to_str().ok()?;
+    retry_delay(value.trim().parse().ok()?)
+}
+
+/// Converts a server-requested delay, capped at `MAX_RETRY_AFTER`. Returns `None` for zero, so that the caller uses its
+/// own backoff.
+pub(super) fn retry_delay(seconds: u64) -> Option<Duration> {
+    (seconds > 0).then(|| Duration::from_secs(seconds).min(MAX_RETRY_AFTER))
+}
+
+/// Parses the `Date` header (RFC 9110, section 5.6.7), which has a resolution of one second.
+fn parse_date_header(headers: &HeaderMap) -> Option<Stamp> {
+    let text = headers.get(http::header::DATE)?.to_str().ok()?;
+    let time = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
+    Some(Stamp(time.as_millisecond()))
+}
+
+/// Awaits `call` and returns how long it took.
+pub(super) async fn timed<T>(call: impl Future<Output = Result<T, Error>>) -> Result<Duration, Error> {
+    let started = Instant::now();
+    call.await.map(|_| started.elapsed())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kube::testing;
+
+    #[test]
+    fn retry_after_ignores_zero_and_is_capped() {
+        let parse = |value: &str| {
+            let mut headers = HeaderMap::new();
+            headers.insert(http::header::RETRY_AFTER, value.parse().expect("a header"));
+            retry_after(&headers)
+        };
+        assert_eq!(parse("0"), None);
+        assert_eq!(parse(" 7 "), Some(Duration::from_secs(7)));
+        assert_eq!(parse("3600"), Some(Duration::from_mins(1)));
+        assert_eq!(parse("Fri, 20 Nov 2026 18:00:00 GMT"), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn retries_interrupted_reads_but_not_writes() {
+        let broken = || Err::<String, _>(std::io::Error::other("reset"));
+        let (cluster, log) = testing::mock_cluster(move |_| async move {
+            axum::response::Response::new(axum::body::Body::from_stream(futures::stream::iter([broken()])))
+        });
+        let change = ApiRequest::merge_patch("cordon", "n", "/api/v1/nodes/n".into(), &serde_json::json!({}));
+        for (method, request, expected) in [
+            ("GET", ApiRequest::list("list nodes", "/api/v1/nodes".into()), 1 + MAX_READ_RETRIES),
+            ("PATCH", change, 1),
+        ] {
+            assert!(cluster.inner.execute(&request).await.is_err_and(|error| error.is_connection_lost));
+            assert_eq!(log.count(method, "nodes"), expected, "{method}");
+        }
+    }
+}

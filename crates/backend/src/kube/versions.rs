@@ -1,0 +1,238 @@
+//! Collects the component versions and API usage that an upgrade depends on.
+
+use super::Cluster;
+use super::request::{ApiRequest, path};
+use super::rows::sanitize_owned;
+use super::shapes::{
+    ConfigMapWire, ConfigurationWire, ContainerWire, Items, PodObject, WebhookRule, WebhookWire,
+    WorkloadObject,
+};
+use super::transport::ApiResponse;
+use crate::error::{Error, ignore_not_found};
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::upgrade::{Component, DeprecatedApi, KubeadmConfig, Versions};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const SYSTEM_NAMESPACE: &str = "kube-system";
+const METRICS_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl WebhookWire {
+    fn is_exact(&self) -> bool {
+        let has_wildcard = |rule: &WebhookRule| rule.api_versions.iter().any(|version| version == "*");
+        self.match_policy.as_deref() == Some("Exact") && !self.rules.iter().all(has_wildcard)
+    }
+}
+
+/// Returns the image tag of the first container, such as `v1.36.3` for
+/// `registry.k8s.io/kube-apiserver:v1.36.3@sha256:...`.
+fn image_tag(containers: &[ContainerWire]) -> String {
+    let image = containers.first().map(|container| container.image.as_str()).unwrap_or_default();
+    let image = image.split('@').next().unwrap_or_default();
+    let last = image.rsplit('/').next().unwrap_or_default();
+    sanitize_owned(last.split_once(':').map_or_else(String::new, |(_, tag)| tag.to_owned()))
+}
+
+impl Cluster {
+    /// Fetches the component versions, kubeadm's configured version, version-specific webhooks and deprecated API
+    /// usage.
+    pub async fn fetch_versions(&self, nodes: &[NodeRow]) -> Result<Versions, Error> {
+        let (components, dns, configured, webhooks, deprecated) = futures::join!(
+            self.list_components(nodes),
+            self.fetch_addon("deployments", "coredns"),
+            self.fetch_kubeadm_config(),
+            self.list_version_specific_webhooks(),
+            self.fetch_deprecated_apis(),
+        );
+        let mut components = components?;
+        components.extend(dns?);
+        Ok(Versions {
+            components,
+            configured: configured?.map(|config| config.version),
+            etcd: Vec::new(),
+            exact_webhooks: webhooks?,
+            deprecated: deprecated.ok(),
+            images: Vec::new(),
+        })
+    }
+
+    /// Lists the versions of the control-plane components, the kubelets and kube-proxy.
+    pub async fn list_components(&self, nodes: &[NodeRow]) -> Result<Vec<Component>, Error> {
+        let (control_plane, proxy) = futures::join!(
+            self.list_control_plane_components(),
+            self.fetch_addon("daemonsets", "kube-proxy")
+        );
+        let mut components = control_plane?;
+        // A managed control plane has no visible pods, so use `/version`.
+        if !components.iter().any(|item| item.name == "kube-apiserver") {
+            let version = self.version().await?;
+            let name = "kube-apiserver".to_owned();
+            components.push(Component { name, node: None, version, is_running: true });
+        }
+        components.extend(nodes.iter().map(|row| Component {
+            name: "kubelet".to_owned(),
+            node: Some(row.name.clone()),
+            version: row.version.clone(),
+            is_running: true,
+        }));
+        components.extend(proxy?);
+        Ok(components)
+    }
+
+    /// Lists the control-plane pods with their versions and readiness.
+    pub async fn list_control_plane_components(&self) -> Result<Vec<Component>, Error> {
+        let pods = path(&["api", "v1", "namespaces", SYSTEM_NAMESPACE, "pods"]);
+        let request = ApiRequest::list("list the control plane's pods", pods)
+            .query("labelSelector", "tier=control-plane");
+        let found: Items<PodObject> = self.inner.fetch(&request).await?;
+        let component = |pod: PodObject| {
+            let name = pod.metadata.labels.get("component")?.clone();
+            Some(Component {
+                name: sanitize_owned(name),
+                node: pod.spec.node_name.map(sanitize_owned),
+                version: image_tag(&pod.spec.containers),
+                is_running: pod.status.true_condition("Ready").is_some(),
+            })
+        };
+        Ok(found.items.into_iter().filter_map(component).collect())
+    }
+
+    async fn fetch_addon(&self, plural: &str, name: &str) -> Result<Option<Component>, Error> {
+        let url = path(&["apis", "apps", "v1", "namespaces", SYSTEM_NAMESPACE, plural, name]);
+        let found = self.inner.fetch::<WorkloadObject>(&ApiRequest::get("read an addon", name, url)).await;
+        let to_component = |owner: WorkloadObject| Component {
+            name: name.to_owned(),
+            node: None,
+            version: image_tag(&owner.spec.template.spec.containers),
+            is_running: true,
+        };
+        ignore_not_found(found.map(to_component))
+    }
+
+    /// Fetches kubeadm's `ClusterConfiguration`, or `None` if kubeadm does not manage the cluster.
+    pub async fn fetch_kubeadm_config(&self) -> Result<Option<KubeadmConfig>, Error> {
+        let url = path(&["api", "v1", "namespaces", SYSTEM_NAMESPACE, "configmaps", "kubeadm-config"]);
+        let found = self
+            .inner
+            .fetch::<ConfigMapWire>(&ApiRequest::get("read kubeadm's configuration", "", url))
+            .await;
+        let parse = |map: ConfigMapWire| KubeadmConfig::parse(map.data.get("ClusterConfiguration")?);
+        Ok(ignore_not_found(found)?.and_then(parse))
+    }
+
+    async fn list_version_specific_webhooks(&self) -> Result<Vec<String>, Error> {
+        let mut names = Vec::new();
+        for plural in ["validatingwebhookconfigurations", "mutatingwebhookconfigurations"] {
+            let request = ApiRequest::list(
+                "list webhooks",
+                path(&["apis", "admissionregistration.k8s.io", "v1", plural]),
+            );
+            let found: Items<ConfigurationWire> = self.inner.fetch(&request).await?;
+            let is_exact = |item: &ConfigurationWire| item.webhooks.iter().any(WebhookWire::is_exact);
+            names.extend(
+                found.items.into_iter().filter(is_exact).map(|item| sanitize_owned(item.metadata.name)),
+            );
+        }
+        Ok(names)
+    }
+
+    /// Returns the deprecated APIs that clients have requested, and the number of API servers that could not be
+    /// queried.
+    ///
+    /// Each server only counts its own requests since it started. Behind a load balancer, new connections are used to
+    /// reach the other servers.
+    async fn fetch_deprecated_apis(&self) -> Result<(Vec<DeprecatedApi>, usize), Error> {
+        let request = ApiRequest::get("read the API server's metrics", "", "/metrics".to_owned())
+            .with_fixed_timeout(METRICS_TIMEOUT);
+        let count = self.discover_endpoints().await.map_or(1, |listed| listed.len().max(1));
+        let (inner, mut by_server) = (&self.inner, BTreeMap::new());
+        let mut record = |response: ApiResponse| {
+            let text = String::from_utf8_lossy(&response.body).into_owned();
+            let start = text.lines().find(|line| line.starts_with("process_start_time_seconds"));
+            by_server.insert(start.unwrap_or_default().to_owned(), parse_deprecated_apis(&text));
+            by_server.len() >= count
+        };
+        let mut is_complete = record(inner.execute(&request).await?);
+        for route in inner.routes.reachable().await {
+            is_complete |= !is_complete && inner.execute_on(&request, &route).await.is_ok_and(&mut record);
+        }
+        for _ in 0..count * 2 {
+            is_complete |=
+                !is_complete && inner.execute_on_new_connection(&request).await.is_ok_and(&mut record);
+        }
+        let unreached = count.saturating_sub(by_server.len());
+        Ok((by_server.into_values().flatten().collect::<BTreeSet<_>>().into_iter().collect(), unreached))
+    }
+}
+
+fn parse_deprecated_apis(metrics: &str) -> Vec<DeprecatedApi> {
+    let apis = metrics.lines().filter_map(|line| {
+        let labels = line.strip_prefix("apiserver_requested_deprecated_apis{")?.split_once('}')?.0;
+        let label = |name: &str| {
+            let found =
+                labels.split(',').find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix("=\""));
+            found.and_then(|value| value.strip_suffix('"')).unwrap_or_default()
+        };
+        let dot = if label("group").is_empty() { "" } else { "." };
+        let name = format!("{}{dot}{}/{}", label("resource"), label("group"), label("version"));
+        let removed_in = label("removed_release").strip_prefix("1.").and_then(|minor| minor.parse().ok());
+        Some(DeprecatedApi { name: sanitize_owned(name), removed_in })
+    });
+    apis.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kube::testing::json_response;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    /// Queries three API servers, of which only the last saw a deprecated request. The load balancer rotates over the
+    /// first `reachable` of them.
+    async fn query_through_load_balancer(reachable: usize) -> (Vec<DeprecatedApi>, usize) {
+        let next = AtomicUsize::new(0);
+        let connect = move || {
+            let server = next.fetch_add(1, Ordering::Relaxed) % reachable;
+            let router = axum::Router::new().fallback(move |request: axum::extract::Request| async move {
+                if request.uri().path() != "/metrics" {
+                    let endpoints = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
+                        .map(|address| serde_json::json!({"addresses": [address]}));
+                    return json_response(200, &serde_json::json!({"items": [{"endpoints": endpoints}]}));
+                }
+                let metric =
+                    "apiserver_requested_deprecated_apis{removed_release=\"1.37\",resource=\"old\"} 1\n";
+                let metric = if server == 2 { metric } else { "" };
+                axum::response::Response::new(format!("{metric}process_start_time_seconds {server}\n").into())
+            });
+            ::kube::Client::new(router, "default")
+        };
+        Cluster::from_client_factory(connect, "test").fetch_deprecated_apis().await.expect("metrics")
+    }
+
+    #[tokio::test]
+    async fn collects_deprecated_apis_from_every_server() {
+        let (apis, unreached) = query_through_load_balancer(3).await;
+        assert_eq!((apis.len(), unreached), (1, 0));
+        assert_eq!(query_through_load_balancer(2).await, (Vec::new(), 1), "what was not asked is unknown");
+    }
+
+    #[test]
+    fn image_tag_ignores_registry_port_and_digest() {
+        let tag_of =
+            |image: &str| image_tag(&[ContainerWire { image: image.to_owned(), ..ContainerWire::default() }]);
+        assert_eq!(tag_of("registry.k8s.io/kube-apiserver:v1.36.3"), "v1.36.3");
+        assert_eq!(tag_of("mirror.lab:5000/k8s/etcd:3.6.8-0@sha256:abc"), "3.6.8-0");
+        assert_eq!(tag_of("mirror.lab:5000/k8s/etcd"), "");
+    }
+
+    #[test]
+    fn parses_deprecated_api_metrics() {
+        let text = "# TYPE apiserver_requested_deprecated_apis gauge\n\
+            apiserver_requested_deprecated_apis{group=\"\",removed_release=\"\",resource=\"endpoints\",subresource=\"\",version=\"v1\"} 1\n\
+            apiserver_requested_deprecated_apis{group=\"resource.k8s.io\",removed_release=\"1.38\",resource=\"resourceclaims\",subresource=\"status\",version=\"v1beta1\"} 1\n";
+        let apis = parse_deprecated_apis(text);
+        let names: Vec<(&str, Option<u32>)> =
+            apis.iter().map(|api| (api.name.as_str(), api.removed_in)).collect();
+        assert_eq!(names, [("endpoints/v1", None), ("resourceclaims.resource.k8s.io/v1beta1", Some(38))]);
+    }
+}

@@ -1,0 +1,23 @@
+//! Clients for external systems (Kubernetes, etcd, hosts and disks) that return domain types.
+
+pub mod backoff;
+pub mod clock;
+pub mod dial;
+pub mod error;
+pub mod etcd;
+pub mod host;
+mod http;
+pub mod kube;
+pub mod local;
+pub mod notifier;
+mod pipe;
+pub mod power;
+pub mod probe;
+mod process;
+mod proxy;
+pub mod state_file;
+pub mod store;
+pub mod user;
+pub mod webhook;
+
+use pitstop_domain::cmd;

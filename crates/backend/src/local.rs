@@ -1,0 +1,309 @@
+//! Runs local commands without a shell, streaming their output line by line and enforcing a timeout.
+
+use super::error::Error;
+use super::process;
+use futures::FutureExt;
+use futures::future::FusedFuture;
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::secret::redact;
+use pitstop_domain::text::sanitize;
+use rustix::process::{Pid, Signal, kill_process_group};
+use std::pin::{Pin, pin};
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
+use tokio::process::Child;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+use zeroize::Zeroizing;
+
+const MAX_LINE_BYTES: u64 = 4096;
+const MAX_SECRET_BYTES: u64 = 4096;
+/// How long a command has to exit after SIGTERM before it is killed.
+const TERMINATION_GRACE_PERIOD: Duration = Duration::from_secs(15);
+/// How long to keep reading output after a command has exited.
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Replaces `{node}` and `{address}` in each argument of a command template. Arguments are never split.
+///
+/// Fails if the template is empty or a substituted value is not a valid host name, which rules out values that look
+/// like options.
+pub fn expand_template(template: &[String], node: &str, address: Option<&str>) -> Result<Vec<String>, Error> {
+    let refuse = |reason: &str| Error::new(FailureKind::Denied, "fill in the command for", node, reason);
+    if template.is_empty() {
+        return Err(refuse("the command is empty"));
+    }
+    let address = address.unwrap_or_default();
+    let contains_token = |token: &str| template.iter().any(|arg| arg.contains(token));
+    let is_valid_host = |text: &str| super::host::is_host_name(text);
+    if contains_token("{node}") && !is_valid_host(node) {
+        return Err(refuse("the node's name is not a valid host name"));
+    }
+    if contains_token("{address}") && !is_valid_host(address) {
+        return Err(refuse("the node has no address that a host can have"));
+    }
+    let expand = |arg: &String| arg.replace("{node}", node).replace("{address}", address);
+    Ok(template.iter().map(expand).collect())
+}
+
+/// Runs a command to completion and returns its exit code. Sanitized lines from stdout and stderr are sent to
+/// `output_tx` as they arrive.
+///
+/// If the timeout expires or the future is dropped, the process group receives SIGTERM, which lets a provisioner record
+/// what it has created. After a timeout, a command that still does not exit is killed. `limit` is called again when it
+/// expires, because it may have been extended.
+pub async fn run(
+    argv: &[String],
+    limit: impl Fn() -> Duration + Send,
+    output_tx: mpsc::Sender<String>,
+) -> Result<i32, Error> {
+    let (program, mut command) = process::from_argv(argv)?;
+    let fail = |kind, reason: String| Error::new(kind, "run", program, reason);
+    // `ProcessGroup` sends SIGTERM on drop instead
+    let mut child = command
+        .kill_on_drop(false)
+        .process_group(0)
+        .spawn()
+        .map_err(|error| fail(FailureKind::Local, error.to_string()))?;
+    let mut group = ProcessGroup::from_child(&child);
+    let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
+        return Err(fail(FailureKind::Unexpected, "its output cannot be read".to_owned()));
+    };
+    let mut forwarding = pin!(forward_output(stdout, stderr, output_tx).fuse());
+    let outcome = tokio::select! {
+        exit_status = wait_for_exit(&mut child, forwarding.as_mut()) => Some(exit_status),
+        () = sleep_until_expired(limit) => None,
+    };
+    if outcome.is_none() {
+        group.signal(Signal::TERM);
+        if timeout(TERMINATION_GRACE_PERIOD, wait_for_exit(&mut child, forwarding.as_mut())).await.is_err() {
+            group.signal(Signal::KILL);
+        }
+    }
+    group.disarm();
+    if !forwarding.is_terminated() {
+        // A background process may still hold the output pipes open.
+        let _ = timeout(OUTPUT_DRAIN_TIMEOUT, forwarding).await;
+    }
+    let Some(exit_status) = outcome else {
+        let text = "it took too long and was stopped; its result is unknown";
+        return Err(fail(FailureKind::Timeout, text.to_owned()));
+    };
+    let status = exit_status.map_err(|error| fail(FailureKind::Local, error.to_string()))?;
+    status.code().ok_or_else(|| {
+        fail(FailureKind::Timeout, "it was stopped by a signal; its result is unknown".to_owned())
+    })
+}
+
+/// The number of trailing output lines that `run_check` keeps.
+const TAIL_LINES: usize = 5;
+
+/// Runs a read-only check command and returns its exit code and last non-empty lines, with secrets redacted.
+pub async fn run_check(argv: &[String], limit: Duration) -> Result<(i32, Vec<String>), Error> {
+    let (output_tx, mut output_rx) = mpsc::channel::<String>(64);
+    let collect_tail = async {
+        let mut lines = Vec::new();
+        while let Some(line) = output_rx.recv().await {
+            if !line.trim().is_empty() {
+                lines.push(redact(&line));
+            }
+            if lines.len() > TAIL_LINES {
+                lines.remove(0);
+            }
+        }
+        lines
+    };
+    let (status, lines) = futures::join!(run(argv, || limit, output_tx), collect_tail);
+    status.map(|status| (status, lines))
+}
+
+/// Waits for `child` to exit while reading its output, so that it cannot block on a full pipe.
+async fn wait_for_exit(
+    child: &mut Child,
+    mut forwarding: Pin<&mut (impl FusedFuture<Output = ()> + Send)>,
+) -> std::io::Result<ExitStatus> {
+    loop {
+        tokio::select! {
+            exit_status = child.wait() => return exit_status,
+            () = &mut forwarding, if !forwarding.is_terminated() => {}
+        }
+    }
+}
+
+/// Completes once `limit` has elapsed, re-reading it after each sleep in case it was extended.
+async fn sleep_until_expired(limit: impl Fn() -> Duration) {
+    let started = Instant::now();
+    loop {
+        let remaining = limit().saturating_sub(started.elapsed());
+        if remaining.is_zero() {
+            return;
+        }
+        sleep(remaining).await;
+    }
+}
+
+async fn forward_output(
+    stdout: impl AsyncRead + Unpin,
+    stderr: impl AsyncRead + Unpin,
+    output_tx: mpsc::Sender<String>,
+) {
+    let (mut stdout, mut stderr) = (OutputLines::new(stdout), OutputLines::new(stderr));
+    while !(stdout.is_eof && stderr.is_eof) {
+        let line = tokio::select! {
+            line = stdout.next(), if !stdout.is_eof => line,
+            line = stderr.next(), if !stderr.is_eof => line,
+        };
+        if let Some(line) = line {
+            // Keep reading even if the receiver was dropped.
+            let _ = output_tx.send(line).await;
+        }
+    }
+}
+
+/// A guard that sends SIGTERM to a command's process group when dropped.
+struct ProcessGroup(Option<Pid>);
+
+impl ProcessGroup {
+    fn from_child(child: &Child) -> Self {
+        Self(child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)))
+    }
+
+    fn signal(&self, signal: Signal) {
+        if let Some(id) = self.0 {
+            // An error means that the group has no processes left.
+            let _ = kill_process_group(id, signal);
+        }
+    }
+
+    /// Disarms the guard, so that background processes started by the command keep running.
+    fn disarm(&mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        self.signal(Signal::TERM);
+    }
+}
+
+/// A reader of sanitized lines. Trailing output without a newline counts as a line.
+struct OutputLines<R> {
+    reader: BufReader<R>,
+    buffer: Vec<u8>,
+    is_eof: bool,
+}
+
+impl<R: AsyncRead + Unpin> OutputLines<R> {
+    fn new(reader: R) -> Self {
+        Self { reader: BufReader::new(reader), buffer: Vec::new(), is_eof: false }
+    }
+
+    /// Returns the next line, or `None` at the end of the stream.
+    ///
+    /// This method is cancel safe: a partially read line stays buffered.
+    async fn next(&mut self) -> Option<String> {
+        loop {
+            let capacity = MAX_LINE_BYTES.saturating_sub(self.buffer.len() as u64).max(1);
+            let read = (&mut self.reader).take(capacity).read_until(b'\n', &mut self.buffer).await;
+            self.is_eof = !matches!(read, Ok(count) if count > 0);
+            let is_line = self.buffer.ends_with(b"\n") || self.buffer.len() as u64 >= MAX_LINE_BYTES;
+            if is_line || (self.is_eof && !self.buffer.is_empty()) {
+                let line = sanitize(String::from_utf8_lossy(&self.buffer).trim_end());
+                self.buffer.clear();
+                return Some(line);
+            }
+            if self.is_eof {
+                return None;
+            }
+        }
+    }
+}
+
+/// Runs a command and returns the first line of its output as a secret. The output never appears in an error.
+pub async fn read_secret(argv: &[String], limit: Duration) -> Result<Zeroizing<String>, Error> {
+    let (program, mut command) = process::from_argv(argv)?;
+    let fail = |kind, reason: String| Error::new(kind, "get a password from", program, reason);
+    let mut child =
+        command.stderr(Stdio::null()).spawn().map_err(|error| fail(FailureKind::Local, error.to_string()))?;
+    let Some(stdout) = child.stdout.take() else {
+        return Err(fail(FailureKind::Unexpected, "its output cannot be read".to_owned()));
+    };
+    let read_output = async {
+        let mut text = Zeroizing::new(String::with_capacity(usize::try_from(MAX_SECRET_BYTES).unwrap_or(0)));
+        stdout.take(MAX_SECRET_BYTES).read_to_string(&mut text).await?;
+        Ok::<_, std::io::Error>((text, child.wait().await?))
+    };
+    match tokio::time::timeout(limit, read_output).await {
+        Ok(Ok((text, status))) if status.success() => {
+            let line = text.lines().next().unwrap_or_default();
+            if line.is_empty() {
+                return Err(fail(FailureKind::Local, "it printed nothing".to_owned()));
+            }
+            Ok(Zeroizing::new(line.to_owned()))
+        }
+        Ok(Ok((_, status))) => Err(fail(FailureKind::Local, format!("it failed ({status})"))),
+        Ok(Err(error)) => Err(fail(FailureKind::Local, error.to_string())),
+        Err(_) => Err(fail(FailureKind::Timeout, format!("it took longer than {} s", limit.as_secs()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn argv(args: &[&str]) -> Vec<String> {
+        args.iter().map(|arg| (*arg).to_owned()).collect()
+    }
+
+    #[test]
+    fn expands_template_and_rejects_unsafe_values() {
+        let template = argv(&["talosctl", "reboot", "-n", "{address}", "--why={node} down"]);
+        let filled = expand_template(&template, "cp-1", Some("10.0.0.1")).expect("filled");
+        assert_eq!(filled, ["talosctl", "reboot", "-n", "10.0.0.1", "--why=cp-1 down"]);
+        for (name, address) in
+            [("-x", "10.0.0.1"), ("cp-1", "$(reboot)"), ("cp-1", "--all"), ("a b", "10.0.0.1")]
+        {
+            let error = expand_template(&template, name, Some(address)).expect_err(name);
+            assert_eq!(error.kind, FailureKind::Denied);
+        }
+    }
+
+    #[tokio::test]
+    async fn streams_sanitized_output_lines() {
+        let (output_tx, mut output_rx) = mpsc::channel(8);
+        let script = "printf 'one\\n\\033[31mtwo'; printf 'three\\n' >&2; exit 3";
+        let status = run(&argv(&["sh", "-c", script]), || Duration::from_secs(10), output_tx.clone()).await;
+        let mut lines: Vec<String> = std::iter::from_fn(|| output_rx.try_recv().ok()).collect();
+        lines.sort();
+        assert_eq!((status.expect("ended"), lines), (3, vec!["one".into(), "three".into(), "two".into()]));
+        let timed_out = run(&argv(&["sleep", "60"]), || Duration::from_millis(50), output_tx.clone()).await;
+        assert_eq!(timed_out.expect_err("late").kind, FailureKind::Timeout);
+        let missing = run(&argv(&["/no/such/program"]), || Duration::from_secs(1), output_tx).await;
+        assert_eq!(missing.expect_err("none").kind, FailureKind::Local);
+    }
+
+    #[tokio::test]
+    async fn terminates_gracefully_and_ignores_background_children() {
+        let (output_tx, mut output_rx) = mpsc::channel(8);
+        let script = "trap 'echo saved; exit 0' TERM; sleep 60 & wait";
+        let timed_out =
+            run(&argv(&["sh", "-c", script]), || Duration::from_millis(300), output_tx.clone()).await;
+        assert_eq!(timed_out.expect_err("late").kind, FailureKind::Timeout);
+        assert_eq!(output_rx.recv().await.as_deref(), Some("saved"));
+        // A background child that holds the output open does not delay the result.
+        let detached =
+            run(&argv(&["sh", "-c", "sleep 20 & exit 0"]), || Duration::from_secs(15), output_tx).await;
+        assert_eq!(detached.expect("ended"), 0);
+    }
+
+    #[tokio::test]
+    async fn reads_secret_from_first_line_without_leaking_it() {
+        let limit = Duration::from_secs(10);
+        let password = read_secret(&argv(&["printf", "PLANTED\\nmore"]), limit).await.expect("a secret");
+        assert_eq!(password.as_str(), "PLANTED");
+        let failed =
+            read_secret(&argv(&["sh", "-c", "echo PLANTED; exit 1"]), limit).await.expect_err("failed");
+        assert!(!format!("{failed:?}").contains("PLANTED"), "{failed}");
+    }
+}

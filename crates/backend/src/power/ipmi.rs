@@ -1,0 +1,156 @@
+//! Power control over IPMI using `ipmitool`. The password is passed in the environment (`-E`), never on the command
+//! line.
+
+use super::{Bmc, PowerAction, Protocol, authentication_error};
+use crate::error::Error;
+use crate::process::{self, ProcessError};
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::power::{NextBoot, PowerState};
+use pitstop_domain::text::sanitize;
+use std::process::Output;
+use std::time::Duration;
+
+/// The timeout for one `ipmitool` call, which makes four attempts of several seconds each.
+const TIMEOUT: Duration = Duration::from_secs(40);
+/// The `ipmitool` error for a privilege level that the user or the BMC does not have.
+const UNAUTHORIZED_ROLE: &str = "unauthorized role";
+/// The `ipmitool` errors for an unsupported power action. They count only after "failed:", because `ipmitool` also
+/// prints them for its own internal queries.
+const UNSUPPORTED_ACTION_ERRORS: [&str; 3] =
+    ["Invalid data field", "Invalid command", "Command not supported"];
+
+/// Fetches the chassis power state.
+pub(super) async fn fetch_power_state(bmc: &Bmc, node: &NodeName) -> Result<PowerState, Error> {
+    let stdout = execute(bmc, node, "read the power of", &["chassis", "power", "status"]).await?;
+    let stdout = stdout.to_lowercase();
+    if stdout.contains("power is on") {
+        Ok(PowerState::On)
+    } else if stdout.contains("power is off") {
+        Ok(PowerState::Off)
+    } else {
+        Ok(PowerState::Other(sanitize(stdout.trim())))
+    }
+}
+
+/// Requests a power action. Returns `false` if the BMC does not support it, as is allowed for a power cycle (IPMI 2.0,
+/// section 28.3).
+pub(super) async fn request_action(bmc: &Bmc, node: &NodeName, action: PowerAction) -> Result<bool, Error> {
+    let verb = match action {
+        PowerAction::On => "on",
+        PowerAction::Off => "off",
+        PowerAction::Cycle => "cycle",
+    };
+    match execute(bmc, node, "change the power of", &["chassis", "power", verb]).await {
+        Ok(_) => Ok(true),
+        Err(error)
+            if UNSUPPORTED_ACTION_ERRORS
+                .iter()
+                .any(|reason| error.message.contains(&format!("failed: {reason}"))) =>
+        {
+            Ok(false)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Sets the device for the next boot.
+pub(super) async fn set_boot_device(bmc: &Bmc, node: &NodeName, device: NextBoot) -> Result<(), Error> {
+    execute(bmc, node, "set the next boot of", &["chassis", "bootdev", device.as_str()]).await.map(drop)
+}
+
+/// Runs `ipmitool` and returns its stdout.
+///
+/// Uses the OPERATOR privilege level, which is sufficient for power control, and falls back to ADMINISTRATOR if that
+/// level is unavailable.
+async fn execute(bmc: &Bmc, node: &NodeName, op: &'static str, args: &[&str]) -> Result<String, Error> {
+    let mut output = run_ipmitool(bmc, node, op, "OPERATOR", args).await?;
+    if !output.status.success() && stderr_text(&output).contains(UNAUTHORIZED_ROLE) {
+        output = run_ipmitool(bmc, node, op, "ADMINISTRATOR", args).await?;
+    }
+    let (request, response) = (args.join(" "), format!("{}{}", output.status, last_line(&output)));
+    tracing::info!(%node, bmc = bmc.host, request, response, "ipmi");
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    }
+    Err(classify_failure(bmc, node, op, &output))
+}
+
+async fn run_ipmitool(
+    bmc: &Bmc,
+    node: &NodeName,
+    op: &'static str,
+    level: &str,
+    args: &[&str],
+) -> Result<Output, Error> {
+    let Protocol::Ipmi { program, interface } = &bmc.protocol else {
+        return Err(Error::new(FailureKind::Unexpected, op, bmc.label(node), "it does not speak IPMI"));
+    };
+    let fail = |kind, reason: String| Error::new(kind, op, bmc.label(node), reason);
+    let password = bmc.read_password(node).await?;
+    let mut command = process::command(program);
+    // Without -v, a wrong password and an unreachable BMC produce the same error. -vvv would print keys.
+    command.args(["-I", interface, "-H", &bmc.host, "-U", &bmc.user, "-E", "-v", "-N", "1", "-R", "3"]);
+    command.args(["-L", level]);
+    if let Some(port) = bmc.port {
+        command.arg("-p").arg(port.to_string());
+    }
+    command.args(args).env("IPMI_PASSWORD", password.as_str()).env("IPMITOOL_PASSWORD", password.as_str());
+    process::output(&mut command, TIMEOUT).await.map_err(|error| match error {
+        ProcessError::Io(error) => {
+            fail(FailureKind::Local, format!("{}: {error}", program.display())).hint("install ipmitool")
+        }
+        ProcessError::Timeout => fail(FailureKind::Timeout, "ipmitool did not end in time".to_owned()),
+    })
+}
+
+fn stderr_text(output: &Output) -> String {
+    sanitize(&String::from_utf8_lossy(&output.stderr))
+}
+
+fn last_line(output: &Output) -> String {
+    let text = if output.status.success() { &output.stdout } else { &output.stderr };
+    let text = String::from_utf8_lossy(text);
+    text.lines()
+        .rfind(|line| !line.trim().is_empty())
+        .map_or_else(String::new, |line| format!(": {}", sanitize(line)))
+}
+
+/// Converts the output of a failed `ipmitool` call into a one-line error. `ipmitool` does not print the password.
+fn classify_failure(bmc: &Bmc, node: &NodeName, op: &'static str, output: &Output) -> Error {
+    let stderr = stderr_text(output);
+    let contains_any = |text: &[&str]| text.iter().any(|pattern| stderr.contains(pattern));
+    let fail = |kind, text: &str| Error::new(kind, op, bmc.label(node), text);
+    let auth_errors = [
+        "RAKP 2 HMAC is invalid",
+        "unauthorized name",
+        "nvalid user name",
+        "password invalid",
+        "Invalid authentication",
+    ];
+    if contains_any(&auth_errors) {
+        return authentication_error(bmc, node);
+    }
+    if contains_any(&[UNAUTHORIZED_ROLE, "failed: Insufficient privilege"]) {
+        let text = format!("the user {} may not do this", bmc.user);
+        return fail(FailureKind::Forbidden, &text).hint("power needs the privilege level OPERATOR there");
+    }
+    if contains_any(&["nsufficient resources"]) {
+        return fail(FailureKind::Throttled, "it has no more sessions to give").hint("retry in a minute");
+    }
+    if contains_any(&["no cipher suite match", "no matching"]) {
+        return fail(FailureKind::Refused, "it accepts no cipher suite that ipmitool offers")
+            .hint("ipmitool 1.8.19 and newer offer suite 17; on the controller, allow it or suite 3");
+    }
+    let network_errors = [
+        "Get Auth Capabilities error",
+        "Unable to establish",
+        "timeout",
+        "Address lookup",
+        "Could not open socket",
+    ];
+    if contains_any(&network_errors) {
+        return fail(FailureKind::Unreachable, "it does not answer over IPMI");
+    }
+    fail(FailureKind::Refused, &stderr)
+}

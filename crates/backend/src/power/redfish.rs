@@ -1,0 +1,366 @@
+//! A minimal Redfish (DSP0266) client for power control: reads a system's `PowerState`, overrides its boot source and
+//! invokes `ComputerSystem.Reset`.
+
+use super::{Bmc, PowerAction, Protocol, authentication_error, tls};
+use crate::error::Error;
+use crate::http::send;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use http::{Method, Request, StatusCode, header};
+use hyper::body::Bytes;
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::power::{NextBoot, PowerState};
+use rustls::pki_types::ServerName;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use zeroize::Zeroizing;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+const MAX_BODY_BYTES: usize = 1024 * 1024;
+const MAX_REDIRECTS: usize = 3;
+const SYSTEMS_PATH: &str = "/redfish/v1/Systems";
+const SESSIONS_PATH: &str = "/redfish/v1/SessionService/Sessions";
+
+/// Fetches the system's power state.
+pub(super) async fn fetch_power_state(bmc: &Bmc, node: &NodeName) -> Result<PowerState, Error> {
+    let mut client = RedfishClient::connect(bmc, node).await?;
+    let result = client.fetch_system().await;
+    client.close().await;
+    Ok(parse_power_state(&result?.1))
+}
+
+/// Requests a power action. Returns `false` if the system does not support it.
+pub(super) async fn request_action(bmc: &Bmc, node: &NodeName, action: PowerAction) -> Result<bool, Error> {
+    let mut client = RedfishClient::connect(bmc, node).await?;
+    let result = client.reset(action).await;
+    client.close().await;
+    result
+}
+
+/// Overrides the boot source for the next boot only.
+pub(super) async fn set_boot_device(bmc: &Bmc, node: &NodeName, device: NextBoot) -> Result<(), Error> {
+    let target = match device {
+        NextBoot::Pxe => "Pxe",
+        NextBoot::Disk => "Hdd",
+        NextBoot::Cdrom => "Cd",
+        NextBoot::Bios => "BiosSetup",
+    };
+    let patch = json!({"Boot": {"BootSourceOverrideTarget": target, "BootSourceOverrideEnabled": "Once"}});
+    let mut client = RedfishClient::connect(bmc, node).await?;
+    let result = match client.fetch_system().await {
+        Ok((path, _)) => client.send("set the next boot of", Method::PATCH, &path, Some(&patch)).await,
+        Err(error) => Err(error),
+    };
+    client.close().await;
+    result.map(drop)
+}
+
+/// Selects the first `ResetType` that performs `action` and is listed in `allowed`. If `allowed` is `None`, every type
+/// is assumed to be supported.
+///
+/// `ForceRestart` does not cut the power, so it is selected only if the power cannot be cut.
+fn select_reset_type(action: PowerAction, allowed: Option<&[String]>) -> Option<&'static str> {
+    let is_allowed = |kind: &str| allowed.is_none_or(|allowed| allowed.iter().any(|value| value == kind));
+    let first = |kinds: &[&'static str]| kinds.iter().copied().find(|kind| is_allowed(kind));
+    match action {
+        PowerAction::On => first(&["On", "ForceOn", "PushPowerButton"]),
+        PowerAction::Off => first(&["ForceOff"]),
+        PowerAction::Cycle if is_allowed("PowerCycle") || is_allowed("ForceOff") => first(&["PowerCycle"]),
+        PowerAction::Cycle => first(&["ForceRestart"]),
+    }
+}
+
+fn parse_power_state(system: &Value) -> PowerState {
+    match system["PowerState"].as_str() {
+        Some("On") => PowerState::On,
+        Some("Off") => PowerState::Off,
+        Some(other) => PowerState::Other(pitstop_domain::text::sanitize(other)),
+        None => PowerState::Other("not told".to_owned()),
+    }
+}
+
+struct RedfishClient<'a> {
+    bmc: &'a Bmc,
+    node: &'a NodeName,
+    /// The name and value of the authentication header sent with every request.
+    credentials: (&'static str, Zeroizing<String>),
+    /// The path of the session resource, if session authentication is in use.
+    session: Option<String>,
+}
+
+struct RedfishResponse {
+    status: StatusCode,
+    headers: http::HeaderMap,
+    body: Value,
+}
+
+impl RedfishResponse {
+    fn redirect_path(&self) -> Option<String> {
+        if !matches!(self.status.as_u16(), 301 | 302 | 307 | 308) {
+            return None;
+        }
+        let location = self.headers.get(header::LOCATION)?.to_str().ok()?;
+        redfish_path(location).map(str::to_owned)
+    }
+}
+
+/// Extracts the path from a `Location` value, discarding any host. Returns `None` for paths outside `/redfish/`.
+fn redfish_path(location: &str) -> Option<&str> {
+    let path = match location.split_once("://") {
+        Some((_, rest)) => &rest[rest.find('/')?..],
+        None => location,
+    };
+    path.starts_with("/redfish/").then_some(path)
+}
+
+fn format_authority(host: &str, port: u16) -> String {
+    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+    if port == 443 { host } else { format!("{host}:{port}") }
+}
+
+impl<'a> RedfishClient<'a> {
+    async fn connect(bmc: &'a Bmc, node: &'a NodeName) -> Result<Self, Error> {
+        let password = bmc.read_password(node).await?;
+        let Protocol::Redfish { session, .. } = &bmc.protocol else {
+            return Err(Error::new(
+                FailureKind::Unexpected,
+                "speak Redfish to",
+                bmc.label(node),
+                "it does not speak Redfish",
+            ));
+        };
+        let basic = Zeroizing::new(format!("{}:{}", bmc.user, password.as_str()));
+        let basic = Zeroizing::new(format!("Basic {}", BASE64.encode(basic.as_bytes())));
+        let mut client = Self { bmc, node, credentials: ("authorization", basic), session: None };
+        if *session {
+            client.log_in(&password).await?;
+        }
+        Ok(client)
+    }
+
+    /// Creates a session and uses its token instead of the password from then on.
+    async fn log_in(&mut self, password: &str) -> Result<(), Error> {
+        self.credentials = ("x-pitstop-none", Zeroizing::new(String::new()));
+        let login = json!({"UserName": self.bmc.user, "Password": password});
+        let response = self.send("log in to", Method::POST, SESSIONS_PATH, Some(&login)).await?;
+        let text = |name: &str| response.headers.get(name).and_then(|value| value.to_str().ok());
+        let Some(token) = text("x-auth-token") else {
+            return Err(self.error(FailureKind::Unexpected, "log in to", "it gave no token"));
+        };
+        self.credentials = ("x-auth-token", Zeroizing::new(token.to_owned()));
+        self.session = text("location")
+            .and_then(redfish_path)
+            .map(str::to_owned)
+            .or_else(|| response.body["@odata.id"].as_str().map(str::to_owned));
+        Ok(())
+    }
+
+    /// Deletes the session, if any. Errors are ignored because sessions expire after a few minutes.
+    async fn close(mut self) {
+        if let Some(session) = self.session.take() {
+            let _ = self.send("log out of", Method::DELETE, &session, None).await;
+        }
+    }
+
+    /// Fetches the configured system, or the only one, and returns its path and body.
+    async fn fetch_system(&mut self) -> Result<(String, Value), Error> {
+        const OP: &str = "read the power of";
+        let Protocol::Redfish { system, .. } = &self.bmc.protocol else {
+            return Err(self.error(FailureKind::Unexpected, OP, "it does not speak Redfish"));
+        };
+        let path = if let Some(path) = system {
+            path.clone()
+        } else {
+            let list = self.send(OP, Method::GET, SYSTEMS_PATH, None).await?.body;
+            let members = list["Members"].as_array().map(Vec::as_slice).unwrap_or_default();
+            match members {
+                [only] => only["@odata.id"].as_str().unwrap_or_default().to_owned(),
+                [] => return Err(self.error(FailureKind::Unexpected, OP, "it names no system")),
+                many => {
+                    let message =
+                        format!("it has {} systems, and the configuration does not say which", many.len());
+                    return Err(self
+                        .error(FailureKind::Local, OP, &message)
+                        .hint("name it: system = \"/redfish/v1/Systems/…\""));
+                }
+            }
+        };
+        // The path may come from the BMC and must not point to another host.
+        if !path.starts_with("/redfish/") {
+            return Err(self.error(FailureKind::Unexpected, OP, "the system's path is not valid"));
+        }
+        let body = self.send(OP, Method::GET, &path, None).await?.body;
+        Ok((path, body))
+    }
+
+    async fn reset(&mut self, power_action: PowerAction) -> Result<bool, Error> {
+        const OP: &str = "change the power of";
+        let (path, system) = self.fetch_system().await?;
+        let action = &system["Actions"]["#ComputerSystem.Reset"];
+        let allowed = self.allowed_reset_types(action).await;
+        let Some(kind) = select_reset_type(power_action, allowed.as_deref()) else { return Ok(false) };
+        let target = action["target"].as_str().filter(|target| target.starts_with("/redfish/"));
+        let target = target.map_or_else(|| format!("{path}/Actions/ComputerSystem.Reset"), str::to_owned);
+        match self.send(OP, Method::POST, &target, Some(&json!({"ResetType": kind}))).await {
+            Ok(_) => Ok(true),
+            // The BMC did not list its reset types, so treat a 400 as unsupported.
+            Err(error) if error.code == Some(400) && allowed.is_none() => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the allowed reset types, from the action itself or from the `ActionInfo` resource that it references.
+    async fn allowed_reset_types(&self, action: &Value) -> Option<Vec<String>> {
+        let to_strings = |values: &Value| -> Option<Vec<String>> {
+            Some(values.as_array()?.iter().filter_map(Value::as_str).map(str::to_owned).collect())
+        };
+        if let Some(values) =
+            to_strings(&action["ResetType@Redfish.AllowableValues"]).filter(|values| !values.is_empty())
+        {
+            return Some(values);
+        }
+        let path = action["@Redfish.ActionInfo"].as_str().filter(|path| path.starts_with("/redfish/"))?;
+        let action_info = self.send("read the power of", Method::GET, path, None).await.ok()?.body;
+        let parameters = action_info["Parameters"].as_array()?;
+        to_strings(&parameters.iter().find(|parameter| parameter["Name"] == "ResetType")?["AllowableValues"])
+    }
+
+    fn error(&self, kind: FailureKind, op: &'static str, reason: &str) -> Error {
+        Error::new(kind, op, self.bmc.label(self.node), reason)
+    }
+
+    /// Sends a request and follows redirects, which many BMCs use to add a trailing slash. Redirects never leave the
+    /// host.
+    async fn send(
+        &self,
+        op: &'static str,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<RedfishResponse, Error> {
+        let mut path = path.to_owned();
+        for _ in 0..=MAX_REDIRECTS {
+            let exchange = self.send_once(op, method.clone(), &path, body);
+            let Ok(response) = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await else {
+                return Err(self.error(FailureKind::Timeout, op, "no answer in time"));
+            };
+            let response = response?;
+            let (bmc, request) = (&self.bmc.host, format!("{method} {path}"));
+            let (kind, status) = (body.and_then(|body| body["ResetType"].as_str()), response.status.as_u16());
+            tracing::info!(node = %self.node, bmc, request, kind, status, "redfish");
+            match response.redirect_path() {
+                Some(location) if location != path => path = location,
+                _ => return self.check_status(op, response),
+            }
+        }
+        Err(self.error(FailureKind::Unexpected, op, "it sends requests from one place to the next"))
+    }
+
+    fn check_status(&self, op: &'static str, response: RedfishResponse) -> Result<RedfishResponse, Error> {
+        match response.status {
+            status if status.is_success() => Ok(response),
+            StatusCode::UNAUTHORIZED => Err(authentication_error(self.bmc, self.node)),
+            StatusCode::FORBIDDEN => {
+                let message = format!("the user {} may not do this", self.bmc.user);
+                Err(self.error(FailureKind::Forbidden, op, &message))
+            }
+            status => {
+                let detail = response.body["error"]["@Message.ExtendedInfo"][0]["Message"]
+                    .as_str()
+                    .or_else(|| response.body["error"]["message"].as_str())
+                    .unwrap_or("no reason given");
+                let message = format!("{}: {detail}", status.as_u16());
+                Err(self.error(FailureKind::Refused, op, &message).with_code(status.as_u16()))
+            }
+        }
+    }
+
+    async fn send_once(
+        &self,
+        op: &'static str,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<RedfishResponse, Error> {
+        let Protocol::Redfish { ca, fingerprint, .. } = &self.bmc.protocol else {
+            return Err(self.error(FailureKind::Unexpected, op, "it does not speak Redfish"));
+        };
+        let label = self.bmc.label(self.node);
+        let config = tls::client_config(ca.as_deref(), fingerprint.as_deref(), &label)?;
+        let unreachable =
+            |error: &dyn std::fmt::Display| self.error(FailureKind::Unreachable, op, &error.to_string());
+        let port = self.bmc.port.unwrap_or(443);
+        let stream =
+            TcpStream::connect((self.bmc.host.as_str(), port)).await.map_err(|error| unreachable(&error))?;
+        let name = ServerName::try_from(self.bmc.host.clone()).map_err(|error| unreachable(&error))?;
+        let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|error| {
+            self.error(
+                FailureKind::Identity,
+                op,
+                &format!("its certificate is not the one that is configured, or TLS failed: {error}"),
+            )
+        })?;
+        let text = Zeroizing::new(body.map(Value::to_string).unwrap_or_default());
+        let (header_name, value) = &self.credentials;
+        let mut value = http::HeaderValue::from_str(value).map_err(|_| {
+            self.error(FailureKind::Local, op, "the password has characters that cannot be sent")
+        })?;
+        value.set_sensitive(true);
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(header::HOST, format_authority(&self.bmc.host, port))
+            .header(header::ACCEPT, "application/json")
+            .header(header::CONTENT_TYPE, "application/json")
+            .header("odata-version", "4.0")
+            .header(*header_name, value)
+            .body(Bytes::copy_from_slice(text.as_bytes()))
+            .map_err(|error| self.error(FailureKind::Unexpected, op, &error.to_string()))?;
+        let response = send(Box::new(stream), request).await.map_err(|error| unreachable(&error))?;
+        let (parts, body) = response.into_parts();
+        let body = body.read(MAX_BODY_BYTES).await.map_err(|error| unreachable(&error))?;
+        let body = serde_json::from_slice(&body).unwrap_or(Value::Null);
+        Ok(RedfishResponse { status: parts.status, headers: parts.headers, body })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prefers_reset_types_that_cut_power() {
+        let select = |action, allowed: &[&str]| {
+            let allowed: Vec<String> = allowed.iter().map(|kind| (*kind).to_owned()).collect();
+            select_reset_type(action, Some(&allowed))
+        };
+        assert_eq!(
+            select(PowerAction::Cycle, &["On", "ForceOff", "ForceRestart", "PowerCycle"]),
+            Some("PowerCycle")
+        );
+        // The cycle is emulated by powering off and on.
+        assert_eq!(select(PowerAction::Cycle, &["On", "ForceOff", "ForceRestart"]), None);
+        assert_eq!(select(PowerAction::Cycle, &["On", "ForceRestart"]), Some("ForceRestart"));
+        assert_eq!(select(PowerAction::On, &["PushPowerButton", "ForceOff"]), Some("PushPowerButton"));
+        assert_eq!(select(PowerAction::Off, &["GracefulShutdown"]), None);
+        assert_eq!(
+            [PowerAction::On, PowerAction::Off, PowerAction::Cycle]
+                .map(|action| select_reset_type(action, None)),
+            [Some("On"), Some("ForceOff"), Some("PowerCycle")]
+        );
+    }
+
+    #[test]
+    fn redirects_stay_on_the_host() {
+        assert_eq!(redfish_path("/redfish/v1/Systems/"), Some("/redfish/v1/Systems/"));
+        assert_eq!(redfish_path("https://elsewhere.example.org/redfish/v1/"), Some("/redfish/v1/"));
+        assert_eq!(redfish_path("https://elsewhere.example.org"), None);
+        assert_eq!(redfish_path("/login.html"), None);
+        assert_eq!(format_authority("fd00::5", 443), "[fd00::5]");
+        assert_eq!(format_authority("bmc-1", 8443), "bmc-1:8443");
+    }
+}

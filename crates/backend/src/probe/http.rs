@@ -1,0 +1,99 @@
+//! HTTP/1.1 probes that open a new connection for each request.
+
+use super::{FailureReason, MAX_BODY_BYTES, describe_io_error};
+use crate::dial::{Dialer, Stream};
+use crate::http::tls::{NO_SYSTEM_ROOTS, client_config};
+use crate::http::{USER_AGENT, send};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use http::{Request, Uri, header};
+use http_body_util::LengthLimitError;
+use percent_encoding::percent_decode_str;
+use rustls::pki_types::ServerName;
+use std::path::Path;
+use std::sync::Arc;
+use tokio_rustls::TlsConnector;
+use zeroize::Zeroizing;
+
+/// The request and connection settings of an HTTP probe. Never displayed, because the URL may contain a token.
+pub(super) struct HttpTarget {
+    dialer: Dialer,
+    /// `host:port`.
+    address: String,
+    /// The value of the `Host` header.
+    host: String,
+    path: String,
+    /// The value of the `Authorization` header, if the URL contains credentials.
+    authorization: Option<Zeroizing<String>>,
+    tls: Option<(TlsConnector, ServerName<'static>)>,
+}
+
+impl HttpTarget {
+    /// Parses `url`. For HTTPS, trusts the CAs in `ca`, or the system roots if it is `None`.
+    pub(super) fn new(url: &str, ca: Option<&Path>, dialer: &Dialer) -> Result<Self, String> {
+        let (scheme, rest) = url.split_once("://").ok_or("it is no address")?;
+        let end = rest.find(['/', '?']).unwrap_or(rest.len());
+        let (authority, path) = rest.split_at(end);
+        let (credentials, host) = authority
+            .rsplit_once('@')
+            .map_or((None, authority), |(credentials, host)| (Some(credentials), host));
+        let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
+        let uri: Uri =
+            format!("{scheme}://{host}{path}").parse().map_err(|_| "its address cannot be read")?;
+        let is_tls = scheme == "https";
+        let name = uri.host().ok_or("its address has no host")?.to_owned();
+        let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
+        let bare = name.trim_start_matches('[').trim_end_matches(']').to_owned();
+        let tls = if is_tls {
+            let server = ServerName::try_from(bare).map_err(|_| "its host is no name for TLS")?;
+            let config = client_config(ca).map_err(|error| match ca {
+                None => format!("{NO_SYSTEM_ROOTS}: {error}"),
+                Some(_) => error.to_string(),
+            })?;
+            Some((TlsConnector::from(Arc::new(config)), server))
+        } else {
+            None
+        };
+        let credentials = credentials
+            .map(|credentials| Zeroizing::new(percent_decode_str(credentials).collect::<Vec<u8>>()));
+        Ok(Self {
+            dialer: dialer.clone(),
+            address: format!("{name}:{port}"),
+            host: host.to_owned(),
+            path,
+            authorization: credentials
+                .map(|credentials| Zeroizing::new(format!("Basic {}", STANDARD.encode(credentials)))),
+            tls,
+        })
+    }
+
+    /// Sends a GET request and reads the response. Status codes from 200 to 399 count as success.
+    pub(super) async fn get(&self) -> Result<(), FailureReason> {
+        let stream = self.dialer.dial(&self.address).await.map_err(|error| describe_io_error(&error))?;
+        let stream: Stream = match &self.tls {
+            None => stream,
+            Some((tls, name)) => {
+                Box::new(tls.connect(name.clone(), stream).await.map_err(|error| describe_io_error(&error))?)
+            }
+        };
+        let closed = || "the connection was closed".to_owned();
+        let response = send(stream, self.build_request()?).await.map_err(|_| closed())?;
+        match (response.status().as_u16(), response.into_body().read(MAX_BODY_BYTES).await) {
+            (_, Err(error)) if !error.is::<LengthLimitError>() => Err(closed()),
+            (200..=399, _) => Ok(()),
+            (code, _) => Err(format!("answered {code}")),
+        }
+    }
+
+    fn build_request(&self) -> Result<Request<Bytes>, FailureReason> {
+        let mut request = Request::get(&self.path)
+            .header(header::HOST, &self.host)
+            .header(header::CONNECTION, "close")
+            .header(header::USER_AGENT, USER_AGENT);
+        if let Some(credentials) = &self.authorization {
+            request = request.header(header::AUTHORIZATION, credentials.as_str());
+        }
+        request.body(Bytes::new()).map_err(|_| "the request cannot be built".to_owned())
+    }
+}

@@ -1,0 +1,54 @@
+//! Starts local programs. Every subprocess of the backend is built by [`command`].
+//!
+//! Arguments go to the program unchanged, without a shell. Other users can read them, so pass secrets in the environment or on
+//! standard input. Output is returned raw: the caller must sanitize it and remove secrets before showing it.
+
+use super::error::Error;
+use pitstop_domain::failure::FailureKind;
+use std::ffi::OsStr;
+use std::io;
+use std::process::{Output, Stdio};
+use std::time::Duration;
+use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
+
+/// The reason why [`output`] has no output to return.
+pub(super) enum ProcessError {
+    /// The program could not be started, or its output could not be read.
+    Io(io::Error),
+    /// The program did not exit in time and was killed.
+    Timeout,
+}
+
+/// Builds a command with empty standard input and captured output. The program is killed when its handle is dropped.
+pub(super) fn command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    command
+}
+
+/// Builds a [`command`] from a program and its arguments, and returns the program's name with it. Fails if `argv` is empty.
+pub(super) fn from_argv(argv: &[String]) -> Result<(&str, Command), Error> {
+    let Some((program, arguments)) = argv.split_first() else {
+        return Err(Error::new(FailureKind::Local, "run", "", "the command is empty"));
+    };
+    let mut command = command(program);
+    command.args(arguments);
+    Ok((program, command))
+}
+
+/// Runs a command for at most `limit` and collects its output. A nonzero exit status is not an error.
+pub(super) async fn output(command: &mut Command, limit: Duration) -> Result<Output, ProcessError> {
+    let finished = tokio::time::timeout(limit, command.output()).await;
+    finished.map_err(|_| ProcessError::Timeout)?.map_err(ProcessError::Io)
+}
+
+/// Starts a [`command`] with a pipe to its standard input, and returns the child with its three pipes.
+pub(super) fn spawn_piped(
+    command: &mut Command,
+) -> io::Result<(Child, ChildStdin, ChildStdout, ChildStderr)> {
+    let mut child = command.stdin(Stdio::piped()).spawn()?;
+    match (child.stdin.take(), child.stdout.take(), child.stderr.take()) {
+        (Some(input), Some(output), Some(errors)) => Ok((child, input, output, errors)),
+        _ => Err(io::Error::other("its input and output cannot be used")),
+    }
+}

@@ -1,0 +1,239 @@
+//! Copies a file to an object store: uploads it in parts, verifies it by reading it back, then writes the sidecar.
+
+use super::client::Connector;
+use super::location::Scheme;
+use super::{Bucket, OP, S3Options, SourceFile, VerifiedCopy, aws, azure, errors, google};
+use crate::error::Error;
+use crate::store::part::hex;
+use bytes::{Bytes, BytesMut};
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt, TryStreamExt};
+use object_store::path::Path as Key;
+use object_store::{BackoffConfig, MultipartUpload, ObjectStore, ObjectStoreExt, RetryConfig};
+use pitstop_domain::failure::FailureKind;
+use ring::digest::{Context, SHA256};
+use std::time::Duration;
+use tokio::io::AsyncReadExt;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+/// The size of one upload part. S3 requires at least 5 MiB per part and allows 10,000 parts, so this permits about 80
+/// GB, which is ample for etcd.
+const PART_SIZE: usize = 8 * 1024 * 1024;
+const MAX_CONCURRENT_PARTS: usize = 3;
+const READ_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+
+fn retry_config() -> RetryConfig {
+    RetryConfig {
+        backoff: BackoffConfig {
+            init_backoff: Duration::from_millis(200),
+            max_backoff: Duration::from_secs(5),
+            base: 2.0,
+        },
+        max_retries: 5,
+        retry_timeout: Duration::from_mins(1),
+    }
+}
+
+/// Builds a client for `bucket` without sending any request.
+pub(super) fn build_client(bucket: &Bucket, s3: &S3Options) -> Result<Box<dyn ObjectStore>, Error> {
+    let connector = Connector { ca: aws::ca_bundle(s3) };
+    let missing_credentials = |reason: &str| errors::missing_credentials(bucket, reason);
+    let built: object_store::Result<Box<dyn ObjectStore>> = match bucket.scheme {
+        Scheme::S3 => aws::builder(&bucket.name, s3)
+            .map_err(missing_credentials)?
+            .with_http_connector(connector)
+            .with_retry(retry_config())
+            .build()
+            .map(|store| Box::new(store) as _),
+        Scheme::Gs => google::builder(&bucket.name)
+            .map_err(missing_credentials)?
+            .with_http_connector(connector)
+            .with_retry(retry_config())
+            .build()
+            .map(|store| Box::new(store) as _),
+        Scheme::Az => azure::builder(&bucket.name)
+            .with_http_connector(connector)
+            .with_retry(retry_config())
+            .build()
+            .map(|store| Box::new(store) as _),
+    };
+    built.map_err(|error| errors::from_store_error("open", bucket, &error))
+}
+
+/// Uploads a file, verifies it by reading it back, and only then writes its sidecar.
+pub(super) async fn copy(
+    source: &SourceFile<'_>,
+    bucket: &Bucket,
+    store: &dyn ObjectStore,
+    progress: &(dyn Fn(u64, u64) + Send + Sync),
+    cancel: &CancellationToken,
+) -> Result<VerifiedCopy, Error> {
+    let key = Key::from(bucket.key(&source.name));
+    let sidecar = Key::from(bucket.key(&format!("{}.json", source.name)));
+    let transfer = Transfer { source, bucket, store, progress };
+    let cancelled = || Error::new(FailureKind::Cancelled, OP, bucket.to_string(), "cancelled");
+    let url = format!("{bucket}/{}", source.name);
+    match cancel.run_until_cancelled(transfer.fetch_sidecar(&sidecar)).await.ok_or_else(cancelled)?? {
+        None => {}
+        // An earlier attempt uploaded this file. Accept it if it still verifies.
+        Some(existing) if existing == source.sidecar => {
+            let verified = cancel.run_until_cancelled(transfer.verify_object(&key)).await;
+            verified.unwrap_or_else(|| Err(cancelled()))?;
+            return Ok(VerifiedCopy { location: url, size: source.expected.size });
+        }
+        Some(_) => {
+            let reason = "another object of that name exists already; it is not overwritten";
+            return Err(Error::new(FailureKind::Conflict, OP, url, reason));
+        }
+    }
+    transfer.upload(&key, cancel).await?;
+    let finishing = async {
+        transfer.verify_object(&key).await?;
+        transfer.write_sidecar(&sidecar).await
+    };
+    let finished = cancel.run_until_cancelled(finishing).await.unwrap_or_else(|| Err(cancelled()));
+    if let Err(error) = finished {
+        // An object without a sidecar is not a valid copy, but try to delete it anyway.
+        let _ = timeout(CLEANUP_TIMEOUT, store.delete(&key)).await;
+        return Err(error);
+    }
+    Ok(VerifiedCopy { location: url, size: source.expected.size })
+}
+
+struct Transfer<'a> {
+    source: &'a SourceFile<'a>,
+    bucket: &'a Bucket,
+    store: &'a dyn ObjectStore,
+    progress: &'a (dyn Fn(u64, u64) + Send + Sync),
+}
+
+impl Transfer<'_> {
+    fn map_error(&self, error: &object_store::Error) -> Error {
+        errors::from_store_error(OP, self.bucket, error)
+    }
+
+    fn report_progress(&self, done: u64) {
+        (self.progress)(done, self.source.expected.size.saturating_mul(2));
+    }
+
+    /// Fetches an existing sidecar, or returns `None` if it is missing or access is denied.
+    ///
+    /// Uses GET rather than HEAD, because a failed HEAD has no body that explains the error.
+    async fn fetch_sidecar(&self, key: &Key) -> Result<Option<Bytes>, Error> {
+        let result = async { self.store.get(key).await?.bytes().await };
+        match result.await {
+            Ok(text) => Ok(Some(text)),
+            Err(error) => match self.map_error(&error) {
+                error if error.kind == FailureKind::NotFound && !errors::is_missing_bucket(&error) => {
+                    Ok(None)
+                }
+                // Without permission to list the bucket, a missing key is reported as forbidden.
+                error if error.kind == FailureKind::Forbidden => Ok(None),
+                error => Err(error),
+            },
+        }
+    }
+
+    /// Performs a multipart upload and aborts it on failure.
+    async fn upload(&self, key: &Key, cancel: &CancellationToken) -> Result<(), Error> {
+        let opening = self.store.put_multipart(key);
+        let cancelled = || Error::new(FailureKind::Cancelled, OP, self.bucket.to_string(), "cancelled");
+        let opened = cancel.run_until_cancelled(opening).await.ok_or_else(cancelled)?;
+        let mut upload = opened.map_err(|error| self.map_error(&error))?;
+        let sent = cancel.run_until_cancelled(self.upload_parts(upload.as_mut())).await;
+        let sent = sent.unwrap_or_else(|| Err(cancelled()));
+        if sent.is_err() {
+            let _ = timeout(CLEANUP_TIMEOUT, upload.abort()).await;
+        }
+        sent
+    }
+
+    async fn upload_parts(&self, upload: &mut dyn MultipartUpload) -> Result<(), Error> {
+        let local_error = |error: std::io::Error| {
+            Error::new(FailureKind::Local, OP, self.source.path.display().to_string(), error.to_string())
+        };
+        let mut file = tokio::fs::File::open(self.source.path).await.map_err(local_error)?;
+        let (mut hash, mut size, mut sent) = (Context::new(&SHA256), 0, 0);
+        let mut in_flight = FuturesUnordered::new();
+        loop {
+            let part = read_part(&mut file).await.map_err(local_error)?;
+            if part.is_empty() {
+                break;
+            }
+            hash.update(&part);
+            size += part.len() as u64;
+            let length = part.len() as u64;
+            let sending = upload.put_part(part.into());
+            in_flight.push(async move { sending.await.map(|()| length) });
+            if in_flight.len() >= MAX_CONCURRENT_PARTS
+                && let Some(length) = in_flight.try_next().await.map_err(|error| self.map_error(&error))?
+            {
+                sent += length;
+                self.report_progress(sent);
+            }
+        }
+        while let Some(length) = in_flight.try_next().await.map_err(|error| self.map_error(&error))? {
+            sent += length;
+            self.report_progress(sent);
+        }
+        if size != self.source.expected.size || hex(hash.finish().as_ref()) != self.source.expected.sha256 {
+            return Err(self.source.mismatch_error());
+        }
+        upload.complete().await.map(|_| ()).map_err(|error| self.map_error(&error))
+    }
+
+    async fn verify_object(&self, key: &Key) -> Result<(), Error> {
+        let expected = &self.source.expected;
+        let response = self.store.get(key).await.map_err(|error| self.map_error(&error))?;
+        let mut stream = response.into_stream();
+        let (mut hash, mut size) = (Context::new(&SHA256), 0);
+        loop {
+            let Ok(next) = timeout(READ_IDLE_TIMEOUT, stream.next()).await else {
+                let reason =
+                    format!("while it was read back, nothing came for {} s", READ_IDLE_TIMEOUT.as_secs());
+                return Err(Error::new(FailureKind::Timeout, OP, self.bucket.to_string(), reason));
+            };
+            let Some(bytes) = next else { break };
+            let bytes = bytes.map_err(|error| self.map_error(&error))?;
+            hash.update(&bytes);
+            size += bytes.len() as u64;
+            self.report_progress(expected.size.saturating_add(size));
+        }
+        let sha256 = hex(hash.finish().as_ref());
+        if (size, &sha256) == (expected.size, &expected.sha256) {
+            return Ok(());
+        }
+        let reason = format!(
+            "what came back is not what was sent: {size} bytes with SHA-256 {sha256}, not {} with {}",
+            expected.size, expected.sha256
+        );
+        Err(Error::new(FailureKind::Unexpected, OP, self.bucket.to_string(), reason))
+    }
+
+    async fn write_sidecar(&self, key: &Key) -> Result<(), Error> {
+        let text = Bytes::from(self.source.sidecar.clone());
+        self.store.put(key, text.clone().into()).await.map_err(|error| self.map_error(&error))?;
+        let stored = async { self.store.get(key).await?.bytes().await };
+        let stored = stored.await.map_err(|error| self.map_error(&error))?;
+        if stored == text {
+            return Ok(());
+        }
+        let _ = timeout(CLEANUP_TIMEOUT, self.store.delete(key)).await;
+        let reason = "the sidecar that came back is not the one that was sent";
+        Err(Error::new(FailureKind::Unexpected, OP, self.bucket.to_string(), reason))
+    }
+}
+
+/// Reads the next part of a file. The result is empty at the end of the file.
+async fn read_part(file: &mut tokio::fs::File) -> std::io::Result<Bytes> {
+    let mut part = BytesMut::with_capacity(PART_SIZE);
+    while part.len() < PART_SIZE {
+        let remaining = PART_SIZE - part.len();
+        if (&mut *file).take(remaining as u64).read_buf(&mut part).await? == 0 {
+            break;
+        }
+    }
+    Ok(part.freeze())
+}

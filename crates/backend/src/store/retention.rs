@@ -1,0 +1,126 @@
+//! Finds and removes stored files that exceed the retention count. The last valid snapshot is always kept.
+
+use super::part::{read_sidecar, sidecar_path};
+use super::{ArchiveMeta, SnapshotEntry, list, verify};
+use crate::error::Error;
+use pitstop_domain::change::Change;
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::guard::Permit;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Returns a cluster's snapshots beyond the newest `keep`, newest first. A `keep` of 0 retains all of them.
+///
+/// `verified` is a snapshot that was just verified. If it is not among the retained snapshots, those are verified until
+/// a valid one is found; if none is valid, nothing is returned.
+///
+/// Files with a missing sidecar or a mismatched size need manual inspection and are neither counted nor returned. The
+/// same applies to snapshots taken without quorum, which may hold less data than an older snapshot and must not
+/// displace it.
+pub fn surplus_snapshots(
+    dir: &Path,
+    cluster_id: &str,
+    keep: usize,
+    verified: Option<&Path>,
+) -> Result<Vec<PathBuf>, Error> {
+    if keep == 0 {
+        return Ok(Vec::new());
+    }
+    let candidates = list(dir)?.into_iter().filter_map(|item| match item {
+        SnapshotEntry::Snapshot(file) if file.meta.cluster_id == cluster_id && file.meta.has_quorum => {
+            Some(file.path)
+        }
+        _ => None,
+    });
+    let candidates: Vec<PathBuf> = candidates.collect();
+    let (retained, surplus) = candidates.split_at(keep.min(candidates.len()));
+    let is_verified = |path: &PathBuf| Some(path.as_path()) == verified;
+    if surplus.is_empty()
+        || !(retained.iter().any(is_verified) || retained.iter().any(|path| verify(path).is_ok()))
+    {
+        return Ok(Vec::new());
+    }
+    Ok(surplus.iter().filter(|path| !is_verified(path)).cloned().collect())
+}
+
+/// Returns a node's archives beyond the newest `keep`. A `keep` of 0 retains all of them.
+pub fn surplus_archives(dir: &Path, node: &str, keep: usize) -> Result<Vec<PathBuf>, Error> {
+    if keep == 0 {
+        return Ok(Vec::new());
+    }
+    let mut candidates = Vec::new();
+    for path in list_files(dir)? {
+        if super::encryption::has_extension(&path, "tar")
+            && let Ok(meta) = read_sidecar::<ArchiveMeta>(&path)
+            && meta.node == node
+            && path.metadata().is_ok_and(|metadata| metadata.len() == meta.size)
+        {
+            candidates.push((meta.taken, path));
+        }
+    }
+    candidates.sort_by(|a, b| b.cmp(a));
+    Ok(candidates.into_iter().skip(keep).map(|(_, path)| path).collect())
+}
+
+/// Removes a stored file and then its sidecar, so that a file is never left without one.
+pub fn remove(path: &Path, permit: &Permit) -> Result<(), Error> {
+    permit.check(&Change::File(format!("remove {}", path.display())))?;
+    for path in [path.to_owned(), sidecar_path(path)] {
+        match std::fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(cleanup_error(&path, &error));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn list_files(dir: &Path) -> Result<Vec<PathBuf>, Error> {
+    match std::fs::read_dir(dir) {
+        Ok(entries) => Ok(entries.filter_map(|entry| Some(entry.ok()?.path())).collect()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(cleanup_error(dir, &error)),
+    }
+}
+
+fn cleanup_error(path: &Path, error: &io::Error) -> Error {
+    Error::new(FailureKind::Local, "clear up", path.display().to_string(), error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::list::tests::write_snapshot;
+    use super::*;
+
+    fn corrupt(path: &Path) {
+        let mut bytes = std::fs::read(path).expect("read");
+        bytes[6000] ^= 1;
+        std::fs::write(path, bytes).expect("write");
+    }
+
+    #[tokio::test]
+    async fn retains_newest_and_last_valid_snapshot() {
+        let dir = tempfile::tempdir().expect("dir");
+        let dir = dir.path();
+        let mut files = Vec::new();
+        for age in 1..=4 {
+            files.push(write_snapshot(dir, &format!("{age}.db"), age).await);
+        }
+        let prunable =
+            |keep, verified: Option<&Path>| surplus_snapshots(dir, "ab", keep, verified).expect("surplus");
+        assert_eq!(prunable(0, None), Vec::<PathBuf>::new(), "0 keeps all");
+        assert_eq!(prunable(2, None), [files[1].clone(), files[0].clone()]);
+        assert_eq!(prunable(2, Some(&files[0])), [files[1].clone()], "the good one is old and stays");
+        assert_eq!(
+            surplus_snapshots(dir, "cd", 1, None).expect("surplus"),
+            Vec::<PathBuf>::new(),
+            "another cluster's"
+        );
+        corrupt(&files[3]);
+        assert_eq!(prunable(2, None).len(), 2, "the third is whole");
+        corrupt(&files[2]);
+        assert_eq!(prunable(2, None), Vec::<PathBuf>::new(), "none that would stay is whole");
+        assert_eq!(prunable(2, Some(&files[1])), Vec::<PathBuf>::new());
+    }
+}

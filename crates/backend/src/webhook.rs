@@ -1,0 +1,144 @@
+//! Posts notifications to a Slack-compatible webhook as `{"text": "…"}`.
+//!
+//! Anyone who has the URL can post to it, so it is never displayed or logged. Errors include only the host.
+
+use crate::http::tls::{NO_SYSTEM_ROOTS, client_config};
+use crate::http::{PooledClient, USER_AGENT};
+use http::{Method, Request, Uri, header};
+use pitstop_domain::failure::{Failure, FailureKind};
+use std::fmt;
+use std::time::Duration;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A client for one webhook URL.
+#[derive(Clone)]
+pub struct Webhook {
+    url: Uri,
+    host: String,
+    timeout: Duration,
+    client: PooledClient,
+}
+
+impl fmt::Debug for Webhook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Webhook").field("host", &self.host).finish_non_exhaustive()
+    }
+}
+
+impl Webhook {
+    /// Creates a client for `address` without connecting. Fails unless it is an HTTP or HTTPS URL.
+    pub fn new(address: &str) -> Result<Self, Failure> {
+        let invalid_url = || {
+            Failure::new(FailureKind::Local, "the address of the webhook is not one of http:// or https://")
+        };
+        let url: Uri = address.trim().parse().map_err(|_| invalid_url())?;
+        let host = url.host().map(str::to_owned).ok_or_else(invalid_url)?;
+        if !matches!(url.scheme_str(), Some("http" | "https")) {
+            return Err(invalid_url());
+        }
+        let tls = client_config(None)
+            .map_err(|error| Failure::new(FailureKind::Local, format!("{NO_SYSTEM_ROOTS}: {error}")))?;
+        Ok(Self { url, host, timeout: REQUEST_TIMEOUT, client: PooledClient::new(tls) })
+    }
+
+    pub fn host(&self) -> &str {
+        &self.host
+    }
+
+    /// Posts `text`. Fails on a timeout, a connection error or a non-2xx response.
+    pub async fn post(&self, text: &str) -> Result<(), Failure> {
+        let body = serde_json::json!({ "text": escape_text(text) }).to_string();
+        let request = Request::builder()
+            .method(Method::POST)
+            .uri(self.url.clone())
+            .header(header::CONTENT_TYPE, "application/json")
+            .header(header::USER_AGENT, USER_AGENT)
+            .body(body.into());
+        let failed =
+            |kind, message: String| Failure::new(kind, format!("the webhook at {} {message}", self.host));
+        let request = request.map_err(|_| failed(FailureKind::Local, "has no usable address".to_owned()))?;
+        match tokio::time::timeout(self.timeout, self.client.send(request)).await {
+            Err(_) => {
+                let message = format!("did not answer within {} s", self.timeout.as_secs());
+                Err(failed(FailureKind::Timeout, message))
+            }
+            // hyper's error message may reveal more of the URL than the host.
+            Ok(Err(error)) if error.is_connect() => {
+                Err(failed(FailureKind::Unreachable, "cannot be connected to".to_owned()))
+            }
+            Ok(Err(_)) => Err(failed(FailureKind::Unreachable, "closed the connection".to_owned())),
+            Ok(Ok(response)) if response.status().is_success() => Ok(()),
+            Ok(Ok(response)) => {
+                Err(failed(FailureKind::Refused, format!("answered {}", response.status().as_u16())))
+            }
+        }
+    }
+}
+
+/// Escapes `&`, `<` and `>`, which Slack would otherwise interpret as mentions and links.
+fn escape_text(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    /// Starts a server that replies to one request with `response`. The returned task yields the request.
+    async fn spawn_server(response: &'static str) -> (String, tokio::task::JoinHandle<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/services/T0/B0/topsecret", listener.local_addr().unwrap());
+        let received = tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut received = String::new();
+            let mut buffer = [0; 1024];
+            while !received.contains("\"}") {
+                let count = stream.read(&mut buffer).await.unwrap();
+                received.push_str(&String::from_utf8_lossy(&buffer[..count]));
+            }
+            if response.is_empty() {
+                std::future::pending::<()>().await;
+            }
+            stream.write_all(response.as_bytes()).await.unwrap();
+            received
+        });
+        (url, received)
+    }
+
+    #[tokio::test]
+    async fn posts_text_in_slack_format() {
+        let (url, request) = spawn_server("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").await;
+        Webhook::new(&url).unwrap().post("cp-1 <!channel> & more").await.unwrap();
+        let request = request.await.unwrap();
+        assert!(request.starts_with("POST /services/T0/B0/topsecret HTTP/1.1\r\n"), "{request}");
+        assert!(request.contains("content-type: application/json"), "{request}");
+        assert!(request.ends_with(r#"{"text":"cp-1 &lt;!channel&gt; &amp; more"}"#), "{request}");
+    }
+
+    #[tokio::test]
+    async fn errors_include_host_but_not_url() {
+        let (refusing, _request) = spawn_server("HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n").await;
+        let (silent, _pending) = spawn_server("").await;
+        let closed = "http://127.0.0.1:9/services/topsecret".to_owned();
+        for (url, expected) in [
+            (refusing, "answered 404"),
+            (silent, "did not answer within 0 s"),
+            (closed, "cannot be connected to"),
+        ] {
+            let mut webhook = Webhook::new(&url).unwrap();
+            if expected.contains("within") {
+                webhook.timeout = Duration::from_millis(50);
+            }
+            let failure = webhook.post("text").await.unwrap_err();
+            assert_eq!(failure.to_line(), format!("the webhook at 127.0.0.1 {expected}"));
+            assert!(!format!("{webhook:?}").contains("topsecret"));
+        }
+        for invalid in ["", "ftp://host/topsecret", "not an address topsecret", "https://"] {
+            let failure = Webhook::new(invalid).unwrap_err();
+            assert!(!failure.to_line().contains("topsecret"), "{failure}");
+        }
+    }
+}

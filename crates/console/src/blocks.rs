@@ -1,0 +1,71 @@
+//! Finds the PDBs that currently block a run of this console or, failing that, any rolling update.
+
+use super::model::{Model, Pane};
+use super::panes;
+use pitstop_domain::budget::BudgetRow;
+use pitstop_domain::ids::{BudgetKey, NodeName};
+use pitstop_domain::remedy::budgets_on_dead_nodes;
+use std::collections::BTreeMap;
+
+/// Returns the PDBs that block this console's run or, if there are none, a rolling update.
+pub fn blocking_pdbs(model: &Model) -> Vec<BudgetKey> {
+    let run_pdbs = pdbs_blocking_run(model);
+    if !run_pdbs.is_empty() {
+        return run_pdbs;
+    }
+    let roll = &model.watch.rolling_update;
+    let stalls = roll.stalls(model.now).into_iter().filter_map(|stall| stall.budget);
+    let active =
+        roll.active_nodes().into_iter().filter_map(|track| Some(track.load.block.as_ref()?.budget.clone()));
+    let mut pdbs: Vec<BudgetKey> = Vec::new();
+    for budget in stalls.chain(active) {
+        if !pdbs.contains(&budget) {
+            pdbs.push(budget);
+        }
+    }
+    pdbs
+}
+
+/// Returns the PDB that the remedy key opens: the one in the banner, unless the selected row has a blocking PDB of its
+/// own.
+pub fn pdb_to_open(model: &Model) -> Option<BudgetKey> {
+    let lists = &model.lists;
+    let first_blocking = blocking_pdbs(model).into_iter().next();
+    match model.focus {
+        Pane::RollingUpdate => {
+            let node = lists.rolling_update.current(&panes::track_keys(model)).cloned();
+            let track = node.and_then(|node| model.watch.rolling_update.track(&node));
+            track.and_then(|track| Some(track.load.block.as_ref()?.budget.clone())).or(first_blocking)
+        }
+        Pane::Budgets => {
+            let selected = lists.budgets.current(&panes::budget_keys(model)).cloned();
+            let row = selected.as_ref().and_then(|key| model.known.cluster.budgets().get(key));
+            let is_blocking = row.is_some_and(|row| panes::block_reason(model, row).is_some());
+            selected.clone().filter(|_| is_blocking).or(first_blocking).or(selected)
+        }
+        _ => first_blocking,
+    }
+}
+
+/// Returns the PDBs that allow no disruptions and cover a pod that a run of this console still has to evict. Uses the
+/// open run or, failing that, a blocked one.
+fn pdbs_blocking_run(model: &Model) -> Vec<BudgetKey> {
+    let blocked = || model.held.keys().next().and_then(|op| model.run(*op));
+    let run = model.open_run().filter(|run| !run.state.is_terminal()).or_else(blocked);
+    let nodes: Vec<&NodeName> = run.map(|run| run.nodes.iter().collect()).unwrap_or_default();
+    let cluster = &model.known.cluster;
+    if let Some(blocked) = run.and_then(|run| model.held.get(&run.op)) {
+        return if blocked.budgets.is_empty() {
+            budgets_on_dead_nodes(cluster, nodes)
+        } else {
+            blocked.budgets.clone()
+        };
+    }
+    let pods = nodes.iter().flat_map(|node| cluster.pods().on_node(node));
+    let waiting = pods.filter(|pod| pod.deleting.is_none() && pod.needs_eviction());
+    let covering: BTreeMap<_, _> =
+        waiting.flat_map(|pod| cluster.budgets_covering(pod)).map(|budget| (&budget.key, budget)).collect();
+    let is_blocking =
+        |budget: &&BudgetRow| !budget.allows_disruption() || panes::block_reason(model, budget).is_some();
+    covering.into_values().filter(is_blocking).map(|budget| budget.key.clone()).collect()
+}

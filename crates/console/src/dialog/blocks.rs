@@ -1,0 +1,115 @@
+//! A single confirmation dialog that applies the safest remedy to every PDB that blocks a node.
+
+use super::confirm::{capture_targets, foreign_lock, guard_input};
+use super::{Choice, ConfirmDialog, Fact, FactTone, Prompt, Toggle};
+use crate::model::Model;
+use pitstop_domain::failure::Failure;
+use pitstop_domain::guard::{Request, required_batch_level};
+use pitstop_domain::ids::{BudgetKey, NodeName};
+use pitstop_domain::lock::LockChoice;
+use pitstop_domain::remedy::{BlockClass, Remedy};
+use pitstop_domain::text::pluralize;
+
+/// The remedies chosen for the PDBs that block a node.
+pub struct RemedyPlan {
+    pub remedies: Vec<Request>,
+    /// Requests for the PDBs whose only remedy is to leave their pods on the node.
+    pub skip_requests: Vec<Request>,
+    /// Whether `skip_requests` are applied too.
+    pub skip_pods: bool,
+    /// The PDBs that the user must resolve individually.
+    pub unresolved: Vec<BudgetKey>,
+}
+
+/// Builds the dialog for `plan`. Fails if the policy denies any of its remedies.
+pub fn build(model: &Model, node: &NodeName, plan: RemedyPlan) -> Result<ConfirmDialog, Failure> {
+    let RemedyPlan { mut remedies, skip_requests, skip_pods, mut unresolved } = plan;
+    let budget = |way: &Request| way.resolve.as_ref().map(|resolution| resolution.budget.clone());
+    let choices = skip_pods_choice(node, &skip_requests, skip_pods).into_iter().collect();
+    if skip_pods {
+        remedies.extend(skip_requests);
+    } else {
+        unresolved.extend(skip_requests.iter().filter_map(budget));
+    }
+    let lock = foreign_lock(model, LockChoice::Take);
+    let level =
+        required_batch_level(&model.setup.policy, node, &remedies, guard_input(model, lock.as_deref()))?;
+    let mut facts: Vec<Fact> = remedies.iter().flat_map(|way| remedy_facts(model, way)).collect();
+    facts.extend(unresolved.iter().enumerate().map(|(index, budget)| {
+        let label = if index == 0 { "left" } else { "" };
+        Fact::with_tone(FactTone::Attention, label, format!("{budget}: choose yourself"))
+    }));
+    let title = format!("Solve {} of {node}?", pluralize(remedies.len(), "block"));
+    let mut remedies = remedies.into_iter();
+    let request =
+        remedies.next().unwrap_or_else(|| Request::new(pitstop_domain::plan::Kind::Resolve, Vec::new()));
+    Ok(ConfirmDialog {
+        level,
+        title,
+        facts,
+        choices,
+        at: None,
+        targets: capture_targets(model, std::slice::from_ref(node)),
+        notice: None,
+        prompt: Prompt::new(model.now),
+        scroll: 0,
+        earlier: None,
+        request,
+        also: remedies.collect(),
+    })
+}
+
+fn skip_pods_choice(node: &NodeName, skip_requests: &[Request], on: bool) -> Option<Choice> {
+    let pods = skip_requests
+        .iter()
+        .filter_map(|request| request.resolve.as_ref())
+        .flat_map(|resolution| &resolution.targets);
+    let names: Vec<String> = pods.map(|target| target.pod.to_string()).collect();
+    (!names.is_empty()).then(|| Choice {
+        toggle: Toggle::SkipPods,
+        flag: Remedy::SkipPod.to_string(),
+        description: format!("leave on {node}: {}", names.join(", ")),
+        on,
+        is_needed: false,
+    })
+}
+
+fn remedy_facts(model: &Model, request: &Request) -> Vec<Fact> {
+    let Some(resolution) = &request.resolve else { return Vec::new() };
+    let pods = match resolution.targets.len() {
+        0 | 1 => String::new(),
+        many => format!(", {many} pods one after the other"),
+    };
+    let heading = format!("{}: {}{pods}", resolution.budget, resolution.remedy);
+    let tone = if resolution.remedy.weakens_protection() { FactTone::Attention } else { FactTone::Plain };
+    let mut facts = vec![Fact::with_tone(tone, "budget", heading)];
+    if let Some(offer) =
+        model.analysis(&resolution.budget).and_then(|analysis| analysis.offer(resolution.remedy))
+    {
+        let tone = if offer.downtime { FactTone::Bad } else { FactTone::Plain };
+        facts.push(Fact::with_tone(tone, "", format!("  {}", offer.effect)));
+    }
+    facts
+}
+
+/// Returns the safest remedy that respects the PDB and can run now.
+///
+/// Relaxing is not selected if it would leave no pod serving or if an operator manages the PDB; those cases need an
+/// individual decision.
+pub fn safest_remedy(model: &Model, budget: &BudgetKey) -> Option<Remedy> {
+    let analysis = model.analysis(budget)?;
+    let is_operator_owned =
+        analysis.findings.iter().any(|finding| finding.class == BlockClass::OperatorOwned);
+    let may_relax = analysis.healthy > 1 && !is_operator_owned;
+    let respects_pdb = |remedy: Remedy| {
+        matches!(
+            remedy,
+            Remedy::Surge | Remedy::Restart | Remedy::AllowUnhealthy | Remedy::DeleteUnready | Remedy::Relax
+        )
+    };
+    let is_eligible = |remedy: Remedy| respects_pdb(remedy) && (remedy != Remedy::Relax || may_relax);
+    let mut offers = analysis.offers.iter();
+    offers
+        .find(|offer| is_eligible(offer.remedy) && offer.is_runnable() && !offer.downtime)
+        .map(|offer| offer.remedy)
+}

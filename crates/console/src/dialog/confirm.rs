@@ -1,0 +1,468 @@
+//! The confirmation dialog shown before a run starts: its targets, its impact and the confirmation it requires.
+
+use super::{Choice, ConfirmDialog, Fact, FactTone, NodeSnapshot, Prompt, Toggle, host};
+use crate::forecast::{DrainSummary, summarize_drain};
+use crate::model::Model;
+use crate::phase::{SourceState, describe_quorum, node_phase, source_state};
+use pitstop_domain::access;
+use pitstop_domain::config::DrainOptions;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::feed::Source;
+use pitstop_domain::guard::{
+    ACCEPT_OUTAGE_FLAG, GuardInput, OUTAGE_IMPACT, Request, causes_outage, required_level,
+};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::kinds::{Kind, LockUse};
+use pitstop_domain::lock::LockChoice;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::remedy::Resolution;
+use pitstop_domain::run::RunState;
+use pitstop_domain::text::pluralize;
+use pitstop_domain::time::format_duration;
+
+/// Builds the request for a run of `kind` on `nodes` from the current cluster state.
+pub fn build_request(model: &Model, kind: Kind, nodes: Vec<NodeName>, drain: DrainOptions) -> Request {
+    let rules = kind.rules();
+    // Without permission to use Leases, the run must proceed without the lock, which requires stronger confirmation.
+    let is_unlocked = rules.confirms_each_step && access::lock_denial_reason(&model.known.access).is_some();
+    let lock = match (is_unlocked, is_exclusive(kind)) {
+        (true, _) => LockChoice::Without,
+        (false, true) => model.lock_choice,
+        (false, false) => LockChoice::Take,
+    };
+    let blocked = rules.drains && kind != Kind::Roll && summarize_drain(model, &nodes, &drain).is_blocked();
+    let roll = (kind == Kind::Roll).then(Box::default);
+    // The dialog describes the outage and requires typing the context name.
+    let outage = rules.reboots && nodes.iter().any(|node| causes_outage(node, &model.known.cluster));
+    Request { drain, blocked, lock, outage, roll, ..Request::new(kind, nodes) }
+}
+
+/// Builds the dialog for `request`. Fails if permissions, the policy or another active run prevent it.
+pub fn build(model: &Model, request: Request) -> Result<ConfirmDialog, Failure> {
+    deny_conflicting_run(model, &request)?;
+    if let Some(failure) = access::denial_failure(&model.known.access, request.kind) {
+        return Err(failure);
+    }
+    let lock = foreign_lock(model, request.lock);
+    let level = required_level(&model.setup.policy, &request, guard_input(model, lock.as_deref()))?;
+    Ok(ConfirmDialog {
+        level,
+        title: title(&request),
+        facts: facts(model, &request),
+        choices: choices(model, &request),
+        at: None,
+        targets: capture_targets(model, &request.nodes),
+        notice: None,
+        also: Vec::new(),
+        prompt: Prompt::new(model.now),
+        scroll: 0,
+        earlier: None,
+        request,
+    })
+}
+
+/// Returns the cluster state and lock holder that the guard evaluates.
+pub fn guard_input<'m>(model: &'m Model, lock: Option<&'m str>) -> GuardInput<'m> {
+    let observed = &model.known;
+    GuardInput { cluster: Some(&observed.cluster), lock }
+}
+
+/// Describes another holder's active or abandoned maintenance lock, if it prevents a run from starting.
+pub fn foreign_lock(model: &Model, choice: LockChoice) -> Option<String> {
+    let lock = model.known.cluster.lock.as_ref()?;
+    let is_ours = lock.run.as_ref().is_some_and(|id| model.runs.iter().any(|run| run.id == *id));
+    if is_ours { None } else { lock.conflict(&model.setup.holder, choice, model.now) }
+}
+
+/// Records the current state of `nodes`, so that changes can be detected on submit.
+pub fn capture_targets(model: &Model, nodes: &[NodeName]) -> Vec<NodeSnapshot> {
+    let target = |node: &NodeName| {
+        let row = model.known.cluster.nodes.get(node);
+        NodeSnapshot {
+            node: node.clone(),
+            uid: row.map(|row| row.uid.clone()).unwrap_or_default(),
+            boot_id: row.map(|row| row.boot_id.clone()).unwrap_or_default(),
+            cordoned: row.is_some_and(|row| row.cordoned),
+        }
+    };
+    nodes.iter().map(target).collect()
+}
+
+/// Describes the first node that changed between `before` and `now`, if any.
+pub fn describe_target_change(before: &[NodeSnapshot], now: &[NodeSnapshot]) -> Option<String> {
+    let (old, new) = before.iter().zip(now).find(|(old, new)| old != new)?;
+    let change = match (new.uid.is_empty(), old.uid == new.uid, old.boot_id == new.boot_id) {
+        (true, false, _) => "is gone",
+        (false, false, _) => "is another node now",
+        (_, _, false) => "has rebooted",
+        _ if new.cordoned => "was cordoned",
+        _ => "was uncordoned",
+    };
+    Some(format!("{} {change}: read the question again", old.node))
+}
+
+/// Returns whether a run of this kind excludes other such runs, which limits maintenance to one node at a time. Power
+/// actions are exempt because they are used to recover a stuck run.
+fn is_exclusive(kind: Kind) -> bool {
+    kind.rules().lock != LockUse::None && !kind.rules().cuts_power
+}
+
+/// Fails if `request` conflicts with an active or starting run.
+pub(super) fn deny_conflicting_run(model: &Model, request: &Request) -> Result<(), Failure> {
+    let denied =
+        |message: String, hint: String| Err(Failure::new(FailureKind::Denied, message).with_hint(hint));
+    if let Some(resolution) = &request.resolve {
+        return deny_second_resolution(model, resolution);
+    }
+    for run in model.live_runs() {
+        // Cutting the power is the remedy for a node that does not come back, whose failed run is awaiting a decision.
+        if request.kind.rules().cuts_power && run.state == RunState::Failed {
+            continue;
+        }
+        if let Some(node) = request.nodes.iter().find(|node| run.nodes.contains(node)) {
+            let message = format!("{} {node} is denied: {} {} uses it", request.kind, run.kind, run.op);
+            return denied(message, "finish or abort that run first".to_owned());
+        }
+        if is_exclusive(run.kind) && is_exclusive(request.kind) {
+            let node = run.nodes.first().map_or("", NodeName::as_str);
+            let message = format!("{} is denied: {} {} of {node} still runs", request.kind, run.kind, run.op);
+            return denied(message, "one node at a time: finish or abort that run first".to_owned());
+        }
+    }
+    match model.starting.iter().find(|(_, other)| is_exclusive(other.kind) && is_exclusive(request.kind)) {
+        Some((op, other)) => denied(
+            format!("{} is denied: {} {op} is just starting", request.kind, other.kind),
+            "look at its steps".to_owned(),
+        ),
+        None => Ok(()),
+    }
+}
+
+/// Fails if another resolution is working on the same PDB. A resolution may run concurrently with the run that it
+/// unblocks.
+fn deny_second_resolution(model: &Model, resolution: &Resolution) -> Result<(), Failure> {
+    let is_same =
+        |other: &Option<Resolution>| other.as_ref().is_some_and(|other| other.budget == resolution.budget);
+    let live = model.live_runs().find(|run| is_same(&run.resolve)).map(|run| run.op);
+    let starting = model.starting.iter().find(|(_, request)| is_same(&request.resolve)).map(|(op, _)| *op);
+    match live.or(starting) {
+        None => Ok(()),
+        Some(op) => Err(Failure::new(
+            FailureKind::Denied,
+            format!("resolve is denied: resolve {op} works on {}", resolution.budget),
+        )
+        .with_hint("let it end, or abort it first")),
+    }
+}
+
+fn title(request: &Request) -> String {
+    if request.resolve.is_some() {
+        return super::resolve::title(request);
+    }
+    if request.roll.is_some() {
+        return super::roll::title(request);
+    }
+    let verb = request.kind.rules().prompt;
+    match request.nodes.as_slice() {
+        [] => format!("{verb}?"),
+        [node] => format!("{verb} {node}?"),
+        nodes => format!("{verb} {}?", pluralize(nodes.len(), "node")),
+    }
+}
+
+fn impact_fact(request: &Request) -> Fact {
+    Fact::plain("impact", request.kind.rules().consequence)
+}
+
+type KindFacts = fn(&Model, &Request, &DrainSummary, &mut Vec<Fact>);
+
+/// The fact builders for each kind of run. Other kinds show only their impact.
+const FACT_BUILDERS: [(Kind, KindFacts); 11] = [
+    (Kind::Cordon, cordon_facts),
+    (Kind::Uncordon, uncordon_facts),
+    (Kind::Drain, drain_facts),
+    (Kind::Reboot, reboot_facts),
+    (Kind::Roll, |model, request, _, facts| facts.extend(super::roll::facts(model, request))),
+    (Kind::PowerCycle, |model, request, _, facts| facts.extend(host::power_facts(model, request))),
+    (Kind::PowerOff, |model, request, _, facts| facts.extend(host::power_facts(model, request))),
+    (Kind::Replace, |model, request, _, facts| facts.extend(super::replace::facts(model, request))),
+    (Kind::Snapshot, snapshot_facts),
+    (Kind::Unlock, unlock_facts),
+    (Kind::Resolve, |model, request, _, facts| facts.extend(super::resolve::facts(model, request))),
+];
+
+fn facts(model: &Model, request: &Request) -> Vec<Fact> {
+    let mut facts: Vec<Fact> = Vec::new();
+    // A roll lists its nodes by group instead.
+    let listed = if request.kind == Kind::Roll { &[][..] } else { request.nodes.as_slice() };
+    for (index, node) in listed.iter().enumerate() {
+        facts.push(Fact::plain(if index == 0 { "node" } else { "" }, summarize_node(model, node)));
+    }
+    let tally = summarize_drain(model, listed, &request.drain);
+    match FACT_BUILDERS.iter().find(|(kind, _)| *kind == request.kind) {
+        Some((_, add_facts)) => add_facts(model, request, &tally, &mut facts),
+        None => facts.push(impact_fact(request)),
+    }
+    facts.extend(stale_data_fact(model).filter(|_| request.kind.rules().changes_cluster));
+    if let Some(lock) = &model.known.cluster.lock
+        && foreign_lock(model, request.lock).is_none()
+        && request.kind.rules().lock != LockUse::None
+    {
+        let state = if request.lock == LockChoice::Adopt { "is taken over" } else { "was left behind" };
+        let text = format!("the maintenance lock {state}: {}", lock.describe(model.now));
+        facts.push(Fact::with_tone(FactTone::Attention, "lock", text));
+    }
+    facts.push(Fact::with_tone(FactTone::Dim, "command", equivalent_command(request)));
+    facts
+}
+
+fn stale_data_fact(model: &Model) -> Option<Fact> {
+    let text = match source_state(model, Source::Api) {
+        SourceState::Live(_) => return None,
+        SourceState::Delayed(age) | SourceState::Lost(Some(age)) => {
+            format!("The API does not answer; this is {} old", format_duration(age))
+        }
+        SourceState::Absent | SourceState::Connecting | SourceState::Lost(None) => {
+            "the API has not answered yet".to_owned()
+        }
+    };
+    Some(Fact::with_tone(FactTone::Bad, "old data", text))
+}
+
+/// Summarizes a node, as in `cp-1: control-plane, Ready, etcd leader, 14 pods, booted 9d ago`.
+fn summarize_node(model: &Model, node: &NodeName) -> String {
+    let Some(row) = model.known.cluster.nodes.get(node) else { return format!("{node}: not loaded yet") };
+    let mut parts = vec![row.roles.join("+"), node_phase(model, row).label().to_owned()];
+    if let Some(member) = model.known.cluster.etcd.as_ref().and_then(|etcd| etcd.member_on(node)) {
+        parts.push(if member.is_leader() { "etcd leader" } else { "etcd member" }.to_owned());
+    }
+    if let Some(pods) = crate::panes::pod_count(model, node) {
+        parts.push(pluralize(pods, "pod"));
+    }
+    if let Some(booted) = crate::phase::boot_time(model, row) {
+        parts.push(format!("booted {} ago", format_duration(model.now.since(booted))));
+    }
+    parts.retain(|part| !part.is_empty());
+    format!("{node}: {}", parts.join(", "))
+}
+
+fn count_matching_nodes(model: &Model, request: &Request, predicate: impl Fn(&NodeRow) -> bool) -> usize {
+    request
+        .nodes
+        .iter()
+        .filter_map(|node| model.known.cluster.nodes.get(node))
+        .filter(|row| predicate(row))
+        .count()
+}
+
+fn cordon_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mut Vec<Fact>) {
+    match count_matching_nodes(model, request, |row| row.cordoned) {
+        0 => {}
+        done => {
+            facts.push(Fact::with_tone(FactTone::Attention, "", format!("{done} cordoned already")));
+        }
+    }
+    facts.push(impact_fact(request));
+    facts.extend(request.nodes.iter().flat_map(|node| etcd_facts(model, node)));
+}
+
+fn uncordon_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mut Vec<Fact>) {
+    for row in request.nodes.iter().filter_map(|node| model.known.cluster.nodes.get(node)) {
+        if let Some(note) = &row.cordon {
+            let since = note
+                .since
+                .map(|since| format!(", {} ago", format_duration(model.now.since(since))))
+                .unwrap_or_default();
+            let reason = note.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+            let text = format!("{} was cordoned by {}{since}{reason}", row.name, note.holder);
+            facts.push(Fact::with_tone(FactTone::Attention, "cordoned", text));
+        } else if !row.cordoned {
+            facts.push(Fact::with_tone(
+                FactTone::Attention,
+                "",
+                format!("{} is schedulable already", row.name),
+            ));
+        }
+        for mark in row.foreign_locks.iter().filter(|mark| mark.meaning.is_in_use()) {
+            facts.push(Fact::with_tone(FactTone::Attention, "in use", format!("{}: {mark}", row.name)));
+        }
+    }
+    facts.push(impact_fact(request));
+}
+
+fn drain_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &mut Vec<Fact>) {
+    facts.push(tally.impact_fact());
+    facts.extend(tally.verdict_fact());
+    let is_cordoned = |node: &&NodeName| model.known.cluster.nodes.get(*node).is_some_and(|row| row.cordoned);
+    let (cordoned, schedulable): (Vec<&NodeName>, Vec<&NodeName>) =
+        request.nodes.iter().partition(is_cordoned);
+    let names =
+        |nodes: Vec<&NodeName>| nodes.into_iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ");
+    let mut sentences = Vec::new();
+    if !schedulable.is_empty() {
+        let (it, stays) = if schedulable.len() == 1 { ("it", "it stays") } else { ("them", "they stay") };
+        sentences.push(format!("Cordons {it} first; {stays} cordoned if the drain fails"));
+    }
+    if !cordoned.is_empty() {
+        let (is, stays) = if cordoned.len() == 1 { ("is", "stays") } else { ("are", "stay") };
+        sentences.push(format!("{} {is} cordoned already and {stays} so", names(cordoned)));
+    }
+    facts.push(Fact::plain("", sentences.join("; ")));
+    if request.drain.disable_eviction {
+        facts.push(Fact::with_tone(
+            FactTone::Bad,
+            "",
+            "Pods are deleted, not evicted: budgets do not protect them",
+        ));
+    }
+    facts.extend(request.nodes.iter().flat_map(|node| etcd_facts(model, node)));
+    facts.extend(tally.obstacle_facts());
+}
+
+fn reboot_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &mut Vec<Fact>) {
+    facts.push(tally.impact_fact());
+    facts.extend(tally.verdict_fact());
+    facts.push(Fact::plain("", request.kind.rules().consequence));
+    facts.extend(request.nodes.iter().filter_map(|node| host::unreachable_fact(model, node)));
+    facts.extend(outage_fact(request));
+    if let (LockChoice::Without, Some(reason)) =
+        (request.lock, access::lock_denial_reason(&model.known.access))
+    {
+        let text = format!("Runs WITHOUT the maintenance lock ({reason}): others may start maintenance too");
+        facts.push(Fact::with_tone(FactTone::Bad, "unlocked", text));
+    }
+    facts.extend(request.nodes.iter().flat_map(|node| etcd_facts(model, node)));
+    facts.extend(tally.obstacle_facts());
+}
+
+/// Returns a warning if the request causes a control-plane outage.
+pub(super) fn outage_fact(request: &Request) -> Option<Fact> {
+    let node = if request.nodes.len() == 1 { "it" } else { "a control-plane node" };
+    request
+        .outage
+        .then(|| Fact::with_tone(FactTone::Bad, "outage", format!("until {node} is back {OUTAGE_IMPACT}")))
+}
+
+/// Describes the effect on the control plane: other nodes that are down, and the quorum without this node.
+fn etcd_facts(model: &Model, node: &NodeName) -> Vec<Fact> {
+    let mut facts: Vec<Fact> = control_plane_down_fact(model, node).into_iter().collect();
+    let observed = &model.known;
+    let is_control_plane = observed.cluster.nodes.get(node).is_none_or(NodeRow::is_control_plane);
+    match observed.cluster.etcd.as_ref().filter(|etcd| etcd.quorum().is_some()) {
+        Some(etcd) => {
+            let without = etcd.clusters().filter_map(|cluster| {
+                let (member, quorum) = (cluster.member_on(node)?, cluster.quorum()?);
+                let remaining = quorum.healthy_without(member);
+                Some(format!("{remaining} of {}, {} needed", quorum.voters, quorum.needed()))
+            });
+            let without: Vec<String> = without.collect();
+            if without.is_empty() {
+                return facts;
+            }
+            let observed = describe_quorum(model).unwrap_or_default();
+            let text = format!("{observed}; without {node}: {}", without.join("; "));
+            facts.push(Fact::plain("quorum", text));
+        }
+        None if is_control_plane => {
+            let text = "etcd is not loaded yet; the run waits for it";
+            facts.push(Fact::with_tone(FactTone::Attention, "quorum", text));
+        }
+        None => {}
+    }
+    facts
+}
+
+/// Returns a warning if `node` is a control-plane node and another one is not Ready.
+pub fn control_plane_down_fact(model: &Model, node: &NodeName) -> Option<Fact> {
+    let nodes = &model.known.cluster.nodes;
+    nodes.get(node).filter(|row| row.is_control_plane())?;
+    let is_down = |row: &&NodeRow| row.name != *node && row.is_control_plane() && !row.is_ready();
+    let others: Vec<&str> = nodes.values().filter(is_down).map(|row| row.name.as_str()).collect();
+    (!others.is_empty()).then(|| {
+        let text = format!("another control-plane node is down: {}", others.join(", "));
+        Fact::with_tone(FactTone::Bad, "careful", text)
+    })
+}
+
+fn unlock_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mut Vec<Fact>) {
+    let holder =
+        model.known.cluster.lock.as_ref().map_or("nobody".to_owned(), |lock| lock.describe(model.now));
+    facts.push(Fact::plain("held by", holder));
+    facts.push(impact_fact(request));
+}
+
+fn snapshot_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mut Vec<Fact>) {
+    let etcd = model.known.cluster.etcd.as_ref();
+    let size = etcd.and_then(|etcd| {
+        etcd.members.iter().filter_map(|member| member.status.as_ref()).map(|s| s.db_size).max()
+    });
+    let size = size.map_or("of unknown size".to_owned(), |size| {
+        format!("about {}", pitstop_domain::text::format_bytes(size))
+    });
+    facts.push(Fact::plain("reads", format!("all of etcd from one healthy member, {size}")));
+    facts.push(impact_fact(request));
+}
+
+fn equivalent_command(request: &Request) -> String {
+    let rules = request.kind.rules();
+    let mut command = match (&request.resolve, &request.roll) {
+        (Some(_), _) => return super::resolve::equivalent_command(request),
+        (_, Some(_)) => super::roll::equivalent_command(request),
+        _ => {
+            let objects = request.nodes.iter().map(NodeName::as_str).chain(request.to.as_deref());
+            pitstop_domain::command::render(
+                &format!("{} {{}}", rules.command),
+                &[pitstop_domain::command::Argument::list(objects)],
+            )
+        }
+    };
+    if rules.drains {
+        command.push_str(&request.drain.flags());
+    }
+    if request.outage {
+        command.push_str(&format!(" {ACCEPT_OUTAGE_FLAG}"));
+    }
+    command
+}
+
+fn choices(model: &Model, request: &Request) -> Vec<Choice> {
+    if !request.kind.rules().drains || request.roll.is_some() {
+        return Vec::new();
+    }
+    let drain = &request.drain;
+    let tally = summarize_drain(model, &request.nodes, drain);
+    [
+        (Toggle::IgnoreDaemonsets, "--ignore-daemonsets", drain.ignore_daemonsets),
+        (Toggle::DeleteEmptydirData, "--delete-emptydir-data", drain.delete_emptydir_data),
+        (Toggle::Force, "--force", drain.force),
+        (Toggle::DisableEviction, "--disable-eviction", drain.disable_eviction),
+    ]
+    .into_iter()
+    .map(|(toggle, flag, on)| {
+        let is_needed = tally.required_options.contains(&toggle);
+        let text = format!("{}{}", if is_needed { "needed: " } else { "" }, tally.describe_option(toggle));
+        Choice { toggle, flag: flag.to_owned(), description: text, on, is_needed }
+    })
+    .collect()
+}
+
+/// Rebuilds the dialog with one option toggled. Because its text changes, the arming delay restarts.
+pub fn with_option_toggled(
+    model: &Model,
+    confirm: &ConfirmDialog,
+    toggle: Toggle,
+) -> Result<ConfirmDialog, Failure> {
+    let mut drain = confirm.request.drain.clone();
+    let switch = match toggle {
+        Toggle::SkipPods => return Ok(confirm.clone()),
+        Toggle::IgnoreDaemonsets => &mut drain.ignore_daemonsets,
+        Toggle::DeleteEmptydirData => &mut drain.delete_emptydir_data,
+        Toggle::Force => &mut drain.force,
+        Toggle::DisableEviction => &mut drain.disable_eviction,
+    };
+    *switch = !*switch;
+    let previous = &confirm.request;
+    let request = build_request(model, previous.kind, previous.nodes.clone(), drain);
+    let rebuilt = build(model, Request { lock: previous.lock, ..request })?;
+    Ok(ConfirmDialog { at: confirm.at, ..rebuilt })
+}

@@ -1,0 +1,140 @@
+//! Text input dialogs for the open run: the wait before its final check, and the reason for accepting a failed check.
+
+use super::{Fact, FactTone, Prompt};
+use crate::model::Model;
+use pitstop_domain::gate::{Gate, GateId, Verdict};
+use pitstop_domain::ids::OpId;
+use pitstop_domain::plan::StepKind;
+use pitstop_domain::roll::PauseRole;
+use pitstop_domain::run::{RunView, StepState};
+use pitstop_domain::time::format_duration;
+use serde::{Deserialize, Serialize};
+
+/// The value that a text input dialog collects.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum InputPurpose {
+    /// The wait before the final check, or between the nodes of a roll.
+    Settle,
+    /// The reason for accepting a check. Holds the checks that can be accepted and the index of the selected one.
+    Accept { gates: Vec<GateId>, at: usize },
+}
+
+/// A dialog that prompts for text.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InputDialog {
+    pub op: OpId,
+    pub step: usize,
+    pub purpose: InputPurpose,
+    pub title: String,
+    pub facts: Vec<Fact>,
+    pub notice: Option<String>,
+    pub prompt: Prompt,
+    /// The index of the first visible line.
+    pub scroll: usize,
+}
+
+/// Builds the dialog for the wait before the final check or between nodes. Returns `None` if no such wait remains.
+pub fn settle_dialog(model: &Model, run: &RunView) -> Option<InputDialog> {
+    has_pending_wait(run).then(|| {
+        if let Some(role) = next_pause_role(run) {
+            return interval_dialog(model, run, role);
+        }
+        let description = run.steps.iter().find(|view| view.step.kind == StepKind::Settle);
+        let description = description.map_or("", |view| view.step.what.as_str());
+        let facts = vec![
+            Fact::plain("planned", description),
+            Fact::plain("now", "type the waiting time before the last check: 90s, 5m; 0 = none"),
+            Fact::with_tone(
+                FactTone::Dim,
+                "counts",
+                "for this run only; the configuration has one for each role",
+            ),
+        ];
+        let title = format!("How long should {} {} wait before its last check?", run.kind, run.op);
+        input_dialog(model, run, InputPurpose::Settle, title, facts)
+    })
+}
+
+/// Returns the role of the node that a roll is working on or will work on next.
+pub fn next_pause_role(run: &RunView) -> Option<PauseRole> {
+    let roll = run.roll.as_ref()?;
+    let next = roll.running(run).next().or_else(|| roll.node_run(*roll.queue.first()?));
+    next.map(|node_run| node_run.group.role())
+}
+
+fn interval_dialog(model: &Model, run: &RunView, role: PauseRole) -> InputDialog {
+    let interval =
+        run.roll.as_ref().map(|roll| format_duration(roll.options.interval(role))).unwrap_or_default();
+    let facts = vec![
+        Fact::plain("is", interval),
+        Fact::plain("now", "type the time from the end of a node's turn on: 90s, 5m; 0 = no pause"),
+        Fact::with_tone(FactTone::Dim, "counts", "for this roll only, from now on"),
+    ];
+    let title = format!("How long should {} pause after each node ({role})?", run.op);
+    input_dialog(model, run, InputPurpose::Settle, title, facts)
+}
+
+/// Builds the dialog that prompts for a reason to accept a check. Returns `None` if no check can be accepted.
+pub fn accept_dialog(model: &Model, run: &RunView) -> Option<InputDialog> {
+    let parent = run;
+    let (run, _) = run.check_target();
+    let (index, failed) = run.failed_checks()?;
+    let gates: Vec<GateId> = acceptable_checks(run).map(|gate| gate.name.clone()).collect();
+    if gates.is_empty() {
+        return None;
+    }
+    let mut facts = Vec::new();
+    for gate in failed {
+        let tone = if gate.verdict == Verdict::Unknown { FactTone::Attention } else { FactTone::Bad };
+        facts.push(Fact::with_tone(tone, "gate", format!("{}: {}", gate.name, gate.evidence)));
+        if !gates.contains(&gate.name) {
+            facts.push(Fact::with_tone(FactTone::Dim, "", "this one cannot be accepted"));
+        }
+    }
+    facts.push(Fact::with_tone(
+        FactTone::Attention,
+        "accepting",
+        "It counts as passed in this run; the report says who accepted it and why",
+    ));
+    let title = format!("Accept a gate of {}?", run.steps[index].step.kind.label());
+    let node_run = parent
+        .roll
+        .iter()
+        .flat_map(|roll| &roll.node_runs)
+        .find(|node_run| node_run.run.as_ref() == Some(&run.id));
+    let dialog = input_dialog(model, parent, InputPurpose::Accept { gates, at: 0 }, title, facts);
+    Some(InputDialog { step: node_run.map_or(dialog.step, |node_run| node_run.step), ..dialog })
+}
+
+fn input_dialog(
+    model: &Model,
+    run: &RunView,
+    purpose: InputPurpose,
+    title: String,
+    facts: Vec<Fact>,
+) -> InputDialog {
+    let step = run.current().unwrap_or(0);
+    let prompt = Prompt::new(model.now);
+    InputDialog { op: run.op, step, purpose, title, facts, notice: None, prompt, scroll: 0 }
+}
+
+/// Returns whether the run still has a wait before its final check or between nodes.
+pub fn has_pending_wait(run: &RunView) -> bool {
+    next_pause_role(run).is_some_and(|_| !run.state.is_terminal())
+        || run.steps.iter().any(|view| {
+            view.step.kind == StepKind::Settle
+                && matches!(view.state, StepState::Pending | StepState::Running(_))
+        })
+}
+
+/// Returns the checks that did not pass and can be accepted.
+pub fn acceptable_checks(run: &RunView) -> impl Iterator<Item = &Gate> {
+    let findings = run.failed_checks().filter(|_| !run.state.is_terminal());
+    findings.into_iter().flat_map(|(index, gates)| {
+        let is_after_reboot = run.steps[index].step.kind.is_after_reboot();
+        let is_acceptable =
+            move |gate: &&Gate| !gate.is_final() && gate.name.unacceptable(is_after_reboot).is_none();
+        gates.into_iter().filter(is_acceptable)
+    })
+}

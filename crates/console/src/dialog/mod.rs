@@ -1,0 +1,363 @@
+//! The state of the dialogs shown above the panes. `update` changes it and the view renders it.
+//!
+//! A dialog opens only in response to a key press. A dialog that can make changes accepts confirmation only 250 ms
+//! after it appears or its text changes. It starts with Cancel focused, and neither Enter alone nor a repeating key
+//! confirms it.
+
+pub mod blocks;
+pub mod confirm;
+pub mod entry;
+pub mod host;
+pub mod rehearsal;
+mod replace;
+pub mod resolve;
+pub mod resume;
+pub mod roll;
+pub mod step;
+
+use super::browse::PodBrowser;
+use super::keymap::Command;
+use super::tail::LogViewer;
+use pitstop_domain::feed::Source;
+use pitstop_domain::guard::{ConfirmLevel, Confirmation, Request};
+use pitstop_domain::ids::{BudgetKey, NodeName, OpId, PodKey, RunId};
+use pitstop_domain::log::Level;
+use pitstop_domain::remedy::Remedy;
+use pitstop_domain::time::Stamp;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// How long a dialog must be visible before it can be confirmed.
+pub const ARMING_DELAY: Duration = Duration::from_millis(250);
+
+/// The severity of a fact, which determines its style.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FactTone {
+    Plain,
+    Good,
+    Attention,
+    Bad,
+    Dim,
+}
+
+/// The label of a dialog's verdict, which is shown first on its own line.
+pub const VERDICT: &str = "verdict";
+
+/// A labeled line in a dialog or page. An empty label continues the previous one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fact {
+    pub label: String,
+    pub text: String,
+    pub tone: FactTone,
+}
+
+impl Fact {
+    /// Creates a fact with the plain tone.
+    pub fn plain(label: &str, text: impl Into<String>) -> Self {
+        Self::with_tone(FactTone::Plain, label, text)
+    }
+
+    /// Creates a fact with the given tone.
+    pub fn with_tone(tone: FactTone, label: &str, text: impl Into<String>) -> Self {
+        Self { label: label.to_owned(), text: text.into(), tone }
+    }
+}
+
+/// The text typed into a dialog, and the time when its current content first appeared.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Prompt {
+    pub typed: String,
+    pub shown: Stamp,
+}
+
+impl Prompt {
+    pub fn new(now: Stamp) -> Self {
+        Self { shown: now, ..Self::default() }
+    }
+
+    /// Returns whether `ARMING_DELAY` has passed, so that the dialog can be confirmed.
+    pub fn is_armed(&self, now: Stamp) -> bool {
+        now.since(self.shown) >= ARMING_DELAY
+    }
+}
+
+/// An option that can be toggled in a confirmation dialog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Toggle {
+    /// Leaves `DaemonSet` pods on the node.
+    IgnoreDaemonsets,
+    /// Evicts pods even though their `emptyDir` data is lost.
+    DeleteEmptydirData,
+    /// Evicts pods that have no controller.
+    Force,
+    /// Deletes pods instead of evicting them, which bypasses PDBs.
+    DisableEviction,
+    /// Leaves blocked pods on the node.
+    SkipPods,
+}
+
+/// A toggle in a drain dialog.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Choice {
+    pub toggle: Toggle,
+    pub flag: String,
+    #[serde(rename = "words")]
+    pub description: String,
+    pub on: bool,
+    /// Whether the option is off but required for some pod. The run would fail before making any change.
+    #[serde(default)]
+    pub is_needed: bool,
+}
+
+/// The state of a node when a dialog opened. If it differs on submit, the user must confirm again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeSnapshot {
+    pub node: NodeName,
+    /// The node's UID, or empty if it was unknown.
+    pub uid: String,
+    pub boot_id: String,
+    pub cordoned: bool,
+}
+
+/// The dialog that confirms the start of a run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfirmDialog {
+    pub request: Request,
+    /// Additional requests started by the same confirmation, which are remedies for other blocking PDBs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub also: Vec<Request>,
+    /// The unfinished run to resume or undo, or `None` for a new run.
+    pub earlier: Option<ResumeAction>,
+    #[serde(rename = "rung")]
+    pub level: ConfirmLevel,
+    /// The title, such as `Drain worker-1?`.
+    pub title: String,
+    /// The targets, impact and equivalent command.
+    pub facts: Vec<Fact>,
+    /// The drain options. Empty for other kinds of run.
+    pub choices: Vec<Choice>,
+    /// The index of the focused option, or `None` if Cancel is focused.
+    pub at: Option<usize>,
+    pub targets: Vec<NodeSnapshot>,
+    pub notice: Option<String>,
+    pub prompt: Prompt,
+    /// The index of the first visible line.
+    pub scroll: usize,
+}
+
+impl ConfirmDialog {
+    /// Returns the name that can be typed to confirm: the required name or, if a key press is enough, the name of the
+    /// only node.
+    pub fn confirmation_name(&self) -> Option<&str> {
+        match (&self.level, self.request.nodes.as_slice()) {
+            (ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name), _) => Some(name),
+            (ConfirmLevel::Key, [node]) => Some(node.as_str()),
+            (ConfirmLevel::Key, _) => None,
+        }
+    }
+
+    /// Returns whether the dialog applies remedies to all PDBs that block a node.
+    pub fn is_bulk_resolve(&self) -> bool {
+        !self.also.is_empty() || self.choices.iter().any(|choice| choice.toggle == Toggle::SkipPods)
+    }
+
+    /// Returns whether the option to leave blocked pods on the node is enabled.
+    pub fn skips_pods(&self) -> bool {
+        self.choices.iter().any(|choice| choice.toggle == Toggle::SkipPods && choice.on)
+    }
+
+    /// Returns a hint listing the options that must be enabled first, if any.
+    pub fn missing_options_hint(&self) -> Option<String> {
+        let needed = self.choices.iter().filter(|choice| choice.is_needed);
+        let flags: Vec<&str> = needed.map(|choice| choice.flag.as_str()).collect();
+        (!flags.is_empty()).then(|| format!("turn on {} first: Space", flags.join(" and ")))
+    }
+
+    /// Returns the confirmation that the user gave: a key press or the typed text.
+    pub fn confirmation(&self) -> Confirmation {
+        match self.level {
+            ConfirmLevel::Key => Confirmation::Key,
+            ConfirmLevel::TypeName(_) | ConfirmLevel::TypeContext(_) => {
+                Confirmation::Typed(self.prompt.typed.clone())
+            }
+        }
+    }
+}
+
+/// The action to take on a run that a previous process left unfinished.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResumeAction {
+    pub run: RunId,
+    /// Whether to undo the run's leftover changes instead of resuming it.
+    pub aborts: bool,
+    /// The digest of the review that the dialog shows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub approval: Option<String>,
+}
+
+/// The dialog that confirms a command for an active run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepDialog {
+    pub op: OpId,
+    /// The step that the dialog was opened for. The confirmation applies only to this step.
+    pub step: Option<usize>,
+    /// One of `Confirm`, `Automatic`, `Retry`, `Skip`, `Last` or `Abort`.
+    pub command: Command,
+    /// The title, such as `Run step 7, drain?`.
+    pub title: String,
+    /// The step's description, command, checks, undo action and unchecked conditions, or the undo plan for an abort.
+    pub facts: Vec<Fact>,
+    pub notice: Option<String>,
+    /// Tracks the arming delay. No text is typed, because `y` confirms.
+    pub prompt: Prompt,
+    /// The index of the first visible line.
+    pub scroll: usize,
+}
+
+/// The subject of a details page. The page's text is computed at render time, so it stays current.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Subject {
+    Node(NodeName),
+    Pod(PodKey),
+    Member(u64),
+    Budget(BudgetKey),
+    #[serde(rename = "way")]
+    Remedy(BudgetKey, Remedy),
+    #[serde(rename = "orphans")]
+    Unfinished,
+    Lock,
+    Runs,
+    Line(u64),
+    Step(OpId, usize),
+    #[serde(rename = "turn")]
+    NodeRun(NodeName),
+    #[serde(rename = "story")]
+    Timeline,
+    Source(Source),
+}
+
+/// A scrollable details page.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Page {
+    /// The subject from which the page's lines are computed.
+    pub subject: Subject,
+    /// The index of the first visible line.
+    pub scroll: usize,
+}
+
+/// Shows why a PDB blocks eviction and lists the remedies. The selected remedy is confirmed in a separate dialog.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemedyMenu {
+    /// The blocking PDB. Its diagnosis is in `Model::analyses`.
+    pub budget: BudgetKey,
+    /// The index of the selected remedy.
+    pub at: usize,
+    /// The index of the first visible line.
+    pub scroll: usize,
+}
+
+/// The command palette.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PaletteDialog {
+    pub text: String,
+    /// The index of the selected suggestion, if any.
+    pub at: Option<usize>,
+    /// The error from parsing the input, if any.
+    pub notice: Option<String>,
+}
+
+/// A message that must be dismissed, such as a denial or a failure.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Message {
+    pub level: Level,
+    pub title: String,
+    pub lines: Vec<String>,
+}
+
+/// The dialog that confirms quitting while runs are active.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuitDialog {
+    pub prompt: Prompt,
+    pub notice: Option<String>,
+}
+
+/// The dialog that is currently open.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Dialog {
+    Confirm(Box<ConfirmDialog>),
+    #[serde(rename = "ask")]
+    Step(Box<StepDialog>),
+    Entry(Box<entry::InputDialog>),
+    Help(usize),
+    Palette(PaletteDialog),
+    Page(Page),
+    #[serde(rename = "ways")]
+    Remedies(RemedyMenu),
+    Pods(Box<PodBrowser>),
+    Tail(Box<LogViewer>),
+    Message(Message),
+    Quit(QuitDialog),
+    Passphrase(host::PassphraseDialog),
+    Trust(Box<host::HostKeyDialog>),
+}
+
+impl Dialog {
+    /// Returns the prompt, if the dialog has an arming delay.
+    pub fn prompt(&self) -> Option<&Prompt> {
+        match self {
+            Self::Confirm(confirm) => Some(&confirm.prompt),
+            Self::Step(step) => Some(&step.prompt),
+            Self::Entry(entry) => Some(&entry.prompt),
+            Self::Quit(quit) => Some(&quit.prompt),
+            Self::Trust(trust) => Some(&trust.prompt),
+            Self::Passphrase(_)
+            | Self::Help(_)
+            | Self::Palette(_)
+            | Self::Page(_)
+            | Self::Remedies(_)
+            | Self::Pods(_)
+            | Self::Tail(_)
+            | Self::Message(_) => None,
+        }
+    }
+
+    /// Returns the prompt mutably, if the dialog has an arming delay.
+    pub fn prompt_mut(&mut self) -> Option<&mut Prompt> {
+        match self {
+            Self::Confirm(confirm) => Some(&mut confirm.prompt),
+            Self::Step(step) => Some(&mut step.prompt),
+            Self::Entry(entry) => Some(&mut entry.prompt),
+            Self::Quit(quit) => Some(&mut quit.prompt),
+            Self::Trust(trust) => Some(&mut trust.prompt),
+            Self::Passphrase(_)
+            | Self::Help(_)
+            | Self::Palette(_)
+            | Self::Page(_)
+            | Self::Remedies(_)
+            | Self::Pods(_)
+            | Self::Tail(_)
+            | Self::Message(_) => None,
+        }
+    }
+
+    /// Returns whether typed characters go to a text field.
+    pub fn accepts_text(&self) -> bool {
+        match self {
+            Self::Confirm(confirm) => confirm.confirmation_name().is_some(),
+            Self::Trust(trust) => trust.level != ConfirmLevel::Key,
+            Self::Entry(_) | Self::Palette(_) | Self::Passphrase(_) => true,
+            Self::Pods(browser) => browser.is_typing,
+            Self::Tail(tail) => tail.is_typing,
+            _ => false,
+        }
+    }
+
+    /// Returns whether the dialog needs confirmation but its arming delay has not passed yet.
+    pub fn is_arming(&self, now: Stamp) -> bool {
+        self.prompt().is_some_and(|prompt| !prompt.is_armed(now))
+    }
+}

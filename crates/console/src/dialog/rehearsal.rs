@@ -1,0 +1,69 @@
+//! Simulates a requested run on a copy of the cluster: builds the `pitstop rehearse` arguments and summarizes the
+//! result.
+
+use super::{Fact, FactTone};
+use crate::model::Model;
+use pitstop_domain::config::DrainOptions;
+use pitstop_domain::guard::Request;
+use pitstop_domain::rehearsal::Rehearsal;
+use pitstop_domain::roll::RollAction;
+use pitstop_domain::time::format_rounded;
+
+/// Returns the dialog line with the simulation's result, or with the key that starts it.
+pub fn simulation_fact(model: &Model, request: &Request) -> Option<Fact> {
+    let args = rehearse_args(request)?;
+    let cached = model.rehearsed.as_ref().filter(|(cached, _)| *cached == args);
+    Some(match cached.map(|(_, outcome)| outcome) {
+        None => Fact::with_tone(FactTone::Dim, "rehearse", "r try it on a copy of the cluster"),
+        Some(None) => Fact::plain("rehearse", "trying it on a copy of the cluster …"),
+        Some(Some(Err(failure))) => Fact::with_tone(FactTone::Attention, "rehearsed", failure.to_line()),
+        Some(Some(Ok(rehearsal))) => result_fact(rehearsal),
+    })
+}
+
+fn result_fact(rehearsal: &Rehearsal) -> Fact {
+    let simulation = &rehearsal.play;
+    let duration = format_rounded(rehearsal.median);
+    let block =
+        simulation.blocks.iter().find(|block| !block.ended).map(|block| format!("{} blocks", block.budget));
+    let intervention = simulation.person.first().map(|entry| entry.why.clone());
+    let pod =
+        simulation.unplaced.iter().find(|pod| !pod.ended).map(|pod| format!("{} never gets a node", pod.pod));
+    let problem = block.or(intervention).or(pod);
+    match problem {
+        None if simulation.is_smooth() => {
+            Fact::with_tone(FactTone::Good, "rehearsed", format!("{duration}, no pod blocks it"))
+        }
+        problem => {
+            let reason = problem.unwrap_or_else(|| "it failed".to_owned());
+            Fact::with_tone(FactTone::Bad, "rehearsed", format!("stops: {reason}"))
+        }
+    }
+}
+
+/// Returns the arguments to `pitstop` that simulate `request`, or `None` if it cannot be simulated.
+pub fn rehearse_args(request: &Request) -> Option<Vec<String>> {
+    if !request.kind.rules().drains {
+        return None;
+    }
+    let mut args = vec!["rehearse".to_owned(), request.kind.to_string()];
+    match request.roll.as_ref().map(|roll| &roll.action) {
+        Some(RollAction::Command(_)) => return None,
+        Some(RollAction::Upgrade(upgrade)) => {
+            args = ["rehearse", "upgrade", "--to"].map(str::to_owned).into();
+            args.push(upgrade.to.to_string());
+        }
+        Some(action @ RollAction::DrainOnly) => args.extend(["--action".to_owned(), action.to_string()]),
+        Some(RollAction::Reboot) | None => {}
+    }
+    args.extend(request.nodes.iter().map(ToString::to_string));
+    let plain = DrainOptions { pod_selector: String::new(), ..request.drain.clone() };
+    args.extend(plain.flags().split_whitespace().map(str::to_owned));
+    if !request.drain.pod_selector.is_empty() {
+        args.push(format!("--pod-selector={}", request.drain.pod_selector));
+    }
+    if request.outage {
+        args.push("--accept-outage".to_owned());
+    }
+    Some(args)
+}

@@ -1,0 +1,108 @@
+//! The confirmation dialog for a remedy: its preconditions, its impact and how it is undone.
+
+use super::{Fact, FactTone};
+use crate::model::Model;
+use pitstop_domain::guard::Request;
+use pitstop_domain::remedy::{Met, Offer, Remedy};
+
+/// Returns the shortcut key for a remedy, which is the same for every PDB. Remedies that pitstop only explains have
+/// none.
+pub fn shortcut_key(remedy: Remedy) -> Option<char> {
+    Some(match remedy {
+        Remedy::Wait => '1',
+        Remedy::Surge => '2',
+        Remedy::Restart => '3',
+        Remedy::AllowUnhealthy => '4',
+        Remedy::DeleteUnready => '5',
+        Remedy::Relax => '6',
+        Remedy::SkipPod => '7',
+        Remedy::SkipNode => '8',
+        Remedy::DeleteHealthy => '9',
+        Remedy::DisableEviction => '0',
+        Remedy::OutOfService => 'o',
+        Remedy::Capacity | Remedy::HandOver | Remedy::Narrow | Remedy::ForceDelete | Remedy::DeleteBudget => {
+            return None;
+        }
+    })
+}
+
+/// Returns the dialog title, which names the PDB and the remedy.
+pub(super) fn title(request: &Request) -> String {
+    match &request.resolve {
+        Some(resolution) => format!("{}: {}?", resolution.budget, resolution.remedy),
+        None => "Resolve?".to_owned(),
+    }
+}
+
+/// Returns the equivalent `pitstop run resolve` command.
+pub(super) fn equivalent_command(request: &Request) -> String {
+    let Some(resolution) = &request.resolve else { return String::new() };
+    match resolution.targets.first() {
+        Some(target) => crate::cmd!(
+            "pitstop run resolve {} --remedy {} --pod {}",
+            resolution.budget,
+            resolution.remedy,
+            target.pod
+        ),
+        None => crate::cmd!("pitstop run resolve {} --remedy {}", resolution.budget, resolution.remedy),
+    }
+}
+
+/// Describes the remedy, its target pods and its impact.
+pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
+    let Some(resolution) = &request.resolve else { return Vec::new() };
+    let sequencing = if resolution.rounds() > 1 {
+        "; one pod after the other, each once the last is replaced"
+    } else {
+        ""
+    };
+    let mut facts = vec![Fact::plain("remedy", format!("{}{sequencing}", resolution.remedy.title()))];
+    for (index, target) in resolution.targets.iter().enumerate() {
+        let ready = if target.is_ready { "Ready" } else { "not Ready" };
+        let text = format!("{} on {}, {ready}", target.pod, target.node);
+        facts.push(Fact::plain(if index == 0 { "pod" } else { "" }, text));
+    }
+    if resolution.remedy == Remedy::DisableEviction {
+        let on_empty_dir = if request.drain.delete_emptydir_data { "is deleted" } else { "stops the run" };
+        let on_unmanaged = if request.drain.force { "are deleted" } else { "stop the run" };
+        facts.push(Fact::plain(
+            "options",
+            format!("emptyDir data {on_empty_dir}; pods without a controller {on_unmanaged}"),
+        ));
+    }
+    match model.analysis(&resolution.budget).and_then(|analysis| analysis.offer(resolution.remedy)) {
+        Some(offer) => facts.extend(offer_facts(offer)),
+        None => facts.push(Fact::with_tone(FactTone::Attention, "needs", "unknown: open the block again")),
+    }
+    facts
+}
+
+/// Describes a remedy's impact, its unmet or unknown preconditions and its warnings. Satisfied preconditions are only
+/// counted.
+pub fn offer_facts(offer: &Offer) -> Vec<Fact> {
+    let tone = if offer.downtime { FactTone::Bad } else { FactTone::Plain };
+    let mut facts = vec![Fact::with_tone(tone, "impact", &*offer.effect)];
+    if offer.restores != "nothing" {
+        facts.push(Fact::plain("undo", &*offer.restores));
+    }
+    let (met, unmet): (Vec<_>, Vec<_>) = offer.conditions.iter().partition(|one| one.met == Met::Yes);
+    for condition in unmet {
+        let reason = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
+        facts.push(match condition.met {
+            Met::No => Fact::with_tone(FactTone::Bad, "not now", format!("{}{reason}", condition.what)),
+            _ => {
+                Fact::with_tone(FactTone::Attention, "unsure", format!("whether {}{reason}", condition.what))
+            }
+        });
+    }
+    if !met.is_empty() {
+        facts.push(Fact::with_tone(FactTone::Dim, "checks", format!("{} passed", met.len())));
+    }
+    for (index, warning) in offer.traps.iter().enumerate() {
+        facts.push(Fact::with_tone(FactTone::Attention, if index == 0 { "careful" } else { "" }, &**warning));
+    }
+    for (index, command) in offer.commands.iter().enumerate() {
+        facts.push(Fact::with_tone(FactTone::Dim, if index == 0 { "by hand" } else { "" }, &**command));
+    }
+    facts
+}

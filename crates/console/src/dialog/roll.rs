@@ -1,0 +1,110 @@
+//! The confirmation dialog for a roll: its nodes, their order and their concurrency.
+
+use super::{Fact, FactTone};
+use crate::model::Model;
+use pitstop_domain::guard::Request;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::roll::{RollAction, RollGroup, RollNode, RollOptions, order, up_to_date};
+use pitstop_domain::text::pluralize;
+use pitstop_domain::time::format_duration;
+use pitstop_domain::upgrade::describe_previous_upgrade;
+
+const MAX_LISTED_NODES: usize = 4;
+
+fn node_sequence(model: &Model, request: &Request, options: &RollOptions) -> Vec<RollNode> {
+    let cluster = &model.known.cluster;
+    let skipped = up_to_date(&options.action, &request.nodes, cluster);
+    order(options, &request.nodes, cluster)
+        .into_iter()
+        .filter(|roll_node| !skipped.contains(&roll_node.node))
+        .collect()
+}
+
+fn format_names(roll_nodes: &[&RollNode]) -> String {
+    let names: Vec<&str> =
+        roll_nodes.iter().take(MAX_LISTED_NODES).map(|roll_node| roll_node.node.as_str()).collect();
+    let more = roll_nodes.len().saturating_sub(MAX_LISTED_NODES);
+    if more > 0 { format!("{} and {more} more", names.join(", ")) } else { names.join(", ") }
+}
+
+/// Returns the dialog title, such as `Reboot 3 nodes, one after the other?`.
+pub(super) fn title(request: &Request) -> String {
+    let nodes = pluralize(request.nodes.len(), "node");
+    match request.roll.as_ref().map(|roll| &roll.action) {
+        None | Some(RollAction::Reboot) => format!("Reboot {nodes}, one after the other?"),
+        Some(RollAction::DrainOnly) => format!("Drain {nodes}, one after the other?"),
+        Some(RollAction::Upgrade(upgrade)) => {
+            format!("Upgrade {nodes} to {}, one after the other?", upgrade.to)
+        }
+        Some(RollAction::Command(name)) => format!("Run {name} for {nodes}, one after the other?"),
+    }
+}
+
+/// Describes the roll's impact, its node groups and what an abort undoes.
+pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
+    let options = request.roll.as_deref().cloned().unwrap_or_default();
+    let roll_nodes = node_sequence(model, request, &options);
+    let in_group = |group: RollGroup| {
+        roll_nodes.iter().filter(move |roll_node| roll_node.group == group).collect::<Vec<_>>()
+    };
+    let (control_planes, canary, workers) =
+        (in_group(RollGroup::ControlPlane), in_group(RollGroup::Canary), in_group(RollGroup::Workers));
+    let mut facts = Vec::new();
+    if !control_planes.is_empty() {
+        let text = format!(
+            "{}: one at a time, then {}",
+            format_names(&control_planes),
+            format_duration(options.control_plane_interval)
+        );
+        facts.push(Fact::plain("first", text));
+    }
+    if let Some(first) = canary.first() {
+        let text = format!("{} alone; then you decide", first.node);
+        facts.push(Fact::plain("canary", text));
+    }
+    if !workers.is_empty() {
+        let text = format!(
+            "{}: at most {} away at a time, then {}",
+            format_names(&workers),
+            options.max_unavailable,
+            format_duration(options.node_interval)
+        );
+        facts.push(Fact::plain("workers", text));
+    }
+    facts.extend(super::confirm::outage_fact(request));
+    let impact = match options.action {
+        RollAction::Reboot => "Drains, reboots and checks one node after the other",
+        RollAction::DrainOnly => "Drains one node after the other; they stay cordoned",
+        RollAction::Upgrade(_) => "Drains, upgrades and checks one node after the other",
+        RollAction::Command(_) => "Runs the command for one node after the other",
+    };
+    facts.insert(0, Fact::plain("impact", impact));
+    let undo = match options.action {
+        RollAction::Reboot => "An abort undoes everything but a reboot",
+        RollAction::DrainOnly => "An abort uncordons the nodes; pods stay where they went",
+        RollAction::Command(_) => "What a command did stays",
+        RollAction::Upgrade(_) => "No rollback: fix the cause, then run it again",
+    };
+    facts.push(Fact::with_tone(FactTone::Attention, "undo", undo));
+    if let RollAction::Upgrade(upgrade) = &options.action {
+        let context = &model.setup.policy.context;
+        let text = describe_previous_upgrade(&model.known.past.upgrades, context, upgrade.to, model.now);
+        facts.push(Fact::plain("before", text));
+    }
+    facts
+}
+
+/// Returns the equivalent `pitstop run roll` or `pitstop upgrade` command.
+pub(super) fn equivalent_command(request: &Request) -> String {
+    let nodes: Vec<&str> = request.nodes.iter().map(NodeName::as_str).collect();
+    if let Some(RollAction::Upgrade(upgrade)) = request.roll.as_ref().map(|roll| &roll.action) {
+        let reboots = if upgrade.reboots { " --reboot" } else { "" };
+        return crate::cmd!("pitstop upgrade --to {} {}", upgrade.to, ..nodes) + reboots;
+    }
+    let action =
+        request.roll.as_ref().map(|roll| &roll.action).filter(|action| **action != RollAction::Reboot);
+    match action {
+        Some(action) => crate::cmd!("pitstop run roll {} --action {}", ..nodes, action),
+        None => crate::cmd!("pitstop run roll {}", ..nodes),
+    }
+}

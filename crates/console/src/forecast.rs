@@ -1,0 +1,282 @@
+//! Summarizes a drain forecast for a confirmation dialog: how many pods are evicted, stay, wait or are blocked, and
+//! why.
+//!
+//! It uses the console's cached rows. The run's own forecast step fetches fresh and more detailed data.
+
+use super::dialog::{Fact, FactTone, Toggle, VERDICT};
+use super::model::Model;
+use pitstop_domain::config::DrainOptions;
+use pitstop_domain::drain::PodClass;
+use pitstop_domain::feed::TableKind;
+use pitstop_domain::forecast::{
+    DrainVerdict, Expectation, Forecast, ForecastInput, Replacement, blocking_findings, forecast,
+};
+use pitstop_domain::ids::{BudgetKey, NodeName, PodKey};
+use pitstop_domain::pod::PodRow;
+use pitstop_domain::text::pluralize;
+use pitstop_domain::wave::WebhookBackends;
+use std::collections::{BTreeMap, BTreeSet};
+
+const MAX_LISTED_ITEMS: usize = 4;
+
+/// The aggregated forecast for draining a set of nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DrainSummary {
+    /// Whether the pods have not been listed yet, in which case the other fields are meaningless.
+    pub is_unknown: bool,
+    pub verdict: DrainVerdict,
+    /// Whether a known obstacle would stop the drain.
+    pub has_blockers: bool,
+    /// The number of pods that can be evicted immediately.
+    pub evictable: usize,
+    /// The number of pods that stay: `DaemonSet` pods, static pods and unselected pods.
+    pub skipped: usize,
+    /// The number of pods that must wait for each PDB, with the reason.
+    pub waiting: BTreeMap<BudgetKey, (usize, String)>,
+    /// The number of pods that each PDB blocks, with the reason and whether waiting helps.
+    pub blocked: BTreeMap<BudgetKey, (usize, String)>,
+    /// Whether some blocked pod stays blocked however long the drain waits.
+    pub needs_intervention: bool,
+    /// Pods that a drain option refuses or that something other than a PDB blocks, with the reason.
+    pub refused: Vec<(PodKey, String)>,
+    /// Pods whose eviction cannot be predicted, with the reason.
+    pub unclear: Vec<(PodKey, String)>,
+    /// The number of pods whose replacement would be unschedulable, by reason.
+    pub unschedulable: BTreeMap<String, usize>,
+    pub warnings: Vec<String>,
+    /// The number of pods with `emptyDir` data.
+    pub local_data: usize,
+    /// The number of pods without a controller.
+    pub unmanaged: usize,
+    /// The number of `DaemonSet` pods.
+    pub daemonset_pods: usize,
+    /// Disabled options that some pod requires. Without them, the run would fail before making any change.
+    pub required_options: Vec<Toggle>,
+}
+
+impl DrainSummary {
+    /// Returns whether a pod is blocked or refused, or could not be rescheduled.
+    pub fn is_blocked(&self) -> bool {
+        self.has_blockers
+    }
+
+    /// Returns the dialog line with the numbers of evicted, remaining and blocked pods.
+    pub fn impact_fact(&self) -> Fact {
+        if self.is_unknown {
+            return Fact::with_tone(
+                FactTone::Attention,
+                "impact",
+                "Pods are not loaded yet, so blocked pods cannot be seen",
+            );
+        }
+        let waits: usize = self.waiting.values().map(|(pods, _)| pods).sum();
+        let moves = self.evictable + waits + self.unclear.len();
+        let mut text = format!("moves {}, {} stay", pluralize(moves, "pod"), self.skipped);
+        let blocked: usize = self.blocked.values().map(|(pods, _)| pods).sum::<usize>() + self.refused.len();
+        if blocked > 0 {
+            text.push_str(&format!(", {blocked} blocked"));
+        }
+        Fact::plain("impact", text)
+    }
+
+    /// Returns the dialog line that states whether the drain will finish, or `None` if the pods are not loaded.
+    pub fn verdict_fact(&self) -> Option<Fact> {
+        let tone = match (&self.verdict, self.is_unknown) {
+            (_, true) => return None,
+            (DrainVerdict::Finishes, _) => FactTone::Plain,
+            (DrainVerdict::Waits { .. } | DrainVerdict::Unclear { .. }, _) => FactTone::Attention,
+            (DrainVerdict::Blocked { .. }, _) => FactTone::Bad,
+        };
+        let blocked: usize = self.blocked.values().map(|(pods, _)| pods).sum::<usize>() + self.refused.len();
+        let is = if blocked == 1 { "is" } else { "are" };
+        let text = match &self.verdict {
+            DrainVerdict::Blocked { .. } => {
+                let suffix = if self.needs_intervention { ". Waiting does not help" } else { "" };
+                format!("This drain will get stuck: {} {is} blocked{suffix}", pluralize(blocked, "pod"))
+            }
+            DrainVerdict::Unclear { .. } => "This drain may get stuck".to_owned(),
+            DrainVerdict::Waits { .. } => "This drain will finish, after some waiting".to_owned(),
+            DrainVerdict::Finishes => "This drain will finish: nothing blocks it".to_owned(),
+        };
+        Some(Fact::with_tone(tone, VERDICT, text))
+    }
+
+    /// Returns a dialog line for each obstacle, most serious first.
+    pub fn obstacle_facts(&self) -> Vec<Fact> {
+        let mut facts = Vec::new();
+        for (budget, (pods, reason)) in &self.blocked {
+            let pods = if *pods == 1 { String::new() } else { format!(" ({pods} pods)") };
+            let label = if facts.is_empty() { "blocks" } else { "" };
+            facts.push(Fact::with_tone(FactTone::Attention, label, format!("{budget}{pods}: {reason}")));
+        }
+        let format_pods = |list: &[(PodKey, String)]| -> Vec<String> {
+            list.iter().map(|(pod, reason)| format!("{pod}: {reason}")).collect()
+        };
+        facts.extend(truncated_facts(FactTone::Bad, "blocks", &format_pods(&self.refused)));
+        for (reason, pods) in &self.unschedulable {
+            let text = format!("{} until the node is back: {reason}", pluralize(*pods, "pod"));
+            facts.push(Fact::with_tone(FactTone::Attention, "waits", text));
+        }
+        facts.extend(truncated_facts(FactTone::Attention, "unclear", &format_pods(&self.unclear)));
+        for (budget, (pods, reason)) in &self.waiting {
+            let text = format!("{} of {budget} will wait: {reason}", pluralize(*pods, "pod"));
+            facts.push(Fact::with_tone(FactTone::Attention, "waits", text));
+        }
+        facts.extend(truncated_facts(FactTone::Attention, "warnings", &self.warnings));
+        facts
+    }
+
+    /// Describes the effect of `toggle` on this drain.
+    pub fn describe_option(&self, toggle: Toggle) -> String {
+        match toggle {
+            Toggle::IgnoreDaemonsets => {
+                format!("leave {} where they are", pluralize(self.daemonset_pods, "DaemonSet pod"))
+            }
+            Toggle::DeleteEmptydirData if self.local_data == 0 => "not needed".to_owned(),
+            Toggle::Force if self.unmanaged == 0 => "not needed".to_owned(),
+            Toggle::DeleteEmptydirData => {
+                format!("{} would lose local data", pluralize(self.local_data, "pod"))
+            }
+            Toggle::Force => format!("{} without a controller", pluralize(self.unmanaged, "pod")),
+            Toggle::DisableEviction => "deletes pods and ignores their budgets".to_owned(),
+            Toggle::SkipPods => "stay on the node".to_owned(),
+        }
+    }
+
+    fn add_pod(&mut self, pod: &PodRow, expected: Forecast, options: &DrainOptions) {
+        let key = &expected.pod;
+        if matches!(expected.class, PodClass::Refuse(_)) {
+            let required = [
+                (pod.is_daemon() && !options.ignore_daemonsets, Toggle::IgnoreDaemonsets),
+                (!pod.empty_dirs.is_empty() && !options.delete_emptydir_data, Toggle::DeleteEmptydirData),
+                (pod.owner.is_none() && !options.force, Toggle::Force),
+            ];
+            let required =
+                required.into_iter().filter_map(|(is_required, toggle)| is_required.then_some(toggle));
+            self.required_options.extend(required);
+        }
+        match expected.expectation {
+            Expectation::Moves => self.evictable += 1,
+            Expectation::Stays => self.skipped += 1,
+            Expectation::Waits { budget, why: reason } => {
+                let (pods, last_reason) = self.waiting.entry(budget).or_default();
+                *pods += 1;
+                *last_reason = reason;
+            }
+            Expectation::Blocked { budget, why: reason, helps } => {
+                self.needs_intervention |= helps.is_none();
+                let reason = match helps {
+                    _ if matches!(expected.class, PodClass::Refuse(_)) => reason,
+                    None => reason,
+                    Some(when) => format!("{reason}. Waiting helps only if {when}"),
+                };
+                match budget {
+                    Some(budget) => {
+                        let (pods, last_reason) = self.blocked.entry(budget).or_default();
+                        *pods += 1;
+                        *last_reason = reason;
+                    }
+                    None => self.refused.push((key.clone(), reason)),
+                }
+            }
+            Expectation::Unclear { why: reason, .. } => self.unclear.push((key.clone(), reason)),
+        }
+        let is_unschedulable = matches!(expected.replacement, Replacement::Nowhere { .. });
+        let duplicate_warning = expected.replacement.warning().filter(|_| is_unschedulable);
+        if let Replacement::Nowhere { why: reason, tied_to, .. } = expected.replacement {
+            let reason = tied_to.map_or(reason, |node| format!("tied to {node} until it is back"));
+            *self.unschedulable.entry(reason).or_default() += 1;
+        }
+        if matches!(expected.class, PodClass::Evict | PodClass::Refuse(_)) {
+            self.local_data += usize::from(!pod.empty_dirs.is_empty());
+            self.unmanaged += usize::from(pod.owner.is_none());
+        }
+        self.daemonset_pods += usize::from(pod.is_daemon());
+        let warnings = expected.warnings.into_iter().filter(|text| duplicate_warning.as_ref() != Some(text));
+        self.warnings.extend(warnings.map(|text| format!("{key}: {text}")));
+    }
+}
+
+fn truncated_facts(tone: FactTone, label: &str, lines: &[String]) -> Vec<Fact> {
+    let shown = lines.iter().take(MAX_LISTED_ITEMS).enumerate();
+    let mut facts: Vec<Fact> = shown
+        .map(|(index, text)| Fact::with_tone(tone, if index == 0 { label } else { "" }, text.clone()))
+        .collect();
+    if let Some(more) = lines.len().checked_sub(MAX_LISTED_ITEMS + 1) {
+        facts.push(Fact::with_tone(tone, "", format!("and {} more", more + 1)));
+    }
+    facts
+}
+
+/// Forecasts a drain of `nodes` and aggregates the result.
+pub fn summarize_drain(model: &Model, nodes: &[NodeName], options: &DrainOptions) -> DrainSummary {
+    let observed = &model.known;
+    if !observed.cluster.was_listed(TableKind::Pods)
+        || !observed.cluster.was_listed(TableKind::Budgets)
+        || !observed.cluster.was_listed(TableKind::Nodes)
+    {
+        return DrainSummary { is_unknown: true, ..DrainSummary::default() };
+    }
+    // The run's forecast step checks whether DaemonSets still exist and which pods serve webhooks.
+    let (lost_daemonsets, admission) = (BTreeSet::new(), WebhookBackends::default());
+    let input = ForecastInput {
+        cluster: &observed.cluster,
+        missing_daemonsets: lost_daemonsets,
+        admission,
+        now: model.now,
+    };
+    let forecasts = forecast(&input, nodes, options);
+    let mut summary = DrainSummary {
+        verdict: DrainVerdict::combine(forecasts.iter().map(|node| &node.verdict)),
+        has_blockers: blocking_findings(&forecasts).next().is_some(),
+        ..DrainSummary::default()
+    };
+    for pod_forecast in forecasts.into_iter().flat_map(|node| node.pods) {
+        if let Some(pod) = observed.cluster.pods().rows().get(&pod_forecast.pod) {
+            summary.add_pod(pod, pod_forecast, options);
+        }
+    }
+    summary
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples;
+    use pitstop_domain::feed::{Delta, Observation};
+
+    fn summarize_node(model: &Model, node: &str) -> DrainSummary {
+        summarize_drain(model, &[node.into()], &DrainOptions::default())
+    }
+
+    #[test]
+    fn reports_pdb_with_no_allowed_disruptions_as_blocking() {
+        let summary = summarize_node(&samples::model(), "worker-1");
+        assert!(summary.is_blocked());
+        assert_eq!(summary.evictable, 1);
+        let facts = summary.obstacle_facts();
+        assert_eq!(summary.impact_fact().text, "moves 1 pod, 0 stay, 1 blocked");
+        assert!(facts.iter().any(|fact| fact.text.starts_with("team-a/api:")), "{facts:?}");
+    }
+
+    #[test]
+    fn warns_about_empty_dir_regardless_of_its_name() {
+        let mut model = samples::model();
+        let mut pod = samples::pod("team-b", "web", 1, "worker-1");
+        pod.node_selector = std::collections::BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]).into();
+        pod.empty_dirs = vec!["nowhere".to_owned()];
+        model.known.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.into())]));
+        let options = DrainOptions { delete_emptydir_data: true, ..DrainOptions::default() };
+        let summary = summarize_drain(&model, &["worker-1".into()], &options);
+        assert_eq!(summary.unschedulable.len(), 1, "{summary:?}");
+        assert!(summary.warnings.iter().any(|text| text.contains("emptyDir nowhere")), "{summary:?}");
+    }
+
+    #[test]
+    fn reports_unknown_before_pods_are_listed() {
+        let mut model = samples::model();
+        model.known.cluster = pitstop_domain::cluster::ClusterState::default();
+        let summary = summarize_node(&model, "worker-1");
+        assert!(summary.is_unknown && summary.impact_fact().text.contains("not loaded yet"));
+    }
+}

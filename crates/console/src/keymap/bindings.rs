@@ -1,0 +1,237 @@
+//! The key binding tables.
+
+use super::{Code, Command, Key, Preset};
+use crate::model::Pane;
+use pitstop_domain::kinds::Kind;
+
+/// The context in which a binding applies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyScope {
+    Everywhere,
+    In(&'static [Pane]),
+    OpenRun,
+}
+
+impl KeyScope {
+    /// Returns whether the binding applies in the focused pane. Run keys apply even without an open run, so that they
+    /// can be rejected with a reason.
+    pub fn applies_to(self, focus: Pane) -> bool {
+        match self {
+            Self::Everywhere | Self::OpenRun => true,
+            Self::In(panes) => panes.contains(&focus),
+        }
+    }
+}
+
+/// A mapping from keys to a command, with its labels.
+#[derive(Debug, Clone, Copy)]
+pub struct Binding {
+    /// The keys that trigger the command. The first one is shown in the footer.
+    pub keys: &'static [Key],
+    pub command: Command,
+    pub scope: KeyScope,
+    /// The footer label. If empty, the binding appears only in the help.
+    pub label: &'static str,
+    pub help: &'static str,
+}
+
+const fn bind(
+    keys: &'static [Key],
+    command: Command,
+    scope: KeyScope,
+    label: &'static str,
+    help: &'static str,
+) -> Binding {
+    Binding { keys, command, scope, label, help }
+}
+
+const ROWS: KeyScope = KeyScope::In(&[Pane::Nodes, Pane::Etcd, Pane::Budgets, Pane::RollingUpdate]);
+const LISTS: KeyScope =
+    KeyScope::In(&[Pane::Nodes, Pane::Etcd, Pane::Budgets, Pane::Log, Pane::RollingUpdate]);
+const NODES: KeyScope = KeyScope::In(&[Pane::Nodes]);
+const ROLLING_UPDATE: KeyScope = KeyScope::In(&[Pane::RollingUpdate]);
+const RUN: KeyScope = KeyScope::In(&[Pane::Run]);
+use Command as C;
+use KeyScope::{Everywhere, OpenRun};
+
+const K9S: &[Binding] = &[
+    bind(&[Key::char('c')], C::Run(Kind::Cordon), NODES, "", "cordon, as in k9s"),
+    bind(&[Key::char('u')], C::Run(Kind::Uncordon), NODES, "", "uncordon, as in k9s"),
+    bind(&[Key::char('r')], C::Run(Kind::Drain), NODES, "", "drain, as in k9s"),
+    bind(&[Key::char('s')], C::Shell, NODES, "", "a shell on the node, as in k9s"),
+];
+
+const COMMON: &[Binding] = &[
+    bind(
+        &[Key::char('N')],
+        C::Confirm,
+        OpenRun,
+        "confirm",
+        "run the next step; it also resumes a paused run",
+    ),
+    bind(&[Key::char('A')], C::Automatic, OpenRun, "automatic", "run the rest until a step fails or warns"),
+    bind(&[Key::char('P')], C::Pause, OpenRun, "pause", "pause after this step; N resumes"),
+    bind(&[Key::char('T')], C::Retry, OpenRun, "retry", "retry the failed step"),
+    bind(&[Key::char('K')], C::Skip, OpenRun, "skip", "skip the step, where the plan allows it"),
+    bind(
+        &[Key::char('L')],
+        C::Last,
+        OpenRun,
+        "last",
+        "in a roll: do this node last; what was started on it is undone",
+    ),
+    bind(&[Key::char('X')], C::Abort, OpenRun, "abort", "stop and undo; the undo plan is shown first"),
+    bind(&[Key::char('+')], C::Extend, OpenRun, "", "give the running step 5 more minutes"),
+    bind(
+        &[Key::char('O')],
+        C::Accept,
+        OpenRun,
+        "accept gate",
+        "accept a gate that did not pass, with a reason",
+    ),
+    bind(
+        &[Key::char('m')],
+        C::Moved,
+        OpenRun,
+        "moved pods",
+        "the pods that the open run moves, and their replacements",
+    ),
+    bind(
+        &[Key::char('I')],
+        C::Settle,
+        OpenRun,
+        "",
+        "change the wait before the last check, or between the nodes of a roll",
+    ),
+    bind(&[Key::char('B')], C::Block, Everywhere, "resolve", "why pods are blocked, and the ways out"),
+    bind(&[Key::char('C')], C::Run(Kind::Cordon), NODES, "cordon", "cordon the selected or the marked nodes"),
+    bind(
+        &[Key::char('U')],
+        C::Run(Kind::Uncordon),
+        NODES,
+        "uncordon",
+        "uncordon the selected or the marked nodes",
+    ),
+    bind(&[Key::char('D')], C::Run(Kind::Drain), NODES, "drain", "drain the selected or the marked nodes"),
+    bind(
+        &[Key::char('D')],
+        C::Run(Kind::Defrag),
+        KeyScope::In(&[Pane::Etcd]),
+        "defragment",
+        "defragment etcd, one member at a time",
+    ),
+    bind(
+        &[Key::char('R')],
+        C::Run(Kind::Reboot),
+        NODES,
+        "reboot",
+        "reboot the selected node step by step, or the marked ones in turn",
+    ),
+    bind(
+        &[Key::char('S')],
+        C::Run(Kind::Snapshot),
+        Everywhere,
+        "snapshot",
+        "take an etcd snapshot and check it",
+    ),
+    bind(
+        &[Key::char('t')],
+        C::Timeline,
+        ROLLING_UPDATE,
+        "timeline",
+        "what happened in the rolling update so far",
+    ),
+    bind(
+        &[Key::new(Code::Enter)],
+        C::Details,
+        Everywhere,
+        "details",
+        "details of the selected row; for a node its pods",
+    ),
+    bind(
+        &[Key::char('/')],
+        C::Filter,
+        LISTS,
+        "filter",
+        "filter the rows: a word, !word, ^pattern$, column:value (state:cordoned; level:warn in the log)",
+    ),
+    bind(&[Key::char('s')], C::Sort, ROWS, "sort", "sort by the next column"),
+    bind(&[Key::char('r')], C::Reverse, ROWS, "", "reverse the order"),
+    bind(&[Key::char(' ')], C::Mark, NODES, "mark", "mark the selected row"),
+    bind(&[Key::char('y')], C::Copy, Everywhere, "copy", "copy the selected name or line"),
+    bind(&[Key::char('e')], C::Report, RUN, "report", "copy the open run's report as Markdown"),
+    bind(&[Key::char('j'), Key::new(Code::Down)], C::Down, Everywhere, "", "next row"),
+    bind(&[Key::char('k'), Key::new(Code::Up)], C::Up, Everywhere, "", "row before"),
+    bind(&[Key::char('g'), Key::new(Code::Home)], C::Top, Everywhere, "", "first row"),
+    bind(&[Key::char('G'), Key::new(Code::End)], C::Bottom, Everywhere, "", "last row; in the log: follow"),
+    bind(&[Key::ctrl('d')], C::HalfDown, Everywhere, "", "half a page down"),
+    bind(&[Key::ctrl('u')], C::HalfUp, Everywhere, "", "half a page up"),
+    bind(&[Key::new(Code::PageDown), Key::ctrl('f')], C::PageDown, Everywhere, "", "a page down"),
+    bind(&[Key::new(Code::PageUp), Key::ctrl('b')], C::PageUp, Everywhere, "", "a page up"),
+    bind(&[Key::new(Code::Tab)], C::NextPane, Everywhere, "pane", "next pane"),
+    bind(&[Key::new(Code::BackTab)], C::PriorPane, Everywhere, "", "pane before"),
+    bind(&[Key::char('1')], C::Focus(Pane::Nodes), Everywhere, "", "nodes"),
+    bind(&[Key::char('2')], C::Focus(Pane::Etcd), Everywhere, "", "etcd members"),
+    bind(&[Key::char('3')], C::Focus(Pane::Budgets), Everywhere, "", "disruption budgets"),
+    bind(&[Key::char('4')], C::Focus(Pane::Log), Everywhere, "", "log"),
+    bind(&[Key::char('5')], C::Focus(Pane::Run), Everywhere, "", "the open run's steps, or the last run's"),
+    bind(
+        &[Key::char('6')],
+        C::Focus(Pane::RollingUpdate),
+        Everywhere,
+        "",
+        "the rolling update, whoever drives it",
+    ),
+    bind(
+        &[Key::char('l')],
+        C::Lock,
+        Everywhere,
+        "",
+        "the maintenance lock: who holds it; adopt or clear an old one",
+    ),
+    bind(&[Key::char('z')], C::Zoom, Everywhere, "", "enlarge this pane, or show all panes"),
+    bind(&[Key::char('n')], C::NextRun, Everywhere, "", "show the next run"),
+    bind(&[Key::new(Code::Esc)], C::Back, Everywhere, "", "close, clear the filter and the marks, go back"),
+    bind(
+        &[Key::char(':')],
+        C::Palette,
+        Everywhere,
+        "command",
+        "type a command, for example `:drain worker-1`",
+    ),
+    bind(&[Key::char('?')], C::Help, Everywhere, "help", "show the keys"),
+    bind(&[Key::char('a')], C::Answer, Everywhere, "", "answer SSH: a passphrase, or an unknown host key"),
+    bind(
+        &[Key::char('x')],
+        C::Shell,
+        NODES,
+        "shell",
+        "a shell on the selected node, over SSH or kubectl debug",
+    ),
+    bind(&[Key::char('p')], C::Power, NODES, "", "whether the selected machine has power (asks its BMC)"),
+    bind(&[Key::char('b')], C::Needs, NODES, "", "which hosts need a reboot: the marked ones, or all"),
+    bind(
+        &[Key::char('w'), Key::ctrl('w')],
+        C::Record,
+        Everywhere,
+        "",
+        "record this console for a bug report, without secrets",
+    ),
+    bind(&[Key::ctrl('r')], C::Reconnect, Everywhere, "", "read the kubeconfig again and reconnect"),
+    bind(
+        &[Key::char('q'), Key::ctrl('c')],
+        C::Quit,
+        Everywhere,
+        "quit",
+        "quit; asks first while a run is active",
+    ),
+];
+
+/// Returns all bindings of a preset, with the preset's own bindings first.
+pub fn bindings(preset: Preset) -> impl Iterator<Item = &'static Binding> {
+    let overrides: &[Binding] = match preset {
+        Preset::Default => &[],
+        Preset::K9s => K9S,
+    };
+    overrides.iter().chain(COMMON)
+}

@@ -1,0 +1,169 @@
+//! Builds the key hints for the footer and the help, including why a key is currently unavailable.
+
+use super::{Command, Key, KeyScope, bindings};
+use crate::blocks::pdb_to_open;
+use crate::dialog::entry::{acceptable_checks, has_pending_wait};
+use crate::model::{Model, Pane};
+use pitstop_domain::access;
+use pitstop_domain::plan::StepKind;
+use pitstop_domain::run::{RunState, RunView};
+use pitstop_domain::time::Stamp;
+use pitstop_domain::window::WindowState;
+
+/// A key and its description, as shown in the footer or the help.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hint {
+    pub key: Option<Key>,
+    /// The keys as display text, such as `N` or `j Down`.
+    pub keys: String,
+    /// The label in the footer, or the description in the help.
+    pub label: String,
+    /// Why the key is currently unavailable, if it is. Such hints are dimmed.
+    pub disabled_reason: Option<String>,
+}
+
+/// Returns the footer hints, with the open run's keys before the pane's keys. Unavailable run keys are omitted, while
+/// unavailable pane keys are dimmed.
+pub fn footer_hints(model: &Model) -> Vec<Hint> {
+    bindings(model.setup.preset)
+        .filter(|binding| !binding.label.is_empty() && binding.scope.applies_to(model.focus))
+        .filter(|binding| {
+            let is_optional = binding.scope == KeyScope::OpenRun || binding.command == Command::Block;
+            !is_optional || rejection_reason(model, binding.command).is_none()
+        })
+        .map(|binding| Hint {
+            key: binding.keys.first().copied(),
+            keys: binding.keys.first().map(ToString::to_string).unwrap_or_default(),
+            label: binding.label.to_owned(),
+            disabled_reason: rejection_reason(model, binding.command),
+        })
+        .collect()
+}
+
+/// Returns the help sections: keys available now, navigation keys, keys of other panes, and then unavailable keys
+/// grouped by reason.
+pub fn help_sections(model: &Model) -> Vec<(String, Vec<Hint>)> {
+    let mut sections: Vec<(String, Vec<Hint>)> =
+        ["Here and now", "Move", "In other panes"].map(|title| (title.to_owned(), Vec::new())).into();
+    let mut seen: Vec<Key> = Vec::new();
+    for binding in bindings(model.setup.preset) {
+        let is_in_scope = binding.scope.applies_to(model.focus);
+        // Skip keys that an earlier binding already uses.
+        if binding.keys.iter().all(|key| seen.contains(key)) {
+            continue;
+        }
+        seen.extend(binding.keys);
+        let disabled_reason = rejection_reason(model, binding.command);
+        let title = match &disabled_reason {
+            Some(reason) => format!("Not now: {reason}"),
+            None if is_navigation(binding.command) => "Move".to_owned(),
+            None if is_in_scope => "Here and now".to_owned(),
+            None => "In other panes".to_owned(),
+        };
+        let hint = Hint {
+            key: binding.keys.first().copied(),
+            keys: binding.keys.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),
+            label: binding.help.to_owned(),
+            disabled_reason,
+        };
+        match sections.iter_mut().find(|(existing, _)| *existing == title) {
+            Some((_, hints)) => hints.push(hint),
+            None => sections.push((title, vec![hint])),
+        }
+    }
+    sections.retain(|(_, hints)| !hints.is_empty());
+    sections
+}
+
+fn is_navigation(command: Command) -> bool {
+    use Command as C;
+    matches!(
+        command,
+        C::Focus(_)
+            | C::NextPane
+            | C::PriorPane
+            | C::Up
+            | C::Down
+            | C::Top
+            | C::Bottom
+            | C::PageUp
+            | C::PageDown
+            | C::HalfUp
+            | C::HalfDown
+    )
+}
+
+/// Returns why `command` is currently unavailable regardless of its target, or `None` if it can be attempted.
+pub fn rejection_reason(model: &Model, command: Command) -> Option<String> {
+    use Command as C;
+    match command {
+        C::Run(kind) if kind.rules().changes_cluster && model.setup.policy.read_only => {
+            Some("this console is read-only".to_owned())
+        }
+        C::Run(kind) if !kind.rules().cuts_power && !model.known.is_joined => {
+            Some("no cluster: the kubeconfig cannot be read".to_owned())
+        }
+        C::Run(kind) => access::denial_reason(&model.known.access, kind),
+        C::Reconnect if model.live_runs().next().is_some() => Some("an operation is under way".to_owned()),
+        C::Answer if model.known.questions.is_empty() => Some("SSH asks nothing".to_owned()),
+        C::Unfinished if model.known.unfinished.is_empty() => Some("no interrupted runs".to_owned()),
+        C::Moved if model.open.is_none_or(|op| !model.moved.contains_key(&op)) => {
+            Some("no drain is open".to_owned())
+        }
+        C::Block if pdb_to_open(model).is_none() => {
+            Some("Nothing is blocked now. 3 shows all budgets".to_owned())
+        }
+        C::Report if model.open_run().is_none() => Some("no run is open".to_owned()),
+        C::Focus(Pane::Run) if model.shows_unfinished() => None,
+        C::NextRun | C::Focus(Pane::Run) if model.runs.is_empty() => Some("no run yet".to_owned()),
+        C::Extend => crate::phase::extendable_step(model)
+            .is_none()
+            .then(|| "no step with a time limit is running".to_owned()),
+        command if command.is_run_command() => run_rejection_reason(model, command),
+        _ => None,
+    }
+}
+
+/// Returns whether the run found the maintenance window closed and it has not opened since.
+fn is_window_closed(run: &RunView, now: Stamp) -> bool {
+    match &run.window {
+        WindowState::Closed { opens: Some(opens), .. } => now < opens.at,
+        window => !window.is_open(),
+    }
+}
+
+fn run_rejection_reason(model: &Model, command: Command) -> Option<String> {
+    use RunState as S;
+    let Some(run) = model.open_run() else { return Some("no run is open".to_owned()) };
+    if run.state.is_terminal() {
+        return Some(format!("run {} is over", run.op));
+    }
+    let step = run.current().and_then(|index| run.steps.get(index));
+    let reject = |reason: &str| Some(reason.to_owned());
+    match command {
+        Command::Confirm if !matches!(run.state, S::Waiting | S::Paused) => reject("no step waits for you"),
+        Command::Automatic if run.automatic => reject("it runs automatically already"),
+        // Undo steps do not wait for the maintenance window.
+        Command::Automatic
+            if is_window_closed(run, model.now) && !run.steps.iter().any(|view| view.is_undo) =>
+        {
+            Some(run.window.describe())
+        }
+        Command::Automatic if run.state == S::Failed => reject("a step failed: retry, skip or abort"),
+        Command::Pause if run.state == S::Paused => reject("it is paused already"),
+        Command::Retry if run.state != S::Failed => reject("no step failed"),
+        Command::Skip if run.state == S::Running => reject("a step is under way"),
+        Command::Skip if step.is_none_or(|view| !view.step.may_skip) => {
+            reject("the plan does not allow skipping this step")
+        }
+        Command::Accept if acceptable_checks(run.check_target().0).next().is_none() => {
+            reject("nothing here can be accepted")
+        }
+        Command::Last if step.is_none_or(|view| view.step.kind != StepKind::NodeRun || view.is_undo) => {
+            reject("no node can be put last now")
+        }
+        Command::Settle if !has_pending_wait(run) => reject("no last check to come"),
+        Command::Abort if run.steps.iter().any(|view| view.is_undo) => reject("already being undone"),
+        _ => None,
+    }
+}

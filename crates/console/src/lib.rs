@@ -1,0 +1,40 @@
+//! The terminal console. A pure core (model, messages, `update`, keys, dialogs and lists) is rendered by `view` and
+//! driven by the binary's `tui` module.
+//!
+//! The core has no access to tasks, the clock or the terminal. It receives events as `Msg` values, returns actions as
+//! `Effect` values, and takes the time from the timestamps in messages.
+
+pub mod alarm;
+pub mod background;
+pub mod blocks;
+pub mod browse;
+pub mod cell;
+pub mod dialog;
+pub mod evicted;
+pub mod filter;
+pub mod forecast;
+pub mod glyph;
+pub mod history;
+pub mod keymap;
+pub mod layout;
+pub mod list;
+pub mod model;
+pub mod mouse;
+pub mod msg;
+pub mod outcome;
+pub mod page;
+pub mod palette;
+pub mod panes;
+pub mod phase;
+pub mod preflight;
+pub mod record;
+pub mod rolling_update;
+#[cfg(test)]
+pub mod samples;
+pub mod stalled;
+pub mod tail;
+pub mod title;
+pub mod update;
+pub mod view;
+
+use pitstop_domain::cmd;

@@ -1,0 +1,461 @@
+//! The console's state. Only `update` changes it, and the view reads it.
+
+use super::background::BackgroundRun;
+use super::dialog::Dialog;
+use super::evicted::EvictedPods;
+use super::glyph::{self, Glyphs};
+use super::history::RunHistory;
+use super::keymap::{Command, Preset};
+use super::list::{ListState, Query};
+use super::mouse::MouseTarget;
+use super::msg::UnfinishedRun;
+use super::rolling_update::RollWatch;
+use super::stalled::StalledDrain;
+use super::tail::LogTail;
+use pitstop_domain::access::AccessReview;
+use pitstop_domain::cluster::ClusterState;
+use pitstop_domain::config::{DrainOptions, Policy};
+use pitstop_domain::detail::PodDetail;
+use pitstop_domain::etcd::Quorum;
+use pitstop_domain::failure::Failure;
+use pitstop_domain::feed::{Liveness, Source};
+use pitstop_domain::finding::Finding;
+use pitstop_domain::guard::Request;
+use pitstop_domain::host::{HostFacts, RebootNeed, SshPrompt};
+use pitstop_domain::ids::{BudgetKey, Generation, NodeName, OpId, PodKey};
+use pitstop_domain::lock::LockChoice;
+use pitstop_domain::log::{Level, LogLine};
+use pitstop_domain::notice::{Cause, Notice};
+use pitstop_domain::power::PowerReading;
+use pitstop_domain::rehearsal::Rehearsal;
+use pitstop_domain::remedy::Analysis;
+use pitstop_domain::rollout::Rollouts;
+use pitstop_domain::run::RunView;
+use pitstop_domain::time::Stamp;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+/// The number of lines that the log pane retains.
+pub const MAX_LOG_LINES: usize = 5_000;
+
+/// A pane, listed in the order of the keys `1` to `6`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Pane {
+    Nodes,
+    Etcd,
+    Budgets,
+    Log,
+    Run,
+    #[serde(rename = "rollout")]
+    RollingUpdate,
+}
+
+impl Pane {
+    /// All panes, in key order.
+    pub const ALL: [Self; 6] =
+        [Self::Nodes, Self::Etcd, Self::Budgets, Self::Log, Self::Run, Self::RollingUpdate];
+
+    /// Returns the pane's display name.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Nodes => "nodes",
+            Self::Etcd => "etcd",
+            Self::Budgets => "budgets",
+            Self::Log => "log",
+            Self::Run => "run",
+            Self::RollingUpdate => "rollout",
+        }
+    }
+}
+
+/// The color theme.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Theme {
+    #[default]
+    Dark,
+    Light,
+    /// No color; only bold, dim and reverse video.
+    Mono,
+}
+
+/// The color theme and glyph set.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Appearance {
+    pub theme: Theme,
+    pub ascii: bool,
+}
+
+/// A host that is unreachable over SSH.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnreachableHost {
+    pub since: Stamp,
+    pub report: Failure,
+}
+
+/// The data observed from the current cluster and its hosts.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct ClusterData {
+    /// The connection that the data belongs to. Messages from older connections are dropped.
+    pub generation: Generation,
+    /// Whether a kubeconfig was loaded. Whether the cluster responds is tracked in `sources`.
+    pub is_joined: bool,
+    #[serde(flatten)]
+    pub cluster: ClusterState,
+    #[serde(default)]
+    pub rollouts: Rollouts,
+    /// The last known etcd quorum, and when it was observed.
+    #[serde(rename = "heard")]
+    pub last_quorum: Option<(Quorum, Stamp)>,
+    pub hosts: BTreeMap<NodeName, HostFacts>,
+    /// The boot ID for which each host was last probed.
+    #[serde(default, rename = "asked")]
+    pub probed_boots: BTreeMap<NodeName, String>,
+    /// The hosts that are unreachable over SSH.
+    #[serde(rename = "away")]
+    pub unreachable: BTreeMap<NodeName, UnreachableHost>,
+    /// Whether each checked host needs a reboot.
+    pub needs: BTreeMap<NodeName, RebootNeed>,
+    /// The hosts whose reboot check is in progress.
+    #[serde(rename = "asked_need")]
+    pub pending_reboot_checks: BTreeSet<NodeName>,
+    pub power: BTreeMap<NodeName, PowerReading>,
+    /// The SSH prompts that await an answer.
+    pub questions: Vec<SshPrompt>,
+    pub version: Option<String>,
+    /// The result of the access review for each permission. Empty until the reviews have run.
+    pub access: Vec<AccessReview>,
+    pub sources: BTreeMap<Source, Liveness>,
+    #[serde(default)]
+    pub past: RunHistory,
+    /// The cluster's problems, most serious first, as `pitstop check` lists them.
+    #[serde(default)]
+    pub findings: Vec<Finding>,
+    /// The run of another console or machine that holds, or last held, the maintenance lock.
+    #[serde(default)]
+    pub theirs: Option<Box<RunView>>,
+    /// Runs that previous processes left unfinished.
+    #[serde(rename = "orphans")]
+    pub unfinished: Vec<UnfinishedRun>,
+}
+
+/// A ring buffer of log lines, each with a sequence number.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct LogRing {
+    lines: VecDeque<LogLine>,
+    /// The sequence number of the oldest line.
+    first: u64,
+    /// The number of lines that arrived too fast to display. They are still in the log file.
+    pub dropped: u64,
+}
+
+impl LogRing {
+    /// Appends a line, dropping the oldest one if there are already `MAX_LOG_LINES`.
+    pub fn push(&mut self, line: LogLine) {
+        if self.lines.len() >= MAX_LOG_LINES {
+            self.lines.pop_front();
+            self.first += 1;
+        }
+        self.lines.push_back(line);
+    }
+
+    /// Iterates over the lines and their sequence numbers, oldest first.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (u64, &LogLine)> {
+        self.lines.iter().enumerate().map(|(index, line)| (self.first + index as u64, line))
+    }
+
+    /// Iterates over the retained lines starting at sequence number `number`.
+    pub fn since(&self, number: u64) -> impl Iterator<Item = &LogLine> {
+        let skip = usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX);
+        self.lines.iter().skip(skip)
+    }
+
+    /// Returns the sequence number of the next line.
+    pub fn end(&self) -> u64 {
+        self.first + self.lines.len() as u64
+    }
+
+    /// Returns the line with sequence number `number`, if it is still retained.
+    pub fn get(&self, number: u64) -> Option<&LogLine> {
+        self.lines.get(usize::try_from(number.checked_sub(self.first)?).ok()?)
+    }
+}
+
+/// The list state of each pane.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Lists {
+    pub nodes: ListState<NodeName>,
+    pub etcd: ListState<u64>,
+    pub budgets: ListState<BudgetKey>,
+    /// Log lines by sequence number. Without a selection, the pane follows the log.
+    pub log: ListState<u64>,
+    /// The open run's steps by index. Without a selection, the current step is shown.
+    pub run: ListState<usize>,
+    #[serde(default)]
+    #[serde(rename = "rollout")]
+    pub rolling_update: ListState<NodeName>,
+}
+
+impl Lists {
+    /// Returns the filter and sort order of `pane`.
+    pub fn query(&self, pane: Pane) -> &Query {
+        match pane {
+            Pane::Nodes => &self.nodes.query,
+            Pane::Etcd => &self.etcd.query,
+            Pane::Budgets => &self.budgets.query,
+            Pane::Log => &self.log.query,
+            Pane::Run => &self.run.query,
+            Pane::RollingUpdate => &self.rolling_update.query,
+        }
+    }
+
+    /// Returns the filter and sort order of `pane` mutably.
+    pub fn query_mut(&mut self, pane: Pane) -> &mut Query {
+        match pane {
+            Pane::Nodes => &mut self.nodes.query,
+            Pane::Etcd => &mut self.etcd.query,
+            Pane::Budgets => &mut self.budgets.query,
+            Pane::Log => &mut self.log.query,
+            Pane::Run => &mut self.run.query,
+            Pane::RollingUpdate => &mut self.rolling_update.query,
+        }
+    }
+}
+
+/// A short footer message that disappears after a few seconds or on the next key press.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Flash {
+    pub level: Level,
+    pub text: String,
+    pub at: Stamp,
+    /// The command that the message rejects. The message is cleared as soon as that command becomes available.
+    #[serde(default)]
+    pub refuses: Option<Command>,
+}
+
+/// The most recently inspected pod.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inspected {
+    pub pod: PodKey,
+    pub at: Stamp,
+    /// The result of the inspection, or `None` while it is pending.
+    pub found: Option<Result<PodDetail, Failure>>,
+}
+
+/// A notification about a run that awaits user input.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingNotification {
+    pub since: Stamp,
+    pub notice: Notice,
+}
+
+/// The console's settings.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Setup {
+    #[serde(rename = "look")]
+    pub appearance: Appearance,
+    pub preset: Preset,
+    /// The policy that limits changes. Its context is set once a kubeconfig is loaded.
+    pub policy: Policy,
+    pub drain: DrainOptions,
+    /// This console's identity in the maintenance lock, as `user@host`.
+    pub holder: String,
+    /// The causes that trigger a notification.
+    #[serde(rename = "tells")]
+    pub notify_on: Vec<Cause>,
+    /// The delay before a non-urgent notification is sent.
+    #[serde(rename = "tells_after")]
+    pub notify_after: Duration,
+    /// Whether the theme follows the terminal's background.
+    #[serde(default, rename = "asks_background")]
+    pub auto_theme: bool,
+    #[serde(default)]
+    pub has_mouse: bool,
+    /// The nodes that have a BMC configured.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub powered: BTreeSet<NodeName>,
+    /// The contexts in the kubeconfig. They are not saved in recordings.
+    #[serde(skip)]
+    pub contexts: Vec<String>,
+    /// The header text for a simulated cluster, such as `demo: default, speed 10`.
+    pub demo: Option<String>,
+}
+
+/// The arguments of a simulation and its result, which is `None` while it runs.
+pub type SimulationState = (Vec<String>, Option<Result<Rehearsal, Failure>>);
+
+/// The complete state of the console.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Model {
+    /// The settings at startup. Only `appearance` and `policy.context` change later.
+    pub setup: Setup,
+    /// The time of the last tick or key press.
+    pub now: Stamp,
+    /// The terminal size in columns and rows.
+    pub size: (u16, u16),
+    pub known: ClusterData,
+    pub log: LogRing,
+    /// The focused pane. If only one pane fits, this is the one shown.
+    pub focus: Pane,
+    #[serde(default)]
+    pub is_zoomed: bool,
+    pub lists: Lists,
+    /// The pane whose filter is being edited.
+    pub editing: Option<Pane>,
+    /// The open dialogs. The last one is on top and receives key presses.
+    pub dialogs: Vec<Dialog>,
+    /// The runs of this process, oldest first.
+    pub runs: Vec<RunView>,
+    /// Runs in other contexts.
+    #[serde(default, rename = "away")]
+    pub background_runs: Vec<BackgroundRun>,
+    /// Runs that were requested but have not reported their plan yet.
+    pub starting: BTreeMap<OpId, Request>,
+    /// The run that the run pane shows and that the run keys (`N A P T K X`) control.
+    pub open: Option<OpId>,
+    /// A finished run whose steps were dismissed. It is still summarized in one line.
+    #[serde(default)]
+    pub closed: Option<OpId>,
+    /// Whether the banner about unfinished runs is showing, because it has not been dismissed or opened yet.
+    pub is_calling: bool,
+    pub calling: BTreeMap<OpId, PendingNotification>,
+    /// Runs that need user intervention although a step is still running.
+    #[serde(default)]
+    pub held: BTreeMap<OpId, StalledDrain>,
+    /// The pods that each drain evicts.
+    #[serde(default)]
+    pub moved: BTreeMap<OpId, EvictedPods>,
+    /// The latest diagnosis of each blocking PDB, or why it failed.
+    #[serde(with = "super::record::pairs")]
+    pub analyses: BTreeMap<BudgetKey, Result<Analysis, Failure>>,
+    /// The PDBs that currently block a drain.
+    #[serde(default, rename = "in_the_way")]
+    pub blocking_pdbs: Vec<BudgetKey>,
+    /// When each pending diagnosis was requested.
+    #[serde(with = "super::record::pairs")]
+    pub diagnosing: BTreeMap<BudgetKey, Stamp>,
+    /// The index of the unfinished run that is shown.
+    #[serde(default)]
+    #[serde(rename = "orphan_at")]
+    pub unfinished_at: usize,
+    #[serde(default)]
+    pub watch: RollWatch,
+    pub lock_choice: LockChoice,
+    /// When a letter key last cancelled a dialog. Keys that follow immediately were meant for that dialog too.
+    #[serde(default, rename = "said_no")]
+    pub cancelled_at: Option<Stamp>,
+    /// The most recent simulation, if any.
+    #[serde(default)]
+    pub rehearsed: Option<SimulationState>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preflight: Option<super::preflight::Preflight>,
+    #[serde(default)]
+    pub inspected: Option<Inspected>,
+    #[serde(default)]
+    pub tail: LogTail,
+    /// The search text being typed, if any.
+    #[serde(default)]
+    pub searching: Option<String>,
+    /// The target and time of the last click, for detecting double clicks.
+    #[serde(default)]
+    pub clicked: Option<(MouseTarget, Stamp)>,
+    pub flash: Option<Flash>,
+    /// The ID of the next operation.
+    pub next_op: u64,
+    /// Whether the user confirmed quitting. The shell then stops active runs.
+    pub is_quitting: bool,
+}
+
+impl Model {
+    /// Creates the initial state, with no cluster data.
+    pub fn new(setup: Setup, size: (u16, u16), now: Stamp) -> Self {
+        let sources = [Source::Api, Source::Etcd, Source::Ssh].map(|source| (source, Liveness::Connecting));
+        Self {
+            setup,
+            now,
+            size,
+            known: ClusterData { sources: sources.into(), ..ClusterData::default() },
+            log: LogRing::default(),
+            focus: Pane::Nodes,
+            is_zoomed: false,
+            lists: Lists::default(),
+            editing: None,
+            dialogs: Vec::new(),
+            runs: Vec::new(),
+            background_runs: Vec::new(),
+            starting: BTreeMap::new(),
+            open: None,
+            closed: None,
+            is_calling: false,
+            calling: BTreeMap::new(),
+            held: BTreeMap::new(),
+            moved: BTreeMap::new(),
+            analyses: BTreeMap::new(),
+            blocking_pdbs: Vec::new(),
+            diagnosing: BTreeMap::new(),
+            unfinished_at: 0,
+            watch: RollWatch::default(),
+            lock_choice: LockChoice::Take,
+            cancelled_at: None,
+            rehearsed: None,
+            preflight: None,
+            inspected: None,
+            tail: LogTail::default(),
+            searching: None,
+            clicked: None,
+            flash: None,
+            next_op: 1,
+            is_quitting: false,
+        }
+    }
+
+    /// Returns the configured glyph set.
+    pub fn glyphs(&self) -> &'static Glyphs {
+        if self.setup.appearance.ascii { &glyph::ASCII } else { &glyph::UNICODE }
+    }
+
+    /// Returns the run that the run pane shows.
+    pub fn open_run(&self) -> Option<&RunView> {
+        self.runs.iter().find(|run| Some(run.op) == self.open)
+    }
+
+    /// Returns whether the run pane's key opens the unfinished runs, which it does while their banner is showing or no
+    /// run is open.
+    pub fn shows_unfinished(&self) -> bool {
+        self.is_calling || self.open_run().is_none() && !self.known.unfinished.is_empty()
+    }
+
+    /// Returns the run with the given ID.
+    pub fn run(&self, op: OpId) -> Option<&RunView> {
+        self.runs.iter().find(|run| run.op == op)
+    }
+
+    /// Iterates over the runs that have not finished, oldest first.
+    pub fn live_runs(&self) -> impl Iterator<Item = &RunView> {
+        self.runs.iter().filter(|run| !run.state.is_terminal())
+    }
+
+    /// Returns whether any run is starting or active, in any context.
+    pub fn has_active_runs(&self) -> bool {
+        self.live_runs().next().is_some()
+            || !self.starting.is_empty()
+            || self.background_runs.iter().any(BackgroundRun::is_live)
+    }
+
+    /// Returns the active run that involves `node`, if any.
+    pub fn run_on(&self, node: &NodeName) -> Option<&RunView> {
+        self.live_runs().find(|run| run.nodes.contains(node))
+    }
+
+    /// Returns the latest diagnosis of `budget`, if it succeeded.
+    pub fn analysis(&self, budget: &BudgetKey) -> Option<&Analysis> {
+        self.analyses.get(budget)?.as_ref().ok()
+    }
+
+    /// Returns the topmost dialog.
+    pub fn dialog(&self) -> Option<&Dialog> {
+        self.dialogs.last()
+    }
+}

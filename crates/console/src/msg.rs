@@ -1,0 +1,218 @@
+//! The messages that the console core receives and the effects that it returns, as plain data.
+
+use super::history::RunHistory;
+use super::keymap::Key;
+use super::mouse::{Gesture, MouseTarget};
+use super::preflight::PreflightResult;
+use super::tail::LogUpdate;
+use pitstop_domain::access::AccessReview;
+use pitstop_domain::actor::Actor;
+use pitstop_domain::detail::PodDetail;
+use pitstop_domain::etcd::EtcdView;
+use pitstop_domain::failure::Failure;
+use pitstop_domain::feed::{Liveness, Observation, Source};
+use pitstop_domain::finding::Finding;
+use pitstop_domain::guard::{Permit, Request};
+use pitstop_domain::host::{HostFacts, RebootNeed, SshPrompt, UnknownHost};
+use pitstop_domain::ids::{BudgetKey, Generation, NodeName, OpId, PodKey, RunId};
+use pitstop_domain::leftover::{LeftoverChange, LeftoverState};
+use pitstop_domain::log::LogLine;
+use pitstop_domain::notice::Notice;
+use pitstop_domain::power::PowerReading;
+use pitstop_domain::rehearsal::Rehearsal;
+use pitstop_domain::remedy::Analysis;
+use pitstop_domain::review::TakeoverReviews;
+use pitstop_domain::rolling_update::RollingUpdate;
+use pitstop_domain::run::{RunCommand, RunEvent, RunView};
+use pitstop_domain::time::Stamp;
+use serde::{Deserialize, Serialize};
+
+/// A run that a previous process left unfinished.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnfinishedRun {
+    pub run: RunId,
+    /// A short summary of its leftover changes, starting with the node. Empty if they are known only from requests in
+    /// the journal.
+    pub brief: String,
+    #[serde(rename = "words")]
+    pub description: String,
+    pub left: Vec<String>,
+    /// The current state of the leftover changes in the cluster. Empty until it has been checked.
+    #[serde(default)]
+    pub now: Vec<LeftoverChange>,
+    pub at: Stamp,
+    pub context: String,
+    /// The `user@host` that last executed the run.
+    pub holder: String,
+    pub request: Request,
+    #[serde(rename = "has_asked")]
+    pub reboot_requested: bool,
+    pub undo: Vec<String>,
+    /// Why the run cannot be resumed, or `None` if it can.
+    pub obstacle: Option<String>,
+    /// What the user must see before taking over a run that comes from the in-cluster copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reviews: Option<Box<TakeoverReviews>>,
+}
+
+impl UnfinishedRun {
+    /// Returns whether at least one leftover change was checked and all checked changes have been reverted.
+    pub fn is_reverted(&self) -> bool {
+        let mut states = self.now.iter().filter_map(|change| change.now.as_ref()).peekable();
+        states.peek().is_some() && states.all(|state| *state == LeftoverState::PutBack)
+    }
+
+    /// Summarizes the run, as in `Reboot of cp-2 was interrupted; cp-2 is cordoned`. The run's context is included if
+    /// it differs from `current_context`, because node names can repeat across clusters.
+    pub fn summary(&self, current_context: &str) -> String {
+        let mut kind = self.request.kind.to_string();
+        if let Some(first) = kind.get_mut(..1) {
+            first.make_ascii_uppercase();
+        }
+        let target = match self.request.nodes.as_slice() {
+            [] => String::new(),
+            [node] => format!(" of {node}"),
+            nodes => format!(" of {} nodes", nodes.len()),
+        };
+        let context =
+            if self.context == current_context { String::new() } else { format!(" in {}", self.context) };
+        let leftovers = match (self.is_reverted(), self.brief.is_empty()) {
+            (true, _) => "nothing is left of it".to_owned(),
+            (false, true) => self.left.join(", "),
+            (false, false) => self.brief.clone(),
+        };
+        format!("{kind}{target}{context} was interrupted; {leftovers}")
+    }
+}
+
+/// An event delivered to the console core.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "a message is moved once, out of its channel")]
+pub enum Msg {
+    Key(Key, Stamp),
+    Paste(String),
+    Mouse(Gesture, MouseTarget, Stamp),
+    /// The terminal was resized to the given columns and rows.
+    Resize(u16, u16),
+    /// The terminal reported its background: `true` for light, `false` for dark.
+    Background(bool),
+    Tick(Stamp),
+    /// A kubeconfig was loaded, starting a new connection to the given context.
+    Joined(Generation, String),
+    Seen(Generation, Observation),
+    Etcd(Generation, EtcdView),
+    Source(Generation, Source, Liveness),
+    Access(Generation, Vec<AccessReview>),
+    Host(Generation, NodeName, HostFacts),
+    /// A host was unreachable or responded unexpectedly.
+    #[serde(rename = "host_away")]
+    HostUnreachable(Generation, NodeName, Failure),
+    /// The result of checking whether a host needs a reboot.
+    Need(Generation, NodeName, RebootNeed),
+    Power(Generation, NodeName, PowerReading),
+    Past(RunHistory),
+    Rehearsed(Vec<String>, Box<Result<Rehearsal, Failure>>),
+    /// The cluster's problems, most serious first.
+    Findings(Generation, Vec<Finding>),
+    Questions(Generation, Vec<SshPrompt>),
+    /// A masked field was edited. Carries the number of mask characters, never the text.
+    Masked(u8),
+    /// The result of decrypting the SSH key in the given file.
+    Unlocked(String, Result<(), Failure>),
+    /// The result of recording the given host's key.
+    Trusted(String, Result<(), Failure>),
+    Run(RunEvent),
+    /// A run failed to start, or its task ended without a final event.
+    RunLost(OpId, Failure),
+    /// Runs that previous processes left unfinished.
+    #[serde(rename = "orphans")]
+    Unfinished(Vec<UnfinishedRun>),
+    /// The current state of an unfinished run's leftover changes.
+    Stands(RunId, Vec<LeftoverChange>),
+    /// The run of another console or machine that holds the maintenance lock, read from its copy in the cluster.
+    Theirs(Generation, Box<RunView>),
+    Diagnosed(Generation, BudgetKey, Box<Result<Analysis, Failure>>),
+    /// The preflight of a request has finished.
+    Prepared(Generation, Box<Request>, PreflightResult),
+    Inspected(Generation, PodKey, Box<Result<PodDetail, Failure>>),
+    /// An update from a container log stream, identified by its stream number.
+    #[serde(rename = "heard")]
+    ContainerLog(u64, LogUpdate),
+    /// The maintenance that other tools report in their own objects, and the error if the list is incomplete.
+    Actors(Generation, Vec<Actor>, Option<Failure>),
+    /// The saved rolling update for the given context was loaded.
+    Recalled(String, Box<RollingUpdate>),
+    Log(LogLine),
+    LogDropped(u64),
+    ShellEnded(NodeName, Result<(), Failure>),
+    /// The result of saving a recording: its path and number of messages.
+    Recorded(Result<(String, usize), Failure>),
+    /// The process received SIGINT, SIGTERM or SIGHUP. `true` means exit without confirmation.
+    #[serde(rename = "end_asked")]
+    ShutdownRequested(bool),
+}
+
+/// An action that the core requests from the shell.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "a key press has one or two, and nobody keeps them")]
+pub enum Effect {
+    Start {
+        op: OpId,
+        request: Request,
+        permit: Permit,
+        automatic: bool,
+    },
+    TakeOver {
+        op: OpId,
+        run: RunId,
+        permit: Permit,
+        /// Whether to undo the run instead of resuming it.
+        aborts: bool,
+        /// The digest of the review that the confirmation dialog showed.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        approval: Option<String>,
+    },
+    Command {
+        op: OpId,
+        command: RunCommand,
+    },
+    /// Reads the steps of a run that another console or machine is executing.
+    Follow(RunId),
+    Copy(String),
+    #[serde(rename = "tell")]
+    Notify(Notice),
+    CopyReport(RunId),
+    Record,
+    #[serde(rename = "keep_rollout")]
+    KeepRollingUpdate,
+    #[serde(rename = "recall_rollout")]
+    RecallRollingUpdate(String),
+    Diagnose(BudgetKey),
+    /// Run the read-only preflight for the request in the confirmation dialog.
+    Prepare(Box<Request>),
+    Inspect(PodKey),
+    /// Streams a container's log, replacing the current stream.
+    ReadLog {
+        reading: u64,
+        pod: PodKey,
+        container: String,
+        previous: bool,
+    },
+    CloseLog,
+    Reconnect,
+    Switch(String),
+    Probe(NodeName),
+    Unlock(String),
+    Trust(UnknownHost),
+    #[serde(rename = "ask_need")]
+    CheckRebootNeeded(Vec<NodeName>),
+    /// Opens a shell on the node, which takes over the terminal until it exits.
+    Shell(NodeName),
+    Rehearse(Vec<String>),
+    #[serde(rename = "ask_power")]
+    FetchPowerState(NodeName),
+    /// Exits the console after cancelling active runs and waiting for them.
+    Quit,
+}

@@ -1,0 +1,108 @@
+//! Summarizes a finished run from the current cluster state: whether its nodes are healthy and which problems remain.
+
+use super::model::Model;
+use pitstop_domain::checklist::regressions;
+use pitstop_domain::feed::TableKind;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::kinds::{Kind, NodeScope};
+use pitstop_domain::node::Readiness;
+use pitstop_domain::plan::StepKind;
+use pitstop_domain::run::{Outcome, RunState, RunView, StepState, summarize_result};
+use pitstop_domain::text::pluralize;
+
+const MAX_LISTED_PODS: usize = 3;
+
+/// The outcome of a finished run.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RunOutcome {
+    pub success_message: String,
+    /// The remaining problems, most serious first. Empty if there are none.
+    pub problems: Vec<String>,
+}
+
+impl RunOutcome {
+    /// Returns the problems on one line, or the success message if there are none.
+    pub fn summary(&self) -> String {
+        if self.problems.is_empty() { self.success_message.clone() } else { self.problems.join(", ") }
+    }
+}
+
+/// Evaluates the outcome of `run` against the current cluster state.
+pub fn summarize_run(model: &Model, run: &RunView) -> RunOutcome {
+    let mut problems: Vec<String> =
+        run.nodes.iter().filter_map(|node| node_problem(model, run, node)).collect();
+    if run.state == RunState::Done {
+        problems.extend(missing_replacements(model, run));
+        problems.extend(remaining_pods(model, run));
+        problems.extend(step_warnings(run, model.moved.contains_key(&run.op)));
+    }
+    let readings = run.watched.ended.iter().filter(|reading| reading.verdict.is_worse());
+    problems.extend(readings.map(|reading| format!("probe {}: {}", reading.name, reading.headline())));
+    problems.extend(
+        regressions(&run.watched.components).into_iter().map(|text| format!("fewer than before: {text}")),
+    );
+    problems.extend(run.left.iter().cloned());
+    RunOutcome { success_message: success_message(model, run), problems }
+}
+
+fn node_problem(model: &Model, run: &RunView, node: &NodeName) -> Option<String> {
+    let targets_nodes = !matches!(run.kind.rules().nodes, NodeScope::None | NodeScope::FromPods);
+    if !targets_nodes || !model.known.cluster.was_listed(TableKind::Nodes) {
+        return None;
+    }
+    match model.known.cluster.nodes.get(node).map(|row| row.readiness) {
+        Some(Readiness::Ready) => None,
+        Some(Readiness::NotReady) => Some(format!("{node} is NotReady")),
+        Some(Readiness::Unknown) => Some(format!("{node} does not report")),
+        None => Some(format!("{node} is not in the cluster")),
+    }
+}
+
+fn missing_replacements(model: &Model, run: &RunView) -> Option<String> {
+    let missing = model.moved.get(&run.op)?.lacking;
+    let has = if missing == 1 { "has" } else { "have" };
+    (missing > 0).then(|| format!("{} {has} no Ready replacement", pluralize(missing, "pod")))
+}
+
+fn remaining_pods(model: &Model, run: &RunView) -> Option<String> {
+    if run.kind != Kind::Drain {
+        return None;
+    }
+    if !model.known.cluster.was_listed(TableKind::Pods) {
+        return Some("its pods are unknown".to_owned());
+    }
+    let pods = run.nodes.iter().flat_map(|node| model.known.cluster.pods().on_node(node));
+    let remaining: Vec<String> =
+        pods.filter(|pod| pod.needs_eviction()).map(|pod| pod.key.to_string()).collect();
+    let is = if remaining.len() == 1 { "is" } else { "are" };
+    let place = if run.nodes.len() == 1 { "it" } else { "the nodes" };
+    let more = if remaining.len() > MAX_LISTED_PODS { ", …" } else { "" };
+    let names = remaining.iter().take(MAX_LISTED_PODS).map(String::as_str).collect::<Vec<_>>().join(", ");
+    (!remaining.is_empty())
+        .then(|| format!("{} {is} still on {place} ({names}{more})", pluralize(remaining.len(), "pod")))
+}
+
+/// Lists the steps that ended with a warning. Forecast warnings are obsolete by now, and drain warnings are skipped if
+/// the evicted pods are known, because those are re-evaluated.
+fn step_warnings(run: &RunView, is_drain_known: bool) -> Option<String> {
+    let is_relevant = |kind: StepKind| match kind {
+        StepKind::Predict => false,
+        StepKind::Drain | StepKind::Residual => !is_drain_known,
+        _ => true,
+    };
+    let warned = run.steps.iter().filter(|view| is_relevant(view.step.kind));
+    let names: Vec<&str> = warned
+        .filter(|view| matches!(view.state, StepState::Ended(Outcome::Warned(_), _)))
+        .map(|view| view.step.kind.label())
+        .collect();
+    (!names.is_empty()).then(|| format!("look at {}", names.join(", ")))
+}
+
+fn success_message(model: &Model, run: &RunView) -> String {
+    if run.state != RunState::Done {
+        return "nothing is left changed".to_owned();
+    }
+    let text = summarize_result(run, |node| model.known.cluster.nodes.get(node).map(|row| row.cordoned));
+    let runs_elsewhere = run.kind == Kind::Drain && model.moved.contains_key(&run.op);
+    if runs_elsewhere { format!("{text}; the pods run elsewhere") } else { text }
+}

@@ -1,0 +1,78 @@
+//! The details page for a PDB and what it blocks.
+
+use super::labeled_list;
+use crate::dialog::{Fact, FactTone};
+use crate::model::Model;
+use crate::panes::{block_reason, budget_nodes};
+use pitstop_domain::budget::{BudgetRow, UnhealthyPolicy};
+use pitstop_domain::pod::PodRow;
+use pitstop_domain::text::pluralize;
+
+/// Returns the lines of a PDB's page.
+pub(super) fn facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
+    let mut facts = vec![verdict_fact(row)];
+    facts.extend(block_reason(model, row).map(|text| Fact::with_tone(FactTone::Attention, "block", text)));
+    facts.extend([
+        Fact::plain("asks for", row.demand.to_string()),
+        Fact::plain("allowed", format!("{} now", row.allowed)),
+        Fact::plain(
+            "pods",
+            format!("{} healthy, {} needed, {} expected", row.healthy, row.desired, row.expected),
+        ),
+        unhealthy_policy_fact(row),
+    ]);
+    if !row.is_current() {
+        let text = format!("its status is out of date (generation {} of {})", row.observed, row.generation);
+        facts.push(Fact::with_tone(FactTone::Attention, "stale", text));
+    }
+    facts.extend(labeled_list(
+        FactTone::Attention,
+        "evicted",
+        row.disrupted.iter().map(|pod| format!("{pod}: leaving")),
+    ));
+    let nodes = budget_nodes(model, row)
+        .into_iter()
+        .map(|(node, pods)| format!("{node}: {}", pluralize(pods, "pod")));
+    facts.extend(labeled_list(FactTone::Plain, "nodes", nodes));
+    facts.extend(labeled_list(
+        FactTone::Plain,
+        "covers",
+        model.known.cluster.pods_covered_by(row).map(describe_pod),
+    ));
+    facts
+}
+
+fn verdict_fact(row: &BudgetRow) -> Fact {
+    match (row.permanent_block_reason(), row.allowed) {
+        (Some(reason), _) => {
+            Fact::with_tone(FactTone::Bad, "verdict", format!("Never lets a pod go: {reason}"))
+        }
+        (None, ..=0) => Fact::with_tone(FactTone::Attention, "verdict", "No pod may go now; one may later"),
+        (None, allowed) => Fact::with_tone(
+            FactTone::Good,
+            "verdict",
+            format!("{} may go now", pluralize(to_usize(allowed), "eviction")),
+        ),
+    }
+}
+
+fn unhealthy_policy_fact(row: &BudgetRow) -> Fact {
+    Fact::plain(
+        "unhealthy",
+        match row.unhealthy {
+            UnhealthyPolicy::IfHealthyBudget => "pods that are not Ready may go only while the budget is met",
+            UnhealthyPolicy::AlwaysAllow => "pods that are not Ready may always go",
+        },
+    )
+}
+
+fn describe_pod(pod: &PodRow) -> String {
+    let node = pod.node.as_ref().map_or("not bound", |node| node.as_str());
+    let ready = if pod.ready { "Ready" } else { "not Ready" };
+    let waiting = pod.waiting.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
+    format!("{} on {node}: {ready}{waiting}", pod.key.name)
+}
+
+fn to_usize(number: i32) -> usize {
+    usize::try_from(number).unwrap_or(0)
+}

@@ -1,0 +1,115 @@
+//! The details page for the maintenance lock: its holder, the run's progress and the available actions.
+
+use super::{format_ago, labeled_list};
+use crate::dialog::{Fact, FactTone};
+use crate::model::Model;
+use pitstop_domain::feed::TableKind;
+use pitstop_domain::lock::{LeaseRow, LockChoice};
+use pitstop_domain::run::text::describe_outcome;
+use pitstop_domain::run::{StepState, StepView};
+use pitstop_domain::text::pluralize;
+use pitstop_domain::time::format_duration;
+
+/// Returns the lines of the lock's page.
+pub(super) fn facts(model: &Model) -> Vec<Fact> {
+    let mut facts: Vec<Fact> = match &model.known.cluster.lock {
+        Some(lock) => held_lock_facts(model, lock),
+        None => vec![free_lock_fact(model)],
+    };
+    facts.extend(cordoned_node_facts(model));
+    facts
+}
+
+/// Describes a lock that is free or whose state is unknown.
+fn free_lock_fact(model: &Model) -> Fact {
+    match model.known.cluster.failure(TableKind::Lock) {
+        Some(failure) => Fact::with_tone(FactTone::Bad, "lock", format!("unknown: {}", failure.to_line())),
+        None if !model.known.cluster.was_listed(TableKind::Nodes) => {
+            Fact::with_tone(FactTone::Attention, "lock", "not loaded yet")
+        }
+        None => Fact::with_tone(FactTone::Good, "lock", "free"),
+    }
+}
+
+fn held_lock_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
+    let is_ours = lock.run.as_ref().is_some_and(|id| model.runs.iter().any(|run| run.id == *id));
+    let mut facts = vec![Fact::plain("holder", &*lock.holder)];
+    facts.extend(lock.run.iter().map(|run| Fact::plain("run", run.as_str())));
+    facts.extend(lock.node.iter().map(|node| Fact::plain("node", node.as_str())));
+    facts.extend(lock.step.iter().map(|step| Fact::plain("step", &**step)));
+    facts.extend(lock.since.map(|since| Fact::plain("since", format_ago(model, since))));
+    let renewed = lock.renewed.map_or("never".to_owned(), |at| format_ago(model, at));
+    let renewal = format!("{renewed}; valid for {}", format_duration(lock.lasts));
+    let is_alive = !lock.is_stale(model.now) && lock.failure_note.is_none();
+    facts.push(Fact::with_tone(
+        if is_alive { FactTone::Good } else { FactTone::Attention },
+        "renewed",
+        renewal,
+    ));
+    facts.extend(
+        lock.failure_note.iter().map(|reason| Fact::with_tone(FactTone::Bad, "left behind", &**reason)),
+    );
+    let options: &[&str] = if is_ours {
+        &["This console holds it: 5 open"]
+    } else if is_alive {
+        &["In use: wait for that run, or ask its holder", "You cannot clear it here"]
+    } else {
+        &["A adopt: your next drain or reboot takes it over", "C clear; what that run changed stays"]
+    };
+    facts.extend(labeled_list(
+        FactTone::Attention,
+        "options",
+        options.iter().map(|option| (*option).to_owned()),
+    ));
+    if model.lock_choice == LockChoice::Adopt {
+        facts.push(Fact::with_tone(
+            FactTone::Good,
+            "chosen",
+            "Your next drain or reboot adopts it; A cancel",
+        ));
+    }
+    facts.extend(foreign_run_facts(model, lock));
+    facts
+}
+
+/// Describes the progress of another console's run and how to take it over.
+fn foreign_run_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
+    let foreign_run = model.known.theirs.as_deref().filter(|run| lock.run.as_ref() == Some(&run.id));
+    let Some(run) = foreign_run else { return Vec::new() };
+    let line = |view: &StepView| {
+        let status = match &view.state {
+            StepState::Pending => return None,
+            StepState::Running(since) => format!("under way since {}", format_ago(model, *since)),
+            StepState::Ended(ended, _) => describe_outcome(ended),
+        };
+        let node = view.step.node.as_ref().filter(|_| run.nodes.len() > 1);
+        let node = node.map(|node| format!(" {node}")).unwrap_or_default();
+        Some(format!("{}{node}: {status}", view.step.kind.label()))
+    };
+    let pending = run.steps.iter().filter(|view| view.state == StepState::Pending).count();
+    let mut facts = labeled_list(FactTone::Plain, "steps", run.steps.iter().filter_map(line));
+    facts.push(Fact::with_tone(FactTone::Dim, "", format!("{} to come", pluralize(pending, "step"))));
+    facts.push(Fact::with_tone(
+        FactTone::Dim,
+        "typed",
+        format!("{} asks for it", crate::cmd!("pitstop runs handover {}", run.id)),
+    ));
+    facts.push(Fact::with_tone(
+        FactTone::Dim,
+        "",
+        format!("{} once it is silent", crate::cmd!("pitstop runs resume {}", run.id)),
+    ));
+    facts
+}
+
+/// Lists the nodes that runs have cordoned, according to their annotations.
+fn cordoned_node_facts(model: &Model) -> Vec<Fact> {
+    let lines = model.known.cluster.nodes.values().filter_map(|row| {
+        let note = row.cordon.as_ref().filter(|note| note.run.is_some())?;
+        let run = note.run.as_ref().map(|run| format!(", run {run}")).unwrap_or_default();
+        let since = note.since.map(|since| format!(", {}", format_ago(model, since))).unwrap_or_default();
+        let reason = note.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        Some(format!("{} cordoned by {}{run}{since}{reason}", row.name, note.holder))
+    });
+    labeled_list(FactTone::Plain, "nodes", lines)
+}

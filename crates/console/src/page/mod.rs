@@ -1,0 +1,186 @@
+//! Details pages, as lists of labeled lines. They are computed at render time, so they stay current.
+
+mod budget;
+mod etcd;
+mod lock;
+mod lost_node;
+mod node;
+mod node_run;
+mod pod;
+mod source;
+mod step;
+mod timeline;
+
+pub use node::summary_facts as node_head;
+
+use super::dialog::resolve::offer_facts;
+use super::dialog::{Fact, FactTone, Subject};
+use super::history::PastRun;
+use super::model::Model;
+use super::msg::UnfinishedRun;
+use pitstop_domain::ids::BudgetKey;
+use pitstop_domain::leftover::{LeftoverChange, LeftoverState};
+use pitstop_domain::log::{Level, LogLine, Origin};
+use pitstop_domain::remedy::Remedy;
+use pitstop_domain::run::RunState;
+use pitstop_domain::time::{Stamp, format_age, format_rounded};
+
+/// Returns the title of the page for `subject`.
+pub fn title(subject: &Subject) -> String {
+    match subject {
+        Subject::Node(node) => format!("node {node}"),
+        Subject::Pod(pod) => format!("pod {pod}"),
+        Subject::Member(id) => format!("etcd member {id:x}"),
+        Subject::Budget(key) => format!("budget {key}"),
+        Subject::Remedy(key, remedy) => format!("{key}: {remedy}"),
+        Subject::Unfinished => "Interrupted runs".to_owned(),
+        Subject::Lock => "the maintenance lock".to_owned(),
+        Subject::Runs => "Past runs, the newest first".to_owned(),
+        Subject::Line(_) => "log line".to_owned(),
+        Subject::Step(op, step) => format!("run {op}, step {}", step + 1),
+        Subject::NodeRun(node) => format!("the turn of {node}"),
+        Subject::Source(source) => format!("{source:?}: why nothing is shown"),
+        Subject::Timeline => "What happened in this roll, the newest first".to_owned(),
+    }
+}
+
+/// Returns the lines of the page for `subject`, or a placeholder if it no longer exists.
+pub fn facts(model: &Model, subject: &Subject) -> Vec<Fact> {
+    let facts = match subject {
+        Subject::Node(name) => model.known.cluster.nodes.get(name).map(|row| node::facts(model, row)),
+        Subject::Pod(pod) => pod::facts(model, pod),
+        Subject::Member(id) => etcd::facts(model, *id),
+        Subject::Budget(key) => model.known.cluster.budgets().get(key).map(|row| budget::facts(model, row)),
+        Subject::Remedy(key, remedy) => remedy_facts(model, key, *remedy),
+        Subject::Unfinished => Some(unfinished_run_facts(model)),
+        Subject::Lock => Some(lock::facts(model)),
+        Subject::Runs => Some(run_history_facts(model)),
+        Subject::Line(number) => model.log.get(*number).map(|line| self::log_line_facts(model, line)),
+        Subject::Step(op, step) => step::facts(model, *op, *step),
+        Subject::NodeRun(node) => node_run::facts(model, node),
+        Subject::Timeline => Some(timeline::facts(model)),
+        Subject::Source(source) => Some(source::facts(model, *source)),
+    };
+    facts.unwrap_or_else(|| vec![Fact::with_tone(FactTone::Attention, "", "It does not exist any more")])
+}
+
+/// Describes a remedy's preconditions, impact and undo action, and whether it must be applied manually.
+fn remedy_facts(model: &Model, key: &BudgetKey, remedy: Remedy) -> Option<Vec<Fact>> {
+    let offer = model.analysis(key)?.offer(remedy)?;
+    let mut facts = vec![Fact::plain("way out", remedy.title())];
+    if !remedy.is_automated() {
+        let text = "You have to do this yourself";
+        facts.push(Fact::with_tone(FactTone::Attention, "by you", text));
+    }
+    facts.extend(offer_facts(offer));
+    Some(facts)
+}
+
+fn run_history_facts(model: &Model) -> Vec<Fact> {
+    let line = |run: &PastRun| {
+        let tone = if run.state == RunState::Done { FactTone::Plain } else { FactTone::Attention };
+        let took = run.took.map(|took| format!(" in {}", format_rounded(took))).unwrap_or_default();
+        let context = if run.context == model.setup.policy.context { "" } else { run.context.as_str() };
+        Fact::with_tone(
+            tone,
+            &format_ago(model, run.at),
+            format!("{} {}{took}  {context}  {}", run.title, run.state.label(), run.run),
+        )
+    };
+    let past = &model.known.past.runs;
+    let current = model.runs.iter().rev().filter(|run| past.iter().all(|past_run| past_run.run != run.id));
+    let current = current.map(|run| {
+        let text = format!("{} {}  {}", run.operation_name(), run.state.label(), run.id);
+        Fact::plain(&format_ago(model, run.started), text)
+    });
+    let mut facts: Vec<Fact> = current.chain(past.iter().map(line)).collect();
+    facts.push(match &facts[..] {
+        [] => Fact::plain("", "no runs yet"),
+        _ => Fact::with_tone(
+            FactTone::Dim,
+            "",
+            format!("{}   the whole story of a run", crate::cmd!("pitstop runs report ID")),
+        ),
+    });
+    facts
+}
+
+fn unfinished_run_facts(model: &Model) -> Vec<Fact> {
+    let all = &model.known.unfinished;
+    let Some(run) = all.get(model.unfinished_at.min(all.len().saturating_sub(1))) else {
+        return vec![Fact::plain("", "No interrupted runs")];
+    };
+    let mut facts = leftover_facts(run);
+    facts.push(Fact::plain("run", format!("{}: {}", run.run, run.description)));
+    facts.push(Fact::plain("began", format_ago(model, run.at)));
+    facts.push(Fact::plain("", ""));
+    facts.extend(unfinished_run_actions(model, run));
+    if all.len() > 1 {
+        let text = format!("the next one ({} of {})", model.unfinished_at + 1, all.len());
+        facts.push(Fact::plain("Tab", text));
+    }
+    facts.push(Fact::plain("", ""));
+    let id = &run.run;
+    let _target = pitstop_domain::command::CommandTarget::current().for_context(&run.context).enter();
+    facts.push(Fact::with_tone(FactTone::Dim, "typed", crate::cmd!("pitstop runs resume {}", id)));
+    facts.push(Fact::with_tone(FactTone::Dim, "", crate::cmd!("pitstop runs abort {}", id)));
+    facts.push(Fact::with_tone(FactTone::Dim, "", crate::cmd!("pitstop runs report {}", id)));
+    facts
+}
+
+fn unfinished_run_actions(model: &Model, run: &UnfinishedRun) -> Vec<Fact> {
+    if run.context != model.setup.policy.context {
+        let text = format!("it belongs to context {}: :ctx {0} goes there", run.context);
+        return vec![Fact::with_tone(FactTone::Attention, "where", text)];
+    }
+    let resumes = match &run.obstacle {
+        None => Fact::plain("N", "resume; nothing is done twice"),
+        Some(reason) => Fact::with_tone(FactTone::Dim, "N", format!("cannot be resumed: {reason}")),
+    };
+    vec![resumes, Fact::plain("X", "undo, step by step")]
+}
+
+fn leftover_facts(run: &UnfinishedRun) -> Vec<Fact> {
+    if run.now.is_empty() {
+        let mut facts = labeled_list(FactTone::Attention, "left", run.left.iter().cloned());
+        facts.push(Fact::with_tone(FactTone::Dim, "now", "not checked yet"));
+        return facts;
+    }
+    let line = |(index, change): (usize, &LeftoverChange)| {
+        let tone = match &change.now {
+            Some(LeftoverState::PutBack) | None => FactTone::Dim,
+            Some(_) => FactTone::Attention,
+        };
+        Fact::with_tone(tone, if index == 0 { "left" } else { "" }, change.line())
+    };
+    run.now.iter().enumerate().map(line).collect()
+}
+
+fn log_line_facts(model: &Model, line: &LogLine) -> Vec<Fact> {
+    let tone = match line.level {
+        Level::Info => FactTone::Plain,
+        Level::Warn => FactTone::Attention,
+        Level::Error => FactTone::Bad,
+    };
+    let origin = match line.origin {
+        Origin::Operation => "an operation of this console",
+        Origin::Event => "a Kubernetes Event",
+        Origin::System => "this console",
+    };
+    let mut facts = vec![Fact::plain("when", format_ago(model, line.at)), Fact::plain("from", origin)];
+    facts.extend(line.op.map(|op| Fact::plain("run", op.to_string())));
+    facts.extend(line.node.as_ref().map(|node| Fact::plain("node", node.as_str())));
+    facts.push(Fact::with_tone(tone, "text", &*line.text));
+    facts
+}
+
+/// Formats the time since `at`, as in `3m12s ago`.
+fn format_ago(model: &Model, at: Stamp) -> String {
+    format!("{} ago", format_age(model.now.since(at)))
+}
+
+/// Creates one fact per line, with the label only on the first.
+fn labeled_list(tone: FactTone, label: &str, lines: impl IntoIterator<Item = String>) -> Vec<Fact> {
+    let label = |index: usize| if index == 0 { label } else { "" };
+    lines.into_iter().enumerate().map(|(index, text)| Fact::with_tone(tone, label(index), text)).collect()
+}

@@ -1,0 +1,324 @@
+//! Parses and completes input in the command palette.
+
+use super::browse::BrowseScope;
+use super::keymap::Command;
+use super::model::{Model, Pane, Theme};
+use super::panes;
+use pitstop_domain::ids::{BudgetKey, NodeName, OpId};
+use pitstop_domain::kinds::Kind;
+use pitstop_domain::version::Version;
+
+/// A parsed line of palette input.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PaletteAction {
+    Command(Command),
+    OnNode(Command, NodeName),
+    Upgrade(Version),
+    Block(BudgetKey),
+    Filter(String),
+    Sort(String),
+    Theme(Theme),
+    Ascii,
+    Open(OpId),
+    Pods(BrowseScope),
+    Context(String),
+    /// The command needs an argument. The palette stays open with this text and shows completions.
+    Incomplete(String),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ArgumentKind {
+    Nothing,
+    Node,
+    Budget,
+    Text,
+    Column,
+    Theme,
+    Run,
+    Pods,
+    Namespace,
+    Context,
+    Version,
+}
+
+struct PaletteCommand {
+    name: &'static str,
+    argument: ArgumentKind,
+    command: Option<Command>,
+    help: &'static str,
+}
+
+const fn entry(
+    name: &'static str,
+    argument: ArgumentKind,
+    command: Option<Command>,
+    help: &'static str,
+) -> PaletteCommand {
+    PaletteCommand { name, argument, command, help }
+}
+
+use ArgumentKind as T;
+use Command as C;
+
+const COMMANDS: &[PaletteCommand] = &[
+    entry("cordon", T::Node, Some(C::Run(Kind::Cordon)), "let no new pods onto a node"),
+    entry("uncordon", T::Node, Some(C::Run(Kind::Uncordon)), "let new pods onto a node again"),
+    entry("drain", T::Node, Some(C::Run(Kind::Drain)), "cordon a node and move its pods away"),
+    entry("reboot", T::Node, Some(C::Run(Kind::Reboot)), "reboot a node, step by step"),
+    entry("upgrade", T::Version, None, "upgrade the whole cluster, node by node"),
+    entry("defrag", T::Nothing, Some(C::Run(Kind::Defrag)), "defragment etcd, one member at a time"),
+    entry("snapshot", T::Nothing, Some(C::Run(Kind::Snapshot)), "take an etcd snapshot and check it"),
+    entry("block", T::Budget, Some(C::Block), "why a budget blocks, and the ways out"),
+    entry("confirm", T::Nothing, Some(C::Confirm), "confirm the step that waits"),
+    entry("automatic", T::Nothing, Some(C::Automatic), "run the other steps until one fails or warns"),
+    entry("pause", T::Nothing, Some(C::Pause), "pause the open run"),
+    entry("handover", T::Nothing, Some(C::HandOver), "end after this step; a colleague can resume the run"),
+    entry("retry", T::Nothing, Some(C::Retry), "retry the failed step"),
+    entry("skip", T::Nothing, Some(C::Skip), "skip the step"),
+    entry("abort", T::Nothing, Some(C::Abort), "stop the open run and undo"),
+    entry("accept", T::Nothing, Some(C::Accept), "accept a gate that did not pass, with a reason"),
+    entry("settle", T::Nothing, Some(C::Settle), "change the waiting time before the last check"),
+    entry("lock", T::Nothing, Some(C::Lock), "who holds the maintenance lock; adopt or clear it"),
+    entry("nodes", T::Nothing, Some(C::Focus(Pane::Nodes)), "go to the nodes"),
+    entry("etcd", T::Nothing, Some(C::Focus(Pane::Etcd)), "go to the etcd members"),
+    entry("budgets", T::Nothing, Some(C::Focus(Pane::Budgets)), "go to the disruption budgets"),
+    entry("pods", T::Pods, None, "the pods of the cluster, or of a node or namespace"),
+    entry("ns", T::Namespace, None, "the pods of a namespace"),
+    entry("logs", T::Pods, None, "choose a pod: l shows its log"),
+    entry("events", T::Nothing, Some(C::Events), "the Events of nodes and pods, in the log"),
+    entry("ctx", T::Context, None, "go to the cluster of another context"),
+    entry("log", T::Nothing, Some(C::Focus(Pane::Log)), "go to the log"),
+    entry("runs", T::Nothing, Some(C::Runs), "past runs, the newest first"),
+    entry("run", T::Run, Some(C::Focus(Pane::Run)), "go to the open run, or to the one named"),
+    entry("rollout", T::Nothing, Some(C::Focus(Pane::RollingUpdate)), "go to the rolling update under way"),
+    entry("timeline", T::Nothing, Some(C::Timeline), "what happened in the rolling update since it began"),
+    entry("orphans", T::Nothing, Some(C::Unfinished), "interrupted runs, and what they left changed"),
+    entry("answer", T::Nothing, Some(C::Answer), "answer what SSH asks: a passphrase, an unknown host"),
+    entry("needs-reboot", T::Node, Some(C::Needs), "ask the hosts whether they need a reboot"),
+    entry("extend", T::Nothing, Some(C::Extend), "give the running step 5 more minutes"),
+    entry("shell", T::Node, Some(C::Shell), "a shell on a node: over SSH, else by kubectl debug"),
+    entry("power", T::Node, Some(C::Power), "whether a machine has power (asks its BMC)"),
+    entry("power-cycle", T::Node, Some(C::Run(Kind::PowerCycle)), "switch a machine off and on"),
+    entry(
+        "power-off",
+        T::Node,
+        Some(C::Run(Kind::PowerOff)),
+        "switch a machine off, so that it cannot come back",
+    ),
+    entry("replace", T::Node, Some(C::Run(Kind::Replace)), "replace a lost node with a new machine"),
+    entry("filter", T::Text, None, "filter the focused pane"),
+    entry("sort", T::Column, None, "sort the focused pane"),
+    entry("reverse", T::Nothing, Some(C::Reverse), "reverse the order"),
+    entry("theme", T::Theme, None, "dark, light or mono"),
+    entry("ascii", T::Nothing, None, "ASCII glyphs on or off"),
+    entry("record", T::Nothing, Some(C::Record), "record this console for a bug report, without secrets"),
+    entry("reconnect", T::Nothing, Some(C::Reconnect), "read the kubeconfig again and reconnect"),
+    entry("help", T::Nothing, Some(C::Help), "show the keys"),
+    entry("quit", T::Nothing, Some(C::Quit), "close the console"),
+];
+
+const ALIASES: &[(&str, &str)] = &[
+    ("q", "quit"),
+    ("q!", "quit"),
+    ("pdb", "budgets"),
+    ("no", "nodes"),
+    ("node", "nodes"),
+    ("budget", "budgets"),
+    ("po", "pods"),
+    ("pod", "pods"),
+    ("ev", "events"),
+    ("event", "events"),
+    ("context", "ctx"),
+    ("contexts", "ctx"),
+    ("namespace", "ns"),
+    ("namespaces", "ns"),
+];
+
+/// A completion for the palette input.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PaletteSuggestion {
+    pub text: String,
+    pub help: String,
+    pub needs_argument: bool,
+}
+
+fn resolve_alias(name: &str) -> &str {
+    ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, name)| *name)
+}
+
+/// Ranks how well `typed` matches `text`: 0 for a prefix, 1 for a substring and 2 for a subsequence. Returns `None` if
+/// it does not match.
+fn match_rank(text: &str, typed: &str) -> Option<u8> {
+    let (text, typed) = (text.to_lowercase(), typed.to_lowercase());
+    let mut letters = text.chars();
+    match text.find(&typed) {
+        Some(0) => Some(0),
+        Some(_) => Some(1),
+        None => typed.chars().all(|ch| letters.any(|candidate| candidate == ch)).then_some(2),
+    }
+}
+
+/// Parses a line of input. The error is a message for the user.
+pub fn parse(model: &Model, text: &str) -> Result<PaletteAction, String> {
+    let text = text.trim().trim_start_matches(':');
+    let (first, rest) = text.split_once(char::is_whitespace).map_or((text, ""), |(a, b)| (a, b.trim()));
+    let first = resolve_alias(first);
+    let Some(spec) = COMMANDS.iter().find(|spec| spec.name == first) else {
+        return Err(format!("there is no command {first}"));
+    };
+    let bare = spec.command.map(PaletteAction::Command);
+    match spec.argument {
+        T::Nothing if !rest.is_empty() => Err(format!("{first} stands alone: no word after it")),
+        T::Nothing => bare.map_or(Ok(PaletteAction::Ascii), Ok),
+        T::Text => Ok(PaletteAction::Filter(rest.to_owned())),
+        T::Pods if rest.is_empty() => Ok(PaletteAction::Pods(BrowseScope::All)),
+        T::Context if model.setup.demo.is_some() => {
+            Err("The demo has one cluster. Start pitstop without demo for yours".to_owned())
+        }
+        T::Context | T::Namespace | T::Version if rest.is_empty() => {
+            Ok(PaletteAction::Incomplete(format!("{} ", spec.name)))
+        }
+        T::Pods => parse_pod_scope(model, rest).map(PaletteAction::Pods),
+        T::Namespace => parse_namespace(model, rest).map(PaletteAction::Pods),
+        T::Context if model.setup.contexts.iter().any(|candidate| candidate == rest) => {
+            Ok(PaletteAction::Context(rest.to_owned()))
+        }
+        T::Context => Err(format!("the kubeconfig has no context {rest}")),
+        _ if rest.is_empty() => bare.ok_or_else(|| format!("{first} needs a word after it")),
+        T::Node => parse_node(model, rest).and_then(|node| {
+            spec.command
+                .map(|command| PaletteAction::OnNode(command, node))
+                .ok_or_else(|| "not a command".to_owned())
+        }),
+        T::Budget => parse_pdb(model, rest).map(PaletteAction::Block),
+        T::Column => Ok(PaletteAction::Sort(rest.to_owned())),
+        T::Theme => parse_theme(rest).map(PaletteAction::Theme),
+        T::Version => rest.parse().map(PaletteAction::Upgrade),
+        T::Run => {
+            let number = rest
+                .trim_start_matches('#')
+                .parse()
+                .map_err(|_| format!("{rest} is not the number of a run"))?;
+            Ok(PaletteAction::Open(OpId(number)))
+        }
+    }
+}
+
+fn parse_namespace(model: &Model, text: &str) -> Result<BrowseScope, String> {
+    let has_pods = model.known.cluster.pods().in_namespace(&text.into()).next().is_some();
+    if has_pods {
+        Ok(BrowseScope::Namespace(text.into()))
+    } else {
+        Err(format!("no pods in namespace {text}"))
+    }
+}
+
+fn parse_pod_scope(model: &Model, text: &str) -> Result<BrowseScope, String> {
+    parse_node(model, text)
+        .map(BrowseScope::Node)
+        .or_else(|_| parse_namespace(model, text))
+        .map_err(|_| format!("no node and no namespace with pods is called {text}"))
+}
+
+fn parse_node(model: &Model, text: &str) -> Result<NodeName, String> {
+    let name = NodeName::from(text);
+    if model.known.cluster.nodes.contains_key(&name) {
+        Ok(name)
+    } else {
+        Err(format!("there is no node {text}"))
+    }
+}
+
+fn parse_pdb(model: &Model, text: &str) -> Result<BudgetKey, String> {
+    let found = model.known.cluster.budgets().keys().find(|key| key.to_string() == text);
+    found.cloned().ok_or_else(|| format!("there is no budget {text} (namespace/name)"))
+}
+
+fn parse_theme(text: &str) -> Result<Theme, String> {
+    match text {
+        "dark" => Ok(Theme::Dark),
+        "light" => Ok(Theme::Light),
+        "mono" => Ok(Theme::Mono),
+        _ => Err("themes: dark, light, mono".to_owned()),
+    }
+}
+
+/// Suggests patch 0 of the minor version after the oldest kubelet's. The user should change it to the latest patch.
+fn next_versions(model: &Model) -> Vec<String> {
+    let versions = model.known.cluster.nodes.values().filter_map(|row| Version::parse_lenient(&row.version));
+    versions
+        .min()
+        .map(|oldest| Version { minor: oldest.minor + 1, patch: 0 }.to_string())
+        .into_iter()
+        .collect()
+}
+
+const MAX_SUGGESTIONS: usize = 200;
+
+/// Returns completions for a command name or its argument.
+pub fn suggestions(model: &Model, text: &str) -> Vec<PaletteSuggestion> {
+    let text = text.trim_start().trim_start_matches(':');
+    let completions = match text.split_once(char::is_whitespace) {
+        None => COMMANDS
+            .iter()
+            .filter(|spec| spec.name.starts_with(text))
+            .map(|spec| PaletteSuggestion {
+                text: if spec.argument == T::Nothing {
+                    spec.name.to_owned()
+                } else {
+                    format!("{} ", spec.name)
+                },
+                help: spec.help.to_owned(),
+                needs_argument: spec.command.is_none() && spec.argument != T::Nothing,
+            })
+            .collect(),
+        Some((first, rest)) => match COMMANDS.iter().find(|spec| spec.name == resolve_alias(first)) {
+            Some(spec) => complete_argument(model, spec, rest.trim_start()),
+            None => Vec::new(),
+        },
+    };
+    completions.into_iter().take(MAX_SUGGESTIONS).collect()
+}
+
+fn complete_argument(model: &Model, spec: &PaletteCommand, rest: &str) -> Vec<PaletteSuggestion> {
+    let choices: Vec<String> = match spec.argument {
+        T::Node => model.known.cluster.nodes.keys().map(|node| node.0.clone().into()).collect(),
+        T::Budget => model.known.cluster.budgets().keys().map(ToString::to_string).collect(),
+        T::Column => panes::sort_columns(model.focus).into_iter().map(str::to_owned).collect(),
+        T::Theme => ["dark", "light", "mono"].map(str::to_owned).to_vec(),
+        T::Run => model.runs.iter().map(|run| run.op.0.to_string()).collect(),
+        T::Pods | T::Namespace => {
+            let namespaces = model.known.cluster.pods().namespaces().into_iter().map(String::from);
+            let nodes = model.known.cluster.nodes.keys().map(|node| node.0.clone().into());
+            namespaces.chain(nodes.filter(|_| spec.argument == T::Pods)).collect()
+        }
+        T::Context => model.setup.contexts.clone(),
+        T::Version => next_versions(model),
+        T::Nothing | T::Text => Vec::new(),
+    };
+    let mut ranked: Vec<(u8, String)> =
+        choices.into_iter().filter_map(|choice| Some((match_rank(&choice, rest)?, choice))).collect();
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked
+        .into_iter()
+        .map(|(_, choice)| PaletteSuggestion {
+            text: format!("{} {choice}", spec.name),
+            help: spec.help.to_owned(),
+            needs_argument: false,
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keymap::{Preset, bindings};
+
+    #[test]
+    fn every_run_key_has_palette_command() {
+        let has_palette_command = |command| COMMANDS.iter().any(|spec| spec.command == Some(command));
+        for binding in bindings(Preset::Default).filter(|binding| matches!(binding.command, C::Run(_))) {
+            assert!(has_palette_command(binding.command), "{} has no word", binding.help);
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! The PodDisruptionBudget pane.
+
+use super::{Column, ColumnWidth, PaneSummary};
+use crate::cell::{Cell, StatusBadge, Tone, text_cell, text_or_placeholder};
+use crate::model::Model;
+use pitstop_domain::budget::BudgetRow;
+use pitstop_domain::feed::{Source, TableKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::remedy::{BudgetFacts, Waiting, detect, short_summary};
+use pitstop_domain::text::pluralize;
+use std::collections::BTreeMap;
+
+type PdbColumn = Column<BudgetRow>;
+
+/// The columns of the PDB table.
+pub const COLUMNS: &[PdbColumn] = &[
+    PdbColumn::new("BUDGET", ColumnWidth::name(16, 48), |_, row| {
+        text_cell(Tone::Strong, row.key.to_string())
+    })
+    .filter_by(&["name"], |_, row| vec![row.key.name.to_string(), row.key.to_string()])
+    .sort_by(|_, _| (0, String::new())),
+    PdbColumn::new("ALLOWS", ColumnWidth::fit_content(0), |model, row| allowed_badge(model, row).cell())
+        .filter_by(&["state"], |_, row| match urgency(row) {
+            0 => vec!["never".to_owned(), "blocked".to_owned()],
+            1 => vec!["blocked".to_owned()],
+            _ => vec!["free".to_owned()],
+        })
+        .sort_by(|model, row| {
+            let is_in_the_way = model.blocking_pdbs.contains(&row.key);
+            (if is_in_the_way { -1 } else { urgency(row) }, String::new())
+        }),
+    PdbColumn::new("HEALTHY", ColumnWidth::right_aligned(3), |_, row| {
+        text_cell(status_tone(row), format!("{}/{}", row.healthy, row.expected))
+    })
+    .filter_by(&["pods"], |_, _| Vec::new())
+    .sort_by(|_, row| (-i64::from(row.expected), String::new())),
+    PdbColumn::new("NEEDS", ColumnWidth::right_aligned(4), |_, row| {
+        text_cell(status_tone(row), row.desired.to_string())
+    })
+    .filter_by(&["allowed"], |_, _| Vec::new())
+    .sort_by(|_, row| (row.allowed.into(), String::new())),
+    PdbColumn::new("ASKS", ColumnWidth::fit_content(6), |_, row| {
+        text_cell(Tone::Muted, row.demand.to_string())
+    })
+    .filter_by(&["asks"], |_, row| vec![row.demand.to_string()]),
+    PdbColumn::new("NODES", ColumnWidth::flexible(5, 10, 40), nodes_cell)
+        .filter_by(&["node"], |model, row| {
+            budget_nodes(model, row).into_keys().map(|node| node.0.into()).collect()
+        }),
+    PdbColumn::new("NOTES", ColumnWidth::flexible(1, 26, 60), notes_cell)
+        .filter_by(&["namespace", "ns"], |_, row| vec![row.key.namespace.to_string()]),
+];
+
+/// Counts the PDBs that block a drain and those that never allow a disruption.
+pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
+    let pdbs = model.known.cluster.budgets();
+    let (blocking, never) = (
+        model.blocking_pdbs.len(),
+        pdbs.values().filter(|row| row.permanent_block_reason().is_some()).count(),
+    );
+    let verb = |number: usize, singular, plural| if number == 1 { singular } else { plural };
+    let counts = [
+        (blocking, Tone::Warn, verb(blocking, "blocks a drain", "block a drain")),
+        (never, Tone::Text, verb(never, "never allows", "never allow")),
+    ];
+    let counts = counts.into_iter().filter(|(number, ..)| *number > 0);
+    PaneSummary {
+        source: Source::Api,
+        table: Some((TableKind::Budgets, pdbs.len())),
+        counts: counts.map(|(number, tone, text)| (tone, format!("{number} {text}"))).collect(),
+        empty_message: "no disruption budgets",
+        footnote: None,
+    }
+}
+
+/// Ranks a PDB: 0 if it never allows a disruption, 1 if it allows none now, and 2 otherwise.
+fn urgency(row: &BudgetRow) -> i64 {
+    match row.allowed {
+        _ if row.permanent_block_reason().is_some() => 0,
+        ..=0 => 1,
+        _ => 2,
+    }
+}
+
+/// Mutes the figures of a PDB whose status is out of date.
+fn status_tone(row: &BudgetRow) -> Tone {
+    if row.is_current() { Tone::Text } else { Tone::Muted }
+}
+
+fn allowed_badge(model: &Model, row: &BudgetRow) -> StatusBadge {
+    let glyphs = model.glyphs();
+    if row.permanent_block_reason().is_some() {
+        return StatusBadge::new(glyphs.bad, "never", Tone::Warn);
+    }
+    match row.allowed {
+        _ if !row.is_current() => StatusBadge::new(glyphs.unknown, "stale", Tone::Unknown),
+        _ if row.expected == 0 => StatusBadge::new(glyphs.skipped, "no pods", Tone::Muted),
+        ..=0 => StatusBadge::new(glyphs.warn, "0 now", Tone::Warn),
+        allowed => StatusBadge::new(glyphs.good, allowed.to_string(), Tone::Good),
+    }
+}
+
+/// Collects facts about a PDB and its pods from cached rows, or returns `None` if the pods are not loaded.
+fn cached_facts(model: &Model, budget: &BudgetRow) -> Option<BudgetFacts> {
+    let cluster = &model.known.cluster;
+    cluster.was_listed(TableKind::Pods).then(|| BudgetFacts::from_state(budget, cluster, model.now))
+}
+
+/// Briefly describes why a PDB blocks eviction, using cached rows. Returns `None` if it blocks nothing or the pods are
+/// not loaded.
+pub fn block_reason(model: &Model, budget: &BudgetRow) -> Option<String> {
+    short_summary(&cached_facts(model, budget)?)
+}
+
+/// Returns whether waiting helps for a blocking PDB, or `None` if it blocks nothing or the pods are not loaded.
+pub fn waiting_effect(model: &Model, budget: &BudgetRow) -> Option<Waiting> {
+    detect(&cached_facts(model, budget)?).first().map(|finding| finding.waiting)
+}
+
+/// Counts the pods that a PDB covers on each node.
+pub fn budget_nodes(model: &Model, budget: &BudgetRow) -> BTreeMap<NodeName, usize> {
+    let mut nodes = BTreeMap::new();
+    for node in model.known.cluster.pods_covered_by(budget).filter_map(|pod| pod.node.as_ref()) {
+        *nodes.entry(node.clone()).or_insert(0) += 1;
+    }
+    nodes
+}
+
+/// Lists the nodes that run the PDB's pods, with a count if there are several on one node.
+fn nodes_cell(model: &Model, row: &BudgetRow) -> Cell {
+    if !model.known.cluster.was_listed(TableKind::Pods) {
+        return text_cell(Tone::Unknown, model.glyphs().unknown);
+    }
+    let entries = budget_nodes(model, row).into_iter().map(|(node, pods)| match pods {
+        1 => node.to_string(),
+        pods => format!("{node} x{pods}"),
+    });
+    text_or_placeholder(model.glyphs(), Tone::Text, entries.collect::<Vec<_>>().join(", "))
+}
+
+/// Shows why the PDB blocks eviction, that its status is stale, or how many of its pods are being evicted.
+fn notes_cell(model: &Model, row: &BudgetRow) -> Cell {
+    let tone = if model.blocking_pdbs.contains(&row.key) { Tone::Warn } else { Tone::Text };
+    if let Some(note) = block_reason(model, row).or_else(|| row.permanent_block_reason()) {
+        text_cell(tone, note)
+    } else if !row.is_current() {
+        text_cell(Tone::Unknown, "its status is out of date")
+    } else if !row.disrupted.is_empty() {
+        text_cell(Tone::Busy, format!("{} leaving", pluralize(row.disrupted.len(), "pod")))
+    } else {
+        Cell::new()
+    }
+}

@@ -1,0 +1,155 @@
+//! The etcd members pane.
+
+use super::{Column, ColumnWidth, PaneSummary};
+use crate::cell::{Cell, StatusBadge, Tone, text_cell};
+use crate::model::Model;
+use crate::phase::{quorum_summary, quorum_tone};
+use pitstop_domain::etcd::{EtcdView, MemberHealth, MemberRow, MemberStatus};
+use pitstop_domain::feed::Source;
+use pitstop_domain::text::format_bytes;
+use pitstop_domain::time::format_duration;
+
+type MemberColumn = Column<MemberRow>;
+
+/// The columns of the member table.
+pub const COLUMNS: &[MemberColumn] = &[
+    MemberColumn::new("MEMBER", ColumnWidth::name(10, 32), |model, row| {
+        text_cell(Tone::Strong, display_name(model, row))
+    })
+    .filter_by(&["name", "node"], |_, row| {
+        row.node.iter().map(ToString::to_string).chain([row.name.clone()]).collect()
+    })
+    .sort_by(|_, _| (0, String::new())),
+    MemberColumn::new("ROLE", ColumnWidth::fit_content(1), |model, row| {
+        role_cell(cluster_of(model, row).is_some_and(|cluster| cluster.is_led_by(row)), row)
+    })
+    .filter_by(&["role"], |_, row| {
+        let word = match (row.is_leader(), row.learner) {
+            (true, _) => "leader",
+            (_, true) => "learner",
+            _ => "follower",
+        };
+        vec![word.to_owned()]
+    }),
+    MemberColumn::new("HEALTH", ColumnWidth::fit_content(0), |model, row| health_badge(model, row).cell())
+        .filter_by(&["state"], |model, row| vec![health_badge(model, row).label])
+        .sort_by(|_, row| {
+            let urgency = match &row.health {
+                MemberHealth::Silent(_) | MemberHealth::Unstarted => 0,
+                MemberHealth::Unhealthy(_) => 1,
+                MemberHealth::Healthy if row.is_lagging() => 2,
+                MemberHealth::Healthy => 3,
+            };
+            (urgency, String::new())
+        }),
+    MemberColumn::new("LAG", ColumnWidth::right_aligned(3), |model, row| match row.lag {
+        None => text_cell(Tone::Unknown, model.glyphs().unknown),
+        Some(lag) => text_cell(if row.is_lagging() { Tone::Warn } else { Tone::Text }, lag.to_string()),
+    })
+    .filter_by(&["lag"], |_, _| Vec::new())
+    .sort_by(|_, row| descending_key(row.lag)),
+    MemberColumn::new("DB", ColumnWidth::right_aligned(5), |model, row| {
+        status_cell(model, row, |status| format_bytes(status.db_size))
+    })
+    .filter_by(&["size"], |_, _| Vec::new())
+    .sort_by(|_, row| descending_key(row.status.as_ref().map(|status| status.db_size))),
+    MemberColumn::new("IN USE", ColumnWidth::right_aligned(6), |model, row| {
+        status_cell(model, row, |status| format_bytes(status.db_in_use))
+    }),
+    MemberColumn::new("TERM", ColumnWidth::right_aligned(8), |model, row| {
+        status_cell(
+            model,
+            row,
+            |status| if status.term == 0 { "?".to_owned() } else { status.term.to_string() },
+        )
+    }),
+    MemberColumn::new("ANSWERS", ColumnWidth::right_aligned(7), |model, row| {
+        status_cell(model, row, |status| format_duration(status.latency))
+    })
+    .filter_by(&["latency"], |_, _| Vec::new())
+    .sort_by(|_, row| {
+        descending_key(row.status.as_ref().and_then(|status| u64::try_from(status.latency.as_nanos()).ok()))
+    }),
+    MemberColumn::new("VERSION", ColumnWidth::fit_content(9), |model, row| {
+        status_cell(model, row, |status| status.version.clone())
+    })
+    .filter_by(&["version"], |_, row| row.status.iter().map(|status| status.version.clone()).collect())
+    .sort_by(|_, row| (0, row.status.as_ref().map(|status| status.version.clone()).unwrap_or_default())),
+    MemberColumn::new("NOTES", ColumnWidth::flexible(2, 24, 90), |_, row| {
+        let tone = if row.health.is_healthy() { Tone::Warn } else { Tone::Bad };
+        text_cell(tone, [row.concerns(), row.advisories()].concat().join("; "))
+    }),
+];
+
+/// Summarizes the quorum and any cluster-wide problem.
+pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
+    let view = model.known.cluster.etcd.as_ref();
+    let margin = quorum_summary(model, false).map(|text| (quorum_tone(model), text));
+    let access = view.map_or("", |view| view.access.as_str());
+    PaneSummary {
+        source: Source::Etcd,
+        table: None,
+        counts: margin.into_iter().collect(),
+        empty_message: if access.is_empty() { "no members found" } else { access },
+        footnote: view.and_then(|view| view.clusters().find_map(cluster_problem)),
+    }
+}
+
+fn cluster_problem(view: &EtcdView) -> Option<String> {
+    let alarm = || view.alarms().first().map(|alarm| alarm.describe(&view.member_name(alarm.member)));
+    let is_leaderless = !view.members.is_empty() && !view.is_unreachable() && view.leader().is_none();
+    let problem = view.disagreement.clone().or_else(|| view.unseen.clone()).or_else(alarm);
+    problem.or_else(|| is_leaderless.then(|| view.describe_no_leader()))
+}
+
+/// Returns a key that sorts the largest values first and unknown values last.
+fn descending_key(number: Option<u64>) -> (i64, String) {
+    (number.map_or(i64::MAX, |number| -i64::try_from(number).unwrap_or(i64::MAX)), String::new())
+}
+
+fn status_cell(model: &Model, row: &MemberRow, get: fn(&MemberStatus) -> String) -> Cell {
+    let tone = if row.is_responsive() { Tone::Text } else { Tone::Muted };
+    row.status
+        .as_ref()
+        .map_or_else(|| text_cell(Tone::Muted, model.glyphs().none), |status| text_cell(tone, get(status)))
+}
+
+fn display_name(model: &Model, row: &MemberRow) -> String {
+    let cluster = cluster_of(model, row).map(|cluster| cluster.name.as_str()).unwrap_or_default();
+    let name = match &row.node {
+        Some(node) if node.as_str() == row.name => row.name.clone(),
+        Some(node) => format!("{node} ({})", row.label()),
+        None => row.label(),
+    };
+    if cluster.is_empty() { name } else { format!("{cluster} {name}") }
+}
+
+fn cluster_of<'m>(model: &'m Model, row: &MemberRow) -> Option<&'m EtcdView> {
+    let mut clusters = model.known.cluster.etcd.iter().flat_map(|etcd| etcd.clusters());
+    clusters.find(|cluster| cluster.members.iter().any(|member| member.id == row.id))
+}
+
+/// Returns a member's health. For an unreachable member, includes the time since it last responded.
+pub(super) fn health_badge(model: &Model, row: &MemberRow) -> StatusBadge {
+    let glyphs = model.glyphs();
+    let last_response =
+        row.status.as_ref().map(|status| format!(" {}", format_duration(model.now.since(status.at))));
+    match &row.health {
+        MemberHealth::Healthy if row.is_lagging() => StatusBadge::new(glyphs.warn, "behind", Tone::Warn),
+        MemberHealth::Healthy => StatusBadge::new(glyphs.good, "healthy", Tone::Good),
+        MemberHealth::Unhealthy(_) => StatusBadge::new(glyphs.bad, "unhealthy", Tone::Bad),
+        MemberHealth::Silent(_) => {
+            StatusBadge::new(glyphs.bad, format!("silent{}", last_response.unwrap_or_default()), Tone::Bad)
+        }
+        MemberHealth::Unstarted => StatusBadge::new(glyphs.bad, "not started", Tone::Bad),
+    }
+}
+
+/// Returns a cell that shows whether a member is the leader, a learner or a voter.
+pub(super) fn role_cell(is_leader: bool, row: &MemberRow) -> Cell {
+    match (is_leader, row.learner) {
+        (true, _) => text_cell(Tone::Strong, "leader"),
+        (_, true) => text_cell(Tone::Warn, "learner"),
+        _ => text_cell(Tone::Text, "voter"),
+    }
+}

@@ -1,0 +1,166 @@
+//! The contents of the list panes, with one module per pane.
+//!
+//! Each module defines a table of columns. A column's title, width, cell, sort key and filter names all live in that
+//! table.
+
+mod budgets;
+mod column;
+mod etcd;
+mod log;
+mod nodes;
+pub mod pods;
+mod rolling_update;
+#[cfg(test)]
+mod tests;
+
+pub use budgets::{COLUMNS as BUDGETS, block_reason, budget_nodes, waiting_effect};
+pub use column::{Column, ColumnWidth, SortKey, filter_and_sort, sortable_names};
+pub use etcd::COLUMNS as MEMBERS;
+pub use log::visible_log;
+pub use nodes::{COLUMNS as NODES, pod_count};
+pub use rolling_update::COLUMNS as TRACKS;
+
+use super::cell::Tone;
+use super::model::{Model, Pane};
+use pitstop_domain::budget::BudgetRow;
+use pitstop_domain::etcd::MemberRow;
+use pitstop_domain::feed::{Source, TableKind};
+use pitstop_domain::ids::{BudgetKey, NodeName};
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::rolling_update::NodeTracker;
+use pitstop_domain::text::natural_cmp;
+
+/// A summary of all rows in a pane.
+pub struct PaneSummary<'m> {
+    pub source: Source,
+    /// The table that must be loaded first, and its number of rows.
+    pub table: Option<(TableKind, usize)>,
+    /// Counts of the rows that need attention.
+    pub counts: Vec<(Tone, String)>,
+    pub empty_message: &'m str,
+    pub footnote: Option<String>,
+}
+
+/// Returns the summary of `pane`, or `None` if that pane has none.
+pub fn summarize(model: &Model, pane: Pane) -> Option<PaneSummary<'_>> {
+    match pane {
+        Pane::Nodes => Some(nodes::summarize(model)),
+        Pane::Etcd => Some(etcd::summarize(model)),
+        Pane::Budgets => Some(budgets::summarize(model)),
+        Pane::Log | Pane::Run | Pane::RollingUpdate => None,
+    }
+}
+
+/// Returns the columns that `pane` can be sorted by, in the order that `s` cycles through them.
+pub fn sort_columns(pane: Pane) -> Vec<&'static str> {
+    match pane {
+        Pane::Nodes => sortable_names(NODES),
+        Pane::Etcd => sortable_names(MEMBERS),
+        Pane::Budgets => sortable_names(BUDGETS),
+        Pane::RollingUpdate => sortable_names(TRACKS),
+        Pane::Log | Pane::Run => Vec::new(),
+    }
+}
+
+/// Returns the filtered and sorted nodes.
+pub fn visible_nodes(model: &Model) -> Vec<&NodeRow> {
+    filter_and_sort(model, NODES, &model.lists.nodes, model.known.cluster.sorted_nodes())
+}
+
+/// Returns the filtered and sorted etcd members.
+pub fn visible_members(model: &Model) -> Vec<&MemberRow> {
+    let etcd = model.known.cluster.etcd.iter();
+    let mut rows: Vec<&MemberRow> = etcd.flat_map(|etcd| etcd.all_members()).collect();
+    rows.sort_by_key(|row| (&row.name, row.id));
+    filter_and_sort(model, MEMBERS, &model.lists.etcd, rows)
+}
+
+/// Returns the filtered and sorted PDBs.
+pub fn visible_budgets(model: &Model) -> Vec<&BudgetRow> {
+    filter_and_sort(model, BUDGETS, &model.lists.budgets, model.known.cluster.budgets().values().collect())
+}
+
+/// Returns the nodes of a roll and any extra nodes. Outside a roll, returns only the nodes that are or were under
+/// maintenance.
+pub fn visible_tracks(model: &Model) -> Vec<&NodeTracker> {
+    let roll = &model.watch.rolling_update;
+    let mut rows: Vec<&NodeTracker> = if roll.is_roll() {
+        roll.members().into_iter().chain(roll.surge_nodes()).collect()
+    } else {
+        roll.touched_nodes().collect()
+    };
+    rows.sort_by(|a, b| a.role.cmp(&b.role).then_with(|| natural_cmp(a.name.as_str(), b.name.as_str())));
+    filter_and_sort(model, TRACKS, &model.lists.rolling_update, rows)
+}
+
+/// Returns the index of the selected row among the visible rows of `pane`, if there is one.
+pub fn selected_index(model: &Model, pane: Pane) -> Option<usize> {
+    let lists = &model.lists;
+    match pane {
+        Pane::Nodes => lists.nodes.position(&node_keys(model)),
+        Pane::Etcd => lists.etcd.position(&member_keys(model)),
+        Pane::Budgets => lists.budgets.position(&budget_keys(model)),
+        Pane::Log => {
+            let number = lists.log.selected?;
+            let keys = line_keys(model);
+            keys.len().checked_sub(1).map(|last| keys.partition_point(|key| *key < number).min(last))
+        }
+        Pane::RollingUpdate => lists.rolling_update.position(&track_keys(model)),
+        Pane::Run => {
+            let run = model.open_run()?;
+            lists.run.selected.or_else(|| run.current()).or(run.steps.len().checked_sub(1))
+        }
+    }
+}
+
+/// Returns the names of the visible nodes.
+pub fn node_keys(model: &Model) -> Vec<NodeName> {
+    visible_nodes(model).into_iter().map(|row| row.name.clone()).collect()
+}
+
+/// Returns the names of the visible nodes in the rolling update pane.
+pub fn track_keys(model: &Model) -> Vec<NodeName> {
+    visible_tracks(model).into_iter().map(|track| track.name.clone()).collect()
+}
+
+/// Returns the IDs of the visible etcd members.
+pub fn member_keys(model: &Model) -> Vec<u64> {
+    visible_members(model).into_iter().map(|row| row.id).collect()
+}
+
+/// Returns the keys of the visible PDBs.
+pub fn budget_keys(model: &Model) -> Vec<BudgetKey> {
+    visible_budgets(model).into_iter().map(|row| row.key.clone()).collect()
+}
+
+/// Returns the sequence numbers of the visible log lines.
+pub fn line_keys(model: &Model) -> Vec<u64> {
+    visible_log(model).into_iter().map(|(number, _)| number).collect()
+}
+
+/// Returns whether the lowercase `term` occurs in the searchable text of any row of `pane`.
+pub fn contains_term(model: &Model, pane: Pane, term: &str) -> bool {
+    fn any_row_contains<'m, R: 'static>(
+        model: &Model,
+        columns: &[Column<R>],
+        mut rows: impl Iterator<Item = &'m R>,
+        term: &str,
+    ) -> bool {
+        rows.any(|row| column::searchable_text(model, columns, row).to_lowercase().contains(term))
+    }
+    let cluster = &model.known.cluster;
+    match pane {
+        Pane::Nodes => any_row_contains(model, NODES, cluster.nodes.values(), term),
+        Pane::Etcd => {
+            any_row_contains(model, MEMBERS, cluster.etcd.iter().flat_map(|etcd| etcd.all_members()), term)
+        }
+        Pane::Budgets => any_row_contains(model, BUDGETS, cluster.budgets().values(), term),
+        Pane::Log => {
+            model.log.iter().any(|(_, line)| log::searchable_text(line).to_lowercase().contains(term))
+        }
+        Pane::Run => false,
+        Pane::RollingUpdate => {
+            any_row_contains(model, TRACKS, model.watch.rolling_update.members().into_iter(), term)
+        }
+    }
+}

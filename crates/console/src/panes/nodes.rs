@@ -1,0 +1,217 @@
+//! The nodes pane.
+
+use super::{Column, ColumnWidth, PaneSummary};
+use crate::cell::{Cell, StatusBadge, Tone, age_cell, text_cell, text_or_placeholder};
+use crate::model::Model;
+use crate::phase::{NodePhase, boot_time, node_phase, overdue_heartbeat_age};
+use pitstop_domain::etcd::MemberRow;
+use pitstop_domain::feed::{Source, TableKind};
+use pitstop_domain::host::RebootRequirement;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::time::{Stamp, format_age, format_duration, format_timer};
+use std::time::Duration;
+
+const REBOOT_CHECK_STALE_AFTER: Duration = Duration::from_mins(10);
+
+type NodeColumn = Column<NodeRow>;
+
+/// The columns of the node table.
+pub const COLUMNS: &[NodeColumn] = &[
+    NodeColumn::new("NAME", ColumnWidth::name(14, 48), |_, row| text_cell(Tone::Strong, row.name.as_str()))
+        .filter_by(&["name", "node"], |_, row| vec![row.name.to_string()])
+        .sort_by(|_, _| (0, String::new())),
+    NodeColumn::new("STATE", ColumnWidth::fit_content(0), |model, row| state_badge(model, row).cell())
+        .filter_by(&["state"], |model, row| {
+            let phase = node_phase(model, row);
+            let also = [(row.cordoned, "cordoned"), (phase.is_down(), "down")];
+            let also = also.into_iter().filter(|(is_so, _)| *is_so).map(|(_, word)| word);
+            also.chain([phase.label()]).map(str::to_owned).collect()
+        })
+        .sort_by(|model, row| (node_phase(model, row).sort_rank().into(), String::new())),
+    NodeColumn::new("ROLES", ColumnWidth::flexible(4, 13, 24), |model, row| {
+        text_or_placeholder(model.glyphs(), Tone::Text, row.roles.join(","))
+    })
+    .filter_by(&["roles", "role"], |_, row| row.roles.clone())
+    .sort_by(|_, row| ((!row.is_control_plane()).into(), String::new())),
+    NodeColumn::new("ETCD", ColumnWidth::fit_content(2), etcd_cell).filter_by(&["etcd"], |model, row| {
+        let member = model.known.cluster.etcd.as_ref().and_then(|etcd| etcd.member_on(&row.name));
+        member
+            .map(|member| if member.is_leader() { "leader" } else { "voter" }.to_owned())
+            .into_iter()
+            .collect()
+    }),
+    NodeColumn::new("PODS", ColumnWidth::right_aligned(1), pods_cell)
+        .filter_by(&["pods"], |_, _| Vec::new())
+        .sort_by(|model, row| {
+            let count = pod_count(model, &row.name).and_then(|count| i64::try_from(count).ok());
+            (count.map_or(i64::MAX, |count| -count), String::new())
+        }),
+    NodeColumn::new("BOOTED", ColumnWidth::right_aligned(6), |model, row| {
+        age_cell(model.glyphs(), boot_time(model, row), model.now)
+    })
+    .filter_by(&["boot"], |_, _| Vec::new())
+    .sort_by(|model, row| newest_first_key(boot_time(model, row))),
+    NodeColumn::new("VERSION", ColumnWidth::fit_content(5), |model, row| {
+        text_or_placeholder(model.glyphs(), Tone::Text, &*row.version)
+    })
+    .filter_by(&["version"], |_, row| {
+        vec![row.version.clone(), row.version.trim_start_matches('v').to_owned()]
+    })
+    .sort_by(|_, row| (0, row.version.clone())),
+    NodeColumn::new("REBOOT", ColumnWidth::fit_content(3), reboot_needed_cell),
+    NodeColumn::new("NOTES", ColumnWidth::flexible(3, 16, 90), notes_cell)
+        .filter_by(&["pressure"], |_, row| row.pressure.clone()),
+    // Left blank because it would seem to contradict BOOTED. The node's page shows the age.
+    NodeColumn::new("AGE", ColumnWidth::right_aligned(8), |_, _| Cell::new())
+        .filter_by(&["age"], |_, _| Vec::new())
+        .sort_by(|_, row| newest_first_key(row.created)),
+    NodeColumn::new("KERNEL", ColumnWidth::flexible(9, 16, 26), |model, row| {
+        text_or_placeholder(model.glyphs(), Tone::Muted, &*row.kernel)
+    })
+    .filter_by(&["kernel"], |_, row| vec![row.kernel.clone()]),
+    NodeColumn::new("OS", ColumnWidth::flexible(10, 20, 28), |model, row| {
+        text_or_placeholder(model.glyphs(), Tone::Muted, &*row.os_image)
+    })
+    .filter_by(&["os"], |_, row| vec![row.os_image.clone()]),
+];
+
+/// Counts the nodes that are down, cordoned or marked.
+pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
+    let observed = &model.known;
+    let count = |predicate: fn(&NodePhase, &NodeRow) -> bool| {
+        observed.cluster.nodes.values().filter(|row| predicate(&node_phase(model, row), row)).count()
+    };
+    let mut counts = Vec::new();
+    for (number, label, tone) in [
+        (count(|phase, _| phase.is_down()), "down", Tone::Bad),
+        (count(|_, row| row.cordoned), "cordoned", Tone::Warn),
+        (model.lists.nodes.marked.len(), "marked", Tone::Accent),
+    ] {
+        if number > 0 {
+            counts.push((tone, format!("{number} {label}")));
+        }
+    }
+    PaneSummary {
+        source: Source::Api,
+        table: Some((TableKind::Nodes, observed.cluster.nodes.len())),
+        counts,
+        empty_message: "no nodes",
+        footnote: None,
+    }
+}
+
+/// Returns a key that sorts the newest times first and unknown times last.
+fn newest_first_key(at: Option<Stamp>) -> (i64, String) {
+    (at.map_or(i64::MAX, |at| -at.0), String::new())
+}
+
+/// Returns the number of pods bound to a node, or `None` if the pods are not loaded. Finished pods are included.
+pub fn pod_count(model: &Model, node: &NodeName) -> Option<usize> {
+    let observed = &model.known;
+    observed.cluster.was_listed(TableKind::Pods).then(|| observed.cluster.pods().on_node(node).len())
+}
+
+fn state_badge(model: &Model, row: &NodeRow) -> StatusBadge {
+    let glyphs = model.glyphs();
+    let extra = if row.cordoned { ", cordoned" } else { "" };
+    let elapsed = |since: Option<Stamp>| {
+        since.map(|at| format!(" {}", format_age(model.now.since(at)))).unwrap_or_default()
+    };
+    match node_phase(model, row) {
+        NodePhase::Ready => StatusBadge::new(glyphs.good, "Ready", Tone::Good),
+        NodePhase::Cordoned => StatusBadge::new(glyphs.cordoned, "Cordoned", Tone::Warn),
+        NodePhase::Draining { total: 0, .. } => StatusBadge::new(glyphs.draining, "Draining", Tone::Busy),
+        NodePhase::Draining { done, total } => {
+            let is_stalled = model.run_on(&row.name).is_some_and(|run| model.held.contains_key(&run.op));
+            let tone = if is_stalled { Tone::Warn } else { Tone::Busy };
+            StatusBadge::new(glyphs.draining, format!("Draining {done}/{total}"), tone)
+        }
+        NodePhase::Rebooting(since) => StatusBadge::new(
+            glyphs.rebooting,
+            format!("Rebooting {}", format_timer(model.now.since(since))),
+            Tone::Busy,
+        ),
+        NodePhase::NotReady(since) => {
+            StatusBadge::new(glyphs.bad, format!("NotReady{}{extra}", elapsed(since)), Tone::Bad)
+        }
+        NodePhase::Unknown(since) => {
+            StatusBadge::new(glyphs.bad, format!("down{}{extra}", elapsed(since)), Tone::Bad)
+        }
+    }
+}
+
+fn pods_cell(model: &Model, row: &NodeRow) -> Cell {
+    match (pod_count(model, &row.name), row.pod_capacity) {
+        (None, _) => text_cell(Tone::Unknown, model.glyphs().unknown),
+        (Some(count), Some(capacity)) => text_cell(Tone::Text, format!("{count}/{capacity}")),
+        (Some(count), None) => text_cell(Tone::Text, count.to_string()),
+    }
+}
+
+/// Shows the role of the node's etcd member, or its health if it has a problem. Empty if the node has no member.
+fn etcd_cell(model: &Model, row: &NodeRow) -> Cell {
+    let Some(view) = &model.known.cluster.etcd else {
+        return if row.is_control_plane() {
+            text_cell(Tone::Unknown, model.glyphs().unknown)
+        } else {
+            Cell::new()
+        };
+    };
+    let members = || view.clusters().filter_map(|cluster| Some((cluster, cluster.member_on(&row.name)?)));
+    let is_unhealthy = |member: &MemberRow| !member.health.is_healthy() || member.is_lagging();
+    let unhealthy = members().find(|(_, member)| is_unhealthy(member));
+    match unhealthy.or_else(|| members().next()) {
+        Some((_, member)) if is_unhealthy(member) => super::etcd::health_badge(model, member).cell(),
+        Some((cluster, member)) => super::etcd::role_cell(cluster.is_led_by(member), member),
+        None => Cell::new(),
+    }
+}
+
+/// Shows whether the host needs a reboot. Empty until a check has been requested.
+fn reboot_needed_cell(model: &Model, row: &NodeRow) -> Cell {
+    let (observed, glyphs) = (&model.known, model.glyphs());
+    if observed.pending_reboot_checks.contains(&row.name) {
+        return text_cell(Tone::Unknown, "asking");
+    }
+    let Some(check) = observed.needs.get(&row.name) else {
+        let was_requested = !observed.needs.is_empty() || !observed.pending_reboot_checks.is_empty();
+        return if was_requested { text_cell(Tone::Unknown, glyphs.unknown) } else { Cell::new() };
+    };
+    let age = model.now.since(check.at);
+    let age_suffix =
+        if age >= REBOOT_CHECK_STALE_AFTER { format!(" {}", format_duration(age)) } else { String::new() };
+    match &check.need {
+        RebootRequirement::Needed(_) => text_cell(Tone::Warn, format!("{} needed{age_suffix}", glyphs.warn)),
+        RebootRequirement::NotNeeded => text_cell(Tone::Text, format!("no{age_suffix}")),
+        RebootRequirement::Unknown(_) => {
+            text_cell(Tone::Unknown, format!("{} unknown{age_suffix}", glyphs.unknown))
+        }
+    }
+}
+
+fn notes_cell(model: &Model, row: &NodeRow) -> Cell {
+    let glyphs = model.glyphs();
+    let mut notes = Vec::new();
+    if !row.pressure.is_empty() {
+        notes.push((Tone::Warn, format!("{} {} pressure", glyphs.warn, row.pressure.join(", "))));
+    }
+    if let Some(note) = &row.cordon {
+        let since = note
+            .since
+            .map(|since| format!(" {} ago", format_age(model.now.since(since))))
+            .unwrap_or_default();
+        let reason = note.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        notes.push((Tone::Text, format!("by {}{since}{reason}", note.holder)));
+    }
+    for mark in &row.foreign_locks {
+        notes.push((if mark.meaning.is_in_use() { Tone::Warn } else { Tone::Muted }, mark.to_string()));
+    }
+    // Report a late heartbeat even while the node is still Ready.
+    if let Some(age) = overdue_heartbeat_age(model, row) {
+        notes.push((Tone::Unknown, format!("{} no heartbeat for {}", glyphs.unknown, format_duration(age))));
+    }
+    let gaps = notes.len().saturating_sub(1);
+    notes.iter_mut().take(gaps).for_each(|(_, text)| text.push_str("  "));
+    notes
+}

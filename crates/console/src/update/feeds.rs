@@ -1,0 +1,353 @@
+//! Applies updates from the API server, etcd and other data sources to the model, and logs notable changes.
+
+use super::{background_runs, rolling_updates};
+use crate::model::{ClusterData, Lists, Model, Pane};
+use crate::msg::{Effect, UnfinishedRun};
+use crate::rolling_update::RollWatch;
+use pitstop_domain::access::AccessReview;
+use pitstop_domain::etcd::EtcdView;
+use pitstop_domain::failure::Failure;
+use pitstop_domain::feed::{Delta, Liveness, Observation, Source, TableKind};
+use pitstop_domain::ids::{Generation, NodeName, RunId};
+use pitstop_domain::leftover::LeftoverChange;
+use pitstop_domain::log::{Level, LogLine, Origin};
+use pitstop_domain::node::{NodeRow, Readiness};
+use pitstop_domain::plan::StepKind;
+use pitstop_domain::run::RunView;
+use pitstop_domain::time::Stamp;
+
+/// Handles a new connection.
+///
+/// Data for the same context is kept, with its age, until the new connection replaces it. Data for another context is
+/// discarded.
+pub(super) fn handle_connected(model: &mut Model, generation: Generation, context: String) -> Vec<Effect> {
+    if generation <= model.known.generation {
+        return Vec::new();
+    }
+    if context != model.setup.policy.context {
+        let unfinished = std::mem::take(&mut model.known.unfinished);
+        model.known = ClusterData { unfinished, ..ClusterData::default() };
+        model.watch = RollWatch::default();
+        reset_for_new_context(model);
+    }
+    model.known.generation = generation;
+    model.known.is_joined = true;
+    model.known.cluster.clear_failures();
+    model.known.probed_boots.clear();
+    for source in [Source::Api, Source::Etcd, Source::Ssh] {
+        model.known.sources.insert(source, Liveness::Connecting);
+    }
+    push_log(model, Level::Info, None, format!("context {context}"));
+    model.setup.policy.context.clone_from(&context);
+    background_runs::reattach(model);
+    sort_unfinished(model);
+    if model.watch.rolling_update.last_observed().is_none() {
+        vec![Effect::RecallRollingUpdate(context)]
+    } else {
+        Vec::new()
+    }
+}
+
+/// Clears the state that belongs to the previous cluster. Its active runs continue in the background, and finished ones
+/// remain in their journals.
+fn reset_for_new_context(model: &mut Model) {
+    background_runs::detach(model);
+    model.open = None;
+    model.closed = None;
+    model.held.clear();
+    model.moved.clear();
+    model.analyses.clear();
+    model.inspected = None;
+    model.dialogs.clear();
+    model.lists = Lists { rolling_update: model.lists.rolling_update.clone(), ..Lists::default() };
+    model.lists.rolling_update.selected = None;
+    if matches!(model.focus, Pane::Run | Pane::RollingUpdate) {
+        model.focus = Pane::Nodes;
+    }
+}
+
+/// Applies a watch observation to the model. If another process's run holds the lock, returns an effect to follow it.
+pub(super) fn apply_observation(model: &mut Model, observation: Observation) -> Vec<Effect> {
+    model.watch.is_news |= rolling_updates::needs_refresh_on_tick(model, &observation);
+    model.known.rollouts.observe(&observation);
+    match observation {
+        Observation::Nodes(delta) => apply_node_delta(model, delta),
+        Observation::Event(line) => model.log.push(line),
+        Observation::Version(version) => model.known.version = Some(version),
+        Observation::Liveness(liveness) => {
+            model.known.cluster.observe(Observation::Liveness(liveness.clone()));
+            return update_liveness(model, Source::Api, liveness);
+        }
+        Observation::Lock(lock) => {
+            let run = lock.as_ref().and_then(|lock| lock.run.clone());
+            model.known.cluster.observe(Observation::Lock(lock));
+            let is_foreign = |run: &RunId| model.runs.iter().all(|own| own.id != *run);
+            return run.filter(is_foreign).map(Effect::Follow).into_iter().collect();
+        }
+        observation => {
+            let is_pod_update = matches!(observation, Observation::Pods(_));
+            model.known.cluster.observe(observation);
+            if is_pod_update {
+                model.moved.values_mut().for_each(|moved| moved.is_old = true);
+            }
+        }
+    }
+    Vec::new()
+}
+
+/// Logs the progress of rollouts in `kube-system`. They are warnings while one of this console's runs is active, unless
+/// it is an upgrade, which causes them.
+pub(super) fn log_rollouts(model: &mut Model) {
+    let lines = model.known.rollouts.poll(model.now, model.known.cluster.pods());
+    let is_upgrade = |run: &RunView| run.steps.iter().any(|view| view.step.kind == StepKind::Versions);
+    let is_concurrent = model.live_runs().any(|run| !is_upgrade(run));
+    let level = if is_concurrent { Level::Warn } else { Level::Info };
+    for line in lines {
+        push_log(model, level, None, line);
+    }
+}
+
+fn apply_node_delta(model: &mut Model, delta: Delta<NodeRow>) {
+    let is_initial_list = !model.known.cluster.was_listed(TableKind::Nodes);
+    model.known.cluster.mark_listed(TableKind::Nodes);
+    match delta {
+        Delta::Reset(rows) => {
+            let mut before = std::mem::take(&mut model.known.cluster.nodes);
+            for row in rows {
+                let old = before.remove(&row.name);
+                upsert_node(model, old.as_deref(), row, is_initial_list);
+            }
+            for name in before.keys() {
+                handle_node_removed(model, name.clone());
+            }
+        }
+        Delta::Upsert(row) => {
+            let old = model.known.cluster.nodes.remove(&row.name);
+            upsert_node(model, old.as_deref(), row, false);
+        }
+        Delta::Remove(row) => {
+            model.known.cluster.nodes.remove(&row.name);
+            handle_node_removed(model, row.name);
+        }
+    }
+}
+
+fn upsert_node(model: &mut Model, old: Option<&NodeRow>, mut row: NodeRow, is_initial_list: bool) {
+    let name = row.name.clone();
+    match old.filter(|old| old.uid == row.uid) {
+        Some(old) => {
+            carry_over_boot_time(old, &mut row, model.now);
+            for (level, text) in describe_node_changes(old, &row) {
+                push_log(model, level, Some(name.clone()), text);
+            }
+        }
+        None if is_initial_list => {}
+        None => push_log(model, Level::Info, Some(name.clone()), format!("{name} joined the cluster")),
+    }
+    model.known.cluster.upsert_node(row);
+}
+
+fn handle_node_removed(model: &mut Model, name: NodeName) {
+    model.lists.nodes.marked.remove(&name);
+    let text = format!("{name} was removed from the cluster");
+    push_log(model, Level::Warn, Some(name), text);
+}
+
+/// Keeps the boot time across updates and sets it when the boot ID changes, because the API does not report when a node
+/// booted.
+fn carry_over_boot_time(old: &NodeRow, row: &mut NodeRow, now: Stamp) {
+    if old.boot_id == row.boot_id {
+        row.booted = row.booted.or(old.booted);
+    } else if !old.boot_id.is_empty() {
+        row.booted = row.booted.or(Some(now));
+    }
+}
+
+fn describe_node_changes(old: &NodeRow, row: &NodeRow) -> Vec<(Level, String)> {
+    let name = &row.name;
+    let mut lines = Vec::new();
+    if old.cordoned != row.cordoned {
+        let by_holder = row.cordon.as_ref().map(|note| format!(" by {}", note.holder)).unwrap_or_default();
+        let text = if row.cordoned {
+            format!("{name} was cordoned{by_holder}")
+        } else {
+            format!("{name} is schedulable again")
+        };
+        lines.push((Level::Info, text));
+    }
+    if !old.boot_id.is_empty() && old.boot_id != row.boot_id {
+        lines.push((Level::Info, format!("{name} rebooted: boot id {}", row.boot_id)));
+    }
+    if old.readiness != row.readiness {
+        let (level, status) = match row.readiness {
+            Readiness::Ready => (Level::Info, "is Ready"),
+            Readiness::NotReady => (Level::Warn, "is NotReady"),
+            Readiness::Unknown => (Level::Warn, "stopped reporting"),
+        };
+        lines.push((level, format!("{name} {status}")));
+    }
+    for pressure in row.pressure.iter().filter(|kind| !old.pressure.contains(*kind)) {
+        lines.push((Level::Warn, format!("{name} is under pressure: {pressure}")));
+    }
+    lines
+}
+
+/// Stores the result of an etcd poll and logs changes of leader or fault tolerance.
+pub(super) fn apply_etcd_status(model: &mut Model, view: EtcdView) -> Vec<Effect> {
+    let leader = |view: &EtcdView| view.leader().map(|member| member.id);
+    let margin = |view: &EtcdView| -> Vec<_> {
+        view.clusters().map(|cluster| cluster.quorum().map(pitstop_domain::etcd::Quorum::margin)).collect()
+    };
+    let mut lines = Vec::new();
+    if let Some(quorum) = view.quorum().filter(|_| !view.is_unreachable()) {
+        model.known.last_quorum = Some((quorum, view.at));
+    }
+    if let Some(old) = &model.known.cluster.etcd {
+        if let (Some(before), Some(current)) = (leader(old), view.leader())
+            && before != current.id
+        {
+            lines.push((Level::Info, format!("etcd: {} leads now", current.name)));
+        }
+        let (before, after) = (margin(old), margin(&view));
+        if old.quorum().is_some()
+            && let Some(quorum) = view.quorum()
+            && before != after
+            // `update_liveness` already logs when etcd becomes unreachable or recovers.
+            && !(old.is_unreachable() || view.is_unreachable())
+        {
+            let is_worse = before.iter().zip(&after).any(|(before, after)| after < before);
+            let level = if is_worse { Level::Warn } else { Level::Info };
+            lines.push((level, view.describe_clusters().unwrap_or_else(|| quorum.describe())));
+        }
+    }
+    model.known.cluster.etcd = Some(view);
+    for (level, text) in lines {
+        push_log(model, level, None, text);
+    }
+    Vec::new()
+}
+
+/// Stores the results of the access reviews and logs the missing RBAC rules when they change.
+pub(super) fn apply_permissions(model: &mut Model, reviews: Vec<AccessReview>) -> Vec<Effect> {
+    let mut missing: Vec<String> =
+        reviews.iter().filter_map(|(_, missing_rule)| missing_rule.clone()).collect();
+    missing.dedup();
+    if !missing.is_empty() && reviews != model.known.access {
+        push_log(model, Level::Warn, None, format!("not allowed here: {}", missing.join("; ")));
+    }
+    model.known.access = reviews;
+    Vec::new()
+}
+
+/// Stores the liveness of a source and logs when it fails or recovers.
+pub(super) fn update_liveness(model: &mut Model, source: Source, liveness: Liveness) -> Vec<Effect> {
+    let name = match source {
+        Source::Api => "API server",
+        Source::Etcd => "etcd",
+        Source::Ssh => "SSH",
+    };
+    let line = match (model.known.sources.get(&source), &liveness) {
+        (Some(Liveness::Failing { report: old, .. }), Liveness::Failing { report: failure, .. })
+            if old.kind == failure.kind =>
+        {
+            None
+        }
+        (_, Liveness::Failing { report: failure, .. }) => Some((Level::Error, failure.to_line())),
+        (Some(Liveness::Failing { report: failure, .. }), Liveness::Live(_)) => {
+            let unreachable: Vec<&str> = match source {
+                Source::Ssh => model.known.unreachable.keys().map(NodeName::as_str).collect(),
+                Source::Api | Source::Etcd => Vec::new(),
+            };
+            let failure_text = failure.to_line();
+            match &unreachable[..] {
+                [] => Some((Level::Info, "answers again".to_owned())),
+                // The logged failure was about this host, so there is nothing new to report.
+                [host] if failure_text.contains(host) => None,
+                unreachable => Some((Level::Warn, format!("works, except to {}", unreachable.join(", ")))),
+            }
+        }
+        (Some(Liveness::Absent(old)), Liveness::Absent(reason)) if old == reason => None,
+        (_, Liveness::Absent(reason)) => Some((Level::Info, reason.clone())),
+        _ => None,
+    };
+    if let Some((level, text)) = line {
+        push_log(model, level, None, format!("{name}: {text}"));
+    }
+    model.known.sources.insert(source, liveness);
+    if !model.known.is_joined {
+        // Without a cluster there are no etcd members or hosts to query.
+        for other in [Source::Etcd, Source::Ssh] {
+            model.known.sources.insert(other, Liveness::Absent("no cluster yet".to_owned()));
+        }
+    }
+    Vec::new()
+}
+
+/// Adds and logs runs that earlier processes left unfinished.
+pub(super) fn add_unfinished_runs(model: &mut Model, mut unfinished: Vec<UnfinishedRun>) -> Vec<Effect> {
+    for entry in &unfinished {
+        push_log(
+            model,
+            Level::Warn,
+            None,
+            format!("interrupted run: {}: {}; left: {}", entry.run, entry.description, entry.left.join("; ")),
+        );
+    }
+    // Runs from other machines arrive after connecting, when the user may already be typing, so they raise no alert.
+    model.is_calling |= !model.known.is_joined && !unfinished.is_empty();
+    let is_new = |existing: &UnfinishedRun| unfinished.iter().all(|added| added.run != existing.run);
+    let existing = std::mem::take(&mut model.known.unfinished).into_iter().filter(is_new).collect::<Vec<_>>();
+    unfinished.extend(existing);
+    model.known.unfinished = unfinished;
+    sort_unfinished(model);
+    Vec::new()
+}
+
+fn sort_unfinished(model: &mut Model) {
+    let context = &model.setup.policy.context;
+    model.known.unfinished.sort_by_key(|entry| entry.context != *context);
+}
+
+/// Stores the verified state of an unfinished run's leftover changes. The journal only records their state at the time.
+pub(super) fn apply_leftovers(model: &mut Model, run: &RunId, leftovers: Vec<LeftoverChange>) -> Vec<Effect> {
+    let Some(entry) = model.known.unfinished.iter_mut().find(|entry| entry.run == *run) else {
+        return Vec::new();
+    };
+    if entry.now == leftovers {
+        return Vec::new();
+    }
+    let verified = leftovers.iter().filter(|leftover| leftover.now.is_some());
+    let lines: Vec<String> = verified.map(LeftoverChange::line).collect();
+    entry.now = leftovers;
+    model.is_calling &= model.known.unfinished.iter().any(|entry| !entry.is_reverted());
+    if !lines.is_empty() {
+        push_log(model, Level::Info, None, format!("what {run} left: {}", lines.join("; ")));
+    }
+    Vec::new()
+}
+
+/// Reports where a recording was saved, or why saving failed.
+pub(super) fn handle_recording_saved(
+    model: &mut Model,
+    result: Result<(String, usize), Failure>,
+) -> Vec<Effect> {
+    let (level, text) = match result {
+        Ok((path, messages)) => (
+            Level::Info,
+            format!(
+                "recorded {messages} messages; play them with: {}",
+                crate::cmd!("pitstop replay {}", path)
+            ),
+        ),
+        Err(failure) => (Level::Error, format!("no recording: {}", failure.to_line())),
+    };
+    super::flash(model, level, text.clone());
+    push_log(model, level, None, text);
+    Vec::new()
+}
+
+/// Appends a system message to the log.
+pub(super) fn push_log(model: &mut Model, level: Level, node: Option<NodeName>, text: String) {
+    let at = model.now;
+    model.log.push(LogLine { at, level, origin: Origin::System, op: None, node, text });
+}

@@ -1,0 +1,333 @@
+//! Routes keys and pasted text to the topmost dialog, the filter being edited or a pane command.
+
+use super::{actions, dialogs, flash, hosts, lists, pods, remedies, runs, text_prompts, typing};
+use crate::alarm;
+use crate::browse::BrowseScope;
+use crate::dialog::{Dialog, Page, PaletteDialog, Subject};
+use crate::keymap::{Code, Command, Key, bindings, command_for_key, rejection_reason};
+use crate::layout::is_large_enough;
+use crate::model::{Model, Pane};
+use crate::msg::Effect;
+use crate::panes;
+use pitstop_domain::feed::Source;
+use pitstop_domain::guard::ConfirmLevel;
+use pitstop_domain::ids::{NodeName, OpId};
+use pitstop_domain::kinds::{Kind, NodeScope};
+use pitstop_domain::log::Level;
+use pitstop_domain::run::RunView;
+use std::time::Duration;
+
+/// Characters that follow each other within this time count as one word.
+const TYPING_BURST_GAP: Duration = Duration::from_millis(300);
+
+/// Handles a key press.
+pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
+    model.flash = None;
+    if !is_large_enough(model.size) {
+        return handle_key_when_too_small(model, key);
+    }
+    if key.is_same_key(Key::ctrl('c')) {
+        return dialogs::quit(model);
+    }
+    let is_typing = model.editing.is_some()
+        || model.searching.is_some()
+        || model.dialog().is_some_and(Dialog::accepts_text);
+    if key.is_same_key(Key::ctrl('w')) && !is_typing {
+        return vec![Effect::Record];
+    }
+    if !model.dialogs.is_empty() {
+        return dialogs::handle_key(model, key);
+    }
+    if swallow_after_cancel(model, key) {
+        return Vec::new();
+    }
+    if let Some(pane) = model.editing {
+        edit_filter(model, pane, key);
+        return Vec::new();
+    }
+    match command_for_key(model.setup.preset, model.focus, key) {
+        Some(command) => execute(model, command, None),
+        None => handle_other_pane_key(model, key),
+    }
+}
+
+/// Handles a key while the terminal is too small to draw. The only possible action is to quit, and only if no run is
+/// active.
+fn handle_key_when_too_small(model: &mut Model, key: Key) -> Vec<Effect> {
+    let is_quit = key.is_same_key(Key::ctrl('c')) || key.is_same_key(Key::char('q'));
+    if is_quit && !model.has_active_runs() { dialogs::quit_now(model) } else { Vec::new() }
+}
+
+/// Returns `true` if the character continues a word whose first letter canceled a dialog, and must therefore be
+/// ignored.
+fn swallow_after_cancel(model: &mut Model, key: Key) -> bool {
+    let is_letter = matches!(key.code, Code::Char(_)) && !key.ctrl;
+    let follows = model.cancelled_at.is_some_and(|index| model.now.since(index) < TYPING_BURST_GAP);
+    model.cancelled_at = (is_letter && follows).then_some(model.now);
+    model.cancelled_at.is_some()
+}
+
+/// Handles a key that is bound in another pane. On an etcd member, node keys act on the member's node. Otherwise a hint
+/// names the right pane.
+fn handle_other_pane_key(model: &mut Model, key: Key) -> Vec<Effect> {
+    use Command as C;
+    let matched =
+        bindings(model.setup.preset).find(|binding| binding.keys.iter().any(|bound| bound.is_same_key(key)));
+    let Some(command) = matched.map(|binding| binding.command) else { return Vec::new() };
+    let targets_node = matches!(command, C::Run(kind) if kind.rules().nodes != NodeScope::None);
+    if targets_node
+        && model.focus == Pane::Etcd
+        && let Some(node) = member_node(model)
+    {
+        return execute(model, command, Some(node));
+    }
+    let (object, pane) = match command {
+        C::Timeline => ("the rolling update", 6),
+        _ if targets_node || matches!(command, C::Mark | C::Needs | C::Power | C::Shell) => ("a node", 1),
+        _ => ("a list", 1),
+    };
+    flash(model, Level::Warn, format!("{key} works on {object}: press {pane}"));
+    Vec::new()
+}
+
+fn member_node(model: &Model) -> Option<NodeName> {
+    let keys = panes::member_keys(model);
+    let id = model.lists.etcd.current(&keys)?;
+    model.known.cluster.etcd.as_ref()?.all_members().find(|member| member.id == *id)?.node.clone()
+}
+
+/// Appends pasted text to the focused text field. Pasting never submits.
+pub(super) fn handle_paste(model: &mut Model, text: &str) -> Vec<Effect> {
+    if !is_large_enough(model.size) {
+        return Vec::new();
+    }
+    let line = pitstop_domain::text::sanitize(text);
+    match model.dialogs.last_mut() {
+        Some(Dialog::Palette(palette)) => palette.text.push_str(line.trim()),
+        Some(Dialog::Confirm(confirm)) if confirm.confirmation_name().is_some() => {
+            confirm.prompt.typed.push_str(line.trim());
+            confirm.notice = None;
+        }
+        Some(Dialog::Trust(trust)) if trust.level != ConfirmLevel::Key => {
+            trust.prompt.typed.push_str(line.trim());
+        }
+        Some(Dialog::Entry(entry)) => entry.prompt.typed.push_str(line.trim()),
+        Some(_) => pods::handle_paste(model, line.trim()),
+        None => {
+            if let Some(filter) = model.editing.and_then(|pane| lists::filter_mut(model, pane)) {
+                filter.push_str(line.trim());
+            }
+        }
+    }
+    Vec::new()
+}
+
+fn edit_filter(model: &mut Model, pane: Pane, key: Key) {
+    let Some(filter) = lists::filter_mut(model, pane) else {
+        model.editing = None;
+        return;
+    };
+    match key.code {
+        _ if typing::edit(filter, key) => lists::ensure_selection(model, pane),
+        Code::Esc => {
+            filter.clear();
+            model.editing = None;
+        }
+        Code::Enter | Code::Tab => model.editing = None,
+        Code::Up => lists::navigate(model, Command::Up),
+        Code::Down => lists::navigate(model, Command::Down),
+        _ => {}
+    }
+}
+
+/// Executes a command from a key binding or the command line, which may name a `target` node.
+pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeName>) -> Vec<Effect> {
+    use Command as C;
+    if let Some(reason) = rejection_reason(model, command) {
+        flash(model, Level::Warn, reason);
+        if let Some(flash) = &mut model.flash {
+            flash.refuses = Some(command);
+        }
+        return Vec::new();
+    }
+    match command {
+        C::Unfinished => open_unfinished(model),
+        C::Focus(Pane::Run) if model.shows_unfinished() => open_unfinished(model),
+        C::Focus(pane) => focus(model, pane),
+        C::NextPane => cycle_focus(model, 1),
+        C::PriorPane => cycle_focus(model, -1),
+        C::Up | C::Down | C::Top | C::Bottom | C::PageUp | C::PageDown | C::HalfUp | C::HalfDown => {
+            lists::navigate(model, command);
+        }
+        C::Filter => model.editing = Some(model.focus),
+        C::Palette => model.dialogs.push(Dialog::Palette(PaletteDialog::default())),
+        C::Help => model.dialogs.push(Dialog::Help(0)),
+        C::Back => go_back(model),
+        C::Sort => lists::cycle_sort(model),
+        C::Reverse => model.lists.query_mut(model.focus).descending ^= true,
+        C::Copy => return lists::copy_selection(model),
+        C::Report => return lists::copy_report(model),
+        C::Mark => lists::toggle_mark(model),
+        C::Details => open_page(model),
+        C::Moved => pods::open_evicted(model),
+        C::Events => show_events(model),
+        C::Block => return remedies::open_current(model),
+        C::Extend => return hosts::extend_timeout(model),
+        C::Shell => return hosts::open_shell(model, target),
+        C::Power => return hosts::query_power(model, target),
+        C::Answer => hosts::open_prompt(model),
+        C::Needs => return hosts::query_reboot_need(model, target),
+        C::Reconnect => {
+            flash(model, Level::Info, "reading the kubeconfig again");
+            return vec![Effect::Reconnect];
+        }
+        C::Record => return vec![Effect::Record],
+        C::Timeline => model.dialogs.push(Dialog::Page(Page { subject: Subject::Timeline, scroll: 0 })),
+        C::Lock => model.dialogs.push(Dialog::Page(Page { subject: Subject::Lock, scroll: 0 })),
+        C::Runs => model.dialogs.push(Dialog::Page(Page { subject: Subject::Runs, scroll: 0 })),
+        C::Zoom => model.is_zoomed ^= true,
+        C::Accept | C::Settle => text_prompts::open(model, command),
+        C::NextRun => next_run(model),
+        C::Quit => return dialogs::quit(model),
+        C::Run(kind) => actions::open_confirm(model, kind, target),
+        C::Confirm | C::Automatic | C::Pause | C::HandOver | C::Retry | C::Skip | C::Last | C::Abort => {
+            return runs::handle_command(model, command);
+        }
+    }
+    Vec::new()
+}
+
+fn show_events(model: &mut Model) {
+    focus(model, Pane::Log);
+    "from:event".clone_into(&mut model.lists.log.query.filter);
+    model.lists.log.selected = None;
+}
+
+/// Moves the focus to `pane`. The run pane only takes it if there is a run to show.
+pub(super) fn focus(model: &mut Model, pane: Pane) {
+    // Pressing the key again in the node pane jumps to the node that has a problem.
+    if (pane, model.focus) == (Pane::Nodes, Pane::Nodes)
+        && let Some(node) = alarm::affected_node(model)
+    {
+        model.lists.nodes.query.filter.clear();
+        let index = panes::node_keys(model).iter().position(|key| *key == node);
+        if let Some(index) = index {
+            lists::select(model, pane, index);
+        }
+    }
+    if pane == Pane::Budgets && model.focus != pane {
+        remedies::select_blocking(model);
+    }
+    if pane == Pane::Run && model.open_run().is_none() {
+        model.open = default_run(model);
+    }
+    if pane == Pane::RollingUpdate {
+        model.watch.is_called = false;
+    }
+    if pane != Pane::Run || model.open.is_some() {
+        model.focus = pane;
+    }
+}
+
+/// Returns the run to open by default: an active one, else the most recent. Remedy runs are the last resort.
+fn default_run(model: &Model) -> Option<OpId> {
+    let is_primary = |run: &&RunView| run.kind != Kind::Resolve;
+    let live = model.live_runs().filter(is_primary).last();
+    let last = || model.runs.iter().rfind(is_primary);
+    live.or_else(last).or(model.runs.last()).map(|run| run.op)
+}
+
+/// Opens the page of unfinished runs and dismisses their alert.
+fn open_unfinished(model: &mut Model) {
+    model.is_calling = false;
+    model.dialogs.push(Dialog::Page(Page { subject: Subject::Unfinished, scroll: 0 }));
+}
+
+/// Focuses the next or previous pane, skipping the run and rolling update panes if they are empty.
+fn cycle_focus(model: &mut Model, offset: isize) {
+    let is_available = |pane: &Pane| match pane {
+        Pane::Run => model.open_run().is_some(),
+        Pane::RollingUpdate => model.watch.rolling_update.began().is_some(),
+        _ => true,
+    };
+    let panes: Vec<Pane> = Pane::ALL.into_iter().filter(is_available).collect();
+    let index = panes.iter().position(|pane| *pane == model.focus).unwrap_or(0);
+    let offset = if offset > 0 { 1 } else { panes.len() - 1 };
+    let next = panes.get((index + offset) % panes.len()).copied().unwrap_or(Pane::Nodes);
+    focus(model, next);
+}
+
+/// Handles Esc by clearing the first of these that applies: the filter, the marks, an alert, the zoom, the log
+/// selection, a finished run, its summary line and the focus.
+fn go_back(model: &mut Model) {
+    let pane = model.focus;
+    if let Some(filter) = lists::filter_mut(model, pane)
+        && !filter.is_empty()
+    {
+        filter.clear();
+    } else if pane == Pane::Nodes && !model.lists.nodes.marked.is_empty() {
+        model.lists.nodes.marked.clear();
+    } else if model.is_calling {
+        model.is_calling = false;
+    } else if model.watch.is_called {
+        model.watch.is_called = false;
+    } else if model.is_zoomed {
+        model.is_zoomed = false;
+    } else if pane == Pane::Log && model.lists.log.selected.is_some() {
+        model.lists.log.selected = None;
+    } else if model.open_run().is_some_and(|run| run.state.is_terminal()) {
+        model.closed = model.open.take();
+        if pane == Pane::Run {
+            model.focus = Pane::Nodes;
+        }
+    } else if model.closed.is_some() {
+        model.closed = None;
+    } else {
+        model.focus = Pane::Nodes;
+    }
+}
+
+fn next_run(model: &mut Model) {
+    let index = model.runs.iter().position(|run| Some(run.op) == model.open);
+    let next =
+        index.map_or(model.runs.len().saturating_sub(1), |index| (index + 1) % model.runs.len().max(1));
+    model.open = model.runs.get(next).map(|run| run.op);
+    model.lists.run.selected = None;
+}
+
+fn open_page(model: &mut Model) {
+    let index = panes::selected_index(model, model.focus);
+    if let (Pane::Nodes, Some(index)) = (model.focus, index)
+        && let Some(node) = panes::node_keys(model).into_iter().nth(index)
+    {
+        return pods::open_list(model, BrowseScope::Node(node));
+    }
+    let subject = match model.focus {
+        Pane::Nodes => None,
+        Pane::Etcd => {
+            index.and_then(|index| panes::member_keys(model).into_iter().nth(index)).map(Subject::Member)
+        }
+        Pane::Budgets => {
+            index.and_then(|index| panes::budget_keys(model).into_iter().nth(index)).map(Subject::Budget)
+        }
+        Pane::Log => {
+            let keys = panes::line_keys(model);
+            index.or(keys.len().checked_sub(1)).and_then(|index| keys.get(index).copied()).map(Subject::Line)
+        }
+        Pane::Run => index.and_then(|index| Some(Subject::Step(model.open?, index))),
+        Pane::RollingUpdate => {
+            index.and_then(|index| panes::track_keys(model).into_iter().nth(index)).map(Subject::NodeRun)
+        }
+    };
+    let is_filtered = lists::filter_mut(model, model.focus).is_some_and(|filter| !filter.is_empty());
+    let source = match model.focus {
+        Pane::Nodes | Pane::Budgets | Pane::RollingUpdate => Some(Source::Api),
+        Pane::Etcd => Some(Source::Etcd),
+        Pane::Log | Pane::Run => None,
+    };
+    // In an empty pane, show the state of its source, which explains why it is empty.
+    match subject.or(source.filter(|_| !is_filtered).map(Subject::Source)) {
+        Some(subject) => model.dialogs.push(Dialog::Page(Page { subject, scroll: 0 })),
+        None => flash(model, Level::Info, "nothing is selected"),
+    }
+}

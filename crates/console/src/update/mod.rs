@@ -1,0 +1,269 @@
+//! The console's state machine, which applies one message to the model and returns the effects to execute.
+//!
+//! It is synchronous and deterministic, so the same messages always produce the same model and effects.
+
+mod actions;
+mod background_runs;
+mod dialogs;
+mod feeds;
+mod hosts;
+mod keys;
+mod lists;
+mod mouse;
+mod notices;
+mod palette;
+mod pods;
+mod probes;
+mod remedies;
+mod rolling_updates;
+mod run_log;
+mod runs;
+mod text_prompts;
+mod typing;
+
+use super::keymap::rejection_reason;
+use super::model::{Flash, Model, Pane, Theme};
+use super::msg::{Effect, Msg};
+use pitstop_domain::feed::Observation;
+use pitstop_domain::ids::Generation;
+use pitstop_domain::log::Level;
+use pitstop_domain::time::Stamp;
+use std::time::Duration;
+
+const FLASH_DURATION: Duration = Duration::from_secs(8);
+
+/// Applies `msg` to `model` and returns the effects to execute.
+pub fn update(model: &mut Model, msg: Msg) -> Vec<Effect> {
+    let effects = dispatch(model, msg);
+    reconcile(model);
+    effects
+}
+
+fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
+    match msg {
+        msg @ (Msg::Key(..) | Msg::Paste(_) | Msg::Mouse(..) | Msg::Resize(..) | Msg::Background(_)) => {
+            handle_terminal_msg(model, msg)
+        }
+        Msg::Tick(at) => tick(model, at),
+        Msg::Joined(generation, context) => {
+            model.preflight = None;
+            feeds::handle_connected(model, generation, context)
+        }
+        Msg::Seen(generation, observation) => {
+            when_current(model, generation, |model| handle_observation(model, observation))
+        }
+        Msg::Actors(generation, actors, report) => {
+            when_current(model, generation, |model| rolling_updates::handle_actors(model, actors, report))
+        }
+        Msg::Recalled(context, saved) => rolling_updates::handle_loaded(model, &context, saved),
+        Msg::Etcd(generation, view) => {
+            when_current(model, generation, |model| feeds::apply_etcd_status(model, view))
+        }
+        Msg::Source(generation, source, liveness) => {
+            when_current(model, generation, |model| feeds::update_liveness(model, source, liveness))
+        }
+        Msg::Access(generation, reviews) => {
+            when_current(model, generation, |model| feeds::apply_permissions(model, reviews))
+        }
+        msg @ (Msg::Host(..)
+        | Msg::HostUnreachable(..)
+        | Msg::Need(..)
+        | Msg::Questions(..)
+        | Msg::Power(..)) => handle_host_msg(model, msg),
+        msg @ (Msg::Inspected(..) | Msg::ContainerLog(..)) => handle_pod_msg(model, msg),
+        Msg::Masked(dots) => hosts::set_passphrase_length(model, dots),
+        Msg::Unlocked(path, outcome) => hosts::handle_unlock_result(model, &path, outcome),
+        Msg::Trusted(name, outcome) => hosts::handle_trust_result(model, &name, outcome),
+        Msg::Run(event) => runs::handle_event(model, &event),
+        Msg::RunLost(op, report) => runs::handle_lost(model, op, &report),
+        Msg::Unfinished(unfinished) => feeds::add_unfinished_runs(model, unfinished),
+        Msg::Stands(run, leftovers) => feeds::apply_leftovers(model, &run, leftovers),
+        Msg::Theirs(generation, run) => when_current(model, generation, |model| {
+            model.known.theirs = Some(run);
+            Vec::new()
+        }),
+        Msg::Diagnosed(generation, budget, result) => {
+            when_current(model, generation, |model| remedies::handle_diagnosis(model, budget, *result))
+        }
+        msg @ (Msg::Prepared(..) | Msg::Rehearsed(..)) => record_dialog_result(model, msg),
+        Msg::Past(history) => {
+            model.known.past = history;
+            Vec::new()
+        }
+        Msg::Findings(generation, findings) => when_current(model, generation, |model| {
+            model.known.findings = findings;
+            Vec::new()
+        }),
+        msg @ (Msg::Log(_) | Msg::LogDropped(_)) => handle_log_msg(model, msg),
+        Msg::Recorded(written) => feeds::handle_recording_saved(model, written),
+        Msg::ShellEnded(node, ended) => hosts::handle_shell_exit(model, &node, ended),
+        Msg::ShutdownRequested(false) => dialogs::quit(model),
+        Msg::ShutdownRequested(true) => dialogs::quit_now(model),
+    }
+}
+
+fn handle_observation(model: &mut Model, observation: Observation) -> Vec<Effect> {
+    let needs_refresh = rolling_updates::needs_immediate_refresh(model, &observation);
+    let mut effects = feeds::apply_observation(model, observation);
+    if needs_refresh {
+        effects.extend(rolling_updates::refresh(model));
+    }
+    effects
+}
+
+/// Stores the result of a preflight or rehearsal, unless the dialog has requested another one since.
+fn record_dialog_result(model: &mut Model, msg: Msg) -> Vec<Effect> {
+    match msg {
+        Msg::Prepared(generation, request, result) if generation == model.known.generation => {
+            super::preflight::record(model, &request, result);
+        }
+        Msg::Rehearsed(args, result) => {
+            if let Some((_, outcome)) =
+                model.rehearsed.as_mut().filter(|(pending_args, _)| *pending_args == args)
+            {
+                *outcome = Some(*result);
+            }
+        }
+        _ => {}
+    }
+    Vec::new()
+}
+
+fn handle_log_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
+    match msg {
+        Msg::Log(line) => model.log.push(line),
+        Msg::LogDropped(count) => model.log.dropped = model.log.dropped.saturating_add(count),
+        _ => {}
+    }
+    Vec::new()
+}
+
+fn handle_terminal_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
+    match msg {
+        Msg::Key(key, at) => {
+            advance_clock(model, at);
+            notices::reset_idle_timers(model);
+            return keys::handle_key(model, key);
+        }
+        Msg::Mouse(gesture, spot, at) => {
+            advance_clock(model, at);
+            notices::reset_idle_timers(model);
+            return mouse::handle_gesture(model, gesture, spot);
+        }
+        Msg::Paste(text) => return keys::handle_paste(model, &text),
+        Msg::Resize(columns, lines) => dialogs::handle_resize(model, (columns, lines)),
+        // A theme that the user chose in the meantime takes precedence.
+        Msg::Background(is_light) if std::mem::take(&mut model.setup.auto_theme) => {
+            model.setup.appearance.theme = if is_light { Theme::Light } else { Theme::Dark };
+        }
+        _ => {}
+    }
+    Vec::new()
+}
+
+fn tick(model: &mut Model, at: Stamp) -> Vec<Effect> {
+    advance_clock(model, at);
+    feeds::log_rollouts(model);
+    let mut effects = runs::refresh(model);
+    effects.extend(notices::send_due(model));
+    effects.extend(remedies::refresh(model));
+    effects.extend(super::preflight::refresh(model));
+    effects.extend(rolling_updates::refresh_if_due(model));
+    effects.extend(rolling_updates::save_if_due(model));
+    effects.extend(probes::probe_visible(model));
+    effects.extend(pods::refresh(model));
+    effects
+}
+
+fn handle_pod_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
+    match msg {
+        Msg::Inspected(generation, pod, result) => {
+            when_current(model, generation, |model| pods::handle_details(model, &pod, *result))
+        }
+        Msg::ContainerLog(stream_id, log_update) => {
+            pods::handle_log_update(model, stream_id, log_update);
+            Vec::new()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn handle_host_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
+    match msg {
+        Msg::Host(generation, node, facts) => {
+            when_current(model, generation, |model| hosts::handle_facts(model, node, facts))
+        }
+        Msg::HostUnreachable(generation, node, report) => {
+            when_current(model, generation, |model| hosts::handle_unreachable(model, node, report))
+        }
+        Msg::Need(generation, node, need) => {
+            when_current(model, generation, |model| hosts::handle_reboot_need(model, node, need))
+        }
+        Msg::Questions(generation, prompts) => {
+            when_current(model, generation, |model| hosts::handle_prompts(model, prompts))
+        }
+        Msg::Power(generation, node, reading) => {
+            when_current(model, generation, |model| hosts::handle_power_reading(model, node, reading))
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Calls `apply` unless the message comes from a previous connection.
+fn when_current(
+    model: &mut Model,
+    generation: Generation,
+    apply: impl FnOnce(&mut Model) -> Vec<Effect>,
+) -> Vec<Effect> {
+    if generation == model.known.generation { apply(model) } else { Vec::new() }
+}
+
+/// Advances the model's clock, which never goes backwards, and expires the flash message.
+fn advance_clock(model: &mut Model, at: Stamp) {
+    model.now = model.now.max(at);
+    if model.flash.as_ref().is_some_and(|flash| model.now.since(flash.at) > FLASH_DURATION) {
+        model.flash = None;
+    }
+}
+
+/// Shows a transient status message.
+fn flash(model: &mut Model, level: Level, text: impl Into<String>) {
+    model.flash = Some(Flash { level, text: text.into(), at: model.now, refuses: None });
+}
+
+/// Clears a flash message whose reason for refusing a command no longer holds, and selects a row in panes that have
+/// none selected.
+fn reconcile(model: &mut Model) {
+    let refusal = model.flash.as_ref().and_then(|flash| Some((flash.refuses?, &flash.text)));
+    if refusal.is_some_and(|(command, text)| rejection_reason(model, command).as_ref() != Some(text)) {
+        model.flash = None;
+    }
+    let lists = &model.lists;
+    let unselected = [
+        (Pane::Nodes, lists.nodes.selected.is_none()),
+        (Pane::Etcd, lists.etcd.selected.is_none()),
+        (Pane::Budgets, lists.budgets.selected.is_none()),
+    ];
+    for (pane, _) in unselected.into_iter().filter(|(_, is_unselected)| *is_unselected) {
+        lists::ensure_selection(model, pane);
+    }
+}
+
+#[cfg(test)]
+mod browsing_tests;
+#[cfg(test)]
+mod hosts_tests;
+#[cfg(test)]
+mod pods_tests;
+#[cfg(test)]
+mod properties;
+#[cfg(test)]
+mod remedies_tests;
+#[cfg(test)]
+mod safety_tests;
+#[cfg(test)]
+mod tests;
+#[cfg(test)]
+mod text_prompts_tests;
+#[cfg(test)]
+mod unfinished_tests;

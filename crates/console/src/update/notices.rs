@@ -1,0 +1,89 @@
+//! Decides when to send notifications about runs.
+//!
+//! A run that stops on its own, fails or ends is reported immediately. In a run that is confirmed step by step, a
+//! waiting step is reported only after the user has been idle for a while.
+
+use crate::model::{Model, PendingNotification};
+use crate::msg::Effect;
+use crate::outcome::summarize_run;
+use pitstop_domain::notice::{Cause, Notice, for_change, headline, is_urgent};
+use pitstop_domain::run::{RunChange, RunEvent, RunState};
+use pitstop_domain::secret::redact;
+use pitstop_domain::text::sanitize;
+use std::time::Duration;
+
+const BLOCKED_NOTICE_DELAY: Duration = Duration::from_secs(3);
+
+/// Sends or defers the notification for an event that has already been applied to the model.
+pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
+    if matches!(
+        event.change,
+        RunChange::State { .. } | RunChange::StepStarted { .. } | RunChange::Finished { .. }
+    ) {
+        model.calling.remove(&event.op);
+    }
+    let Some(run) = model.run(event.op) else { return Vec::new() };
+    let context = &model.setup.policy.context;
+    let Some(mut notice) = for_change(run, context, &event.change) else { return Vec::new() };
+    if matches!(event.change, RunChange::Finished { state: RunState::Done, .. }) {
+        let text =
+            format!("{context}: {}: {} (run {})", headline(run), summarize_run(model, run).summary(), run.id);
+        notice.text = redact(&sanitize(&text));
+    }
+    if !model.setup.notify_on.contains(&notice.cause) {
+        return Vec::new();
+    }
+    if is_urgent(&notice, run) || model.setup.notify_after.is_zero() {
+        return vec![Effect::Notify(notice)];
+    }
+    model.calling.insert(event.op, PendingNotification { since: model.now.max(event.at), notice });
+    Vec::new()
+}
+
+/// Sends the notification for an event of a run in another context. It is never deferred, because the run is not on
+/// screen.
+pub(super) fn handle_background_event(model: &Model, event: &RunEvent) -> Vec<Effect> {
+    let background = model.background_runs.iter().find(|background| background.run.op == event.op);
+    let notice =
+        background.and_then(|background| for_change(&background.run, &background.context, &event.change));
+    notice
+        .filter(|notice| model.setup.notify_on.contains(&notice.cause))
+        .map(Effect::Notify)
+        .into_iter()
+        .collect()
+}
+
+/// Sends the deferred notifications whose delay has passed.
+pub(super) fn send_due(model: &mut Model) -> Vec<Effect> {
+    let (now, delay) = (model.now, model.setup.notify_after);
+    let is_due = |pending: &PendingNotification| now.since(pending.since) >= delay;
+    let due: Vec<_> =
+        model.calling.iter().filter(|(_, pending)| is_due(pending)).map(|(op, _)| *op).collect();
+    due.into_iter()
+        .filter_map(|op| model.calling.remove(&op))
+        .map(|pending| Effect::Notify(pending.notice))
+        .collect()
+}
+
+/// Sends one notification for each run that has been blocked for a few seconds and needs the user to intervene.
+pub(super) fn notify_blocked(model: &mut Model) -> Vec<Effect> {
+    let (now, is_enabled) = (model.now, model.setup.notify_on.contains(&Cause::NeedsYou));
+    let context = model.setup.policy.context.clone();
+    let mut effects = Vec::new();
+    let Model { runs, held, .. } = model;
+    for (op, held) in
+        held.iter_mut().filter(|(_, held)| !held.is_reported && now.since(held.since) >= BLOCKED_NOTICE_DELAY)
+    {
+        held.is_reported = true;
+        let Some(run) = runs.iter().find(|run| run.op == *op).filter(|_| is_enabled) else { continue };
+        let text = format!("{context}: {}: {} (run {})", headline(run), held.describe(), run.id);
+        effects.push(Effect::Notify(Notice { cause: Cause::NeedsYou, text: redact(&sanitize(&text)) }));
+    }
+    effects
+}
+
+/// Restarts the delay of every deferred notification, because the user is present.
+pub(super) fn reset_idle_timers(model: &mut Model) {
+    let now = model.now;
+    model.calling.values_mut().for_each(|pending| pending.since = now);
+}

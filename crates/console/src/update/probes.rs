@@ -1,0 +1,38 @@
+//! Requests boot-time probes for the visible nodes only, so that a large cluster is never probed all at once.
+
+use crate::layout::max_visible_nodes;
+use crate::list::visible_range;
+use crate::model::Model;
+use crate::msg::Effect;
+use crate::panes;
+use pitstop_domain::ids::NodeName;
+
+fn nodes_on_screen(model: &Model) -> Vec<NodeName> {
+    let keys = panes::node_keys(model);
+    let window =
+        visible_range(model.lists.nodes.position(&keys).or(Some(0)), keys.len(), max_visible_nodes(model));
+    keys.get(window).unwrap_or_default().to_vec()
+}
+
+/// Probes the visible hosts that have not been probed since their last boot.
+pub(super) fn probe_visible(model: &mut Model) -> Vec<Effect> {
+    let mut effects = Vec::new();
+    for name in nodes_on_screen(model) {
+        let Some(row) = model.known.cluster.nodes.get(&name) else { continue };
+        if model.known.probed_boots.get(&name) != Some(&row.boot_id) {
+            model.known.probed_boots.insert(name.clone(), row.boot_id.clone());
+            effects.push(Effect::Probe(name));
+        }
+    }
+    effects
+}
+
+/// Probes the visible hosts that have not responded, in case SSH works now.
+pub(super) fn retry_failed(model: &mut Model) -> Vec<Effect> {
+    for name in nodes_on_screen(model) {
+        if !model.known.hosts.contains_key(&name) || model.known.unreachable.contains_key(&name) {
+            model.known.probed_boots.remove(&name);
+        }
+    }
+    probe_visible(model)
+}

@@ -1,0 +1,310 @@
+//! Handles the remedy page of a blocking PDB, from the diagnosis to the confirmation dialog.
+
+use super::{actions, flash};
+use crate::blocks;
+use crate::dialog::blocks::{RemedyPlan as Found, build as build_all, safest_remedy};
+use crate::dialog::confirm::build;
+use crate::dialog::resolve::shortcut_key as remedy_key;
+use crate::dialog::{ConfirmDialog, Dialog, Page, RemedyMenu, StepDialog, Subject, step};
+use crate::keymap::{Code, Command, Key};
+use crate::model::Model;
+use crate::msg::Effect;
+use crate::panes;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::guard::Request;
+use pitstop_domain::ids::{BudgetKey, NodeName};
+use pitstop_domain::log::Level;
+use pitstop_domain::plan::StepKind;
+use pitstop_domain::remedy::{Analysis, Offer, Remedy};
+use pitstop_domain::run::RunView;
+use std::time::Duration;
+
+const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Opens the remedies for the blocking PDB shown at the top of the screen. Bound to `B` in every pane.
+pub(super) fn open_current(model: &mut Model) -> Vec<Effect> {
+    blocks::pdb_to_open(model).map(|budget| open(model, budget)).unwrap_or_default()
+}
+
+/// Selects the first blocking PDB in the PDB pane.
+pub(super) fn select_blocking(model: &mut Model) {
+    let first = blocks::blocking_pdbs(model).into_iter().next();
+    let keys = panes::budget_keys(model);
+    if let Some(index) = first.and_then(|budget| keys.iter().position(|key| *key == budget)) {
+        model.lists.budgets.select(&keys, index);
+    }
+}
+
+/// Opens the remedy page for `budget` and requests a new diagnosis.
+pub(super) fn open(model: &mut Model, budget: BudgetKey) -> Vec<Effect> {
+    model.diagnosing.remove(&budget);
+    // Diagnose the other blocking PDBs too, so that one confirmation can resolve them all.
+    let others: Vec<BudgetKey> = unresolved_budgets(model)
+        .into_iter()
+        .filter(|other| *other != budget && !is_recently_diagnosed(model, other))
+        .collect();
+    let index = default_selection(model, &budget);
+    model.dialogs.push(Dialog::Remedies(RemedyMenu { budget, at: index, scroll: 0 }));
+    let mut effects = refresh(model);
+    for other in others {
+        model.diagnosing.insert(other.clone(), model.now);
+        effects.push(Effect::Diagnose(other));
+    }
+    effects
+}
+
+/// Returns the index of the remedy to preselect, which is the safest one that can run now.
+fn default_selection(model: &Model, budget: &BudgetKey) -> usize {
+    let safest = safest_remedy(model, budget);
+    let offers = model.analysis(budget).map_or(&[][..], |analysis| &analysis.offers);
+    let is_default = |offer: &Offer| safest.map_or(offer.is_runnable(), |safest| offer.remedy == safest);
+    offers.iter().position(is_default).unwrap_or(0)
+}
+
+fn is_recently_diagnosed(model: &Model, budget: &BudgetKey) -> bool {
+    model
+        .diagnosing
+        .get(budget)
+        .is_some_and(|requested_at| model.now.since(*requested_at) < DIAGNOSIS_INTERVAL)
+}
+
+/// Returns the blocking PDBs for which no remedy is starting or running.
+pub(super) fn unresolved_budgets(model: &Model) -> Vec<BudgetKey> {
+    let starting = model.starting.values().filter_map(|request| request.resolve.as_ref());
+    let running = model.live_runs().filter_map(|run| run.resolve.as_ref());
+    let in_progress: Vec<&BudgetKey> = starting.chain(running).map(|chosen| &chosen.budget).collect();
+    blocks::blocking_pdbs(model).into_iter().filter(|budget| !in_progress.contains(&budget)).collect()
+}
+
+/// Builds one dialog that applies the safest remedy to every blocking PDB.
+///
+/// If `skips` is set, pods whose PDB has no safe remedy stay on the node. Fails if a diagnosis is still pending or
+/// there is nothing to apply.
+pub(super) fn confirm_all(model: &Model, skips: bool) -> Result<ConfirmDialog, Failure> {
+    let denied = |message: String| Failure::new(FailureKind::Denied, message);
+    let budgets = unresolved_budgets(model);
+    let pending = budgets.iter().filter(|budget| !model.analyses.contains_key(*budget)).count();
+    if pending > 0 {
+        return Err(denied(format!("{} still being checked", budget_count_phrase(pending)))
+            .with_hint("press a again in a moment"));
+    }
+    let mut node: Option<NodeName> = None;
+    let mut request_on_node = |budget: &BudgetKey, remedy: Option<Remedy>| {
+        let candidate = remedy.and_then(|remedy| build_request(model, budget, remedy).ok())?;
+        let [target] = candidate.nodes.as_slice() else { return None };
+        (*node.get_or_insert_with(|| target.clone()) == *target).then_some(candidate)
+    };
+    let (mut requests, mut unresolved) = (Vec::new(), Vec::new());
+    for budget in budgets {
+        match request_on_node(&budget, safest_remedy(model, &budget)) {
+            Some(candidate) => requests.push(candidate),
+            None => unresolved.push(budget),
+        }
+    }
+    let (skipped, unresolved): (Vec<_>, Vec<_>) = unresolved
+        .into_iter()
+        .map(|budget| request_on_node(&budget, Some(Remedy::SkipPod)).ok_or(budget))
+        .partition(Result::is_ok);
+    let unresolved: Vec<BudgetKey> = unresolved.into_iter().filter_map(Result::err).collect();
+    let skipped: Vec<Request> = skipped.into_iter().flatten().collect();
+    match node {
+        Some(_) if requests.len() == 1 && skipped.is_empty() => build(model, requests.remove(0)),
+        Some(node) if !requests.is_empty() || skips => build_all(
+            model,
+            &node,
+            Found { remedies: requests, skip_requests: skipped, skip_pods: skips, unresolved },
+        ),
+        _ => Err(denied("no block has a safe way out".to_owned()).with_hint("look at each: Tab next")),
+    }
+}
+
+fn budget_count_phrase(budgets: usize) -> String {
+    if budgets == 1 { "1 budget is".to_owned() } else { format!("{budgets} budgets are") }
+}
+
+/// Requests a new diagnosis for the open remedy page if the last one is stale.
+pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
+    let shown = model.dialogs.iter().rev().find_map(|dialog| match dialog {
+        Dialog::Remedies(page) => Some(page.budget.clone()),
+        _ => None,
+    });
+    let Some(budget) = shown else { return Vec::new() };
+    if is_recently_diagnosed(model, &budget) {
+        return Vec::new();
+    }
+    model.diagnosing.insert(budget.clone(), model.now);
+    vec![Effect::Diagnose(budget)]
+}
+
+/// Stores a diagnosis and updates the selection on the PDB's remedy page.
+pub(super) fn handle_diagnosis(
+    model: &mut Model,
+    budget: BudgetKey,
+    mut result: Result<Analysis, Failure>,
+) -> Vec<Effect> {
+    if let Ok(analysis) = &mut result {
+        let name = analysis.targets.first().map(|target| &target.node);
+        let is_draining = name.is_some_and(|name| drain_on(model, name).is_some());
+        let node = name.and_then(|name| model.known.cluster.nodes.get(name));
+        analysis.restrict_skips(node, &model.setup.holder, is_draining);
+    }
+    let offers = result.as_ref().map_or(0, |analysis| analysis.offers.len());
+    let is_first = model.analyses.insert(budget.clone(), result).is_none_or(|before| before.is_err());
+    let default_index = default_selection(model, &budget);
+    for dialog in &mut model.dialogs {
+        if let Dialog::Remedies(page) = dialog
+            && page.budget == budget
+        {
+            page.at = if is_first { default_index } else { page.at.min(offers.saturating_sub(1)) };
+        }
+    }
+    Vec::new()
+}
+
+/// Handles a key on the remedy page.
+pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
+    let next = next_blocking_budget(model);
+    let Some(Dialog::Remedies(page)) = model.dialogs.last_mut() else { return Vec::new() };
+    let budget = page.budget.clone();
+    let count = match model.analyses.get(&budget) {
+        Some(Ok(analysis)) => analysis.offers.len(),
+        _ => 0,
+    };
+    match key.code {
+        Code::Esc | Code::Char('q') if !key.ctrl => {
+            model.dialogs.pop();
+        }
+        Code::Down | Code::Char('j') => page.at = (page.at + 1).min(count.saturating_sub(1)),
+        Code::Up | Code::Char('k') => page.at = page.at.saturating_sub(1),
+        Code::Home | Code::Char('g') => page.at = 0,
+        Code::End | Code::Char('G') => page.at = count.saturating_sub(1),
+        Code::PageDown => page.scroll = page.scroll.saturating_add(5),
+        Code::PageUp => page.scroll = page.scroll.saturating_sub(5),
+        Code::Tab => {
+            if let Some(other) = next {
+                model.dialogs.pop();
+                return open(model, other);
+            }
+        }
+        Code::Char('a') if !key.repeat && !key.ctrl => match confirm_all(model, false) {
+            Ok(confirm) => model.dialogs.push(Dialog::Confirm(Box::new(confirm))),
+            Err(failure) => flash(model, Level::Info, failure.to_line()),
+        },
+        Code::Enter if !key.repeat => {
+            let index = page.at;
+            return choose_at(model, &budget, index);
+        }
+        Code::Char(digit @ '0'..='9') if !key.repeat && !key.ctrl => {
+            let offers = model.analysis(&budget).map_or(&[][..], |analysis| &analysis.offers);
+            let Some(index) = offers.iter().position(|offer| remedy_key(offer.remedy) == Some(digit)) else {
+                flash(model, Level::Info, format!("no way out has the number {digit}"));
+                return Vec::new();
+            };
+            if let Some(Dialog::Remedies(page)) = model.dialogs.last_mut() {
+                page.at = index;
+            }
+            return choose_at(model, &budget, index);
+        }
+        _ => {}
+    }
+    Vec::new()
+}
+
+/// Selects the clicked remedy, and chooses it on a double click.
+pub(super) fn handle_click(model: &mut Model, index: usize, is_double: bool) -> Vec<Effect> {
+    let Some(Dialog::Remedies(page)) = model.dialogs.last_mut() else { return Vec::new() };
+    page.at = index;
+    let budget = page.budget.clone();
+    if is_double { choose_at(model, &budget, index) } else { Vec::new() }
+}
+
+fn next_blocking_budget(model: &Model) -> Option<BudgetKey> {
+    let Some(Dialog::Remedies(page)) = model.dialog() else { return None };
+    let all = blocks::blocking_pdbs(model);
+    let index = all.iter().position(|budget| *budget == page.budget);
+    let next = all.get(index.map_or(0, |index| (index + 1) % all.len().max(1)))?;
+    (*next != page.budget).then(|| next.clone())
+}
+
+fn choose_at(model: &mut Model, budget: &BudgetKey, index: usize) -> Vec<Effect> {
+    let Some(remedy) = model.analysis(budget).and_then(|analysis| Some(analysis.offers.get(index)?.remedy))
+    else {
+        return Vec::new();
+    };
+    choose(model, budget, remedy);
+    Vec::new()
+}
+
+/// Opens the confirmation dialog for `remedy`, or a page that explains why it cannot run.
+pub(super) fn choose(model: &mut Model, budget: &BudgetKey, remedy: Remedy) {
+    let may_run = model
+        .analysis(budget)
+        .and_then(|analysis| analysis.offer(remedy))
+        .is_some_and(|offer| offer.is_runnable());
+    if !may_run {
+        let subject = Subject::Remedy(budget.clone(), remedy);
+        model.dialogs.push(Dialog::Page(Page { subject, scroll: 0 }));
+        return;
+    }
+    if remedy == Remedy::SkipPod && blocked_drain(model, budget).is_none() {
+        let message = "no drain of this console waits for the pod";
+        let failure =
+            Failure::new(FailureKind::Denied, message).with_hint("drain the node with --pod-selector");
+        return actions::show_denial(model, &failure);
+    }
+    if remedy == Remedy::SkipNode && prompt_skip_node(model, budget) {
+        return;
+    }
+    match build_request(model, budget, remedy).and_then(|request| build(model, request)) {
+        Ok(confirm) => model.dialogs.push(Dialog::Confirm(Box::new(confirm))),
+        Err(failure) => actions::show_denial(model, &failure),
+    }
+}
+
+fn blocked_node<'a>(model: &'a Model, budget: &BudgetKey) -> Option<&'a NodeName> {
+    Some(&model.analysis(budget)?.targets.first()?.node)
+}
+
+fn blocked_drain<'a>(model: &'a Model, budget: &BudgetKey) -> Option<&'a RunView> {
+    drain_on(model, blocked_node(model, budget)?)
+}
+
+fn drain_on<'a>(model: &'a Model, node: &NodeName) -> Option<&'a RunView> {
+    model.live_runs().find(|run| run.kind.rules().drains && run.nodes.contains(node))
+}
+
+/// Skips a node that this console is draining by prompting to abort the run, which shows its undo plan. Returns `false`
+/// if there is no such run.
+fn prompt_skip_node(model: &mut Model, budget: &BudgetKey) -> bool {
+    let Some(run) = blocked_drain(model, budget).cloned() else { return false };
+    model.open = Some(run.op);
+    // A roll postpones the node and continues with the others.
+    let node = blocked_node(model, budget);
+    let view = run.current().and_then(|index| run.steps.get(index));
+    let is_roll_node =
+        view.is_some_and(|view| view.step.kind == StepKind::NodeRun && view.step.node.as_ref() == node);
+    let command = if is_roll_node { Command::Last } else { Command::Abort };
+    let question: StepDialog = step::build(model, &run, command);
+    model.dialogs.push(Dialog::Step(Box::new(question)));
+    true
+}
+
+/// Builds the request that applies `remedy` to `budget`. Fails if the diagnosis is pending or the remedy is not
+/// possible.
+pub(super) fn build_request(model: &Model, budget: &BudgetKey, remedy: Remedy) -> Result<Request, Failure> {
+    let denied = |message: String| Failure::new(FailureKind::Denied, message);
+    let analysis =
+        model.analysis(budget).ok_or_else(|| denied(format!("{budget} is still being checked")))?;
+    let offer = analysis.offer(remedy).ok_or_else(|| {
+        denied(format!("{remedy} does not apply to {budget} any more: {}", analysis.summary))
+    })?;
+    if let Some(missing) = offer.first_unmet() {
+        return Err(denied(format!("{remedy} is not possible: {}: {}", missing.what, missing.why)));
+    }
+    let request = Request::from_resolution(analysis.choose_all(remedy));
+    // The options confirmed for the blocked drain also apply to the rest of the node.
+    Ok(match blocked_drain(model, budget) {
+        Some(run) if remedy == Remedy::DisableEviction => request.with_drain(&run.drain),
+        _ => request,
+    })
+}

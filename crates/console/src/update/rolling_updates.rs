@@ -1,0 +1,176 @@
+//! Re-evaluates the rolling update when the cluster changes, and announces, logs and persists it.
+
+use super::feeds::push_log;
+use crate::model::{Model, Pane};
+use crate::msg::Effect;
+use crate::rolling_update::RollAnnouncement;
+use pitstop_domain::actor::Actor;
+use pitstop_domain::failure::Failure;
+use pitstop_domain::feed::{Observation, TableKind};
+use pitstop_domain::log::Level;
+use pitstop_domain::notice::{Cause, Notice};
+use pitstop_domain::rolling_update::{RollEnd, RollStage, RollingUpdate, TimelineEvent};
+use pitstop_domain::secret::redact;
+use pitstop_domain::text::sanitize;
+use std::time::Duration;
+
+/// The minimum time between writes of the rolling update to disk.
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How often to re-evaluate a cluster in which nothing changes.
+const IDLE_REFRESH_INTERVAL: Duration = Duration::from_mins(2);
+
+/// Returns `true` if the observation must be evaluated right away. Pod and PDB changes can wait for the next tick
+/// unless a node is being updated.
+pub(super) fn needs_immediate_refresh(model: &Model, observation: &Observation) -> bool {
+    match observation {
+        Observation::Nodes(_) | Observation::Lock(_) => true,
+        Observation::Pods(_) | Observation::Budgets(_) => {
+            let rolling_update = &model.watch.rolling_update;
+            rolling_update.stage != RollStage::Idle && !rolling_update.active_nodes().is_empty()
+        }
+        _ => false,
+    }
+}
+
+/// Returns `true` if the next tick must evaluate the observation. While idle, only nodes and the lock can start a
+/// rolling update.
+pub(super) fn needs_refresh_on_tick(model: &Model, observation: &Observation) -> bool {
+    match observation {
+        Observation::Nodes(_) | Observation::Lock(_) => true,
+        Observation::Pods(_) | Observation::Budgets(_) => model.watch.rolling_update.stage != RollStage::Idle,
+        _ => false,
+    }
+}
+
+/// Refreshes the rolling update, unless it is idle, nothing has changed and the last refresh was recent.
+pub(super) fn refresh_if_due(model: &mut Model) -> Vec<Effect> {
+    let watch = &model.watch;
+    let is_idle =
+        watch.rolling_update.stage == RollStage::Idle && !watch.is_news && model.known.cluster.is_live();
+    if is_idle && model.now.since(watch.looked) < IDLE_REFRESH_INTERVAL { Vec::new() } else { refresh(model) }
+}
+
+/// Updates the rolling update from the cached cluster state, then logs and announces any changes.
+pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
+    if !model.known.cluster.was_listed(TableKind::Nodes) {
+        return Vec::new();
+    }
+    (model.watch.looked, model.watch.is_news) = (model.now, false);
+    let mut rolling_update = std::mem::take(&mut model.watch.rolling_update);
+    if let Some(saved) = model.watch.earlier.take()
+        && saved.is_same_cluster(&model.known.cluster.nodes)
+    {
+        model.watch.logged = saved.timeline.next_index();
+        model.watch.kept = (saved.timeline.next_index(), model.now);
+        rolling_update.restore(*saved);
+    }
+    let before = rolling_update.began();
+    rolling_update.observe(model.now, &model.known.cluster);
+    if rolling_update.began() != before {
+        (model.watch.logged, model.watch.kept) = (0, (0, model.watch.kept.1));
+    }
+    model.watch.rolling_update = rolling_update;
+    log_timeline(model);
+    announce(model)
+}
+
+/// Stores the tools that are working on the cluster, and refreshes if they changed.
+pub(super) fn handle_actors(model: &mut Model, actors: Vec<Actor>, failure: Option<Failure>) -> Vec<Effect> {
+    model.watch.error = failure;
+    if actors == model.known.cluster.actors {
+        return Vec::new();
+    }
+    model.known.cluster.actors = actors;
+    refresh(model)
+}
+
+/// Handles a rolling update saved by an earlier process. It is only adopted if it matches the current nodes.
+pub(super) fn handle_loaded(model: &mut Model, context: &str, saved: Box<RollingUpdate>) -> Vec<Effect> {
+    if context != model.setup.policy.context {
+        return Vec::new();
+    }
+    let is_newer = model.watch.rolling_update.began().is_none_or(|began| saved.began() < Some(began));
+    if is_newer {
+        model.watch.earlier = Some(saved);
+    }
+    refresh(model)
+}
+
+/// Logs the new timeline entries that the log does not already cover.
+fn log_timeline(model: &mut Model) {
+    if !model.watch.rolling_update.is_roll() {
+        return;
+    }
+    let end = model.watch.rolling_update.timeline.next_index();
+    let lines: Vec<_> = model.watch.rolling_update.timeline.since(model.watch.logged).cloned().collect();
+    model.watch.logged = end;
+    for line in lines {
+        let level = match line.event {
+            TimelineEvent::Blocked
+            | TimelineEvent::Stuck
+            | TimelineEvent::Failed
+            | TimelineEvent::Unwatched => Level::Warn,
+            TimelineEvent::Began
+            | TimelineEvent::Target
+            | TimelineEvent::Driver
+            | TimelineEvent::Unblocked
+            | TimelineEvent::Moving
+            | TimelineEvent::Ended => Level::Info,
+            _ => continue,
+        };
+        let text = match line.event {
+            TimelineEvent::Ended => format!("the roll is over: {}", line.text),
+            _ => line.text,
+        };
+        push_log(model, level, line.node, text);
+    }
+}
+
+/// Announces once each that a rolling update was detected, is stuck or has ended.
+fn announce(model: &mut Model) -> Vec<Effect> {
+    let due = model.watch.due_announcement(model.now);
+    let before = std::mem::replace(&mut model.watch.announced, due);
+    if due == before {
+        return Vec::new();
+    }
+    let has_resumed = before == RollAnnouncement::Stuck && due == RollAnnouncement::Found;
+    // Do not announce a rolling update that ended before this process started.
+    let ended_before_start = before == RollAnnouncement::Nothing && due == RollAnnouncement::Ended;
+    // If this console ran the roll, the run reports its own end.
+    let is_own = due == RollAnnouncement::Ended && model.runs.iter().any(|run| run.roll.is_some());
+    let is_noteworthy = due != RollAnnouncement::Nothing && !has_resumed && !ended_before_start && !is_own;
+    model.watch.is_called =
+        due == RollAnnouncement::Stuck || is_noteworthy && model.focus != Pane::RollingUpdate;
+    let cause = match (due, model.watch.rolling_update.stage) {
+        (RollAnnouncement::Stuck, _) => Cause::NeedsYou,
+        (RollAnnouncement::Ended, RollStage::Ended { how: RollEnd::Complete, .. }) if !ended_before_start => {
+            Cause::Ended
+        }
+        (RollAnnouncement::Ended, _) if !ended_before_start => Cause::Failed,
+        _ => return Vec::new(),
+    };
+    // An active run of this console sends its own notifications.
+    if model.live_runs().next().is_some() || !model.setup.notify_on.contains(&cause) {
+        return Vec::new();
+    }
+    let was_alerting = std::mem::replace(&mut model.watch.is_called, true);
+    let message = model.watch.banner(model.now).unwrap_or_default();
+    model.watch.is_called = was_alerting;
+    let text = redact(&sanitize(&format!("{}: {message}", model.setup.policy.context)));
+    vec![Effect::Notify(Notice { cause, text })]
+}
+
+/// Persists the rolling update if its timeline has grown, at most once per `SAVE_INTERVAL`.
+pub(super) fn save_if_due(model: &mut Model) -> Vec<Effect> {
+    let end = model.watch.rolling_update.timeline.next_index();
+    let (saved_end, saved_at) = model.watch.kept;
+    let is_due = end != saved_end
+        && model.now.since(saved_at) >= SAVE_INTERVAL
+        && model.watch.rolling_update.began().is_some();
+    if !is_due {
+        return Vec::new();
+    }
+    model.watch.kept = (end, model.now);
+    vec![Effect::KeepRollingUpdate]
+}

@@ -1,0 +1,224 @@
+//! Applies run events to the model and handles the commands for the open run.
+
+use super::{background_runs, flash, notices, run_log};
+use crate::blocks;
+use crate::dialog::{Dialog, StepDialog, step};
+use crate::evicted::EvictedPods;
+use crate::keymap::{Command, rejection_reason};
+use crate::model::{Model, Pane};
+use crate::msg::Effect;
+use crate::stalled;
+use pitstop_domain::failure::Failure;
+use pitstop_domain::ids::OpId;
+use pitstop_domain::log::{Level, LogLine, Origin};
+use pitstop_domain::plan::{Kind, StepKind};
+use pitstop_domain::run::text::step_name;
+use pitstop_domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView};
+use pitstop_domain::undo::{descriptions, unfinished_run_leftovers};
+
+/// Returns `true` if `run` is still active and `remedy_run` works on one of its nodes.
+fn is_unblocked_by(run: &RunView, remedy_run: &RunView) -> bool {
+    run.kind != Kind::Resolve
+        && !run.state.is_terminal()
+        && run.nodes.iter().any(|node| remedy_run.nodes.contains(node))
+}
+
+/// Applies a run event to the model.
+///
+/// A new run is opened, because the user has just started it, unless it is a remedy for the open run. Step-by-step runs
+/// and remedies also take the focus.
+pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
+    if let Some(effects) = background_runs::handle_event(model, event) {
+        return effects;
+    }
+    if let Some(run) = RunView::from_first_event(event) {
+        model.starting.remove(&event.op);
+        // A resumed run is reported only by its new process.
+        model.known.unfinished.retain(|unfinished| unfinished.run != run.id);
+        model.unfinished_at = 0;
+        model.runs.retain(|existing| existing.id != run.id);
+        let is_remedy_for_open_run =
+            run.kind == Kind::Resolve && model.open_run().is_some_and(|open| is_unblocked_by(open, &run));
+        if !is_remedy_for_open_run {
+            (model.open, model.closed) = (Some(event.op), None);
+            model.lists.run.selected = None;
+        }
+        if (run.kind.rules().confirms_each_step || run.kind == Kind::Resolve) && model.dialogs.is_empty() {
+            model.focus = Pane::Run;
+        }
+        model.runs.push(run);
+    } else if let Some(run) = model.runs.iter_mut().find(|run| run.op == event.op) {
+        run.apply(event);
+        track_evicted_pods(model, event);
+        show_waiting_step(model, event);
+        flash_step_result(model, event);
+        reopen_blocked_run(model, event);
+    }
+    run_log::log_event(model, event);
+    notices::handle_event(model, event)
+}
+
+fn track_evicted_pods(model: &mut Model, event: &RunEvent) {
+    let Some(run) = model.run(event.op) else { return };
+    match &event.change {
+        RunChange::StepStarted { step, .. } if !model.moved.contains_key(&event.op) => {
+            let Some(view) = run.steps.get(*step).filter(|view| view.step.kind == StepKind::Drain) else {
+                return;
+            };
+            let nodes = view.step.node.as_ref().map_or(run.nodes.as_slice(), std::slice::from_ref);
+            let moved = EvictedPods::capture(model, run, nodes);
+            model.moved.insert(event.op, moved);
+        }
+        RunChange::Finished { .. } => refresh_evicted_pods(model),
+        _ => {}
+    }
+}
+
+fn refresh_evicted_pods(model: &mut Model) {
+    let Model { runs, moved, known, .. } = model;
+    for run in runs.iter().filter(|run| run.state.is_terminal()) {
+        if let Some(moved) = moved.get_mut(&run.op) {
+            moved.refresh(&known.cluster);
+        }
+    }
+}
+
+/// Updates the state of evicted pods and blocked runs, and notifies about runs that need the user.
+pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
+    refresh_evicted_pods(model);
+    model.held = stalled::find_stalled_runs(model);
+    model.blocking_pdbs = blocks::blocking_pdbs(model);
+    notices::notify_blocked(model)
+}
+
+fn show_waiting_step(model: &mut Model, event: &RunEvent) {
+    let has_stopped = matches!(
+        event.change,
+        RunChange::State { state: RunState::Waiting | RunState::Failed | RunState::Paused, .. }
+            | RunChange::Finished { .. }
+    );
+    let needs_input =
+        matches!(event.change, RunChange::State { state: RunState::Waiting | RunState::Failed, .. });
+    if needs_input && model.run(event.op).is_some_and(|run| run.kind == Kind::Resolve) {
+        model.open = Some(event.op);
+    }
+    if has_stopped && model.open == Some(event.op) {
+        model.lists.run.selected = None;
+    }
+}
+
+/// Flashes the result of a step, because its row may be too narrow to show it.
+fn flash_step_result(model: &mut Model, event: &RunEvent) {
+    let RunChange::StepEnded { step, outcome, .. } = &event.change else { return };
+    let (level, message) = match outcome {
+        Outcome::Done(message) => (Level::Info, message),
+        Outcome::Warned(message) => (Level::Warn, message),
+        _ => return,
+    };
+    let view =
+        model.run(event.op).filter(|run| model.open == Some(run.op)).and_then(|run| run.steps.get(*step));
+    if let Some(text) = view.map(|view| format!("{}: {message}", step_name(&view.step))) {
+        flash(model, level, text);
+    }
+}
+
+/// Once a remedy finishes, reopens the run it was for, even if that run has also ended.
+fn reopen_blocked_run(model: &mut Model, event: &RunEvent) {
+    let is_over = matches!(event.change, RunChange::Finished { .. });
+    let remedy_run = model.run(event.op).filter(|run| run.kind == Kind::Resolve);
+    let Some(remedy_run) = remedy_run.filter(|_| is_over && model.open == Some(event.op)) else { return };
+    let is_target = |run: &&RunView| {
+        run.kind != Kind::Resolve && run.nodes.iter().any(|node| remedy_run.nodes.contains(node))
+    };
+    let live = model.live_runs().map(|run| run.op).last();
+    if let Some(op) = model.runs.iter().rfind(is_target).map(|run| run.op).or(live) {
+        model.open = Some(op);
+        model.lists.run.selected = None;
+    }
+}
+
+/// Handles a run that failed to start or ended without a final event.
+pub(super) fn handle_lost(model: &mut Model, op: OpId, failure: &Failure) -> Vec<Effect> {
+    let was_starting = model.starting.remove(&op).is_some();
+    let Model { runs, background_runs, .. } = model;
+    let context = background_runs
+        .iter()
+        .find(|background_runs| background_runs.run.op == op)
+        .map(|background_runs| &background_runs.context);
+    let _target =
+        context.map(|context| pitstop_domain::command::CommandTarget::current().for_context(context).enter());
+    let mut all =
+        runs.iter_mut().chain(background_runs.iter_mut().map(|background_runs| &mut background_runs.run));
+    if let Some(run) = all.find(|run| run.op == op && !run.state.is_terminal()) {
+        run.state = RunState::Interrupted;
+        run.ended = Some(model.now);
+        run.left = descriptions(unfinished_run_leftovers(run, RunState::Interrupted));
+    } else if !was_starting {
+        return Vec::new();
+    }
+    let message = if was_starting { "did not start" } else { "stopped unexpectedly" };
+    let text = format!("{op} {message}: {}", failure.to_line());
+    flash(model, Level::Error, text.clone());
+    let at = model.now;
+    model.log.push(LogLine {
+        at,
+        level: Level::Error,
+        origin: Origin::Operation,
+        op: Some(op),
+        node: None,
+        text,
+    });
+    Vec::new()
+}
+
+/// Executes a command on the open run, which the caller has checked to be applicable.
+///
+/// Pausing, handing over and starting a read-only step need no confirmation.
+pub(super) fn handle_command(model: &mut Model, command: Command) -> Vec<Effect> {
+    // The command acts on the current step, so show that one.
+    model.lists.run.selected = None;
+    let Some(run) = model.open_run() else { return Vec::new() };
+    let step = run.current();
+    let changes = step.and_then(|step| run.steps.get(step)).is_some_and(|view| view.step.kind.is_mutating());
+    match command {
+        Command::Pause => send(run.op, RunCommand::Pause),
+        Command::HandOver => send(run.op, RunCommand::HandOver),
+        Command::Confirm if !changes => match step {
+            Some(step) => send(run.op, RunCommand::Confirm(step)),
+            None => Vec::new(),
+        },
+        Command::Retry if !changes => send(run.op, RunCommand::Retry),
+        _ => {
+            let question = step::build(model, run, command);
+            model.dialogs.push(Dialog::Step(Box::new(question)));
+            Vec::new()
+        }
+    }
+}
+
+/// Sends the command that the user confirmed, provided that the run is still at the step the dialog was about.
+pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
+    let Some(Dialog::Step(question)) = model.dialogs.pop() else { return Vec::new() };
+    let StepDialog { op, step, command, .. } = *question;
+    let is_open = model.open == Some(op);
+    let has_advanced = model.run(op).is_none_or(|run| run.current() != step && command != Command::Abort);
+    let refusal =
+        if is_open { rejection_reason(model, command) } else { Some("another run is open".to_owned()) };
+    if let Some(reason) = refusal.or_else(|| has_advanced.then(|| "the run is further on".to_owned())) {
+        flash(model, Level::Warn, format!("not done: {reason}"));
+        return Vec::new();
+    }
+    match (command, step) {
+        (Command::Confirm, Some(step)) => send(op, RunCommand::Confirm(step)),
+        (Command::Automatic, _) => send(op, RunCommand::Automatic),
+        (Command::Retry, _) => send(op, RunCommand::Retry),
+        (Command::Skip, _) => send(op, RunCommand::Skip),
+        (Command::Last, Some(step)) => send(op, RunCommand::Postpone(step)),
+        (Command::Abort, _) => send(op, RunCommand::Abort),
+        _ => Vec::new(),
+    }
+}
+
+fn send(op: OpId, command: RunCommand) -> Vec<Effect> {
+    vec![Effect::Command { op, command }]
+}

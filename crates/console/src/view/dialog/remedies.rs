@@ -1,0 +1,166 @@
+//! Draws the remedy page, which explains why a PDB blocks and lists the remedies, safest first.
+
+use super::sheet::{Sheet, content_width};
+use crate::dialog::RemedyMenu;
+use crate::dialog::resolve::shortcut_key;
+use crate::layout::rows;
+use crate::model::Model;
+use crate::mouse::MouseTarget;
+use crate::panes::block_reason;
+use crate::view::style::FrameStyle;
+use crate::view::text::{truncate, width, wrap};
+use crate::view::theme::Tone;
+use pitstop_domain::remedy::{Analysis, BlockClass, Offer, Waiting};
+use pitstop_domain::time::format_age;
+use ratatui::buffer::Buffer;
+use ratatui::layout::Rect;
+use ratatui::text::{Line, Span};
+
+const MAX_EVIDENCE_LINES: usize = 5;
+
+/// Draws the remedy page, or a placeholder until the diagnosis arrives.
+pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, page: &RemedyMenu) {
+    let max_width = content_width(area, 110);
+    let mut body = Vec::new();
+    let (mut selected_line, mut count) = (0, 0);
+    match model.analyses.get(&page.budget) {
+        None => {
+            let known = model.known.cluster.budgets().get(&page.budget);
+            let note = known.and_then(|row| block_reason(model, row)).unwrap_or_default();
+            body.extend(wrapped_lines(style, Tone::Text, &note, max_width));
+            body.push(style.line(Tone::Busy, "checking its pods, their owners and the nodes"));
+        }
+        Some(Err(report)) => body.extend(wrapped_lines(style, Tone::Bad, &report.to_line(), max_width)),
+        Some(Ok(analysis)) => {
+            body.extend(diagnosis_lines(style, analysis, max_width));
+            selected_line = body.len() + page.at;
+            count = analysis.offers.len();
+            for (index, offer) in analysis.offers.iter().enumerate() {
+                body.push(remedy_line(style, offer, index == page.at, max_width));
+            }
+            body.extend(remedy_details(style, analysis.offers.get(page.at), max_width));
+            for note in &analysis.notes {
+                body.extend(wrapped_lines(style, Tone::Muted, &format!("note: {note}"), max_width));
+            }
+            body.push(
+                style.line(Tone::Muted, format!("checked {} ago", format_age(model.now.since(analysis.at)))),
+            );
+        }
+    }
+    let keys = if max_width >= 70 {
+        "1-9 or Enter choose   Tab next block   a solve all   Esc close"
+    } else {
+        "1-9 choose   a solve all   Esc close"
+    };
+    let bottom = vec![style.line(Tone::Muted, keys)];
+    // Keep the selected remedy visible.
+    let height = usize::from(area.height).saturating_sub(6).max(1);
+    let scroll = page.scroll.max((selected_line + 2).saturating_sub(height));
+    let title = format!("{} blocks: ways out", page.budget);
+    let sheet =
+        Sheet { title, tone: Tone::Accent, body, is_prompt: false, scroll: Some(scroll), bottom, max_width };
+    let layout = sheet.draw(style, buf, area);
+    for (row, line) in rows(layout.body).zip(layout.first_line..) {
+        if let Some(at) = (line + page.at).checked_sub(selected_line).filter(|at| *at < count) {
+            style.add_click_target(row, MouseTarget::Remedy(at));
+        }
+    }
+}
+
+fn wrapped_lines<'a>(style: &FrameStyle, tone: Tone, text: &str, max_width: usize) -> Vec<Line<'a>> {
+    wrap(text, max_width).into_iter().map(|part| style.line(tone, part)).collect()
+}
+
+fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize) -> Vec<Line<'a>> {
+    let mut lines = Vec::new();
+    if analysis.findings.is_empty() {
+        lines.extend(wrapped_lines(style, Tone::Good, &analysis.summary, max_width));
+    }
+    let mut evidence_left = MAX_EVIDENCE_LINES;
+    for (index, finding) in analysis.findings.iter().enumerate() {
+        let tone = if finding.waiting == Waiting::Never { Tone::Bad } else { Tone::Warn };
+        let cause = match finding.class {
+            BlockClass::StructuralZero => format!(
+                "The budget needs {}",
+                if analysis.healthy == 1 {
+                    "its only pod".to_owned()
+                } else {
+                    format!("all {} pods", analysis.healthy)
+                }
+            ),
+            class => class.description().to_owned(),
+        };
+        let waiting = match finding.waiting {
+            Waiting::Helps => "Waiting helps",
+            Waiting::MayHelp => "Waiting may not help",
+            Waiting::Never => "Waiting does not help",
+        };
+        let head = if index == 0 { format!("{cause}. {waiting}") } else { cause };
+        lines.push(style.line(tone, truncate(&head, max_width, style.glyphs.ellipsis).into_owned()));
+        for text in finding.evidence.iter().take(evidence_left.min(2)) {
+            let text = format!("   {text}");
+            lines
+                .push(style.line(Tone::Text, truncate(&text, max_width, style.glyphs.ellipsis).into_owned()));
+            evidence_left = evidence_left.saturating_sub(1);
+        }
+    }
+    if let Some(first) = analysis.targets.first() {
+        let more = match analysis.targets.len() {
+            1 => String::new(),
+            total => format!(" and {} more", total - 1),
+        };
+        let text = format!("to move: {} on {}{more}", first.pod, first.node);
+        lines.push(style.line(Tone::Muted, truncate(&text, max_width, style.glyphs.ellipsis).into_owned()));
+    }
+    lines
+}
+
+/// Renders one remedy with its key and effect. A remedy that cannot run is dimmed and shows why.
+fn remedy_line<'a>(style: &FrameStyle, offer: &Offer, is_selected: bool, max_width: usize) -> Line<'a> {
+    let key = shortcut_key(offer.remedy).unwrap_or(' ');
+    let cursor = if is_selected { style.glyphs.selected } else { " " };
+    let size = offer.surge.map(|delta| format!(" +{delta}")).unwrap_or_default();
+    let name = format!("{}{size}", offer.remedy);
+    let (tone, text) = match (offer.remedy.is_automated(), offer.first_unmet()) {
+        (false, _) => (Tone::Muted, format!("by hand: {}", offer.title)),
+        (true, Some(missing)) => (Tone::Muted, format!("not now: {}", missing.unmet_reason())),
+        (true, None) if offer.downtime => (Tone::Bad, offer.effect.clone()),
+        (true, None) => (Tone::Text, offer.effect.clone()),
+    };
+    let head = format!("{cursor} {key} {name:<17}");
+    let rest = max_width.saturating_sub(width(&head) + 1);
+    let head_tone = if is_selected { Tone::Strong } else { tone };
+    Line::from(vec![
+        style.span(head_tone, head),
+        Span::raw(" "),
+        style.span(tone, truncate(&text, rest, style.glyphs.ellipsis).into_owned()),
+    ])
+}
+
+fn remedy_details<'a>(style: &FrameStyle, offer: Option<&Offer>, max_width: usize) -> Vec<Line<'a>> {
+    let Some(offer) = offer else { return Vec::new() };
+    let mut lines = vec![Line::default()];
+    lines.extend(wrapped_lines(
+        style,
+        if offer.downtime { Tone::Bad } else { Tone::Text },
+        &offer.effect,
+        max_width,
+    ));
+    if let Some(missing) = offer.first_unmet() {
+        lines.extend(wrapped_lines(
+            style,
+            Tone::Warn,
+            &format!("Unavailable: {}", missing.unmet_reason()),
+            max_width,
+        ));
+    }
+    if offer.restores != "nothing" {
+        lines.extend(wrapped_lines(style, Tone::Muted, &format!("Afterwards {}", offer.restores), max_width));
+    }
+    let unknown = offer.conditions.iter().filter(|one| one.met == pitstop_domain::remedy::Met::Unknown);
+    for condition in unknown {
+        let text = format!("Unsure whether {} ({})", condition.what, condition.why);
+        lines.extend(wrapped_lines(style, Tone::Warn, &text, max_width));
+    }
+    lines
+}

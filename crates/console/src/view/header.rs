@@ -1,0 +1,212 @@
+//! Draws the header: the context, the health of the data sources, the etcd quorum, the lock and the active runs.
+
+use super::banner;
+use super::labels;
+use super::source;
+use super::style::FrameStyle;
+use super::text::{line_width, saturating_u16, truncate_middle, width};
+use super::theme::Tone;
+use crate::model::Model;
+use crate::phase::{describe_quorum, quorum_tone};
+use pitstop_domain::feed::Source;
+use pitstop_domain::notice::headline;
+use pitstop_domain::rolling_update::RollPace;
+use pitstop_domain::run::{RunState, RunView};
+use pitstop_domain::text::pluralize;
+use pitstop_domain::time::format_timer;
+use ratatui::buffer::Buffer;
+use ratatui::layout::Rect;
+use ratatui::text::{Line, Span};
+
+/// The number of blank columns between items.
+const GAP: usize = 3;
+const MAX_CONTEXT_WIDTH: usize = 24;
+
+/// Draws the first header row. The source indicators keep a fixed position on the right.
+pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
+    let indicators = source_indicators(style, model);
+    let max_width = usize::from(area.width).saturating_sub(line_width(&indicators) + GAP);
+    style.draw_line(buf, area, identity_line(style, model, max_width));
+    style.draw_line_right(buf, area, indicators);
+}
+
+/// Draws the second header row, with the state that no pane shows and the active runs. It may be empty.
+pub fn draw_status(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, has_etcd: bool) {
+    let right = fit_runs(style, run_items(style, model), area, 2);
+    let max_width = usize::from(area.width).saturating_sub(line_width(&right) + GAP);
+    let mut line = join_items(status_items(style, model, has_etcd), max_width.saturating_sub(1));
+    line.spans.insert(0, Span::raw(" "));
+    style.draw_line(buf, Rect { width: saturating_u16(max_width), ..area }, line);
+    style.draw_line_right(buf, area, right);
+}
+
+/// Renders the context name, the read-only and demo badges, and the server version.
+fn identity_line<'a>(style: &FrameStyle, model: &'a Model, max_width: usize) -> Line<'a> {
+    let context = model.setup.policy.context.as_str();
+    let read_only = model.setup.policy.read_only.then(|| style.line(Tone::Warn, "[read-only]"));
+    let mut badges: Vec<Line<'a>> = read_only.into_iter().collect();
+    let version = model.known.version.as_deref().map(|version| style.line(Tone::Muted, version));
+    if let Some(demo) = &model.setup.demo {
+        let used: usize = badges.iter().chain(&version).map(|line| line_width(line) + GAP).sum();
+        let fits = used + width(context) + width(demo) + 2 * GAP < max_width;
+        badges.push(style.line(Tone::Warn, if fits { format!("[{demo}]") } else { "[demo]".to_owned() }));
+    }
+    badges.extend(version);
+    let total_width = |facts: &[Line<'_>]| -> usize { facts.iter().map(|line| line_width(line) + GAP).sum() };
+    while width(context).min(MAX_CONTEXT_WIDTH) + 1 + total_width(&badges) > max_width
+        && badges.pop().is_some()
+    {}
+    let context = match context {
+        "" => style.line(Tone::Unknown, " no context"),
+        context => {
+            let tone = if model.setup.policy.is_protected() { Tone::Warn } else { Tone::Strong };
+            let available = max_width.saturating_sub(total_width(&badges) + 1);
+            style.line(tone, format!(" {}", truncate_middle(context, available, style.glyphs.ellipsis)))
+        }
+    };
+    join_items([context].into_iter().chain(badges).collect(), max_width)
+}
+
+/// Returns the items of the status row, most urgent first. Later items are dropped if they do not fit.
+fn status_items<'a>(style: &FrameStyle, model: &Model, has_etcd: bool) -> Vec<Line<'a>> {
+    let mut facts: Vec<Line<'a>> = ssh_prompt_item(style, model).into_iter().collect();
+    facts.extend((!has_etcd).then(|| quorum_item(style, model)));
+    facts.extend(rolling_update_item(style, model));
+    // Omit unfinished runs while the banner shows them.
+    let unfinished =
+        Some(model.known.unfinished.len()).filter(|unfinished| *unfinished > 0 && !model.is_calling);
+    facts.extend(unfinished.map(|unfinished| {
+        let key = if model.open_run().is_some() { ":orphans" } else { "5" };
+        style.line(Tone::Warn, format!("{}: {key} open", pluralize(unfinished, "interrupted run")))
+    }));
+    facts.extend(lock_item(style, model));
+    facts.extend(model.background_runs.iter().map(|background| {
+        let tone = if background.needs_input() { Tone::Warn } else { Tone::Busy };
+        style.line(tone, format!("{}: {}", background.context, headline(&background.run)))
+    }));
+    facts
+}
+
+fn join_items(facts: Vec<Line<'_>>, max_width: usize) -> Line<'_> {
+    let mut spans = Vec::new();
+    let mut used = 0;
+    for fact in facts {
+        let item_width = line_width(&fact) + if used > 0 { GAP } else { 0 };
+        if used + item_width > max_width {
+            continue;
+        }
+        if used > 0 {
+            spans.push(Span::raw(" ".repeat(GAP)));
+        }
+        used += item_width;
+        spans.extend(fact.spans);
+    }
+    Line::from(spans)
+}
+
+fn source_indicators<'a>(style: &FrameStyle, model: &Model) -> Line<'a> {
+    let mut spans = Vec::new();
+    for source in [Source::Api, Source::Etcd, Source::Ssh] {
+        if !spans.is_empty() {
+            spans.push(Span::raw("  "));
+        }
+        spans.extend(source::badge(style, model, source));
+    }
+    Line::from(spans)
+}
+
+fn quorum_item<'a>(style: &FrameStyle, model: &Model) -> Line<'a> {
+    let Some(text) = describe_quorum(model) else {
+        return style.line(Tone::Unknown, format!("etcd {} unknown", style.glyphs.unknown));
+    };
+    match quorum_tone(model) {
+        Tone::Unknown => {
+            let age =
+                source::stale_label(model, Source::Etcd).map(|age| format!(" {age}")).unwrap_or_default();
+            style.line(Tone::Unknown, format!("{} {text}{age}", style.glyphs.unknown))
+        }
+        tone => style.line(tone, text),
+    }
+}
+
+fn lock_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
+    let lease = model.known.cluster.lock.as_ref()?;
+    if lease.run.as_ref().is_some_and(|id| model.live_runs().any(|run| run.id == *id)) {
+        return None;
+    }
+    let holder = &lease.holder;
+    let text = match (&lease.failure_note, lease.is_stale(model.now)) {
+        (Some(_), _) => format!("Lock left behind by {holder}"),
+        (None, true) => format!("Lock of {holder} has expired"),
+        (None, false) => {
+            // A run ID starts with the kind of run.
+            let run = lease.run.as_ref().and_then(|run| run.as_str().split('-').next().map(str::to_owned));
+            let node = lease.node.as_ref().map(|node| format!(" of {node}")).unwrap_or_default();
+            format!("Locked by {holder}: {}{node}", run.unwrap_or_else(|| "maintenance".to_owned()))
+        }
+    };
+    Some(style.line(Tone::Warn, text))
+}
+
+fn ssh_prompt_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
+    let count = model.known.questions.len();
+    (count > 0).then(|| style.line(Tone::Warn, format!("{} SSH asks: a", style.glyphs.warn)))
+}
+
+/// Renders the progress of a rolling update, such as `rolling 4/12, ends about 14:32`.
+fn rolling_update_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
+    let roll = &model.watch.rolling_update;
+    let text = roll.headline(model.now).filter(|_| !banner::shows_rolling_update(style, model))?;
+    if matches!(roll.pace(model.now), RollPace::Stuck(_)) && !roll.is_tentative() {
+        let (done, total) = roll.progress();
+        return Some(style.line(Tone::Warn, format!("roll stuck {done}/{total}")));
+    }
+    Some(style.line(Tone::Busy, text))
+}
+
+/// Renders the active runs, starting with those that need the user.
+fn run_items<'a>(style: &FrameStyle, model: &Model) -> Vec<Line<'a>> {
+    let mut active: Vec<&RunView> = model.live_runs().collect();
+    let needs_input = |run: &RunView| matches!(run.state, RunState::Waiting | RunState::Failed);
+    active.sort_by_key(|run| !(needs_input(run) || model.held.contains_key(&run.op)));
+    let mut lines: Vec<Line<'a>> = active.into_iter().map(|run| run_item(style, model, run)).collect();
+    lines.extend(model.starting.values().map(|request| {
+        let node = request.nodes.first().map(|node| format!(" {node}")).unwrap_or_default();
+        style.line(Tone::Busy, format!("{}{node} starting", request.kind))
+    }));
+    lines
+}
+
+/// Renders a run, such as `▶ reboot cp-1 7/16 01:42`.
+fn run_item<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Line<'a> {
+    let badge = labels::run_badge(style, model, run);
+    let elapsed = format_timer(run.ended.unwrap_or(model.now).since(run.started));
+    let progress = labels::step_counter(run);
+    Line::from(vec![
+        style.span(badge.tone, format!("{} ", badge.glyph)),
+        style.span(Tone::Strong, labels::run_title(run)),
+        style.span(Tone::Text, format!(" {progress} {elapsed}")),
+    ])
+}
+
+/// Joins as many runs as fit in `1/divisor` of the row and appends a count of the rest.
+fn fit_runs<'a>(style: &FrameStyle, runs: Vec<Line<'a>>, row: Rect, divisor: u16) -> Line<'a> {
+    let max_width = usize::from(row.width / divisor);
+    let total = runs.len();
+    let mut spans = Vec::new();
+    let mut used = 0;
+    for (index, run) in runs.into_iter().enumerate() {
+        let item_width = line_width(&run) + 2;
+        if used + item_width + 3 > max_width && index > 0 {
+            spans.push(style.span(Tone::Muted, format!("  +{}", total - index)));
+            break;
+        }
+        if index > 0 {
+            spans.push(Span::raw("  "));
+        }
+        used += item_width;
+        spans.extend(run.spans);
+    }
+    spans.push(Span::raw(" "));
+    Line::from(spans)
+}

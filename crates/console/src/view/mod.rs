@@ -1,0 +1,171 @@
+//! Renders the model, with one module per region of the screen.
+//!
+//! Rendering keeps no state between frames and only processes the visible rows.
+
+mod banner;
+mod dialog;
+mod footer;
+mod header;
+mod labels;
+mod listing;
+mod log;
+mod pane;
+mod probes;
+mod roll;
+mod rolling_update;
+mod run;
+mod source;
+mod steps;
+mod style;
+mod table;
+mod text;
+pub mod theme;
+
+pub use self::labels::run_title as title_of;
+
+use self::style::FrameStyle;
+use self::theme::{Palette, Tone};
+use crate::glyph;
+use crate::layout::{self, LayoutInput, MIN_SIZE, Regions};
+use crate::model::{Model, Pane, Theme};
+use crate::mouse::MouseTarget;
+use ratatui::Frame;
+use ratatui::buffer::Buffer;
+use ratatui::layout::Rect;
+use ratatui::text::{Line, Span};
+use std::cell::RefCell;
+
+/// Draws the console into `frame`.
+pub fn view(model: &Model, frame: &mut Frame<'_>) {
+    let area = frame.area();
+    draw(model, frame.buffer_mut(), area);
+}
+
+/// Draws the console into `area` of `buf`.
+pub fn draw(model: &Model, buf: &mut Buffer, area: Rect) {
+    draw_with_style(&frame_style(model), model, buf, area);
+}
+
+/// The clickable areas of the screen, in drawing order.
+#[derive(Debug, Default)]
+pub struct ClickTargets(Vec<(Rect, MouseTarget)>);
+
+impl ClickTargets {
+    /// Collects the click targets by drawing `model` off screen.
+    pub fn collect(model: &Model) -> Self {
+        let area = Rect::new(0, 0, model.size.0, model.size.1);
+        let style = FrameStyle { click_targets: Some(RefCell::default()), ..frame_style(model) };
+        draw_with_style(&style, model, &mut Buffer::empty(area), area);
+        Self(style.click_targets.map(RefCell::into_inner).unwrap_or_default())
+    }
+
+    /// Returns the topmost target at the given cell.
+    pub fn hit_test(&self, column: u16, line: u16) -> Option<MouseTarget> {
+        let contains_cell = |(rect, _): &&(Rect, MouseTarget)| rect.contains((column, line).into());
+        self.0.iter().rev().find(contains_cell).map(|(_, target)| *target)
+    }
+}
+
+fn draw_with_style(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
+    let area = area.intersection(buf.area);
+    let regions =
+        layout::compute_regions(area, &LayoutInput::from_model(model, banner::height(style, model)));
+    if layout::is_large_enough((area.width, area.height)) {
+        draw_regions(style, model, buf, &regions);
+        if !model.dialogs.is_empty() {
+            for (_, rect) in &regions.panes {
+                pane::dim(style, buf, *rect);
+            }
+            style.clear_click_targets();
+            dialog::draw(style, model, buf, area);
+        }
+        footer::draw_flash(style, model, buf, regions.message);
+    } else {
+        draw_too_small(style, buf, area);
+    }
+    if model.setup.appearance.ascii {
+        replace_non_ascii(buf, area);
+    }
+}
+
+fn frame_style(model: &Model) -> FrameStyle {
+    let theme = match model.setup.appearance.theme {
+        Theme::Dark => Palette::dark(),
+        Theme::Light => Palette::light(),
+        Theme::Mono => Palette::mono(),
+    };
+    FrameStyle { theme, glyphs: model.glyphs(), click_targets: None }
+}
+
+fn draw_regions(style: &FrameStyle, model: &Model, buf: &mut Buffer, regions: &Regions) {
+    header::draw(style, model, buf, regions.header);
+    let has_etcd = regions.panes.iter().any(|(pane, _)| *pane == Pane::Etcd);
+    header::draw_status(style, model, buf, regions.status, has_etcd);
+    banner::draw(style, model, buf, regions.banners);
+    if let Some(area) = regions.tabs {
+        draw_tabs(style, model, buf, area);
+    }
+    for (pane, area) in &regions.panes {
+        match pane {
+            Pane::Nodes | Pane::Etcd | Pane::Budgets => listing::draw(style, model, buf, *area, *pane),
+            Pane::Log => log::draw(style, model, buf, *area),
+            Pane::Run => run::draw(style, model, buf, *area),
+            Pane::RollingUpdate => rolling_update::draw(style, model, buf, *area),
+        }
+    }
+    footer::draw(style, model, buf, regions.footer);
+}
+
+/// Draws a tab bar, for layouts in which only one pane fits.
+fn draw_tabs(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
+    let mut spans = vec![Span::raw(" ")];
+    for pane in Pane::ALL {
+        let is_focused = model.focus == pane;
+        let is_available = match pane {
+            Pane::Run => model.open.is_some(),
+            Pane::RollingUpdate => is_focused || model.watch.rolling_update.is_roll(),
+            _ => true,
+        };
+        if !is_available {
+            continue;
+        }
+        let label = format!("{} {}", pane::number(pane), pane.label());
+        let offset: usize = spans.iter().map(|span| text::width(&span.content)).sum();
+        let rect = Rect {
+            x: area.x + text::saturating_u16(offset),
+            width: text::saturating_u16(label.len() + 2),
+            ..area
+        };
+        style.add_click_target(rect, MouseTarget::Pane(pane));
+        spans.push(if is_focused {
+            style.span(Tone::Accent, format!("[{label}]"))
+        } else {
+            style.span(Tone::Muted, format!(" {label} "))
+        });
+        spans.push(Span::raw(" "));
+    }
+    style.draw_line(buf, area, Line::from(spans));
+}
+
+fn draw_too_small(style: &FrameStyle, buf: &mut Buffer, area: Rect) {
+    let message = format!(
+        "pitstop needs {}x{} columns and lines, this terminal has {}x{}. Keys do nothing until it is larger.",
+        MIN_SIZE.0, MIN_SIZE.1, area.width, area.height
+    );
+    let lines = text::wrap(&message, usize::from(area.width));
+    style.draw_lines(buf, area, lines.into_iter().map(|line| style.line(Tone::Text, line)));
+}
+
+/// Replaces non-ASCII symbols, which can come from cluster data, with ASCII equivalents.
+fn replace_non_ascii(buf: &mut Buffer, area: Rect) {
+    for y in area.top()..area.bottom() {
+        for x in area.left()..area.right() {
+            if let Some(cell) = buf.cell_mut((x, y))
+                && !cell.symbol().is_ascii()
+            {
+                let replacement = glyph::to_ascii(cell.symbol());
+                cell.set_symbol(replacement);
+            }
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Draws the rolling update pane: a summary of progress, stalls and the estimated end, above the node table and the
+//! timeline.
+
+use super::pane::{self, Title};
+use super::source;
+use super::style::FrameStyle;
+use super::text::saturating_u16;
+use super::theme::Tone;
+use super::{labels, listing};
+use crate::layout::{first_row, inset, rows, split_bottom, split_left, split_top};
+use crate::model::{Model, Pane};
+use crate::mouse::MouseTarget;
+use crate::panes::{self, TRACKS, visible_tracks};
+use crate::phase::{SourceState, source_state};
+use pitstop_domain::feed::{Source, TableKind};
+use pitstop_domain::rolling_update::{
+    NodePhase, NodeTracker, RollEnd, RollPace, RollStage, TimelineEntry, TimelineEvent,
+};
+use pitstop_domain::time::{Stamp, format_age};
+use ratatui::buffer::Buffer;
+use ratatui::layout::Rect;
+use ratatui::text::Line;
+
+const SIDE_BY_SIDE_WIDTH: u16 = 140;
+/// The width of the labels in the summary.
+const LABEL_WIDTH: usize = 7;
+const GAUGE_WIDTH: usize = 20;
+const MAX_UPCOMING_NODES: usize = 4;
+
+/// Draws the rolling update pane.
+pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
+    let body = pane::draw_title(style, model, buf, area, title(style, model));
+    let rolling_update = &model.watch.rolling_update;
+    if !model.known.cluster.was_listed(TableKind::Nodes) {
+        let (tone, reason) = source::unavailable_message(model, Source::Api)
+            .unwrap_or_else(|| (Tone::Unknown, "nodes are not loaded yet".to_owned()));
+        pane::draw_empty(style, buf, body, tone, &reason);
+        return;
+    }
+    if rolling_update.stage == RollStage::Idle {
+        let (first, below) = split_top(body, 2);
+        pane::draw_empty(style, buf, first, Tone::Text, &rolling_update.describe_idle());
+        let text = "A rolling update shows here as soon as anybody starts one.";
+        pane::draw_empty(style, buf, below, Tone::Muted, text);
+        return;
+    }
+    let facts = summary(style, model, body.height >= 14);
+    let (top, below) = split_top(body, saturating_u16(facts.len()));
+    style.draw_lines(buf, inset(top, 1), facts);
+    let (nodes, timeline_area) = match below.height {
+        _ if area.width >= SIDE_BY_SIDE_WIDTH => split_left(below, area.width * 3 / 5),
+        0..10 => (below, Rect { height: 0, ..below }),
+        height => split_bottom(below, (height / 3).min(12)),
+    };
+    draw_nodes(style, model, buf, nodes);
+    draw_timeline(
+        style,
+        model,
+        buf,
+        if area.width >= SIDE_BY_SIDE_WIDTH { inset(timeline_area, 1) } else { timeline_area },
+    );
+    if source::stale_label(model, Source::Api).is_some() {
+        pane::dim(style, buf, body);
+    }
+}
+
+fn title<'a>(style: &FrameStyle, model: &Model) -> Title<'a> {
+    let rolling_update = &model.watch.rolling_update;
+    let mut after = Vec::new();
+    if let Some(stale_label) = source::stale_label(model, Source::Api) {
+        after.push(style.span(Tone::Unknown, format!("{} {stale_label}", style.glyphs.unknown)));
+    }
+    let (done, total) = rolling_update.progress();
+    match rolling_update.stage {
+        RollStage::Idle => {}
+        RollStage::Rolling { .. } if !rolling_update.is_roll() => {
+            after.push(style.span(Tone::Text, "single nodes only"));
+        }
+        RollStage::Rolling { .. } => after.push(style.span(Tone::Busy, format!("{done} of {total}"))),
+        RollStage::Ended { how: RollEnd::Complete, .. } => after.push(style.span(Tone::Good, "complete")),
+        RollStage::Ended { how: RollEnd::Failed, .. } => {
+            after.push(style.span(Tone::Bad, "over, with failures"));
+        }
+        RollStage::Ended { how: RollEnd::Stopped, .. } => after.push(style.span(Tone::Warn, "stopped")),
+    }
+    if rolling_update.is_roll() {
+        after.push(style.span(Tone::Text, rolling_update.aim.describe()));
+        after.extend(
+            rolling_update.driver.iter().map(|driver| style.span(Tone::Text, format!("by {driver}"))),
+        );
+    }
+    let mut right = Vec::new();
+    let filter = &model.lists.rolling_update.query.filter;
+    if !filter.is_empty() {
+        right.push(style.span(Tone::Accent, format!("/{filter}")));
+    }
+    if model.watch.error.is_some() {
+        right.push(style.span(Tone::Unknown, "other tools cannot be read"));
+    }
+    Title { pane: Pane::RollingUpdate, after, right }
+}
+
+/// Renders the summary lines, including the pod counts if `with_pods` is set.
+fn summary<'a>(style: &FrameStyle, model: &Model, with_pods: bool) -> Vec<Line<'a>> {
+    let rolling_update = &model.watch.rolling_update;
+    let now = model.now;
+    let label = |name: &str| style.span(Tone::Muted, format!("{name:<LABEL_WIDTH$}"));
+    // A tool that only services single nodes has no overall progress to show.
+    if !rolling_update.is_roll() {
+        let mut lines = vec![Line::from(vec![label("now"), style.span(Tone::Text, current_activity(model))])];
+        if let RollPace::Stuck(stall) = rolling_update.pace(now) {
+            lines.push(Line::from(vec![label("stuck"), style.span(Tone::Bad, stall_summary(model, &stall))]));
+        }
+        return lines;
+    }
+    let (done, total) = rolling_update.progress();
+    let mut first = vec![label("done")];
+    first.extend(style.gauge(done as u64, total as u64, GAUGE_WIDTH));
+    first.push(style.span(Tone::Strong, format!("  {done}/{total}")));
+    first.push(style.span(Tone::Text, format!("  {}", rolling_update.describe_counts())));
+    let mut lines = vec![Line::from(first)];
+    let mut push_line = |name: &str, tone: Tone, text: String| {
+        lines.push(Line::from(vec![label(name), style.span(tone, text)]));
+    };
+    if rolling_update.is_rolling() {
+        push_line("now", Tone::Text, current_activity(model));
+    }
+    match rolling_update.pace(now) {
+        RollPace::Stuck(stall) => push_line("stuck", Tone::Bad, stall_summary(model, &stall)),
+        RollPace::Quiet(words) => push_line("stuck", Tone::Unknown, format!("unknown: {words}")),
+        RollPace::Moving => push_line("stuck", Tone::Muted, "no".to_owned()),
+        RollPace::Blind(since) => {
+            push_line("stuck", Tone::Unknown, format!("unknown: {}", unobserved_reason(model, since)));
+        }
+        RollPace::Idle => {}
+    }
+    if rolling_update.is_rolling() && !rolling_update.is_tentative() {
+        push_line("next", Tone::Text, upcoming_nodes(model));
+    }
+    push_line(
+        "end",
+        if rolling_update.is_rolling() { Tone::Text } else { Tone::Strong },
+        rolling_update.describe_eta(now),
+    );
+    if let (Some(before), Some(pods), true) = (&rolling_update.before, &rolling_update.pods, with_pods) {
+        let worse = pods.pending > before.pending || pods.failed > before.failed;
+        let tone = if worse { Tone::Warn } else { Tone::Text };
+        let example = match pods.troubled.first() {
+            Some(first) if worse => format!("; {first}"),
+            _ => String::new(),
+        };
+        push_line("pods", tone, format!("{}{example}", before.describe_changes(pods)));
+    }
+    lines
+}
+
+fn unobserved_reason(model: &Model, since: Stamp) -> String {
+    let elapsed = format_age(model.now.since(since));
+    if let Some(report) = model.known.cluster.failure(TableKind::Nodes) {
+        return format!("the nodes cannot be read for {elapsed}: {}", report.message);
+    }
+    match source_state(model, Source::Api) {
+        SourceState::Live(_) => "the API answers again; reading the nodes".to_owned(),
+        _ => format!("the API has not answered for {elapsed}"),
+    }
+}
+
+fn stall_summary(model: &Model, stall: &pitstop_domain::rolling_update::Stall) -> String {
+    let more = model.watch.rolling_update.stalls(model.now).len().saturating_sub(1);
+    let more = if more > 0 { format!(" (+{more} more)") } else { String::new() };
+    let hint = if stall.budget.is_some() { "  B resolves" } else { "" };
+    let elapsed = format_age(model.now.since(stall.since));
+    format!("for {elapsed}: {}{more}{hint}", stall.why)
+}
+
+/// Lists the nodes in progress, such as `worker-7 draining 3/5 2m10s`.
+fn current_activity(model: &Model) -> String {
+    let rolling_update = &model.watch.rolling_update;
+    let busy = rolling_update.active_nodes();
+    if busy.is_empty() {
+        return "no node is being updated".to_owned();
+    }
+    let descriptions = busy.iter().map(|track| {
+        let elapsed = format_age(track.time_in_phase(model.now));
+        match track.phase {
+            NodePhase::Draining => {
+                format!("{} draining {}/{} {elapsed}", track.name, track.load.evicted(), track.load.total)
+            }
+            phase => format!("{} {phase} {elapsed}", track.name),
+        }
+    });
+    descriptions.collect::<Vec<_>>().join(", ")
+}
+
+/// Lists the waiting nodes by role and name, because their actual order is unknown.
+fn upcoming_nodes(model: &Model) -> String {
+    let waiting: Vec<&NodeTracker> = model
+        .watch
+        .rolling_update
+        .in_phase(NodePhase::Waiting)
+        .into_iter()
+        .filter(|track| !track.was_ill)
+        .collect();
+    if waiting.is_empty() {
+        return "none".to_owned();
+    }
+    let names: Vec<&str> = waiting.iter().take(MAX_UPCOMING_NODES).map(|track| track.name.as_str()).collect();
+    let remaining = if waiting.len() > MAX_UPCOMING_NODES {
+        format!(" … ({} left)", waiting.len())
+    } else {
+        String::new()
+    };
+    format!("{}{remaining}", names.join(", "))
+}
+
+fn draw_nodes(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
+    let tracks = visible_tracks(model);
+    if tracks.is_empty() {
+        return pane::draw_empty(style, buf, area, Tone::Muted, listing::NO_MATCH);
+    }
+    let columns: Vec<_> = TRACKS.iter().collect();
+    let focused = model.focus == Pane::RollingUpdate && model.dialogs.is_empty();
+    let marks = (
+        panes::selected_index(model, Pane::RollingUpdate),
+        &(|_: &NodeTracker| false) as &dyn Fn(&NodeTracker) -> bool,
+        focused,
+    );
+    let visible = listing::draw_rows(style, model, buf, area, &columns, &tracks, marks, Pane::RollingUpdate);
+    for (rect, index) in rows(area).skip(1).zip(visible) {
+        style.add_click_target(rect, MouseTarget::Row(Pane::RollingUpdate, index));
+    }
+}
+
+/// Draws the most recent timeline entries, newest last.
+fn draw_timeline(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
+    let (head, body) = first_row(area);
+    if body.height == 0 {
+        return;
+    }
+    let timeline = &model.watch.rolling_update.timeline;
+    let began = model.watch.rolling_update.began().map(labels::time_of_day).unwrap_or_default();
+    let dropped = match timeline.dropped() {
+        0 => String::new(),
+        number => format!(", {number} older lines dropped"),
+    };
+    style.draw_line(buf, head, style.line(Tone::Muted, format!(" since {began}{dropped}")));
+    let skip = timeline.iter().len().saturating_sub(usize::from(body.height));
+    for (row, line) in rows(body).zip(timeline.iter().skip(skip)) {
+        style.draw_line(buf, row, timeline_line(style, line));
+    }
+}
+
+fn timeline_line<'a>(style: &FrameStyle, line: &TimelineEntry) -> Line<'a> {
+    let (glyph, tone) = match line.event {
+        TimelineEvent::Blocked
+        | TimelineEvent::Stuck
+        | TimelineEvent::Unwatched
+        | TimelineEvent::Flapped
+        | TimelineEvent::GivenUp => (style.glyphs.warn, Tone::Warn),
+        TimelineEvent::Failed => (style.glyphs.bad, Tone::Bad),
+        TimelineEvent::Done | TimelineEvent::Ended => (style.glyphs.good, Tone::Good),
+        _ => (" ", Tone::Muted),
+    };
+    Line::from(vec![
+        style.span(Tone::Muted, format!(" {} ", labels::time_of_day(line.at))),
+        style.span(tone, format!("{glyph} ")),
+        style.span(Tone::Text, line.text.clone()),
+    ])
+}

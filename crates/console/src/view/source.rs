@@ -1,0 +1,54 @@
+//! Renders the health of each data source for the header and for the panes that depend on it.
+
+use super::style::FrameStyle;
+use super::theme::Tone;
+use crate::model::Model;
+use crate::phase::{SourceState, source_state};
+use pitstop_domain::feed::{Liveness, Source};
+use pitstop_domain::time::format_duration;
+use ratatui::text::Span;
+
+fn name(source: Source) -> &'static str {
+    match source {
+        Source::Api => "api",
+        Source::Etcd => "etcd",
+        Source::Ssh => "ssh",
+    }
+}
+
+/// Renders a source's name and status glyph, such as `api ●`. Ages appear in the panes, so that the badge keeps its
+/// width.
+pub fn badge<'a>(style: &FrameStyle, model: &Model, source: Source) -> [Span<'a>; 2] {
+    let glyphs = style.glyphs;
+    let (tone, glyph) = match source_state(model, source) {
+        SourceState::Absent => (Tone::Muted, glyphs.none),
+        SourceState::Connecting => (Tone::Unknown, glyphs.unknown),
+        // Hosts are only probed occasionally, and one that is rebooting is expected not to respond.
+        SourceState::Lost(Some(_)) | SourceState::Delayed(_) if source == Source::Ssh => {
+            (Tone::Muted, glyphs.delayed)
+        }
+        SourceState::Live(_) => (Tone::Good, glyphs.good),
+        SourceState::Delayed(_) => (Tone::Warn, glyphs.delayed),
+        SourceState::Lost(_) => (Tone::Bad, glyphs.bad),
+    };
+    [style.span(Tone::Muted, format!("{} ", name(source))), style.span(tone, glyph)]
+}
+
+/// Returns the age of the data, such as `as of 37s ago`, if its source has stopped responding.
+pub fn stale_label(model: &Model, source: Source) -> Option<String> {
+    match source_state(model, source) {
+        SourceState::Lost(Some(age)) => Some(format!("as of {} ago", format_duration(age))),
+        SourceState::Lost(None) => Some("no answer yet".to_owned()),
+        _ => None,
+    }
+}
+
+/// Explains why a source provides no data. Returns `None` if the source is live or has not reported yet.
+pub fn unavailable_message(model: &Model, source: Source) -> Option<(Tone, String)> {
+    match model.known.sources.get(&source)? {
+        Liveness::Absent(reason) => Some((Tone::Muted, format!("not available: {reason}"))),
+        Liveness::Connecting => Some((Tone::Unknown, "connecting".to_owned())),
+        Liveness::Live(_) => None,
+        Liveness::Failing { report, .. } => Some((Tone::Bad, report.to_line())),
+    }
+}

@@ -1,0 +1,163 @@
+//! Compares the leftover changes in a run's journal with the current state of the cluster, without changing anything.
+
+use super::journal::Record;
+use futures::future::join_all;
+use pitstop_backend::clock::now;
+use pitstop_backend::error::Error;
+use pitstop_backend::kube::Cluster;
+use pitstop_domain::change::{Change, SCHEDULED_TAINT, TemporaryChange};
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::ids::{NodeName, RunId};
+use pitstop_domain::leftover::{LeftoverChange, LeftoverState, ObjectReading};
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::run::RunView;
+use pitstop_domain::undo::Leftover;
+use std::time::Duration;
+
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Fetches the current state of the object that a temporary change modified.
+pub async fn fetch_object_state(cluster: &Cluster, change: &TemporaryChange) -> Result<ObjectReading, Error> {
+    let result = match change {
+        TemporaryChange::NodesMarked { nodes } => cluster.list_node_objects().await.map(|rows| {
+            let is_marked = |name: &&NodeName| {
+                let row = rows.iter().find(|row| row.name == **name);
+                row.is_some_and(|row| row.taints.iter().any(|taint| taint.starts_with(SCHEDULED_TAINT)))
+            };
+            ObjectReading::Marked(nodes.iter().filter(is_marked).cloned().collect())
+        }),
+        TemporaryChange::BudgetChanged { budget, uid, .. } => {
+            cluster.fetch_budget(budget).await.map(|current| {
+                if current.row.uid == *uid {
+                    ObjectReading::Budget(current.spec)
+                } else {
+                    ObjectReading::Replaced
+                }
+            })
+        }
+        TemporaryChange::OwnerScaled { owner, .. } => cluster.fetch_scale(owner).await.map(|current| {
+            if current.uid == owner.uid {
+                ObjectReading::Count(current.replicas)
+            } else {
+                ObjectReading::Replaced
+            }
+        }),
+        TemporaryChange::HpaRaised { autoscaler, .. } => {
+            cluster.fetch_min_replicas(autoscaler).await.map(|current| {
+                if current.uid == autoscaler.uid {
+                    ObjectReading::Count(current.min.unwrap_or(1))
+                } else {
+                    ObjectReading::Replaced
+                }
+            })
+        }
+    };
+    match result {
+        Err(error) if error.kind == FailureKind::NotFound => Ok(ObjectReading::Gone),
+        result => result,
+    }
+}
+
+/// Returns whether the run took place on this cluster.
+///
+/// Different clusters may share a context name, as all kubeadm clusters do, and one cluster may present two certificate
+/// authorities. A cluster therefore counts as different only if none of the run's nodes matches.
+pub(super) async fn is_same_cluster(cluster: &Cluster, record: &Record) -> bool {
+    let Some(found) = record.checkpoint.found.as_ref().filter(|found| !found.nodes.is_empty()) else {
+        return true;
+    };
+    if record.header.cluster == cluster.identity() {
+        return true;
+    }
+    let is_known = |row: &NodeRow| found.nodes.get(&row.name).is_some_and(|initial| initial.uid == row.uid);
+    cluster.list_node_objects().await.map_or(true, |rows| rows.iter().any(is_known))
+}
+
+/// Returns each of the run's leftover changes with its current state. The maintenance lock is looked up in `namespace`.
+pub async fn verify(cluster: &Cluster, namespace: &str, record: &Record) -> Vec<LeftoverChange> {
+    if !is_same_cluster(cluster, record).await {
+        return unverified(record, "its context leads to other nodes now, perhaps to another cluster");
+    }
+    let runs = record.view.as_ref().map_or_else(|| vec![record.header.run.clone()], RunView::run_ids);
+    let verify_one = async |leftover: Leftover| {
+        let state = match &leftover.change {
+            Some(change) => Some(fetch_change_state(cluster, namespace, &runs, change).await),
+            None => None,
+        };
+        LeftoverChange { what: leftover.description, now: state }
+    };
+    join_all(record.leftovers().into_iter().map(verify_one)).await
+}
+
+/// Returns the run's leftover changes with an unknown state, for when the cluster cannot be queried.
+pub fn unverified(record: &Record, reason: &str) -> Vec<LeftoverChange> {
+    let state_of =
+        |change: &Option<Change>| change.as_ref().map(|_| LeftoverState::Unknown(reason.to_owned()));
+    record
+        .leftovers()
+        .into_iter()
+        .map(|leftover| LeftoverChange { now: state_of(&leftover.change), what: leftover.description })
+        .collect()
+}
+
+/// Returns the current state of one change. `runs` holds the IDs of the run and its node runs.
+pub(super) async fn fetch_change_state(
+    cluster: &Cluster,
+    namespace: &str,
+    runs: &[RunId],
+    change: &Change,
+) -> LeftoverState {
+    match tokio::time::timeout(READ_TIMEOUT, evaluate_change(cluster, namespace, runs, change)).await {
+        Ok(Ok(state)) => state,
+        Ok(Err(error)) => LeftoverState::Unknown(error.to_string()),
+        Err(_) => LeftoverState::Unknown("its cluster does not answer".to_owned()),
+    }
+}
+
+async fn evaluate_change(
+    cluster: &Cluster,
+    namespace: &str,
+    runs: &[RunId],
+    change: &Change,
+) -> Result<LeftoverState, Error> {
+    Ok(match change {
+        Change::Borrow(temporary) => temporary.state_for(&fetch_object_state(cluster, temporary).await?),
+        Change::TakeLock => match cluster.fetch_lease(namespace).await? {
+            None => LeftoverState::PutBack,
+            Some(row) if row.run.as_ref().is_some_and(|run| runs.contains(run)) => LeftoverState::Still,
+            Some(row) => LeftoverState::Changed(format!("it is held by {}", row.describe(now()))),
+        },
+        Change::Cordon(node) => evaluate_node(cluster, node, |row| cordon_state(row, runs)).await?,
+        Change::Uncordon(node) => evaluate_node(cluster, node, uncordon_state).await?,
+        _ => LeftoverState::Unknown("nothing in the cluster tells".to_owned()),
+    })
+}
+
+async fn evaluate_node(
+    cluster: &Cluster,
+    node: &NodeName,
+    evaluate: impl FnOnce(&NodeRow) -> LeftoverState,
+) -> Result<LeftoverState, Error> {
+    match cluster.fetch_node_object(node).await {
+        Err(error) if error.kind == FailureKind::NotFound => {
+            Ok(LeftoverState::Changed("the node is gone".to_owned()))
+        }
+        row => Ok(evaluate(&row?)),
+    }
+}
+
+fn cordon_state(row: &NodeRow, runs: &[RunId]) -> LeftoverState {
+    match &row.cordon {
+        _ if !row.cordoned => LeftoverState::PutBack,
+        Some(note) if note.run.as_ref().is_some_and(|run| runs.contains(run)) => LeftoverState::Still,
+        Some(note) => {
+            let run_suffix = note.run.as_ref().map(|run| format!(" for run {run}")).unwrap_or_default();
+            LeftoverState::Changed(format!("it is cordoned by {}{run_suffix}", note.holder))
+        }
+        None => LeftoverState::Changed("it is cordoned, not by this run".to_owned()),
+    }
+}
+
+fn uncordon_state(row: &NodeRow) -> LeftoverState {
+    if row.cordoned { LeftoverState::PutBack } else { LeftoverState::Still }
+}

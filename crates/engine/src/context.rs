@@ -1,0 +1,504 @@
+//! The context that a step runs in: back ends, checkpoint and event log. All of a step's changes go through it.
+
+use super::checkpoint::Checkpoint;
+use super::copier::Copier;
+use super::event_log::EventLog;
+use super::journal::JournalLine;
+use super::lock::{self, LeaseRenewer};
+use super::overrides::Overrides;
+use super::roll_context::{RollContext, RollState};
+use super::settings::Backends;
+use futures::FutureExt as _;
+use parking_lot::Mutex;
+use pitstop_backend::backoff::Backoff;
+use pitstop_backend::clock::now;
+use pitstop_backend::error::Error;
+use pitstop_domain::change::{Change, RecordedChanges, TemporaryChange};
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::finding::Severity;
+use pitstop_domain::gate::{Gate, GateId, Verdict};
+use pitstop_domain::guard::Permit;
+use pitstop_domain::ids::{NodeName, RunId};
+use pitstop_domain::lock::LeaseRow;
+use pitstop_domain::plan::{Plan, Step};
+use pitstop_domain::run::{Outcome, Progress, RunChange, RunView};
+use pitstop_domain::time::{Stamp, format_duration};
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+/// State shared by all steps of a run.
+pub struct RunContext {
+    pub backends: Backends,
+    pub permit: Permit,
+    pub run: RunId,
+    pub plan: Plan,
+    pub events: EventLog,
+    /// The settle time before the final check. It can be changed during the run.
+    pub settle: watch::Sender<Duration>,
+    pub accepted: Overrides,
+    pub siblings: Option<Arc<RollState>>,
+    /// Interrupts the run immediately.
+    pub stop: CancellationToken,
+    /// Ends the run after the current step, so that another user can resume it.
+    pub hand_over: CancellationToken,
+    /// The run's lock as observed before a takeover, during which it was not renewed.
+    pub idle_lock: Option<Box<LeaseRow>>,
+    checkpoint: Mutex<Checkpoint>,
+    renewer: Mutex<Option<Arc<LeaseRenewer>>>,
+    copier: OnceLock<Arc<Copier>>,
+}
+
+impl RunContext {
+    pub fn new(
+        backends: Backends,
+        permit: Permit,
+        run: RunId,
+        plan: Plan,
+        events: EventLog,
+        stop: CancellationToken,
+    ) -> Self {
+        let (settle, _) = watch::channel(backends.settings.timing.planned_settle_period(&plan));
+        let accepted = Overrides::from_reasons(&plan.accept);
+        Self {
+            backends,
+            permit,
+            run,
+            plan,
+            events,
+            settle,
+            accepted,
+            siblings: None,
+            stop,
+            hand_over: CancellationToken::new(),
+            idle_lock: None,
+            checkpoint: Mutex::default(),
+            renewer: Mutex::default(),
+            copier: OnceLock::new(),
+        }
+    }
+
+    /// Makes this a node run of `roll`, sharing the roll's lock, journal copier and set of active nodes.
+    #[must_use]
+    pub fn with_roll(mut self, roll: Option<RollContext>) -> Self {
+        if let Some(RollContext { siblings, renewer, copier, hand_over }) = roll {
+            self.siblings = Some(siblings);
+            self.renewer = Mutex::new(renewer);
+            self.hand_over = hand_over;
+            self.copier = copier.map(OnceLock::from).unwrap_or_default();
+        }
+        self
+    }
+
+    /// Returns the context that this roll passes to its node runs.
+    pub fn roll_context(&self, siblings: Arc<RollState>) -> RollContext {
+        let hand_over = self.hand_over.clone();
+        RollContext { siblings, renewer: self.renewer(), copier: self.copier.get().cloned(), hand_over }
+    }
+
+    /// Returns the journal copier. The first call enables copying the journal to the cluster.
+    pub fn copier(&self) -> Arc<Copier> {
+        self.copier.get_or_init(|| Arc::new(Copier::new(&self.backends, &self.run, &self.permit))).clone()
+    }
+
+    /// If someone else has resumed or ended this run since its lock expired, returns a message naming them.
+    pub async fn find_new_owner(&self) -> Option<String> {
+        let (renewer, copier) = (self.renewer()?, self.copier.get()?);
+        renewer.find_new_owner(copier).boxed().await
+    }
+
+    /// Updates the cluster's copy of the journal, warning once if that fails. Set `is_required` before an irreversible
+    /// change.
+    pub async fn sync_journal_copy(&self, step: usize, is_required: bool) {
+        let Some(copier) = self.copier.get() else { return };
+        if let Some(text) = copier.copy(self.renewer().as_deref(), is_required).boxed().await {
+            self.events.emit(RunChange::Noted { step, text, warn: true }).await;
+        }
+    }
+
+    /// Returns the ID of the run that owns the lock: the parent roll if there is one, otherwise this run.
+    pub fn lock_owner(&self) -> &RunId {
+        self.plan.parent.as_ref().unwrap_or(&self.run)
+    }
+
+    /// Returns the other nodes that the same roll is currently working on.
+    pub fn siblings(&self) -> BTreeSet<NodeName> {
+        let mut nodes = self.siblings.as_ref().map(|siblings| siblings.active_nodes()).unwrap_or_default();
+        for own in &self.plan.nodes {
+            nodes.remove(own);
+        }
+        nodes
+    }
+
+    /// Replaces the checkpoint with one restored from the journal.
+    #[must_use]
+    pub fn with_checkpoint(mut self, checkpoint: Checkpoint) -> Self {
+        self.checkpoint = Mutex::new(checkpoint);
+        self
+    }
+
+    /// Returns a copy of the current checkpoint.
+    pub fn checkpoint(&self) -> Checkpoint {
+        self.checkpoint.lock().clone()
+    }
+
+    /// Applies `change` to the checkpoint and writes the result durably to the journal.
+    pub fn save(&self, change: impl FnOnce(&mut Checkpoint)) -> Result<(), Failure> {
+        let changes = self.events.with_view(RunView::changes).unwrap_or_default();
+        let checkpoint = {
+            let mut checkpoint = self.checkpoint.lock();
+            change(&mut checkpoint);
+            checkpoint.sync_cordons(&changes);
+            checkpoint.clone()
+        };
+        self.events.record(&JournalLine::Checkpoint { at: now(), checkpoint: Box::new(checkpoint) }, true)
+    }
+
+    /// Records the UIDs of pods that a step evicted or that left its nodes. This is not written, because the journal's
+    /// results already imply it.
+    pub fn record_moved(&self, step: usize, pods: impl IntoIterator<Item = String>) {
+        self.checkpoint.lock().moved.entry(step).or_default().extend(pods);
+    }
+
+    /// Returns the lease renewer, if the run holds the lock.
+    pub fn renewer(&self) -> Option<Arc<LeaseRenewer>> {
+        self.renewer.lock().clone()
+    }
+
+    /// Sets or clears the lease renewer, returning the previous one.
+    pub fn replace_renewer(&self, renewer: Option<Arc<LeaseRenewer>>) -> Option<Arc<LeaseRenewer>> {
+        std::mem::replace(&mut *self.renewer.lock(), renewer)
+    }
+}
+
+/// The result of running a step.
+pub type StepResult = Result<Outcome, Failure>;
+
+/// The context of one attempt at a step.
+#[derive(Clone)]
+pub struct StepContext {
+    pub shared: Arc<RunContext>,
+    pub index: usize,
+    pub step: Step,
+    pub cancel: CancellationToken,
+    pub deadline: Option<Stamp>,
+    /// Time added to the step's timeout.
+    pub extension: Arc<Mutex<Duration>>,
+}
+
+impl StepContext {
+    /// Returns the time added to the step's timeout so far.
+    pub fn extra_time(&self) -> Duration {
+        *self.extension.lock()
+    }
+
+    /// Extends the step's timeout.
+    pub fn extend(&self, by: Duration) {
+        *self.extension.lock() += by;
+    }
+
+    /// Extends the step's timeout to at least `total`.
+    pub fn extend_to(&self, total: Duration) {
+        let mut extension = self.extension.lock();
+        *extension = (*extension).max(total.saturating_sub(self.step.timeout));
+    }
+
+    pub fn backends(&self) -> &Backends {
+        &self.shared.backends
+    }
+
+    pub fn permit(&self) -> &Permit {
+        &self.shared.permit
+    }
+
+    /// Returns the step's node, or a failure if it has none.
+    pub fn node(&self) -> Result<&NodeName, Failure> {
+        self.step.node.as_ref().ok_or_else(|| {
+            Failure::new(FailureKind::Unexpected, format!("{} has no node", self.step.kind.label()))
+        })
+    }
+
+    /// Reports `text` as the step's progress.
+    pub fn set_status(&self, text: impl Into<String>) {
+        self.progress(Progress { text: text.into(), ..Progress::default() });
+    }
+
+    /// Reports the step's progress, filling in the deadline if it is unset.
+    pub fn progress(&self, progress: Progress) {
+        let deadline = progress.deadline.or_else(|| Some(self.deadline?.plus(self.extra_time())));
+        self.shared.events.progress(self.index, Progress { deadline, ..progress });
+    }
+
+    /// Emits the result of a check.
+    pub async fn emit_gate(&self, gate: Gate) {
+        self.shared.events.emit(RunChange::GateRead { step: self.index, gate }).await;
+    }
+
+    /// Returns whether the step may proceed despite `finding`. Unless the finding is merely informational, it is
+    /// emitted as a failed check that the user may have overridden.
+    pub async fn is_finding_accepted(&self, finding: &GateId, evidence: &str) -> bool {
+        if finding.weight() == Severity::Word {
+            return true;
+        }
+        self.submit_gate(finding.gate(Verdict::Failed, evidence, now())).await
+    }
+
+    /// Applies the user's overrides to `gate`, emits it, and returns whether it passes.
+    pub async fn submit_gate(&self, gate: Gate) -> bool {
+        let gate = self.shared.accepted.apply(gate, self.step.kind);
+        let is_open = gate.verdict.allows_progress();
+        self.emit_gate(gate).await;
+        is_open
+    }
+
+    /// Returns `Done` if `finding` is accepted, or `Warned` otherwise.
+    pub async fn finding_outcome(&self, finding: &GateId, message: String) -> Outcome {
+        if self.is_finding_accepted(finding, &message).await {
+            Outcome::Done(message)
+        } else {
+            Outcome::Warned(message)
+        }
+    }
+
+    /// Adds an informational message to the run's log.
+    pub async fn note(&self, text: impl Into<String>) {
+        let change = RunChange::Noted { step: self.index, text: text.into(), warn: false };
+        self.shared.events.emit(change).await;
+    }
+
+    /// Records that the step's irreversible request may have been delivered from this point on.
+    pub async fn mark_request_sent(&self) {
+        self.shared.events.emit(RunChange::RequestSent { step: self.index }).await;
+    }
+
+    /// Adds a warning to the run's log.
+    pub async fn warn(&self, text: impl Into<String>) {
+        let change = RunChange::Noted { step: self.index, text: text.into(), warn: true };
+        self.shared.events.emit(change).await;
+    }
+
+    /// Returns a copy of the run's checkpoint.
+    pub fn checkpoint(&self) -> Checkpoint {
+        self.shared.checkpoint()
+    }
+
+    /// Applies `change` to the run's checkpoint and writes the result durably to the journal.
+    pub fn save(&self, change: impl FnOnce(&mut Checkpoint)) -> Result<(), Failure> {
+        self.shared.save(change)
+    }
+
+    /// Durably records a temporary change that is about to be made, so that it can be reverted later.
+    pub async fn record_temporary_change(&self, change: TemporaryChange) -> Result<(), Failure> {
+        self.save(|checkpoint| checkpoint.record_temporary_change(change))?;
+        self.emit_temporary_changes().await;
+        Ok(())
+    }
+
+    /// Removes a temporary change from the pending ones, because it was reverted or no longer needs to be.
+    pub async fn mark_reverted(&self, change: &TemporaryChange) -> Result<(), Failure> {
+        self.save(|checkpoint| {
+            checkpoint.pending_reverts.retain(|pending| !pending.has_same_target(change))
+        })?;
+        self.emit_temporary_changes().await;
+        Ok(())
+    }
+
+    /// Emits the temporary changes that still have to be reverted.
+    pub(super) async fn emit_temporary_changes(&self) {
+        let pending = self.checkpoint().pending_reverts;
+        self.shared.events.emit(RunChange::TemporaryChanges { changes: pending }).await;
+    }
+
+    /// Writes the intent to make a change to the journal. Steps must do this before every change.
+    ///
+    /// Fails if the step was cancelled or someone else has taken the lock.
+    pub async fn announce(&self, change: &Change) -> Result<(), Failure> {
+        self.announce_all(std::slice::from_ref(change)).await
+    }
+
+    /// Fails if the step was cancelled or the lock was lost. Undo steps may proceed without the lock.
+    fn ensure_can_change(&self, change: &Change) -> Result<(), Failure> {
+        if self.cancel.is_cancelled() {
+            return Err(Failure::new(
+                FailureKind::Cancelled,
+                format!("stopped before: {}", change.describe()),
+            ));
+        }
+        let is_undo = self.step.kind.is_cleanup();
+        if let Some(message) = self.shared.renewer().and_then(|renewer| renewer.loss_reason())
+            && !is_undo
+        {
+            return Err(lock::lock_lost_failure(&message));
+        }
+        Ok(())
+    }
+
+    /// Renews the lock before a change if renewal is overdue. Undo steps ignore a failure.
+    pub async fn ensure_lock(&self) -> Result<(), Error> {
+        let Some(renewer) = self.shared.renewer() else { return Ok(()) };
+        let result = Box::pin(renewer.ensure_held()).await;
+        if self.step.kind.is_cleanup() { Ok(()) } else { result }
+    }
+
+    fn write_intent(&self, change: &Change, is_durable: bool) -> Result<(), Failure> {
+        if let Some(message) = self.shared.renewer().and_then(|renewer| renewer.new_owner()) {
+            return Err(lock::taken_over_failure(&message));
+        }
+        let line = JournalLine::Intent {
+            at: now(),
+            step: self.index,
+            change: change.describe(),
+            what: Some(change.clone()),
+        };
+        self.shared.events.record(&line, is_durable)
+    }
+
+    /// Announces several changes that are sent together, syncing the journal only once.
+    pub async fn announce_all(&self, changes: &[Change]) -> Result<(), Failure> {
+        let Some((last, others)) = changes.split_last() else { return Ok(()) };
+        self.ensure_can_change(last)?;
+        for change in others {
+            self.write_intent(change, false)?;
+        }
+        self.write_intent(last, true)?;
+        if changes.iter().any(Change::is_irreversible) {
+            self.shared.sync_journal_copy(self.index, true).await;
+            // The upload takes time and may reveal that the run was resumed elsewhere.
+            let allowed = self.ensure_can_change(last).map_err(Error::from);
+            if allowed.is_err() {
+                for change in changes {
+                    self.record_result(change, &allowed);
+                }
+            }
+            allowed?;
+        }
+        Ok(())
+    }
+
+    /// Updates the cluster's copy of the journal in a background task.
+    pub fn spawn_journal_sync(&self) {
+        let (shared, step) = (self.shared.clone(), self.index);
+        tokio::spawn(async move { shared.sync_journal_copy(step, true).await });
+    }
+
+    /// Writes the result of a change durably to the journal.
+    pub fn record_result<T>(&self, change: &Change, result: &Result<T, Error>) {
+        self.write_result(change, result, true);
+    }
+
+    /// Writes the result of a change without syncing. Use it if the outcome can be read back from the cluster, as for
+    /// evictions.
+    pub fn record_result_unsynced<T>(&self, change: &Change, result: &Result<T, Error>) {
+        self.write_result(change, result, false);
+    }
+
+    fn write_result<T>(&self, change: &Change, result: &Result<T, Error>, is_durable: bool) {
+        let message = result.as_ref().err().map_or_else(String::new, ToString::to_string);
+        let line = JournalLine::Result {
+            at: now(),
+            step: self.index,
+            change: change.describe(),
+            done: result.is_ok(),
+            message,
+        };
+        self.shared.events.record_or_buffer(&line, is_durable);
+    }
+
+    /// Makes a change: ensures the lock, journals the intent, awaits `request` and journals the result.
+    pub async fn apply_change<T>(
+        &self,
+        change: &Change,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        self.ensure_lock().await?;
+        self.announce(change).await?;
+        self.track_change(change, false).await;
+        let result = request.await;
+        self.record_result(change, &result);
+        if result.is_ok() {
+            self.track_change(change, true).await;
+        }
+        result
+    }
+
+    /// Prepares an irreversible change: renews an overdue lock, saves the checkpoint and journals the intent.
+    ///
+    /// Call it immediately before sending the request, and pass the response to [`Self::answered`]. If it fails, do not send
+    /// the request.
+    pub async fn begin_irreversible(
+        &self,
+        change: &Change,
+        save: impl FnOnce(&mut Checkpoint),
+    ) -> Result<(), Error> {
+        self.ensure_lock().await?;
+        self.ensure_can_change(change)?;
+        self.save(save)?;
+        self.mark_request_sent().await;
+        self.announce(change).await?;
+        self.track_change(change, false).await;
+        Ok(())
+    }
+
+    async fn track_change(&self, change: &Change, is_made: bool) {
+        if !change.is_recorded() {
+            return;
+        }
+        self.shared
+            .events
+            .emit(RunChange::Recorded { step: self.index, what: change.clone(), is_made, patch: None })
+            .await;
+        // A user who aborts the run from another machine must be able to see the cordon.
+        if !is_made && matches!(change, Change::Cordon(_)) {
+            self.shared.sync_journal_copy(self.index, false).await;
+        }
+    }
+
+    /// Returns the changes that the run has made and not undone.
+    pub fn changes(&self) -> RecordedChanges {
+        self.shared.events.with_view(RunView::changes).unwrap_or_default()
+    }
+
+    /// Reverts a change, journaling its intent and result. Proceeds even if the run was cancelled.
+    pub async fn revert_change<T>(
+        &self,
+        change: &Change,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        // Losing the lock is tolerated, unless someone else has resumed this run.
+        let _ = self.ensure_lock().await;
+        self.write_intent(change, true)?;
+        let result = request.await;
+        self.record_result(change, &result);
+        result
+    }
+
+    /// Retries `attempt` while it fails with a transient error, such as an unavailable API server or a conflict.
+    ///
+    /// Waits 1, 2, 4, then 8 seconds with jitter, or as long as the server requests. The caller enforces the step's
+    /// timeout.
+    pub async fn retry<T, F, Fut>(&self, operation: &str, mut attempt: F) -> Result<T, Failure>
+    where
+        F: FnMut() -> Fut,
+        Fut: Future<Output = Result<T, Error>>,
+    {
+        let mut tries = 0;
+        loop {
+            let error = match attempt().await {
+                Ok(value) => return Ok(value),
+                Err(error) if error.kind.is_transient() && !self.cancel.is_cancelled() => error,
+                Err(error) => return Err(error.into()),
+            };
+            let delay = error.retry_after.unwrap_or_else(|| backoff_delay(tries));
+            tries += 1;
+            self.set_status(format!("{operation}: {error}; again in {}", format_duration(delay)));
+            tokio::time::sleep(delay).await;
+        }
+    }
+}
+
+/// Returns the delay before a retry: 1, 2, 4, then 8 seconds, each with up to 25% of jitter.
+pub(super) fn backoff_delay(tries: u32) -> Duration {
+    Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(8), min_factor: 1.0 }.delay(tries)
+}

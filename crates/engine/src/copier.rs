@@ -1,0 +1,201 @@
+//! Keeps a copy of a run's journal in the cluster, next to its lock, so that another user can resume the run.
+//!
+//! The copy is written after each step and before anything irreversible. A run never depends on it. If it cannot be
+//! written, the run continues and warns once that it can only be resumed on this machine.
+
+use super::journal::{self, JournalCopy, JournalPacker, directory};
+use super::lock::LeaseRenewer;
+use super::settings::Backends;
+use pitstop_backend::clock::now;
+use pitstop_backend::error::Error;
+use pitstop_backend::kube::{Cluster, JournalCopies};
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::guard::Permit;
+use pitstop_domain::ids::RunId;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+/// Format version, which is part of the suffix of each copy's name.
+const FORMAT_VERSION: u32 = 1;
+/// Usable size of the ConfigMap, slightly below its 1 MiB limit.
+const MAX_BYTES: usize = 1_000_000;
+/// The share of `MAX_BYTES` reserved for copies of finished runs.
+const OTHER_RUNS_MAX_BYTES: usize = 300_000;
+/// How long a copy is kept after the run's last activity.
+const RETENTION: Duration = Duration::from_hours(7 * 24);
+
+/// Uploads one run's journal to the cluster.
+pub struct Copier {
+    cluster: Cluster,
+    permit: Permit,
+    name: String,
+    /// Path of the local journal.
+    path: PathBuf,
+    state: Mutex<CopierState>,
+}
+
+struct CopierState {
+    packer: JournalPacker,
+    /// The ConfigMap as last read, or `None` if it has to be fetched.
+    cached: Option<JournalCopies>,
+    /// Entries to delete with the next write.
+    expired: BTreeMap<String, Option<Vec<u8>>>,
+    written: Vec<u8>,
+    has_warned: bool,
+    /// Set after a permanent error. No further writes are attempted in this run.
+    is_disabled: bool,
+}
+
+/// Returns the ConfigMap key for a run's copy. Keys are limited to 253 characters, so a long run ID is cut to its end,
+/// which is the unique part.
+fn entry_name(run: &RunId) -> String {
+    let id = run.as_str();
+    format!("{}.v{FORMAT_VERSION}.gz", &id[id.ceil_char_boundary(id.len().saturating_sub(230))..])
+}
+
+/// Decodes the copy stored under `name`. Fails if the format is unknown or newer than this version supports.
+pub(super) fn decode_copy(name: &str, bytes: &[u8], context: &str) -> Result<Arc<JournalCopy>, Failure> {
+    let origin = format!("the copy {name} in the cluster");
+    let version = name.strip_suffix(".gz").and_then(|name| name.rsplit_once(".v")?.1.parse::<u32>().ok());
+    match version {
+        Some(FORMAT_VERSION) => JournalCopy::unpack(bytes, context, &origin),
+        Some(newer) if newer > FORMAT_VERSION => Err(Failure::new(
+            FailureKind::Local,
+            format!(
+                "{origin} was written by a newer pitstop (format {newer}; this one reads up to {FORMAT_VERSION}): use that one"
+            ),
+        )),
+        _ => Err(Failure::new(FailureKind::Unexpected, format!("{origin} is not from pitstop"))),
+    }
+}
+
+/// Returns deletions for entries that are expired or corrupt, and for the oldest ones if other runs exceed their share
+/// of the space.
+fn expired_entries(copies: &JournalCopies, own_name: &str) -> BTreeMap<String, Option<Vec<u8>>> {
+    let mut others: Vec<_> = copies
+        .entries
+        .iter()
+        .filter(|(name, _)| *name != own_name)
+        .map(|(name, bytes)| {
+            let last_active = decode_copy(name, bytes, "")
+                .and_then(|copy| copy.record())
+                .map(|record| record.last_activity());
+            // Treat a copy written by a newer version as recent, since it cannot be decoded.
+            let last_active =
+                last_active.or_else(|failure| (failure.kind == FailureKind::Local).then(now).ok_or(()));
+            (last_active.ok(), name, bytes.len())
+        })
+        .collect();
+    others.sort_by(|a, b| b.cmp(a));
+    let mut total_bytes = 0;
+    let mut should_delete = |last_active: Option<pitstop_domain::time::Stamp>, length: usize| {
+        total_bytes += length;
+        last_active.is_none_or(|last_active| now().since(last_active) > RETENTION)
+            || total_bytes > OTHER_RUNS_MAX_BYTES
+    };
+    others.retain(|(last_active, _, length)| should_delete(*last_active, *length));
+    others.into_iter().map(|(_, name, _)| (name.clone(), None)).collect()
+}
+
+impl Copier {
+    pub fn new(backends: &Backends, run: &RunId, permit: &Permit) -> Self {
+        let state = CopierState {
+            packer: JournalPacker::new(&backends.settings.state_dir, run),
+            cached: None,
+            expired: BTreeMap::new(),
+            written: Vec::new(),
+            has_warned: false,
+            is_disabled: false,
+        };
+        Self {
+            cluster: backends.cluster.clone(),
+            permit: permit.clone(),
+            name: entry_name(run),
+            path: directory(&backends.settings.state_dir).join(format!("{run}.jsonl")),
+            state: Mutex::new(state),
+        }
+    }
+
+    /// If the cluster's copy shows that someone else resumed the run, returns a message naming them.
+    pub async fn describe_takeover(&self) -> Option<String> {
+        let copies = self.cluster.fetch_journal_copies().await.ok()?;
+        let remote = decode_copy(&self.name, copies.entries.get(&self.name)?, "").ok()?.record().ok()?;
+        let local = journal::read(&self.path).ok()?;
+        let header = remote.last_header();
+        remote.is_ahead_of(&local).then(|| {
+            format!("{} went on with run {}, and it is {}", header.holder, header.run, remote.state().label())
+        })
+    }
+
+    /// Uploads the journal if it has changed.
+    ///
+    /// Returns a warning for the first failure only. A transient failure is reported only if `is_required` is set.
+    pub async fn copy(&self, renewer: Option<&LeaseRenewer>, is_required: bool) -> Option<String> {
+        let mut state = self.state.lock().await;
+        // Whoever holds the lock also owns the copy.
+        if state.is_disabled || renewer.is_some_and(|renewer| renewer.permanent_loss_reason().is_some()) {
+            return None;
+        }
+        let error = self.write(&mut state, renewer).await.err()?;
+        tracing::warn!("no copy of the run in the cluster: {error}");
+        state.is_disabled = !error.kind.is_transient();
+        let should_warn = is_required || state.is_disabled;
+        let is_lock_lost = renewer.is_some_and(|renewer| renewer.permanent_loss_reason().is_some());
+        (should_warn && !is_lock_lost && !std::mem::replace(&mut state.has_warned, true)).then(|| {
+            format!("this run can be resumed only on this machine, as the cluster has no copy of its journal: {error}")
+        })
+    }
+
+    async fn write(&self, state: &mut CopierState, renewer: Option<&LeaseRenewer>) -> Result<(), Error> {
+        let bytes = state.packer.pack(MAX_BYTES - OTHER_RUNS_MAX_BYTES)?;
+        if bytes == state.written {
+            return Ok(());
+        }
+        // After a suspend, another process may have taken over the run and its copy.
+        if let Some(renewer) = renewer {
+            renewer.ensure_held().await?;
+        }
+        let mut is_retry = false;
+        loop {
+            let cached = match &mut state.cached {
+                Some(cached) => cached,
+                none => {
+                    let cached = self.cluster.fetch_journal_copies().await?;
+                    // The lock is no longer held, and someone else has resumed the run.
+                    if renewer.is_none() && self.describe_takeover().await.is_some() {
+                        return Ok(());
+                    }
+                    state.expired = expired_entries(&cached, &self.name);
+                    none.insert(cached)
+                }
+            };
+            let mut entries = state.expired.clone();
+            entries.insert(self.name.clone(), Some(bytes.clone()));
+            match self.cluster.write_journal_copies(cached.version.as_deref(), &entries, &self.permit).await {
+                Ok(version) => {
+                    cached.version = version;
+                    state.expired.clear();
+                    state.written = bytes;
+                    return Ok(());
+                }
+                // Another process wrote to the ConfigMap, for its own run or for this one.
+                Err(error)
+                    if !is_retry && matches!(error.kind, FailureKind::Conflict | FailureKind::NotFound) =>
+                {
+                    is_retry = true;
+                    state.cached = None;
+                    if let Some(renewer) = renewer {
+                        renewer.renew_now().await?;
+                    }
+                }
+                Err(error) => {
+                    state.cached = None;
+                    return Err(error);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Tracks and describes the eviction state of a single pod.
+
+use super::ledger::Wait;
+use pitstop_domain::drain::PodClass;
+use pitstop_domain::pod::PodRow;
+use pitstop_domain::time::{Stamp, format_duration};
+use pitstop_domain::wave::Wave;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A pod is considered stuck once its grace period has been over for this long.
+const STUCK_AFTER: Duration = Duration::from_secs(10);
+
+/// The state of the node that a pod runs on.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct PodHost {
+    pub(super) name: String,
+    /// When the kubelet stopped reporting, or `None` if it is reporting.
+    pub(super) not_ready_since: Option<Stamp>,
+    pub(super) is_not_ready: bool,
+    /// When a complete list last showed the node's terminating pods. A silent watch is no evidence that they still exist.
+    pub(super) listed_at: Stamp,
+    /// The time of the last data from the API server, set while it is unreachable.
+    pub(super) unknown_since: Option<Stamp>,
+}
+
+/// The progress of a pod's eviction.
+#[derive(Debug)]
+pub(super) enum EvictionState {
+    /// The eviction has not been sent yet, for the given reason.
+    Waiting(Wait),
+    Sent,
+    /// The eviction was refused and is not retried before the given time.
+    Backoff(Instant, Wait),
+    /// The pod has been terminating since the given time, whether evicted or deleted by someone else.
+    Terminating(Instant),
+}
+
+/// A pod on a node that is being drained.
+#[derive(Debug)]
+pub(super) struct PodDrain {
+    pub(super) row: PodRow,
+    pub(super) class: PodClass,
+    pub(super) wave: Wave,
+    pub(super) state: EvictionState,
+    /// Number of refused eviction attempts.
+    pub(super) tries: u32,
+    /// Whether later waves have stopped waiting for this pod.
+    pub(super) is_bypassed: bool,
+    /// Whether the pod has already been reported as stuck.
+    pub(super) is_stuck_reported: bool,
+}
+
+impl PodDrain {
+    pub(super) fn new(row: PodRow, class: PodClass, wave: Wave, now: Instant) -> Self {
+        let state = if row.deleting.is_some() {
+            EvictionState::Terminating(now)
+        } else {
+            EvictionState::Waiting(Wait::default())
+        };
+        Self { wave, row, class, state, tries: 0, is_bypassed: false, is_stuck_reported: false }
+    }
+
+    /// Returns whether the pod has to leave the node.
+    pub(super) fn is_target(&self) -> bool {
+        !matches!(self.class, PodClass::Skip(_))
+    }
+
+    /// Returns whether the pod is unfinished and has no owner to recreate it.
+    pub(super) fn is_unmanaged(&self) -> bool {
+        self.row.owner.is_none() && !self.row.is_finished()
+    }
+
+    /// Returns whether the pod's class allows evicting it.
+    pub(super) fn is_evictable(&self) -> bool {
+        matches!(self.class, PodClass::Evict | PodClass::Finished)
+    }
+
+    pub(super) fn is_terminating(&self) -> bool {
+        matches!(self.state, EvictionState::Terminating(_))
+    }
+
+    /// Returns what the pod is waiting for, unless its eviction is in flight or it is terminating.
+    pub(super) fn wait(&self) -> Option<&Wait> {
+        match &self.state {
+            EvictionState::Waiting(wait) | EvictionState::Backoff(_, wait) => Some(wait),
+            EvictionState::Sent | EvictionState::Terminating(_) => None,
+        }
+    }
+
+    /// Why the pod is stuck. Returns `None` unless a list made after it became overdue still contained it.
+    pub(super) fn stuck_reason(&self, host: &PodHost, now: Stamp) -> Option<String> {
+        let is_confirmed = host.unknown_since.is_none() && self.overdue(host, host.listed_at).is_some();
+        self.overdue(host, now).filter(|_| is_confirmed)
+    }
+
+    /// Why the pod would be stuck if it still existed at `now`.
+    pub(super) fn overdue(&self, host: &PodHost, now: Stamp) -> Option<String> {
+        if !self.is_terminating() {
+            return None;
+        }
+        let grace_end = self.row.deleting?;
+        let overdue = now.since(grace_end);
+        let is_stopped = self.row.is_finished() || now > grace_end;
+        let is_recent = overdue <= STUCK_AFTER;
+        let all_finalizers = || self.row.finalizers.iter().map(String::as_str).collect();
+        // Built-in controllers remove their finalizers quickly, so ignore those at first.
+        let finalizers: Vec<&str> = if is_recent { self.row.custom_finalizers() } else { all_finalizers() };
+        if !finalizers.is_empty() && is_stopped {
+            return Some(format!(
+                "finalizer {} holds it; whoever set it has to remove it",
+                finalizers.join(", ")
+            ));
+        }
+        if host.is_not_ready && now > grace_end {
+            let since = host.not_ready_since.map_or_else(String::new, |at| {
+                format!(" for {}", format_duration(truncate_to_secs(now.since(at))))
+            });
+            return Some(format!(
+                "{} does not answer{since}, so the pod stays until the node is back or deleted",
+                host.name
+            ));
+        }
+        (overdue > STUCK_AFTER).then(|| {
+            format!(
+                "its grace period ended {} ago and {} has not removed it; it may be stuck",
+                format_duration(truncate_to_secs(overdue)),
+                host.name
+            )
+        })
+    }
+
+    /// Describes the pod's state for the progress display.
+    pub(super) fn describe(&self, host: &PodHost, now: Instant, wall: Stamp) -> String {
+        if let Some(reason) = self.stuck_reason(host, wall) {
+            return format!("stuck: {reason}");
+        }
+        if let Some(since) = host.unknown_since.filter(|_| self.is_terminating()) {
+            return format!("unknown since {}Z; it was terminating", since.time_of_day());
+        }
+        match &self.state {
+            EvictionState::Waiting(wait) if wait.reason.is_empty() => "waiting".to_owned(),
+            EvictionState::Waiting(wait) => describe_wait(wait, wait.retry_at, now),
+            EvictionState::Backoff(until, wait) => describe_wait(wait, Some(*until), now),
+            EvictionState::Sent => "evicting".to_owned(),
+            EvictionState::Terminating(_) => match self.row.deleting {
+                Some(grace_end) if grace_end >= wall && self.row.custom_finalizers().is_empty() => {
+                    format!(
+                        "terminating, {} of grace left",
+                        format_duration(truncate_to_secs(grace_end.since(wall)))
+                    )
+                }
+                Some(grace_end) if grace_end >= wall => format!(
+                    "terminating, {} of grace left; then finalizer {} has to be removed",
+                    format_duration(truncate_to_secs(grace_end.since(wall))),
+                    self.row.custom_finalizers().join(", ")
+                ),
+                Some(_) => "terminating, its grace is over".to_owned(),
+                None => "terminating".to_owned(),
+            },
+        }
+    }
+
+    /// Returns a sort key that puts the most urgent pods first: stuck, blocked, waiting, in flight, terminating.
+    pub(super) fn rank(&self, host: &PodHost, now: Stamp) -> u8 {
+        match &self.state {
+            _ if self.stuck_reason(host, now).is_some() => 0,
+            EvictionState::Waiting(wait) | EvictionState::Backoff(_, wait) if wait.is_blocked() => 1,
+            EvictionState::Backoff(..) => 2,
+            EvictionState::Waiting(wait) if wait.budget.is_some() => 3,
+            EvictionState::Waiting(_) => 4,
+            EvictionState::Sent => 5,
+            EvictionState::Terminating(_) => 6,
+        }
+    }
+}
+
+fn describe_wait(wait: &Wait, retry_at: Option<Instant>, now: Instant) -> String {
+    match retry_at.map(|at| at.saturating_duration_since(now)).filter(|remaining| !remaining.is_zero()) {
+        Some(remaining) => format!("{}; asked again in {}s", wait.reason, remaining.as_secs() + 1),
+        None => wait.reason.clone(),
+    }
+}
+
+/// Rounds a duration down to whole seconds.
+pub(super) fn truncate_to_secs(duration: Duration) -> Duration {
+    Duration::from_secs(duration.as_secs())
+}

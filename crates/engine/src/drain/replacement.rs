@@ -1,0 +1,180 @@
+//! Matches evicted pods to their replacements by owner and describes the state of each replacement.
+
+use pitstop_domain::cluster::ClusterState;
+use pitstop_domain::feed::Delta;
+use pitstop_domain::ids::{NodeName, PodKey, Text};
+use pitstop_domain::pod::{Owner, PodPhase, PodRow};
+use pitstop_domain::shared::Shared;
+use pitstop_domain::table::Table;
+use std::collections::BTreeSet;
+
+/// A pod that has left a drained node.
+#[derive(Debug)]
+pub(super) struct RemovedPod {
+    pub(super) key: PodKey,
+    pub(super) owner: Option<Shared<Owner>>,
+    /// Whether nothing will recreate the pod, because it had finished or has no owner.
+    pub(super) is_permanent: bool,
+}
+
+/// Distinguishes pods created during a drain from those that existed before it.
+#[derive(Debug, Default)]
+pub(super) struct Replacements {
+    drained: Vec<NodeName>,
+    /// The initial pod list, or `None` if only the drained nodes' pods are watched.
+    initial_pods: Option<Table<PodRow>>,
+}
+
+/// Describes one removed pod and its replacement.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct ReplacementLine {
+    pub(super) text: String,
+    /// Whether there is no replacement left to wait for.
+    pub(super) is_settled: bool,
+}
+
+impl Replacements {
+    pub(super) fn new(drained: Vec<NodeName>) -> Self {
+        Self { drained, initial_pods: None }
+    }
+
+    /// Applies an event from the cluster-wide pod watch.
+    pub(super) fn apply(&mut self, cluster: &mut ClusterState, delta: Delta<PodRow>) {
+        match delta {
+            Delta::Reset(rows) => cluster.set_pods(rows.into_iter().collect()),
+            Delta::Upsert(row) => cluster.apply_pod_deltas(vec![Delta::Upsert(row.into())]),
+            Delta::Remove(row) => cluster.apply_pod_deltas(vec![Delta::Remove(row.into())]),
+        }
+        self.initial_pods.get_or_insert_with(|| cluster.pods().rows().clone());
+    }
+
+    /// Returns the non-DaemonSet pods in `namespace` that are not on a drained node.
+    fn pods_elsewhere<'c>(
+        &self,
+        cluster: &'c ClusterState,
+        namespace: &Text,
+    ) -> impl Iterator<Item = &'c PodRow> {
+        let is_on_drained_node =
+            |row: &PodRow| row.node.as_ref().is_some_and(|node| self.drained.contains(node));
+        cluster
+            .pods()
+            .in_namespace(namespace)
+            .map(|row| &**row)
+            .filter(move |row| !row.is_daemon() && !is_on_drained_node(row))
+    }
+
+    /// Returns whether a Ready pod with the same owner runs on another node, so that the workload stays available
+    /// without `pod`.
+    pub(super) fn has_ready_sibling(&self, cluster: &ClusterState, pod: &PodRow) -> bool {
+        let Some(owner) = &pod.owner else { return false };
+        self.pods_elsewhere(cluster, &pod.key.namespace).any(|other| {
+            other.ready
+                && other.deleting.is_none()
+                && other.owner.as_ref().is_some_and(|candidate| candidate.uid == owner.uid)
+        })
+    }
+
+    /// Returns one line per removed pod, in the given order.
+    ///
+    /// Pods with the same owner are paired in order of removal and creation. StatefulSet pods are paired by name.
+    pub(super) fn lines(&self, cluster: &ClusterState, removed: &[&RemovedPod]) -> Vec<ReplacementLine> {
+        let namespaces: BTreeSet<&Text> = removed.iter().map(|removed| &removed.key.namespace).collect();
+        let is_new =
+            |row: &&PodRow| self.initial_pods.as_ref().is_some_and(|before| !before.contains_key(&row.key));
+        let candidates = namespaces.into_iter().flat_map(|namespace| self.pods_elsewhere(cluster, namespace));
+        let mut new_pods: Vec<&PodRow> = candidates.filter(is_new).collect();
+        new_pods.sort_by_key(|row| (row.created, &row.key));
+        removed.iter().map(|removed| self.line(removed, &mut new_pods)).collect()
+    }
+
+    fn line(&self, removed: &RemovedPod, new_pods: &mut Vec<&PodRow>) -> ReplacementLine {
+        let make_line = |detail: String, is_settled| ReplacementLine {
+            text: format!("{}: gone{detail}", removed.key),
+            is_settled,
+        };
+        let Some(owner) = &removed.owner else {
+            return make_line("; it will not come back".to_owned(), true);
+        };
+        if removed.is_permanent || self.initial_pods.is_none() {
+            return make_line(String::new(), true);
+        }
+        let match_by_name = owner.kind == "StatefulSet";
+        let position = new_pods.iter().position(|row| {
+            row.owner.as_ref().is_some_and(|candidate| candidate.uid == owner.uid)
+                && (!match_by_name || row.key.name == removed.key.name)
+        });
+        match position.map(|index| new_pods.remove(index)) {
+            None => make_line("; nothing has taken its place yet".to_owned(), false),
+            Some(row) => {
+                let (detail, is_ready) = describe_replacement(row);
+                make_line(format!("; {} {detail}", row.key.name), is_ready)
+            }
+        }
+    }
+}
+
+fn describe_replacement(row: &PodRow) -> (String, bool) {
+    let reason = row.waiting.as_ref().map_or_else(String::new, |reason| format!(": {reason}"));
+    match &row.node {
+        _ if row.is_finished() => ("has ended".to_owned(), true),
+        None => (format!("is Pending{reason}"), false),
+        Some(node) if row.ready => (format!("runs on {node}, Ready"), true),
+        Some(node) if row.phase == PodPhase::Pending => (format!("starts on {node}{reason}"), false),
+        Some(node) => (format!("runs on {node}, not Ready yet{reason}"), false),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pitstop_domain::pod::sample;
+
+    fn pod_on(node: &str, name: &str) -> PodRow {
+        PodRow { node: Some(node.into()), ..sample("shop", name) }
+    }
+
+    fn removed_pod(row: &PodRow) -> RemovedPod {
+        RemovedPod { key: row.key.clone(), owner: row.owner.clone(), is_permanent: false }
+    }
+
+    #[test]
+    fn pairs_removed_pods_with_replacements() {
+        let (mut replacements, mut cluster) = (Replacements::new(vec!["w1".into()]), ClusterState::default());
+        let old = [pod_on("w1", "a"), pod_on("w1", "b"), pod_on("w2", "c")];
+        replacements.apply(&mut cluster, Delta::Reset(old.to_vec()));
+        assert!(replacements.has_ready_sibling(&cluster, &old[0]));
+        let removed = [&removed_pod(&old[0]), &removed_pod(&old[1])];
+        let texts = |replacements: &Replacements, cluster: &ClusterState| -> Vec<String> {
+            replacements.lines(cluster, &removed).into_iter().map(|line| line.text).collect()
+        };
+        assert_eq!(
+            texts(&replacements, &cluster)[0],
+            "shop/a: gone; nothing has taken its place yet",
+            "c was there before"
+        );
+        replacements.apply(&mut cluster, Delta::Upsert(pod_on("w2", "d")));
+        let pending = PodRow {
+            node: None,
+            ready: false,
+            phase: PodPhase::Pending,
+            waiting: Some("Unschedulable: 0/2 nodes are available".into()),
+            ..sample("shop", "e")
+        };
+        replacements.apply(&mut cluster, Delta::Upsert(pending));
+        assert_eq!(
+            texts(&replacements, &cluster),
+            [
+                "shop/a: gone; d runs on w2, Ready",
+                "shop/b: gone; e is Pending: Unschedulable: 0/2 nodes are available"
+            ]
+        );
+        assert!(!replacements.lines(&cluster, &removed)[1].is_settled);
+    }
+
+    #[test]
+    fn omits_replacement_when_pods_are_not_watched() {
+        let lines =
+            Replacements::default().lines(&ClusterState::default(), &[&removed_pod(&pod_on("w1", "a"))]);
+        assert_eq!(lines[0].text, "shop/a: gone");
+    }
+}

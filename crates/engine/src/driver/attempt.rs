@@ -1,0 +1,189 @@
+//! Runs one attempt at a step, enforcing its timeout, handling commands that arrive meanwhile and catching panics.
+
+use super::{Driver, probes};
+use crate::context::{StepContext, StepResult};
+use crate::drain::REMEDY_HINT;
+use crate::step;
+use futures::FutureExt;
+use pitstop_backend::clock::now;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::plan::StepKind;
+use pitstop_domain::run::{Outcome, RunChange, RunCommand, RunState, RunView};
+use pitstop_domain::time::format_duration;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// How long a cancelled step may take to shut down cleanly. It cannot start anything new in that time.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
+
+/// Maximum number of pending items listed in a timeout failure.
+const MAX_LISTED_ITEMS: usize = 10;
+
+/// How an attempt at a step ended.
+pub(super) enum Attempt {
+    Ended(Outcome),
+    /// The user aborted the run, regardless of the step's outcome.
+    Aborted,
+    Interrupted,
+}
+
+impl Driver {
+    /// Runs step `index` once and records its start and end.
+    pub(super) async fn attempt(&mut self, index: usize) -> Attempt {
+        let Some(ctx) = self.step_context(index) else {
+            return Attempt::Ended(Outcome::Failed(Failure::new(FailureKind::Unexpected, "no such step")));
+        };
+        self.set_state(RunState::Running).await;
+        let attempt = self.shared.events.view().map_or(0, |view| view.steps[index].attempts) + 1;
+        self.shared.events.emit(RunChange::StepStarted { step: index, attempt }).await;
+        if let Some(renewer) = self.shared.renewer() {
+            renewer.set_step(ctx.step.kind.label());
+        }
+        let started = Instant::now();
+        let (outcome, stop) = self.supervise(&ctx).await;
+        let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let change = RunChange::StepEnded { step: index, outcome: outcome.clone(), took_ms };
+        self.shared.events.emit(change).await;
+        self.shared.sync_journal_copy(index, false).await;
+        stop.unwrap_or(Attempt::Ended(outcome))
+    }
+
+    /// Builds the context for step `index`, or returns `None` if there is no such step.
+    pub(crate) fn step_context(&self, index: usize) -> Option<StepContext> {
+        let mut step = self.shared.events.view()?.steps.get(index)?.step.clone();
+        if step.kind == StepKind::Settle {
+            let planned = self.shared.backends.settings.timing.planned_settle_period(&self.shared.plan);
+            step.timeout = (step.timeout + *self.shared.settle.borrow()).saturating_sub(planned);
+        }
+        let deadline = (!step.timeout.is_zero()).then(|| now().plus(step.timeout));
+        let cancel = CancellationToken::new();
+        Some(StepContext {
+            shared: self.shared.clone(),
+            index,
+            step,
+            cancel,
+            deadline,
+            extension: Arc::default(),
+        })
+    }
+
+    async fn supervise(&mut self, ctx: &StepContext) -> (Outcome, Option<Attempt>) {
+        let mut work = AssertUnwindSafe(step::execute(ctx)).catch_unwind();
+        let started = Instant::now();
+        let mut timeout = ctx.step.timeout;
+        let mut is_channel_open = true;
+        loop {
+            tokio::select! {
+                biased;
+                () = self.cancel.cancelled() => {
+                    return (cancel_step(ctx, &mut work).await, Some(Attempt::Interrupted));
+                }
+                command = self.commands.recv(), if is_channel_open => match command {
+                    None => is_channel_open = false,
+                    Some(RunCommand::Abort) if !self.is_undoing => {
+                        return (cancel_step(ctx, &mut work).await, Some(Attempt::Aborted));
+                    }
+                    Some(RunCommand::Pause) => {
+                        self.pause(ctx.index).await;
+                        self.set_state(RunState::Running).await;
+                    }
+                    Some(RunCommand::Automatic) => {
+                        self.enable_automatic(ctx.index).await;
+                        self.set_state(RunState::Running).await;
+                    }
+                    Some(RunCommand::Settle(quiet)) => {
+                        let before = *self.shared.settle.borrow();
+                        if ctx.step.kind == StepKind::Settle {
+                            timeout = (timeout + quiet).saturating_sub(before);
+                        }
+                        self.set_settle_time(ctx.index, quiet).await;
+                    }
+                    Some(RunCommand::Extend { step, by }) if step == ctx.index && !timeout.is_zero() => {
+                        ctx.extend(by);
+                        self.record_decision(ctx.index, RunCommand::Extend { step, by }, ()).await;
+                    }
+                    Some(RunCommand::Skip) => {}
+                    Some(command) => self.handle_side_command(ctx.index, command).await,
+                },
+                reason = probes::wait_for_alarm(&mut self.probes) => self.handle_alarm(ctx.index, reason).await,
+                result = &mut work => return (step_outcome(ctx, result), None),
+                () = tokio::time::sleep_until(started + timeout + ctx.extra_time()), if !timeout.is_zero() => {
+                    let total_timeout = timeout + ctx.extra_time();
+                    // The step may have extended its own timeout in the meantime.
+                    if started.elapsed() >= total_timeout {
+                        ctx.cancel.cancel();
+                        return (Outcome::Failed(self.timeout_failure(ctx, total_timeout)), None);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Describes the step's checks that did not pass, each with its evidence.
+    fn failed_gates(&self, step: usize) -> Vec<String> {
+        let describe = |view: &RunView| {
+            let gates = view.steps.get(step).into_iter().flat_map(|view| &view.gates);
+            let failed = gates.filter(|gate| !gate.verdict.allows_progress());
+            failed.map(|gate| format!("{}: {}", gate.name, gate.evidence)).collect()
+        };
+        self.shared.events.with_view(describe).unwrap_or_default()
+    }
+
+    fn timeout_failure(&self, ctx: &StepContext, timeout: Duration) -> Failure {
+        let message = format!("{} took longer than {}", ctx.step.kind.label(), format_duration(timeout));
+        // Checks that do not pass in time count as failed checks, not as a timeout.
+        let is_gate = ctx.step.kind == StepKind::Verify;
+        let kind = if is_gate { FailureKind::Denied } else { FailureKind::Timeout };
+        let mut failure = Failure::new(kind, message);
+        if ctx.step.kind == StepKind::Drain {
+            failure = failure.with_hint(REMEDY_HINT);
+        }
+        if let Some(last) = self.shared.events.last_progress(ctx.index) {
+            let items = if last.items.is_empty() { self.failed_gates(ctx.index) } else { last.items };
+            let more = items.len().saturating_sub(MAX_LISTED_ITEMS);
+            failure = items
+                .into_iter()
+                .take(MAX_LISTED_ITEMS)
+                .fold(failure.with_cause(last.text), Failure::with_cause);
+            if more > 0 {
+                failure = failure.with_cause(format!("and {more} more"));
+            }
+        }
+        failure
+    }
+}
+
+/// Cancels a step and waits up to `SHUTDOWN_GRACE` for it to finish before abandoning it.
+async fn cancel_step(
+    ctx: &StepContext,
+    work: &mut (impl Future<Output = std::thread::Result<StepResult>> + Unpin),
+) -> Outcome {
+    ctx.cancel.cancel();
+    match tokio::time::timeout(SHUTDOWN_GRACE, work).await {
+        Ok(Ok(Ok(outcome))) => outcome,
+        _ => Outcome::Aborted,
+    }
+}
+
+fn step_outcome(ctx: &StepContext, result: std::thread::Result<StepResult>) -> Outcome {
+    match result {
+        Ok(Ok(outcome)) => outcome,
+        Ok(Err(failure)) if failure.kind == FailureKind::Cancelled => Outcome::Aborted,
+        Ok(Err(failure)) => Outcome::Failed(failure),
+        Err(panic) => {
+            let message = panic
+                .downcast_ref::<&str>()
+                .map(|text| (*text).to_owned())
+                .or_else(|| panic.downcast_ref::<String>().cloned())
+                .unwrap_or_else(|| "no message".to_owned());
+            Outcome::Failed(
+                Failure::new(FailureKind::Unexpected, format!("{} crashed", ctx.step.kind.label()))
+                    .with_cause(message)
+                    .with_hint("this is a bug in pitstop; see the log file"),
+            )
+        }
+    }
+}

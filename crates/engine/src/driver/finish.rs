@@ -1,0 +1,254 @@
+//! Ends a run: undoes its changes after an abort, reports what is left, and releases or marks the lock.
+
+use super::Driver;
+use super::attempt::Attempt;
+use super::commands::Decision;
+use pitstop_backend::etcd::Etcd;
+use pitstop_domain::change::Change;
+use pitstop_domain::etcd::discovery::control_plane_paths;
+use pitstop_domain::leftover::LeftoverState;
+use pitstop_domain::plan::{Kind, Plan, StepKind};
+use pitstop_domain::roll::RollAction;
+use pitstop_domain::run::{Outcome, RunChange, RunState, RunView};
+use pitstop_domain::state_diff::{IntendedChanges, compare, compare_reverted};
+
+use crate::change_status;
+use crate::observed_state::capture_state;
+use pitstop_domain::undo::{
+    Leftover, collect_leftovers, is_cordon_unconfirmed, marked_lock_leftover, plan_undo,
+};
+use std::time::Duration;
+
+const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Driver {
+    /// Aborts a run in progress. Turns off automatic mode, so that each undo step waits for confirmation.
+    pub(super) async fn abort(&mut self) -> RunState {
+        self.is_automatic = false;
+        self.is_paused = false;
+        self.run_undo().await
+    }
+
+    /// Runs the undo steps in order, each after a confirmation unless the run is in automatic mode.
+    ///
+    /// A failed step does not stop the others. A roll's node run then ends as failed, so that the roll does not
+    /// consider the node reverted and can retry the undo.
+    pub(super) async fn run_undo(&mut self) -> RunState {
+        let Some(view) = self.shared.events.view() else { return RunState::Aborted };
+        if self.shared.find_new_owner().await.is_some() {
+            return RunState::Interrupted;
+        }
+        self.is_undoing = true;
+        // Commands queued for the plan's steps do not apply to the undo steps.
+        while self.commands.try_recv().is_ok() {}
+        let plan = plan_undo(&view);
+        let first = view.steps.len();
+        let count = plan.steps.len();
+        let current_step = view.current().unwrap_or(0);
+        for text in plan.remaining {
+            self.shared.events.emit(RunChange::Noted { step: current_step, text, warn: true }).await;
+        }
+        self.shared.events.emit(RunChange::Undoing { steps: plan.steps }).await;
+        let mut has_failed = false;
+        for index in first..first + count {
+            if self.shared.hand_over.is_cancelled() {
+                return RunState::Interrupted;
+            }
+            match self.await_confirmation(index).await {
+                Decision::Proceed | Decision::Abort => {}
+                Decision::Skip => {
+                    self.skip_step(index, Outcome::skipped_by_user()).await;
+                    continue;
+                }
+                Decision::Disconnected | Decision::Interrupt => return RunState::Interrupted,
+            }
+            match self.attempt(index).await {
+                Attempt::Interrupted => return RunState::Interrupted,
+                Attempt::Ended(Outcome::Failed(_)) => has_failed = true,
+                Attempt::Ended(_) | Attempt::Aborted => {}
+            }
+        }
+        if has_failed && self.shared.plan.parent.is_some() { RunState::Failed } else { RunState::Aborted }
+    }
+
+    /// Saves the state of the nodes before the run to the checkpoint. Failures are only logged.
+    pub(super) async fn capture_initial_state(&self) {
+        let plan = &self.shared.plan;
+        if !plan.kind.rules().changes_cluster {
+            return;
+        }
+        let fetch = tokio::time::timeout(
+            READ_TIMEOUT,
+            capture_state(&self.shared.backends, &plan.nodes, plan.kind == Kind::Reboot),
+        );
+        let found = tokio::select! {
+            biased;
+            () = self.cancel.cancelled() => return,
+            found = fetch => found,
+        };
+        match found {
+            Ok(Ok(found)) => {
+                if let Err(failure) = self.shared.save(|checkpoint| checkpoint.found = Some(found)) {
+                    tracing::error!(run = %self.shared.run, "{failure}");
+                }
+            }
+            Ok(Err(error)) => tracing::warn!("the state before the run is unknown: {error}"),
+            Err(_) => tracing::warn!("the state before the run could not be read in time"),
+        }
+    }
+
+    /// If the run did not succeed, logs where its backups are and how to restore them.
+    pub(super) async fn log_backup_locations(&self, end: RunState) {
+        let (plan, checkpoint) = (&self.shared.plan, self.shared.checkpoint());
+        let Some(step) = plan.steps.iter().position(|step| step.kind == StepKind::Backup) else { return };
+        if end == RunState::Done {
+            return;
+        }
+        let snapshots = checkpoint.snapshot.iter().chain(checkpoint.other_snapshots.values()).map(|path| {
+            let restore = crate::cmd!("pitstop plan restore --from {}", path.display());
+            format!("etcd's snapshot of this run: {}; should etcd lose its quorum: {restore}", path.display())
+        });
+        // Restoring old manifests would break a control plane that kubeadm has upgraded.
+        let is_upgrade =
+            plan.roll.as_ref().is_some_and(|roll| matches!(roll.options.action, RollAction::Upgrade(_)));
+        let archive =
+            checkpoint.archive.iter().zip(&plan.nodes).filter(|_| !is_upgrade).map(|(path, node)| {
+                let read_command = if path.extension().is_some_and(|end| end == "age") {
+                    "age --decrypt -i KEY"
+                } else {
+                    "cat"
+                };
+                let files =
+                    control_plane_paths(self.shared.backends.etcd.as_ref().and_then(Etcd::distribution));
+                let extract =
+                    crate::cmd!("{} | ssh {} sudo tar -C / -xf - {}", path.display(), node, ..files);
+                format!("the files of {node} of before; back with them: {read_command} {extract}")
+            });
+        for text in snapshots.chain(archive) {
+            self.shared.events.emit(RunChange::Noted { step, text, warn: false }).await;
+        }
+    }
+
+    /// Reads the cluster again and reports how it differs from the initial state. Does nothing for a run that stopped
+    /// midway.
+    pub(super) async fn compare_with_initial_state(&self, end: RunState) {
+        let plan = &self.shared.plan;
+        let temporary_changes = self.shared.checkpoint().all_temporary_changes();
+        let should_compare = match end {
+            RunState::Aborted => plan.kind.rules().changes_cluster,
+            RunState::Done => plan.kind.rules().confirms_each_step || !temporary_changes.is_empty(),
+            _ => false,
+        };
+        if !should_compare {
+            return;
+        }
+        let final_state = tokio::time::timeout(
+            READ_TIMEOUT,
+            capture_state(&self.shared.backends, &plan.nodes, plan.kind == Kind::Reboot),
+        )
+        .await;
+        let final_state = final_state.ok().and_then(Result::ok);
+        let initial_state = self.shared.checkpoint().found;
+        // An aborted run made none or only some of its intended changes.
+        let intended =
+            if end == RunState::Done { intended_changes(plan) } else { IntendedChanges::default() };
+        let mut differences = compare(&plan.nodes, initial_state.as_ref(), final_state.as_ref(), intended);
+        for change in &temporary_changes {
+            let fetch = change_status::fetch_object_state(&self.shared.backends.cluster, change);
+            let current = tokio::time::timeout(READ_TIMEOUT, fetch).await.ok().and_then(Result::ok);
+            differences.push(compare_reverted(change, current.as_ref()));
+        }
+        self.shared.events.emit(RunChange::Compared { differences }).await;
+    }
+
+    /// Returns the changes that the run leaves behind, and settles the lock.
+    ///
+    /// A failed or interrupted run leaves a note on the lock, so that the next user sees who did what and when. If
+    /// nothing else is left over, the lock is released instead.
+    pub(super) async fn finalize_leftovers(&mut self, end: RunState) -> Vec<Leftover> {
+        let Some(view) = self.shared.events.view() else { return Vec::new() };
+        let leftovers = self.verify_leftover_changes(&view, end).await;
+        if self.shared.plan.parent.is_some() {
+            // The lock belongs to the roll.
+            self.shared.replace_renewer(None);
+            return leftovers.into_iter().chain(marked_lock_leftover(&view)).collect();
+        }
+        let (Some(renewer), false) =
+            (self.shared.replace_renewer(None), matches!(end, RunState::Done | RunState::Aborted))
+        else {
+            return leftovers.into_iter().chain(marked_lock_leftover(&view)).collect();
+        };
+        let step = view
+            .current()
+            .and_then(|index| view.steps.get(index))
+            .map_or("the end", |view| view.step.kind.label());
+        let ending = match end {
+            RunState::Failed => "failed",
+            _ if self.is_handed_over(end) => "handed over",
+            _ => "interrupted",
+        };
+        let message = format!("{ending} at {step}");
+        let failure_note = (!leftovers.is_empty()).then_some(message.as_str());
+        match tokio::time::timeout(LOCK_RELEASE_TIMEOUT, renewer.release(failure_note)).await {
+            Ok(Ok(())) if failure_note.is_none() => return leftovers,
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => {
+                tracing::warn!("the maintenance lock could not be given back or marked: {error}");
+            }
+            Err(_) => tracing::warn!("the maintenance lock could not be given back or marked in time"),
+        }
+        leftovers.into_iter().chain(marked_lock_leftover(&view)).collect()
+    }
+
+    /// Returns the leftover changes other than the lock.
+    ///
+    /// Cordons are verified against the cluster, because an unconfirmed one may never have been applied and someone may
+    /// have removed another.
+    async fn verify_leftover_changes(&self, view: &RunView, end: RunState) -> Vec<Leftover> {
+        let mut leftovers = Vec::new();
+        for mut leftover in collect_leftovers(view, end) {
+            if let Some(Change::Cordon(node)) = leftover.change.clone() {
+                let later_change = match self.fetch_change_state(&Change::Cordon(node.clone())).await {
+                    LeftoverState::Still | LeftoverState::Unknown(_) => None,
+                    _ if is_cordon_unconfirmed(view, &node) => continue,
+                    LeftoverState::PutBack => {
+                        Some("somebody uncordoned it; an abort removes our notes".to_owned())
+                    }
+                    LeftoverState::Changed(message) => Some(message),
+                };
+                if let Some(message) = later_change {
+                    leftover.description = format!("{node} was cordoned by this run; since then {message}");
+                }
+            }
+            leftovers.push(leftover);
+        }
+        leftovers
+    }
+
+    async fn fetch_change_state(&self, change: &Change) -> LeftoverState {
+        let backends = &self.shared.backends;
+        let namespace = &backends.settings.lease_namespace;
+        let runs = self.shared.events.with_view(RunView::run_ids).unwrap_or_default();
+        change_status::fetch_change_state(&backends.cluster, namespace, &runs, change).await
+    }
+}
+
+fn intended_changes(plan: &Plan) -> IntendedChanges {
+    let none = IntendedChanges::default();
+    match plan.roll.as_ref().map(|roll| &roll.options.action) {
+        Some(RollAction::DrainOnly) => IntendedChanges { cordons: true, ..none },
+        Some(RollAction::Upgrade(upgrade)) => {
+            IntendedChanges { boots: upgrade.reboots, upgrades: true, ..none }
+        }
+        // a command may do either
+        Some(RollAction::Command(_)) => {
+            IntendedChanges { boots: true, replaces: true, upgrades: true, ..none }
+        }
+        Some(_) => IntendedChanges { boots: true, ..none },
+        None => {
+            let replaces = plan.kind == Kind::Replace;
+            IntendedChanges { boots: replaces || plan.kind == Kind::Reboot, replaces, ..none }
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! Resumes or undoes a run that another process left unfinished.
+//!
+//! The run keeps its journal and its ID. Its lock and cordons carry that ID, so they pass to the new process. Only one
+//! process can hold a journal open, so two processes never drive the same run.
+
+use super::imported::{distrust, open_with_settings, verified_plan};
+use super::{Driver, Run, journal_header};
+use crate::context::{RunContext, backoff_delay};
+use crate::event_log::EventLog;
+use crate::journal::{self, Journal, JournalHeader, JournalLine, Record};
+use crate::roll_context::RollContext;
+use crate::settings::{Backends, Settings};
+use crate::step::take_lock_of_run;
+use futures::FutureExt;
+use pitstop_backend::error::Error;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::guard::Permit;
+use pitstop_domain::ids::{NodeName, OpId};
+use pitstop_domain::plan::{Step, StepKind};
+use pitstop_domain::resume::resume_blocker;
+use pitstop_domain::run::{RunChange, RunCommand, RunState, RunView};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// How long to wait for the API server, which may be restarting.
+const API_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// Resumes the run in `record`. Fails if its journal cannot be opened or the run cannot be resumed here.
+pub fn resume(
+    backends: Backends,
+    record: &Record,
+    permit: Permit,
+    op: OpId,
+    is_automatic: bool,
+) -> Result<Run, Failure> {
+    let options = TakeoverOptions { is_automatic, aborts: false, roll: None };
+    take_over(backends, record, permit, op, options)
+}
+
+/// Takes over a node run within its roll, either to resume it in automatic mode or to undo it.
+pub(crate) fn take_over_node_run(
+    backends: Backends,
+    record: &Record,
+    permit: Permit,
+    op: OpId,
+    roll: RollContext,
+    aborts: bool,
+) -> Result<Run, Failure> {
+    take_over(backends, record, permit, op, TakeoverOptions { is_automatic: true, aborts, roll: Some(roll) })
+}
+
+/// Options for taking over a run.
+struct TakeoverOptions {
+    is_automatic: bool,
+    aborts: bool,
+    roll: Option<RollContext>,
+}
+
+/// Undoes the changes of an unfinished run. Each step waits for confirmation unless `is_automatic` is set.
+pub fn undo_run(
+    backends: Backends,
+    record: &Record,
+    permit: Permit,
+    op: OpId,
+    is_automatic: bool,
+) -> Result<Run, Failure> {
+    take_over(backends, record, permit, op, TakeoverOptions { is_automatic, aborts: true, roll: None })
+}
+
+/// Checks that the run can be resumed here, or aborted if `aborts` is set.
+pub fn check_takeover(record: &Record, settings: &Settings, aborts: bool) -> Result<(), Failure> {
+    reject_node_run(record, settings)?;
+    check_context_and_state(record, settings, aborts)
+}
+
+fn reject_node_run(record: &Record, settings: &Settings) -> Result<(), Failure> {
+    let Some(roll) = &record.header.parent else { return Ok(()) };
+    let path = journal::directory(&settings.state_dir).join(format!("{roll}.jsonl"));
+    if !path.exists() {
+        return Ok(());
+    }
+    let message = format!("run {} is a part of {roll}", record.header.run);
+    Err(Failure::new(FailureKind::Denied, message).with_hint(format!(
+        "{}, or {}",
+        crate::cmd!("pitstop runs resume {}", roll),
+        crate::cmd!("pitstop runs abort {}", roll)
+    )))
+}
+
+fn check_context_and_state(record: &Record, settings: &Settings, aborts: bool) -> Result<(), Failure> {
+    let denied = |message: String| Failure::new(FailureKind::Denied, message);
+    let header = record.last_header();
+    let run = &header.run;
+    if header.context != settings.context {
+        let message = format!("run {run} belongs to context {}, not to {}", header.context, settings.context);
+        return Err(denied(message).with_hint(format!("add --context {}", header.context)));
+    }
+    let Some(view) = &record.view else {
+        return Err(denied(format!("run {run} was killed before it did anything: nothing to resume")));
+    };
+    let reason = match (aborts, view.state) {
+        (true, RunState::Done | RunState::Aborted) if view.ended.is_some() => {
+            Some(format!("it is {}", if view.state == RunState::Done { "done" } else { "aborted already" }))
+        }
+        (true, _) => None,
+        (false, _) => resume_blocker(view),
+    };
+    let verb = if aborts { "aborted" } else { "resumed" };
+    reason.map_or(Ok(()), |reason| Err(denied(format!("run {run} cannot be {verb}: {reason}"))))
+}
+
+fn take_over(
+    mut backends: Backends,
+    record: &Record,
+    permit: Permit,
+    op: OpId,
+    options: TakeoverOptions,
+) -> Result<Run, Failure> {
+    let TakeoverOptions { is_automatic, aborts, roll } = options;
+    let watched = record.lock.clone().filter(|_| record.is_lock_idle);
+    // The run of a node inherits the settings that its roll has restored.
+    let (journal, mut record, approved) = if roll.is_some() {
+        Journal::reopen(&record.path).map(|(journal, record)| (journal, record, BTreeSet::new()))?
+    } else {
+        check_takeover(record, &backends.settings, aborts)?;
+        open_with_settings(&mut backends, record, aborts)?
+    };
+    let settings = &backends.settings;
+    check_context_and_state(&record, settings, aborts)?;
+    let damaged = || Failure::new(FailureKind::Local, format!("{}: it holds no plan", record.path.display()));
+    let (plan, view) = verified_plan(&backends, &record)?.ok_or_else(damaged)?;
+    let id = record.header.run.clone();
+    let header = JournalHeader { approved, ..journal_header(&id, &plan, &backends, &permit) };
+    journal.write(&JournalLine::Header(header), true)?;
+    let by = settings.holder.clone();
+    let confirmed = permit.confirmation().name().to_owned();
+    let mut resume_actions = record.course();
+    if !record.may_have_sent_request() {
+        record.checkpoint.reboot_requested = None;
+    }
+    if record.is_imported() {
+        distrust(&plan, &mut resume_actions, &mut record.checkpoint);
+    }
+
+    let (commands, command_rx) = mpsc::channel(16);
+    let (events_tx, events) = mpsc::channel(256);
+    let cancel = CancellationToken::new();
+    let log = EventLog::resumed(op, view.clone(), events_tx, journal);
+    let mut shared = RunContext::new(backends, permit, id.clone(), plan, log, cancel.clone())
+        .with_checkpoint(record.checkpoint.clone())
+        .with_roll(roll);
+    shared.idle_lock = watched;
+    restore_decisions(&shared, &record, &view);
+    let mut driver = Driver::new(Arc::new(shared), command_rx, is_automatic);
+    driver.resume_actions = resume_actions;
+    let resumed = RunChange::Resumed { by, confirmed, aborts, view: Some(Box::new(view)) };
+    let work = driver.shared.backends.cluster.command_target().scope(async move {
+        driver.shared.events.emit(resumed).await;
+        let end = match driver.reacquire_lock().await {
+            Err(failure) => driver.fail_takeover(failure).await,
+            Ok(()) if aborts => driver.run_undo().await,
+            Ok(()) => driver.resume_steps(record).boxed().await,
+        };
+        driver.finish(end).await;
+    });
+    tokio::spawn(work.boxed());
+    Ok(Run { id, commands, events, cancel })
+}
+
+fn restore_decisions(shared: &RunContext, record: &Record, view: &RunView) {
+    for event in &record.events {
+        match &event.change {
+            RunChange::Decided { command: RunCommand::Accept { step, gate, reason }, .. } => {
+                if let Some(step) = view.steps.get(*step) {
+                    // If this version no longer allows overriding the check, it is evaluated again.
+                    let _ = shared.accepted.add(gate, step.step.kind, reason);
+                }
+            }
+            RunChange::Decided { command: RunCommand::Settle(duration), .. } => {
+                shared.settle.send_replace(*duration);
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Driver {
+    async fn resume_steps(&mut self, record: Record) -> RunState {
+        if record.is_imported()
+            && let Err(failure) = self.check_imported(&record).await
+        {
+            return self.fail_takeover(failure).await;
+        }
+        self.start_probes(&super::run_probes::baselines_from_events(&record.events)).await;
+        drop(record);
+        match self.verify_node_uids().await {
+            Ok(()) => self.run_steps().await,
+            Err(failure) => self.fail_takeover(failure).await,
+        }
+    }
+
+    async fn fail_takeover(&self, failure: Failure) -> RunState {
+        let step = self.shared.events.view().and_then(|view| view.current()).unwrap_or(0);
+        let text = failure.to_line();
+        self.shared.events.emit(RunChange::Noted { step, text, warn: true }).await;
+        if self.cancel.is_cancelled() { RunState::Interrupted } else { RunState::Failed }
+    }
+
+    /// Reacquires the lock that an earlier process of this run held, before anything is changed.
+    async fn reacquire_lock(&self) -> Result<(), Failure> {
+        let plan = &self.shared.plan;
+        let is_lock = |step: &Step| step.kind == StepKind::Lock && step.not_applicable.is_none();
+        let index = plan.steps.iter().position(is_lock).filter(|_| plan.parent.is_none());
+        let Some(ctx) = index.and_then(|index| self.step_context(index)) else { return Ok(()) };
+        let acquire = tokio::time::timeout(API_TIMEOUT, take_lock_of_run(&ctx));
+        tokio::select! {
+            biased;
+            () = self.cancel.cancelled() => Err(Failure::new(FailureKind::Cancelled, "stopped before taking the lock")),
+            result = acquire => result.unwrap_or_else(|_| {
+                Err(Failure::new(FailureKind::Timeout, "it is unknown who has the maintenance lock: the API does not answer"))
+            }),
+        }
+    }
+
+    async fn verify_node_uids(&self) -> Result<(), Failure> {
+        // In a roll, each node run verifies its own node.
+        if self.shared.plan.kind.rules().may_replace_nodes {
+            return Ok(());
+        }
+        let checkpoint = self.shared.checkpoint();
+        for node in &self.shared.plan.nodes {
+            let initial = checkpoint.found.as_ref().and_then(|found| found.nodes.get(node));
+            let uid = initial.map(|initial| initial.uid.clone()).or_else(|| checkpoint.node_uid.clone());
+            let found = self.fetch_node_uid(node).await.map_err(|error| node_lookup_failure(node, error))?;
+            if uid.is_some_and(|uid| uid != found) {
+                return Err(Failure::new(
+                    FailureKind::Identity,
+                    format!(
+                        "{node} was replaced by another node of the same name: this run is about the old one"
+                    ),
+                )
+                .with_hint("abort the run; the new node is not touched"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fetches a node's UID, retrying transient errors because the control plane may be restarting.
+    async fn fetch_node_uid(&self, node: &NodeName) -> Result<String, Error> {
+        let deadline = Instant::now() + API_TIMEOUT;
+        let mut tries = 0;
+        loop {
+            let error = match self.shared.backends.cluster.fetch_node_object(node).await {
+                Ok(row) => return Ok(row.uid),
+                Err(error) => error,
+            };
+            if !error.kind.is_transient() || Instant::now() >= deadline {
+                return Err(error);
+            }
+            tokio::select! {
+                biased;
+                () = self.cancel.cancelled() => return Err(error),
+                () = tokio::time::sleep(backoff_delay(tries)) => tries += 1,
+            }
+        }
+    }
+}
+
+fn node_lookup_failure(node: &NodeName, error: Error) -> Failure {
+    if error.kind == FailureKind::NotFound {
+        return Failure::new(
+            FailureKind::NotFound,
+            format!("the node {node} is gone: its object was deleted while no process drove this run"),
+        )
+        .with_hint("abort the run; that releases the lock");
+    }
+    error.into()
+}

@@ -1,0 +1,236 @@
+//! Fetches the cluster state and predicts the outcome of a drain, without changing anything.
+
+use futures::StreamExt;
+use pitstop_backend::clock::now;
+use pitstop_backend::error::Error;
+use pitstop_backend::kube::Cluster;
+use pitstop_domain::budget::BudgetRow;
+use pitstop_domain::cluster::ClusterState;
+use pitstop_domain::config::DrainOptions;
+use pitstop_domain::drain::PodClass;
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::feed::{Delta, Observation, apply};
+use pitstop_domain::forecast::{
+    DrainVerdict, Expectation, Forecast, ForecastInput, NodeForecast, blocking_findings,
+};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::pod::PodRow;
+use pitstop_domain::table::Table;
+use pitstop_domain::wave::WebhookBackends;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// How long a PDB's status may lag behind its spec before it counts as unknown. A working disruption controller needs
+/// far less.
+const STATUS_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The predicted outcome of draining a set of nodes.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct DrainForecast {
+    pub nodes: Vec<NodeForecast>,
+    /// One sentence for each piece of data that could not be read.
+    pub notes: Vec<String>,
+    pub cluster: Box<ClusterState>,
+}
+
+impl DrainForecast {
+    /// Returns the combined verdict of all nodes.
+    pub fn verdict(&self) -> DrainVerdict {
+        DrainVerdict::combine(self.nodes.iter().map(|node| &node.verdict))
+    }
+
+    /// Returns whether any finding would stop an unattended run.
+    pub fn has_findings(&self) -> bool {
+        self.first_blocker().is_some()
+    }
+
+    /// Returns a hint for a single-node cluster, where the pods have no other node to move to regardless of PDBs.
+    pub fn single_node_hint(&self) -> Option<String> {
+        let is_single_node = self.cluster.nodes.len() == 1;
+        is_single_node
+            .then(|| "there is no other node for the pods: --no-drain reboots it with them".to_owned())
+    }
+
+    /// Describes the first finding that stops a run confirmed with `--yes`.
+    pub fn first_blocker(&self) -> Option<String> {
+        blocking_findings(&self.nodes).next()
+    }
+}
+
+/// Predicts the outcome of draining `targets` together.
+pub async fn forecast(
+    cluster: &Cluster,
+    targets: &[NodeName],
+    options: &DrainOptions,
+) -> Result<DrainForecast, Error> {
+    forecast_in_waves(cluster, &[targets.to_vec()], options).await
+}
+
+/// Predicts the outcome of draining nodes in waves.
+///
+/// The nodes of a wave stay cordoned until the whole wave is drained, and return before the next wave starts. Each wave
+/// finds the pods where earlier waves moved them.
+pub async fn forecast_in_waves(
+    cluster: &Cluster,
+    waves: &[Vec<NodeName>],
+    options: &DrainOptions,
+) -> Result<DrainForecast, Error> {
+    let targets: Vec<NodeName> = waves.concat();
+    let (nodes, pods, budgets, admission) = futures::join!(
+        cluster.list_node_objects_cached(),
+        cluster.list_pods(),
+        cluster.list_budgets(),
+        cluster.fetch_admission()
+    );
+    let (nodes, pods, mut budgets) = (nodes?, pods?, budgets?);
+    let target_pods: Vec<&PodRow> =
+        targets.iter().flat_map(|node| pods.on_node(node)).map(|pod| &**pod).collect();
+    if has_stale_budget(&budgets, &target_pods) {
+        budgets = wait_for_budget_status(cluster, budgets, &target_pods).await;
+    }
+    let mut notes = Vec::new();
+    let has_claims = target_pods.iter().any(|pod| !pod.claims.is_empty());
+    let note = "whether volumes tie pods to their node is unknown";
+    let volumes = fetch_optional(has_claims, cluster.list_volumes(), note, &mut notes).await?;
+    let has_jobs = target_pods.iter().any(|pod| pod.owner.as_ref().is_some_and(|owner| owner.kind == "Job"));
+    let note = "whether Jobs retry is unknown";
+    let jobs = fetch_optional(has_jobs, cluster.list_jobs(), note, &mut notes).await?;
+    let admission = match admission {
+        Err(error) if error.kind == FailureKind::Forbidden => {
+            notes.push(format!("which pods serve admission webhooks is unknown: {error}"));
+            WebhookBackends::default()
+        }
+        admission => admission?,
+    };
+    let lost_daemonsets = find_missing_daemonsets(cluster, &target_pods).await?;
+    let mut state = ClusterState::from_nodes(nodes);
+    state.set_pods(pods);
+    state.set_budgets(budgets);
+    if let Some(rows) = volumes {
+        let are_attached = rows.iter().any(|volume| volume.driver.is_some());
+        state.observe(Observation::Volumes(Delta::Reset(rows)));
+        let note = "how many volumes the nodes take is unknown";
+        if let Some(rows) = fetch_optional(are_attached, cluster.list_csi_nodes(), note, &mut notes).await? {
+            state.observe(Observation::Slots(Delta::Reset(rows)));
+        }
+    }
+    if let Some(rows) = jobs {
+        state.observe(Observation::Jobs(Delta::Reset(rows)));
+    }
+    let input = ForecastInput { cluster: &state, missing_daemonsets: lost_daemonsets, admission, now: now() };
+    let nodes = pitstop_domain::forecast::forecast_in_waves(&input, waves, options);
+    Ok(DrainForecast { nodes, notes, cluster: Box::new(state) })
+}
+
+fn has_stale_budget(budgets: &[BudgetRow], target_pods: &[&PodRow]) -> bool {
+    budgets.iter().any(|budget| !budget.is_current() && target_pods.iter().any(|pod| budget.covers(pod)))
+}
+
+async fn wait_for_budget_status(
+    cluster: &Cluster,
+    budgets: Vec<BudgetRow>,
+    target_pods: &[&PodRow],
+) -> Vec<BudgetRow> {
+    let deadline = Instant::now() + STATUS_SYNC_TIMEOUT;
+    let mut table: Table<BudgetRow> = budgets.into_iter().collect();
+    let mut feed = cluster.watch_budgets();
+    while let Ok(Some(Ok(delta))) = timeout_at(deadline, feed.next()).await {
+        apply(&mut table, delta);
+        let rows: Vec<BudgetRow> = table.values().cloned().collect();
+        if !has_stale_budget(&rows, target_pods) {
+            return rows;
+        }
+    }
+    table.values().cloned().collect()
+}
+
+/// Awaits `rows` if `is_needed` is set. If listing them is forbidden, adds a note and returns `None`.
+async fn fetch_optional<R>(
+    is_needed: bool,
+    rows: impl Future<Output = Result<Vec<R>, Error>>,
+    note: &str,
+    notes: &mut Vec<String>,
+) -> Result<Option<Vec<R>>, Error> {
+    if !is_needed {
+        return Ok(Some(Vec::new()));
+    }
+    match rows.await {
+        Ok(rows) => Ok(Some(rows)),
+        Err(error) if error.kind == FailureKind::Forbidden => {
+            notes.push(format!("{note}: {error}"));
+            Ok(None)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+async fn find_missing_daemonsets(
+    cluster: &Cluster,
+    target_pods: &[&PodRow],
+) -> Result<BTreeSet<(String, String)>, Error> {
+    let owners: BTreeSet<(String, String)> = target_pods
+        .iter()
+        .filter(|pod| pod.is_daemon())
+        .filter_map(|pod| Some((String::from(&pod.key.namespace), String::from(&pod.owner.as_ref()?.name))))
+        .collect();
+    let mut missing = BTreeSet::new();
+    for (namespace, name) in owners {
+        if !cluster.daemonset_exists(&namespace, &name).await? {
+            missing.insert((namespace, name));
+        }
+    }
+    Ok(missing)
+}
+
+/// Formats a pod's name and predicted outcome.
+pub fn format_pod_line(pod: &Forecast) -> String {
+    format!("{}: {}", pod.pod, describe_pod(pod))
+}
+
+/// Describes a pod's predicted outcome.
+pub fn describe_pod(pod: &Forecast) -> String {
+    let budget_clause = |budget: &Option<_>, connector: &str| match budget {
+        Some(budget) => format!("{connector} budget {budget}: "),
+        None => ": ".to_owned(),
+    };
+    match (&pod.class, &pod.expectation) {
+        (PodClass::Skip(reason), _) => format!("stays: {}", reason.join("; ")),
+        (PodClass::Refuse(reason), _) => format!("refused: {}", reason.join("; ")),
+        (_, Expectation::Waits { budget, why: reason }) => format!("waits for budget {budget}: {reason}"),
+        (_, Expectation::Blocked { budget, why: reason, helps }) => {
+            let wait = match helps {
+                None => "waiting does not help".to_owned(),
+                Some(when) => format!("waiting helps only if {when}"),
+            };
+            format!("blocked{}{reason}; {wait}", budget_clause(budget, " by"))
+        }
+        (_, Expectation::Unclear { budget, why: reason }) => {
+            format!("unknown{}{reason}", budget_clause(budget, ":"))
+        }
+        (_, Expectation::Stays) => "stays".to_owned(),
+        (PodClass::Terminating, Expectation::Moves) => "is going already".to_owned(),
+        (PodClass::Finished, Expectation::Moves) => "has ended, is removed".to_owned(),
+        (PodClass::Evict, Expectation::Moves) => "can go now".to_owned(),
+    }
+}
+
+/// Summarizes a node's pods by predicted outcome, such as `4 pods: 3 can go now, 1 blocked`.
+pub fn summarize_pods(pods: &[Forecast]) -> String {
+    let count_matching =
+        |wanted: fn(&Expectation) -> bool| pods.iter().filter(|pod| wanted(&pod.expectation)).count();
+    let parts = [
+        (count_matching(|expectation| matches!(expectation, Expectation::Moves)), "can go now"),
+        (count_matching(|expectation| matches!(expectation, Expectation::Waits { .. })), "wait"),
+        (count_matching(|expectation| matches!(expectation, Expectation::Blocked { .. })), "blocked"),
+        (count_matching(|expectation| matches!(expectation, Expectation::Unclear { .. })), "unclear"),
+        (count_matching(|expectation| matches!(expectation, Expectation::Stays)), "stay"),
+    ];
+    let labels: Vec<String> = parts
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, label)| format!("{count} {label}"))
+        .collect();
+    let total = pitstop_domain::text::pluralize(pods.len(), "pod");
+    if labels.is_empty() { total } else { format!("{total}: {}", labels.join(", ")) }
+}

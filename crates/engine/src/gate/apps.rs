@@ -1,0 +1,47 @@
+//! Checks the health of applications other than the cluster's own critical components.
+
+use super::pods::is_critical;
+use super::{GateInput, RuleResult, pass_if_empty};
+use pitstop_domain::apps::{AppPods, Application, group_by_app, under_replicated, unready_since};
+use pitstop_domain::gate::Offender;
+use pitstop_domain::pod::PodRow;
+use pitstop_domain::text::pluralize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A pod that has been unready for less than this is assumed to be starting, unless it reports a waiting reason.
+pub(super) const STARTUP_GRACE: Duration = Duration::from_mins(2);
+
+/// Checks that every application has its desired number of Ready pods. System pods have their own check.
+pub(super) fn check_applications(input: &GateInput) -> RuleResult {
+    let pods = input.pods()?;
+    let mut apps: BTreeMap<Application, AppPods<'_>> = group_by_app(pods.all());
+    for size in &input.sizes {
+        apps.entry(size.app.clone()).or_default();
+    }
+    for pod in pods.all().filter(|pod| is_critical(pod)) {
+        if let Some(app) = Application::from_pod(pod) {
+            apps.remove(&app);
+        }
+    }
+    let total = apps.len();
+    let offenders = apps.iter().filter_map(|(app, pods)| app_offender(input, app, pods)).collect();
+    pass_if_empty(offenders, pluralize(total, "application"))
+}
+
+fn app_offender(input: &GateInput, app: &Application, pods: &AppPods<'_>) -> Option<Offender> {
+    let size = input.sizes.iter().find(|size| size.app == *app);
+    let existing = pods.ready.len() + pods.unready.len();
+    let desired = size.map_or(existing, |size| size.desired);
+    let failure = size.and_then(|size| size.failure.as_deref());
+    let is_stuck = |pod: &&PodRow| {
+        let has_error_reason = pod
+            .waiting
+            .as_deref()
+            .is_some_and(|reason| !matches!(reason, "ContainerCreating" | "PodInitializing"));
+        has_error_reason || unready_since(pod).is_some_and(|since| input.clock.since(since) > STARTUP_GRACE)
+    };
+    let is_under_replicated = pods.ready.len() < desired
+        && (failure.is_some() || pods.unready.is_empty() || pods.unready.iter().any(is_stuck));
+    is_under_replicated.then(|| under_replicated(app, pods, desired, failure))
+}

@@ -1,0 +1,54 @@
+//! Checks that the cluster's scheduled etcd backups are recent.
+
+use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
+use pitstop_domain::etcd::scheduled::{ScheduledBackup, newest};
+use pitstop_domain::gate::Offender;
+
+/// Checks that the newest successful scheduled backup is within the configured maximum age. Without a maximum age, only
+/// reports what is known.
+pub(super) fn check_backups(input: &GateInput) -> RuleResult {
+    let max_age = input.settings.backup.max_age;
+    let backups = match (&input.backups, max_age) {
+        (Ok(backups), _) => backups,
+        (Err(failure), Some(_)) => return Err(failure.clone()),
+        (Err(failure), None) => {
+            let reason =
+                format!("no maximum age is set; scheduled backups cannot be read: {}", failure.to_line());
+            return not_applicable(reason);
+        }
+    };
+    let newest = newest(backups);
+    let description = newest.map(|backup| backup.describe(input.clock));
+    let Some(max_age) = max_age else {
+        let summary = description.unwrap_or_else(|| "no Job or CronJob is known that makes one".to_owned());
+        return not_applicable(format!("no maximum age is set; {summary}"));
+    };
+    let Some((newest, description)) = newest.zip(description) else {
+        let missing = Offender::new("CronJob", "etcd", "is backed up by no Job or CronJob that is known")
+            .hint("[cluster.X.etcd.backup] max_age demands one");
+        return pass_if_empty(vec![missing], String::new());
+    };
+    let is_fresh = newest.succeeded.is_some_and(|at| input.clock.since(at) <= max_age);
+    let problem = newest.status(input.clock);
+    let stale = Offender::new(&newest.kind, &newest.name, problem)
+        .in_namespace(&newest.namespace)
+        .hint(stale_backup_hint(newest));
+    let offenders = if is_fresh { Vec::new() } else { vec![stale] };
+    pass_if_empty(offenders, description)
+}
+
+fn stale_backup_hint(backup: &ScheduledBackup) -> String {
+    const LOG_HINT: &str = "see its Job's log; [cluster.X.etcd.backup] max_age says what is demanded";
+    if backup.kind != "CronJob" {
+        return LOG_HINT.to_owned();
+    }
+    // Job names are limited to 63 characters.
+    let job_name: String = backup.name.chars().take(50).collect();
+    let create = crate::cmd!(
+        "kubectl -n {} create job --from=cronjob/{} {}-by-hand",
+        backup.namespace,
+        backup.name,
+        job_name
+    );
+    format!("{create} makes one now; {LOG_HINT}")
+}

@@ -1,0 +1,87 @@
+//! Records the problems that exist before a run, so that later checks can ignore them.
+//!
+//! The baseline is as narrow as possible. A DaemonSet pod that failed on one node does not excuse one on another node,
+//! and each failing pod of a Deployment excuses only one pod.
+
+use super::GateInput;
+use super::control_plane::Flaps;
+use super::pods::{is_critical, is_unready, is_unscheduled, workload_key};
+use pitstop_domain::baseline::Baseline;
+use pitstop_domain::cluster::Pods;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::pod::PodRow;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How often a node may become NotReady within the flap detection period and still count as stable. A reboot counts
+/// once.
+pub(super) const MAX_FLAPS: u32 = 1;
+
+fn group_key(pod: &PodRow) -> String {
+    match &pod.node {
+        Some(node) if pod.is_daemon() => format!("{} on {node}", workload_key(pod)),
+        _ => workload_key(pod),
+    }
+}
+
+fn is_failing_critical_pod(pod: &PodRow) -> bool {
+    is_critical(pod) && (is_unready(pod) || is_unscheduled(pod))
+}
+
+/// Builds the baseline from data gathered before any change. Data that could not be read excuses nothing.
+pub fn build_baseline(input: &GateInput) -> Baseline {
+    // Problems on a node that is being replaced do not carry over to its replacement.
+    let replaced_node = input.lost_node().map(|row| &row.name);
+    let is_kept = |node: Option<&NodeName>| node.is_none() || node != replaced_node;
+    let mut pods: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let failing = input.cluster.pods().all().filter(|pod| is_failing_critical_pod(pod));
+    for pod in failing.filter(|pod| is_kept(pod.node.as_ref())) {
+        pods.entry(group_key(pod)).or_default().insert(pod.key.name.clone().into());
+    }
+    let rows = || input.cluster.nodes.values();
+    let no_flaps = Flaps::new();
+    let flaps = match &input.flaps {
+        Some(Ok(flaps)) => flaps,
+        _ => &no_flaps,
+    };
+    Baseline {
+        pods,
+        nodes: rows()
+            .filter(|row| !row.is_ready() && is_kept(Some(&row.name)))
+            .map(|row| row.name.clone())
+            .collect(),
+        unsteady: flaps
+            .iter()
+            .filter(|(_, stops)| stops.recent > MAX_FLAPS)
+            .map(|(node, _)| node.clone())
+            .collect(),
+        cordoned: rows().filter(|row| row.cordoned).map(|row| row.name.clone()).collect(),
+        stops: flaps.iter().map(|(node, stops)| (node.clone(), stops.total)).collect(),
+        owners: BTreeSet::new(),
+    }
+}
+
+/// Returns the pods in `failing` that the baseline does not excuse.
+///
+/// A pod is excused if it was already failing, or if it replaces a failing pod of the same workload that is no longer
+/// in `all`. A pod that has recovered excuses no other.
+pub(super) fn new_failures<'a>(baseline: &Baseline, failing: &[&'a PodRow], all: &Pods) -> Vec<&'a PodRow> {
+    let mut groups: BTreeMap<String, Vec<&'a PodRow>> = BTreeMap::new();
+    for pod in failing.iter().filter(|pod| !baseline.owners.contains(&workload_key(pod))) {
+        groups.entry(group_key(pod)).or_default().push(pod);
+    }
+    let unexcused = groups.into_iter().flat_map(|(name, pods)| {
+        let failed_before = baseline.pods.get(&name).cloned().unwrap_or_default();
+        let still_present: BTreeSet<&str> = all
+            .all()
+            .filter(|pod| failed_before.contains(pod.key.name.as_str()) && group_key(pod) == name)
+            .map(|pod| pod.key.name.as_str())
+            .collect();
+        let replaced = failed_before
+            .iter()
+            .filter(|failed_before| !still_present.contains(failed_before.as_str()))
+            .count();
+        let others = pods.into_iter().filter(move |pod| !failed_before.contains(pod.key.name.as_str()));
+        others.skip(replaced)
+    });
+    unexcused.collect()
+}

@@ -1,0 +1,98 @@
+//! Detects PodDisruptionBudgets that would block any drain.
+
+use super::{GateInput, RuleResult, pass_if_empty};
+use pitstop_domain::budget::{BudgetRow, UnhealthyPolicy, find_overlaps};
+use pitstop_domain::cluster::ClusterState;
+use pitstop_domain::feed::TableKind;
+use pitstop_domain::gate::Offender;
+use pitstop_domain::operators::{AllowsEviction, find_budget_manager};
+use pitstop_domain::pod::PodRow;
+use pitstop_domain::text::pluralize;
+use std::collections::BTreeSet;
+
+/// Checks that no PDB forbids all disruptions or is already violated, and that no pod is covered by two PDBs.
+///
+/// A PDB that only temporarily allows no disruptions, as during an eviction or a rollout, passes because waiting helps.
+/// It fails if one of its pods is unschedulable. A PDB that an operator relaxes on its own during a drain also passes.
+pub(super) fn check_budgets(input: &GateInput) -> RuleResult {
+    let (budgets, pods) = (input.cluster.require(TableKind::Budgets)?.budgets(), input.pods()?);
+    let mut offenders: Vec<Offender> =
+        budgets.values().filter_map(|budget| budget_offender(budget, &input.cluster)).collect();
+    for overlap in find_overlaps(pods.all(), budgets.values()) {
+        let names: Vec<&str> = overlap.budgets.iter().map(|key| key.name.as_str()).collect();
+        let Some(first) = overlap.budgets.first() else { continue };
+        let problem = format!(
+            "covers the same {} as {}: their eviction is always refused",
+            pluralize(overlap.pods.len(), "pod"),
+            names[1..].join(", ")
+        );
+        let owners = owner_names(overlap.pods.iter().filter_map(|key| pods.rows().get(key)));
+        offenders.push(
+            Offender::new("PodDisruptionBudget", &first.name, problem)
+                .in_namespace(&first.namespace)
+                .with_owner(owners)
+                .hint(format!(
+                    "narrow one of them: {}",
+                    crate::cmd!("kubectl -n {} edit pdb {}", first.namespace, first.name)
+                )),
+        );
+    }
+    pass_if_empty(offenders, pluralize(budgets.len(), "budget"))
+}
+
+fn owner_names<'a>(pods: impl Iterator<Item = &'a PodRow>) -> String {
+    let names: BTreeSet<String> = pods.map(super::pods::workload_label).collect();
+    names.into_iter().collect::<Vec<_>>().join(", ")
+}
+
+fn budget_offender(budget: &BudgetRow, cluster: &ClusterState) -> Option<Offender> {
+    let covered: Vec<&PodRow> = cluster.pods_covered_by(budget).collect();
+    covered.first()?;
+    let covered = covered.iter().copied();
+    let namespace_pods = || {
+        cluster.pods().in_namespace(&budget.key.namespace).map(|pod| &**pod).filter(|pod| !pod.is_finished())
+    };
+    let operator_of = |pod: &PodRow| find_budget_manager(pod, namespace_pods());
+    let is_released = |pod: &PodRow| {
+        operator_of(pod).is_some_and(|operator| {
+            operator.is_known
+                && matches!(operator.allows, AllowsEviction::Automatically | AllowsEviction::Conditionally)
+        })
+    };
+    let stuck =
+        covered.clone().filter_map(operator_of).find(|operator| operator.allows == AllowsEviction::Never);
+    let problem = match budget.permanent_block_reason() {
+        Some(_) if budget.has_valid_status() && covered.clone().all(is_released) => return None,
+        Some(reason) => {
+            format!("never allows a disruption: {}", stuck.map_or(reason, |operator| operator.description))
+        }
+        None if is_violated(budget) => {
+            format!("is broken: {} of {} needed pods are healthy", budget.healthy, budget.desired)
+        }
+        None => format!("has no room: pod {} has no node", unschedulable_pod(budget, covered.clone())?),
+    };
+    let owners = owner_names(covered);
+    let hint = format!("the ways out: {}", crate::cmd!("pitstop plan resolve {}", budget.key));
+    Some(
+        Offender::new("PodDisruptionBudget", &budget.key.name, problem)
+            .in_namespace(&budget.key.namespace)
+            .with_owner(owners)
+            .hint(hint),
+    )
+}
+
+/// Returns an unschedulable pod of a PDB that allows no disruptions. Waiting does not help in that case.
+fn unschedulable_pod<'a>(budget: &BudgetRow, mut pods: impl Iterator<Item = &'a PodRow>) -> Option<&'a str> {
+    let is_full = budget.is_current() && budget.allowed == 0 && budget.disrupted.is_empty();
+    pods.find(|pod| pod.unschedulable_reason().is_some()).filter(|_| is_full).map(|pod| pod.key.name.as_str())
+}
+
+/// Returns whether the PDB has fewer healthy pods than it requires, so that even unready pods cannot be evicted.
+/// `AlwaysAllow` lifts that restriction.
+fn is_violated(budget: &BudgetRow) -> bool {
+    budget.is_current()
+        && budget.allowed == 0
+        && budget.disrupted.is_empty()
+        && budget.healthy < budget.desired
+        && budget.unhealthy == UnhealthyPolicy::IfHealthyBudget
+}

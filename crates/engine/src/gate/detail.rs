@@ -1,0 +1,87 @@
+//! Adds the latest Event and the last log line to the offenders of a check.
+//!
+//! Details are fetched only for checks that did not pass and only for a few offenders, and they are cached briefly.
+//! Slow responses are skipped. Details never affect a verdict.
+
+use futures::future::join_all;
+use pitstop_backend::kube::Cluster;
+use pitstop_domain::gate::{Gate, Offender};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const MAX_LOOKUPS: usize = 6;
+const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+const CACHE_TTL: Duration = Duration::from_secs(15);
+
+type DetailKey = (String, Option<String>, String);
+
+#[derive(Debug, Clone, Default)]
+struct PodEvidence {
+    event: Option<String>,
+    log: Option<String>,
+}
+
+/// Caches offender details while the same checks are evaluated repeatedly.
+#[derive(Debug, Default)]
+pub struct DetailCache {
+    entries: BTreeMap<DetailKey, (Instant, PodEvidence)>,
+}
+
+fn cache_key(offender: &Offender) -> DetailKey {
+    (offender.kind.clone(), offender.namespace.clone(), offender.name.clone())
+}
+
+fn is_node_or_pod(offender: &Offender) -> bool {
+    offender.pod.is_some() || matches!(offender.kind.as_str(), "Node" | "Pod")
+}
+
+impl DetailCache {
+    /// Fills in the Event and log line for offenders of checks that did not pass.
+    pub async fn annotate(&mut self, cluster: &Cluster, gates: &mut [Gate]) {
+        let failing =
+            || gates.iter().filter(|gate| !gate.verdict.allows_progress()).flat_map(|gate| &gate.offenders);
+        let mut to_fetch: Vec<Offender> = Vec::new();
+        for offender in failing().filter(|other| is_node_or_pod(other)) {
+            let is_fresh = self
+                .entries
+                .get(&cache_key(offender))
+                .is_some_and(|(fetched_at, _)| fetched_at.elapsed() < CACHE_TTL);
+            if !is_fresh
+                && to_fetch.len() < MAX_LOOKUPS
+                && !to_fetch.iter().any(|other| cache_key(other) == cache_key(offender))
+            {
+                to_fetch.push(offender.clone());
+            }
+        }
+        let results = join_all(to_fetch.iter().map(|offender| fetch_evidence(cluster, offender)));
+        if let Ok(results) = tokio::time::timeout(FETCH_TIMEOUT, results).await {
+            let fetched_at = Instant::now();
+            self.entries.extend(
+                to_fetch
+                    .iter()
+                    .map(cache_key)
+                    .zip(results.into_iter().map(|evidence| (fetched_at, evidence))),
+            );
+        }
+        let failed_gates = gates.iter_mut().filter(|gate| !gate.verdict.allows_progress());
+        for offender in failed_gates.flat_map(|gate| &mut gate.offenders) {
+            if let Some((_, evidence)) = self.entries.get(&cache_key(offender)) {
+                offender.event.clone_from(&evidence.event);
+                offender.log.clone_from(&evidence.log);
+            }
+        }
+    }
+}
+
+async fn fetch_evidence(cluster: &Cluster, offender: &Offender) -> PodEvidence {
+    let namespace = offender.namespace.as_deref().unwrap_or_default();
+    let (kind, name) = match &offender.pod {
+        Some(pod) => ("Pod", pod),
+        None => (offender.kind.as_str(), &offender.name),
+    };
+    let (event, log) = futures::join!(cluster.fetch_last_event(kind, namespace, name), async {
+        if kind == "Pod" { cluster.fetch_last_log_line(namespace, name).await.ok().flatten() } else { None }
+    });
+    PodEvidence { event: event.ok().flatten(), log }
+}

@@ -1,0 +1,174 @@
+//! Detects other maintenance in the cluster from the maintenance lock, other tools' node markers and objects, and
+//! cordons.
+
+use super::{CheckPurpose, GateInput, RuleResult, pass_if_empty};
+use pitstop_domain::actor::Actor;
+use pitstop_domain::feed::TableKind;
+use pitstop_domain::gate::Offender;
+use pitstop_domain::ids::RunId;
+use pitstop_domain::lock::{LeaseRow, LockChoice};
+use pitstop_domain::mark::NodeMark;
+use pitstop_domain::node::NodeRow;
+
+/// The current run's relationship to the maintenance lock.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct OwnLock<'a> {
+    /// The current run, or `None` if the check runs outside of one.
+    pub run: Option<&'a RunId>,
+    /// Whether the run has acquired the lock, in which case it must still hold it.
+    pub is_locked: bool,
+    pub choice: LockChoice,
+}
+
+/// Checks that no other maintenance is in progress, using the maintenance lock, other tools' objects and their markers
+/// on relevant nodes.
+///
+/// The check fails only if another tool is actively working on a node. Planned work and stale markers are reported
+/// along with the command that clears them.
+pub(super) fn check_locks(input: &GateInput) -> RuleResult {
+    let own = match &input.purpose {
+        CheckPurpose::Before { run, is_locked, lock, .. } | CheckPurpose::Loss { run, is_locked, lock } => {
+            OwnLock { run: run.as_ref(), is_locked: *is_locked, choice: *lock }
+        }
+        _ => OwnLock::default(),
+    };
+    // If the user chose to run without the lock, being unable to read it is not a failure.
+    if let Some(failure) =
+        input.cluster.failure(TableKind::Lock).filter(|_| own.choice != LockChoice::Without)
+    {
+        return Err(failure.clone());
+    }
+    let lease = input.cluster.lock.as_ref();
+    let nodes = input.nodes()?;
+    let mut offenders: Vec<Offender> = lease_offender(input, lease, own).into_iter().collect();
+    let is_relevant = |row: &&NodeRow| {
+        input.node.as_ref().is_none_or(|node| *node == row.name)
+            || row.is_control_plane()
+            || input.run_nodes.contains(&row.name)
+    };
+    let marks = nodes
+        .values()
+        .filter(is_relevant)
+        .flat_map(|row| row.foreign_locks.iter().map(move |mark| (row, mark)));
+    let (active, inactive): (Vec<_>, Vec<_>) = marks.partition(|(_, mark)| mark.meaning.is_in_use());
+    offenders.extend(active.into_iter().map(|(row, mark)| marked_node_offender(row, mark)));
+    let actors = input.actors.iter().filter_map(|result| result.as_ref().ok()).flatten();
+    let has_node = |actor: &&Actor| actor.node.as_ref().is_none_or(|node| nodes.contains_key(node));
+    let (working, orphaned): (Vec<&Actor>, Vec<&Actor>) = actors.partition(has_node);
+    offenders.extend(working.into_iter().map(actor_offender));
+    let read_failure = input.actors.iter().find_map(|result| result.as_ref().err());
+    if let Some(failure) = read_failure.filter(|_| offenders.is_empty()) {
+        return Err(failure.clone());
+    }
+    let evidence = match (lease, own.choice) {
+        (Some(row), LockChoice::Adopt) if !own.is_locked => {
+            format!("the maintenance lock of {} will be taken over", row.describe(input.at))
+        }
+        (_, LockChoice::Without) => "the run goes on without the lock; nobody else is at work".to_owned(),
+        _ => "no lock, and nobody else is at work".to_owned(),
+    };
+    let inactive = inactive.into_iter().map(|(row, mark)| {
+        with_clear_command(&format!("{}: {mark}", row.name), mark.clear_command(row.name.as_str()))
+    });
+    let orphaned = orphaned.into_iter().map(|actor| {
+        let node = actor.node.as_ref().map_or("", |node| node.as_str());
+        let description = format!(
+            "{} {} was left behind by {}; there is no node {node}",
+            actor.kind, actor.name, actor.tool
+        );
+        with_clear_command(&description, actor.clear.clone())
+    });
+    let evidence = inactive.chain(orphaned).fold(evidence, |description, note| description + "; " + &note);
+    pass_if_empty(offenders, evidence)
+}
+
+fn with_clear_command(description: &str, clear: Option<String>) -> String {
+    clear.map_or_else(|| description.to_owned(), |command| format!("{description} ({command})"))
+}
+
+fn marked_node_offender(row: &NodeRow, mark: &NodeMark) -> Offender {
+    let offender = Offender::new("Node", row.name.as_str(), format!("is in use by {mark}"))
+        .with_owner(mark.tool.clone());
+    match mark.clear_command(row.name.as_str()) {
+        Some(command) => {
+            offender.hint(format!("wait until it has ended, or remove an old mark with {command}"))
+        }
+        None => offender,
+    }
+}
+
+fn lease_offender(input: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>) -> Option<Offender> {
+    let namespace = input.settings.lease_namespace.as_str();
+    let offender_for = |problem: String| Offender::new("Lease", "pitstop", problem).in_namespace(namespace);
+    let Some(row) = lease else {
+        let gone = "is gone, although this run took it";
+        return own.is_locked.then(|| offender_for(gone.to_owned()));
+    };
+    if own.run.is_some() && row.run.as_ref() == own.run {
+        return None;
+    }
+    let description = row.describe(input.at);
+    let problem = if own.is_locked {
+        format!("(the maintenance lock) was lost to {description}")
+    } else {
+        // A cluster-wide check reports every lock, including the user's own.
+        let choice = if own.run.is_none() && input.node.is_none() { LockChoice::Without } else { own.choice };
+        row.conflict(&input.settings.holder, choice, input.at)?;
+        format!("(the maintenance lock) is held by {description}")
+    };
+    let offender = offender_for(problem).with_owner(row.holder.clone()).since(row.since);
+    let is_abandoned = row.failure_note.is_some() || row.is_stale(input.at);
+    Some(if is_abandoned {
+        offender.hint(format!(
+            "take it over with --adopt-lock, or clear it with {}",
+            crate::cmd!("pitstop runs unlock")
+        ))
+    } else {
+        offender.hint(format!(
+            "wait for that run to end; if its process has stopped, use --adopt-lock or {}",
+            crate::cmd!("pitstop runs unlock")
+        ))
+    })
+}
+
+fn actor_offender(actor: &Actor) -> Offender {
+    let on = actor.node.as_ref().map_or_else(String::new, |node| format!(" on {node}"));
+    let problem = format!("({}) is at work{on}: {}", actor.tool, actor.what);
+    let offender = Offender::new(&actor.kind, actor.name.clone(), problem)
+        .in_namespace(&actor.namespace)
+        .with_owner(actor.tool.clone())
+        .since(actor.since);
+    match &actor.clear {
+        Some(command) => {
+            offender.hint(format!("wait until it has ended, or remove an old one with {command}"))
+        }
+        None => offender,
+    }
+}
+
+/// Checks that no node is cordoned, other than those in the baseline. A forgotten cordon keeps a node unschedulable.
+pub(super) fn check_cordons(input: &GateInput) -> RuleResult {
+    let nodes = input.nodes()?;
+    let in_baseline =
+        |row: &NodeRow| input.baseline().is_some_and(|baseline| baseline.cordoned.contains(&row.name));
+    let offenders =
+        nodes.values().filter(|row| row.cordoned && !in_baseline(row)).map(cordon_offender).collect();
+    pass_if_empty(offenders, format!("{} schedulable", nodes.len()))
+}
+
+fn cordon_offender(row: &NodeRow) -> Offender {
+    let hint = format!("{}, when it may take pods again", crate::cmd!("pitstop uncordon {}", row.name));
+    let Some(note) = &row.cordon else {
+        return Offender::new("Node", row.name.as_str(), "is cordoned, unknown by whom").hint(hint);
+    };
+    let reason = note.reason.as_ref().map_or_else(String::new, |reason| format!(", reason: {reason}"));
+    let run = note.run.as_ref().map_or_else(String::new, |run| format!(", run {run}"));
+    let hint = match &note.run {
+        Some(run) => format!("{}; {hint}", crate::cmd!("pitstop runs show {}", run)),
+        None => hint,
+    };
+    Offender::new("Node", row.name.as_str(), format!("is cordoned{reason}{run}"))
+        .with_owner(note.holder.clone())
+        .since(note.since)
+        .hint(hint)
+}

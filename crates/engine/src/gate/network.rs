@@ -1,0 +1,131 @@
+//! Checks the pod network and cluster DNS, without which pods on a node cannot communicate.
+
+use super::{GateInput, RuleResult, not_applicable, pass_if_empty, pods};
+use pitstop_domain::actor::DaemonRow;
+use pitstop_domain::cluster::Pods;
+use pitstop_domain::gate::Offender;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::pod::PodRow;
+use pitstop_domain::shared::Shared;
+
+/// Prefixes of the names or `k8s-app` labels of known CNI DaemonSets.
+const CNI_PREFIXES: [&str; 16] = [
+    "kube-flannel",
+    "calico-node",
+    "cilium",
+    "canal",
+    "weave-net",
+    "kube-router",
+    "antrea-agent",
+    "kindnet",
+    "aws-node",
+    "azure-cni",
+    "azure-npm",
+    "ovnkube-node",
+    "rke2-canal",
+    "rke2-cilium",
+    "rke2-calico",
+    "multus",
+];
+/// DaemonSets that resemble a CNI agent but are not one.
+const NON_CNI_PREFIXES: [&str; 2] = ["kube-proxy", "node-local-dns"];
+
+/// Returns whether the DaemonSet's name or app label matches a known CNI.
+fn is_known_cni(daemon: &DaemonRow) -> bool {
+    let is_known = |name: &str| CNI_PREFIXES.iter().any(|known_cni| name.starts_with(known_cni));
+    is_known(&daemon.name) || is_known(&daemon.app)
+}
+
+/// Returns whether the DaemonSet resembles a CNI agent by its host networking, priority class and name.
+fn is_likely_cni(daemon: &DaemonRow) -> bool {
+    daemon.host_network
+        && daemon.priority_class == "system-node-critical"
+        && !NON_CNI_PREFIXES.iter().any(|other| daemon.name.starts_with(other))
+        && (daemon.name.contains("cni") || daemon.name.contains("net"))
+}
+
+fn cni_daemonsets(daemons: &[DaemonRow]) -> Vec<&DaemonRow> {
+    let known_cni: Vec<&DaemonRow> = daemons.iter().filter(|daemon| is_known_cni(daemon)).collect();
+    if known_cni.is_empty() {
+        daemons.iter().filter(|daemon| is_likely_cni(daemon)).collect()
+    } else {
+        known_cni
+    }
+}
+
+/// Checks that the CNI pods exist and are Ready on the target node, or on all nodes if there is no target.
+pub(super) fn check_network(input: &GateInput) -> RuleResult {
+    let (daemons, pods, nodes) =
+        (input.daemons.as_ref().map_err(Clone::clone)?, input.pods()?, input.nodes()?);
+    let networks = cni_daemonsets(daemons);
+    if networks.is_empty() {
+        return not_applicable("no DaemonSet of a known pod network: it is built in, or another one");
+    }
+    // A node that was already down, or that the same roll is working on, may lack its CNI pod.
+    let is_excused = |row: &NodeRow| {
+        input.baseline().is_some_and(|baseline| baseline.nodes.contains(&row.name))
+            || input.is_concurrent(&row.name)
+    };
+    let checked_nodes = nodes.values().filter(|row| match &input.node {
+        Some(node) => *node == row.name,
+        None => !is_excused(row),
+    });
+    let mut offenders = Vec::new();
+    for row in checked_nodes {
+        // A DaemonSet is expected here if it has a pod here or on every other node.
+        offenders.extend(networks.iter().filter_map(|daemon| cni_offender(daemon, row, pods, nodes.len())));
+    }
+    let names: Vec<String> = networks.iter().map(|one| format!("{}/{}", one.namespace, one.name)).collect();
+    pass_if_empty(offenders, names.join(", "))
+}
+
+fn cni_offender(daemon: &DaemonRow, row: &NodeRow, pods: &Pods, nodes: usize) -> Option<Offender> {
+    let is_owned = |pod: &&Shared<PodRow>| {
+        pod.is_daemon()
+            && pod.key.namespace == daemon.namespace
+            && pod.owner.as_ref().is_some_and(|owner| owner.name == daemon.name)
+    };
+    let Some(pod) = pods.on_node(&row.name).iter().filter(is_owned).find(|pod| pod.deleting.is_none()) else {
+        let all = pods.in_namespace(&daemon.namespace.as_str().into()).filter(is_owned);
+        let other_nodes: std::collections::BTreeSet<&NodeName> =
+            all.filter_map(|pod| pod.node.as_ref()).collect();
+        let problem = format!("has no pod on {}, and has one on every other node", row.name);
+        return (other_nodes.len() + 1 >= nodes && nodes > 1).then(|| {
+            Offender::new("DaemonSet", &daemon.name, problem)
+                .in_namespace(&daemon.namespace)
+                .on_node(Some(&row.name))
+        });
+    };
+    (!pod.ready).then(|| pods::unhealthy_pod_offender(pod))
+}
+
+/// Checks that cluster DNS has a ready endpoint, and that any node-local DNS cache on the target node is Ready.
+pub(super) fn check_dns(input: &GateInput) -> RuleResult {
+    let endpoints = input.dns.as_ref().map_err(Clone::clone)?;
+    let Some((ready, total)) = endpoints else {
+        return not_applicable("no Service is labelled as the cluster's name service");
+    };
+    let mut offenders = Vec::new();
+    if *ready == 0 {
+        offenders.push(
+            Offender::new(
+                "Service",
+                "kube-dns",
+                format!("(the cluster's name service) has no ready address of {total}"),
+            )
+            .hint(format!("{} says why", crate::cmd!("kubectl -n kube-system rollout restart deployment coredns; kubectl -n kube-system logs -l k8s-app=kube-dns"))),
+        );
+    }
+    if let Some(node) = &input.node {
+        let is_cache = |pod: &&Shared<PodRow>| pod.is_daemon() && pod.key.name.starts_with("node-local-dns");
+        offenders.extend(
+            input.cluster.pods().on_node(node).iter().filter(is_cache).filter(|pod| !pod.ready).map(|pod| {
+                Offender::new("Pod", &pod.key.name, "is not Ready")
+                    .in_namespace(&pod.key.namespace)
+                    .on_node(Some(node))
+            }),
+        );
+    }
+    pass_if_empty(offenders, format!("{ready} of {total} addresses are ready"))
+}

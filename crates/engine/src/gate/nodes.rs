@@ -1,0 +1,226 @@
+//! Checks the target node, the other control-plane nodes and the workers.
+
+use super::baseline::MAX_FLAPS;
+use super::input::unavailable;
+use super::{GateInput, RuleResult, nospace, not_applicable, pass_if_empty};
+use pitstop_backend::kube::NotReadyCount;
+use pitstop_domain::failure::Failure;
+use pitstop_domain::gate::Offender;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::node::{NodeRow, Readiness};
+use pitstop_domain::text::pluralize;
+use pitstop_domain::time::format_duration;
+use std::time::Duration;
+
+/// A node counts as stable again once it has been Ready for this long.
+///
+/// Each etcd version change on a control-plane node makes its API server unavailable for up to a minute. The kubelets
+/// connected to it then report late, once per such node run.
+const STABLE_AFTER: Duration = Duration::from_mins(2);
+
+/// Returns the node's problem, or `None` if it is Ready, has a network and has a recent heartbeat.
+///
+/// Ages are measured against the API server's clock, which also dates the heartbeats that it recorded. Clock skew on
+/// this machine or on one node therefore cannot make other nodes appear stale. A heartbeat from the future proves
+/// nothing.
+pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
+    let name = &row.name;
+    // If the machine is up, the kubelet's log explains the problem.
+    let kubelet_hint =
+        format!("on {name}: sudo systemctl restart kubelet; sudo journalctl -u kubelet -n 50 says why");
+    let offender_for = |problem: String| Offender::new("Node", name.as_str(), problem).hint(&kubelet_hint);
+    match row.readiness {
+        Readiness::Ready => {}
+        Readiness::NotReady => return Some(offender_for("is not Ready".to_owned()).since(row.ready_since)),
+        Readiness::Unknown => {
+            let hint = format!(
+                "switch its machine on, or off for good and then: {}; {kubelet_hint}",
+                crate::cmd!("pitstop replace {}", name)
+            );
+            let problem = "does not report (Ready is Unknown)".to_owned();
+            return Some(offender_for(problem).since(row.ready_since).hint(hint));
+        }
+    }
+    if row.pressure.iter().any(|kind| kind == "Network") {
+        return Some(offender_for("has no network (NetworkUnavailable)".to_owned()));
+    }
+    if input.heartbeat_failure().is_some() {
+        return None;
+    }
+    let Some(heartbeat) = row.heartbeat else {
+        return Some(offender_for("never sent a heartbeat".to_owned()));
+    };
+    let max_age = input.settings.timing.stale_after;
+    let (age, ahead) = (input.clock.since(heartbeat), heartbeat.since(input.clock));
+    if ahead > max_age {
+        let problem =
+            format!("has a clock that is {} ahead: its heartbeats cannot be dated", format_duration(ahead));
+        return Some(offender_for(problem).hint("correct its clock (NTP)"));
+    }
+    if age > max_age
+        && let Some(alarm) = nospace::alarm(input)
+    {
+        // The kubelet cannot renew its lease while etcd rejects writes, so restarting it would not help.
+        let lease =
+            Offender::new("Lease", name.as_str(), format!("was not renewed for {}", format_duration(age)));
+        return Some(Offender { hint: alarm.hint, ..lease.in_namespace("kube-node-lease") });
+    }
+    (age > max_age).then(|| {
+        offender_for(format!("is Ready, but its last heartbeat is {} old", format_duration(age)))
+            .since(Some(heartbeat))
+    })
+}
+
+/// Returns the rule's result, which is unknown if the node leases are unreadable and there are no offenders anyway.
+fn require_heartbeats(input: &GateInput, offenders: Vec<Offender>, evidence: String) -> RuleResult {
+    match input.heartbeat_failure() {
+        Some(failure) if offenders.is_empty() => {
+            Err(Failure::new(failure.kind, format!("node leases cannot be read: {}", failure.to_line())))
+        }
+        _ => pass_if_empty(offenders, evidence),
+    }
+}
+
+/// Checks that the target node is healthy and has stayed Ready.
+pub(super) fn check_target(input: &GateInput) -> RuleResult {
+    input.nodes()?;
+    let row = input.target().ok_or_else(|| unavailable("there is no such node"))?;
+    let mut offenders: Vec<Offender> =
+        nospace::alarm(input).into_iter().chain(health_offender(row, input)).collect();
+    offenders.extend(flap_offender(row, input));
+    if let (super::CheckPurpose::Settle { checkpoint, .. }, true) = (&input.purpose, offenders.is_empty()) {
+        let has_flapped = checkpoint.returned.is_some() && row.ready_since > checkpoint.returned;
+        let problem = "stopped being Ready after its return";
+        offenders.extend(
+            has_flapped.then(|| Offender::new("Node", row.name.as_str(), problem).since(row.ready_since)),
+        );
+    }
+    let state = if row.cordoned { "Ready, cordoned" } else { "Ready" };
+    require_heartbeats(input, offenders, format!("{} is {state}, boot {}", row.name, row.boot_id))
+}
+
+/// Detects a node that is Ready in both readings but was not in between.
+fn flap_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
+    let problem = input.stability_snapshot()?.describe_change(row)?;
+    Some(Offender::new("Node", row.name.as_str(), problem).since(row.ready_since))
+}
+
+/// Returns the problem of a node other than the target. Ignores nodes that the roll is working on and workers that were
+/// already unhealthy.
+fn other_node_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
+    let in_baseline = input
+        .baseline()
+        .is_some_and(|baseline| baseline.nodes.contains(&row.name) || baseline.unsteady.contains(&row.name));
+    if in_baseline && !row.is_control_plane() || input.is_concurrent(&row.name) {
+        return None;
+    }
+    health_offender(row, input).or_else(|| flap_offender(row, input))
+}
+
+/// Before the target is changed, reports control-plane and etcd nodes that another run of the same roll is working on.
+/// They may still be Ready but reboot a moment later.
+fn concurrent_run_offenders(input: &GateInput) -> impl Iterator<Item = Offender> {
+    let is_before = matches!(input.purpose, super::CheckPurpose::Before { .. });
+    let is_control_plane = |node: &&NodeName| input.cluster.hosts_control_plane_or_etcd(node);
+    input.sibling_nodes.iter().filter(move |_| is_before).filter(is_control_plane).map(|node| {
+        Offender::new("Node", node.as_str(), "is in its turn of the same roll").hint("its turn ends first")
+    })
+}
+
+/// Checks that all other control-plane nodes are healthy and not under maintenance by the same roll.
+pub(super) fn check_control_planes(input: &GateInput) -> RuleResult {
+    let nodes = input.nodes()?;
+    let others: Vec<&NodeRow> = nodes
+        .values()
+        .filter(|row| row.is_control_plane() && input.node.as_ref() != Some(&row.name))
+        .collect();
+    let concurrent: Vec<Offender> = concurrent_run_offenders(input).collect();
+    if others.is_empty() && concurrent.is_empty() {
+        return not_applicable("there is no other control-plane node");
+    }
+    let offenders: Vec<Offender> =
+        others.iter().filter_map(|row| other_node_offender(row, input)).chain(concurrent).collect();
+    let mut evidence = format!("{} Ready", pluralize(others.len(), "node"));
+    for row in others.iter().filter(|row| row.cordoned) {
+        evidence.push_str(&format!(", {} is cordoned", row.name));
+    }
+    require_heartbeats(input, offenders, evidence)
+}
+
+/// Checks that all other workers are healthy, except those that were already unhealthy.
+pub(super) fn check_workers(input: &GateInput) -> RuleResult {
+    let nodes = input.nodes()?;
+    let is_other = |row: &&NodeRow| !row.is_control_plane() && input.node.as_ref() != Some(&row.name);
+    let workers: Vec<&NodeRow> = nodes.values().filter(is_other).collect();
+    if workers.is_empty() {
+        return not_applicable("there is no other worker");
+    }
+    let offenders: Vec<Offender> = workers.iter().filter_map(|row| other_node_offender(row, input)).collect();
+    let ready = workers.iter().filter(|row| row.is_ready()).count();
+    require_heartbeats(input, offenders, format!("{ready} of {} Ready", pluralize(workers.len(), "worker")))
+}
+
+/// Checks that no other node is flapping or under memory, disk or PID pressure.
+pub(super) fn check_stability(input: &GateInput) -> RuleResult {
+    let nodes = input.nodes()?;
+    let flaps = match &input.flaps {
+        Some(Ok(flaps)) => flaps,
+        Some(Err(failure)) => return Err(failure.clone()),
+        None => return Err(unavailable("events were not asked for")),
+    };
+    let period = format_duration(super::control_plane::FLAP_PERIOD);
+    let mut offenders = Vec::new();
+    let is_other = |row: &&NodeRow| !input.is_concurrent(&row.name) && input.node.as_ref() != Some(&row.name);
+    for row in nodes.values().filter(is_other) {
+        offenders.extend(
+            flaps
+                .get(&row.name)
+                .and_then(|transitions| unstable_node_offender(input, row, transitions, &period)),
+        );
+        for kind in row.pressure.iter().filter(|kind| *kind != "Network") {
+            let name = &row.name;
+            let hint = match kind.as_str() {
+                "Disk" => format!("on {name}: sudo crictl rmi --prune removes the images that nobody uses"),
+                "Memory" => {
+                    format!(
+                        "{}; move the largest away from {name}",
+                        crate::cmd!("kubectl top pods -A --sort-by=memory")
+                    )
+                }
+                _ => {
+                    format!("on {name}: ps -e --sort=-nlwp -o nlwp,cmd | head shows who has started so many")
+                }
+            };
+            let problem = format!("is short of {}", kind.to_lowercase());
+            offenders.push(Offender::new("Node", name.as_str(), problem).hint(hint));
+        }
+    }
+    pass_if_empty(
+        offenders,
+        format!("{} steady for {period}", pluralize(nodes.values().filter(is_other).count(), "node")),
+    )
+}
+
+/// Detects a flapping node by its recent NotReady transitions, or by those since the baseline if there is one.
+fn unstable_node_offender(
+    input: &GateInput,
+    row: &NodeRow,
+    transitions: &NotReadyCount,
+    period: &str,
+) -> Option<Offender> {
+    let problem = match input.baseline() {
+        None if transitions.recent > MAX_FLAPS => {
+            format!("is unstable: it was not Ready {} times within {period}", transitions.recent)
+        }
+        Some(baseline) if !baseline.unsteady.contains(&row.name) => {
+            let times = baseline.flaps_since(&row.name, transitions.total);
+            if times <= MAX_FLAPS || input.clock.since(transitions.last) >= STABLE_AFTER {
+                return None;
+            }
+            format!("is unstable: it was not Ready {times} times since the beginning")
+        }
+        _ => return None,
+    };
+    let hint = format!("on {}: sudo journalctl -u kubelet --since -1h says what stops it", row.name);
+    Some(Offender::new("Node", row.name.as_str(), problem).since(Some(transitions.last)).hint(hint))
+}

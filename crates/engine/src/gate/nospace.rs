@@ -1,0 +1,28 @@
+//! Reports a full etcd as one offender instead of one per member and symptom.
+
+use super::GateInput;
+use pitstop_domain::etcd::space::ALARM_KIND;
+use pitstop_domain::etcd::{EtcdView, MemberHealth, MemberRow};
+use pitstop_domain::gate::Offender;
+
+/// Returns the NOSPACE alarm of the main etcd cluster, which stores nodes and leases.
+pub(super) fn alarm(input: &GateInput) -> Option<Offender> {
+    input.etcd.as_ref()?.second.as_ref().ok()?.nospace_offender(ALARM_KIND)
+}
+
+/// Returns the NOSPACE alarm of `cluster`. A full secondary cluster, such as one for events, explains no stale leases.
+pub(super) fn offender(cluster: &EtcdView) -> Option<Offender> {
+    let is_main = matches!(cluster.name.as_str(), "" | "main");
+    cluster.nospace_offender(if is_main { ALARM_KIND } else { "EtcdCluster" })
+}
+
+/// Returns `member` without the problems that [`offender`] already covers.
+pub(super) fn without_alarm(member: &MemberRow) -> MemberRow {
+    let mut member = member.clone();
+    if let (true, Some(status)) = (member.has_only_nospace(), &mut member.status) {
+        status.errors.clear();
+        status.db_size = 0;
+        member.health = MemberHealth::Healthy;
+    }
+    member
+}

@@ -1,0 +1,92 @@
+//! Converts journals from older versions, which record changes only as text, into the current structured form.
+
+use pitstop_domain::change::Change;
+use pitstop_domain::ids::{NodeName, PodKey};
+use pitstop_domain::run::{RunState, RunView};
+use pitstop_domain::undo::{self, Leftover};
+
+/// Parses the description of a change, falling back to a variant that keeps the text.
+pub(super) fn parse_change(text: &str) -> Change {
+    parse_known_change(text).unwrap_or_else(|| Change::Earlier(text.to_owned()))
+}
+
+fn parse_known_change(text: &str) -> Option<Change> {
+    match text {
+        "take the maintenance lock" => return Some(Change::TakeLock),
+        "give the maintenance lock back" => return Some(Change::ReturnLock),
+        "clear the maintenance lock" => return Some(Change::ClearLock),
+        _ => {}
+    }
+    if let Some(rest) = text.strip_prefix("remove the etcd member of ") {
+        let (node, id) = rest.split_once(", ")?;
+        return Some(Change::RemoveMember { node: node.into(), member: u64::from_str_radix(id, 16).ok()? });
+    }
+    if let Some(node) = text.strip_prefix("delete the Node object of ") {
+        return Some(Change::DeleteNode(node.into()));
+    }
+    let (verb, object) = text.split_once(' ')?;
+    let node = || NodeName::from(object);
+    let pod = |rest: &str| {
+        let (key, rest) = rest.split_once(" (")?;
+        let (uid, reason) = rest.split_once(')')?;
+        let (namespace, name) = key.split_once('/')?;
+        let pod = PodKey { namespace: namespace.into(), name: name.into(), uid: uid.into() };
+        Some((pod, reason.to_owned()))
+    };
+    Some(match verb {
+        "cordon" => Change::Cordon(node()),
+        "uncordon" => Change::Uncordon(node()),
+        "mark" => Change::Mark(node()),
+        "unmark" => Change::Unmark(node()),
+        "reboot" => Change::Reboot(node()),
+        "power-cycle" => Change::PowerCycle(node()),
+        "evict" => Change::Evict { node: None, pod: pod(object)?.0 },
+        "delete" => {
+            let (pod, reason) = pod(object)?;
+            Change::Delete { node: None, pod, why: reason }
+        }
+        _ => return None,
+    })
+}
+
+/// Matches the leftover descriptions of an older journal to structured changes where possible.
+pub(super) fn parse_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
+    let derived = undo::collect_leftovers(view, end);
+    let change_for = |text: &String| {
+        let is_lock = text.starts_with("the maintenance lock");
+        let found = derived.iter().find(|leftover| leftover.matches_description(text));
+        found.map_or_else(|| is_lock.then_some(Change::TakeLock), |leftover| leftover.change.clone())
+    };
+    view.left.iter().map(|text| Leftover { description: text.clone(), change: change_for(text) }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn round_trips_change_descriptions() {
+        let pod = PodKey { namespace: "shop".into(), name: "web-1".into(), uid: "u-1".into() };
+        let node = || NodeName::from("worker-1");
+        let changes = [
+            Change::TakeLock,
+            Change::ReturnLock,
+            Change::ClearLock,
+            Change::Cordon(node()),
+            Change::Uncordon(node()),
+            Change::Mark(node()),
+            Change::Unmark(node()),
+            Change::Reboot(node()),
+            Change::PowerCycle(node()),
+            Change::Evict { node: None, pod: pod.clone() },
+            Change::Delete { node: None, pod: pod.clone(), why: String::new() },
+            Change::Delete { node: None, pod, why: " past its budget".into() },
+            Change::RemoveMember { node: node(), member: 0x8e9e_05c5_2164_694d },
+            Change::DeleteNode(node()),
+            Change::Earlier("archive /etc/kubernetes of cp-1".into()),
+        ];
+        for expected in changes {
+            assert_eq!(parse_change(&expected.describe()), expected);
+        }
+    }
+}

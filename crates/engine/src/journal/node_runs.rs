@@ -1,0 +1,81 @@
+//! Reads the journals of a roll's node runs, which are stored next to the roll's own.
+
+use super::{JournalCopy, Record, io_failure, read};
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::RunId;
+use pitstop_domain::plan::Kind;
+use pitstop_domain::resume::is_upgrading;
+use pitstop_domain::run::RunState;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Reads the journal of a node run. Returns `None` if there is none, or if its process exited before completing the
+/// header and so did nothing.
+pub fn read_node_run(directory: &Path, run: &RunId) -> Result<Option<Record>, Failure> {
+    if !super::is_run_id(run) {
+        return Err(Failure::new(FailureKind::Denied, format!("{:?} is not a valid run ID", run.as_str())));
+    }
+    let path = directory.join(format!("{run}.jsonl"));
+    let text = match std::fs::read(&path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(io_failure(&path, "read", &error)),
+    };
+    if !text.contains(&b'\n') {
+        return Ok(None);
+    }
+    read(&path).map(Some)
+}
+
+/// Reads a node run's journal from the same source as the roll's: the cluster's copy or the local directory.
+fn read_from_same_source(
+    path: &Path,
+    copy: Option<&Arc<JournalCopy>>,
+    run: &RunId,
+) -> Result<Option<Record>, Failure> {
+    match (copy, path.parent()) {
+        (Some(copy), _) => copy.node_run(run),
+        (None, Some(directory)) => read_node_run(directory, run),
+        (None, None) => Ok(None),
+    }
+}
+
+/// Adds the state of node runs to a roll's view, for those that are unfinished, failed or left changes behind.
+pub(super) fn attach(record: &mut Record) {
+    if record.header.kind != Kind::Roll {
+        return;
+    }
+    let (path, copy) = (record.path.clone(), record.copy.clone());
+    let Some(roll) = record.view.as_mut().and_then(|view| view.roll.as_mut()) else { return };
+    for node in &mut roll.node_runs {
+        let Some(run) = &node.run else { continue };
+        let child = match read_from_same_source(&path, copy.as_ref(), run) {
+            Ok(Some(child)) => child,
+            Ok(None) => continue,
+            Err(_) => {
+                // The journal is unreadable, so assume that a reboot was requested.
+                record.has_node_reboot_pending = true;
+                continue;
+            }
+        };
+        let is_settled = matches!(child.state(), RunState::Done | RunState::Aborted);
+        let request_sent = child.may_have_sent_request();
+        let Some(mut view) = child.view else { continue };
+        node.patch = view.patch_state();
+        if !is_settled {
+            record.has_node_reboot_pending |= request_sent || is_upgrading(&view);
+            if view.ended.is_none() && !child.is_alive {
+                view.state = RunState::Interrupted;
+            }
+        }
+        node.child = (!is_settled || !view.left.is_empty()).then(|| Box::new(view));
+    }
+}
+
+/// Reads the journals of a roll's node runs in order, skipping unreadable ones.
+pub fn read_node_runs(record: &Record) -> Vec<Record> {
+    let nodes = record.view.iter().filter_map(|view| view.roll.as_ref()).flat_map(|roll| &roll.node_runs);
+    let runs = nodes.filter_map(|node| node.run.as_ref());
+    runs.filter_map(|run| read_from_same_source(&record.path, record.copy.as_ref(), run).ok().flatten())
+        .collect()
+}

@@ -1,0 +1,100 @@
+//! Turns a request into a plan, giving each step a description and an equivalent shell command.
+//!
+//! Planning does no I/O. Each kind of run with more than one step has its own module.
+
+use crate::plan_input::{PlanInput, etcd_client_command};
+use crate::step;
+use pitstop_domain::etcd::discovery::expand_etcdctl;
+use pitstop_domain::guard::{Request, causes_outage};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::kinds::Kind;
+use pitstop_domain::lock::LockChoice;
+use pitstop_domain::plan::{Plan, Step, StepKind};
+
+mod drain;
+mod power;
+mod reboot;
+mod replace;
+mod resolve;
+mod roll;
+
+pub(crate) use roll::{plan_node_run, roll_in_order};
+
+/// Builds the plan for `request`, including any configured hooks.
+pub fn plan(request: &Request, input: &PlanInput) -> Plan {
+    let mut plan = base_plan(request, input);
+    for step in &mut plan.steps {
+        let is_wanted = |host: &NodeName| match step.kind {
+            // Take the backup from a host other than the node that is going down.
+            StepKind::Backup => step.node.as_ref() != Some(host),
+            StepKind::Defragment | StepKind::MoveLeader => step.node.as_ref() == Some(host),
+            _ => true,
+        };
+        let etcdctl = input
+            .etcd_location
+            .as_ref()
+            .and_then(|location| etcd_client_command(location, &input.cluster.nodes, is_wanted));
+        step.command = expand_etcdctl(&step.command, etcdctl.as_deref());
+    }
+    if request.lock == LockChoice::Parent { plan } else { step::hooks::insert_hooks(plan, input) }
+}
+
+fn base_plan(request: &Request, input: &PlanInput) -> Plan {
+    let steps = match request.kind {
+        Kind::Cordon => request.nodes.iter().map(step::cordon::plan).collect(),
+        Kind::Uncordon => request.nodes.iter().map(step::cordon::plan_uncordon).collect(),
+        Kind::Drain => drain::steps(request, input),
+        Kind::Reboot => request.nodes.iter().flat_map(|node| reboot::steps(node, request, input)).collect(),
+        Kind::PowerCycle | Kind::PowerOff => {
+            request.nodes.iter().flat_map(|node| power::steps(node, request, input)).collect()
+        }
+        Kind::Replace => request.nodes.iter().flat_map(|node| replace::steps(node, request, input)).collect(),
+        Kind::Snapshot => vec![step::backup::plan(None, input, false)],
+        Kind::Defrag => step::defragment::plan_steps(request, input),
+        Kind::Unlock => vec![step::lock::plan_clear(request.nodes.first(), &input.settings)],
+        Kind::Resolve => {
+            request.resolve.iter().flat_map(|resolution| resolve::steps(resolution, &request.drain)).collect()
+        }
+        Kind::Move => step::migration::plan(&input.settings.context, request),
+        Kind::Roll => return roll::plan(request, input),
+    };
+    Plan {
+        kind: request.kind,
+        nodes: request.nodes.clone(),
+        steps,
+        drain: request.drain.clone(),
+        lock: request.lock,
+        outage: is_planned_outage(request, input),
+        accept: request.accept.clone(),
+        resolve: request.resolve.clone(),
+        parent: None,
+        next_boot: request.next_boot,
+        roll: None,
+    }
+}
+
+/// Returns whether the request accepts an outage and one of its nodes actually causes one.
+fn is_planned_outage(request: &Request, input: &PlanInput) -> bool {
+    request.outage && request.nodes.iter().any(|node| causes_outage(node, &input.cluster))
+}
+
+/// Marks `step` as not applicable unless the node hosts a control plane or etcd.
+fn control_plane_only(node: &NodeName, is_control_plane: bool, step: Step) -> Step {
+    let reason = format!("{node} hosts no control plane and no etcd");
+    Step { not_applicable: (!is_control_plane).then_some(reason), ..step }
+}
+
+/// Marks a lock step as not applicable if the run does not take the lock itself.
+fn if_locking(choice: LockChoice, step: Step) -> Step {
+    let reason = match choice {
+        LockChoice::Without => {
+            "runs without the maintenance lock, so another console may start maintenance too"
+        }
+        LockChoice::Parent => "the roll that this run is a part of holds the maintenance lock",
+        LockChoice::Take | LockChoice::Adopt => "",
+    };
+    Step { not_applicable: (!reason.is_empty()).then(|| reason.to_owned()), ..step }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,25 @@
+//! Plans the steps for power-cycling or powering off a node.
+
+use super::{PlanInput, Request};
+use crate::step;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::lock::LockChoice;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::plan::Step;
+
+/// Builds the steps that cut a node's power.
+///
+/// A control-plane node requires the lock, as for a reboot. The lock step can be skipped, because the API server may be
+/// down along with the node.
+pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Vec<Step> {
+    let is_locked = input.cluster.hosts_control_plane_or_etcd(node) && request.lock != LockChoice::Without;
+    let mut power_step = step::power::plan(node, request.kind, request.next_boot, is_locked);
+    if input.cluster.nodes.get(node).is_some_and(NodeRow::is_ready) {
+        power_step.what.push_str(&format!("; {node} is Ready: a reboot would shut it down in good order"));
+    }
+    if !is_locked {
+        return vec![power_step];
+    }
+    let lock = Step { may_skip: true, ..step::lock::plan(node, &input.settings) };
+    vec![lock, power_step, step::lock::plan_release(node, &input.settings)]
+}

@@ -1,0 +1,47 @@
+//! Plans the steps for rebooting a node.
+
+use super::{PlanInput, Request, control_plane_only, if_locking};
+use crate::step;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::plan::Step;
+
+/// Builds all steps of a reboot. Those that do not apply to the node are included and marked as such.
+pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Vec<Step> {
+    let drain = &request.drain;
+    let is_control_plane = input.cluster.hosts_control_plane_or_etcd(node);
+    let timing = &input.settings.timing;
+    let if_control_plane = |step: Step| control_plane_only(node, is_control_plane, step);
+    let if_locked = |step: Step| if_locking(request.lock, step);
+    let if_draining = |step: Step| {
+        let reason = drain.skip.then(|| "the pods stay on the node and stop with it (--no-drain)".to_owned());
+        Step { not_applicable: reason, ..step }
+    };
+    let mut steps = vec![
+        step::preflight::plan(node, is_control_plane, timing),
+        if_locked(step::lock::plan(node, &input.settings)),
+        if_control_plane(step::backup::plan(Some(node), input, true)),
+        if_draining(step::predict::plan(node, drain)),
+        step::cordon::plan_for_service(node),
+        if_control_plane(step::leader::plan(node, input)),
+        if_draining(step::drain::plan(node, drain)),
+        if_draining(step::residual::plan(node)),
+    ];
+    let group = input.cluster.nodes.get(node).and_then(NodeRow::managed_group);
+    steps[0].unchecked.extend(
+        group.map(|group| format!("whether its provider replaces {node} meanwhile, which is in {group}")),
+    );
+    steps.extend(step::patch::plan(node, &input.settings));
+    steps.extend([
+        step::recheck::plan(node, is_control_plane, timing),
+        step::reboot::plan(node, input),
+        step::reboot::plan_shutdown(node, &input.settings),
+        step::node_return::plan(node, timing),
+        step::verify::plan(node, is_control_plane, timing),
+        step::cordon::plan_revert(node),
+        step::settle::plan(node, is_control_plane, timing),
+        step::workload_recovery::plan(node),
+        if_locked(step::lock::plan_release(node, &input.settings)),
+    ]);
+    steps
+}

@@ -1,0 +1,234 @@
+//! Plans a roll: the steps that run once for all nodes, one step per node, and the plan of each node run.
+
+use super::PlanInput;
+use crate::prepare::checks::HOST_BUDGET;
+use crate::step;
+use pitstop_domain::gate::GateId;
+use pitstop_domain::guard::Request;
+use pitstop_domain::ids::{NodeName, RunId};
+use pitstop_domain::lock::LockChoice;
+use pitstop_domain::plan::{Kind, Plan, Step, StepKind};
+use pitstop_domain::rehearsal::inherit_results;
+use pitstop_domain::roll::{
+    Roll, RollAction, RollGroup, RollNode, RollOptions, RollPosition, excluded_nodes, order, up_to_date,
+};
+use pitstop_domain::secret::redact;
+use pitstop_domain::shell;
+use pitstop_domain::time::format_duration;
+use pitstop_domain::upgrade::Upgrade;
+
+/// Builds the plan of a roll, ordering its nodes and excluding those that the action does not apply to.
+pub(super) fn plan(request: &Request, input: &PlanInput) -> Plan {
+    let options = request.roll.as_deref().cloned().unwrap_or_default();
+    let excluded = excluded_nodes(&options.action, &request.nodes, &input.cluster);
+    let mut nodes = request.nodes.clone();
+    nodes.retain(|node| !excluded.iter().any(|entry| entry.node == *node));
+    let roll_nodes = order(&options, &nodes, &input.cluster);
+    let nodes: Vec<NodeName> = roll_nodes.iter().map(|roll_node| roll_node.node.clone()).collect();
+    let roll = Roll { options, nodes: roll_nodes, left_alone: excluded, place: None };
+    Plan {
+        kind: Kind::Roll,
+        steps: steps(request, input, &roll, &nodes),
+        nodes,
+        drain: request.drain.clone(),
+        lock: request.lock,
+        outage: super::is_planned_outage(request, input),
+        accept: request.accept.clone(),
+        resolve: None,
+        parent: None,
+        next_boot: None,
+        roll: Some(Box::new(roll)),
+    }
+}
+
+fn steps(request: &Request, input: &PlanInput, roll: &Roll, nodes: &[NodeName]) -> Vec<Step> {
+    let Some(first) = nodes.first() else { return Vec::new() };
+    let settings = &input.settings;
+    let control_plane_count =
+        roll.nodes.iter().filter(|roll_node| roll_node.group == RollGroup::ControlPlane).count();
+    let shared_step = |step: Step, applies: bool, reason: &str| Step {
+        not_applicable: (!applies).then(|| reason.to_owned()),
+        node: None,
+        ..step
+    };
+    let unlocked = "runs without the maintenance lock, so another console may start maintenance too";
+    let is_locked = request.lock != LockChoice::Without;
+    let preflight =
+        step::preflight::plan(first, input.cluster.hosts_control_plane_or_etcd(first), &settings.timing);
+    let mut preflight = Step { timeout: preflight.timeout + HOST_BUDGET * 2, ..preflight };
+    if nodes.len() > 1 && roll.options.action != RollAction::DrainOnly && input.has_ssh {
+        preflight.gates.push(GateId::HostAccess);
+    }
+    let mut steps = vec![with_guard(preflight, &roll.options.action, input)];
+    let skipped = up_to_date(&roll.options.action, nodes, &input.cluster);
+    let pending: Vec<NodeName> = nodes.iter().filter(|node| !skipped.contains(*node)).cloned().collect();
+    if let RollAction::Upgrade(upgrade) = &roll.options.action {
+        steps.push(step::upgrade::plan_versions(&pending, upgrade.to));
+    }
+    steps.extend([
+        shared_step(step::lock::plan(first, settings), is_locked, unlocked),
+        shared_step(
+            step::backup::plan_for_roll(input),
+            control_plane_count > 0,
+            "none of the nodes hosts a control plane or etcd",
+        ),
+        step::predict::plan_for_roll(&pending, roll, &request.drain),
+    ]);
+    if let RollAction::Upgrade(upgrade) = &roll.options.action {
+        steps.push(step::upgrade::plan_fetch(&pending, upgrade.to));
+    }
+    steps.push(step::taint::plan(&pending));
+    let total = nodes.len();
+    steps.extend(
+        roll.nodes
+            .iter()
+            .enumerate()
+            .map(|(index, roll_node)| node_run_step(roll_node, index, total, &roll.options, input)),
+    );
+    steps.push(step::cluster_check::plan(&settings.timing, roll.options.action == RollAction::DrainOnly));
+    steps.push(step::taint::plan_untaint(&pending));
+    steps.push(shared_step(step::lock::plan_release(first, settings), is_locked, unlocked));
+    steps
+}
+
+/// Plans the steps of a roll whose node order is already fixed. The result has no options besides the steps.
+pub(crate) fn roll_in_order(request: &Request, input: &PlanInput, roll: &Roll) -> Plan {
+    let steps = steps(request, input, roll, &request.nodes);
+    step::hooks::insert_hooks(Plan::new(Kind::Roll, request.nodes.clone(), steps), input)
+}
+
+fn node_run_step(
+    roll_node: &RollNode,
+    index: usize,
+    total: usize,
+    options: &RollOptions,
+    input: &PlanInput,
+) -> Step {
+    let node = &roll_node.node;
+    let scheduling = match roll_node.group {
+        RollGroup::ControlPlane => "of the control plane, alone".to_owned(),
+        RollGroup::Canary => "as the canary, alone".to_owned(),
+        RollGroup::Workers => {
+            format!("with the workers, at most {} away at a time", options.max_unavailable)
+        }
+    };
+    let (description, command, undo) = match &options.action {
+        RollAction::Reboot => (
+            format!("reboot {node} {scheduling}"),
+            crate::cmd!("pitstop run reboot {}", node),
+            "a node that has not rebooted yet is uncordoned; a reboot cannot be undone",
+        ),
+        RollAction::DrainOnly => (
+            format!(
+                "drain {node} {scheduling}; it stays cordoned, and every gate of the others passes twice"
+            ),
+            crate::cmd!("kubectl drain {} --ignore-daemonsets", node),
+            "the node is uncordoned; pods stay where they went",
+        ),
+        RollAction::Command(name) => {
+            let command = input.settings.service.commands.get(name);
+            (
+                format!("cordon and drain {node}, run the command {name}, and uncordon it, {scheduling}"),
+                command.map(|command| input.format_command(&command.argv, node)).unwrap_or_default(),
+                "the node is uncordoned; what the command did stays",
+            )
+        }
+        RollAction::Upgrade(upgrade) => (
+            format!("upgrade {node} {scheduling}, to {}", upgrade.to),
+            crate::cmd!("pitstop upgrade --to {} {}", upgrade.to, node),
+            "the node is uncordoned; there is no downgrade",
+        ),
+    };
+    let interval = options.interval(roll_node.group.role());
+    Step {
+        node: Some(node.clone()),
+        may_skip: true,
+        undo: Some(undo.to_owned()),
+        ..Step::new(
+            StepKind::NodeRun,
+            format!("{description} ({} of {total}; then {})", index + 1, format_duration(interval)),
+            command,
+        )
+    }
+}
+
+/// Builds the plan for the run of `node` within the roll planned as `parent`.
+pub(crate) fn plan_node_run(parent: &Plan, roll: &RunId, node: &NodeName, input: &PlanInput) -> Plan {
+    let options = parent.roll.as_ref().map(|roll| roll.options.clone()).unwrap_or_default();
+    let lock = if parent.lock == LockChoice::Without { LockChoice::Without } else { LockChoice::Parent };
+    let kind = if options.action == RollAction::DrainOnly { Kind::Drain } else { Kind::Reboot };
+    let request = Request {
+        drain: parent.drain.clone(),
+        lock,
+        outage: parent.outage,
+        accept: parent.accept.clone(),
+        ..Request::new(kind, vec![node.clone()])
+    };
+    let mut plan = super::plan(&request, input);
+    let position = parent.roll.as_ref().and_then(|roll| roll.position_of(node));
+    match &options.action {
+        RollAction::Reboot => {}
+        RollAction::DrainOnly => {
+            plan.steps.push(step::cluster_check::plan_after_drain(node, &input.settings.timing));
+            plan.steps.push(step::workload_recovery::plan(node));
+        }
+        RollAction::Command(name) => {
+            plan.steps = with_command(plan.steps, node, name, position.as_ref(), input)
+        }
+        RollAction::Upgrade(upgrade) => plan.steps = with_upgrade(plan.steps, node, *upgrade, input),
+    }
+    inherit_results(parent, node, &mut plan);
+    Plan {
+        parent: Some(roll.clone()),
+        roll: Some(Box::new(Roll { options, nodes: Vec::new(), left_alone: Vec::new(), place: position })),
+        ..plan
+    }
+}
+
+fn with_upgrade(steps: Vec<Step>, node: &NodeName, upgrade: Upgrade, input: &PlanInput) -> Vec<Step> {
+    let mut result = Vec::new();
+    for step in steps {
+        let is_reboot =
+            matches!(step.kind, StepKind::Patch | StepKind::Reboot | StepKind::Down | StepKind::Back);
+        if step.kind == StepKind::Reboot {
+            result.push(step::upgrade::plan_kubeadm(
+                node,
+                input.cluster.hosts_control_plane_or_etcd(node),
+                upgrade.to,
+            ));
+            result.push(step::upgrade::plan_kubelet(node, upgrade.to, input.settings.timing.ready_timeout));
+        }
+        if upgrade.reboots || !is_reboot {
+            result.push(step);
+        }
+    }
+    result
+}
+
+/// Adds the command's guard program, if it has one, to the preflight step and extends the step's timeout for it.
+fn with_guard(step: Step, action: &RollAction, input: &PlanInput) -> Step {
+    let RollAction::Command(name) = action else { return step };
+    let service = &input.settings.service;
+    let (Some(guard), Some(configured)) = (service.guards.get(name), service.commands.get(name)) else {
+        return step;
+    };
+    let command = format!("{}; {}", step.command, redact(&shell::join(guard)));
+    Step { timeout: step.timeout + configured.timeout * 2, command, ..step }
+}
+
+/// Replaces the reboot steps with a command, which is not assumed to reboot the machine.
+fn with_command(
+    steps: Vec<Step>,
+    node: &NodeName,
+    name: &str,
+    position: Option<&RollPosition>,
+    input: &PlanInput,
+) -> Vec<Step> {
+    let replaced = |step: Step| match step.kind {
+        StepKind::Patch | StepKind::Down | StepKind::Back => None,
+        StepKind::Reboot => Some(step::command::plan(node, name, position, input)),
+        StepKind::Preflight => Some(with_guard(step, &RollAction::Command(name.to_owned()), input)),
+        _ => Some(step),
+    };
+    steps.into_iter().filter_map(replaced).collect()
+}

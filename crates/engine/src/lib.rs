@@ -1,0 +1,55 @@
+//! Carries out a plan: steps, gates, lock, journal, drain. No screen, no terminal.
+//!
+//! [`prepare()`] builds the plan and checks whether it can start, and [`start`] runs it as one task. The [`driver`] owns order, confirmations,
+//! deadlines and undo; each [`step`] knows one thing; whatever changes the world goes through [`job::Job::change`],
+//! which writes it to the [`journal`] first.
+
+pub mod change_status;
+pub mod checklist;
+pub mod checkpoint;
+pub mod context;
+pub mod copier;
+pub mod drain;
+pub mod driver;
+pub mod event_log;
+pub mod forecast;
+pub mod gate;
+pub mod handover;
+pub mod journal;
+pub mod kinds;
+pub mod leftovers;
+pub mod locate;
+pub mod lock;
+pub mod node_cache;
+pub mod observed_state;
+pub mod outage;
+pub mod overrides;
+pub mod plan_input;
+pub mod prepare;
+pub mod probe;
+pub mod remote_runs;
+pub mod report;
+pub mod reservations;
+pub mod resolve;
+pub mod roll;
+mod roll_context;
+pub mod rolling_updates;
+pub mod service;
+pub mod settings;
+pub mod simulations;
+pub mod spec;
+pub mod step;
+mod system_pods;
+
+#[cfg(test)]
+mod testing;
+
+pub use driver::{Run, check_takeover, resume, start, undo_run, verified_plan};
+pub use kinds::plan;
+pub use locate::locate_etcd;
+pub use plan_input::PlanInput;
+pub use prepare::{Caller, Prepared, prepare};
+pub use settings::{Backends, Settings, Timing};
+pub use step::upgrade::{UpgradePlan, check_version_skew, fetch_available_upgrades, plan_upgrade};
+
+use pitstop_domain::cmd;

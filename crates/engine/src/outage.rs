@@ -1,0 +1,40 @@
+//! Estimates the duration of a planned outage from earlier reboots.
+
+use super::journal;
+use super::settings::Settings;
+use pitstop_domain::guard::OUTAGE_IMPACT;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::{Kind, StepKind};
+use pitstop_domain::run::{RunView, StepState};
+use pitstop_domain::time::format_duration;
+use std::time::Duration;
+
+/// Describes the outage caused by rebooting a node that the control plane depends on, including how long the last one
+/// took.
+pub fn describe_outage(settings: &Settings, node: &NodeName) -> String {
+    let records = journal::list_all(&settings.state_dir).into_iter().flatten();
+    let reboots = records.filter(|record| {
+        record.header.kind == Kind::Reboot
+            && record.header.context == settings.context
+            && record.header.nodes.first() == Some(node)
+    });
+    let last = reboots.filter_map(|record| record.view).find_map(|view| downtime(&view));
+    let estimate = match last {
+        Some(duration) => format!("the last time that took {}", format_duration(duration)),
+        None => "no reboot of it was measured yet".to_owned(),
+    };
+    format!("a planned outage: until {node} is back {OUTAGE_IMPACT}; {estimate}")
+}
+
+fn downtime(view: &RunView) -> Option<Duration> {
+    view.has_completed(StepKind::Back).then(|| {
+        let steps = view
+            .steps
+            .iter()
+            .filter(|step| matches!(step.step.kind, StepKind::Reboot | StepKind::Down | StepKind::Back));
+        let elapsed = |state: &StepState| {
+            if let StepState::Ended(_, elapsed) = state { *elapsed } else { Duration::ZERO }
+        };
+        steps.map(|step| elapsed(&step.state)).sum()
+    })
+}

@@ -1,0 +1,153 @@
+//! Checks that must pass before a run is created: windows, permissions, the lock, the policy and the local setup.
+
+use super::{Caller, Prepared};
+use crate::plan_input::PlanInput;
+use crate::service::missing_program_error;
+use crate::settings::Backends;
+use crate::step;
+use pitstop_backend::clock::now;
+use pitstop_domain::access;
+use pitstop_domain::config::Policy;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::guard::{GuardInput, Request, required_level};
+use pitstop_domain::ids::RunId;
+use pitstop_domain::lock::LockChoice;
+use pitstop_domain::plan::{Kind, Plan, Step, StepKind};
+use pitstop_domain::roll::RollAction;
+use pitstop_domain::time::format_duration;
+use pitstop_domain::window::WindowState;
+
+/// Builds the plan and records every reason to refuse it that needs no health check.
+pub(super) async fn admit(
+    backends: &Backends,
+    policy: &Policy,
+    mut request: Request,
+    facts: PlanInput,
+    caller: &Caller,
+) -> Prepared {
+    let (mut refusals, mut warnings, mut lock) = (Vec::new(), Vec::new(), None);
+    if matches!(caller, Caller::Plan | Caller::Unattended) {
+        refusals.extend(check_window(backends, request.kind).err());
+    }
+    if request.kind.rules().needs_api {
+        match check_permissions(backends, &mut request, caller).await {
+            Ok(warning) => warnings.extend(warning),
+            Err(failure) => refusals.push(failure),
+        }
+        lock = lock_holder(backends, &request, None).await;
+    }
+    let confirmation =
+        required_level(policy, &request, GuardInput { cluster: Some(&facts.cluster), lock: lock.as_deref() });
+    refusals.extend(confirmation.as_ref().err().cloned());
+    let plan = crate::plan(&request, &facts);
+    let steps = plan.steps.iter().filter(|step| step.not_applicable.is_none());
+    refusals.extend(steps.filter_map(|step| check_setup(backends, &plan, step, &facts).err()).take(1));
+    Prepared {
+        confirmation: confirmation.ok(),
+        request,
+        facts,
+        plan,
+        lock,
+        refusals,
+        stops: Vec::new(),
+        warnings,
+        checks: Vec::new(),
+        forecast: None,
+        estimate: None,
+        upgrade: None,
+        guard_output: None,
+    }
+}
+
+/// An unattended run starts only within a maintenance window.
+fn check_window(backends: &Backends, kind: Kind) -> Result<(), Failure> {
+    let opening = backends.settings.timing.windows.state_at(now());
+    if !kind.rules().respects_windows || opening.is_open() {
+        return Ok(());
+    }
+    let opens = match &opening {
+        WindowState::Closed { opens: Some(opens), .. } => {
+            format!("it opens at {}, in {}; ", opens.clock, format_duration(opens.at.since(now())))
+        }
+        _ => String::new(),
+    };
+    let failure = Failure::new(FailureKind::Denied, format!("{kind} is denied: {}", opening.describe()));
+    Err(failure.with_hint(format!("{opens}without --yes each step may be confirmed by hand")))
+}
+
+/// Reviews the RBAC permissions of the run. If the reviews fail, the run's `permissions` check reports that.
+///
+/// If only the lock is forbidden and an operator is present, switches the request to run unlocked and returns a warning.
+async fn check_permissions(
+    backends: &Backends,
+    request: &mut Request,
+    caller: &Caller,
+) -> Result<Option<String>, Failure> {
+    let mut needed = access::required(request.kind, request.lock);
+    if request.kind == Kind::Drain && !matches!(caller, Caller::Plan) {
+        // the drain exercises these before its first change, so a review would only add requests
+        needed.retain(|right| !right.is_used_before_changes());
+    }
+    let Ok(answers) = backends.cluster.review_permissions(needed).await else { return Ok(None) };
+    if let Some(failure) = access::denial_failure(&answers, request.kind) {
+        return Err(failure);
+    }
+    let Some(why) = access::lock_denial_reason(&answers).filter(|_| request.kind.rules().confirms_each_step)
+    else {
+        return Ok(None);
+    };
+    if !caller.has_operator() {
+        let failure =
+            Failure::new(FailureKind::Forbidden, format!("{} is not allowed here: {why}", request.kind));
+        return Err(failure
+            .with_hint("bind the Role pitstop-operator (rbac.yaml), or run without the lock (--unlocked)"));
+    }
+    request.lock = LockChoice::Without;
+    Ok(Some(format!(
+        "the maintenance lock cannot be used here: {why}; another console may start maintenance too"
+    )))
+}
+
+/// Describes the holder of the maintenance lock if it blocks `request`, ignoring a lock held by the run `own`.
+///
+/// Returns `None` if the Lease cannot be read; the run's `locks` check reports that.
+pub async fn lock_holder(backends: &Backends, request: &Request, own: Option<&RunId>) -> Option<String> {
+    let settings = &backends.settings;
+    let row = backends.cluster.fetch_lease(&settings.lease_namespace).await.ok()??;
+    let is_own = own.is_some() && row.run.as_ref() == own;
+    // a power cycle recovers the node for which our own run is waiting
+    let is_recovery =
+        request.kind.rules().cuts_power && row.is_held_for(&settings.holder, request.nodes.first());
+    if is_own || is_recovery { None } else { row.conflict(&settings.holder, request.lock, now()) }
+}
+
+/// Verifies that this machine has what `step` needs, so that the run does not find out after the drain.
+fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput) -> Result<(), Failure> {
+    let service = &backends.settings.service;
+    let (program, table) = match (step.kind, &step.node, plan.roll.as_ref().map(|roll| &roll.options.action))
+    {
+        (StepKind::Backup, node, _) => {
+            return step::backup::check_destination(&backends.settings, node.as_ref(), &facts.cluster);
+        }
+        (StepKind::Power, Some(node), _) => return step::power::configured_bmc(service, node).map(drop),
+        (StepKind::Patch, ..) | (StepKind::NodeRun, _, Some(RollAction::Reboot))
+            if service.patch.is_some() && backends.hosts.is_none() =>
+        {
+            let failure = Failure::new(FailureKind::Denied, "the patch command needs SSH, which is disabled");
+            return Err(failure.with_hint("enable [cluster.CONTEXT.ssh], or remove the patch command"));
+        }
+        (StepKind::Before, ..) => (service.before.as_ref(), "around"),
+        (StepKind::After, ..) => (service.after.as_ref(), "around"),
+        (StepKind::Provision, ..) => (service.replace.command.as_ref(), "replace"),
+        _ => return Ok(()),
+    };
+    let has_placeholder = |argv: &[String]| argv.first().is_some_and(|name| name.contains('{'));
+    match program
+        .filter(|program| !has_placeholder(&program.argv))
+        .and_then(|program| missing_program_error(&program.argv))
+    {
+        Some(why) => Err(Failure::new(FailureKind::Local, why)
+            .with_hint(format!("install it, or correct [cluster.CONTEXT.{table}] in the configuration"))),
+        None => Ok(()),
+    }
+}

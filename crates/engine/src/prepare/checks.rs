@@ -1,0 +1,222 @@
+//! The read-only checks at the start of a plan, shared by [`prepare`](super::prepare) and by the steps of a run.
+
+use super::{Caller, Prepared};
+use crate::forecast::{DrainForecast, forecast};
+use crate::gate::{CheckPurpose, DetailCache, GateInput, evaluate_checks, failed_gates, host_access};
+use crate::overrides::Overrides;
+use crate::roll::{RollEstimate, forecast_roll};
+use crate::settings::Backends;
+use crate::step::gates::checks_failure;
+use crate::step::upgrade::{check_upgrade, pending_nodes};
+use crate::step::{command, defragment, predict};
+use futures::FutureExt;
+use pitstop_backend::clock::now;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::finding::Severity;
+use pitstop_domain::forecast::{Forecast, findings};
+use pitstop_domain::gate::{Gate, GateId, Verdict};
+use pitstop_domain::ids::{NodeName, RunId};
+use pitstop_domain::plan::{Kind, Plan, Step, StepKind};
+use pitstop_domain::roll::RollAction;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a roll spends checking the hosts of its later nodes.
+pub(crate) const HOST_BUDGET: Duration = Duration::from_secs(45);
+
+/// Evaluates the checks of one step of a plan.
+pub(crate) struct StepChecks<'a> {
+    pub backends: &'a Backends,
+    pub plan: &'a Plan,
+    pub step: &'a Step,
+    pub accepted: &'a Overrides,
+    /// Other nodes that the same roll is working on.
+    pub siblings: BTreeSet<NodeName>,
+}
+
+impl StepChecks<'_> {
+    /// Reads the cluster once and evaluates the checks for `purpose`.
+    pub async fn read(
+        &self,
+        purpose: CheckPurpose,
+        details: &mut DetailCache,
+    ) -> Result<(GateInput, Vec<Gate>), Failure> {
+        let node = self.node().await?;
+        let has_etcd_checks =
+            self.step.gates.iter().any(|gate| matches!(gate, GateId::EtcdQuorum | GateId::EtcdMember));
+        let was_master = has_etcd_checks && self.step.node.as_ref() == Some(&node);
+        let mut input = GateInput::fetch_with_role(self.backends, Some(&node), was_master, purpose).await;
+        input.sibling_nodes = self.siblings.clone();
+        input.run_nodes = self.plan.nodes.iter().cloned().collect();
+        let mut gates = self.judge(&input);
+        if matches!(&failed_gates(&gates)[..], [last] if last.name == GateId::EtcdHash)
+            && input.etcd.is_some()
+        {
+            input.fetch_hashes(self.backends).await;
+            gates = self.judge(&input);
+        }
+        details.annotate(&self.backends.cluster, &mut gates).await;
+        Ok((input, gates))
+    }
+
+    /// Checks the hosts of a roll's later nodes. Returns `None` if there are none, or if the plan needs no hosts.
+    pub async fn later_hosts(&self, input: &GateInput) -> Result<Option<Gate>, Failure> {
+        let Some(roll) = self.plan.roll.as_ref().filter(|_| self.is_roll_preflight()) else {
+            return Ok(None);
+        };
+        let pending = pending_nodes(self.backends, self.plan).await?;
+        let later = pending.iter().filter(|node| input.node.as_ref() != Some(*node));
+        let rows: Vec<_> = later.filter_map(|node| input.cluster.nodes.get(node)).cloned().collect();
+        let is_waived = self.accepted.contains(&GateId::UpgradeHosts, self.step.kind);
+        if rows.is_empty() || self.only_drains() || self.backends.hosts.is_none() || is_waived {
+            return Ok(None);
+        }
+        let mut gate = host_access(self.backends, input, rows, HOST_BUDGET).boxed().await;
+        if roll.options.keep_going && !gate.verdict.allows_progress() {
+            gate.verdict = Verdict::Accepted("--keep-going".to_owned());
+        }
+        Ok(Some(self.accepted.apply(gate, self.step.kind)))
+    }
+
+    /// Returns the node to check: the step's own, or for a roll the first one that is not skipped.
+    async fn node(&self) -> Result<NodeName, Failure> {
+        let pending =
+            if self.is_roll_preflight() { pending_nodes(self.backends, self.plan).await.ok() } else { None };
+        let node = pending.into_iter().flatten().next().or_else(|| self.step.node.clone());
+        node.ok_or_else(|| Failure::new(FailureKind::Unexpected, "the step has no node"))
+    }
+
+    fn judge(&self, input: &GateInput) -> Vec<Gate> {
+        let weigh = |mut gate: Gate| {
+            if self.only_drains() && matches!(gate.name, GateId::HostIdentity | GateId::HostReady) {
+                gate = gate.name.gate(Verdict::NotApplicable, "a drain does not use the host", gate.at);
+            }
+            self.accepted.apply(gate, self.step.kind)
+        };
+        evaluate_checks(input).into_iter().map(weigh).collect()
+    }
+
+    fn is_roll_preflight(&self) -> bool {
+        self.plan.kind == Kind::Roll && self.step.kind == StepKind::Preflight
+    }
+
+    fn only_drains(&self) -> bool {
+        self.plan.roll.as_ref().is_some_and(|roll| roll.options.action == RollAction::DrainOnly)
+    }
+}
+
+/// Returns what to read before `plan` changes a node. `run` owns the lock if `is_locked` is set.
+pub(crate) fn before_change(plan: &Plan, run: Option<RunId>, is_locked: bool) -> CheckPurpose {
+    if plan.kind == Kind::Replace {
+        CheckPurpose::Loss { run, is_locked, lock: plan.lock }
+    } else {
+        CheckPurpose::Before { run, is_locked, lock: plan.lock, outage: plan.outage }
+    }
+}
+
+/// Evaluates the plan's read-only steps and its drain forecast concurrently, and records the results in `prepared`.
+pub(super) async fn evaluate(
+    backends: &Backends,
+    prepared: &mut Prepared,
+    caller: &Caller,
+) -> Result<(), Failure> {
+    let plan = prepared.plan.clone();
+    let accepted = Overrides::from_reasons(&plan.accept);
+    let is_live = matches!(caller, Caller::Console(_)) && plan.roll.is_none();
+    let predicted = async { if is_live { Ok((None, None)) } else { predict(backends, &plan).await } };
+    let (checked, predicted) =
+        futures::join!(run_checks(backends, prepared, &accepted).boxed(), predicted.boxed());
+    if let Ok((Some(forecast), _)) = &predicted {
+        record_findings(prepared, forecast, &accepted);
+    }
+    match checked.and(predicted) {
+        Ok(predicted) => (prepared.forecast, prepared.estimate) = predicted,
+        // a missing permission also breaks these reads, and is the more useful message
+        Err(_) if !prepared.refusals.is_empty() => {}
+        Err(failure) => return Err(failure),
+    }
+    Ok(())
+}
+
+async fn run_checks(
+    backends: &Backends,
+    prepared: &mut Prepared,
+    accepted: &Overrides,
+) -> Result<(), Failure> {
+    let plan = &prepared.plan.clone();
+    for step in plan.steps.iter().filter(|step| step.not_applicable.is_none()) {
+        match (step.kind, plan.roll.as_ref().map(|roll| &roll.options.action)) {
+            (StepKind::Preflight, _) if plan.kind == Kind::Defrag => {
+                let gates = defragment::checks(backends, &plan.nodes).boxed().await;
+                let unchecked = gates.iter().filter(|gate| gate.verdict == Verdict::NotApplicable);
+                prepared.warnings.extend(unchecked.map(|gate| gate.evidence.clone()));
+                record_checks(prepared, gates);
+            }
+            (StepKind::Preflight, _) => {
+                let checks = StepChecks { backends, plan, step, accepted, siblings: BTreeSet::new() };
+                let (input, gates) =
+                    checks.read(before_change(plan, None, false), &mut DetailCache::default()).await?;
+                record_checks(prepared, gates);
+                record_checks(prepared, checks.later_hosts(&input).await?.into_iter().collect());
+                let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
+                match command::run_guard(backends, plan, address).await {
+                    Ok(output) => prepared.guard_output = output,
+                    Err(failure) => refuse(prepared, failure),
+                }
+            }
+            (StepKind::Versions, Some(RollAction::Upgrade(target))) => {
+                let mut upgrade = check_upgrade(backends, plan, target.to).await?;
+                upgrade.gates =
+                    upgrade.gates.into_iter().map(|gate| accepted.apply(gate, step.kind)).collect();
+                record_checks(prepared, upgrade.gates.clone());
+                prepared.upgrade = Some(upgrade);
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn record_checks(prepared: &mut Prepared, gates: Vec<Gate>) {
+    if let Some(failure) = checks_failure(&gates) {
+        refuse(prepared, failure);
+    }
+    prepared.checks.extend(gates);
+}
+
+fn refuse(prepared: &mut Prepared, failure: Failure) {
+    prepared.confirmation = None;
+    prepared.refusals.push(failure);
+}
+
+async fn predict(
+    backends: &Backends,
+    plan: &Plan,
+) -> Result<(Option<DrainForecast>, Option<RollEstimate>), Failure> {
+    if !plan.kind.rules().drains || plan.drain.skip || plan.nodes.is_empty() {
+        return Ok((None, None));
+    }
+    Ok(match forecast_roll(backends, plan).await? {
+        Some(roll) => (Some(roll.forecast), Some(roll.estimate)),
+        None => (Some(forecast(&backends.cluster, &plan.nodes, &plan.drain).await?), None),
+    })
+}
+
+/// Applies the rules of the forecast step: pods that need another flag refuse the run, and other findings stop `--yes`.
+fn record_findings(prepared: &mut Prepared, forecast: &DrainForecast, accepted: &Overrides) {
+    prepared.request.blocked = forecast.has_findings();
+    let pods: Vec<Forecast> = forecast.nodes.iter().flat_map(|node| node.pods.clone()).collect();
+    prepared.refusals.extend(predict::ensure_pods_movable(&pods).err());
+    for (name, evidence) in findings(&forecast.nodes) {
+        if name.weight() != Severity::StopsYes {
+            continue;
+        }
+        let gate = name.gate(Verdict::Failed, &evidence, now());
+        let gate = accepted.apply(gate, StepKind::Predict);
+        if !gate.verdict.allows_progress() {
+            let hint = format!("to continue anyway, add --accept {name}=\"the reason\"");
+            prepared.stops.push(Failure::new(FailureKind::Denied, evidence).with_hint(hint));
+        }
+        prepared.checks.push(gate);
+    }
+}

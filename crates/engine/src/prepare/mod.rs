@@ -1,0 +1,146 @@
+//! Decides whether a run can start, without changing anything.
+//!
+//! [`prepare`] serves `plan`, `--dry-run`, the console's confirmation dialog and the start of a run. It has two stages:
+//!
+//! 1. [`admission`]: maintenance windows, RBAC permissions, the lock, the confirmation policy and the local setup.
+//! 2. [`checks`]: the read-only steps at the start of the plan, and the drain forecast. A run executes the same functions as its
+//!    first steps, where their results are journaled and transient failures are retried.
+
+mod admission;
+pub(super) mod checks;
+
+pub use admission::lock_holder;
+
+use super::forecast::DrainForecast;
+use super::plan_input::PlanInput;
+use super::roll::{RollEstimate, estimate_roll, without_skipped};
+use super::settings::Backends;
+use super::step::upgrade::UpgradePlan;
+use futures::FutureExt;
+use pitstop_backend::clock::now;
+use pitstop_domain::cluster::ClusterState;
+use pitstop_domain::config::Policy;
+use pitstop_domain::failure::Failure;
+use pitstop_domain::forecast::DrainVerdict;
+use pitstop_domain::gate::Gate;
+use pitstop_domain::guard::{ConfirmLevel, GuardInput, Request, required_level};
+use pitstop_domain::kinds::NodeScope;
+use pitstop_domain::plan::Plan;
+use pitstop_domain::typo::unknown_node;
+use serde::Serialize;
+
+/// Who is preparing the run. This decides how much is evaluated, and whether an operator can decide on warnings.
+#[derive(Debug, Clone)]
+pub enum Caller {
+    /// `plan` or `--dry-run`: evaluates everything as if the run were started with `--yes`.
+    Plan,
+    /// A run that will not prompt: evaluates admission only, because the run's first steps follow immediately.
+    Unattended,
+    /// A run that is about to prompt on a terminal.
+    Prompt,
+    /// The console's dialog, with the watched cluster state. The dialog keeps its own live forecast, except for a roll.
+    Console(Box<ClusterState>),
+}
+
+impl Caller {
+    fn has_operator(&self) -> bool {
+        matches!(self, Self::Prompt | Self::Console(_))
+    }
+}
+
+/// The overall result of [`prepare`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Readiness {
+    /// Nothing that is known prevents the run.
+    Ready,
+    /// The run would be refused before it touches a node.
+    Refused,
+    /// A finding stops `--yes` unless it is accepted.
+    Stops,
+    /// The forecast cannot determine whether a drain finishes.
+    Unknown,
+}
+
+/// A plan and everything that is known about it before the run starts.
+#[derive(Debug)]
+pub struct Prepared {
+    /// The request, adjusted for a blocked drain and for missing permissions on the lock.
+    pub request: Request,
+    /// The cluster state from which the plan was built.
+    pub facts: PlanInput,
+    pub plan: Plan,
+    /// Describes the other holder of the maintenance lock, if there is one.
+    pub lock: Option<String>,
+    /// The confirmation that starts the run; `None` if the policy or a check refuses it.
+    pub confirmation: Option<ConfirmLevel>,
+    /// Why the run would be refused, in the order in which it would find out.
+    pub refusals: Vec<Failure>,
+    /// Findings of the forecast that stop `--yes` and have not been accepted.
+    pub stops: Vec<Failure>,
+    /// Risks that the operator should read before confirming.
+    pub warnings: Vec<String>,
+    /// Every check that was evaluated, with accepted failures marked as such.
+    pub checks: Vec<Gate>,
+    pub forecast: Option<DrainForecast>,
+    /// The expected duration of a roll.
+    pub estimate: Option<RollEstimate>,
+    /// The version changes and rules of an upgrade.
+    pub upgrade: Option<UpgradePlan>,
+    /// The output of the `before` program of a roll's command.
+    pub guard_output: Option<String>,
+}
+
+impl Prepared {
+    /// Summarizes the refusals, the findings and the forecast.
+    pub fn readiness(&self) -> Readiness {
+        match self.forecast.as_ref().map(DrainForecast::verdict) {
+            _ if !self.refusals.is_empty() => Readiness::Refused,
+            _ if !self.stops.is_empty() => Readiness::Stops,
+            Some(DrainVerdict::Unclear { .. }) => Readiness::Unknown,
+            _ => Readiness::Ready,
+        }
+    }
+
+    /// Returns the input for the confirmation policy.
+    pub fn guard_input(&self) -> GuardInput<'_> {
+        GuardInput { cluster: Some(&self.facts.cluster), lock: self.lock.as_deref() }
+    }
+}
+
+/// Builds the plan for `request` and evaluates everything that can be known without a change.
+///
+/// Reasons against the run are part of the result. An error means that a node does not exist or that the cluster could not be read.
+pub async fn prepare(
+    backends: &Backends,
+    policy: &Policy,
+    request: &Request,
+    caller: &Caller,
+) -> Result<Prepared, Failure> {
+    let rules = request.kind.rules();
+    let facts = match caller {
+        Caller::Console(cluster) => PlanInput::new(backends, (**cluster).clone()),
+        // a snapshot must work while the API server is down
+        _ if !rules.needs_api => PlanInput::new(backends, ClusterState::default()),
+        _ => PlanInput::fetch(backends).await?,
+    };
+    let unknown = request.nodes.iter().find(|node| !facts.cluster.nodes.contains_key(*node));
+    let is_plan = matches!(caller, Caller::Plan) && rules.needs_api;
+    if let Some(node) = unknown.filter(|_| rules.nodes != NodeScope::None || is_plan) {
+        return Err(unknown_node(node, &facts.cluster.nodes));
+    }
+    let mut prepared = admission::admit(backends, policy, request.clone(), facts, caller).boxed().await;
+    if !matches!(caller, Caller::Unattended) {
+        checks::evaluate(backends, &mut prepared, caller).boxed().await?;
+    }
+    if prepared.confirmation.is_some() {
+        // a blocked drain needs a stronger confirmation
+        prepared.confirmation = required_level(policy, &prepared.request, prepared.guard_input()).ok();
+    }
+    if let (Some(roll), None, true) = (&prepared.plan.roll, &prepared.estimate, prepared.refusals.is_empty())
+    {
+        let roll = without_skipped(backends, &prepared.plan, roll).await?;
+        prepared.estimate = Some(estimate_roll(&backends.settings, &roll, now()));
+    }
+    Ok(prepared)
+}

@@ -1,0 +1,197 @@
+//! Reads runs from other machines, using the journal copies stored in the cluster next to the maintenance lock.
+
+use super::change_status::is_same_cluster;
+use super::copier::decode_copy;
+use super::journal::Record;
+use super::lock::{watch_duration, watch_idle};
+use super::settings::Backends;
+use pitstop_backend::clock::now;
+use pitstop_backend::error::Error;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::lock::LeaseRow;
+use pitstop_domain::time::format_duration;
+use tokio_util::sync::CancellationToken;
+
+/// Lists the runs that have a journal copy in the cluster, including this machine's. An unreadable copy yields an error
+/// entry.
+pub async fn list_runs(backends: &Backends) -> Result<Vec<Result<Record, Failure>>, Error> {
+    let (cluster, settings) = (&backends.cluster, &backends.settings);
+    let (copies, lock) =
+        futures::join!(cluster.fetch_journal_copies(), cluster.fetch_lease(&settings.lease_namespace));
+    let lock = lock?;
+    let record = |(name, bytes): (String, Vec<u8>)| {
+        let mut record = decode_copy(&name, &bytes, &settings.context)?.record()?;
+        record.lock = lock.clone().filter(|lock| is_held(lock, &record)).map(Box::new);
+        // A holder counts as alive until `watch_holder` has seen otherwise.
+        record.is_alive = record.lock.is_some();
+        Ok(record)
+    };
+    Ok(copies?.entries.into_iter().map(record).collect())
+}
+
+/// Watches the lock of a run that another machine holds, and marks the run as interrupted if the lock is not renewed. Returns at
+/// the first renewal. `notify` is called before waiting.
+pub async fn watch_holder(backends: &Backends, record: &mut Record, notify: impl FnOnce(String)) {
+    let Some(lock) = record.lock.as_deref().filter(|_| record.is_alive) else { return };
+    let (settings, duration) = (&backends.settings, format_duration(watch_duration(lock)));
+    notify(format!("checking whether {} still renews the lock (up to {duration})", lock.holder));
+    let (namespace, poll) = (&settings.lease_namespace, settings.timing.poll);
+    match watch_idle(&backends.cluster, lock, namespace, poll, &CancellationToken::new()).await {
+        Ok(Some(_)) => (record.is_alive, record.is_lock_idle) = (false, true),
+        Err(error) if error.kind != FailureKind::Denied => tracing::warn!("cannot watch the lock: {error}"),
+        // The holder renewed or released the lock, and may have written a newer copy.
+        Ok(None) | Err(_) => {
+            if let Ok(Some(newer)) = find(backends, record.header.run.as_str()).await {
+                *record = newer;
+            }
+        }
+    }
+}
+
+/// Returns whether a process holds the lock for this run, or held it until it stopped renewing.
+pub(super) fn is_held(lock: &LeaseRow, record: &Record) -> bool {
+    lock.run.as_ref() == Some(&record.header.run) && lock.failure_note.is_none()
+}
+
+/// Returns the more recent record of a run: the local one, unless the run has since been resumed elsewhere.
+pub fn newest(local: Option<Record>, remote: Option<Record>) -> Option<Record> {
+    match (local, remote) {
+        (Some(local), Some(remote)) if local.is_alive || !remote.is_ahead_of(&local) => Some(local),
+        (local, remote) => remote.or(local),
+    }
+}
+
+/// Merges local and remote runs, newest first, keeping the most recent record of each.
+pub fn merge_runs(
+    local: Vec<Result<Record, Failure>>,
+    remote: Vec<Result<Record, Failure>>,
+) -> Vec<Result<Record, Failure>> {
+    let (mut remote_records, mut all) = (Vec::new(), Vec::new());
+    for record in remote {
+        match record {
+            Ok(record) => remote_records.push(record),
+            Err(failure) => all.push(Err(failure)),
+        }
+    }
+    for record in local {
+        all.push(record.map(|local| {
+            let index = remote_records.iter().position(|remote| remote.header.run == local.header.run);
+            let remote = index.map(|index| remote_records.swap_remove(index));
+            newest(Some(local.clone()), remote).unwrap_or(local)
+        }));
+    }
+    all.extend(remote_records.into_iter().map(Ok));
+    let started_at =
+        |record: &Result<Record, Failure>| record.as_ref().map_or(0, |record| record.header.at.0);
+    all.sort_by_key(|record| std::cmp::Reverse(started_at(record)));
+    all
+}
+
+/// Finds the run in the cluster whose ID equals or starts with `id`. Fails if the prefix is ambiguous.
+pub async fn find(backends: &Backends, id: &str) -> Result<Option<Record>, Failure> {
+    let mut unreadable = None;
+    let mut found = Vec::new();
+    for record in list_runs(backends).await? {
+        match record {
+            Ok(record) if record.header.run.as_str() == id => return Ok(Some(record)),
+            Ok(record) if record.header.run.as_str().starts_with(id) => found.push(record),
+            Ok(_) => {}
+            Err(failure) if failure.message.contains(id) => unreadable = Some(failure),
+            Err(failure) => tracing::warn!("{failure}"),
+        }
+    }
+    match (found.len(), unreadable) {
+        (0, Some(failure)) => Err(failure),
+        (0 | 1, _) => Ok(found.pop()),
+        (count, _) => Err(Failure::new(
+            FailureKind::Local,
+            format!("{count} runs begin with {id:?}: give more of the id"),
+        )),
+    }
+}
+
+/// Returns the record from which a run can be resumed or aborted on this machine.
+///
+/// A run that was active elsewhere is returned only after its lock was observed not to be renewed. `on_wait` receives a
+/// message before that wait.
+pub async fn prepare_takeover(
+    backends: &Backends,
+    id: &str,
+    local: Result<Record, Failure>,
+    on_wait: impl FnOnce(String),
+) -> Result<Record, Failure> {
+    let mut record = Box::pin(find_stopped(backends, id, local, on_wait)).await?;
+    if record.is_imported() {
+        record.cluster_nodes = backends.cluster.list_node_objects().await.unwrap_or_default();
+    }
+    Ok(record)
+}
+
+async fn find_stopped(
+    backends: &Backends,
+    id: &str,
+    local: Result<Record, Failure>,
+    on_wait: impl FnOnce(String),
+) -> Result<Record, Failure> {
+    if local.as_ref().is_ok_and(|local| local.is_alive) {
+        return local;
+    }
+    let remote = match find(backends, id).await {
+        Ok(remote) => remote,
+        // Fall back to the local record.
+        Err(failure) if local.is_ok() => {
+            tracing::warn!("{failure}");
+            None
+        }
+        Err(failure) => return Err(failure),
+    };
+    let (local, missing) = match local {
+        Ok(local) => (Some(local), None),
+        Err(failure) if failure.kind == FailureKind::NotFound => (None, Some(failure)),
+        Err(failure) => return Err(failure),
+    };
+    let record = match (newest(local, remote), missing) {
+        (Some(record), _) => record,
+        (None, Some(failure)) => return Err(failure),
+        (None, None) => return Err(Failure::new(FailureKind::NotFound, format!("there is no run {id:?}"))),
+    };
+    if record.copy.is_none() {
+        let (run, context) = (&record.header.run, &record.header.context);
+        if !record.header.cluster.is_empty() && !is_same_cluster(&backends.cluster, &record).await {
+            let message = format!("run {run} was on another cluster, whose context is called {context} too");
+            return Err(Failure::new(FailureKind::Identity, message)
+                .with_hint("name the kubeconfig of that cluster: --kubeconfig FILE"));
+        }
+        return Ok(record);
+    }
+    wait_until_idle(backends, record, on_wait).await
+}
+
+/// Watches the lock of a run from the in-cluster copy, and fails if its holder renews it. Returns the latest copy.
+async fn wait_until_idle(
+    backends: &Backends,
+    mut record: Record,
+    on_wait: impl FnOnce(String),
+) -> Result<Record, Failure> {
+    let namespace = &backends.settings.lease_namespace;
+    let lock = backends.cluster.fetch_lease(namespace).await?.filter(|lock| is_held(lock, &record));
+    record.is_alive = false;
+    let Some(lock) = lock else { return Ok(record) };
+    let duration = format_duration(watch_duration(&lock));
+    on_wait(format!("{} has this run: watching for {duration} that nobody renews its lock", lock.holder));
+    let poll = backends.settings.timing.poll;
+    let watched = watch_idle(&backends.cluster, &lock, namespace, poll, &CancellationToken::new()).await;
+    let watched = watched.map_err(|error| match error.kind {
+        FailureKind::Denied => {
+            let message = format!("run {} is under way: {}", record.header.run, lock.describe(now()));
+            Failure::new(FailureKind::Denied, message).with_hint("look there, or ask its holder")
+        }
+        _ => error.into(),
+    })?;
+    // Fetch the copy again to get the last thing that its process wrote.
+    let mut last = find(backends, record.header.run.as_str()).await?.unwrap_or(record);
+    last.is_alive = false;
+    last.lock = watched.map(Box::new);
+    last.is_lock_idle = true;
+    Ok(last)
+}

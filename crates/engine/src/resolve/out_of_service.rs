@@ -1,0 +1,48 @@
+//! The out-of-service remedy for pods on a dead node.
+//!
+//! A dead node cannot be drained because no kubelet stops its pods. Once the machine is known to be powered off, the
+//! out-of-service taint lets Kubernetes release them.
+
+use super::super::context::{StepContext, StepResult};
+use super::eviction::wait_for_deletion;
+use super::{WAIT_TIMEOUT, planned_resolution};
+use crate::gate::verify_still_lost;
+use pitstop_domain::change::{Change, OUT_OF_SERVICE};
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::guard::Confirmation;
+use pitstop_domain::node::Readiness;
+use pitstop_domain::run::Outcome;
+
+/// Taints the node as out of service and waits for the target pods to be deleted.
+///
+/// Fails if there is any sign that the machine is still running. If that cannot be checked, a typed confirmation of the
+/// node name is accepted instead.
+pub(super) async fn mark_out_of_service(ctx: &StepContext) -> StepResult {
+    let targets = &planned_resolution(ctx)?.targets;
+    let node =
+        &targets.first().ok_or_else(|| Failure::new(FailureKind::Unexpected, "no pod was named"))?.node;
+    let cluster = &ctx.backends().cluster;
+    let node_row = ctx.retry("reading the node", || cluster.fetch_node(node)).await?;
+    if node_row.readiness != Readiness::Unknown {
+        let message = format!("{node} reports again: its pods can be moved");
+        return Err(
+            Failure::new(FailureKind::Denied, message).with_hint(crate::cmd!("pitstop drain {}", node))
+        );
+    }
+    if let Err(failure) = verify_still_lost(ctx.backends(), &node_row).await {
+        let is_typed = matches!(ctx.permit().confirmation(), Confirmation::Typed(_));
+        if failure.kind == FailureKind::Identity || !is_typed {
+            return Err(failure.with_cause(format!("make sure that the machine of {node} is off")));
+        }
+        ctx.warn(format!("the machine of {node} is off by your word: {}", failure.to_line())).await;
+    }
+    let change = Change::OutOfService(node.clone());
+    ctx.apply_change(&change, cluster.taint_out_of_service(node, ctx.permit())).await?;
+    for target in targets {
+        wait_for_deletion(ctx, target, WAIT_TIMEOUT).await?;
+    }
+    Ok(Outcome::Done(format!(
+        "{node} is out of service, and its pods start elsewhere; once it is back: {}",
+        crate::cmd!("kubectl taint node {} {}-", node, OUT_OF_SERVICE)
+    )))
+}

@@ -1,0 +1,201 @@
+//! Fetches the cluster state needed to diagnose a PDB.
+//!
+//! Only the PDB and its pods must be readable. Anything else that cannot be read is recorded as unknown.
+
+use pitstop_backend::clock::now;
+use pitstop_backend::error::Error;
+use pitstop_backend::kube::{BudgetDetail, Cluster};
+use pitstop_domain::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
+use pitstop_domain::change::BudgetSpec;
+use pitstop_domain::cluster::ClusterState;
+use pitstop_domain::failure::FailureKind;
+use pitstop_domain::feed::TableKind;
+use pitstop_domain::ids::BudgetKey;
+use pitstop_domain::node::Readiness;
+use pitstop_domain::remedy::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
+use pitstop_domain::remedy::impact::NodeImpact;
+use pitstop_domain::remedy::managers::Ownership;
+use pitstop_domain::remedy::placement::{candidate_nodes, pinning_volumes};
+use pitstop_domain::shared::Shared;
+
+/// Operation name for not-found errors whose message is complete without further context.
+pub(super) const LOOKUP_OP: &str = "look it up";
+
+/// Fetches the facts about a PDB, or about an application whose pods have no PDB.
+///
+/// The targets are the pods listed in `pod_names` or, if it is empty, those on cordoned or dead nodes.
+pub async fn fetch_budget_facts(
+    cluster: &Cluster,
+    key: &BudgetKey,
+    pod_names: &[String],
+) -> Result<BudgetFacts, Error> {
+    let detail = match cluster.fetch_budget(key).await {
+        Err(error) if error.kind == FailureKind::NotFound => permissive_budget(key),
+        detail => detail?,
+    };
+    let (state, has_all_pods) = fetch_state(cluster, key).await?;
+    let (version, controller, terminating) = futures::join!(
+        cluster.version(),
+        cluster.controller_lease_age(),
+        cluster.is_namespace_terminating(&key.namespace)
+    );
+    let mut facts = BudgetFacts {
+        spec: detail.spec,
+        ownership: detail.keepers,
+        controller_lease_age: controller.map_err(error_message),
+        is_namespace_terminating: terminating.map_err(error_message),
+        server_minor: version.map_err(error_message).and_then(|text| parse_minor_version(&text)),
+        ..BudgetFacts::from_state(&detail.row, &state, now())
+    };
+    if facts.is_unprotected() {
+        let covering =
+            facts.other_budgets.iter().find(|other| facts.pods.iter().any(|pod| other.covers(&pod.row)));
+        ensure_unprotected_app(key, covering, facts.pods.is_empty())?;
+    }
+    ensure_pods_covered(key, pod_names, &facts.pods)?;
+    for pod in &mut facts.pods {
+        classify_pod(pod, pod_names, &state);
+    }
+    facts.workloads = fetch_workloads(cluster, key, &facts.pods).await.map_err(error_message);
+    let has_full_state = facts.nodes.as_ref().map_err(Clone::clone).and(has_all_pods);
+    let sample = facts.pods.iter().find(|pod| pod.is_target).or(facts.pods.first());
+    // The same choice of node as in the offer, which skips pods that are already terminating.
+    let target = facts.targets().find(|pod| pod.row.deleting.is_none());
+    let node = target.into_iter().chain(&facts.pods).find_map(|pod| pod.row.node.as_ref());
+    let impact =
+        has_full_state.clone().map(|()| node.map(|node| NodeImpact::of(node, &state)).unwrap_or_default());
+    facts.candidate_nodes = match sample {
+        Some(sample) => has_full_state.map(|()| candidate_nodes(&sample.row, &state)),
+        None => Ok(Vec::new()),
+    };
+    facts.node_impact = impact;
+    fetch_resource_versions(cluster, &mut facts).await?;
+    Ok(facts)
+}
+
+/// Fetches the cluster state and reports whether it includes the pods of all namespaces.
+///
+/// Falls back to the PDB's namespace if pods cannot be listed cluster-wide.
+async fn fetch_state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState, Fetched<()>), Error> {
+    let (nodes, pods, budgets) =
+        futures::join!(cluster.list_nodes(), cluster.list_pods(), cluster.list_budgets());
+    let (volumes, slots) = futures::join!(cluster.list_volumes(), cluster.list_csi_nodes());
+    let mut state = ClusterState::default();
+    state.store_result(TableKind::Nodes, nodes, |state, rows| state.nodes = rows.into_iter().collect());
+    state.volumes = volumes.unwrap_or_default().into_iter().collect();
+    state.slots = slots.unwrap_or_default().into_iter().collect();
+    state.set_budgets(budgets?);
+    let has_all_pods = pods.as_ref().map(drop).map_err(ToString::to_string);
+    state.set_pods(match pods {
+        Ok(pods) => pods,
+        Err(_) => cluster.list_pods_in_namespace(&key.namespace).await?.into_iter().collect(),
+    });
+    Ok((state, has_all_pods))
+}
+
+/// Records whether `pod` is a target and what pins it to its node.
+fn classify_pod(pod: &mut CoveredPod, pod_names: &[String], state: &ClusterState) {
+    let node = pod.row.node.as_ref().and_then(|node| state.nodes.get(node));
+    let is_dead = node.is_some_and(|node| node.readiness == Readiness::Unknown);
+    let is_named = pod_names.iter().any(|name| pod.row.key.name == *name);
+    pod.is_target = if pod_names.is_empty() { pod.is_target || is_dead } else { is_named };
+    pod.pins = pinning_volumes(&pod.row, state);
+}
+
+/// Refreshes the unready targets and records their resource versions for use as deletion preconditions.
+async fn fetch_resource_versions(cluster: &Cluster, facts: &mut BudgetFacts) -> Result<(), Error> {
+    for pod in facts.pods.iter_mut().filter(|pod| pod.is_target && !pod.row.ready) {
+        if let Some((row, version)) = cluster.fetch_pod_by_uid(&pod.row.key).await? {
+            pod.row = row.into();
+            pod.resource_version = version;
+        }
+    }
+    Ok(())
+}
+
+fn error_message(error: Error) -> String {
+    error.to_string()
+}
+
+/// Returns a placeholder PDB that allows every eviction, for pods that have none.
+fn permissive_budget(key: &BudgetKey) -> BudgetDetail {
+    let demand = BudgetConstraint::MaxUnavailable(Amount::Percent(100));
+    let row = BudgetRow {
+        key: key.clone(),
+        uid: String::new(),
+        demand,
+        selector: Shared::default(),
+        unhealthy: UnhealthyPolicy::AlwaysAllow,
+        allowed: i32::MAX,
+        healthy: 0,
+        desired: 0,
+        expected: 0,
+        generation: 0,
+        observed: 0,
+        disrupted: Vec::new(),
+        sync_failed: None,
+    };
+    let spec = BudgetSpec { demand, unhealthy: None };
+    BudgetDetail { row, spec, keepers: Ownership::default(), resource_version: String::new() }
+}
+
+/// Fails unless `key` refers to an application that has pods and is not covered by a PDB.
+fn ensure_unprotected_app(
+    key: &BudgetKey,
+    covering: Option<&BudgetRow>,
+    is_empty: bool,
+) -> Result<(), Error> {
+    let message = match covering {
+        Some(budget) => format!("there is no disruption budget {key}: its pods are under {}", budget.key),
+        None if is_empty => format!("there is no disruption budget {key}, and no application of that name"),
+        None => return Ok(()),
+    };
+    Err(Error::new(FailureKind::NotFound, LOOKUP_OP, "", message))
+}
+
+/// Fails if any of the given pod names is not covered by the PDB.
+fn ensure_pods_covered(key: &BudgetKey, pod_names: &[String], pods: &[CoveredPod]) -> Result<(), Error> {
+    let missing = pod_names.iter().find(|name| !pods.iter().any(|pod| pod.row.key.name == **name));
+    match missing {
+        None => Ok(()),
+        Some(name) => {
+            let message = format!("{}/{name} is no pod that budget {key} covers", key.namespace);
+            Err(Error::new(FailureKind::NotFound, LOOKUP_OP, "", message))
+        }
+    }
+}
+
+/// Fetches the distinct workloads that own `pods`.
+async fn fetch_workloads(
+    cluster: &Cluster,
+    key: &BudgetKey,
+    pods: &[CoveredPod],
+) -> Result<Vec<Workload>, Error> {
+    let mut workloads: Vec<Workload> = Vec::new();
+    for owner in pods.iter().filter_map(|pod| pod.row.owner.as_ref()) {
+        if workloads.iter().any(|workload| workload.uids.contains(&owner.uid)) {
+            continue;
+        }
+        let workload = match cluster.fetch_workload(&key.namespace, owner).await {
+            Ok(workload) => workload,
+            // The owner was deleted, so its pods are orphans until they are garbage-collected.
+            Err(error) if error.kind == FailureKind::NotFound => continue,
+            Err(error) => return Err(error),
+        };
+        match workloads.iter_mut().find(|existing| existing.key == workload.key) {
+            Some(existing) => existing.uids.extend(workload.uids),
+            None => workloads.push(workload),
+        }
+    }
+    Ok(workloads)
+}
+
+/// Parses the minor version, for example 34 from `v1.34.2`.
+fn parse_minor_version(version: &str) -> Fetched<u32> {
+    version
+        .trim_start_matches('v')
+        .split('.')
+        .nth(1)
+        .and_then(|text| text.trim_end_matches(|ch: char| !ch.is_ascii_digit()).parse().ok())
+        .ok_or_else(|| format!("the server's version {version} cannot be read"))
+}

@@ -1,0 +1,238 @@
+//! Remedies that add pods temporarily.
+//!
+//! A surge scales the owner up (or raises its autoscaler's minimum), evicts the targets and scales back down. A rollout
+//! restart has the owner replace all of its pods instead.
+
+use super::super::context::{StepContext, StepResult};
+use super::wait::{self, BudgetCheck};
+use super::{EVICTION_TIMEOUT, WAIT_TIMEOUT, eviction, fetch_facts, planned_resolution};
+use pitstop_backend::clock::{now, rfc3339};
+use pitstop_domain::budget::BudgetRow;
+use pitstop_domain::change::{Change, ObjectKey, TemporaryChange};
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::remedy::facts::{Autoscaler, Workload};
+use pitstop_domain::remedy::{BudgetFacts, Remedy, analyze};
+use pitstop_domain::run::Outcome;
+use tokio::time::Instant;
+
+/// Returns the workload that owns the targets, or the PDB's only workload.
+fn target_workload(facts: &BudgetFacts) -> Result<Workload, Failure> {
+    let workloads =
+        facts.workloads.as_ref().map_err(|reason| Failure::new(FailureKind::Unexpected, reason))?;
+    let of_target = facts.targets().find_map(|pod| workloads.iter().find(|workload| workload.owns(&pod.row)));
+    of_target
+        .or_else(|| facts.single_workload())
+        .cloned()
+        .ok_or_else(|| Failure::new(FailureKind::Denied, "the pods have no workload that could be scaled"))
+}
+
+/// Scales up, evicts the targets and waits until their replacements are Ready. The caller scales back down.
+pub(super) async fn surge(ctx: &StepContext) -> StepResult {
+    let facts = fetch_facts(ctx).await?;
+    let key = planned_resolution(ctx)?.budget.clone();
+    let targets = planned_resolution(ctx)?.targets.clone();
+    if facts.targets().next().is_none() {
+        return Ok(Outcome::Done("the pods are gone already".to_owned()));
+    }
+    let workload = target_workload(&facts)?;
+    let delta = analyze(&facts)
+        .offer(Remedy::Surge)
+        .and_then(|offer| offer.surge)
+        .ok_or_else(|| Failure::new(FailureKind::Denied, "more pods would not help any more"))?;
+    let temporary = match &workload.autoscaler {
+        Ok(Some(autoscaler)) => raise_min_replicas(ctx, &workload, autoscaler, delta).await?,
+        _ => scale_up(ctx, &workload, delta).await?,
+    };
+    for target in &targets {
+        wait::watch_budget_until(ctx, &key, WAIT_TIMEOUT, wait::check_disruption_allowed, || {
+            ensure_surge_intact(ctx, &temporary)
+        })
+        .await?;
+        let message = eviction::evict(ctx, target, EVICTION_TIMEOUT).await?;
+        ctx.note(message).await;
+        eviction::wait_for_deletion(ctx, target, WAIT_TIMEOUT).await?;
+    }
+    let evaluate = |row: &BudgetRow| {
+        if row.is_current() && row.healthy >= row.expected && row.disrupted.is_empty() {
+            return BudgetCheck::Satisfied;
+        }
+        BudgetCheck::Pending(format!(
+            "{} of {} pods are Ready; scaling back when all are",
+            row.healthy, row.expected
+        ))
+    };
+    wait::watch_budget_until(ctx, &key, WAIT_TIMEOUT, evaluate, || ensure_surge_intact(ctx, &temporary))
+        .await?;
+    Ok(Outcome::Done(format!("{} moved, the new ones are Ready", super::format_pod_count(targets.len()))))
+}
+
+/// Adds `delta` replicas to the workload and journals this as a temporary change.
+async fn scale_up(ctx: &StepContext, workload: &Workload, delta: i32) -> Result<TemporaryChange, Failure> {
+    let cluster = &ctx.backends().cluster;
+    let owner = &workload.key;
+    let original = ctx.retry("reading the scale", || cluster.fetch_scale(owner)).await?;
+    let change = TemporaryChange::OwnerScaled {
+        owner: owner.clone(),
+        before: original.replicas,
+        ours: original.replicas + delta,
+    };
+    ctx.record_temporary_change(change.clone()).await?;
+    let TemporaryChange::OwnerScaled { before, ours: surged, .. } = &change else { return Ok(change) };
+    let mutation = Change::Borrow(change.clone());
+    ctx.retry("scaling up", || async {
+        let current = cluster.fetch_scale(owner).await?;
+        if current.replicas == *surged {
+            return Ok(());
+        }
+        if current.replicas != *before || current.uid != owner.uid {
+            return Err(concurrent_change_failure(owner, &current.replicas.to_string()).into());
+        }
+        let request = cluster.set_scale(owner, &current, *surged, &mutation, ctx.permit());
+        ctx.apply_change(&mutation, request).await.map(drop)
+    })
+    .await?;
+    ctx.set_status(format!("{owner} is scaled from {before} to {surged}"));
+    Ok(change)
+}
+
+/// Raises the autoscaler's minimum, since the autoscaler would undo a direct scale-up.
+async fn raise_min_replicas(
+    ctx: &StepContext,
+    workload: &Workload,
+    autoscaler: &Autoscaler,
+    delta: i32,
+) -> Result<TemporaryChange, Failure> {
+    let cluster = &ctx.backends().cluster;
+    let key = &autoscaler.key;
+    let replicas = ctx.retry("reading the scale", || cluster.fetch_scale(&workload.key)).await?.replicas;
+    let original = ctx.retry("reading the autoscaler", || cluster.fetch_min_replicas(key)).await?;
+    let surged = replicas + delta;
+    let change = TemporaryChange::HpaRaised { autoscaler: key.clone(), before: original.min, ours: surged };
+    ctx.record_temporary_change(change.clone()).await?;
+    let mutation = Change::Borrow(change.clone());
+    ctx.retry("raising the autoscaler's minimum", || async {
+        let current = cluster.fetch_min_replicas(key).await?;
+        if current.min == Some(surged) {
+            return Ok(());
+        }
+        if current.min != original.min || current.uid != key.uid {
+            return Err(concurrent_change_failure(key, &current.min.unwrap_or(1).to_string()).into());
+        }
+        let request = cluster.set_min_replicas(key, &current, Some(surged), &mutation, ctx.permit());
+        ctx.apply_change(&mutation, request).await.map(drop)
+    })
+    .await?;
+    ctx.set_status(format!("{key} keeps at least {surged}"));
+    Ok(change)
+}
+
+fn concurrent_change_failure(key: &ObjectKey, value: &str) -> Failure {
+    Failure::new(FailureKind::Refused, format!("somebody set {key} to {value} meanwhile"))
+        .with_hint("an autoscaler or a GitOps tool keeps it: suspend that first, or choose another remedy")
+}
+
+/// Fails if another client has overwritten the surge. The remedy stops instead of reapplying it.
+async fn ensure_surge_intact(ctx: &StepContext, change: &TemporaryChange) -> Result<(), Failure> {
+    let cluster = &ctx.backends().cluster;
+    match change {
+        TemporaryChange::OwnerScaled { owner, ours: surged, .. } => {
+            let current = ctx.retry("reading the scale", || cluster.fetch_scale(owner)).await?;
+            if current.replicas == *surged {
+                Ok(())
+            } else {
+                Err(concurrent_change_failure(owner, &current.replicas.to_string()))
+            }
+        }
+        TemporaryChange::HpaRaised { autoscaler, ours: surged, .. } => {
+            let current =
+                ctx.retry("reading the autoscaler", || cluster.fetch_min_replicas(autoscaler)).await?;
+            let min = current.min.unwrap_or(1);
+            if min == *surged { Ok(()) } else { Err(concurrent_change_failure(autoscaler, &min.to_string())) }
+        }
+        TemporaryChange::BudgetChanged { .. } | TemporaryChange::NodesMarked { .. } => Ok(()),
+    }
+}
+
+/// Restarts the rollout and waits until it is complete and the target pods are gone.
+pub(super) async fn restart_rollout(ctx: &StepContext) -> StepResult {
+    let initial = fetch_facts(ctx).await?;
+    if initial.targets().next().is_none() && !planned_resolution(ctx)?.targets.is_empty() {
+        return Ok(Outcome::Done("the pods are gone already".to_owned()));
+    }
+    let workload = target_workload(&initial)?;
+    let key = workload.key.clone();
+    // If an earlier attempt already started a rollout, wait for it instead of starting another.
+    if is_rollout_complete(&workload) {
+        let timestamp = rfc3339(now());
+        let cluster = &ctx.backends().cluster;
+        let change = Change::Restart(key.clone());
+        ctx.retry("restarting the rollout", || async {
+            let request = cluster.restart_rollout(&key, &timestamp, &change, ctx.permit());
+            ctx.apply_change(&change, request).await
+        })
+        .await?;
+    }
+    wait_for_rollout(ctx, &workload).await?;
+    for target in &planned_resolution(ctx)?.targets {
+        eviction::wait_for_deletion(ctx, target, WAIT_TIMEOUT).await?;
+    }
+    Ok(Outcome::Done(format!("{key} was rolled out again; its pods have left the node")))
+}
+
+/// Returns whether the rollout is complete in the sense of `kubectl rollout status`: the status reflects the current
+/// spec, and all replicas are updated and available.
+fn is_rollout_complete(workload: &Workload) -> bool {
+    let (rollout, desired) = (&workload.rollout, workload.replicas.unwrap_or(1));
+    rollout.observed >= rollout.generation
+        && rollout.updated == desired
+        && rollout.replicas == desired
+        && rollout.available == desired
+}
+
+/// Polls until the rollout completes. Fails if it stops progressing or times out.
+async fn wait_for_rollout(ctx: &StepContext, before: &Workload) -> Result<(), Failure> {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    let owner = pitstop_domain::pod::Owner {
+        api_version: before.key.api_version.clone().into(),
+        kind: before.key.kind.clone().into(),
+        name: before.key.name.clone().into(),
+        uid: before.key.uid.clone().into(),
+    };
+    let cluster = &ctx.backends().cluster;
+    loop {
+        let current = ctx
+            .retry("reading the rollout", || cluster.fetch_workload(&before.key.namespace, &owner))
+            .await?;
+        let rollout = &current.rollout;
+        let is_new = rollout.generation > before.rollout.generation || !is_rollout_complete(before);
+        if is_new && is_rollout_complete(&current) {
+            return Ok(());
+        }
+        let message = format!(
+            "{}: {} of {} updated, {} available",
+            current.key,
+            rollout.updated,
+            current.replicas.unwrap_or(1),
+            rollout.available
+        );
+        if let Some((false, reason)) = &rollout.progressing {
+            return Err(Failure::new(FailureKind::Refused, format!("{} is stuck: {reason}", current.key))
+                .with_cause(message)
+                .with_hint(crate::cmd!(
+                    "kubectl -n {} rollout undo {}",
+                    current.key.namespace,
+                    current.kubectl_name()
+                )));
+        }
+        if Instant::now() >= deadline {
+            return Err(Failure::new(FailureKind::Timeout, "the rollout did not end").with_cause(message));
+        }
+        ctx.set_status(message);
+        tokio::select! {
+            () = ctx.cancel.cancelled() => {
+                return Err(Failure::new(FailureKind::Cancelled, "stopped while the rollout went on"));
+            }
+            () = tokio::time::sleep(ctx.backends().settings.timing.poll) => {}
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Makes temporary changes to PDBs, and reverts temporary changes to PDBs, replica counts and autoscalers.
+
+use super::super::context::{StepContext, StepResult};
+use pitstop_backend::error::Error;
+use pitstop_backend::kube::BudgetDetail;
+use pitstop_domain::change::{BudgetSpec, Change, TemporaryChange};
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::run::Outcome;
+use std::time::Duration;
+
+const REVERT_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The result of reverting a temporary change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum RevertOutcome {
+    Reverted(String),
+    /// There is nothing to revert, because the object was replaced or someone else changed it. Holds the explanation.
+    Superseded(String),
+}
+
+/// Changes a PDB's spec, recording the temporary change first.
+///
+/// After a conflict the PDB is fetched again, and its spec must still be the recorded original.
+pub(super) async fn change_budget(
+    ctx: &StepContext,
+    original: &BudgetDetail,
+    ours: BudgetSpec,
+    reason: &str,
+) -> Result<(), Failure> {
+    let before = original.spec;
+    let temporary = TemporaryChange::BudgetChanged {
+        budget: original.row.key.clone(),
+        uid: original.row.uid.clone(),
+        before,
+        ours,
+        why: reason.to_owned(),
+    };
+    ctx.record_temporary_change(temporary.clone()).await?;
+    let change = Change::Borrow(temporary);
+    let cluster = &ctx.backends().cluster;
+    ctx.retry("changing the budget", || async {
+        let current = cluster.fetch_budget(&original.row.key).await?;
+        if current.row.uid != original.row.uid {
+            return Err(conflicting_change_error(&format!(
+                "budget {} was replaced by another of that name",
+                original.row.key
+            )));
+        }
+        if current.spec == ours {
+            return Ok(());
+        }
+        if current.spec != before {
+            return Err(conflicting_change_error(&format!(
+                "somebody changed budget {} to {}",
+                original.row.key, current.spec
+            )));
+        }
+        let request = cluster.patch_budget(&current, &ours, &change, ctx.permit());
+        ctx.apply_change(&change, request).await.map(drop)
+    })
+    .await
+}
+
+/// Builds a permanent error for a conflicting change by someone else, which a retry cannot fix.
+fn conflicting_change_error(message: &str) -> Error {
+    Error::from(
+        Failure::new(FailureKind::Refused, message).with_hint("find out who, then look at the block again"),
+    )
+}
+
+/// Reverts all pending temporary changes in reverse order, and merges what happened into the step's `result`.
+pub(super) async fn revert_all(ctx: &StepContext, result: StepResult) -> StepResult {
+    let mut messages = Vec::new();
+    for change in ctx.checkpoint().pending_reverts.into_iter().rev() {
+        match tokio::time::timeout(REVERT_TIMEOUT, revert(ctx, &change)).await {
+            Ok(Ok(text)) => messages.push(text),
+            Ok(Err(failure)) => return Err(revert_failure(result, &change, &failure.to_string())),
+            Err(_) => return Err(revert_failure(result, &change, "no answer within a minute")),
+        }
+    }
+    if messages.is_empty() {
+        return result;
+    }
+    let messages = messages.join("; ");
+    match result {
+        Ok(Outcome::Done(text)) => Ok(Outcome::Done(format!("{text}; {messages}"))),
+        Ok(Outcome::Warned(text)) => Ok(Outcome::Warned(format!("{text}; {messages}"))),
+        Err(failure) => Err(failure.with_cause(messages)),
+        other => other,
+    }
+}
+
+fn revert_failure(result: StepResult, change: &TemporaryChange, reason: &str) -> Failure {
+    let failure = match result {
+        Err(failure) => failure,
+        Ok(_) => Failure::new(FailureKind::Refused, "the pods have moved"),
+    };
+    failure
+        .with_cause(format!("{}: not restored yet ({reason})", change.describe()))
+        .with_hint(change.revert_command())
+}
+
+/// Reverts one temporary change, retrying transient errors, and returns a description of what was done.
+pub async fn revert(ctx: &StepContext, change: &TemporaryChange) -> Result<String, Failure> {
+    let outcome = ctx.retry("putting back", || try_revert(ctx, change)).await;
+    let message = match outcome {
+        Ok(RevertOutcome::Reverted(message)) => message,
+        Ok(RevertOutcome::Superseded(message)) => {
+            ctx.warn(message.clone()).await;
+            message
+        }
+        Err(failure) if failure.kind == FailureKind::NotFound => {
+            format!("{}: it does not exist any more", change.summary())
+        }
+        Err(failure) => return Err(failure.with_hint(change.revert_command())),
+    };
+    ctx.mark_reverted(change).await?;
+    Ok(message)
+}
+
+async fn try_revert(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
+    match change {
+        TemporaryChange::BudgetChanged { .. } => revert_budget(ctx, change).await,
+        TemporaryChange::OwnerScaled { .. } => revert_scale(ctx, change).await,
+        TemporaryChange::HpaRaised { .. } => revert_autoscaler(ctx, change).await,
+        // A roll removes its own taints.
+        TemporaryChange::NodesMarked { .. } => Ok(nothing_to_revert()),
+    }
+}
+
+async fn revert_budget(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
+    let TemporaryChange::BudgetChanged { budget: key, uid, before, ours, .. } = change else {
+        return Ok(nothing_to_revert());
+    };
+    let cluster = &ctx.backends().cluster;
+    let current = cluster.fetch_budget(key).await?;
+    if current.row.uid != *uid {
+        return Ok(RevertOutcome::Superseded(format!(
+            "budget {key} was replaced by another of that name: left alone"
+        )));
+    }
+    if current.spec == *before {
+        return Ok(RevertOutcome::Reverted(format!("budget {key} asks for {before} as before")));
+    }
+    if current.spec != *ours {
+        return Ok(RevertOutcome::Superseded(format!(
+            "budget {key} asks for {}, which is neither ours ({ours}) nor what was there ({before}); not touched",
+            current.spec
+        )));
+    }
+    let undo = Change::Return(change.clone());
+    ctx.revert_change(&undo, cluster.patch_budget(&current, before, &undo, ctx.permit())).await?;
+    Ok(RevertOutcome::Reverted(format!("budget {key} asks for {before} again")))
+}
+
+async fn revert_scale(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
+    let TemporaryChange::OwnerScaled { owner, before, ours } = change else { return Ok(nothing_to_revert()) };
+    let cluster = &ctx.backends().cluster;
+    let current = cluster.fetch_scale(owner).await?;
+    if current.uid != owner.uid {
+        return Ok(RevertOutcome::Superseded(format!(
+            "{owner} was replaced by another of that name; not touched"
+        )));
+    }
+    if current.replicas == *before {
+        return Ok(RevertOutcome::Reverted(format!("{owner} has {before} replicas as before")));
+    }
+    if current.replicas != *ours {
+        return Ok(RevertOutcome::Superseded(format!(
+            "{owner} has {} replicas, which is neither ours ({ours}) nor what was there ({before}); not touched",
+            current.replicas
+        )));
+    }
+    let undo = Change::Return(change.clone());
+    ctx.revert_change(&undo, cluster.set_scale(owner, &current, *before, &undo, ctx.permit())).await?;
+    Ok(RevertOutcome::Reverted(format!("{owner} is scaled back to {before}")))
+}
+
+async fn revert_autoscaler(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
+    let TemporaryChange::HpaRaised { autoscaler: key, before, ours } = change else {
+        return Ok(nothing_to_revert());
+    };
+    let cluster = &ctx.backends().cluster;
+    let current = cluster.fetch_min_replicas(key).await?;
+    let original_min = before.map_or_else(|| "its default".to_owned(), |count| count.to_string());
+    if current.uid != key.uid {
+        return Ok(RevertOutcome::Superseded(format!(
+            "{key} was replaced by another of that name; not touched"
+        )));
+    }
+    if current.min == *before {
+        return Ok(RevertOutcome::Reverted(format!("{key} keeps at least {original_min} as before")));
+    }
+    if current.min != Some(*ours) {
+        return Ok(RevertOutcome::Superseded(format!(
+            "{key} keeps at least {}, which is neither ours ({ours}) nor what was there ({original_min}); not touched",
+            current.min.unwrap_or(1)
+        )));
+    }
+    let undo = Change::Return(change.clone());
+    ctx.revert_change(&undo, cluster.set_min_replicas(key, &current, *before, &undo, ctx.permit())).await?;
+    Ok(RevertOutcome::Reverted(format!("{key} keeps at least {original_min} again")))
+}
+
+fn nothing_to_revert() -> RevertOutcome {
+    RevertOutcome::Reverted(String::new())
+}

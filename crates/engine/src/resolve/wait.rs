@@ -1,0 +1,245 @@
+//! Waits for a PDB to allow a disruption, and for its pods to recover after a remedy.
+
+use super::super::context::{StepContext, StepResult};
+use super::{WAIT_TIMEOUT, fetch_facts, planned_resolution};
+use futures::StreamExt;
+use parking_lot::Mutex;
+use pitstop_domain::budget::{Amount, BudgetConstraint, BudgetRow};
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::feed::Delta;
+use pitstop_domain::ids::BudgetKey;
+use pitstop_domain::pod::PodRow;
+use pitstop_domain::remedy::{Remedy, Resolution, Waiting, analyze};
+use pitstop_domain::run::{Outcome, Progress};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Polling interval for state that the PDB watch does not cover, such as owners and pod status reasons.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the pods have to become Ready again before a warning is reported.
+const RECOVERY_TIMEOUT: Duration = Duration::from_mins(5);
+
+/// How long a PDB may match no pods before it is assumed that no replacement will be created.
+const NO_PODS_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The result of evaluating a wait condition against a PDB.
+pub(super) enum BudgetCheck {
+    Satisfied,
+    /// The condition does not hold yet. Carries the progress message.
+    Pending(String),
+}
+
+/// Watches a PDB until `evaluate` is satisfied.
+///
+/// Also calls `check` periodically and stops if it fails. Fails on timeout, on cancellation or if the PDB is deleted.
+pub(super) async fn watch_budget_until<Fut>(
+    ctx: &StepContext,
+    key: &BudgetKey,
+    timeout: Duration,
+    evaluate: impl Fn(&BudgetRow) -> BudgetCheck,
+    mut check: impl FnMut() -> Fut,
+) -> Result<BudgetRow, Failure>
+where
+    Fut: Future<Output = Result<(), Failure>>,
+{
+    // Start a new watch because an earlier listing may predate the last change.
+    let mut watch = ctx.backends().cluster.watch_budgets_uncached();
+    let deadline = Instant::now() + timeout;
+    let mut last_message = String::new();
+    let mut next_poll = Instant::now() + POLL_INTERVAL;
+    loop {
+        let row = tokio::select! {
+            biased;
+            () = ctx.cancel.cancelled() => {
+                return Err(Failure::new(FailureKind::Cancelled, "stopped while waiting"));
+            }
+            change = watch.next() => match change {
+                Some(Ok(Delta::Reset(rows))) => Some(rows.into_iter().find(|row| row.key == *key)),
+                Some(Ok(Delta::Upsert(row))) if row.key == *key => Some(Some(row)),
+                Some(Ok(Delta::Remove(row))) if row.key == *key => Some(None),
+                Some(Err(error)) if matches!(error.kind, FailureKind::Forbidden | FailureKind::Unauthorized) => {
+                    return Err(error.into());
+                }
+                _ => None,
+            },
+            () = tokio::time::sleep_until(next_poll) => {
+                next_poll = Instant::now() + POLL_INTERVAL;
+                check().await?;
+                None
+            }
+            () = tokio::time::sleep_until(deadline) => {
+                let message = format!("budget {key} had no room within {}", pitstop_domain::time::format_duration(timeout));
+                return Err(Failure::new(FailureKind::Timeout, message).with_cause(last_message));
+            }
+        };
+        match row {
+            None => {}
+            Some(None) => {
+                return Err(Failure::new(FailureKind::NotFound, format!("budget {key} is gone")));
+            }
+            Some(Some(row)) => match evaluate(&row) {
+                BudgetCheck::Satisfied => return Ok(row),
+                BudgetCheck::Pending(words) => {
+                    if words != last_message {
+                        ctx.set_status(words.clone());
+                    }
+                    last_message = words;
+                }
+            },
+        }
+    }
+}
+
+/// Checks whether the PDB allows at least one disruption.
+pub(super) fn check_disruption_allowed(row: &BudgetRow) -> BudgetCheck {
+    if row.allows_disruption() {
+        return BudgetCheck::Satisfied;
+    }
+    BudgetCheck::Pending(format!("budget {} needs {} and has {} healthy", row.key, row.desired, row.healthy))
+}
+
+/// Runs the wait remedy, which ends once the PDB allows a disruption.
+pub(super) async fn wait_for_disruption(ctx: &StepContext) -> StepResult {
+    let key = &planned_resolution(ctx)?.budget;
+    // Time out before the driver does, whose failure message would lack the details.
+    let timeout = WAIT_TIMEOUT.saturating_sub(Duration::from_secs(10));
+    let row =
+        watch_budget_until(ctx, key, timeout, check_disruption_allowed, || ensure_waiting_helps(ctx)).await?;
+    Ok(Outcome::Done(format!("{key} lets {} go now", row.allowed)))
+}
+
+/// Repeats the diagnosis and reports it as progress. Fails if waiting can no longer unblock the PDB.
+async fn ensure_waiting_helps(ctx: &StepContext) -> Result<(), Failure> {
+    let facts = fetch_facts(ctx).await?;
+    let analysis = analyze(&facts);
+    let items: Vec<String> = analysis
+        .findings
+        .iter()
+        .flat_map(|finding| {
+            finding.evidence.iter().map(move |evidence| format!("{evidence} ({})", finding.class.code()))
+        })
+        .collect();
+    ctx.progress(Progress { text: analysis.summary.clone(), items, ..Progress::default() });
+    let permanent = analysis.findings.iter().find(|finding| finding.waiting == Waiting::Never);
+    match permanent.filter(|_| analysis.is_blocked) {
+        Some(finding) => Err(Failure::new(
+            FailureKind::Denied,
+            format!("waiting will never resolve it: {}", finding.summary()),
+        )
+        .with_hint(crate::cmd!("pitstop plan resolve {}", analysis.budget))),
+        None => Ok(()),
+    }
+}
+
+/// Waits for the PDB's pods to become healthy after a remedy. Returns a warning if they do not.
+pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
+    let resolution = planned_resolution(ctx)?;
+    let key = &resolution.budget;
+    if matches!(fetch_facts(ctx).await, Ok(facts) if facts.is_unprotected()) {
+        return wait_for_unprotected_app(ctx).await;
+    }
+    let empty_since = Mutex::new(None);
+    let evaluate = |row: &BudgetRow| {
+        // The PDB status will not be updated, so count the pods directly.
+        if row.sync_failed.is_some() {
+            return BudgetCheck::Satisfied;
+        }
+        let mut since = empty_since.lock();
+        if row.is_current() && row.expected == 0 {
+            since.get_or_insert_with(Instant::now);
+            return BudgetCheck::Pending(format!("{key} covers no pod: nothing has made another one yet"));
+        }
+        *since = None;
+        if row.is_current() && row.disrupted.is_empty() && row.healthy >= needed(resolution, row) {
+            return BudgetCheck::Satisfied;
+        }
+        BudgetCheck::Pending(format!("{} of {} pods of {key} are Ready", row.healthy, row.expected))
+    };
+    let deadline = Instant::now() + RECOVERY_TIMEOUT;
+    loop {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        let ensure_pods_exist = || async {
+            let since = *empty_since.lock();
+            if since.is_none_or(|since| since.elapsed() < NO_PODS_TIMEOUT) {
+                return Ok(());
+            }
+            let message = format!("{key} covers no pod any more: nothing has made another one");
+            Err(Failure::new(FailureKind::NotFound, message))
+        };
+        let row = match watch_budget_until(ctx, key, remaining, &evaluate, ensure_pods_exist).await {
+            Ok(row) => row,
+            Err(failure) if matches!(failure.kind, FailureKind::Timeout | FailureKind::NotFound) => {
+                return Ok(Outcome::Warned(failure.causes.first().cloned().unwrap_or(failure.message)));
+            }
+            Err(failure) => return Err(failure),
+        };
+        // The PDB status may not reflect the remedy yet.
+        let (ready, total) = count_ready_pods(ctx, &row).await?;
+        let (required, expected) = if row.has_valid_status() {
+            (needed(resolution, &row), row.expected)
+        } else {
+            (healthy_before(resolution).unwrap_or(total), total)
+        };
+        let message = format!("{ready} of {expected} pods of {key} are Ready");
+        if ready >= required {
+            return Ok(Outcome::Done(format!("{message}; it asks for {}", row.demand)));
+        }
+        if Instant::now() >= deadline {
+            return Ok(Outcome::Warned(message));
+        }
+        ctx.set_status(message);
+        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+    }
+}
+
+/// How many pods were healthy when the remedy was chosen. The pods of a dead node were not, but must become so.
+fn healthy_before(resolution: &Resolution) -> Option<i32> {
+    resolution.healthy.filter(|_| resolution.remedy != Remedy::OutOfService)
+}
+
+/// How many pods must be healthy for the application to count as recovered.
+fn needed(resolution: &Resolution, row: &BudgetRow) -> i32 {
+    match (healthy_before(resolution), row.demand) {
+        // With an integer minAvailable, `expected` counts existing pods, so it drops when a replacement is missing.
+        (Some(before), BudgetConstraint::MinAvailable(Amount::Pods(_))) => before,
+        (Some(before), _) => before.min(row.expected),
+        (None, _) => row.expected.max(row.desired),
+    }
+}
+
+/// Waits for an application without a PDB to have its desired number of Ready pods.
+async fn wait_for_unprotected_app(ctx: &StepContext) -> StepResult {
+    let (key, deadline) = (&planned_resolution(ctx)?.budget, Instant::now() + RECOVERY_TIMEOUT);
+    loop {
+        let pods = fetch_facts(ctx).await.map(|facts| facts.pods).unwrap_or_default();
+        let ready = pods.iter().filter(|pod| pod.row.ready).count();
+        let sizes = ctx.backends().cluster.list_app_sizes(Some(&key.namespace)).await.unwrap_or_default();
+        let size = sizes.iter().find(|size| size.app.name == key.name);
+        let desired = size.map_or(pods.len().max(1), |size| size.desired);
+        let message = format!("{ready} of {desired} pods of {key} are Ready");
+        if ready >= desired {
+            return Ok(Outcome::Done(message));
+        }
+        if Instant::now() >= deadline {
+            return Ok(Outcome::Warned(message));
+        }
+        ctx.set_status(message);
+        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+    }
+}
+
+/// Returns the number of healthy pods from the PDB status, or from the pods if the status is unusable.
+pub(super) async fn count_healthy(ctx: &StepContext, budget: &BudgetRow) -> Result<i32, Failure> {
+    if budget.has_valid_status() { Ok(budget.healthy) } else { Ok(count_ready_pods(ctx, budget).await?.0) }
+}
+
+/// Lists the PDB's pods and returns how many are Ready and how many have not finished.
+async fn count_ready_pods(ctx: &StepContext, budget: &BudgetRow) -> Result<(i32, i32), Failure> {
+    let cluster = &ctx.backends().cluster;
+    let pods =
+        ctx.retry("reading the pods", || cluster.list_pods_in_namespace(&budget.key.namespace)).await?;
+    let count = |predicate: &dyn Fn(&PodRow) -> bool| {
+        i32::try_from(pods.iter().filter(|pod| predicate(pod)).count()).unwrap_or(i32::MAX)
+    };
+    Ok((count(&|pod| budget.counts_as_healthy(pod)), count(&|pod| budget.covers(pod) && !pod.is_finished())))
+}

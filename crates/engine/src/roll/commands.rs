@@ -1,0 +1,141 @@
+//! Handles user commands sent to a roll: confirming, skipping, postponing or aborting nodes, and changing the pauses.
+
+use super::state::{Disposition, NodeRuns};
+use crate::driver::Driver;
+use pitstop_domain::run::{Outcome, RunChange, RunCommand, RunState};
+
+impl Driver {
+    /// Handles `command`. Commands that do not apply to a roll are ignored.
+    pub(super) async fn handle_roll_command(&mut self, runs: &mut NodeRuns, command: RunCommand) {
+        // Force the state to be published again, even if unchanged, so that the client prompts again.
+        self.state = None;
+        let stuck = runs.first_stuck().map(|(step, _)| step);
+        match command {
+            RunCommand::Confirm(step) => self.confirm_node(runs, step).await,
+            RunCommand::Automatic => self.enable_automatic_roll(runs).await,
+            RunCommand::Pause => {
+                let index = stuck.or_else(|| runs.active.keys().next().copied()).unwrap_or(0);
+                self.pause(index).await;
+                for child in runs.active.values() {
+                    child.send_command(RunCommand::Pause).await;
+                }
+            }
+            RunCommand::Retry => {
+                if let Some(step) = stuck {
+                    self.forward_command(runs, step, RunCommand::Retry).await;
+                }
+            }
+            RunCommand::Skip => {
+                let next_step = runs.wait_status.as_ref().and_then(|(.., next)| *next);
+                if let Some(step) = stuck.or(next_step) {
+                    self.exclude_node(runs, step).await;
+                }
+            }
+            RunCommand::Abort => {
+                let index = stuck
+                    .or_else(|| runs.active.keys().next().copied())
+                    .or(self.first_node_step())
+                    .unwrap_or(0);
+                self.record_decision(index, RunCommand::Abort, ()).await;
+                runs.is_aborting = true;
+                for child in runs.active.values_mut() {
+                    child.undo(Disposition::Abort).await;
+                }
+            }
+            RunCommand::Interval { role, quiet } => {
+                let index = self.first_node_step().unwrap_or(0);
+                self.record_decision(index, RunCommand::Interval { role, quiet }, ()).await;
+            }
+            RunCommand::Postpone(step) => self.postpone_node(runs, step).await,
+            RunCommand::HandOver => self.shared.hand_over.cancel(),
+            RunCommand::ForNode { step, command } => self.forward_command(runs, step, *command).await,
+            RunCommand::Accept { step, gate, reason } => self.accept_gate(step, gate, reason).await,
+            RunCommand::Settle(_) | RunCommand::Extend { .. } | RunCommand::Named { .. } => {}
+        }
+    }
+
+    fn first_node_step(&self) -> Option<usize> {
+        self.shared.events.with_view(|view| Some(view.roll.as_ref()?.node_runs.first()?.step)).flatten()
+    }
+
+    /// Confirms the current step of a waiting node run, or the start of the next node.
+    async fn confirm_node(&mut self, runs: &mut NodeRuns, step: usize) {
+        if let Some(child) = runs.active.get(&step) {
+            let index = child.view.as_ref().and_then(|view| view.current());
+            if let (true, Some(index)) = (child.is_stuck(), index) {
+                self.forward_command(runs, step, RunCommand::Confirm(index)).await;
+            }
+            return;
+        }
+        let next_step = runs.wait_status.as_ref().and_then(|(.., next)| *next);
+        if next_step == Some(step) {
+            self.is_paused = false;
+            runs.confirmed = Some(step);
+            self.record_decision(step, RunCommand::Confirm(step), ()).await;
+        }
+    }
+
+    /// Switches the roll and its active node runs to automatic mode, unless that is currently not allowed.
+    async fn enable_automatic_roll(&mut self, runs: &mut NodeRuns) {
+        let next_step = runs.wait_status.as_ref().and_then(|(.., next)| *next);
+        let index =
+            runs.first_stuck().map(|(step, _)| step).or(next_step).or(self.first_node_step()).unwrap_or(0);
+        if let Some(reason) = self.automatic_mode_blocker(index).await {
+            self.shared.events.emit(RunChange::Noted { step: index, text: reason, warn: true }).await;
+            return;
+        }
+        // Switching to automatic mode counts as confirming the canary.
+        runs.is_past_canary |= next_step.is_some();
+        self.enable_automatic(index).await;
+        for child in runs.active.values_mut().filter(|child| child.state() != RunState::Failed) {
+            child.send_command(RunCommand::Automatic).await;
+            // Assume that it is running until it reports otherwise, so that the user is not prompted twice.
+            if let Some(view) = &mut child.view {
+                view.state = RunState::Running;
+            }
+        }
+    }
+
+    /// Forwards a command to the node run for `step`.
+    async fn forward_command(&mut self, runs: &mut NodeRuns, step: usize, command: RunCommand) {
+        let Some(child) = runs.active.get_mut(&step) else { return };
+        // Journal the command first so that a resumed roll can see it.
+        self.record_decision(step, RunCommand::ForNode { step, command: Box::new(command.clone()) }, ())
+            .await;
+        match command {
+            RunCommand::Abort => child.undo(Disposition::Exclude).await,
+            command => child.send_command(command).await,
+        }
+    }
+
+    /// Excludes a node from this roll and undoes whatever its run has done.
+    async fn exclude_node(&mut self, runs: &mut NodeRuns, step: usize) {
+        self.record_decision(step, RunCommand::Skip, ()).await;
+        match runs.active.get_mut(&step) {
+            Some(child) => child.undo(Disposition::Exclude).await,
+            None => self.skip_step(step, Outcome::skipped_by_user()).await,
+        }
+    }
+
+    /// Moves a node to the end of the queue, undoing its run if it is active. Refused once its reboot was requested.
+    async fn postpone_node(&mut self, runs: &mut NodeRuns, step: usize) {
+        let queued = self
+            .shared
+            .events
+            .with_view(|view| view.roll.as_ref().is_some_and(|roll| roll.queue.contains(&step)));
+        let name = self.shared.plan.steps.get(step).and_then(|step| step.node.clone());
+        let name = name.map_or_else(String::new, |node| node.0.into());
+        if let Some(child) = runs.active.get_mut(&step) {
+            if child.has_sent_request() {
+                let text = format!("{name} cannot be postponed: its patch or reboot has started");
+                self.shared.events.emit(RunChange::Noted { step, text, warn: true }).await;
+                return;
+            }
+            self.record_decision(step, RunCommand::Postpone(step), ()).await;
+            child.undo(Disposition::Postpone("as you chose".to_owned())).await;
+        } else if queued == Some(true) {
+            self.record_decision(step, RunCommand::Postpone(step), ()).await;
+            self.requeue_last(step, format!("{name} comes last, as you chose")).await;
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Forecasts a whole roll: its drains in order, grouped by the nodes that are down together, and its duration.
+
+use super::estimate::{RollEstimate, estimate_roll};
+use crate::context::{StepContext, StepResult};
+use crate::forecast::{DrainForecast, describe_pod, forecast_in_waves, format_pod_line, summarize_pods};
+use crate::settings::Backends;
+use crate::step::predict::ensure_pods_movable;
+use crate::step::upgrade::pending_nodes;
+use pitstop_backend::clock::now;
+use pitstop_backend::error::Error;
+use pitstop_domain::forecast::{Expectation, Forecast, findings};
+use pitstop_domain::gate::GateId;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::Plan;
+use pitstop_domain::roll::{Roll, RollAction, RollGroup};
+use pitstop_domain::run::{Outcome, PodForecast, Progress, RunChange};
+use std::collections::BTreeSet;
+
+/// Maximum number of blocked pods or nodes to list.
+const MAX_LISTED: usize = 12;
+
+/// The predicted drains and duration of a roll.
+#[derive(Debug, Clone)]
+pub struct RollForecast {
+    /// The drain forecast for each node, in roll order.
+    pub forecast: DrainForecast,
+    pub estimate: RollEstimate,
+}
+
+/// Groups the nodes of `roll` into batches that are unavailable at the same time.
+fn group_into_waves(roll: &Roll) -> Vec<Vec<NodeName>> {
+    if roll.options.action == RollAction::DrainOnly {
+        // Drained nodes stay cordoned, so they all end up unavailable together.
+        return vec![roll.nodes.iter().map(|entry| entry.node.clone()).collect()];
+    }
+    let workers = roll.nodes.iter().filter(|entry| entry.group != RollGroup::ControlPlane).count();
+    let concurrency = roll.options.max_unavailable.resolve(workers);
+    let mut waves: Vec<(RollGroup, Vec<NodeName>)> = Vec::new();
+    for entry in &roll.nodes {
+        match waves.last_mut() {
+            Some((RollGroup::Workers, nodes))
+                if entry.group == RollGroup::Workers && nodes.len() < concurrency =>
+            {
+                nodes.push(entry.node.clone());
+            }
+            _ => waves.push((entry.group, vec![entry.node.clone()])),
+        }
+    }
+    waves.into_iter().map(|(_, nodes)| nodes).collect()
+}
+
+/// Forecasts the roll in `plan`. Returns `None` if the plan is not a roll.
+pub async fn forecast_roll(backends: &Backends, plan: &Plan) -> Result<Option<RollForecast>, Error> {
+    let Some(roll) = &plan.roll else { return Ok(None) };
+    let roll = without_skipped(backends, plan, roll).await?;
+    let forecast = forecast_in_waves(&backends.cluster, &group_into_waves(&roll), &plan.drain).await?;
+    let estimate = estimate_roll(&backends.settings, &roll, now());
+    Ok(Some(RollForecast { forecast, estimate }))
+}
+
+/// Returns `roll` without the nodes that an upgrade will skip.
+pub(crate) async fn without_skipped(backends: &Backends, plan: &Plan, roll: &Roll) -> Result<Roll, Error> {
+    let pending: BTreeSet<NodeName> = pending_nodes(backends, plan).await?.into_iter().collect();
+    let turns = roll.nodes.iter().filter(|entry| pending.contains(&entry.node)).cloned().collect();
+    Ok(Roll { nodes: turns, ..roll.clone() })
+}
+
+/// Runs the prediction step of a roll.
+///
+/// Fails before any change is made if a pod cannot be moved with the given options. Pods blocked by a PDB are only
+/// reported.
+pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
+    ctx.set_status("reading nodes, pods and budgets");
+    let read = || forecast_roll(ctx.backends(), &ctx.shared.plan);
+    let Some(RollForecast { forecast, estimate }) =
+        ctx.retry("reading nodes, pods and budgets", read).await?
+    else {
+        return Ok(Outcome::not_needed("this is not a roll"));
+    };
+    for text in &forecast.notes {
+        ctx.warn(text.clone()).await;
+    }
+    let pods: Vec<&Forecast> = forecast.nodes.iter().flat_map(|node| &node.pods).collect();
+    let to_pod_forecast =
+        |pod: &&Forecast| PodForecast { pod: pod.pod.clone(), description: describe_pod(pod) };
+    let change = RunChange::Forecast {
+        step: ctx.index,
+        pods: pods.iter().filter(|pod| is_notable(pod)).map(to_pod_forecast).collect(),
+    };
+    ctx.shared.events.emit(change).await;
+    let all: Vec<Forecast> = pods.into_iter().cloned().collect();
+    ensure_pods_movable(&all)?;
+    Ok(evaluate_forecast(ctx, &all, &forecast, &estimate).await)
+}
+
+/// Returns whether a pod needs its own line because it neither simply moves nor stays.
+fn is_notable(pod: &Forecast) -> bool {
+    !matches!(pod.expectation, Expectation::Moves | Expectation::Stays)
+}
+
+/// Logs the blocked pods and returns the step outcome, which is a warning unless every finding is accepted.
+async fn evaluate_forecast(
+    ctx: &StepContext,
+    all: &[Forecast],
+    forecast: &DrainForecast,
+    estimate: &RollEstimate,
+) -> Outcome {
+    let blocked: BTreeSet<&NodeName> =
+        forecast.nodes.iter().filter(|node| node.verdict.is_blocked()).map(|node| &node.node).collect();
+    let mut parts = vec![summarize_pods(all), estimate.summary.clone()];
+    parts.extend(estimate.window.clone());
+    let mut items = Vec::new();
+    for node in forecast.nodes.iter().filter(|node| blocked.contains(&node.node)) {
+        for pod in node.pods.iter().filter(|pod| matches!(pod.expectation, Expectation::Blocked { .. })) {
+            items.push(format!("{}: {}", node.node, format_pod_line(pod)));
+        }
+    }
+    for text in items.iter().take(MAX_LISTED) {
+        ctx.warn(text.clone()).await;
+    }
+    ctx.progress(Progress { text: summarize_pods(all), items: items.clone(), ..Progress::default() });
+    if !blocked.is_empty() {
+        let names: Vec<&str> = blocked.iter().take(MAX_LISTED).map(|node| node.as_str()).collect();
+        let more = blocked.len().saturating_sub(names.len());
+        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        parts.insert(0, format!("blocked as it is now: {}{more}", names.join(", ")));
+    }
+    let mut all_accepted =
+        estimate.fits || ctx.is_finding_accepted(&GateId::NoWindow, &estimate.summary).await;
+    for (name, evidence) in findings(&forecast.nodes) {
+        all_accepted &= ctx.is_finding_accepted(&name, &evidence).await;
+        if !matches!(name, GateId::DrainBlocked | GateId::DrainUnclear) {
+            parts.push(evidence);
+        }
+    }
+    let message = parts.join("; ");
+    if all_accepted { Outcome::Done(message) } else { Outcome::Warned(message) }
+}

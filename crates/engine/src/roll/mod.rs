@@ -1,0 +1,230 @@
+//! Services many nodes, each in its own run, with as many at a time as may be unavailable.
+//!
+//! The driver executes a roll's plan like any other until it reaches the per-node steps. This module then starts the
+//! node runs, handles their events and forwards commands to them. Cluster health is checked before each node starts,
+//! and again by the checks of the node's own run.
+
+mod commands;
+mod estimate;
+mod events;
+mod forecast;
+mod node_run;
+mod postponed;
+mod recheck;
+mod remaining;
+mod resume;
+mod schedule;
+mod state;
+mod undo;
+
+pub use estimate::{RollEstimate, estimate_roll};
+pub use forecast::{RollForecast, forecast_roll};
+pub(super) use forecast::{predict, without_skipped};
+pub(super) use undo::undo_node_run;
+
+use super::driver::{Driver, probe_alarm};
+use pitstop_backend::clock::now;
+use pitstop_domain::plan::StepKind;
+use pitstop_domain::roll::{NodeRunView, RollAction, RollGroup};
+use pitstop_domain::run::{RunChange, RunState, RunView, StepState};
+use pitstop_domain::time::Stamp;
+use resume::ResumePriority;
+use state::NodeRuns;
+use std::time::Duration;
+
+/// How the per-node phase of a roll ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RollOutcome {
+    /// Every node run has ended. The flag is set if any of them failed.
+    Finished(bool),
+    /// The roll must be undone. The active node runs have already undone their changes.
+    Aborted,
+    /// A node run failed and no user is available to decide how to continue.
+    Failed,
+    Interrupted,
+}
+
+impl Driver {
+    /// Drives the node runs until they have all ended or the roll stops.
+    pub(super) async fn run_nodes(&mut self) -> RollOutcome {
+        let mut runs = self.resume_node_runs().await;
+        let mut accepts_commands = true;
+        let mut wake = None;
+        loop {
+            if std::mem::take(&mut runs.needs_scheduling) {
+                wake = self.schedule_node_runs(&mut runs).await;
+            }
+            if let Some(outcome) = self.roll_outcome(&runs, accepts_commands) {
+                self.publish_wait_status(&mut runs, String::new(), None, None).await;
+                return outcome;
+            }
+            self.publish_state(&runs).await;
+            tokio::select! {
+                biased;
+                () = self.cancel.cancelled() => return self.interrupt_node_runs(runs).await,
+                () = self.shared.hand_over.cancelled(), if !runs.is_handing_over => runs.hand_over(),
+                command = self.commands.recv(), if accepts_commands => {
+                    runs.needs_scheduling = true;
+                    if let Some(command) = command {
+                        self.handle_roll_command(&mut runs, command).await;
+                    } else {
+                        accepts_commands = false;
+                        // No more commands can arrive, so leave the waiting runs in their current state.
+                        for child in runs.active.values_mut().filter(|child| child.is_stuck()) {
+                            child.disposition = state::Disposition::Detach;
+                            child.commands = None;
+                        }
+                    }
+                }
+                Some((step, message)) = runs.receiver.recv() => {
+                    self.handle_node_message(&mut runs, step, message, accepts_commands).await;
+                }
+                reason = probe_alarm(&mut self.probes) => {
+                    let index = runs.active.keys().next().copied().or(self.first_queued()).unwrap_or(0);
+                    self.handle_alarm(index, reason).await;
+                    runs.needs_scheduling = true;
+                }
+                () = sleep_until_wake(wake) => runs.needs_scheduling = true,
+            }
+        }
+    }
+
+    /// Resumes the node runs of an earlier process that cannot wait.
+    ///
+    /// The other runs that it started stay at the head of the queue and pass the usual checks before they resume.
+    async fn resume_node_runs(&mut self) -> NodeRuns {
+        let mut runs = NodeRuns::new();
+        let view = self.shared.events.view();
+        let Some(roll) = view.as_ref().and_then(|view| view.roll.as_deref()) else { return runs };
+        // If another worker had started, the earlier process was already past the canary.
+        runs.is_past_canary = roll
+            .node_runs
+            .iter()
+            .any(|node_run| node_run.group == RollGroup::Workers && node_run.began.is_some());
+        runs.siblings.restore(self.shared.checkpoint());
+        let mut committed: Vec<&NodeRunView> = Vec::new();
+        for node_run in roll
+            .node_runs
+            .iter()
+            .filter(|node_run| node_run.run.is_some() && roll.queue.contains(&node_run.step))
+        {
+            match self.resume_priority(node_run) {
+                ResumePriority::Queued => {}
+                ResumePriority::Committed => committed.push(node_run),
+                ResumePriority::Immediate => self.start_node_run(&mut runs, node_run.step).await,
+            }
+        }
+        // Resume one group at a time, and one node at a time outside the worker group.
+        let group = committed.iter().map(|node_run| node_run.group).min();
+        let max_concurrent = if group == Some(RollGroup::Workers) { usize::MAX } else { 1 };
+        for node_run in committed.iter().filter(|node_run| Some(node_run.group) == group).take(max_concurrent)
+        {
+            self.start_node_run(&mut runs, node_run.step).await;
+        }
+        self.schedule_recheck(&mut runs).await;
+        runs
+    }
+
+    /// Returns the outcome of the per-node phase, or `None` if it has not ended.
+    fn roll_outcome(&self, runs: &NodeRuns, accepts_commands: bool) -> Option<RollOutcome> {
+        if !runs.active.is_empty() {
+            return None;
+        }
+        if runs.is_aborting {
+            return Some(RollOutcome::Aborted);
+        }
+        let has_failures = !runs.failed.is_empty();
+        if has_failures && !self.continues_after_failure() {
+            return Some(RollOutcome::Failed);
+        }
+        let is_empty =
+            self.shared.events.with_view(|view| view.roll.as_ref().is_none_or(|roll| roll.queue.is_empty()));
+        if is_empty.unwrap_or(true) {
+            return Some(RollOutcome::Finished(has_failures));
+        }
+        if runs.is_handing_over {
+            return Some(RollOutcome::Interrupted);
+        }
+        let is_waiting = matches!(self.state, Some((RunState::Waiting | RunState::Paused, _)));
+        (!accepts_commands && is_waiting).then_some(RollOutcome::Interrupted)
+    }
+
+    /// Returns whether the remaining nodes continue after a failure.
+    ///
+    /// In an upgrade they do so only once the control plane is done, because a kubelet must never be newer than an API
+    /// server.
+    fn continues_after_failure(&self) -> bool {
+        let Some(roll) = &self.shared.plan.roll else { return false };
+        let is_upgrade = matches!(roll.options.action, RollAction::Upgrade(_));
+        roll.options.keep_going && !(is_upgrade && self.has_pending_control_planes())
+    }
+
+    fn has_pending_control_planes(&self) -> bool {
+        let is_pending = |view: &RunView, node_run: &NodeRunView| {
+            let state = view.steps.get(node_run.step).map(|step| &step.state);
+            node_run.group == RollGroup::ControlPlane && !state.is_some_and(StepState::is_done)
+        };
+        let any_pending = |view: &RunView| {
+            view.roll.iter().flat_map(|roll| &roll.node_runs).any(|node_run| is_pending(view, node_run))
+        };
+        self.shared.events.with_view(any_pending).unwrap_or(true)
+    }
+
+    /// Derives the roll's state from its node runs and publishes it.
+    async fn publish_state(&mut self, runs: &NodeRuns) {
+        let next = runs.wait_status.as_ref().and_then(|(.., next)| *next);
+        let state = match runs.first_stuck().map(|(_, child)| child.state()) {
+            Some(RunState::Failed) => RunState::Failed,
+            Some(_) if self.is_paused => RunState::Paused,
+            Some(_) => RunState::Waiting,
+            None if next.is_some() && self.is_paused => RunState::Paused,
+            None if next.is_some() => RunState::Waiting,
+            None => RunState::Running,
+        };
+        self.set_state(state).await;
+    }
+
+    /// Publishes what the roll is waiting for, unless that is unchanged.
+    async fn publish_wait_status(
+        &mut self,
+        runs: &mut NodeRuns,
+        text: String,
+        until: Option<Stamp>,
+        next: Option<usize>,
+    ) {
+        let status = (text, until, next);
+        if runs.wait_status.as_ref() == Some(&status) {
+            return;
+        }
+        let (text, until, next) = status.clone();
+        runs.wait_status = Some(status);
+        self.shared.events.emit(RunChange::Paced { text, until, next }).await;
+    }
+
+    /// Cancels the active node runs and waits for them to exit.
+    async fn interrupt_node_runs(&mut self, mut runs: NodeRuns) -> RollOutcome {
+        for child in runs.active.values_mut() {
+            child.disposition = state::Disposition::Detach;
+            child.cancel.cancel();
+        }
+        while !runs.active.is_empty() {
+            let Some((step, message)) = runs.receiver.recv().await else { break };
+            self.handle_node_message(&mut runs, step, message, false).await;
+        }
+        RollOutcome::Interrupted
+    }
+
+    /// Returns the index of the first step after the per-node steps that start at `first`.
+    pub(super) fn step_after_node_runs(&self, first: usize) -> usize {
+        let steps = self.shared.plan.steps.iter().skip(first);
+        first + steps.take_while(|step| step.kind == StepKind::NodeRun).count()
+    }
+}
+
+/// Sleeps until `wake`, or forever if it is `None`.
+async fn sleep_until_wake(wake: Option<Stamp>) {
+    match wake {
+        Some(deadline) => tokio::time::sleep(deadline.since(now()).max(Duration::from_millis(1))).await,
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,298 @@
+//! Starts, resumes and finishes the per-node runs of a roll.
+
+use super::resume::{NodeRunStart, final_check_warning, node_run_outcome};
+use super::state::{Disposition, NodeRun, NodeRuns};
+use crate::context::RunContext;
+use crate::driver::{Driver, run_id, start_node_run};
+use crate::kinds::plan_node_run;
+use crate::plan_input::PlanInput;
+use crate::roll_context::RollContext;
+use pitstop_domain::change::TemporaryChange;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::guard::Permit;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::{Kind, StepKind};
+use pitstop_domain::roll::RollAction;
+use pitstop_domain::run::{Outcome, RunChange, RunCommand, RunState};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::upgrade::{KUBERNETES_COMPONENTS, Upgrade};
+use pitstop_domain::version::Version;
+use std::time::Duration;
+
+impl RunContext {
+    /// Returns the kind of run that each node of the roll gets.
+    pub(super) fn node_run_kind(&self) -> Kind {
+        let action = self.plan.roll.as_ref().map(|roll| &roll.options.action);
+        if action == Some(&RollAction::DrainOnly) { Kind::Drain } else { Kind::Reboot }
+    }
+
+    /// Returns whether nodes stay cordoned after their runs, as they do in a drain-only roll.
+    pub(crate) fn leaves_nodes_cordoned(&self) -> bool {
+        self.node_run_kind() == Kind::Drain
+    }
+
+    /// Derives the permit for the run of `node` from the roll's permit.
+    pub(super) fn node_run_permit(&self, node: &NodeName) -> Result<Permit, Failure> {
+        self.permit.for_node_run(self.node_run_kind(), node)
+    }
+}
+
+impl Driver {
+    /// Starts the node run for `step`, or resumes the one that an earlier process started.
+    pub(super) async fn start_node_run(&mut self, runs: &mut NodeRuns, step: usize) {
+        let attempts = self.shared.events.with_view(|view| view.steps.get(step).map(|view| view.attempts));
+        let attempt = attempts.flatten().unwrap_or(0) + 1;
+        let Some(node) = self.shared.plan.steps.get(step).and_then(|step| step.node.clone()) else { return };
+        self.shared.events.emit(RunChange::StepStarted { step, attempt }).await;
+        runs.siblings.set_baseline(self.shared.checkpoint().baseline);
+        match self.determine_start(runs, step, &node) {
+            Ok(NodeRunStart::Fresh) => {
+                runs.prepare(step, node, PlanInput::fetch_with_retry(self.shared.backends.clone()));
+            }
+            Ok(NodeRunStart::Resume(run)) => {
+                self.shared.events.emit(RunChange::NodeRunStarted { step, run: run.id.clone() }).await;
+                runs.attach(step, &node, *run, Disposition::Complete);
+            }
+            Ok(NodeRunStart::ResumeUndo(run, aim)) => runs.attach(step, &node, *run, aim),
+            Ok(NodeRunStart::Finished(outcome @ Outcome::Skipped(_))) => {
+                self.end_step(step, outcome, Duration::ZERO).await;
+            }
+            Ok(NodeRunStart::Finished(outcome)) => {
+                self.complete_node_run(step, &node, outcome, Duration::ZERO).await
+            }
+            Err(failure) => self.fail_node_run(runs, step, failure, Duration::ZERO).await,
+        }
+        self.publish_active_nodes(runs);
+    }
+
+    /// Returns the state that a node run shares with this roll.
+    pub(super) fn roll_context(&self, runs: &NodeRuns) -> RollContext {
+        self.shared.roll_context(runs.siblings.clone())
+    }
+
+    /// Launches a node run once its plan input has been fetched.
+    ///
+    /// The run is not launched if the fetch failed, the run was cancelled in the meantime, or the node is gone or
+    /// already upgraded.
+    pub(super) async fn handle_plan_input(
+        &mut self,
+        runs: &mut NodeRuns,
+        step: usize,
+        input: Result<PlanInput, Failure>,
+    ) {
+        let Some(child) = runs.active.get(&step) else { return };
+        let node = child.node.clone();
+        if child.disposition != Disposition::Complete || self.cancel.is_cancelled() {
+            return self.cancel_pending_node_run(runs, step).await;
+        }
+        if let Ok(input) = &input
+            && !input.cluster.nodes.contains_key(&node)
+        {
+            runs.remove(step);
+            let outcome = Outcome::not_needed(format!("{node} is not there any more"));
+            return self.end_step(step, outcome, Duration::ZERO).await;
+        }
+        if let Ok(input) = &input
+            && let Some(version) = self.already_upgraded_to(&node, input).await
+        {
+            runs.remove(step);
+            let outcome = Outcome::not_needed(format!("{node} has {version} already"));
+            return self.end_step(step, outcome, Duration::ZERO).await;
+        }
+        let launched = match input {
+            Ok(input) => self.spawn_node_run(runs, step, &node, &input).await,
+            Err(failure) => Err(failure),
+        };
+        if let Err(failure) = launched {
+            let child = runs.remove(step);
+            let elapsed = child.map_or(Duration::ZERO, |child| child.started.elapsed());
+            self.fail_node_run(runs, step, failure, elapsed).await;
+        }
+        self.publish_active_nodes(runs);
+    }
+
+    /// Returns the target version if `node` is already upgraded and can be skipped.
+    ///
+    /// No node is skipped if all of them started at that version: the upgrade is then deliberate, since kubeadm may
+    /// still update etcd.
+    async fn already_upgraded_to(&self, node: &NodeName, input: &PlanInput) -> Option<Version> {
+        let RollAction::Upgrade(Upgrade { to, reboots: false }) =
+            self.shared.plan.roll.as_ref()?.options.action
+        else {
+            return None;
+        };
+        let matches_target = |version: &str| Version::parse_lenient(version) == Some(to);
+        let is_deliberate =
+            self.shared.checkpoint().found?.nodes.values().all(|node| matches_target(&node.version));
+        let row = input.cluster.nodes.get(node)?;
+        if is_deliberate || row.cordoned || !matches_target(&row.version) {
+            return None;
+        }
+        let components = self.shared.backends.cluster.list_control_plane_components().await.ok()?;
+        let on_node = components.iter().filter(|component| component.node.as_ref() == Some(node));
+        on_node
+            .filter(|component| KUBERNETES_COMPONENTS.contains(&component.name.as_str()))
+            .all(|component| matches_target(&component.version))
+            .then_some(to)
+    }
+
+    /// Plans and spawns the run of `node`.
+    async fn spawn_node_run(
+        &mut self,
+        runs: &mut NodeRuns,
+        step: usize,
+        node: &NodeName,
+        input: &PlanInput,
+    ) -> Result<(), Failure> {
+        let permit = self.shared.node_run_permit(node)?;
+        let plan = plan_node_run(&self.shared.plan, &self.shared.run, node, input);
+        let id = run_id(&plan);
+        // Journal the run ID first so that a process that resumes the roll can find it.
+        self.shared.events.emit(RunChange::NodeRunStarted { step, run: id.clone() }).await;
+        let (backends, op) = (self.shared.backends.clone(), self.shared.events.op());
+        let run = start_node_run(backends, plan, permit, op, id, self.roll_context(runs));
+        if self.is_paused {
+            // The run has just started, so its command channel has capacity.
+            let _ = run.commands.send(RunCommand::Pause).await;
+        }
+        runs.attach(step, node, run, Disposition::Complete);
+        Ok(())
+    }
+
+    /// Postpones or ends the step of a node run that was stopped before it launched.
+    async fn cancel_pending_node_run(&mut self, runs: &mut NodeRuns, step: usize) {
+        let Some(child) = runs.remove(step) else { return };
+        self.publish_active_nodes(runs);
+        match child.disposition {
+            Disposition::Postpone(reason) => {
+                self.requeue_last(step, format!("{} comes last: {reason}", child.node)).await
+            }
+            Disposition::Exclude => {
+                self.end_step(step, Outcome::skipped_by_user(), Duration::ZERO).await;
+            }
+            Disposition::Complete | Disposition::Abort | Disposition::Detach => {
+                self.end_step(step, Outcome::Aborted, Duration::ZERO).await;
+            }
+        }
+    }
+
+    /// Records the outcome of a node run whose event stream has closed.
+    pub(super) async fn handle_node_run_exit(&mut self, runs: &mut NodeRuns, step: usize) {
+        let Some(child) = runs.remove(step) else { return };
+        self.publish_active_nodes(runs);
+        let elapsed = child.started.elapsed();
+        let view = child.view.as_ref().filter(|view| view.ended.is_some());
+        match (view.map(|view| view.state), child.disposition.clone()) {
+            (Some(RunState::Done), _) => self.handle_node_run_success(step, &child, elapsed).await,
+            (Some(RunState::Aborted), Disposition::Postpone(reason)) => {
+                runs.postponed.record(step, &child);
+                let reason = format!("{} comes last: {reason}; what was started on it is undone", child.node);
+                self.requeue_last(step, reason).await;
+            }
+            (Some(RunState::Aborted), Disposition::Exclude) => {
+                self.end_step(step, Outcome::skipped_by_user(), elapsed).await;
+            }
+            (Some(RunState::Aborted), Disposition::Abort) => {
+                self.end_step(step, Outcome::Aborted, elapsed).await;
+            }
+            (Some(RunState::Interrupted), _)
+                if self.cancel.is_cancelled() || self.shared.hand_over.is_cancelled() =>
+            {
+                self.end_step(step, Outcome::Aborted, elapsed).await;
+            }
+            (Some(RunState::Failed | RunState::Interrupted | RunState::Aborted), _) => {
+                self.fail_node_run(runs, step, child.to_failure(), elapsed).await;
+            }
+            _ => {
+                let message = format!("the run of {} ended without a result", child.node);
+                self.fail_node_run(runs, step, Failure::new(FailureKind::Unexpected, message), elapsed).await;
+            }
+        }
+    }
+
+    async fn fail_node_run(&mut self, runs: &mut NodeRuns, step: usize, failure: Failure, elapsed: Duration) {
+        runs.failed.insert(step);
+        self.end_step(step, Outcome::Failed(failure), elapsed).await;
+    }
+
+    /// Records a completed node run. If its final check had a warning, the next node needs confirmation.
+    async fn handle_node_run_success(&mut self, step: usize, child: &NodeRun, elapsed: Duration) {
+        let verb = match self.shared.plan.roll.as_ref().map(|roll| &roll.options.action) {
+            Some(RollAction::DrainOnly) => "drained",
+            Some(RollAction::Command(_)) => "serviced",
+            Some(RollAction::Upgrade(_)) => "upgraded",
+            _ => "rebooted",
+        };
+        let message = format!("{verb} in {}{}", format_duration(elapsed), self.change_summary(step));
+        let outcome = child
+            .view
+            .as_ref()
+            .map_or(Outcome::Done(message.clone()), |view| node_run_outcome(view, message));
+        self.complete_node_run(step, &child.node, outcome, elapsed).await;
+        let warning = child.view.as_ref().and_then(final_check_warning);
+        if let Some(reason) =
+            warning.filter(|_| !self.continues_after_failure() && self.first_queued().is_some())
+        {
+            self.hold_roll(step, format!("{} ended with a warning: {reason}", child.node)).await;
+        }
+    }
+
+    /// Returns a message suffix that describes what a command or upgrade changed on the node, if anything was recorded.
+    fn change_summary(&self, step: usize) -> String {
+        let action = self.shared.plan.roll.as_ref().map(|roll| &roll.options.action);
+        let is_command = matches!(action, Some(RollAction::Command(_) | RollAction::Upgrade(_)));
+        let record = if is_command { self.load_node_record(step).ok().flatten() } else { None };
+        let changed = record.and_then(|record| record.checkpoint.changed);
+        changed.map_or_else(String::new, |message| format!("; {message}"))
+    }
+
+    /// Removes the node's taint and ends its step with `outcome`.
+    async fn complete_node_run(&mut self, step: usize, node: &NodeName, outcome: Outcome, elapsed: Duration) {
+        // The node is done, so the scheduler no longer needs to avoid it.
+        let untaint_failure = self.untaint_node(step, node).await;
+        if let Some(failure) = untaint_failure {
+            let text = format!("{node} keeps its taint for now: {}", failure.to_line());
+            self.shared.events.emit(RunChange::Noted { step, text, warn: true }).await;
+        }
+        self.end_step(step, outcome, elapsed).await;
+    }
+
+    /// Removes the roll's taint from `node` if it has one. Returns the failure, if any.
+    async fn untaint_node(&mut self, step: usize, node: &NodeName) -> Option<Failure> {
+        let temporary_changes = self.shared.checkpoint().pending_reverts;
+        let is_tainted = temporary_changes
+            .iter()
+            .any(|change| matches!(change, TemporaryChange::NodesMarked { nodes } if nodes.contains(node)));
+        if !is_tainted {
+            return None;
+        }
+        let ctx = self.step_context(step)?;
+        crate::step::untaint_node(&ctx, node).await.err()
+    }
+
+    async fn end_step(&mut self, step: usize, outcome: Outcome, elapsed: Duration) {
+        let took_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        self.shared.events.emit(RunChange::StepEnded { step, outcome, took_ms }).await;
+    }
+
+    /// Moves `step` to the end of the queue.
+    pub(super) async fn requeue_last(&mut self, step: usize, reason: String) {
+        let queue = self.shared.events.with_view(|view| view.roll.as_ref().map(|roll| roll.queue.clone()));
+        let mut queue = queue.flatten().unwrap_or_default();
+        queue.retain(|queued| *queued != step);
+        queue.push(step);
+        self.shared.events.emit(RunChange::Queued { queue, postponed: Some(step), why: reason }).await;
+    }
+
+    /// Records the nodes in progress in the maintenance lease.
+    fn publish_active_nodes(&self, runs: &NodeRuns) {
+        let Some(renewer) = self.shared.renewer() else { return };
+        let nodes: Vec<String> = runs.siblings.active_nodes().into_iter().map(|node| node.0.into()).collect();
+        let step_name = StepKind::NodeRun.name();
+        renewer.set_step(&if nodes.is_empty() {
+            step_name.to_owned()
+        } else {
+            format!("{step_name} of {}", nodes.join(", "))
+        });
+    }
+}

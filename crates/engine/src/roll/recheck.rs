@@ -1,0 +1,186 @@
+//! Stops a resumed roll from starting another node while a warning about an earlier node still applies.
+//!
+//! The run of that node is finished, and its journal may be missing on this machine. The roll therefore keeps the baseline of
+//! the applications in its own checkpoint and repeats the node's final checks itself.
+
+use super::state::NodeRuns;
+use crate::checklist::recount;
+use crate::context::StepContext;
+use crate::driver::Driver;
+use crate::gate::{CheckPurpose, GateInput, GatePhase, evaluate_checks, gate_names};
+use crate::step::workload_recovery;
+use pitstop_backend::clock::now;
+use pitstop_domain::checklist::regressions;
+use pitstop_domain::gate::{Gate, GateGroup, GateId, Verdict};
+use pitstop_domain::plan::StepKind;
+use pitstop_domain::roll::{NodeRunView, RollGroup};
+use pitstop_domain::run::{Outcome, RunChange, RunView, StepState, StepView};
+use pitstop_domain::time::Stamp;
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a resumed roll waits for the warnings to clear before it stops again.
+const GRACE_PERIOD: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The timeout of one reading of the applications.
+const READ_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// The state of the check that a resumed roll makes before it starts another node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ResumeCheck {
+    /// No earlier node ended with a warning, or the user saw the result and confirmed the next node.
+    NotNeeded,
+    /// The check has not passed yet. Results are shown on `step`; `since` is the time of the first reading.
+    Pending { step: usize, since: Option<Instant> },
+    /// The check failed and the roll waits for the user.
+    Failed { step: usize },
+    /// The warnings have cleared or were accepted by name.
+    Passed,
+}
+
+fn has_warned(step: &StepView) -> bool {
+    matches!(step.state, StepState::Ended(Outcome::Warned(_), _))
+}
+
+/// Whether a queued node is partly drained. Its pods may be unable to start until it is finished, so it goes first.
+fn has_unfinished_drain(view: &RunView) -> bool {
+    let Some(roll) = &view.roll else { return false };
+    let runs = roll.queue.iter().filter_map(|step| roll.node_run(*step)?.child.as_deref());
+    runs.flat_map(|run| &run.steps)
+        .any(|step| step.request_sent || (step.step.kind == StepKind::Drain && step.attempts > 0))
+}
+
+impl Driver {
+    /// Writes the baseline of the applications to the roll's checkpoint if a node has added to it.
+    pub(super) async fn save_baseline(&self, turns: &NodeRuns, step: usize) {
+        let Some((apps, endpoints)) = turns.siblings.take_unsaved().filter(|(apps, _)| !apps.is_empty())
+        else {
+            return;
+        };
+        if let Err(report) = self.shared.save(|saved| (saved.apps, saved.endpoints) = (apps, endpoints)) {
+            self.shared.events.emit(RunChange::Noted { step, text: report.to_line(), warn: true }).await;
+        }
+    }
+
+    /// Copies the open findings of a finished node to its step in the roll, so that the user can accept them by name.
+    pub(super) async fn copy_findings(&self, turns: &NodeRuns, step: usize) {
+        let Some(view) = turns.active.get(&step).and_then(|node| node.view.as_ref()) else { return };
+        let is_final_check = |kind| matches!(kind, StepKind::Settle | StepKind::WorkloadRecovery);
+        let checks = view.steps.iter().filter(|one| has_warned(one) && is_final_check(one.step.kind));
+        let is_open_finding =
+            |gate: &&Gate| !gate.verdict.allows_progress() && gate.name.group() == GateGroup::Finding;
+        let findings: Vec<Gate> =
+            checks.flat_map(|one| &one.gates).filter(is_open_finding).cloned().collect();
+        for gate in findings {
+            self.shared.events.emit(RunChange::GateRead { step, gate }).await;
+        }
+    }
+
+    /// Schedules the check if a node ended with a warning in an earlier process. With `--keep-going` no warning stops the roll.
+    pub(super) async fn schedule_recheck(&self, turns: &mut NodeRuns) {
+        let find = |view: &RunView| {
+            let all = view.roll.iter().flat_map(|roll| &roll.node_runs);
+            let mut warned: Vec<&NodeRunView> =
+                all.filter(|turn| view.steps.get(turn.step).is_some_and(has_warned)).collect();
+            warned.sort_by_key(|turn| turn.ended);
+            warned.iter().map(|turn| turn.step).collect::<Vec<usize>>()
+        };
+        let warned = self.shared.events.with_view(find).unwrap_or_default();
+        let Some(&step) = warned.last().filter(|_| !self.continues_after_failure()) else { return };
+        // Older releases kept the baseline only in the journal of each node.
+        for mut record in warned.iter().filter_map(|step| self.load_node_record(*step).ok().flatten()) {
+            turns.siblings.raise_baseline(&mut record.checkpoint.apps);
+        }
+        self.save_baseline(turns, step).await;
+        turns.recheck = ResumeCheck::Pending { step, since: None };
+    }
+
+    /// Runs the scheduled check. `Break` means that no node may start now, and holds the time of the next reading.
+    pub(super) async fn recheck_warnings(&mut self, turns: &mut NodeRuns) -> ControlFlow<Option<Stamp>> {
+        let (step, since) = match turns.recheck {
+            ResumeCheck::NotNeeded | ResumeCheck::Passed => return ControlFlow::Continue(()),
+            ResumeCheck::Failed { .. } if turns.confirmed.is_some() || self.is_automatic => {
+                turns.recheck = ResumeCheck::NotNeeded;
+                return ControlFlow::Continue(());
+            }
+            ResumeCheck::Failed { step } => (step, None),
+            ResumeCheck::Pending { step, since } => (step, Some(since.unwrap_or_else(Instant::now))),
+        };
+        if self.shared.events.with_view(has_unfinished_drain).unwrap_or_default() {
+            return ControlFlow::Continue(());
+        }
+        let Some(ctx) = self.step_context(step).filter(|_| turns.active.is_empty()) else {
+            self.publish_wait_status(turns, String::new(), None, None).await;
+            return ControlFlow::Break(None);
+        };
+        let Some(findings) = self.cancel.run_until_cancelled(open_findings(ctx)).await else {
+            return ControlFlow::Break(None);
+        };
+        if findings.is_empty() {
+            turns.recheck = ResumeCheck::Passed;
+            return ControlFlow::Continue(());
+        }
+        let why = format!("the cluster has not recovered from an earlier node: {}", findings.join("; "));
+        if since.is_some_and(|since| since.elapsed() < GRACE_PERIOD) {
+            turns.recheck = ResumeCheck::Pending { step, since };
+            self.publish_wait_status(turns, why, None, None).await;
+            return ControlFlow::Break(Some(now().plus(POLL_INTERVAL)));
+        }
+        turns.recheck = ResumeCheck::Failed { step };
+        let next = self.first_queued();
+        // After the last node there is nothing to hold back, and the roll must still release its taints and its lock.
+        self.is_automatic &= next.is_none();
+        if since.is_some() {
+            self.shared.events.emit(RunChange::Held { step: next.unwrap_or(step), why: why.clone() }).await;
+        }
+        self.publish_wait_status(turns, why, None, next).await;
+        ControlFlow::Break(None)
+    }
+}
+
+/// Repeats the final checks of a node once, and describes each finding that is neither cleared nor accepted.
+async fn open_findings(mut ctx: StepContext) -> Vec<String> {
+    ctx.step.kind = StepKind::WorkloadRecovery;
+    let read = tokio::time::timeout(READ_TIMEOUT, workload_recovery::check(&ctx)).await;
+    let applications = match read {
+        Ok(Ok(gate)) => gate,
+        Ok(Err(report)) => GateId::Applications.gate(Verdict::Unknown, report.to_line(), now()),
+        Err(_) => GateId::Applications.gate(Verdict::Unknown, "timed out listing pods".to_owned(), now()),
+    };
+    let mut open = Vec::new();
+    for gate in [applications, last_check(&ctx).await] {
+        let description = format!("{}: {}", gate.name, gate.evidence);
+        if !ctx.submit_gate(gate).await {
+            open.push(description);
+        }
+    }
+    open
+}
+
+/// Evaluates the gates of a node's last check for the whole cluster, against the baseline from before the first node.
+async fn last_check(ctx: &StepContext) -> Gate {
+    let baseline = Box::new(ctx.checkpoint().baseline);
+    let purpose =
+        CheckPurpose::Between { is_node_run: true, baseline, steady: None, concurrent: BTreeSet::new() };
+    let input = GateInput::fetch(ctx.backends(), None, purpose).await;
+    // As in the last check of a worker, etcd is not checked unless the roll includes a control-plane node.
+    let turns = ctx.shared.plan.roll.as_ref().map_or(&[][..], |roll| &roll.nodes);
+    let names = gate_names(GatePhase::Settle, turns.iter().any(|turn| turn.group == RollGroup::ControlPlane));
+    let weigh = |gate| ctx.shared.accepted.apply(gate, StepKind::Settle);
+    let mut failed: Vec<Gate> = evaluate_checks(&input).into_iter().map(weigh).collect();
+    failed.retain(|gate| names.contains(&gate.name) && !gate.verdict.allows_progress());
+    let mut problems: Vec<String> =
+        failed.iter().map(|gate| format!("{}: {}", gate.name, gate.evidence)).collect();
+    if let Some(before) = ctx.checkpoint().components {
+        match recount(ctx.backends(), &before).await {
+            Ok(components) => problems.extend(regressions(&components)),
+            Err(report) => problems.push(format!("could not count the components: {}", report.to_line())),
+        }
+    }
+    if problems.is_empty() {
+        return GateId::LastCheck.gate(Verdict::Passed, "no unexpected changes".to_owned(), now());
+    }
+    GateId::LastCheck.gate(Verdict::Failed, problems.join("; "), now())
+}

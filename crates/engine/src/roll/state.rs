@@ -1,0 +1,320 @@
+//! The in-memory state of a roll: its active node runs, the pauses between them and the canary.
+
+use super::estimate::RoleEstimates;
+use super::postponed::PostponedNodes;
+use super::recheck::ResumeCheck;
+use crate::driver::Run;
+use crate::plan_input::PlanInput;
+use crate::roll_context::RollState;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::StepKind;
+use pitstop_domain::roll::{PauseRole, RollGroup, RollView};
+use pitstop_domain::run::{Outcome, RunCommand, RunEvent, RunState, RunView, StepState, StepView};
+use pitstop_domain::time::Stamp;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// What the roll does with a node run when it stops.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Disposition {
+    /// Run to completion.
+    Complete,
+    /// Undo the run and move the node to the end of the queue, for the given reason.
+    Postpone(String),
+    /// Undo the run and exclude the node from the roll.
+    Exclude,
+    /// Undo the run because the roll is being aborted.
+    Abort,
+    /// Leave the run in its current state.
+    Detach,
+}
+
+/// A handle to the run of one node.
+pub(super) struct NodeRun {
+    pub node: NodeName,
+    /// The run's command channel. `None` before the run is spawned and after it is detached.
+    pub commands: Option<Sender<RunCommand>>,
+    pub cancel: CancellationToken,
+    pub view: Option<RunView>,
+    pub started: Instant,
+    pub disposition: Disposition,
+    /// Whether the run has been spawned. Until then, its plan input is being fetched.
+    pub is_spawned: bool,
+}
+
+impl NodeRun {
+    fn new(node: NodeName) -> Self {
+        Self {
+            node,
+            commands: None,
+            cancel: CancellationToken::new(),
+            view: None,
+            started: Instant::now(),
+            disposition: Disposition::Complete,
+            is_spawned: false,
+        }
+    }
+
+    /// Returns the run's last reported state, or `Running` if it has reported none.
+    pub fn state(&self) -> RunState {
+        self.view.as_ref().map_or(RunState::Running, |view| view.state)
+    }
+
+    /// Returns whether the run is waiting for a decision.
+    pub fn is_stuck(&self) -> bool {
+        self.disposition == Disposition::Complete
+            && matches!(self.state(), RunState::Failed | RunState::Waiting | RunState::Paused)
+    }
+
+    /// Returns whether the run has sent an irreversible request, such as a reboot.
+    pub fn has_sent_request(&self) -> bool {
+        self.view.as_ref().is_some_and(|view| view.steps.iter().any(|step| step.request_sent))
+    }
+
+    /// Returns whether the post-drain cluster validation has started. From then on, a failure concerns all nodes.
+    pub fn has_started_validation(&self) -> bool {
+        let is_validation = |step: &StepView| step.step.kind == StepKind::Components && step.attempts > 0;
+        self.view.as_ref().is_some_and(|view| view.steps.iter().any(is_validation))
+    }
+
+    /// Sends a command to the run. Does nothing if the run has ended.
+    pub async fn send_command(&self, command: RunCommand) {
+        if let Some(commands) = &self.commands {
+            let _ = commands.send(command).await;
+        }
+    }
+
+    /// Makes the run undo its changes and records what happens to the node afterwards. A run that has not been spawned
+    /// is cancelled.
+    pub async fn undo(&mut self, disposition: Disposition) {
+        self.disposition = disposition;
+        if self.is_spawned {
+            self.send_command(RunCommand::Abort).await;
+        } else {
+            self.cancel.cancel();
+        }
+    }
+
+    /// Builds the failure for a run that did not succeed.
+    pub fn to_failure(&self) -> Failure {
+        // A failed undo takes precedence over the failure that caused it.
+        let failed =
+            self.view.iter().flat_map(|view| view.steps.iter().rev()).find_map(|step| match &step.state {
+                StepState::Ended(Outcome::Failed(failure), _) => Some(failure.kind),
+                _ => None,
+            });
+        // A run with no failed step was held by a warning, which is classified like a failed check.
+        let kind = failed.unwrap_or(FailureKind::Denied);
+        Failure::new(kind, format!("the run of {} did not end well: {}", self.node, self.stop_reason()))
+    }
+
+    /// Returns a one-line explanation of why the run has stopped.
+    pub fn stop_reason(&self) -> String {
+        let Some(view) = &self.view else { return "it does not say why".to_owned() };
+        let has_undo_steps = view.steps.iter().any(|step| step.is_undo);
+        if let (Some(reason), false) = (&view.held, has_undo_steps) {
+            return reason.clone();
+        }
+        let failed = view.steps.iter().rev().find_map(|step| match &step.state {
+            StepState::Ended(Outcome::Failed(failure), _) => {
+                let undo = if step.is_undo { "it could not be undone: " } else { "" };
+                Some(format!("{undo}{}: {}", step.step.kind.label(), failure.to_line()))
+            }
+            _ => None,
+        });
+        if failed.is_none() && view.ended.is_some() && view.state == RunState::Aborted {
+            return "it was aborted".to_owned();
+        }
+        let position =
+            view.current().and_then(|position| view.steps.get(position)).map(|step| step.step.kind.label());
+        failed.unwrap_or_else(|| format!("it waits at {}", position.unwrap_or("its end")))
+    }
+}
+
+/// A message from a node run's task to the roll.
+pub(super) enum NodeRunMessage {
+    /// The result of fetching the run's plan input.
+    Prepared(Box<Result<PlanInput, Failure>>),
+    /// The run emitted an event.
+    Event(Box<RunEvent>),
+    /// The run's event stream has closed.
+    Exited,
+}
+
+/// A node run message tagged with its step index.
+type StepMessage = (usize, NodeRunMessage);
+
+/// The node runs of a roll and the scheduler's state.
+pub(super) struct NodeRuns {
+    /// The active runs, by step index.
+    pub active: BTreeMap<usize, NodeRun>,
+    pub receiver: Receiver<StepMessage>,
+    sender: Sender<StepMessage>,
+    pub siblings: Arc<RollState>,
+    /// The steps whose node run failed.
+    pub failed: BTreeSet<usize>,
+    /// The step that the user has confirmed to start next.
+    pub confirmed: Option<usize>,
+    /// Whether the workers after the canary may start.
+    pub is_past_canary: bool,
+    /// Whether the roll is being aborted. No new run starts.
+    pub is_aborting: bool,
+    /// Whether the roll is being handed over to another process. No new run starts, and each active run stops after its
+    /// current step.
+    pub is_handing_over: bool,
+    /// Whether the scheduler must run on the next loop iteration.
+    pub needs_scheduling: bool,
+    /// When the roll began waiting on an external cause with no active run.
+    pub idle_since: Option<Instant>,
+    pub postponed: PostponedNodes,
+    pub recheck: ResumeCheck,
+    /// When to next check whether a postponed node can be drained.
+    pub recheck_at: Option<Stamp>,
+    /// Historical duration estimates, loaded on first use.
+    pub estimates: Option<RoleEstimates>,
+    /// The last published wait status: its message, its end time and the step awaiting confirmation.
+    pub wait_status: Option<(String, Option<Stamp>, Option<usize>)>,
+}
+
+impl NodeRuns {
+    pub fn new() -> Self {
+        let (sender, receiver) = channel(64);
+        Self {
+            active: BTreeMap::new(),
+            receiver,
+            sender,
+            siblings: Arc::default(),
+            failed: BTreeSet::new(),
+            confirmed: None,
+            is_past_canary: false,
+            is_aborting: false,
+            is_handing_over: false,
+            needs_scheduling: true,
+            idle_since: None,
+            postponed: PostponedNodes::default(),
+            recheck: ResumeCheck::NotNeeded,
+            recheck_at: None,
+            estimates: None,
+            wait_status: None,
+        }
+    }
+
+    /// Registers a node run and fetches its plan input in a background task, so that commands and other runs are
+    /// handled meanwhile.
+    pub fn prepare(
+        &mut self,
+        step: usize,
+        node: NodeName,
+        input: impl Future<Output = Result<PlanInput, Failure>> + Send + 'static,
+    ) {
+        self.siblings.add_active(&node);
+        let child = NodeRun::new(node);
+        let (sender, cancel) = (self.sender.clone(), child.cancel.clone());
+        self.active.insert(step, child);
+        tokio::spawn(async move {
+            let stopped = || Err(Failure::new(FailureKind::Cancelled, "stopped before the turn began"));
+            let input = cancel.run_until_cancelled_owned(input).await.unwrap_or_else(stopped);
+            let _ = sender.send((step, NodeRunMessage::Prepared(Box::new(input)))).await;
+        });
+    }
+
+    /// Starts the handover and cancels the runs that have not been spawned. Spawned runs observe the shared handover
+    /// token themselves.
+    pub fn hand_over(&mut self) {
+        self.is_handing_over = true;
+        for child in self.active.values_mut().filter(|child| !child.is_spawned) {
+            child.disposition = Disposition::Detach;
+            child.cancel.cancel();
+        }
+    }
+
+    /// Tracks a spawned run and forwards its events to the roll.
+    pub fn attach(&mut self, step: usize, node: &NodeName, run: Run, disposition: Disposition) {
+        let Run { commands, mut events, cancel, .. } = run;
+        self.siblings.add_active(node);
+        let child = self.active.entry(step).or_insert_with(|| NodeRun::new(node.clone()));
+        (child.commands, child.cancel, child.is_spawned) = (Some(commands), cancel, true);
+        child.disposition = disposition;
+        let sender = self.sender.clone();
+        tokio::spawn(async move {
+            // If the receiver is gone, keep consuming events so that the run is unaffected.
+            while let Some(event) = events.recv().await {
+                let _ = sender.send((step, NodeRunMessage::Event(Box::new(event)))).await;
+            }
+            let _ = sender.send((step, NodeRunMessage::Exited)).await;
+        });
+    }
+
+    /// Stops tracking a run that has ended or will not start.
+    pub fn remove(&mut self, step: usize) -> Option<NodeRun> {
+        let child = self.active.remove(&step)?;
+        self.siblings.remove_active(&child.node);
+        self.needs_scheduling = true;
+        Some(child)
+    }
+
+    /// Returns the first run that is waiting for a decision, preferring failed runs.
+    pub fn first_stuck(&self) -> Option<(usize, &NodeRun)> {
+        let find_stuck = |predicate: fn(RunState) -> bool| {
+            self.active.iter().find(move |(_, child)| child.is_stuck() && predicate(child.state()))
+        };
+        find_stuck(|state| state == RunState::Failed)
+            .or_else(|| find_stuck(|_| true))
+            .map(|(step, child)| (*step, child))
+    }
+}
+
+/// The pauses after finished nodes that have not elapsed yet.
+pub(super) struct Pauses {
+    /// The end of the pause for each worker.
+    pub nodes: BTreeMap<NodeName, Stamp>,
+    /// The end of the latest control-plane pause. No other node starts before then.
+    pub control_plane: Option<Stamp>,
+}
+
+/// Returns the pauses that are still in effect at `now`.
+pub(super) fn active_pauses(roll: &RollView, now: Stamp) -> Pauses {
+    let mut pauses = Pauses { nodes: BTreeMap::new(), control_plane: None };
+    // No pause follows a node that was not serviced.
+    for node_run in
+        roll.node_runs.iter().filter(|node_run| node_run.began.is_some() && node_run.run.is_some())
+    {
+        let Some(ended) = node_run.ended else { continue };
+        let role = node_run.group.role();
+        let until = ended.plus(roll.options.interval(role));
+        if until <= now {
+            continue;
+        }
+        if role == PauseRole::ControlPlane {
+            pauses.control_plane = pauses.control_plane.max(Some(until));
+        } else {
+            pauses.nodes.insert(node_run.node.clone(), until);
+        }
+    }
+    pauses
+}
+
+/// A canary node that has finished.
+pub(super) struct Canary {
+    pub node: NodeName,
+    /// The end of the pause that follows the canary.
+    pub until: Stamp,
+    /// Whether the canary finished without warnings.
+    pub is_clean: bool,
+}
+
+/// Returns the canary, or `None` if there is none or it has not succeeded.
+pub(super) fn finished_canary(roll: &RollView, view: &RunView) -> Option<Canary> {
+    let node_run = roll.node_runs.iter().find(|node_run| node_run.group == RollGroup::Canary)?;
+    let is_clean = match &view.steps.get(node_run.step)?.state {
+        StepState::Ended(Outcome::Done(_), _) => true,
+        StepState::Ended(Outcome::Warned(_), _) => false,
+        _ => return None,
+    };
+    let pause = roll.options.canary_pause.max(roll.options.node_interval);
+    Some(Canary { node: node_run.node.clone(), until: node_run.ended?.plus(pause), is_clean })
+}

@@ -1,0 +1,49 @@
+//! Undoes an unfinished node run under the roll's lock.
+
+use crate::context::{StepContext, StepResult};
+use crate::driver::take_over_node_run;
+use crate::journal;
+use crate::roll_context::RollState;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::run::{Outcome, RunChange, RunState};
+use std::sync::Arc;
+
+/// Takes over the unfinished run of the step's node, if any, and executes its undo steps.
+pub(crate) async fn undo_node_run(ctx: &StepContext) -> StepResult {
+    let node = ctx.node()?;
+    let node_run = ctx.shared.events.with_view(|view| {
+        let roll = view.roll.as_ref()?;
+        let node_run = roll.node_runs.iter().find(|node_run| node_run.node == *node)?;
+        Some((node_run.step, node_run.run.clone()?))
+    });
+    let Some((step, run)) = node_run.flatten() else {
+        return Ok(Outcome::not_needed(format!("no run of {node} left anything")));
+    };
+    let state_dir = &ctx.backends().settings.state_dir;
+    let record = journal::read_node_run(&journal::directory(state_dir), &run)?.filter(|record| {
+        record.view.is_some() && !matches!(record.state(), RunState::Done | RunState::Aborted)
+    });
+    let Some(record) = record else {
+        return Ok(Outcome::not_needed(format!("run {run} left nothing")));
+    };
+    let roll_context = ctx.shared.roll_context(Arc::<RollState>::default());
+    let permit = ctx.shared.node_run_permit(node)?;
+    let op = ctx.shared.events.op();
+    let mut child = take_over_node_run(ctx.backends().clone(), &record, permit, op, roll_context, true)?;
+    let _stop = child.cancel.clone().drop_guard();
+    let mut leftovers = None;
+    while let Some(event) = child.events.recv().await {
+        if let RunChange::Finished { state, left: items, .. } = &event.change {
+            leftovers = Some((*state, items.clone()));
+        }
+        ctx.shared.events.emit(RunChange::Child { step, child: Box::new(event) }).await;
+    }
+    match leftovers {
+        Some((RunState::Aborted, leftovers)) if leftovers.is_empty() => {
+            Ok(Outcome::Done(format!("{node} is as it was found")))
+        }
+        Some((RunState::Aborted, leftovers)) => Ok(Outcome::Warned(leftovers.join("; "))),
+        _ => Err(Failure::new(FailureKind::Refused, format!("run {run} could not be undone"))
+            .with_hint(crate::cmd!("pitstop runs show {}", run))),
+    }
+}

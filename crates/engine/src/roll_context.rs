@@ -1,0 +1,137 @@
+//! State shared between a roll and its node runs.
+
+use crate::checkpoint::Checkpoint;
+use crate::copier::Copier;
+use crate::lock::LeaseRenewer;
+use parking_lot::{Mutex, MutexGuard};
+use pitstop_domain::apps::{AppBefore, Application};
+use pitstop_domain::baseline::Baseline;
+use pitstop_domain::ids::NodeName;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
+
+/// The state of a roll that its node runs can access.
+#[derive(Default)]
+pub struct RollState {
+    active_nodes: Mutex<BTreeSet<NodeName>>,
+    /// The problems that existed before the first node started.
+    baseline: Mutex<Option<Baseline>>,
+    apps: Mutex<ReadyPods>,
+    /// Findings accepted when the roll was resumed, as name and reason.
+    accepted: Mutex<BTreeMap<String, String>>,
+}
+
+/// The handles that a node run inherits from its roll.
+#[derive(Clone)]
+pub struct RollContext {
+    pub siblings: Arc<RollState>,
+    /// Renews the maintenance lock that the roll holds. `None` if the roll runs without the lock.
+    pub renewer: Option<Arc<LeaseRenewer>>,
+    pub copier: Option<Arc<Copier>>,
+    /// The roll's handover token, shared with each node run as `RunContext::hand_over`.
+    pub hand_over: CancellationToken,
+}
+
+/// Ready pod counts per application.
+#[derive(Default)]
+struct ReadyPods {
+    /// The highest count seen during the roll.
+    expected: BTreeMap<Application, AppBefore>,
+    /// The original number of ready endpoints of each Service that lost some, by `namespace/name`.
+    endpoints: BTreeMap<String, usize>,
+    /// Whether `first` or `endpoints` changed since the roll last saved them.
+    is_unsaved: bool,
+    /// The counts on each active node before it was drained.
+    displaced: BTreeMap<NodeName, BTreeMap<Application, usize>>,
+}
+
+impl RollState {
+    fn lock_apps(&self) -> MutexGuard<'_, ReadyPods> {
+        self.apps.lock()
+    }
+
+    /// Records the Ready pods on `node`, and raises the counts in `before` to the highest seen during the roll.
+    pub(crate) fn record_node_pods(
+        &self,
+        node: &NodeName,
+        on_node: impl Iterator<Item = (Application, usize)>,
+        before: &mut [AppBefore],
+    ) {
+        self.lock_apps().displaced.insert(node.clone(), on_node.collect());
+        self.raise_baseline(before);
+    }
+
+    /// Merges Ready counts into the roll's baseline, which never decreases, and raises `before` to that baseline.
+    pub(crate) fn raise_baseline(&self, before: &mut [AppBefore]) {
+        let mut apps = self.lock_apps();
+        for entry in before {
+            match apps.expected.get(&entry.app).map(|expected| expected.ready) {
+                Some(ready) if ready >= entry.ready => entry.ready = ready,
+                _ => {
+                    apps.expected.insert(entry.app.clone(), entry.clone());
+                    apps.is_unsaved = true;
+                }
+            }
+        }
+    }
+
+    /// Records how many ready endpoints a Service had before it lost some. The first count is kept.
+    pub(crate) fn expect_endpoints(&self, service: String, count: usize) {
+        let mut apps = self.lock_apps();
+        apps.is_unsaved |= !apps.endpoints.contains_key(&service);
+        apps.endpoints.entry(service).or_insert(count);
+    }
+
+    /// Returns the baseline of applications and Services if it changed since the last call.
+    pub(crate) fn take_unsaved(&self) -> Option<(Vec<AppBefore>, BTreeMap<String, usize>)> {
+        let mut apps = self.lock_apps();
+        let is_unsaved = std::mem::take(&mut apps.is_unsaved);
+        is_unsaved.then(|| (apps.expected.values().cloned().collect(), apps.endpoints.clone()))
+    }
+
+    /// Restores the baseline and the accepted findings from the roll's checkpoint.
+    pub(crate) fn restore(&self, mut checkpoint: Checkpoint) {
+        self.raise_baseline(&mut checkpoint.apps);
+        self.lock_apps().endpoints = checkpoint.endpoints;
+        *self.accepted.lock() = checkpoint.accepted_on_resume;
+    }
+
+    /// The findings accepted when the roll was resumed, as name and reason.
+    pub(crate) fn accepted(&self) -> BTreeMap<String, String> {
+        self.accepted.lock().clone()
+    }
+
+    /// Returns how many Ready pods of `app` were on active nodes other than those in `except`.
+    pub(crate) fn displaced_pods(&self, except: &[NodeName], app: &Application) -> usize {
+        let apps = self.lock_apps();
+        let others = apps.displaced.iter().filter(|(node, _)| !except.contains(node));
+        others.filter_map(|(_, pods)| pods.get(app)).sum()
+    }
+
+    /// Returns the nodes whose runs are in progress.
+    pub fn active_nodes(&self) -> BTreeSet<NodeName> {
+        self.active_nodes.lock().clone()
+    }
+
+    /// Returns the problems that existed before the first node started, or `None` if they were not recorded.
+    pub fn baseline(&self) -> Option<Baseline> {
+        self.baseline.lock().clone()
+    }
+
+    /// Records the problems that existed before the first node started.
+    pub(crate) fn set_baseline(&self, baseline: Baseline) {
+        *self.baseline.lock() = Some(baseline);
+    }
+
+    /// Marks `node` as in progress.
+    pub(crate) fn add_active(&self, node: &NodeName) {
+        self.active_nodes.lock().insert(node.clone());
+    }
+
+    /// Marks `node` as no longer in progress and drops its pod counts.
+    pub(crate) fn remove_active(&self, node: &NodeName) {
+        self.active_nodes.lock().remove(node);
+        self.lock_apps().displaced.remove(node);
+    }
+}

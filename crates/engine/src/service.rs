@@ -1,0 +1,141 @@
+//! Options for servicing nodes: the reboot method, user-defined commands and BMC access.
+
+use pitstop_backend::power::Bmc;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::secret::redact;
+use pitstop_domain::shell;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+/// How a node is rebooted.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum RebootMethod {
+    /// `systemctl reboot` over SSH.
+    #[default]
+    Ssh,
+    /// A local program, with `{node}` and `{address}` substituted in its arguments.
+    Command(Vec<String>),
+    /// The user reboots the node manually. The reboot is verified as with the other methods.
+    Manual,
+}
+
+/// A user-defined command that runs on a host or on the local machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CommandSpec {
+    pub argv: Vec<String>,
+    pub timeout: Duration,
+}
+
+/// Options for servicing nodes. Contains no secrets, since passwords are read at the point of use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceOptions {
+    pub reboot_method: RebootMethod,
+    /// Timeout for the reboot command.
+    pub command_timeout: Duration,
+    /// The pitstop command line, with the flags needed to find the same configuration and contexts.
+    pub program: Vec<String>,
+    /// The command to run on the host before its reboot, if any.
+    pub patch: Option<CommandSpec>,
+    /// Commands that a roll can run instead of a reboot, by name.
+    pub commands: BTreeMap<String, CommandSpec>,
+    /// Programs that must exit 0 before a command runs for a node, by command name.
+    pub guards: BTreeMap<String, Vec<String>>,
+    /// Programs that must exit 0 after a command has run for a node, by command name.
+    pub checks: BTreeMap<String, Vec<String>>,
+    pub bmc: BTreeMap<NodeName, Bmc>,
+    pub replace: ReplaceOptions,
+    /// The local hook that runs before any node is changed.
+    pub before: Option<CommandSpec>,
+    /// The local hook that runs after the nodes are back.
+    pub after: Option<CommandSpec>,
+    /// Flags for `kubeadm upgrade`.
+    pub kubeadm_flags: Vec<String>,
+    /// Path of an archive of the upgrade images that exists on every host. If `None`, the images are pulled.
+    pub images: Option<String>,
+}
+
+/// How a replacement for a lost machine is provisioned.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReplaceOptions {
+    /// The command that provisions the machine. If `None`, the user provisions it manually.
+    pub command: Option<CommandSpec>,
+    /// An optional command that exits 0 if the provisioner would change nothing else.
+    pub check: Option<CommandSpec>,
+    /// Additional time allowed for manual provisioning.
+    pub manual_timeout: Duration,
+}
+
+impl Default for ReplaceOptions {
+    fn default() -> Self {
+        Self { command: None, check: None, manual_timeout: Duration::from_mins(30) }
+    }
+}
+
+impl Default for ServiceOptions {
+    fn default() -> Self {
+        Self {
+            reboot_method: RebootMethod::default(),
+            command_timeout: Duration::from_mins(2),
+            program: vec!["pitstop".to_owned()],
+            patch: None,
+            commands: BTreeMap::new(),
+            guards: BTreeMap::new(),
+            checks: BTreeMap::new(),
+            bmc: BTreeMap::new(),
+            replace: ReplaceOptions::default(),
+            before: None,
+            after: None,
+            kubeadm_flags: Vec::new(),
+            images: None,
+        }
+    }
+}
+
+impl RebootMethod {
+    /// Returns the equivalent command line for a user to run.
+    pub fn command_line(&self, node: &NodeName, address: Option<&str>) -> String {
+        match self {
+            Self::Ssh => crate::cmd!("ssh {} sudo -n /usr/bin/systemctl reboot", node),
+            Self::Command(argv) => format_command_line(argv, node, address),
+            Self::Manual => format!("# reboot {node} by hand, at its console or at its provider"),
+        }
+    }
+}
+
+/// Returns an error message if the program in `argv` cannot be found locally. Called before any node is changed.
+pub fn missing_program_error(argv: &[String]) -> Option<String> {
+    let program = argv.first()?;
+    let exists = if program.contains('/') {
+        Path::new(program).is_file()
+    } else {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        std::env::split_paths(&path).any(|dir| dir.join(program).is_file())
+    };
+    (!exists).then(|| format!("the program {program} is not on this machine, or not on PATH"))
+}
+
+/// Formats `argv` as a shell command line, with placeholders substituted and secrets redacted.
+pub fn format_command_line(argv: &[String], node: &NodeName, address: Option<&str>) -> String {
+    let fill = |arg: &String| {
+        let arg = arg.replace("{node}", node.as_str());
+        address.map_or_else(|| arg.clone(), |address| arg.replace("{address}", address))
+    };
+    redact(&shell::join(argv.iter().map(fill)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn detects_missing_program() {
+        let error_for = |program: &str| missing_program_error(&[program.to_owned(), "{node}".to_owned()]);
+        assert_eq!(error_for("sh"), None);
+        assert_eq!(error_for("/bin/sh"), None);
+        assert!(
+            error_for("no-such-program").is_some_and(|message| message.contains("no-such-program is not on"))
+        );
+        assert!(error_for("/no/such").is_some());
+    }
+}

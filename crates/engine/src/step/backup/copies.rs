@@ -1,0 +1,60 @@
+//! Uploads backups and prunes old ones.
+
+use super::progress::StreamProgress;
+use crate::context::StepContext;
+use futures::FutureExt;
+use pitstop_backend::error::Error;
+use pitstop_backend::store::{Upload, retention};
+use pitstop_domain::change::Change;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::text::pluralize;
+use std::path::{Path, PathBuf};
+
+/// Uploads `file`, verifies the copy and returns a message with its location.
+pub(super) async fn upload_file(ctx: &StepContext, upload: &Upload, file: &Path) -> Result<String, Failure> {
+    let destination = &upload.destination;
+    let name = file.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    let reporter = StreamProgress::new(ctx, format!("to {destination}, and read back: "));
+    let progress = |done, total| reporter.update(done, Some(total));
+    let request = upload.copy(file, progress, &ctx.cancel, ctx.permit()).boxed();
+    let copied = ctx.apply_change(&Change::File(format!("copy {name} to {destination}")), request).await?;
+    Ok(format!("copied to {}, read back and equal", copied.location))
+}
+
+/// Removes the backups beyond the retention count and returns a summary if any were removed. Errors are only logged.
+pub(super) async fn prune_old_backups(
+    ctx: &StepContext,
+    cluster_id: &str,
+    verified: &Path,
+) -> Option<String> {
+    let settings = &ctx.backends().settings;
+    let (dir, keep) = (settings.snapshot_dir.clone(), settings.backup.keep);
+    let (node, cluster, verified) = (ctx.step.node.clone(), cluster_id.to_owned(), verified.to_owned());
+    let listing = tokio::task::spawn_blocking(move || {
+        let mut surplus = retention::surplus_snapshots(&dir, &cluster, keep, Some(&verified))?;
+        if let Some(node) = node {
+            surplus.extend(retention::surplus_archives(&dir, node.as_str(), keep)?);
+        }
+        Ok::<Vec<PathBuf>, Error>(surplus)
+    });
+    let expired = listing.await.unwrap_or_else(|error| {
+        Err(Error::new(FailureKind::Unexpected, "clear up", "old snapshots", error.to_string()))
+    });
+    let expired = match expired {
+        Ok(expired) if expired.is_empty() => return None,
+        Ok(expired) => expired,
+        Err(error) => {
+            ctx.warn(format!("nothing old was removed: {error}")).await;
+            return None;
+        }
+    };
+    let mut removed = 0;
+    for path in &expired {
+        let change = Change::File(format!("remove {}, beyond the newest {keep}", path.display()));
+        match ctx.apply_change(&change, async { retention::remove(path, ctx.permit()) }).await {
+            Ok(()) => removed += 1,
+            Err(error) => ctx.warn(error.to_string()).await,
+        }
+    }
+    (removed > 0).then(|| format!("{} removed", pluralize(removed, "old file")))
+}

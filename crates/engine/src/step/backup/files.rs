@@ -1,0 +1,140 @@
+//! Archives the certificates and configuration that are needed to rebuild a control plane but are not stored in etcd.
+
+use super::progress::StreamProgress;
+use super::{BackupReport, REUSE_WINDOW};
+use crate::context::StepContext;
+use futures::FutureExt;
+use pitstop_backend::etcd::Etcd;
+use pitstop_backend::host::ArchiveContents;
+use pitstop_backend::store::object;
+use pitstop_domain::change::Change;
+use pitstop_domain::etcd::discovery::control_plane_paths;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::roll::RollGroup;
+use pitstop_domain::text::format_bytes;
+use std::path::{Path, PathBuf};
+
+/// Namespace and name of the kubeadm `ConfigMap`.
+const KUBEADM_CONFIG: (&str, &str) = ("kube-system", "kubeadm-config");
+
+/// Size in bytes from which kubeadm's old backups on a host are reported.
+const OLD_BACKUPS_THRESHOLD: u64 = 64 * 1024 * 1024;
+
+/// The archive entry name and contents of an API object that kubeadm stores.
+type ArchivedObject = (String, String);
+
+/// Archives the host that will be rebooted or, before a roll, every control-plane host in it.
+///
+/// Returns the stored paths. Files that cannot be archived cause a warning, not a failure.
+pub(super) async fn archive_hosts(
+    ctx: &StepContext,
+    summary: &mut BackupReport,
+) -> Result<Vec<PathBuf>, Failure> {
+    let plan = &ctx.shared.plan;
+    if !plan.kind.rules().reboots {
+        return Ok(Vec::new());
+    }
+    let nodes: Vec<NodeName> = match (&ctx.step.node, &plan.roll) {
+        (None, Some(roll)) => {
+            let control_planes = roll.nodes.iter().filter(|entry| entry.group == RollGroup::ControlPlane);
+            control_planes.map(|entry| entry.node.clone()).collect()
+        }
+        (node, _) => node.iter().cloned().collect(),
+    };
+    if let Some(path) = ctx.checkpoint().archive.filter(|path| is_recent(path)) {
+        summary.add(format!("the archive that this run made is there: {}", path.display()));
+        return Ok(vec![path]);
+    }
+    let object = fetch_kubeadm_config(ctx, summary).await;
+    let distribution = ctx.backends().etcd.as_ref().and_then(Etcd::distribution);
+    let paths = control_plane_paths(distribution).iter().map(|path| (*path).to_owned()).collect();
+    let contents = ArchiveContents { paths, objects: object.iter().cloned().collect() };
+    let path_list = contents.paths.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
+    let mut stored = Vec::new();
+    for node in &nodes {
+        match archive_host(ctx, node, &contents).await {
+            Ok(Some((message, path))) => {
+                summary.add(if nodes.len() == 1 { message } else { format!("{node}: {message}") });
+                stored.push(path);
+            }
+            Ok(None) => summary.warn(format!("{path_list} of {node} was not saved, as there is no SSH")),
+            Err(failure) if failure.kind == FailureKind::Cancelled => return Err(failure),
+            Err(failure) => summary.warn(format!("{path_list} of {node} was not saved: {failure}")),
+        }
+    }
+    if let (Some((_, text)), Some(node), []) = (&object, nodes.first(), stored.as_slice()) {
+        stored.push(store_kubeadm_config(ctx, node, text, summary).await?);
+    }
+    Ok(stored)
+}
+
+fn is_recent(path: &Path) -> bool {
+    let Ok(file) = std::fs::metadata(path) else { return false };
+    let age = file.modified().ok().and_then(|modified| modified.elapsed().ok());
+    file.len() > 0 && age.is_some_and(|age| age <= REUSE_WINDOW)
+}
+
+/// Fetches the kubeadm `ConfigMap`. Returns `None` if it cannot be read or does not exist, as on clusters without
+/// kubeadm.
+async fn fetch_kubeadm_config(ctx: &StepContext, summary: &mut BackupReport) -> Option<ArchivedObject> {
+    let (namespace, name) = KUBEADM_CONFIG;
+    match ctx.backends().cluster.fetch_config_map(namespace, name).await {
+        Ok(data) => data
+            .map(|data| (object::archive_path(namespace, name), object::to_manifest(namespace, name, &data))),
+        Err(error) => {
+            summary.warn(format!("the ConfigMap {name} was not saved: {error}"));
+            None
+        }
+    }
+}
+
+/// Archives the files of `node` and returns a summary and the archive's path. Returns `None` if SSH is not configured.
+async fn archive_host(
+    ctx: &StepContext,
+    node: &NodeName,
+    contents: &ArchiveContents,
+) -> Result<Option<(String, PathBuf)>, Failure> {
+    let Some(hosts) = &ctx.backends().hosts else { return Ok(None) };
+    let row = ctx.retry("reading the node", || ctx.backends().cluster.fetch_node(node)).await?;
+    let dir = &ctx.backends().settings.snapshot_dir;
+    let reporter = StreamProgress::new(ctx, "archiving the host's files: ");
+    let progress = |done: u64| reporter.update(done, None);
+    let request = hosts.archive(&row, contents, dir, progress, &ctx.cancel, ctx.permit()).boxed();
+    let path_list = contents.paths.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
+    let file = ctx.apply_change(&Change::File(format!("archive {path_list} of {node}")), request).await?;
+    // The archives of a roll are not checkpointed, so a retry recreates them.
+    if ctx.step.node.is_some() {
+        let path = file.path.clone();
+        ctx.save(|checkpoint| checkpoint.archive = Some(path))?;
+    }
+    let (objects, host_files): (Vec<_>, Vec<_>) =
+        file.meta.paths.iter().partition(|path| contents.objects.iter().any(|(name, _)| name == *path));
+    let mut message = host_files.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
+    if !objects.is_empty() {
+        message.push_str(&format!(" and the ConfigMap {}", KUBEADM_CONFIG.1));
+    }
+    message.push_str(&format!(", {}: {}", format_bytes(file.meta.size), file.path.display()));
+    if let Some(size) = hosts.kubeadm_backups_size(&row).await.filter(|size| *size >= OLD_BACKUPS_THRESHOLD) {
+        message.push_str(&format!(
+            "; without kubeadm's old copies, which take {} of {node} and may go: /etc/kubernetes/tmp",
+            format_bytes(size)
+        ));
+    }
+    Ok(Some((message, file.path)))
+}
+
+/// Stores the kubeadm `ConfigMap` alone, for when no host archive could be made.
+async fn store_kubeadm_config(
+    ctx: &StepContext,
+    node: &NodeName,
+    text: &str,
+    summary: &mut BackupReport,
+) -> Result<PathBuf, Failure> {
+    let name = KUBEADM_CONFIG.1;
+    let dir = &ctx.backends().settings.snapshot_dir;
+    let storing = object::store(dir, node, KUBEADM_CONFIG, text, ctx.permit());
+    let file = ctx.apply_change(&Change::File(format!("store the ConfigMap {name}")), storing).await?;
+    summary.add(format!("ConfigMap {name}: {}", file.path.display()));
+    Ok(file.path)
+}

@@ -1,0 +1,390 @@
+//! The backup step: stores a verified etcd snapshot off the node, along with the files needed to rebuild a control
+//! plane.
+
+mod copies;
+mod files;
+mod progress;
+
+use pitstop_backend::clock::now;
+use pitstop_backend::etcd::Etcd;
+use pitstop_backend::store::{self, Location, SnapshotEntry, SnapshotFile, encryption, locality};
+use pitstop_domain::change::Change;
+use pitstop_domain::cluster::ClusterState;
+use pitstop_domain::etcd::scheduled::newest;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::gate::GateId;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::plan::{Kind, Step, StepKind};
+use pitstop_domain::run::Outcome;
+
+use crate::context::{StepContext, StepResult};
+use crate::node_cache::{self, NodeListing};
+use crate::plan_input::PlanInput;
+use crate::settings::Settings;
+use futures::FutureExt;
+use pitstop_domain::text::{format_bytes, pluralize};
+use pitstop_domain::time::format_duration;
+use progress::StreamProgress;
+use rustix::fs::Access;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Plans the backup step. With `with_files`, it also archives the control-plane files of `node`.
+pub(crate) fn plan(node: Option<&NodeName>, input: &PlanInput, with_files: bool) -> Step {
+    let dir = input.settings.snapshot_dir.display();
+    let source_note = node.map_or_else(String::new, |node| format!(" from a member that is not on {node}"));
+    let mut what = format!("take an etcd snapshot{source_note}, verify it, and store it in {dir}");
+    // Use a directory that the member's pod shares with its host.
+    let data_dir =
+        input.etcd_location.as_ref().map_or("/var/tmp", |place| place.data_dir.trim_end_matches('/'));
+    let mut command = crate::cmd!("etcdctl snapshot save {}/snapshot.db", data_dir);
+    let mut unchecked = vec!["whether the snapshot can be restored".to_owned()];
+    if let (true, Some(node)) = (with_files, node) {
+        let files = pitstop_domain::etcd::discovery::control_plane_paths(input.distribution);
+        let path_list = files.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
+        if input.has_ssh {
+            what.push_str(&format!("; archive {path_list} of {node} beside it"));
+            let archive = crate::cmd!("ssh {} sudo tar -C / -cf - {} > {}/{}.tar", node, ..files, dir, node);
+            command.push_str(&format!("; {archive}"));
+        } else {
+            let what = "certificates, keys, configuration";
+            unchecked.push(format!("{path_list} of {node} ({what}): not saved, no SSH"));
+        }
+    }
+    Step {
+        node: node.cloned(),
+        timeout: Duration::from_mins(30),
+        unchecked,
+        ..Step::new(StepKind::Backup, what, command)
+    }
+}
+
+/// Plans the backup before a roll. It archives every control-plane node in the roll, since a problem may affect them
+/// all.
+pub(crate) fn plan_for_roll(input: &PlanInput) -> Step {
+    let step = plan(None, input, false);
+    if !input.has_ssh {
+        return step;
+    }
+    let files = pitstop_domain::etcd::discovery::control_plane_paths(input.distribution);
+    let path_list = files.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
+    Step { what: format!("{}; archive {path_list} of every control plane beside it", step.what), ..step }
+}
+
+/// The messages that the backup step has collected, and whether any is a warning.
+#[derive(Default)]
+struct BackupReport {
+    messages: Vec<String>,
+    has_warnings: bool,
+}
+
+impl BackupReport {
+    fn add(&mut self, message: String) {
+        self.messages.push(message);
+    }
+
+    fn warn(&mut self, message: String) {
+        self.has_warnings = true;
+        self.messages.push(message);
+    }
+}
+
+/// Runs the backup step. Fails if a snapshot cannot be taken, but only warns about missing files.
+pub(super) async fn run_backup(ctx: &StepContext) -> StepResult {
+    let mut summary = BackupReport::default();
+    let NodeListing { nodes, warning: doubt } = fetch_nodes(ctx).await?;
+    if let Some(doubt) = &doubt {
+        ctx.warn(doubt.clone()).await;
+    }
+    let on_node = check_storage_node(&ctx.backends().settings, ctx.step.node.as_ref(), nodes.iter())?;
+    let (mut stored, mut clusters) = (Vec::new(), Vec::new());
+    if let Some((reason, hint)) = ctx.backends().etcd.as_ref().and_then(Etcd::other_datastore) {
+        summary.add(format!("{reason}: {hint}"));
+    } else {
+        let rows = if doubt.is_none() { &*nodes } else { &[] };
+        let file = snapshot_main_cluster(ctx, rows, &mut summary).await?;
+        clusters.push(file.meta.cluster_id.clone());
+        stored.push(file.path);
+    }
+    for (name, etcd) in ctx.backends().etcd.iter().flat_map(Etcd::named_extra_clusters) {
+        let file = snapshot_extra_cluster(ctx, &name, &etcd, &mut summary).await?;
+        clusters.push(file.meta.cluster_id.clone());
+        stored.push(file.path);
+    }
+    stored.extend(files::archive_hosts(ctx, &mut summary).await?);
+    let files = encrypt_all(ctx, stored, &mut summary).await?;
+    upload_all(ctx, &files, on_node.is_some(), &mut summary).await?;
+    if let Some(node) = on_node.filter(|_| ctx.backends().settings.backup.upload.is_none()) {
+        summary.warn(format!("it is stored on {node} itself. Copy it elsewhere"));
+    }
+    if doubt.is_none() {
+        summary.messages.extend(describe_scheduled_backup(ctx).await);
+    }
+    for (cluster, verified) in clusters.iter().zip(&files) {
+        summary.messages.extend(copies::prune_old_backups(ctx, cluster, verified).await);
+    }
+    let message = summary.messages.join("; ");
+    Ok(if summary.has_warnings {
+        ctx.finding_outcome(&GateId::BackupCopy, message).await
+    } else {
+        Outcome::Done(message)
+    })
+}
+
+/// Lists the nodes. A standalone snapshot must work during an API outage, so it can fall back to the last known nodes.
+async fn fetch_nodes(ctx: &StepContext) -> Result<NodeListing, Failure> {
+    if ctx.shared.plan.kind == Kind::Snapshot {
+        ctx.set_status("reading the nodes");
+        return node_cache::list_nodes(ctx.backends()).await;
+    }
+    let nodes = ctx.retry("reading the nodes", || ctx.backends().cluster.list_nodes()).await?;
+    Ok(NodeListing { nodes, warning: None })
+}
+
+/// Describes the cluster's newest scheduled backup.
+///
+/// Returns `None` if there is none or it cannot be read, which the `etcd-backup` check reports.
+async fn describe_scheduled_backup(ctx: &StepContext) -> Option<String> {
+    let backups = ctx.backends().cluster.list_etcd_backups().await.ok()?;
+    newest(&backups).map(|backup| format!("scheduled: {}", backup.describe(now())))
+}
+
+/// Returns the node whose disk holds the snapshot directory, if pitstop is running on one.
+///
+/// Fails if that node is about to be rebooted and no copy is uploaded elsewhere.
+fn check_storage_node<'a>(
+    settings: &Settings,
+    target: Option<&NodeName>,
+    rows: impl Iterator<Item = &'a NodeRow>,
+) -> Result<Option<String>, Failure> {
+    let is_local = |row: &&NodeRow| locality::is_on_machine(&settings.snapshot_dir, &row.boot_id);
+    let rows = rows.filter(|row| target.is_none_or(|node| row.name == *node));
+    let Some(row) = rows.filter(is_local).min_by_key(|row| !row.is_control_plane()) else { return Ok(None) };
+    if target.is_some() && !uploads_off_machine(settings, &row.boot_id) {
+        let reason = format!(
+            "{} is stored on {} itself, which will reboot: that is not a backup",
+            settings.snapshot_dir.display(),
+            row.name
+        );
+        return Err(Failure::new(FailureKind::Denied, reason).with_hint(
+            "run pitstop elsewhere, or set [cluster.X.snapshot] dir to a network file system or upload to a bucket",
+        ));
+    }
+    Ok(Some(row.name.0.clone().into()))
+}
+
+/// Verifies that the snapshot directory is writable, or can be created, and is not on the `target` node.
+pub(crate) fn check_destination(
+    settings: &Settings,
+    target: Option<&NodeName>,
+    cluster: &ClusterState,
+) -> Result<(), Failure> {
+    check_storage_node(settings, target, cluster.nodes.values())?;
+    let dir = &settings.snapshot_dir;
+    let is_writable = |path: &Path| path.is_dir() && rustix::fs::access(path, Access::WRITE_OK).is_ok();
+    match dir.ancestors().find(|path| path.exists()).filter(|path| !is_writable(path)) {
+        None => Ok(()),
+        Some(path) => {
+            let failure =
+                Failure::new(FailureKind::Local, format!("cannot store a snapshot in {}", dir.display()));
+            Err(failure
+                .with_cause(format!("{} is not a writable directory", path.display()))
+                .with_hint("correct its permissions, or set dir in [cluster.CONTEXT.snapshot]"))
+        }
+    }
+}
+
+fn uploads_off_machine(settings: &Settings, boot_id: &str) -> bool {
+    settings.backup.upload.as_ref().is_some_and(|upload| match &upload.destination {
+        Location::Bucket(_) => true,
+        Location::Directory(dir) => !locality::is_on_machine(dir, boot_id),
+    })
+}
+
+/// A backup younger than this is reused when the step is retried or the run is resumed.
+const REUSE_WINDOW: Duration = Duration::from_mins(30);
+
+/// Maximum age of the run's snapshot when the node is rebooted. A slow drain or a run left overnight can exceed it.
+const MAX_SNAPSHOT_AGE: Duration = Duration::from_hours(1);
+
+/// Fails unless this run's snapshot, or a newer one in the same directory, is recent enough for the reboot. Passes if
+/// the user skipped the backup.
+pub(super) fn ensure_snapshot_recent(ctx: &StepContext) -> Result<(), Failure> {
+    let Some(taken) = ctx.checkpoint().snapshot_taken else { return Ok(()) };
+    let age = now().since(taken);
+    if age <= MAX_SNAPSHOT_AGE {
+        return Ok(());
+    }
+    let newest = store::list(&ctx.backends().settings.snapshot_dir).ok().and_then(|list| {
+        list.into_iter().find_map(|item| match item {
+            SnapshotEntry::Snapshot(file) if file.meta.has_quorum => Some(file.meta.taken),
+            _ => None,
+        })
+    });
+    if newest.is_some_and(|newest| newest > taken && now().since(newest) <= MAX_SNAPSHOT_AGE) {
+        return Ok(());
+    }
+    let reason = format!(
+        "the etcd snapshot of this run is {} old; the limit is {}",
+        format_duration(age),
+        format_duration(MAX_SNAPSHOT_AGE)
+    );
+    Err(Failure::new(FailureKind::Denied, reason).with_hint(format!(
+        "take another with {}, then try this step again",
+        crate::cmd!("pitstop snapshot")
+    )))
+}
+
+/// Returns the snapshot at `path` if it is valid and recent enough to reuse.
+async fn reusable_snapshot(path: Option<PathBuf>) -> Option<SnapshotFile> {
+    let path = path?;
+    let file = tokio::task::spawn_blocking(move || store::verify(&path)).await.ok()?.ok()?;
+    (now().since(file.meta.taken) <= REUSE_WINDOW).then_some(file)
+}
+
+/// Takes or reuses a snapshot of the main etcd cluster.
+async fn snapshot_main_cluster(
+    ctx: &StepContext,
+    rows: &[NodeRow],
+    summary: &mut BackupReport,
+) -> Result<SnapshotFile, Failure> {
+    if let Some(file) = reusable_snapshot(ctx.checkpoint().snapshot).await {
+        summary.add(format!("the snapshot that this run took is there, verified: {}", file.path.display()));
+        return Ok(file);
+    }
+    let etcd = ctx.backends().etcd.as_ref().ok_or_else(|| {
+        Failure::new(FailureKind::Local, "no snapshot can be taken: etcd is not configured")
+            .with_hint("see [cluster.X.etcd] in the configuration")
+    })?;
+    if !rows.is_empty() {
+        crate::locate_etcd(ctx.backends(), rows).await;
+    }
+    let file = take_snapshot(ctx, etcd, "store an etcd snapshot", summary).await?;
+    let (path, taken) = (file.path.clone(), file.meta.taken);
+    ctx.save(|checkpoint| {
+        checkpoint.snapshot = Some(path);
+        checkpoint.snapshot_taken = Some(taken);
+    })?;
+    Ok(file)
+}
+
+/// Takes or reuses a snapshot of the additional etcd cluster `name`.
+async fn snapshot_extra_cluster(
+    ctx: &StepContext,
+    name: &str,
+    etcd: &Etcd,
+    summary: &mut BackupReport,
+) -> Result<SnapshotFile, Failure> {
+    if let Some(file) = reusable_snapshot(ctx.checkpoint().other_snapshots.remove(name)).await {
+        summary.add(format!("that of {name} is there, verified: {}", file.path.display()));
+        return Ok(file);
+    }
+    let file = take_snapshot(ctx, etcd, &format!("store a snapshot of etcd {name}"), summary).await?;
+    let (name, path) = (name.to_owned(), file.path.clone());
+    ctx.save(|checkpoint| {
+        checkpoint.other_snapshots.insert(name, path);
+    })?;
+    Ok(file)
+}
+
+async fn take_snapshot(
+    ctx: &StepContext,
+    etcd: &Etcd,
+    description: &str,
+    summary: &mut BackupReport,
+) -> Result<SnapshotFile, Failure> {
+    let change = Change::File(description.to_owned());
+    let dir = &ctx.backends().settings.snapshot_dir;
+    let file = ctx
+        .retry("taking an etcd snapshot", || {
+            let reporter = StreamProgress::new(ctx, String::new());
+            let progress = move |done, total| reporter.update(done, Some(total));
+            let request =
+                etcd.snapshot(ctx.step.node.as_ref(), dir, progress, &ctx.cancel, ctx.permit()).boxed();
+            ctx.apply_change(&change, request)
+        })
+        .await?;
+    summary.add(format!(
+        "verified snapshot of {} at revision {}, {}: {}",
+        file.meta.member,
+        file.meta.revision,
+        format_bytes(file.meta.size),
+        file.path.display()
+    ));
+    if !file.meta.has_quorum {
+        summary.warn(format!(
+            "etcd has no quorum: this is from one member, {}, and may miss the last writes",
+            file.meta.member
+        ));
+    }
+    Ok(file)
+}
+
+/// Encrypts the verified files for the configured recipients, skipping those that an earlier attempt encrypted.
+///
+/// Returns the resulting paths in the input order, so the snapshots come first.
+async fn encrypt_all(
+    ctx: &StepContext,
+    files: Vec<PathBuf>,
+    summary: &mut BackupReport,
+) -> Result<Vec<PathBuf>, Failure> {
+    let recipients = &ctx.backends().settings.backup.recipients;
+    let mut encrypted = Vec::new();
+    for file in files {
+        let is_plaintext = encryption::plaintext_path(&file) == file;
+        if recipients.is_empty() || !is_plaintext {
+            encrypted.push(file);
+            continue;
+        }
+        let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let recipient_count = pluralize(recipients.len(), "reader");
+        let encryption = encryption::encrypt_file(&file, recipients, ctx.permit()).boxed();
+        let path = ctx
+            .apply_change(&Change::File(format!("seal {name} for {recipient_count}")), encryption)
+            .await
+            .map_err(|error| {
+                Failure::from(error).with_cause(format!("the plain file stays: {}", file.display()))
+            })?;
+        ctx.save(|checkpoint| {
+            let recorded = [&mut checkpoint.snapshot, &mut checkpoint.archive].into_iter().flatten();
+            for recorded_path in recorded
+                .chain(checkpoint.other_snapshots.values_mut())
+                .filter(|recorded_path| **recorded_path == file)
+            {
+                recorded_path.clone_from(&path);
+            }
+        })?;
+        summary.add(format!("sealed for {recipient_count}: {}", path.display()));
+        encrypted.push(path);
+    }
+    Ok(encrypted)
+}
+
+/// Uploads the stored files, if an upload destination is configured.
+///
+/// A failed upload fails the step if the run is a standalone snapshot or the files are on a cluster node. Otherwise it
+/// is a warning, since a backup still exists.
+async fn upload_all(
+    ctx: &StepContext,
+    files: &[PathBuf],
+    is_on_node: bool,
+    summary: &mut BackupReport,
+) -> Result<(), Failure> {
+    let Some(upload) = &ctx.backends().settings.backup.upload else { return Ok(()) };
+    for file in files {
+        match copies::upload_file(ctx, upload, file).await {
+            Ok(message) => summary.add(message),
+            Err(failure)
+                if is_on_node
+                    || ctx.shared.plan.kind == Kind::Snapshot
+                    || failure.kind == FailureKind::Cancelled =>
+            {
+                let message = summary.messages.join("; ");
+                return Err(failure.with_cause(format!("what stays here: {message}")));
+            }
+            Err(failure) => summary.warn(format!("NOT copied to {}: {failure}", upload.destination)),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,55 @@
+//! Reads a node's boot ID from its host over SSH, or from its kubelet if SSH is not configured.
+
+use crate::context::StepContext;
+use pitstop_backend::clock::now;
+use pitstop_backend::error::Error;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::time::Stamp;
+use std::time::Duration;
+
+/// Fetches the node's current boot ID.
+pub(super) async fn fetch_boot_id(ctx: &StepContext, row: &NodeRow) -> Result<String, Error> {
+    match &ctx.backends().hosts {
+        Some(hosts) => hosts.boot_id(row).await,
+        None => ctx.backends().cluster.fetch_node(&row.name).await.map(|row| row.boot_id),
+    }
+}
+
+/// Returns whether boot IDs come from the host over SSH.
+pub(super) fn has_ssh(ctx: &StepContext) -> bool {
+    ctx.backends().hosts.is_some()
+}
+
+/// Tracks across polls whether the reported boot ID is current.
+///
+/// A response from the host is always current. A Node object keeps the old boot ID while its machine is down, so it
+/// counts only while the kubelet keeps sending heartbeats.
+#[derive(Default)]
+pub(super) struct BootEvidence {
+    last_heartbeat: Option<Stamp>,
+    confirmed_at: Option<Stamp>,
+}
+
+impl BootEvidence {
+    /// Fetches the boot ID and records whether the response shows that it is current.
+    pub(super) async fn poll_boot_id(&mut self, ctx: &StepContext, row: &NodeRow) -> Result<String, Error> {
+        let Some(hosts) = &ctx.backends().hosts else {
+            let node = ctx.backends().cluster.fetch_node(&row.name).await?;
+            let is_new = self.last_heartbeat.is_some() && node.heartbeat > self.last_heartbeat;
+            if is_new && node.is_ready() {
+                self.confirmed_at = Some(now());
+            }
+            self.last_heartbeat = node.heartbeat.or(self.last_heartbeat);
+            return Ok(node.boot_id);
+        };
+        self.confirmed_at = None;
+        let boot = hosts.boot_id(row).await?;
+        self.confirmed_at = Some(now());
+        Ok(boot)
+    }
+
+    /// Returns whether the host's last response or a new kubelet heartbeat confirmed the boot ID within `max_age`.
+    pub(super) fn is_confirmed(&self, max_age: Duration) -> bool {
+        self.confirmed_at.is_some_and(|confirmed_at| now().since(confirmed_at) <= max_age)
+    }
+}

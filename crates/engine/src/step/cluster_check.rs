@@ -1,0 +1,162 @@
+//! Runs all cluster-wide checks twice and compares the results with the state before the first node. This happens
+//! between the nodes of a drain-only roll and at the end of every roll.
+//!
+//! A node that stays cordoned has not rebooted, so its host is not probed. The checks cover the rest of the cluster,
+//! which must now work without it: API servers and leaders, all nodes (including the drained one), static and
+//! system-critical pods (an unschedulable one is an offender), networking, DNS and etcd. They ignore the roll's
+//! intentional cordons, its own lock, PDBs and the age of backups.
+
+use super::gates::summarize_passed;
+use crate::context::{StepContext, StepResult};
+use crate::gate::{
+    CheckPurpose, DetailCache, GateInput, GatePhase, StabilitySnapshot, evaluate_checks, failed_gates,
+    gate_names,
+};
+use crate::settings::Timing;
+use pitstop_domain::baseline::Baseline;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::gate::{Gate, GateId};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::{Step, StepKind};
+use pitstop_domain::run::Outcome;
+use pitstop_domain::time::format_duration;
+use std::collections::BTreeSet;
+use tokio::time::Instant;
+
+/// Plans the final check of a roll.
+pub(crate) fn plan(timing: &Timing, leaves_cordons: bool) -> Step {
+    let mut gates = gate_names(GatePhase::End, true);
+    gates.retain(|name| !(leaves_cordons && *name == GateId::Cordons));
+    Step {
+        gates,
+        timeout: timing.verify_timeout + timing.verify_interval + timing.checks_timeout(),
+        may_skip: true,
+        ..Step::new(
+            StepKind::Components,
+            format!(
+                "every gate of the whole cluster, twice, {} apart, against how it was before the first node",
+                format_duration(timing.verify_interval)
+            ),
+            crate::cmd!("pitstop check"),
+        )
+    }
+}
+
+/// Plans the cluster check that follows a node's drain in a drain-only roll.
+pub(crate) fn plan_after_drain(node: &NodeName, timing: &Timing) -> Step {
+    Step {
+        gates: gate_names(GatePhase::Between, true),
+        timeout: timing.verify_timeout + timing.verify_interval + timing.checks_timeout(),
+        may_skip: true,
+        ..Step::for_node(
+            StepKind::Components,
+            node,
+            format!(
+                "check twice, {} apart, that the rest of the cluster is as well without {node} as before the first node",
+                format_duration(timing.verify_interval)
+            ),
+            crate::cmd!("pitstop check"),
+        )
+    }
+}
+
+/// Returns the node whose run this step belongs to, or `None` for the roll's final check.
+fn drained_node(ctx: &StepContext) -> Option<&NodeName> {
+    ctx.shared.plan.parent.as_ref().and(ctx.step.node.as_ref())
+}
+
+fn is_applicable(ctx: &StepContext, gate: &Gate) -> bool {
+    gate.name != GateId::Cordons || !ctx.shared.leaves_nodes_cordoned()
+}
+
+/// Returns the state before the first node, preferring the roll's baseline to this run's.
+fn roll_baseline(ctx: &StepContext) -> Baseline {
+    let from_roll = ctx.shared.siblings.as_ref().and_then(|siblings| siblings.baseline());
+    from_roll.unwrap_or_else(|| ctx.checkpoint().baseline)
+}
+
+/// Runs all checks until they pass twice in a row.
+///
+/// In a node run, a timeout fails the step so that no other node starts. In the final check it is only a warning,
+/// because the roll is already complete.
+pub(super) async fn check_cluster(ctx: &StepContext) -> StepResult {
+    let timing = &ctx.backends().settings.timing;
+    let deadline = Instant::now() + timing.verify_timeout;
+    let mut first_pass: Option<(Instant, Box<StabilitySnapshot>)> = None;
+    let mut details = DetailCache::default();
+    loop {
+        let steady = first_pass.as_ref().map(|(_, steady)| steady.clone());
+        let (input, gates) = check_cluster_once(ctx, steady, &mut details).await;
+        let failing = failed_gates(&gates);
+        if failing.is_empty() {
+            match &first_pass {
+                Some((first, _)) if first.elapsed() >= timing.verify_interval => {
+                    let interval = format_duration(first.elapsed());
+                    return success_outcome(
+                        ctx,
+                        summarize_passed(&gates, &format!(" twice, {interval} apart")),
+                    )
+                    .await;
+                }
+                Some(_) => {}
+                None => first_pass = Some((Instant::now(), Box::new(StabilitySnapshot::capture(&input)))),
+            }
+            ctx.set_status("all gates passed once; the second check follows");
+            tokio::time::sleep(timing.verify_interval).await;
+            continue;
+        }
+        first_pass = None;
+        if Instant::now() >= deadline {
+            return handle_timeout(ctx, &failing).await;
+        }
+        super::gates::report_failing(ctx, &failing);
+        tokio::time::sleep(timing.poll).await;
+    }
+}
+
+async fn check_cluster_once(
+    ctx: &StepContext,
+    steady: Option<Box<StabilitySnapshot>>,
+    details: &mut DetailCache,
+) -> (GateInput, Vec<Gate>) {
+    let concurrent: BTreeSet<NodeName> =
+        if drained_node(ctx).is_some() { ctx.shared.siblings() } else { BTreeSet::new() };
+    let purpose = CheckPurpose::Between {
+        is_node_run: drained_node(ctx).is_some(),
+        baseline: Box::new(roll_baseline(ctx)),
+        steady,
+        concurrent,
+    };
+    let input = GateInput::fetch(ctx.backends(), None, purpose).await;
+    let apply_overrides =
+        |gate: Gate| ctx.shared.accepted.apply(gate, ctx.step.kind).with_deadline(ctx.deadline);
+    let gates = evaluate_checks(&input).into_iter().filter(|gate| is_applicable(ctx, gate));
+    let mut gates: Vec<Gate> = gates.map(apply_overrides).collect();
+    details.annotate(&ctx.backends().cluster, &mut gates).await;
+    for gate in &gates {
+        ctx.emit_gate(gate.clone()).await;
+    }
+    (input, gates)
+}
+
+async fn success_outcome(ctx: &StepContext, message: String) -> StepResult {
+    if let Some(node) = drained_node(ctx) {
+        return Ok(Outcome::Done(format!("{message}; {node} stays cordoned")));
+    }
+    Ok(match super::gates::recount_components(ctx).await {
+        Ok(components) => Outcome::Done(format!("{message}; {components}")),
+        Err(reason) => ctx.finding_outcome(&GateId::LastCheck, format!("{message}; {reason}")).await,
+    })
+}
+
+async fn handle_timeout(ctx: &StepContext, failing: &[&Gate]) -> StepResult {
+    let mut items: Vec<String> =
+        failing.iter().map(|gate| format!("{}: {}", gate.name, gate.evidence)).collect();
+    if drained_node(ctx).is_none() {
+        items.extend(super::gates::recount_components(ctx).await.err());
+        return Ok(ctx.finding_outcome(&GateId::LastCheck, items.join("; ")).await);
+    }
+    let failure = Failure::new(FailureKind::Denied, super::gates::summarize_failing(failing));
+    let failure = items.into_iter().fold(failure, Failure::with_cause);
+    Err(failure.with_hint("Fix that, then retry. No other node starts meanwhile"))
+}

@@ -1,0 +1,255 @@
+//! Runs a roll's user-defined command locally for one node, instead of rebooting the node.
+
+use super::patch::log_output;
+use crate::checkpoint::Checkpoint;
+use crate::context::{StepContext, StepResult};
+use crate::plan_input::PlanInput;
+use crate::service::CommandSpec;
+use crate::settings::Backends;
+use pitstop_backend::clock::now;
+use pitstop_backend::local;
+use pitstop_domain::change::Change;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::plan::{Plan, SHORT_TIMEOUT, Step, StepKind};
+use pitstop_domain::roll::{RollAction, RollPosition};
+use pitstop_domain::rolling_update::NodeIdentity;
+use pitstop_domain::run::Outcome;
+use pitstop_domain::secret::redact;
+use pitstop_domain::shell;
+use pitstop_domain::time::format_duration;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+/// Plans the step that runs the command `name` for `node`.
+pub(crate) fn plan(node: &NodeName, name: &str, position: Option<&RollPosition>, input: &PlanInput) -> Step {
+    let settings = &input.settings;
+    let command = settings.service.commands.get(name);
+    let argv = command
+        .map(|command| input.format_command(&fill_position(&command.argv, position), node))
+        .unwrap_or_default();
+    let timeout = command.map_or(SHORT_TIMEOUT, |command| command.timeout);
+    Step {
+        timeout: timeout * 2 + settings.timing.ready_timeout + SHORT_TIMEOUT + CHECK_TIMEOUT,
+        undo: Some("cannot be undone: what the command did stays".to_owned()),
+        unchecked: vec!["whether the command may run twice; a retry runs it again".to_owned()],
+        ..Step::for_node(
+            StepKind::Command,
+            node,
+            format!(
+                "run the command {name} for {node} on this machine, within {}; then {node} is Ready",
+                format_duration(timeout)
+            ),
+            argv,
+        )
+    }
+}
+
+const NO_CHANGE_MESSAGE: &str =
+    "nothing visible changed: the same Node object, boot, kubelet, kernel and OS image";
+
+/// Runs the command, waits for the node to be Ready and then runs the command's check, if it has one.
+pub(super) async fn run(ctx: &StepContext) -> StepResult {
+    let node = ctx.node()?;
+    let Some((name, command)) = configured_command(ctx) else {
+        return Err(Failure::new(FailureKind::Local, "the command of this roll is not configured any more")
+            .with_hint("see [cluster.X.command.NAME] in the configuration"));
+    };
+    ensure_no_interrupted_command(ctx, &format!("the command {name}"))?;
+    super::recheck::recheck_if_stale(ctx).await?;
+    super::node_check::recheck_node(ctx).await?;
+    let row = ctx.retry("reading the node", || ctx.backends().cluster.fetch_node(node)).await?;
+    let position = ctx.shared.plan.roll.as_ref().and_then(|roll| roll.place.as_ref());
+    let fill = |argv: &[String]| {
+        local::expand_template(&fill_position(argv, position), node.as_str(), row.address.as_deref())
+    };
+    // Rerun the guard, whose result may have changed during the drain.
+    run_guard(ctx.backends(), &ctx.shared.plan, |_| row.address.clone()).await?;
+    let argv = fill(&command.argv)?;
+    let check = ctx.backends().settings.service.checks.get(&name).map(|check| fill(check)).transpose()?;
+    let change = Change::Command { node: node.clone(), name: name.clone() };
+    ctx.permit().check(&change)?;
+    // Keep the node state from before the first attempt as the baseline for retries.
+    ctx.save(|checkpoint| {
+        checkpoint.node.get_or_insert(row);
+    })?;
+    let started = Instant::now();
+    let on_exit = |checkpoint: &mut Checkpoint, _| checkpoint.serviced = Some(name.clone());
+    let status = run_journaled(ctx, &change, &argv, command.timeout, on_exit).await?;
+    if status != 0 {
+        return Err(Failure::new(FailureKind::Refused, format!("{name} ended with exit code {status}"))
+            .with_hint("its output is in the log; a retry runs it again"));
+    }
+    let elapsed = format_duration(started.elapsed());
+    let row = wait_for_ready(ctx).await?;
+    let changed = record_node_changes(ctx, &row)?.unwrap_or_default();
+    if let Some(argv) = check {
+        run_post_check(ctx, &name, &argv).await?;
+    }
+    Ok(Outcome::Done(format!("{name} ended well after {elapsed}; {node} is Ready; {changed}")))
+}
+
+const CHECK_TIMEOUT: Duration = Duration::from_mins(5);
+
+/// Runs the guard program that must exit 0 before a roll's command may run.
+///
+/// It runs for the node of a node run, or for the first node of each role in a whole roll. Returns its output, or
+/// `None` if no guard is configured.
+pub async fn run_guard(
+    backends: &Backends,
+    plan: &Plan,
+    address: impl Fn(&NodeName) -> Option<String>,
+) -> Result<Option<String>, Failure> {
+    let Some(roll) = &plan.roll else { return Ok(None) };
+    let RollAction::Command(name) = &roll.options.action else { return Ok(None) };
+    let service = &backends.settings.service;
+    let (Some(guard), Some(command)) = (service.guards.get(name), service.commands.get(name)) else {
+        return Ok(None);
+    };
+    let mut outputs = BTreeMap::new();
+    for node in &plan.nodes {
+        let position = roll.position_of(node);
+        if position.as_ref().is_some_and(|position| !position.is_first) {
+            continue;
+        }
+        let argv = fill_position(guard, position.as_ref().or(roll.place.as_ref()));
+        let argv = local::expand_template(&argv, node.as_str(), address(node).as_deref())?;
+        if outputs.contains_key(&argv) {
+            continue;
+        }
+        let (status, lines) = local::run_check(&argv, command.timeout).await?;
+        let (command_line, lines) = (redact(&shell::join(&argv)), lines.join(" | "));
+        if status != 0 {
+            let message =
+                format!("{name} must not run for {node}: {command_line} ended with exit code {status}");
+            return Err(Failure::new(FailureKind::Denied, message)
+                .with_cause(lines)
+                .with_hint(format!("it has to end with 0 first: see [cluster.X.command.{name}] before")));
+        }
+        let message =
+            format!("{command_line} ended with 0{}{lines}", if lines.is_empty() { "" } else { ": " });
+        outputs.insert(argv, message);
+    }
+    Ok(Some(outputs.into_values().collect::<Vec<_>>().join("; ")))
+}
+
+/// Runs the command's read-only check, which must confirm that nothing is left to change. Its output goes to the log.
+async fn run_post_check(ctx: &StepContext, name: &str, argv: &[String]) -> Result<(), Failure> {
+    let (sender, receiver) = mpsc::channel(64);
+    let (status, (_, last_line)) =
+        futures::join!(local::run(argv, || CHECK_TIMEOUT, sender), log_output(ctx, receiver));
+    match status? {
+        0 => Ok(()),
+        status => Err(Failure::new(
+            FailureKind::Refused,
+            format!("{name} ended well, and its check with exit code {status}: {last_line}"),
+        )
+        .with_hint("it would change more: its output is in the log; a retry runs the command again")),
+    }
+}
+
+/// Substitutes the placeholders for the node's position in the roll.
+fn fill_position(argv: &[String], position: Option<&RollPosition>) -> Vec<String> {
+    position.map_or_else(|| argv.to_vec(), |position| position.expand_placeholders(argv))
+}
+
+/// Fails once if an earlier process exited while running a command for the node, because only the user can determine
+/// the result.
+pub(super) fn ensure_no_interrupted_command(ctx: &StepContext, description: &str) -> Result<(), Failure> {
+    let Some(started) = ctx.checkpoint().command_started else { return Ok(()) };
+    ctx.save(|checkpoint| {
+        checkpoint.command_started = None;
+        checkpoint.lost.iter_mut().for_each(|lost| lost.is_requested = true);
+    })?;
+    let message = format!(
+        "{description} was started for {} {} ago by a process that ended; its result is unknown",
+        ctx.node()?,
+        format_duration(now().since(started))
+    );
+    Err(Failure::new(FailureKind::Unexpected, message)
+        .with_hint("look whether it still runs, and what it has done; then skip this step (K), or retry, which runs it again"))
+}
+
+/// Runs a local program as a journaled change, logs its output and returns its exit status.
+///
+/// The checkpoint update made by `on_exit` is saved together with the program's completion, so a crash cannot record
+/// one without the other.
+pub(super) async fn run_journaled(
+    ctx: &StepContext,
+    change: &Change,
+    argv: &[String],
+    timeout: Duration,
+    on_exit: impl FnOnce(&mut Checkpoint, i32),
+) -> Result<i32, Failure> {
+    ctx.begin_irreversible(change, |checkpoint| checkpoint.command_started = Some(now())).await?;
+    let (sender, receiver) = mpsc::channel(64);
+    let (result, _) =
+        futures::join!(local::run(argv, || timeout + ctx.extra_time(), sender), log_output(ctx, receiver));
+    ctx.record_result(change, &result);
+    match &result {
+        Ok(status) => ctx.save(|checkpoint| {
+            checkpoint.command_started = None;
+            on_exit(checkpoint, *status);
+        })?,
+        // A program that could not be started has changed nothing.
+        Err(error) if error.kind == FailureKind::Local => {
+            ctx.save(|checkpoint| checkpoint.command_started = None)?;
+        }
+        Err(_) => {}
+    }
+    Ok(result?)
+}
+
+/// Records and returns how the node differs from before the command. Returns `None` if no command has run for it.
+///
+/// Called again after the post-return checks pass, because a machine may go down only after the command exits.
+pub(super) fn record_node_changes(ctx: &StepContext, row: &NodeRow) -> Result<Option<String>, Failure> {
+    let checkpoint = ctx.checkpoint();
+    let (Some(_), Some(before)) = (&checkpoint.serviced, &checkpoint.node) else { return Ok(None) };
+    let message = match NodeIdentity::from_row(before).describe_changes(&NodeIdentity::from_row(row)) {
+        message if message.is_empty() => NO_CHANGE_MESSAGE.to_owned(),
+        message => format!("changed: {message}"),
+    };
+    if checkpoint.changed.as_ref() != Some(&message) {
+        ctx.save(|checkpoint| checkpoint.changed = Some(message.clone()))?;
+    }
+    Ok(Some(message))
+}
+
+fn configured_command(ctx: &StepContext) -> Option<(String, CommandSpec)> {
+    let RollAction::Command(name) = &ctx.shared.plan.roll.as_ref()?.options.action else { return None };
+    let command = ctx.backends().settings.service.commands.get(name)?;
+    Some((name.clone(), command.clone()))
+}
+
+async fn wait_for_ready(ctx: &StepContext) -> Result<NodeRow, Failure> {
+    let node = ctx.node()?;
+    let timing = &ctx.backends().settings.timing;
+    let deadline = Instant::now() + timing.ready_timeout;
+    loop {
+        let text = match ctx.backends().cluster.fetch_node(node).await {
+            Ok(row) if row.is_ready() => return adopt_node(ctx, &row).map(|()| row),
+            Ok(_) => format!("{node} is not Ready yet"),
+            Err(error) => format!("{node} cannot be read: {error}"),
+        };
+        if Instant::now() >= deadline {
+            let message =
+                format!("{node} is not Ready {} after the command", format_duration(timing.ready_timeout));
+            return Err(Failure::new(FailureKind::Timeout, message).with_cause(text));
+        }
+        ctx.set_status(text);
+        tokio::time::sleep(timing.poll).await;
+    }
+}
+
+/// Records the node's new UID if the command recreated it. That is expected, and the new object has none of this run's
+/// annotations.
+fn adopt_node(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
+    if ctx.checkpoint().node_uid.as_ref() == Some(&row.uid) {
+        return Ok(());
+    }
+    ctx.save(|checkpoint| checkpoint.node_uid = Some(row.uid.clone()))
+}

@@ -1,0 +1,266 @@
+//! Cordons a node, and uncordons it again if this run was the one that cordoned it.
+
+use crate::context::{StepContext, StepResult};
+use pitstop_backend::clock::now;
+use pitstop_backend::error::Error;
+use pitstop_domain::change::Change;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::{NodeName, RunId};
+use pitstop_domain::node::annotation::AUTOSCALER_GUARDS;
+use pitstop_domain::node::{CordonNote, NodeRow};
+use pitstop_domain::plan::{Kind, Step, StepKind};
+use pitstop_domain::run::{Outcome, RunView};
+
+/// Plans the step that cordons `node`.
+pub(crate) fn plan(node: &NodeName) -> Step {
+    Step {
+        undo: Some(format!("uncordon {node}, if it was schedulable before")),
+        ..Step::for_node(
+            StepKind::Cordon,
+            node,
+            format!("cordon {node}, and note who did it"),
+            crate::cmd!("kubectl cordon {}", node),
+        )
+    }
+}
+
+/// Plans a cordon that also annotates the node, so that autoscalers do not delete it while it is empty for the reboot.
+pub(crate) fn plan_for_service(node: &NodeName) -> Step {
+    let guards: Vec<String> = AUTOSCALER_GUARDS.iter().map(|key| format!("{key}=true")).collect();
+    Step {
+        what: format!("cordon {node}, note who did it, and tell autoscalers not to touch it"),
+        command: crate::cmd!("kubectl cordon {}; kubectl annotate node {} {}", node, node, ..guards),
+        ..plan(node)
+    }
+}
+
+/// Plans the step that reverts this run's cordon.
+pub(crate) fn plan_revert(node: &NodeName) -> Step {
+    Step {
+        may_skip: true,
+        undo: None,
+        ..Step::for_node(
+            StepKind::Uncordon,
+            node,
+            format!("uncordon {node}, if this run cordoned it"),
+            crate::cmd!("kubectl uncordon {}", node),
+        )
+    }
+}
+
+/// Plans a standalone uncordon, which applies regardless of who cordoned the node.
+pub(crate) fn plan_uncordon(node: &NodeName) -> Step {
+    Step {
+        may_skip: false,
+        undo: None,
+        ..Step::for_node(
+            StepKind::Uncordon,
+            node,
+            format!("uncordon {node}, whoever cordoned it"),
+            crate::cmd!("kubectl uncordon {}", node),
+        )
+    }
+}
+
+/// Returns whether this run cordoned this Node object and has not requested an uncordon since.
+pub(super) fn has_cordoned(ctx: &StepContext, row: &NodeRow) -> bool {
+    ctx.changes().is_confirmed(&Change::Cordon(row.name.clone())) && !ctx.checkpoint().is_replacement(row)
+}
+
+/// Returns whether the node's annotation shows that this run or one of its node runs cordoned it while it was
+/// schedulable.
+pub(super) fn owns_cordon(ctx: &StepContext, row: &NodeRow) -> bool {
+    let is_of_run = |run: &RunId| *run == ctx.shared.run || is_own_node_run(ctx, run);
+    row.cordon
+        .as_ref()
+        .is_some_and(|note| note.run.as_ref().is_some_and(is_of_run) && note.prior_cordoned != Some(true))
+}
+
+fn is_own_node_run(ctx: &StepContext, run: &RunId) -> bool {
+    let has_node_run = |view: &RunView| {
+        view.roll
+            .as_ref()
+            .is_some_and(|roll| roll.node_runs.iter().any(|node_run| node_run.run.as_ref() == Some(run)))
+    };
+    ctx.shared.events.with_view(has_node_run).unwrap_or(false)
+}
+
+/// Returns whether a schedulable node was cordoned by the run whose lock this run took over. If so, this run must
+/// uncordon it.
+fn is_inherited(ctx: &StepContext, row: &NodeRow) -> bool {
+    let previous_run = ctx.checkpoint().took_over;
+    let is_from_previous_run = |note: &CordonNote| note.run.is_some() && note.run == previous_run;
+    row.cordon.as_ref().is_some_and(|note| is_from_previous_run(note) && note.prior_cordoned == Some(false))
+}
+
+/// Describes who cordoned the node and why, as a phrase starting with "by".
+pub(super) fn describe_cordon_owner(row: &NodeRow) -> String {
+    match &row.cordon {
+        Some(note) => {
+            let reason = note.reason.as_deref().map_or_else(String::new, |why| format!(" ({why})"));
+            format!("by {}{reason}", note.holder)
+        }
+        None => "by somebody unknown".to_owned(),
+    }
+}
+
+/// Cordons the node. An existing cordon by another user or tool is left in place and is not claimed.
+pub(super) async fn cordon(ctx: &StepContext) -> StepResult {
+    let node = ctx.node()?;
+    let result = ctx.retry("reading the node", || ctx.backends().cluster.fetch_node_object(node)).await;
+    let row = result.map_err(|failure| super::node_check::explain_not_found(failure, node))?;
+    ensure_same_node(ctx, &row)?;
+    if has_cordoned(ctx, &row) && !row.cordoned {
+        // A conflict marks the cordon as unconfirmed, so a retry applies it again.
+        let message = format!("{node} is schedulable: somebody uncordoned it after this run had cordoned it");
+        return Err(Failure::new(FailureKind::Conflict, message)
+            .with_hint("find out who; then abort, or retry, which cordons it again"));
+    }
+    if ctx.shared.plan.drain.skip {
+        // With no drain there was no forecast to record the applications, and their pods will stop with the node.
+        let pods = ctx.retry("reading the pods", || ctx.backends().cluster.list_pods()).await?;
+        super::workload_recovery::record_app_baseline(ctx, node, pods.all()).await?;
+    }
+    let is_inherited = is_inherited(ctx, &row);
+    if row.cordoned && !owns_cordon(ctx, &row) && !is_inherited {
+        return Ok(Outcome::not_needed(format!(
+            "{node} is cordoned already, {}; it stays so at the end",
+            describe_cordon_owner(&row)
+        )));
+    }
+    let mut fresh = Some(row.clone());
+    let row = ctx.retry("cordoning", || try_cordon(ctx, &row, fresh.take())).await.map_err(add_rbac_hint)?;
+    if row.cordoned && !owns_cordon(ctx, &row) {
+        return Ok(Outcome::not_needed(format!(
+            "{node} was cordoned meanwhile, {}; it stays so at the end",
+            describe_cordon_owner(&row)
+        )));
+    }
+    if !row.cordoned {
+        return Err(Failure::new(
+            FailureKind::Unexpected,
+            format!("{node} is still schedulable after the cordon"),
+        ));
+    }
+    let state = if is_inherited {
+        "stays unschedulable, taken over from the earlier run"
+    } else {
+        "is unschedulable"
+    };
+    let autoscaler_note =
+        if ctx.shared.plan.kind == Kind::Reboot { ", and autoscalers do not touch it" } else { "" };
+    Ok(Outcome::Done(format!("{node} {state}{autoscaler_note}; it was schedulable before")))
+}
+
+/// Makes one cordon attempt and returns the resulting node. A concurrent cordon by another client is not claimed.
+async fn try_cordon(ctx: &StepContext, original: &NodeRow, fresh: Option<NodeRow>) -> Result<NodeRow, Error> {
+    let cluster = &ctx.backends().cluster;
+    // Re-read on retries: the previous request may have succeeded even though its response was lost.
+    let row = match fresh {
+        Some(row) => row,
+        None => cluster.fetch_node_object(&original.name).await?,
+    };
+    if row.uid != original.uid {
+        return Err(node_replaced_failure(&row).into());
+    }
+    if row.cordoned && !is_inherited(ctx, &row) {
+        return Ok(row);
+    }
+    let note = CordonNote {
+        run: Some(ctx.shared.run.clone()),
+        holder: ctx.backends().settings.holder.clone(),
+        since: Some(now()),
+        reason: Some(ctx.shared.plan.kind.to_string()),
+        prior_cordoned: Some(false),
+    };
+    ctx.apply_change(
+        &Change::Cordon(row.name.clone()),
+        cluster.cordon(&row, &note, ctx.permit(), &ctx.cancel),
+    )
+    .await
+}
+
+fn ensure_same_node(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
+    match ctx.checkpoint().node_uid {
+        Some(uid) if uid != row.uid => Err(node_replaced_failure(row)),
+        _ => Ok(()),
+    }
+}
+
+fn node_replaced_failure(row: &NodeRow) -> Failure {
+    Failure::new(FailureKind::Identity, format!("{} was replaced by another node of the same name", row.name))
+}
+
+fn add_rbac_hint(failure: Failure) -> Failure {
+    if failure.kind == FailureKind::Forbidden && failure.hint.is_none() {
+        return failure.with_hint("the role needs patch on nodes");
+    }
+    failure
+}
+
+fn foreign_cordon_outcome(row: &NodeRow) -> Outcome {
+    let owner = describe_cordon_owner(row);
+    Outcome::not_needed(format!("{} stays cordoned: it is cordoned {owner}, not by this run", row.name))
+}
+
+/// Uncordons the node. A standalone uncordon removes any cordon, while other runs remove only their own.
+pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
+    let node = ctx.node()?;
+    let is_standalone = ctx.shared.plan.kind.rules().lifts_any_cordon;
+    let row = match ctx.retry("reading the node", || ctx.backends().cluster.fetch_node_object(node)).await {
+        Err(failure) if failure.kind == FailureKind::NotFound && !is_standalone => {
+            return Ok(Outcome::not_needed(format!("{node} is gone: its object was deleted")));
+        }
+        row => row?,
+    };
+    let (uid, change) = (row.uid.clone(), Change::Uncordon(node.clone()));
+    let cluster = &ctx.backends().cluster;
+    if row.cordoned {
+        super::patch::deny_uncordon_while_running(ctx)?;
+    } else {
+        let has_pending_cordon =
+            ctx.changes().contains(&Change::Cordon(node.clone())) && !ctx.checkpoint().is_replacement(&row);
+        if is_standalone || has_pending_cordon {
+            // An external uncordon leaves this run's annotations behind, including those for autoscalers.
+            let remove_annotations = || async {
+                match cluster.fetch_node_object(node).await? {
+                    row if row.cordoned || row.uid != uid => Ok(row),
+                    row => ctx.apply_change(&change, cluster.uncordon(&row, ctx.permit(), &ctx.cancel)).await,
+                }
+            };
+            ctx.retry("taking our notes away", remove_annotations).await.map_err(add_rbac_hint)?;
+        }
+        let already = if row.blocking_taints().next().is_none() { " already" } else { "" };
+        return Ok(Outcome::not_needed(format!("{node} is {}{already}", row.describe_scheduling())));
+    }
+    if !is_standalone {
+        ensure_same_node(ctx, &row)?;
+        if !owns_cordon(ctx, &row) {
+            return Ok(foreign_cordon_outcome(&row));
+        }
+    }
+    let previous_owner = describe_cordon_owner(&row);
+    let attempt = || async {
+        let row = cluster.fetch_node_object(node).await?;
+        if row.uid != uid {
+            return Err(node_replaced_failure(&row).into());
+        }
+        if !row.cordoned || !(is_standalone || owns_cordon(ctx, &row)) {
+            return Ok(row);
+        }
+        ctx.apply_change(&change, cluster.uncordon(&row, ctx.permit(), &ctx.cancel)).await
+    };
+    let row = ctx.retry("uncordoning", attempt).await.map_err(add_rbac_hint)?;
+    if row.cordoned && !is_standalone && !owns_cordon(ctx, &row) {
+        return Ok(foreign_cordon_outcome(&row));
+    }
+    if row.cordoned {
+        return Err(Failure::new(
+            FailureKind::Unexpected,
+            format!("{node} is still cordoned after the uncordon"),
+        ));
+    }
+    let owner_note =
+        if is_standalone { format!("; it was cordoned {previous_owner}") } else { String::new() };
+    Ok(Outcome::Done(format!("{node} is {}{owner_note}", row.describe_scheduling())))
+}

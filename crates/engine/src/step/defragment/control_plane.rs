@@ -1,0 +1,130 @@
+//! Waits for the Kubernetes control plane between two members.
+//!
+//! kubeadm connects each API server to its local etcd member only, so the server hangs while that member is
+//! defragmented. The run waits for the parts that were healthy when it started, and no others: a full etcd is itself
+//! a cause of unready API servers and stale leases.
+
+use super::{blocks_api_writes, read};
+use crate::context::StepContext;
+use crate::step::gates::{checks_failure, report_failing};
+use pitstop_backend::clock::now;
+use pitstop_backend::kube::Cluster;
+use pitstop_domain::actor::Leader;
+use pitstop_domain::failure::Failure;
+use pitstop_domain::gate::{Gate, GateId, Offender, Verdict};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const TIMEOUT: Duration = Duration::from_mins(3);
+/// An API server that restarts while etcd is full may not become ready until the alarm is cleared.
+const TIMEOUT_WHILE_FULL: Duration = Duration::from_secs(30);
+
+/// A part of the control plane whose health depends on etcd.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ControlPlanePart {
+    /// The API as a whole: at least one server is ready.
+    Api,
+    /// The API server at this address of the `kubernetes` Service.
+    Server(String),
+    /// The leader lease of this component.
+    Leader(String),
+}
+
+async fn healthy_parts(cluster: &Cluster) -> BTreeSet<ControlPlanePart> {
+    let ((listed, probes), leaders, clock) =
+        futures::join!(cluster.probe_api_servers(), cluster.fetch_leaders(), cluster.server_time());
+    let (probes, clock) = (probes.unwrap_or_default(), clock.unwrap_or_else(|_| now()));
+    let api = probes.iter().any(|(_, result)| result.is_ok()).then_some(ControlPlanePart::Api);
+    // A server that cannot be probed from here counts while it is listed, because it renews its own entry.
+    let has_failed =
+        |address: &String| probes.iter().any(|(probed, result)| probed == address && result.is_err());
+    let servers =
+        listed.into_iter().flatten().filter(|address| !has_failed(address)).map(ControlPlanePart::Server);
+    let is_fresh =
+        |leader: &Leader| leader.renewed.is_some_and(|renewed| clock.since(renewed) <= leader.lasts);
+    let leaders = leaders
+        .into_iter()
+        .flatten()
+        .filter(is_fresh)
+        .map(|leader| ControlPlanePart::Leader(leader.component));
+    api.into_iter().chain(servers).chain(leaders).collect()
+}
+
+/// Returns the parts that were healthy when the run started. The first call records them in the journal.
+pub(super) async fn baseline(ctx: &StepContext) -> Result<BTreeSet<ControlPlanePart>, Failure> {
+    if let Some(parts) = ctx.checkpoint().healthy_before_defrag {
+        return Ok(parts);
+    }
+    let parts = healthy_parts(&ctx.backends().cluster).await;
+    ctx.save(|checkpoint| checkpoint.healthy_before_defrag = Some(parts.clone()))?;
+    Ok(parts)
+}
+
+/// Waits until every part of the [`baseline`] is healthy. While etcd is full, it ignores leases and gives up with a
+/// warning instead of failing.
+pub(super) async fn wait(ctx: &StepContext) -> Result<(), Failure> {
+    let (baseline, started) = (baseline(ctx).await?, Instant::now());
+    loop {
+        let healthy = healthy_parts(&ctx.backends().cluster).await;
+        let missing: Vec<&ControlPlanePart> = baseline.difference(&healthy).collect();
+        let is_full =
+            !missing.is_empty() && read(ctx.backends()).await.is_ok_and(|all| blocks_api_writes(&all));
+        let gates = gates(&missing, is_full).map(|gate| ctx.shared.accepted.apply(gate, ctx.step.kind));
+        let timeout = if is_full { TIMEOUT_WHILE_FULL } else { TIMEOUT };
+        let failure = checks_failure(&gates);
+        if failure.is_some() && started.elapsed() < timeout {
+            report_failing(ctx, &crate::gate::failed_gates(&gates));
+            tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+            continue;
+        }
+        if let Some(report) = failure.filter(|_| is_full) {
+            ctx.warn(format!(
+                "{}; continuing, because it may not recover while etcd is full",
+                report.message
+            ))
+            .await;
+            return Ok(());
+        }
+        return super::require(ctx, &gates).await;
+    }
+}
+
+fn gates(missing: &[&ControlPlanePart], is_full: bool) -> [Gate; 2] {
+    let (mut servers, mut leases) = (Vec::new(), Vec::new());
+    for part in missing {
+        let (list, offender) = match part {
+            ControlPlanePart::Api => (&mut servers, Offender::new("APIServer", "the API", "is not ready")),
+            ControlPlanePart::Server(address) => {
+                (&mut servers, Offender::new("APIServer", address, "is not ready"))
+            }
+            ControlPlanePart::Leader(name) => (&mut leases, Offender::new("Lease", name, "is not renewed")),
+        };
+        list.push(offender.hint(format!(
+            "it was healthy before this run; run {}, fix it, then resume",
+            crate::cmd!("pitstop check")
+        )));
+    }
+    let gate = |name, asks, offenders: Vec<Offender>| {
+        if offenders.is_empty() {
+            Gate::new(name, asks, Verdict::Passed, "no worse than before this run", now())
+        } else {
+            Gate::failed(name, asks, offenders, now())
+        }
+    };
+    let asks = "the leader leases that were fresh before this run are fresh";
+    let leaders = if is_full {
+        Gate::new(
+            GateId::Leaders,
+            asks,
+            Verdict::NotApplicable,
+            "leases cannot be renewed while etcd is full",
+            now(),
+        )
+    } else {
+        gate(GateId::Leaders, asks, leases)
+    };
+    [gate(GateId::Api, "the API servers that were ready before this run are ready", servers), leaders]
+}

@@ -1,0 +1,156 @@
+//! Defragments etcd one member at a time, and clears a NOSPACE alarm.
+//!
+//! The steps depend only on the request and the member list. Sizes, alarms and leadership change while a run is in
+//! progress or interrupted, so each step decides at run time whether it has anything to do.
+
+mod alarm;
+mod checks;
+mod control_plane;
+mod member;
+
+pub(super) use alarm::{compact, disarm};
+pub(crate) use checks::checks;
+pub use control_plane::ControlPlanePart;
+pub(super) use member::defragment;
+
+use super::gates::{checks_failure, summarize_passed};
+use crate::context::{StepContext, StepResult};
+use crate::plan_input::PlanInput;
+use crate::settings::Backends;
+use futures::FutureExt as _;
+use pitstop_backend::error::Error;
+use pitstop_backend::etcd::{Etcd, EtcdCluster};
+use pitstop_domain::etcd::EtcdView;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::gate::{Gate, GateId, Verdict};
+use pitstop_domain::guard::Request;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::lock::LockChoice;
+use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
+use pitstop_domain::run::Outcome;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const MEMBER_TIMEOUT: Duration = Duration::from_mins(20);
+
+/// Returns the steps for the requested nodes, or for all voting members if the request names none.
+pub(crate) fn plan_steps(request: &Request, input: &PlanInput) -> Vec<Step> {
+    let members = input.cluster.etcd.iter().flat_map(EtcdView::all_members);
+    let mut nodes: BTreeSet<&NodeName> =
+        members.filter(|member| !member.learner).filter_map(|member| member.node.as_ref()).collect();
+    if nodes.is_empty() {
+        nodes.extend(&input.cluster.etcd_hosts);
+    }
+    nodes.retain(|node| request.nodes.is_empty() || request.nodes.contains(node));
+    let preflight = Step {
+        gates: checks::NAMES.to_vec(),
+        timeout: SHORT_TIMEOUT,
+        ..Step::new(
+            StepKind::Preflight,
+            "check the quorum, and each member's quota and free disk space",
+            "etcdctl endpoint status --cluster -w table",
+        )
+    };
+    let Some(first) = nodes.first() else { return vec![preflight] };
+    let without_lock = (request.lock == LockChoice::Without).then(|| "runs without it".to_owned());
+    let lock = |step: Step| Step { not_applicable: without_lock.clone(), ..step };
+    let compact = Step {
+        timeout: MEMBER_TIMEOUT,
+        ..Step::new(StepKind::Compact, "if etcd is full, compact its key history", "etcdctl compact REVISION")
+    };
+    let disarm = Step {
+        timeout: nodes.iter().map(|_| MEMBER_TIMEOUT).sum(),
+        ..Step::new(
+            StepKind::Disarm,
+            "if etcd is full, verify that every member is below its quota, disarm the NOSPACE alarm and test a write",
+            "etcdctl alarm disarm",
+        )
+    };
+    let mut steps = vec![
+        preflight,
+        lock(super::lock::plan(first, &input.settings)),
+        super::backup::plan(None, input, false),
+        compact,
+    ];
+    steps.extend(nodes.iter().copied().map(member_step));
+    steps.extend([disarm, lock(super::lock::plan_release(first, &input.settings))]);
+    steps
+}
+
+fn member_step(node: &NodeName) -> Step {
+    let what = format!(
+        "defragment etcd on {node}, then wait for the API servers; a leader transfers leadership first"
+    );
+    Step {
+        gates: vec![GateId::EtcdQuorum, GateId::EtcdDisk, GateId::Api, GateId::Leaders],
+        timeout: MEMBER_TIMEOUT,
+        may_skip: true,
+        ..Step::for_node(
+            StepKind::Defragment,
+            node,
+            what,
+            "etcdctl defrag --command-timeout=10m  # on that member",
+        )
+    }
+}
+
+/// Refuses the run unless [`checks()`] pass.
+pub(super) async fn preflight(ctx: &StepContext) -> StepResult {
+    let gates = checks(ctx.backends(), &ctx.shared.plan.nodes).boxed().await;
+    require(ctx, &gates).await?;
+    control_plane::baseline(ctx).await?;
+    Ok(Outcome::Done(summarize_passed(&gates, "")))
+}
+
+/// Takes the maintenance lock, unless etcd is full and cannot store it.
+pub(super) async fn lock(ctx: &StepContext) -> StepResult {
+    let is_full = || async { read(ctx.backends()).await.is_ok_and(|clusters| blocks_api_writes(&clusters)) };
+    if !is_full().await {
+        let taken = super::lock::acquire(ctx).await;
+        if taken.is_ok() || !is_full().await {
+            return taken;
+        }
+    }
+    Ok(Outcome::not_needed("etcd is full and cannot store the lock"))
+}
+
+/// Reports `gates`, those that could not be checked as warnings, and fails unless all of them are open.
+async fn require(ctx: &StepContext, gates: &[Gate]) -> Result<(), Failure> {
+    for gate in gates {
+        if gate.verdict == Verdict::NotApplicable {
+            ctx.warn(gate.evidence.clone()).await;
+        } else {
+            ctx.emit_gate(gate.clone()).await;
+        }
+    }
+    checks_failure(gates).map_or(Ok(()), Err)
+}
+
+async fn read(backends: &Backends) -> Result<Vec<EtcdCluster>, Error> {
+    let etcd: &Etcd = backends.etcd.as_ref().ok_or_else(|| {
+        Error::new(FailureKind::Local, "reach", "etcd", "it is not configured")
+            .hint("see [cluster.X.etcd] in the configuration")
+    })?;
+    etcd.clusters().boxed().await
+}
+
+/// Reads all etcd clusters before a change.
+///
+/// If etcd filled up after the run took the lock, this stops renewing the lock, because failed renewals would block
+/// the changes that clear the alarm. No other run can take the lock meanwhile, and the last step still releases it.
+async fn refresh(ctx: &StepContext) -> Result<Vec<EtcdCluster>, Failure> {
+    let clusters = ctx.retry("reading the status of etcd", || read(ctx.backends())).await?;
+    if blocks_api_writes(&clusters)
+        && ctx.shared.renewer().is_some_and(|renewer| renewer.permanent_loss_reason().is_none())
+    {
+        ctx.shared.replace_renewer(None);
+        ctx.warn("etcd became full during this run; the maintenance lock cannot be renewed until the alarm is cleared")
+            .await;
+    }
+    Ok(clusters)
+}
+
+/// Whether the main cluster, which stores the leases, is full.
+fn blocks_api_writes(clusters: &[EtcdCluster]) -> bool {
+    clusters.first().is_some_and(|main| main.view.is_full())
+}

@@ -1,0 +1,62 @@
+//! The drain step, which evicts or deletes a node's pods.
+
+use crate::context::{StepContext, StepResult};
+use pitstop_domain::config::DrainOptions;
+use pitstop_domain::gate::GateId;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::{Step, StepKind};
+use pitstop_domain::run::Outcome;
+
+/// Plans the drain of `node`.
+pub(crate) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
+    let action = if drain.disable_eviction { "delete the pods of" } else { "evict the pods of" };
+    let bypass =
+        if drain.disable_eviction { ", bypassing their budgets" } else { ", as fast as budgets allow" };
+    Step {
+        timeout: drain.timeout,
+        undo: Some("cannot be undone; the pods stay where they went".to_owned()),
+        ..Step::for_node(
+            StepKind::Drain,
+            node,
+            format!("{action} {node}{bypass}, and wait until they are gone"),
+            crate::cmd!("kubectl drain {} {}", node, *drain),
+        )
+    }
+}
+
+/// Plans a single step that drains several nodes concurrently.
+pub(crate) fn plan_for_nodes(nodes: &[NodeName], options: &DrainOptions) -> Step {
+    let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
+    let first = nodes.first().cloned().unwrap_or_else(|| NodeName::from(""));
+    let single = plan(&first, options);
+    let rounds = nodes.len().div_ceil(options.parallel.max(1));
+    let action = if options.disable_eviction { "delete the pods of" } else { "evict the pods of" };
+    let bypass = if options.disable_eviction {
+        ", bypassing their budgets"
+    } else {
+        ", one eviction per budget at a time"
+    };
+    Step {
+        node: None,
+        timeout: options.timeout * u32::try_from(rounds).unwrap_or(u32::MAX),
+        what: format!(
+            "{action} {}, up to {} nodes at the same time{bypass}, and wait until they are gone",
+            names.join(", "),
+            options.parallel
+        ),
+        command: crate::cmd!("kubectl drain {} {}", ..nodes, *options),
+        undo: Some("cannot be undone; the pods stay where they went".to_owned()),
+        ..single
+    }
+}
+
+/// Runs the drain and reports any pods left on the node as a finding.
+pub(super) async fn drain(ctx: &StepContext) -> StepResult {
+    if let Some(outcome) = Box::pin(crate::resolve::check_before_deletions(ctx)).await? {
+        return Ok(outcome);
+    }
+    match crate::drain::run(ctx).await? {
+        Outcome::Warned(message) => Ok(ctx.finding_outcome(&GateId::PodsLeft, message).await),
+        outcome => Ok(outcome),
+    }
+}

@@ -1,0 +1,191 @@
+//! Helpers shared by the steps that run safety checks.
+
+use crate::checklist;
+use crate::context::StepContext;
+use crate::gate::{CheckPurpose, DetailCache, GateInput, failed_gates, is_misconfigured, needs_intervention};
+use crate::prepare::checks::{StepChecks, before_change};
+use pitstop_backend::clock::now;
+use pitstop_domain::checklist::{regressions, summary};
+use pitstop_domain::etcd::space::nospace_alarm;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::gate::{Gate, Offender, Verdict};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::StepKind;
+use pitstop_domain::run::RunChange;
+use pitstop_domain::text::pluralize;
+use pitstop_domain::time::Stamp;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Returns the checks of the current step, with the failures that were accepted for this run.
+pub(super) fn checks(ctx: &StepContext) -> StepChecks<'_> {
+    let (plan, accepted) = (&ctx.shared.plan, &ctx.shared.accepted);
+    StepChecks { backends: ctx.backends(), plan, step: &ctx.step, accepted, siblings: ctx.shared.siblings() }
+}
+
+/// Reads the cluster, evaluates all checks for the step's node and publishes the results.
+///
+/// The etcd hashes are compared only once every other check passes.
+pub(super) async fn evaluate_checks(
+    ctx: &StepContext,
+    purpose: CheckPurpose,
+    details: &mut DetailCache,
+) -> Result<(GateInput, Vec<Gate>), Failure> {
+    let (input, gates) = checks(ctx).read(purpose, details).await?;
+    let gates: Vec<Gate> = gates.into_iter().map(|gate| gate.with_deadline(ctx.deadline)).collect();
+    for gate in &gates {
+        ctx.emit_gate(gate.clone()).await;
+    }
+    Ok((input, gates))
+}
+
+/// Formats a summary such as `11 gates passed, 1 accepted`, with `qualifier` inserted after "passed". Inapplicable
+/// checks are not counted.
+pub(super) fn summarize_passed(gates: &[Gate], qualifier: &str) -> String {
+    let passed = gates.iter().filter(|gate| gate.verdict == Verdict::Passed).count();
+    let accepted = gates.iter().filter(|gate| matches!(gate.verdict, Verdict::Accepted(_))).count();
+    let accepted = if accepted == 0 { String::new() } else { format!(", {accepted} accepted") };
+    format!("{} passed{qualifier}{accepted}", pluralize(passed, "gate"))
+}
+
+/// Returns the step's failure if any check did not pass.
+pub(crate) fn checks_failure(gates: &[Gate]) -> Option<Failure> {
+    let failing = failed_gates(gates);
+    if failing.is_empty() {
+        return None;
+    }
+    let message = summarize_failing(&failing);
+    let cause = |gate: &&Gate| {
+        let is_in_message = message.contains(&gate.evidence);
+        if is_in_message { gate.name.to_string() } else { format!("{}: {}", gate.name, gate.evidence) }
+    };
+    let causes: Vec<String> = failing.iter().map(cause).collect();
+    let failure = causes.iter().fold(Failure::new(FailureKind::Denied, message), Failure::with_cause);
+    let offenders = failing.iter().flat_map(|gate| &gate.offenders);
+    let hint = nospace_alarm(gates).into_iter().chain(offenders).find_map(|offender| offender.hint.clone());
+    // A check with an unknown result already includes its own hint.
+    let has_definite_failure = failing.iter().any(|gate| gate.verdict != Verdict::Unknown);
+    let hint = hint.or_else(|| has_definite_failure.then(|| "fix that, then retry".to_owned()));
+    Some(match hint {
+        Some(hint) => failure.with_hint(hint),
+        None => failure,
+    })
+}
+
+/// Summarizes the failing checks in one line, for example `kube-scheduler is missing on cp-2`. The check names are left
+/// to the failure's causes.
+pub(super) fn summarize_failing(failing: &[&Gate]) -> String {
+    if let Some(alarm) = nospace_alarm(failing.iter().copied()) {
+        return alarm.describe();
+    }
+    let describe =
+        |gate: &&Gate| gate.offenders.first().map_or_else(|| gate.evidence.clone(), Offender::describe);
+    let mut messages: Vec<String> = failing.iter().map(describe).collect();
+    messages.dedup();
+    let more = messages.len().saturating_sub(MAX_LISTED);
+    messages.truncate(MAX_LISTED);
+    let more = if more > 0 { format!("; and {more} more") } else { String::new() };
+    format!("{}{more}", messages.join("; "))
+}
+
+const MAX_LISTED: usize = 3;
+/// How long the initial preflight waits for transient failures to clear.
+const PREFLIGHT_GRACE: Duration = Duration::from_secs(15);
+/// How long checks wait for transient failures once the run has made changes. An API server may briefly lose etcd when
+/// the leader moves.
+pub(super) const POST_CHANGE_GRACE: Duration = Duration::from_mins(1);
+
+/// Polls until all checks pass, failing early on a failure that is not transient.
+///
+/// Returns the passing results with the time that their round started, which determines their age.
+pub(super) async fn wait_until_passing(ctx: &StepContext) -> Result<(Stamp, GateInput, Vec<Gate>), Failure> {
+    let is_first = ctx.step.kind == StepKind::Preflight && ctx.shared.plan.parent.is_none();
+    let deadline = Instant::now() + if is_first { PREFLIGHT_GRACE } else { POST_CHANGE_GRACE };
+    let mut details = DetailCache::default();
+    loop {
+        let started = now();
+        let (input, gates) = evaluate_checks(ctx, pre_service_purpose(ctx), &mut details).await?;
+        ensure_node_exists(ctx, &input)?;
+        ensure_plan_still_valid(ctx, &input)?;
+        let failing = failed_gates(&gates);
+        // later in a run, a restarting API server or sshd may reject valid credentials for a moment
+        let is_permanent =
+            |gate: &&Gate| needs_intervention(gate) || is_first && is_misconfigured(gate, &input);
+        let should_fail = Instant::now() >= deadline || failing.iter().any(is_permanent);
+        match checks_failure(&gates) {
+            None => return Ok((started, input, gates)),
+            // Keep waiting during an upgrade: kubeadm may have continued while the run was interrupted, and its new
+            // pods may still be starting.
+            Some(failure) if should_fail && !super::upgrade::has_kubeadm_started(ctx) => return Err(failure),
+            Some(_) => report_failing(ctx, &failing),
+        }
+        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+    }
+}
+
+/// Fails if the plan skips the backup or the leader transfer although the node now hosts a control plane or an etcd
+/// member.
+pub(super) fn ensure_plan_still_valid(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
+    let skips = |kind: StepKind| {
+        ctx.shared
+            .plan
+            .steps
+            .iter()
+            .any(|step| step.kind == kind && step.node == ctx.step.node && step.not_applicable.is_some())
+    };
+    let skips_etcd_steps = skips(StepKind::Backup) || skips(StepKind::MoveLeader);
+    if !(input.is_control_plane && skips_etcd_steps) {
+        return Ok(());
+    }
+    let message =
+        format!("{} hosts a control plane or an etcd member, but this plan has no backup of it", ctx.node()?);
+    Err(Failure::new(FailureKind::Denied, message).with_hint("abort, then start again with a new plan"))
+}
+
+/// Returns the purpose for checks that run before the node is serviced or replaced.
+pub(super) fn pre_service_purpose(ctx: &StepContext) -> CheckPurpose {
+    before_change(&ctx.shared.plan, Some(ctx.shared.lock_owner().clone()), ctx.shared.renewer().is_some())
+}
+
+/// Recounts the components and returns a summary. Fails if any has fewer pods than before or the counts cannot be
+/// compared.
+pub(super) async fn recount_components(ctx: &StepContext) -> Result<String, String> {
+    let Some(before) = ctx.checkpoint().components else {
+        return Err(
+            "the applications were not counted before, so there is nothing to compare with".to_owned()
+        );
+    };
+    let counted = checklist::recount(ctx.backends(), &before).await;
+    let components =
+        counted.map_err(|failure| format!("the applications could not be counted: {}", failure.to_line()))?;
+    let (worse, overview) = (regressions(&components), summary(&components));
+    ctx.shared.events.emit(RunChange::Counted { step: ctx.index, components }).await;
+    if worse.is_empty() { Ok(overview) } else { Err(format!("fewer than before: {}", worse.join("; "))) }
+}
+
+/// Fails if the nodes were listed successfully and the step's node is not among them.
+pub(super) fn ensure_node_exists(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
+    let node = ctx.node()?;
+    if input.nodes().is_ok() && input.target().is_none() {
+        Err(super::node_check::deleted_failure(node))
+    } else {
+        Ok(())
+    }
+}
+
+/// Reports the failing checks as progress.
+pub(super) fn report_failing(ctx: &StepContext, failing: &[&Gate]) {
+    let names: Vec<&str> = failing.iter().map(|gate| gate.name.as_str()).collect();
+    let text = format!("{} not passed yet: {}", pluralize(failing.len(), "gate"), names.join(", "));
+    ctx.set_status(text);
+}
+
+/// Returns the other nodes of the roll whose runs are in progress.
+pub(super) fn concurrent_nodes(ctx: &StepContext) -> BTreeSet<NodeName> {
+    let mut nodes = ctx.shared.siblings.as_ref().map(|siblings| siblings.active_nodes()).unwrap_or_default();
+    if let Some(own) = &ctx.step.node {
+        nodes.remove(own);
+    }
+    nodes
+}

@@ -1,0 +1,84 @@
+//! Runs user-defined local commands before and after a run, for example to silence alerts and re-enable them.
+
+use super::patch::log_output;
+use crate::context::{StepContext, StepResult};
+use crate::plan_input::PlanInput;
+use crate::service::{CommandSpec, ServiceOptions};
+use futures::FutureExt;
+use pitstop_backend::local;
+use pitstop_domain::change::Change;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::{Plan, SHORT_TIMEOUT, Step, StepKind};
+use pitstop_domain::run::Outcome;
+use pitstop_domain::secret::redact;
+use pitstop_domain::shell;
+use tokio::sync::mpsc;
+
+/// Inserts the configured hooks after the lock step and before the unlock step. Node runs within a roll get no hooks.
+pub(crate) fn insert_hooks(mut plan: Plan, input: &PlanInput) -> Plan {
+    let needs_hooks = plan.kind.rules().reboots && !plan.nodes.is_empty();
+    let position_of = |plan: &Plan, kind| plan.steps.iter().position(|step| step.kind == kind);
+    for (kind, anchor, offset) in
+        [(StepKind::Before, StepKind::Lock, 1), (StepKind::After, StepKind::Unlock, 0)]
+    {
+        let command = configured_hook(&input.settings.service, kind).filter(|_| needs_hooks);
+        if let (Some(command), Some(index)) = (command, position_of(&plan, anchor)) {
+            let step = plan_hook(kind, command, &plan.nodes);
+            plan.steps.insert(index + offset, step);
+        }
+    }
+    plan
+}
+
+fn configured_hook(service: &ServiceOptions, kind: StepKind) -> Option<&CommandSpec> {
+    if kind == StepKind::Before { service.before.as_ref() } else { service.after.as_ref() }
+}
+
+fn plan_hook(kind: StepKind, command: &CommandSpec, nodes: &[NodeName]) -> Step {
+    let (when, undo) = if kind == StepKind::Before {
+        ("before any node is touched", "the command after the run is run, where there is one")
+    } else {
+        ("now that the nodes are back", "nothing: the run is over")
+    };
+    let argv = expand_args(command, nodes).unwrap_or_else(|_| command.argv.clone());
+    Step {
+        timeout: command.timeout + SHORT_TIMEOUT,
+        may_skip: true,
+        undo: Some(undo.to_owned()),
+        unchecked: vec!["whether the command may run twice; a retry runs it again".to_owned()],
+        ..Step::new(kind, format!("run your command on this machine, {when}"), redact(&shell::join(&argv)))
+    }
+}
+
+/// Returns the hook's arguments with `{node}` replaced by the run's first node.
+fn expand_args(command: &CommandSpec, nodes: &[NodeName]) -> Result<Vec<String>, Failure> {
+    let node = nodes.first().map(NodeName::as_str).unwrap_or_default();
+    Ok(local::expand_template(&command.argv, node, None)?)
+}
+
+/// Runs the step's hook. The after hook runs even if the run was cancelled.
+pub(super) async fn run(ctx: &StepContext) -> StepResult {
+    let Some(command) = configured_hook(&ctx.backends().settings.service, ctx.step.kind).cloned() else {
+        return Err(Failure::new(FailureKind::Local, "this hook is not configured on this machine")
+            .with_hint("run it manually, or set it in [cluster.X.around]"));
+    };
+    let argv = expand_args(&command, &ctx.shared.plan.nodes)?;
+    let change = Change::Around(redact(&shell::join(&argv)));
+    ctx.permit().check(&change)?;
+    let (sender, receiver) = mpsc::channel(64);
+    let work = local::run(&argv, || command.timeout + ctx.extra_time(), sender).boxed();
+    // The after hook reverts a change, so an abort must not block it.
+    let execution = match ctx.step.kind {
+        StepKind::After => ctx.revert_change(&change, work).boxed(),
+        _ => ctx.apply_change(&change, work).boxed(),
+    };
+    let (result, _) = futures::join!(execution, log_output(ctx, receiver));
+    match result? {
+        0 => Ok(Outcome::Done("ended well".to_owned())),
+        status => {
+            Err(Failure::new(FailureKind::Refused, format!("the command ended with exit code {status}"))
+                .with_hint("its output is in the log; retry, or do it by hand and skip the step (K)"))
+        }
+    }
+}

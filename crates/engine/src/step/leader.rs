@@ -1,0 +1,110 @@
+//! Transfers etcd leadership off a node so that its reboot does not cause an election.
+
+use crate::context::{StepContext, StepResult};
+use crate::plan_input::PlanInput;
+use pitstop_domain::change::Change;
+use pitstop_domain::etcd::EtcdView;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::{Step, StepKind};
+use pitstop_domain::run::Outcome;
+
+/// Plans the leadership transfer for `node`.
+pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
+    let leader_node =
+        input.cluster.etcd.as_ref().and_then(|etcd| etcd.leader()).map(|leader| leader.node.as_ref());
+    let leader_note = match leader_node {
+        Some(Some(current)) if current == node => format!(" ({node} leads now)"),
+        Some(Some(current)) => format!(" ({current} leads now)"),
+        _ => String::new(),
+    };
+    Step {
+        may_skip: true,
+        undo: Some("not undone: the leadership stays where it goes".to_owned()),
+        ..Step::for_node(
+            StepKind::MoveLeader,
+            node,
+            format!("move the etcd leadership away from {node}, if it leads{leader_note}"),
+            "etcdctl move-leader MEMBER-ID  # asked of the leader".to_owned(),
+        )
+    }
+}
+
+/// Transfers leadership if the node's member is the leader, and records that it must not lead when the node goes down.
+pub(super) async fn move_leader(ctx: &StepContext) -> StepResult {
+    let outcome = transfer_if_leader(ctx).await?;
+    if !ctx.checkpoint().leads_elsewhere {
+        ctx.save(|checkpoint| checkpoint.leads_elsewhere = true)?;
+    }
+    Ok(outcome)
+}
+
+/// Transfers leadership again just before the reboot if an election returned it to the node during the drain.
+///
+/// If the user skipped the transfer step, this only returns a message.
+pub(super) async fn ensure_not_leader(
+    ctx: &StepContext,
+    view: Option<&EtcdView>,
+) -> Result<Option<String>, Failure> {
+    let node = ctx.node()?;
+    let clusters = view.into_iter().flat_map(EtcdView::clusters).filter(|view| view.members.len() > 1);
+    let mut leaders = clusters.filter_map(EtcdView::leader);
+    let is_leader = leaders.any(|leader| leader.node.as_ref() == Some(node));
+    match (is_leader, ctx.checkpoint().leads_elsewhere) {
+        (false, _) => Ok(None),
+        (true, false) => Ok(Some(format!("{node} leads etcd: its leadership was not moved away"))),
+        (true, true) => {
+            ctx.note(format!("the etcd leadership came back to {node}: moving it away once more")).await;
+            match transfer_if_leader(ctx).await? {
+                Outcome::Done(message) => Ok(Some(message)),
+                _ => Ok(None),
+            }
+        }
+    }
+}
+
+async fn transfer_if_leader(ctx: &StepContext) -> StepResult {
+    let node = ctx.node()?;
+    let etcd = ctx
+        .backends()
+        .etcd
+        .as_ref()
+        .ok_or_else(|| Failure::new(FailureKind::Local, "etcd is not configured"))?;
+    if let Some((reason, _)) = etcd.other_datastore() {
+        return Ok(Outcome::not_needed(reason));
+    }
+    let view = ctx.retry("looking at etcd", || etcd.fetch_status()).await?;
+    let clusters: Vec<&EtcdView> =
+        view.clusters().filter(|cluster| cluster.member_on(node).is_some()).collect();
+    if clusters.is_empty() {
+        return Ok(Outcome::not_needed(format!("{node} hosts no etcd member that is known")));
+    }
+    let voters = |cluster: &EtcdView| cluster.quorum().map_or(0, |quorum| quorum.voters);
+    if clusters.iter().all(|cluster| voters(cluster) == 1) {
+        return Ok(Outcome::not_needed(format!(
+            "{node} hosts the only etcd member: there is no other to lead"
+        )));
+    }
+    let mut other_leaders = Vec::new();
+    for cluster in &clusters {
+        match cluster.leader() {
+            Some(leader) if leader.node.as_ref() != Some(node) => other_leaders.push(leader.label()),
+            Some(_) => {}
+            None => {
+                let reason = || format!("{} has no leader that most voters agree on", cluster.label());
+                let reason = cluster.unseen.clone().unwrap_or_else(reason);
+                return Err(Failure::new(FailureKind::Denied, reason)
+                    .with_hint("wait until etcd is healthy, then retry"));
+            }
+        }
+    }
+    if other_leaders.len() == clusters.len() {
+        other_leaders.dedup();
+        return Ok(Outcome::not_needed(format!("{} leads, not {node}", other_leaders.join(", "))));
+    }
+    let change = Change::MoveLeader(node.clone());
+    let leader = ctx
+        .retry("moving the leadership", || ctx.apply_change(&change, etcd.move_leader(node, ctx.permit())))
+        .await?;
+    Ok(Outcome::Done(format!("{leader} leads now")))
+}

@@ -1,0 +1,271 @@
+//! Acquires, releases and clears the maintenance lease.
+
+use crate::context::{StepContext, StepResult};
+use crate::lock::{LeaseRenewer, refusal_to_error, taken_over_failure, watch_duration, watch_idle};
+use crate::settings::Settings;
+use pitstop_backend::clock::now;
+use pitstop_backend::error::Error;
+use pitstop_backend::kube::{LeaseClaim, LeaseError};
+use pitstop_domain::change::Change;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::lock::LeaseRow;
+use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
+use pitstop_domain::run::Outcome;
+use pitstop_domain::time::format_duration;
+use std::sync::Arc;
+
+/// Plans the step that acquires the maintenance lock.
+pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {
+    let namespace = &settings.lease_namespace;
+    Step {
+        undo: Some("release the lock".to_owned()),
+        ..Step::for_node(
+            StepKind::Lock,
+            node,
+            format!("take the maintenance lock (Lease {namespace}/pitstop) as {}", settings.holder),
+            crate::cmd!(
+                "kubectl create -f -  # Lease {}/pitstop with holderIdentity {}",
+                namespace,
+                settings.holder
+            ),
+        )
+    }
+}
+
+/// Plans the step that releases the maintenance lock.
+pub(crate) fn plan_release(node: &NodeName, settings: &Settings) -> Step {
+    Step::for_node(
+        StepKind::Unlock,
+        node,
+        "give the maintenance lock back".to_owned(),
+        crate::cmd!("kubectl -n {} delete lease pitstop", settings.lease_namespace),
+    )
+}
+
+/// Plans the step that clears an abandoned lock. It does not depend on the node in the lease, which may no longer
+/// exist.
+pub(crate) fn plan_clear(node: Option<&NodeName>, settings: &Settings) -> Step {
+    let namespace = &settings.lease_namespace;
+    Step {
+        node: node.cloned(),
+        timeout: SHORT_TIMEOUT,
+        ..Step::new(
+            StepKind::Clear,
+            format!(
+                "clear the maintenance lock (Lease {namespace}/pitstop) if a run left it behind, or nobody renews it any more"
+            ),
+            crate::cmd!("kubectl -n {} delete lease pitstop", namespace),
+        )
+    }
+}
+
+/// Acquires the lock of a run that is being taken over, before anything is changed.
+///
+/// The previous process may only be suspended, and losing the lock is how it detects the takeover.
+pub(crate) async fn reacquire_for_takeover(ctx: &StepContext) -> Result<(), Failure> {
+    let settings = &ctx.backends().settings;
+    let read = || ctx.backends().cluster.fetch_lease(&settings.lease_namespace);
+    let lease = ctx.retry("reading the maintenance lock", read).await?;
+    if lease.is_some_and(|lease| lease.run.as_ref() == Some(&ctx.shared.run)) {
+        // Dispatch by kind of run, because a defragmentation cannot take the lock while etcd is full.
+        super::execute(ctx).await?;
+    }
+    Ok(())
+}
+
+/// Acquires the maintenance lock and starts renewing it.
+pub(super) async fn acquire(ctx: &StepContext) -> StepResult {
+    if ctx.shared.renewer().is_some_and(|renewer| renewer.permanent_loss_reason().is_none()) {
+        return Ok(Outcome::Done(format!("held as {}", ctx.backends().settings.holder)));
+    }
+    if let Some(message) = check_shared_lock(ctx).await? {
+        return Ok(Outcome::not_needed(message));
+    }
+    let settings = &ctx.backends().settings;
+    let claim = LeaseClaim {
+        namespace: settings.lease_namespace.clone(),
+        holder: settings.holder.clone(),
+        run: ctx.shared.run.clone(),
+        step: ctx.step.kind.label().to_owned(),
+        node: ctx.step.node.clone(),
+        duration: settings.timing.lease,
+        adopt: false,
+        observed: None,
+    };
+    let held = ctx.retry("taking the maintenance lock", || try_acquire(ctx, claim.clone())).await;
+    let held = held.map_err(|failure| add_acquire_hint(failure, &claim.namespace))?;
+    let previous_run =
+        held.adopted.as_ref().and_then(|lease| lease.run.clone()).filter(|run| *run != claim.run);
+    let message = match &held.adopted {
+        Some(lease) if lease.run.as_ref() != Some(&claim.run) || lease.holder != claim.holder => {
+            format!("held as {}; taken over from {}", claim.holder, lease.describe(now()))
+        }
+        _ => format!("held as {}", claim.holder),
+    };
+    let renewer = LeaseRenewer::start(ctx.backends().cluster.clone(), held, ctx.permit().clone());
+    renewer.cancel_on_takeover(ctx.shared.stop.clone(), ctx.shared.copier());
+    renewer.cancel_on_handover_request(ctx.shared.hand_over.clone());
+    ctx.shared.replace_renewer(Some(Arc::new(renewer)));
+    if previous_run.is_some() {
+        ctx.save(|checkpoint| checkpoint.took_over = previous_run)?;
+    }
+    Ok(Outcome::Done(message))
+}
+
+/// Returns a message if a power operation can skip the lock because the same holder already has it for this node.
+///
+/// The operation then only helps the run that is waiting for the node.
+async fn check_shared_lock(ctx: &StepContext) -> Result<Option<String>, Failure> {
+    if !ctx.shared.plan.kind.rules().cuts_power {
+        return Ok(None);
+    }
+    let settings = &ctx.backends().settings;
+    let read = || ctx.backends().cluster.fetch_lease(&settings.lease_namespace);
+    let lease = ctx.retry("reading the maintenance lock", read).await?;
+    let existing = lease.filter(|lease| lease.is_held_for(&settings.holder, ctx.step.node.as_ref()));
+    Ok(existing.map(|lease| format!("the lock is held for that node already, by {}", lease.describe(now()))))
+}
+
+/// Makes one attempt to acquire the lease, adopting an existing one if that is allowed.
+async fn try_acquire(
+    ctx: &StepContext,
+    mut claim: LeaseClaim,
+) -> Result<pitstop_backend::kube::HeldLease, Error> {
+    let cluster = &ctx.backends().cluster;
+    if let Some(lease) = cluster.fetch_lease(&claim.namespace).await? {
+        let is_of_run = lease.run.as_ref() == Some(&claim.run);
+        if !is_of_run && lease.conflict(&claim.holder, ctx.shared.plan.lock, now()).is_some() {
+            return Err(refusal_to_error(LeaseError::Held(Box::new(lease))));
+        }
+        // The lease is known to be idle if it was already observed, or if it was taken under this journal, which only
+        // one process can hold. Until a run has recorded its lock, no other process can own the run.
+        let locked = ctx.checkpoint().locked;
+        let is_idle = is_of_run && (locked.is_none() || lease.since == locked)
+            || ctx.shared.idle_lock.as_ref().is_some_and(|observed| lease.is_unchanged_since(observed));
+        claim.observed = match lease.failure_note {
+            None if !is_idle => confirm_abandoned(ctx, &lease, &claim.namespace).await?.map(Box::new),
+            _ => Some(Box::new(lease)),
+        };
+        claim.adopt = true;
+    }
+    let request = async {
+        let held = cluster.acquire_lease(&claim, ctx.permit()).await.map_err(refusal_to_error)?;
+        // Save this before the response is journaled, so that a resumed run recognizes its lock.
+        ctx.save(|checkpoint| checkpoint.locked = Some(held.since))?;
+        Ok(held)
+    };
+    ctx.apply_change(&Change::TakeLock, request).await
+}
+
+/// Observes an apparently abandoned lease to confirm that it is not being renewed.
+async fn confirm_abandoned(
+    ctx: &StepContext,
+    lease: &LeaseRow,
+    namespace: &str,
+) -> Result<Option<LeaseRow>, Error> {
+    let duration = format_duration(watch_duration(lease));
+    ctx.set_status(format!(
+        "the lock of {} looks abandoned: watching for {duration} that nobody renews it",
+        lease.holder
+    ));
+    let poll = ctx.backends().settings.timing.poll;
+    watch_idle(&ctx.backends().cluster, lease, namespace, poll, &ctx.cancel).await
+}
+
+fn add_acquire_hint(failure: Failure, namespace: &str) -> Failure {
+    match failure.kind {
+        FailureKind::Denied => failure.with_hint(format!("wait for that run to end; when it is dead: run with --adopt-lock, or clear it with {} (Lease {namespace}/pitstop)", crate::cmd!("pitstop runs unlock"))),
+        FailureKind::Forbidden if failure.hint.is_none() => failure.with_hint(format!(
+            "the role needs get, create, update and patch on leases.coordination.k8s.io in namespace {namespace}; or run without the lock (--unlocked)"
+        )),
+        _ => failure,
+    }
+}
+
+/// Releases the maintenance lock. Fails if another process has taken over the run.
+pub(super) async fn release(ctx: &StepContext) -> StepResult {
+    let Some(renewer) = ctx.shared.renewer() else { return release_from_earlier_process(ctx).await };
+    if let Some(message) = ctx.shared.find_new_owner().await {
+        return Err(taken_over_failure(&message));
+    }
+    if let Some(message) = renewer.permanent_loss_reason() {
+        ctx.shared.replace_renewer(None);
+        return Ok(Outcome::Warned(format!("the lock was lost before: {message}")));
+    }
+    let released = ctx
+        .retry("releasing the maintenance lock", || {
+            ctx.apply_change(&Change::ReturnLock, renewer.release(None))
+        })
+        .await;
+    released?;
+    ctx.shared.replace_renewer(None);
+    Ok(Outcome::Done("given back".to_owned()))
+}
+
+/// Clears a lease that another run left behind, without changing anything else.
+pub(super) async fn clear(ctx: &StepContext) -> StepResult {
+    let namespace = ctx.backends().settings.lease_namespace.as_str();
+    let cluster = &ctx.backends().cluster;
+    let read = || cluster.fetch_lease(namespace);
+    let Some(lease) = ctx.retry("reading the maintenance lock", read).await? else {
+        return Ok(Outcome::not_needed("nobody holds the maintenance lock"));
+    };
+    let holder = lease.describe(now());
+    let attempt = || async {
+        let mut observed = lease.clone();
+        if lease.failure_note.is_none() {
+            match confirm_abandoned(ctx, &lease, namespace).await? {
+                Some(lease) => observed = lease,
+                None => return Ok(()),
+            }
+        }
+        let request =
+            async { cluster.clear_lease(namespace, &observed, ctx.permit()).await.map_err(refusal_to_error) };
+        ctx.apply_change(&Change::ClearLock, request).await
+    };
+    ctx.retry("clearing the maintenance lock", attempt).await.map_err(add_active_holder_hint)?;
+    let leftover = leftover_cordon_warning(ctx, &lease).await;
+    Ok(match leftover {
+        None => Outcome::Done(format!("cleared; it was held by {holder}")),
+        Some(leftover) => Outcome::Warned(format!("cleared; it was held by {holder}; {leftover}")),
+    })
+}
+
+fn add_active_holder_hint(failure: Failure) -> Failure {
+    match failure.kind {
+        FailureKind::Denied => failure.with_hint("it is kept alive: only its holder can end that run"),
+        _ => failure,
+    }
+}
+
+/// Returns a warning if the run that held the lease left its node cordoned.
+async fn leftover_cordon_warning(ctx: &StepContext, lease: &LeaseRow) -> Option<String> {
+    let (node, run) = (lease.node.as_ref()?, lease.run.as_ref()?);
+    let node_row = ctx.backends().cluster.fetch_node(node).await.ok()?;
+    let note = node_row.cordon.filter(|note| note.run.as_ref() == Some(run))?;
+    Some(format!(
+        "{node} is still cordoned by {} for that run: look at it, then {}",
+        note.holder,
+        crate::cmd!("pitstop uncordon {}", node)
+    ))
+}
+
+/// Releases a lease that an earlier process of this run acquired but never released.
+async fn release_from_earlier_process(ctx: &StepContext) -> StepResult {
+    let cluster = &ctx.backends().cluster;
+    let namespace = ctx.backends().settings.lease_namespace.clone();
+    let operation = "reading the maintenance lock";
+    let lease = ctx.retry(operation, || cluster.fetch_lease(&namespace)).await?;
+    match lease {
+        None => Ok(Outcome::not_needed("nobody holds the maintenance lock")),
+        Some(lease) if lease.run.as_ref() != Some(&ctx.shared.run) => {
+            let message = lease.describe(now());
+            Ok(Outcome::not_needed(format!("this run does not hold the maintenance lock, but {message}")))
+        }
+        Some(_) => {
+            acquire(ctx).await?;
+            Box::pin(release(ctx)).await
+        }
+    }
+}

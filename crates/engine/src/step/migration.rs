@@ -1,0 +1,127 @@
+//! Steps for migrating to another cluster.
+//!
+//! pitstop runs the checks that can be automated. The user performs and confirms the other steps, and each confirmation
+//! is journaled.
+
+use super::patch::log_output;
+use crate::context::{StepContext, StepResult};
+use pitstop_backend::local;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::guard::Request;
+use pitstop_domain::plan::{Step, StepKind};
+use pitstop_domain::probe::ProbeReading;
+use pitstop_domain::run::Outcome;
+use pitstop_domain::shell::split;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// Plans the migration from the context `from` to the one in `request`.
+pub(crate) fn plan(from: &str, request: &Request) -> Vec<Step> {
+    let to = request.to.as_deref().unwrap_or("NEW");
+    let step =
+        |kind, what: String, command: String| Step { may_skip: true, ..Step::new(kind, what, command) };
+    let manual_step = |what, command: &str, undo: String| Step {
+        undo: Some(undo),
+        ..step(StepKind::ByHand, what, command.to_owned())
+    };
+    let no_undo_needed = || "nothing has changed for anybody yet".to_owned();
+    let until =
+        request.keep_until.map(|timestamp| format!(" until {}", timestamp.format_date())).unwrap_or_default();
+    vec![
+        step(
+            StepKind::Inspect,
+            format!("{to} is up: every node is Ready, and nothing hinders its maintenance"),
+            crate::cmd!("pitstop check --context {}", to),
+        ),
+        step(
+            StepKind::Inspect,
+            format!("what runs on {from} runs on {to}: the same applications, images, budgets and classes"),
+            crate::cmd!("pitstop compare --context {} --with {}", from, to),
+        ),
+        manual_step(
+            format!("the data is on {to}, and nothing writes to that of {from} any more"),
+            "# your own: volumes, databases, buckets",
+            no_undo_needed(),
+        ),
+        step(
+            StepKind::Measure,
+            format!("the applications answer while the traffic still goes to {from}"),
+            "# the probes of this run: --probe URL, or [[probe]]".to_owned(),
+        ),
+        manual_step(
+            format!("the traffic goes to {to}"),
+            "# your own: load balancer, or DNS with a short time to live set beforehand",
+            format!("let the traffic go to {from} again"),
+        ),
+        step(
+            StepKind::Measure,
+            format!("the applications answer from {to} as they did from {from}"),
+            "# the same probes, against how they were when this run began".to_owned(),
+        ),
+        manual_step(
+            format!("nothing reaches {from} any more; it stays as the way back{until}"),
+            &crate::cmd!("pitstop watch --context {} --probe URL", from),
+            format!("let the traffic go to {from} again"),
+        ),
+        Step {
+            typed: Some(from.to_owned()),
+            not_before: request.keep_until,
+            ..manual_step(
+                format!("{from} is removed"),
+                "# your own provisioner",
+                format!("cannot be undone: {from} is gone"),
+            )
+        },
+    ]
+}
+
+/// Records that the user has confirmed a manual step.
+pub(super) async fn record_manual_step(ctx: &StepContext) -> StepResult {
+    ctx.mark_request_sent().await;
+    Ok(Outcome::Done(format!("{}: by the word of {}", ctx.step.what, ctx.backends().settings.holder)))
+}
+
+const INSPECT_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// Runs the step's read-only pitstop command as a subprocess. Exit code 2 is reported as a warning.
+pub(super) async fn inspect(ctx: &StepContext) -> StepResult {
+    let args = split(&ctx.step.command).map_err(|reason| Failure::new(FailureKind::Unexpected, reason))?;
+    let mut argv = ctx.backends().settings.service.program.clone();
+    argv.extend(args.into_iter().skip(1));
+    argv.extend(
+        ctx.backends().probes.manual_addresses().into_iter().flat_map(|probe| ["--probe".to_owned(), probe]),
+    );
+    let (sender, receiver) = mpsc::channel(64);
+    let (status, (_, last_line)) =
+        futures::join!(local::run(&argv, || INSPECT_TIMEOUT, sender), log_output(ctx, receiver));
+    match status? {
+        0 => Ok(Outcome::Done(format!("{}: {last_line}", ctx.step.what))),
+        2 => Ok(Outcome::Warned(format!(
+            "not so yet: {}; what was found stands in the log: {last_line}",
+            ctx.step.what
+        ))),
+        status => Err(Failure::new(
+            FailureKind::Refused,
+            format!("{} ended with exit code {status}", ctx.step.command),
+        )
+        .with_cause(last_line)),
+    }
+}
+
+/// How long the probes run before their results are evaluated.
+const PROBE_DURATION: Duration = Duration::from_secs(15);
+
+/// Samples the application probes and warns if any has degraded.
+pub(super) async fn measure_probes(ctx: &StepContext) -> StepResult {
+    let probes = &ctx.backends().probes;
+    if probes.is_empty() {
+        return Ok(Outcome::not_needed("no probe is given (--probe URL): look at the applications yourself"));
+    }
+    ctx.set_status("asking the applications");
+    tokio::time::sleep(PROBE_DURATION).await;
+    let readings = probes.readings();
+    let message = readings.iter().map(ProbeReading::line).collect::<Vec<_>>().join("; ");
+    let message = format!("{}: {message}", ctx.step.what);
+    let is_worse = readings.iter().any(|reading| reading.verdict.is_worse());
+    Ok(if is_worse { Outcome::Warned(message) } else { Outcome::Done(message) })
+}

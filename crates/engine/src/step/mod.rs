@@ -1,0 +1,99 @@
+//! Step implementations, with one module per step kind or group of related kinds.
+//!
+//! A step reads before it writes, journals each change before making it, verifies the effect and returns a summary. It
+//! may be dropped at any await point, since the journal already records what it started.
+
+pub(super) mod backup;
+pub(super) mod boot_id;
+pub(super) mod cluster_check;
+pub(super) mod command;
+pub(super) mod cordon;
+pub(super) mod defragment;
+pub(super) mod drain;
+pub(super) mod gates;
+pub(super) mod hooks;
+pub(super) mod leader;
+pub(super) mod lock;
+pub(super) mod migration;
+pub(super) mod node_check;
+pub(super) mod node_return;
+pub(super) mod patch;
+pub(super) mod power;
+pub(super) mod predict;
+pub(super) mod preflight;
+pub(super) mod reboot;
+pub(super) mod reboot_check;
+pub(super) mod recheck;
+pub(super) mod replace;
+pub(super) mod residual;
+pub(super) mod restore;
+pub(super) mod settle;
+pub(super) mod taint;
+pub(super) mod upgrade;
+pub(super) mod verify;
+pub(super) mod workload_recovery;
+
+pub(super) use lock::reacquire_for_takeover as take_lock_of_run;
+pub(super) use taint::untaint_node;
+
+use super::context::{StepContext, StepResult};
+use super::{resolve, roll};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use pitstop_domain::plan::{Kind, StepKind};
+
+/// Executes the step in `ctx`, dispatching on its kind.
+pub fn execute(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
+    match ctx.step.kind {
+        StepKind::Preflight if ctx.shared.plan.kind == Kind::Defrag => defragment::preflight(ctx).boxed(),
+        StepKind::Preflight => preflight::run_preflight(ctx).boxed(),
+        StepKind::Lock if ctx.shared.plan.kind == Kind::Defrag => defragment::lock(ctx).boxed(),
+        StepKind::Lock => lock::acquire(ctx).boxed(),
+        StepKind::Backup => backup::run_backup(ctx).boxed(),
+        StepKind::Predict if ctx.shared.plan.kind == Kind::Roll => roll::predict(ctx).boxed(),
+        StepKind::Predict => predict::predict(ctx).boxed(),
+        StepKind::Cordon => cordon::cordon(ctx).boxed(),
+        StepKind::MoveLeader => leader::move_leader(ctx).boxed(),
+        StepKind::Drain => drain::drain(ctx).boxed(),
+        StepKind::Residual => residual::wait_until_empty(ctx).boxed(),
+        StepKind::Patch => patch::run_patch(ctx).boxed(),
+        StepKind::Power => power::run_power_action(ctx).boxed(),
+        StepKind::Recheck => recheck::run_recheck(ctx).boxed(),
+        StepKind::Reboot => reboot::request_reboot(ctx).boxed(),
+        StepKind::Down => reboot::wait_for_shutdown(ctx).boxed(),
+        StepKind::Back => node_return::wait_for_return(ctx).boxed(),
+        StepKind::Verify => verify::verify(ctx).boxed(),
+        StepKind::Uncordon if ctx.shared.plan.kind == Kind::Resolve => resolve::skip_node(ctx).boxed(),
+        StepKind::Uncordon => cordon::uncordon(ctx).boxed(),
+        StepKind::Settle => settle::settle(ctx).boxed(),
+        StepKind::Unlock => lock::release(ctx).boxed(),
+        StepKind::Diagnose => resolve::diagnose(ctx).boxed(),
+        StepKind::Remedy => resolve::run_remedy(ctx).boxed(),
+        StepKind::WorkloadRecovery if ctx.shared.plan.kind == Kind::Resolve => {
+            resolve::aftermath(ctx).boxed()
+        }
+        StepKind::WorkloadRecovery => workload_recovery::wait_for_recovery(ctx).boxed(),
+        StepKind::Restore => restore::revert_changes(ctx).boxed(),
+        StepKind::Clear => lock::clear(ctx).boxed(),
+        StepKind::Taint => taint::taint_pending(ctx).boxed(),
+        StepKind::NodeRun => roll::undo_node_run(ctx).boxed(),
+        StepKind::Command => command::run(ctx).boxed(),
+        StepKind::Components => cluster_check::check_cluster(ctx).boxed(),
+        StepKind::RemoveMember => replace::remove_members(ctx).boxed(),
+        StepKind::DeleteNode => replace::delete_node_object(ctx).boxed(),
+        StepKind::Provision => replace::provision(ctx).boxed(),
+        StepKind::Join => replace::wait_for_join(ctx).boxed(),
+        StepKind::Untaint => taint::untaint_remaining(ctx).boxed(),
+        StepKind::Before | StepKind::After => hooks::run(ctx).boxed(),
+        StepKind::Compact => defragment::compact(ctx).boxed(),
+        StepKind::Defragment => defragment::defragment(ctx).boxed(),
+        StepKind::Disarm => defragment::disarm(ctx).boxed(),
+        StepKind::ByHand => migration::record_manual_step(ctx).boxed(),
+        StepKind::Inspect => migration::inspect(ctx).boxed(),
+        StepKind::Measure => migration::measure_probes(ctx).boxed(),
+        StepKind::Versions => upgrade::check_versions(ctx).boxed(),
+        StepKind::Fetch => upgrade::prefetch(ctx).boxed(),
+        StepKind::Kubeadm => upgrade::run_kubeadm(ctx).boxed(),
+        StepKind::Kubelet => upgrade::upgrade_kubelet(ctx).boxed(),
+    }
+}

@@ -1,0 +1,86 @@
+//! Detects external changes to a node between its cordon and uncordon, such as deletion, replacement or a removed
+//! cordon.
+
+use crate::context::StepContext;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::node::NodeRow;
+
+/// Returns the failure for a Node object that was deleted during the run.
+pub(super) fn deleted_failure(node: &NodeName) -> Failure {
+    Failure::new(FailureKind::NotFound, format!("the Node object of {node} was deleted by somebody")).with_hint(
+        "find out who. This run stops here. A kubelet that starts registers its node again, schedulable and \
+         without our notes; an abort gives the lock back",
+    )
+}
+
+/// Converts a not-found failure into one that explains that the node was deleted.
+pub(super) fn explain_not_found(failure: Failure, node: &NodeName) -> Failure {
+    if failure.kind == FailureKind::NotFound { deleted_failure(node) } else { failure }
+}
+
+/// Fails if the node's UID differs from the one that the run recorded.
+pub(super) fn ensure_same_node(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
+    match ctx.checkpoint().node_uid {
+        Some(uid) if uid != row.uid => Err(Failure::new(
+            FailureKind::Identity,
+            format!(
+                "{} was replaced by another node of the same name: its Node object was deleted and registered again",
+                row.name
+            ),
+        )
+        .with_hint("its cordon and our notes went with the old object: look at the node, then abort")),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the failure for a node that was uncordoned during the run.
+pub(super) fn uncordoned_failure(node: &NodeName) -> Failure {
+    Failure::new(FailureKind::Conflict, format!("{node} is schedulable: somebody uncordoned it"))
+        .with_hint("find out who; then abort, or cordon it again and drain what came back, then retry")
+}
+
+/// Checks before the reboot that this is still the same node and that it is cordoned.
+///
+/// A cordon that now belongs to another user or tool only causes a warning, and stays in place at the end.
+pub(super) async fn ensure_unchanged(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
+    ensure_same_node(ctx, row)?;
+    if !row.cordoned {
+        return Err(uncordoned_failure(&row.name));
+    }
+    if let Some(message) = cordon_takeover_warning(ctx, row) {
+        ctx.warn(message).await;
+    }
+    Ok(())
+}
+
+/// Fetches the step's node and checks it with `ensure_unchanged`.
+pub(super) async fn recheck_node(ctx: &StepContext) -> Result<(), Failure> {
+    let node = ctx.node()?;
+    let result = ctx.retry("reading the node", || ctx.backends().cluster.fetch_node(node)).await;
+    let row = result.map_err(|failure| explain_not_found(failure, node))?;
+    ensure_unchanged(ctx, &row).await
+}
+
+/// Returns a warning if another user or tool has taken over this run's cordon.
+pub(super) fn cordon_takeover_warning(ctx: &StepContext, row: &NodeRow) -> Option<String> {
+    let is_lost =
+        super::cordon::has_cordoned(ctx, row) && row.cordoned && !super::cordon::owns_cordon(ctx, row);
+    is_lost.then(|| {
+        format!(
+            "the cordon of {} is not this run's any more: it is cordoned {}, and stays so at the end",
+            row.name,
+            super::cordon::describe_cordon_owner(row)
+        )
+    })
+}
+
+/// Describes any external change to the cordon during the reboot. Such changes do not stop the run.
+pub(super) fn describe_external_change(ctx: &StepContext, row: &NodeRow) -> Option<String> {
+    if row.cordoned {
+        return cordon_takeover_warning(ctx, row);
+    }
+    super::cordon::has_cordoned(ctx, row).then(|| {
+        format!("somebody uncordoned {}: pods may be placed on it before its gates have passed", row.name)
+    })
+}

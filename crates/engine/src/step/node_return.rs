@@ -1,0 +1,230 @@
+//! Waits for a rebooted node to return: first for a new boot ID, then for that boot's kubelet to report Ready.
+
+use super::boot_id::fetch_boot_id;
+use super::power;
+use super::reboot::last_known_node;
+use crate::checkpoint::Checkpoint;
+use crate::context::{StepContext, StepResult};
+use crate::settings::Timing;
+use pitstop_backend::clock::now;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::gate::GateId;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::plan::{Step, StepKind};
+use pitstop_domain::run::{Outcome, Progress};
+use pitstop_domain::time::{Stamp, format_duration, format_timer};
+use std::time::Duration;
+
+/// How long to wait before the host's unit states are added to the progress message.
+const UNIT_STATUS_DELAY: Duration = Duration::from_secs(30);
+/// How long a host key mismatch is tolerated while the host boots.
+const HOST_KEY_GRACE: Duration = Duration::from_mins(2);
+
+/// Plans the step that waits for `node` to return.
+pub(crate) fn plan(node: &NodeName, timing: &Timing) -> Step {
+    Step {
+        timeout: timing.boot_timeout + timing.ready_timeout,
+        ..Step::for_node(
+            StepKind::Back,
+            node,
+            format!(
+                "{node} is back with a new boot id within {}, and Ready within another {}",
+                format_duration(timing.boot_timeout),
+                format_duration(timing.ready_timeout)
+            ),
+            crate::cmd!("kubectl get node {} -o jsonpath='{.status.nodeInfo.bootID}' -w", node),
+        )
+    }
+}
+
+/// Waits until the node has a new boot ID and is Ready.
+pub(super) async fn wait_for_return(ctx: &StepContext) -> StepResult {
+    let checkpoint = ctx.checkpoint();
+    let before = checkpoint
+        .boot_before
+        .clone()
+        .ok_or_else(|| Failure::new(FailureKind::Unexpected, "the boot id before the reboot is unknown"))?;
+    let row = last_known_node(ctx).await?;
+    let started = now();
+    let boot = wait_for_new_boot(ctx, &row, &before, started).await?;
+    ctx.note(format!("{} answers with boot {boot} after {}", row.name, format_timer(now().since(started))))
+        .await;
+    let current = wait_for_ready(ctx, &row, &boot, &checkpoint).await?;
+    ctx.save(|checkpoint| checkpoint.returned = current.ready_since)?;
+    let message = format!(
+        "Ready again after {}, with boot {boot} instead of {before}",
+        format_timer(now().since(started))
+    );
+    Ok(match super::node_check::describe_external_change(ctx, &current) {
+        None => Outcome::Done(message),
+        Some(external_change) => {
+            ctx.finding_outcome(&GateId::NodeChanged, format!("{message}; {external_change}")).await
+        }
+    })
+}
+
+/// Polls until the host reports a boot ID other than `before`, and returns it.
+async fn wait_for_new_boot(
+    ctx: &StepContext,
+    row: &NodeRow,
+    before: &str,
+    started: Stamp,
+) -> Result<String, Failure> {
+    let timing = &ctx.backends().settings.timing;
+    loop {
+        let deadline = started.plus(timing.boot_timeout + ctx.extra_time());
+        let result = fetch_boot_id(ctx, row).await;
+        let elapsed = format_timer(now().since(started));
+        let text = match &result {
+            Ok(boot) if boot.is_empty() => format!("{} answers without a boot id yet, {elapsed}", row.name),
+            Ok(boot) if boot != before => return Ok(boot.clone()),
+            Ok(_) => format!("{} has not rebooted yet, {elapsed}", row.name),
+            Err(error) if error.kind.is_transient() => {
+                format!("waiting for {} to answer over SSH, {elapsed}", row.name)
+            }
+            // sshd may refuse connections just after boot, and until then another machine may respond at one of the
+            // host's addresses. A host key mismatch that persists is fatal.
+            Err(error) if error.kind != FailureKind::Identity || now().since(started) < HOST_KEY_GRACE => {
+                format!("{}: {error}, {elapsed}", row.name)
+            }
+            Err(error) => return Err(error.to_failure()),
+        };
+        if now() >= deadline {
+            let message = format!(
+                "{} did not come back with a new boot within {}",
+                row.name,
+                format_timer(timing.boot_timeout + ctx.extra_time())
+            );
+            return Err(add_diagnostics(
+                ctx,
+                row,
+                Failure::new(FailureKind::Timeout, message).with_cause(text),
+            )
+            .await);
+        }
+        ctx.progress(Progress { text, deadline: Some(deadline), ..Progress::default() });
+        tokio::time::sleep(timing.poll).await;
+    }
+}
+
+/// Adds the node's last known state and the recovery options to the failure for a node that did not return.
+async fn add_diagnostics(ctx: &StepContext, row: &NodeRow, failure: Failure) -> Failure {
+    let node = &row.name;
+    let current = match ctx.backends().cluster.fetch_node(node).await {
+        Ok(current) => {
+            let heartbeat = current.heartbeat.map(|timestamp| {
+                format!(", its kubelet's last heartbeat was {} ago", format_duration(now().since(timestamp)))
+            });
+            let which_boot = if current.boot_id == row.boot_id { "the old boot" } else { "another boot" };
+            format!(
+                "the API server reports it {:?}, {which_boot}{}",
+                current.readiness,
+                heartbeat.unwrap_or_default()
+            )
+        }
+        Err(error) => format!("the API was asked: {error}"),
+    };
+    let mut failure = failure.with_cause(current);
+    failure = match power::describe_power_state(ctx).await {
+        Some(message) => failure.with_cause(message),
+        None => {
+            failure.with_cause("no management controller (BMC) is configured for it: its power is unknown")
+        }
+    };
+    let service = &ctx.backends().settings.service;
+    let mut options = vec![
+        "Look at the machine's own console (BMC); the node stays cordoned. A retry waits once more"
+            .to_owned(),
+    ];
+    if service.bmc.contains_key(node) {
+        options.push(format!(
+            "Cycle its power: {} (:power-cycle {node} in the console), then retry",
+            crate::cmd!("pitstop run power-cycle {}", node)
+        ));
+    }
+    options.push(format!(
+        "Or abort, and when it is lost for good replace it: {} (:replace {node} in the console)",
+        crate::cmd!("pitstop run replace {}", node)
+    ));
+    failure.with_hint(options.join(". "))
+}
+
+/// Returns the host's unit states as a message suffix, or an empty string if they are unavailable.
+async fn describe_units(ctx: &StepContext, row: &NodeRow) -> String {
+    let Some(hosts) = &ctx.backends().hosts else { return String::new() };
+    hosts
+        .describe_unit_states(row)
+        .await
+        .map_or_else(|_| String::new(), |states| format!(": on its host {states}"))
+}
+
+/// Adds the last lines of the kubelet log to `failure`, or the reason that they cannot be read.
+async fn add_kubelet_log(ctx: &StepContext, row: &NodeRow, failure: Failure) -> Failure {
+    let Some(hosts) = &ctx.backends().hosts else { return failure };
+    match hosts.kubelet_log(row).await {
+        Ok(lines) if lines.is_empty() => failure.with_cause("its kubelet has logged nothing that is kept"),
+        Ok(lines) => lines
+            .into_iter()
+            .fold(failure, |failure, line| failure.with_cause(format!("its kubelet logged: {line}"))),
+        Err(error) => {
+            failure.with_cause(format!("its kubelet's log cannot be read: {}", error.to_failure().to_line()))
+        }
+    }
+}
+
+/// Polls until the node is Ready with boot ID `boot`, and returns it.
+async fn wait_for_ready(
+    ctx: &StepContext,
+    row: &NodeRow,
+    boot: &str,
+    checkpoint: &Checkpoint,
+) -> Result<NodeRow, Failure> {
+    let timing = &ctx.backends().settings.timing;
+    let started = now();
+    loop {
+        let deadline = started.plus(timing.ready_timeout + ctx.extra_time());
+        let text = match ctx.backends().cluster.fetch_node(&row.name).await {
+            Ok(current) => {
+                super::node_check::ensure_same_node(ctx, &current)?;
+                match pending_reason(&current, boot, checkpoint) {
+                    None => return Ok(current),
+                    Some(reason) if now().since(started) < UNIT_STATUS_DELAY => reason,
+                    Some(reason) => format!("{reason}{}", describe_units(ctx, row).await),
+                }
+            }
+            Err(error) if error.kind.is_transient() => {
+                format!("the host is back; the API does not answer: {error}")
+            }
+            Err(error) => return Err(super::node_check::explain_not_found(error.into(), &row.name)),
+        };
+        if now() >= deadline {
+            let timeout = format_timer(timing.ready_timeout + ctx.extra_time());
+            let message = format!("{} was not Ready within {timeout} after its host answered", row.name);
+            let failure = Failure::new(FailureKind::Timeout, message).with_cause(text);
+            return Err(add_kubelet_log(ctx, row, failure).await.with_hint(format!(
+                "{}; the node stays cordoned",
+                crate::cmd!("ssh {} sudo journalctl -u kubelet -n 50", row.name)
+            )));
+        }
+        ctx.progress(Progress { text, deadline: Some(deadline), ..Progress::default() });
+        tokio::time::sleep(timing.poll).await;
+    }
+}
+
+/// Returns why the node does not count as returned yet, or `None` if it does.
+fn pending_reason(current: &NodeRow, boot: &str, checkpoint: &Checkpoint) -> Option<String> {
+    let name = &current.name;
+    if current.boot_id != boot {
+        return Some(format!("{name}: the kubelet has not reported boot {boot} yet"));
+    }
+    if !current.is_ready() {
+        return Some(format!("{name} reports the new boot and is not Ready yet"));
+    }
+    match (checkpoint.heartbeat_before, current.heartbeat) {
+        (Some(before), Some(heartbeat)) if heartbeat <= before => {
+            Some(format!("{name} is Ready, but sent no heartbeat since the reboot"))
+        }
+        _ => None,
+    }
+}

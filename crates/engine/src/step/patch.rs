@@ -1,0 +1,112 @@
+//! Runs the configured patch command on a host before its reboot and streams the output to the log.
+
+mod execution;
+
+use super::boot_id::fetch_boot_id;
+use super::reboot::fetch_node;
+use crate::context::{StepContext, StepResult};
+use crate::settings::Settings;
+use execution::PatchExecution;
+use pitstop_domain::change::PatchState;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
+use pitstop_domain::run::Outcome;
+use pitstop_domain::secret::redact;
+use pitstop_domain::shell;
+use pitstop_domain::text::pluralize;
+use pitstop_domain::time::format_duration;
+use pitstop_domain::undo::patch_blocks_uncordon;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+/// Plans the patch step, or returns `None` if no patch command is configured.
+pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Option<Step> {
+    let patch = settings.service.patch.as_ref()?;
+    Some(Step {
+        // Let the command's own timeout expire first so that the failure is reported as such.
+        timeout: patch.timeout + SHORT_TIMEOUT,
+        may_skip: true,
+        undo: Some("cannot be undone: what it changed on the host stays".to_owned()),
+        unchecked: vec![
+            "whether the command may run twice; a retry after a failure runs it again".to_owned(),
+        ],
+        ..Step::for_node(
+            StepKind::Patch,
+            node,
+            format!("run the patch command on the host of {node}, within {}", format_duration(patch.timeout)),
+            format!("{} {}", crate::cmd!("ssh {}", node), redact(&shell::join_for_ssh(&patch.argv))),
+        )
+    })
+}
+
+/// Streams a program's output to the log with secrets redacted. Returns the line count and the last line.
+pub(super) async fn log_output(ctx: &StepContext, mut receiver: mpsc::Receiver<String>) -> (usize, String) {
+    let (mut lines, mut last_line) = (0, String::new());
+    while let Some(line) = receiver.recv().await {
+        lines += 1;
+        last_line = redact(&line);
+        ctx.set_status(last_line.clone());
+        ctx.note(last_line.clone()).await;
+    }
+    (lines, last_line)
+}
+
+/// Runs the patch command, or follows one that is already running. Only a retry after a reported failure runs it again.
+pub(super) async fn run_patch(ctx: &StepContext) -> StepResult {
+    if is_undo(ctx) {
+        return wait_before_abort(ctx).await;
+    }
+    let history = execution::history(ctx);
+    if history.is_in_flight() {
+        ctx.mark_request_sent().await;
+    }
+    let row = fetch_node(ctx).await?;
+    let summary = if history.state() == Some(PatchState::Succeeded) {
+        "succeeded before the run was interrupted".to_owned()
+    } else {
+        let (execution, started) = (PatchExecution::current(ctx, &row)?, Instant::now());
+        execution.ensure_started().await?;
+        let end = execution.follow().await?;
+        if let Some(failure) = end.failure {
+            return Err(failure);
+        }
+        let when = if history.is_in_flight() { "waiting" } else { "running" };
+        format!(
+            "succeeded after {when} for {}, {} of output",
+            format_duration(started.elapsed()),
+            pluralize(end.lines, "line")
+        )
+    };
+    // A reboot that happened before the command finished must not count as this run's reboot.
+    let boot = ctx.retry("reading the boot id", || fetch_boot_id(ctx, &row)).await?;
+    ctx.save(|checkpoint| checkpoint.boot_at_start = Some(boot))?;
+    Ok(Outcome::Done(summary))
+}
+
+fn is_undo(ctx: &StepContext) -> bool {
+    ctx.shared.events.with_view(|view| view.steps.get(ctx.index).is_some_and(|step| step.is_undo))
+        == Some(true)
+}
+
+/// Waits for the command to end, and never starts it. A failed command is only a warning, so that the abort continues.
+async fn wait_before_abort(ctx: &StepContext) -> StepResult {
+    let row = fetch_node(ctx).await?;
+    let end = PatchExecution::current(ctx, &row)?.follow().await.map_err(|report| {
+        report.with_hint(format!("{} stays cordoned; uncordon it once the patch command has ended", row.name))
+    })?;
+    Ok(match end.failure {
+        None => Outcome::Done(end.state.describe(&row.name)),
+        Some(_) if end.state == PatchState::NotStarted => Outcome::not_needed(end.state.describe(&row.name)),
+        Some(failure) => Outcome::Warned(Failure { hint: None, ..failure }.to_line()),
+    })
+}
+
+/// Refuses to uncordon a node during an abort that could not wait for the end of the patch command.
+pub(super) fn deny_uncordon_while_running(ctx: &StepContext) -> Result<(), Failure> {
+    if ctx.shared.events.with_view(patch_blocks_uncordon) != Some(true) {
+        return Ok(());
+    }
+    let message = format!("{} stays cordoned because the patch command may still be running", ctx.node()?);
+    Err(Failure::new(FailureKind::Denied, message).with_hint("uncordon the node once the command has ended"))
+}

@@ -1,0 +1,142 @@
+//! Powers a machine off or power-cycles it through its BMC.
+
+use crate::context::{StepContext, StepResult};
+use crate::service::ServiceOptions;
+use pitstop_backend::clock::now;
+use pitstop_backend::power::Bmc;
+use pitstop_domain::change::Change;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::{Kind, Step, StepKind};
+use pitstop_domain::power::{NextBoot, PowerState};
+use pitstop_domain::run::Outcome;
+use pitstop_domain::time::{format_duration, format_timer};
+use std::time::Duration;
+
+/// Plans the power step, optionally setting the next boot device.
+pub(crate) fn plan(node: &NodeName, kind: Kind, next_boot: Option<NextBoot>, is_locked: bool) -> Step {
+    let step = base_step(node, kind, is_locked);
+    let Some(next_boot) = next_boot.map(NextBoot::as_str) else { return step };
+    Step {
+        what: format!("{}; its next boot is from {next_boot}", step.what),
+        command: format!("{} bootdev {next_boot}; {}", chassis_command(node), step.command),
+        ..step
+    }
+}
+
+fn chassis_command(node: &NodeName) -> String {
+    format!("ipmitool -I lanplus -H BMC-OF-{node} -U USER -E chassis")
+}
+
+fn base_step(node: &NodeName, kind: Kind, is_locked: bool) -> Step {
+    let lock_caveat = "whether somebody else works on the node: the maintenance lock is not taken".to_owned();
+    let lock_caveat = (!is_locked).then_some(lock_caveat);
+    if kind == Kind::PowerOff {
+        return Step {
+            timeout: Duration::from_mins(3),
+            undo: Some(format!("{} switches it on again", crate::cmd!("pitstop run power-cycle {}", node))),
+            unchecked: lock_caveat.into_iter().collect(),
+            ..Step::for_node(
+                StepKind::Power,
+                node,
+                format!("switch the machine of {node} off, immediately and without a shutdown; it stays off"),
+                format!("{} power off", chassis_command(node)),
+            )
+        };
+    }
+    let boot_caveat = "whether the node boots: its boot id tells, in the reboot run that waits for it";
+    Step {
+        timeout: Duration::from_mins(4),
+        undo: Some("cannot be undone".to_owned()),
+        unchecked: lock_caveat.into_iter().chain([boot_caveat.to_owned()]).collect(),
+        ..Step::for_node(
+            StepKind::Power,
+            node,
+            format!("switch the machine of {node} off and on, immediately and without a shutdown"),
+            format!("{} power cycle", chassis_command(node)),
+        )
+    }
+}
+
+/// How long the power may take to come back on after a cycle.
+const POWER_ON_TIMEOUT: Duration = Duration::from_secs(90);
+
+fn require_bmc(ctx: &StepContext) -> Result<&Bmc, Failure> {
+    configured_bmc(&ctx.backends().settings.service, ctx.node()?)
+}
+
+/// Returns the management controller of `node`, or an error that names the missing configuration.
+pub(crate) fn configured_bmc<'a>(service: &'a ServiceOptions, node: &NodeName) -> Result<&'a Bmc, Failure> {
+    service.bmc.get(node).ok_or_else(|| {
+        Failure::new(FailureKind::Local, format!("no management controller (BMC) is configured for {node}"))
+            .with_hint(format!("see [cluster.X.bmc.{node}] in the configuration"))
+    })
+}
+
+/// Powers the machine off or cycles it, depending on the kind of run.
+pub(super) async fn run_power_action(ctx: &StepContext) -> StepResult {
+    if ctx.shared.plan.kind == Kind::PowerOff { power_off(ctx).await } else { power_cycle(ctx).await }
+}
+
+async fn power_off(ctx: &StepContext) -> StepResult {
+    let (node, bmc) = (ctx.node()?, require_bmc(ctx)?);
+    ctx.set_status("asking the management controller");
+    let change = Change::PowerOff(node.clone());
+    let before_send = ctx.begin_irreversible(&change, |_| {});
+    let result = bmc.power_off(node, ctx.permit(), ctx.shared.plan.next_boot, before_send).await;
+    ctx.record_result(&change, &result);
+    let next_boot = ctx
+        .shared
+        .plan
+        .next_boot
+        .map(|next_boot| format!("; it boots from {} next", next_boot.as_str()))
+        .unwrap_or_default();
+    Ok(Outcome::Done(match result? {
+        PowerState::Off => format!("the machine of {node} was off already{next_boot}"),
+        before => format!("the power was {before}, and is off{next_boot}"),
+    }))
+}
+
+async fn power_cycle(ctx: &StepContext) -> StepResult {
+    let (node, bmc) = (ctx.node()?, require_bmc(ctx)?);
+    ctx.set_status("asking the management controller");
+    let change = Change::PowerCycle(node.clone());
+    let before_send = ctx.begin_irreversible(&change, |_| {});
+    let result = bmc.power_cycle(node, ctx.permit(), ctx.shared.plan.next_boot, before_send).await;
+    ctx.record_result(&change, &result);
+    let before = result?;
+    let started = now();
+    let deadline = started.plus(POWER_ON_TIMEOUT);
+    loop {
+        let state = bmc.fetch_power_state(node).await;
+        let text = match &state {
+            Ok(PowerState::On) => break,
+            Ok(state) => format!("the power is {state}, {}", format_timer(now().since(started))),
+            Err(error) => format!("the power is unknown: {error}"),
+        };
+        if now() >= deadline {
+            let message = format!(
+                "the power of {node} was cycled, and is not on after {}",
+                format_duration(POWER_ON_TIMEOUT)
+            );
+            return Err(Failure::new(FailureKind::Timeout, message).with_cause(text));
+        }
+        ctx.progress(pitstop_domain::run::Progress { text, deadline: Some(deadline), ..Default::default() });
+        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+    }
+    Ok(Outcome::Done(format!(
+        "the power was {before}, was cycled, and is on; whether {node} booted, only its boot id tells"
+    )))
+}
+
+/// Queries the BMC and describes the power state. Returns `None` if the node has no BMC configured.
+pub(super) async fn describe_power_state(ctx: &StepContext) -> Option<String> {
+    let node = ctx.node().ok()?;
+    let bmc = ctx.backends().settings.service.bmc.get(node)?;
+    Some(match bmc.fetch_power_state(node).await {
+        Ok(state) => format!("its management controller says: power {state}"),
+        Err(error) => {
+            format!("its management controller was asked for the power: {}", error.to_failure().to_line())
+        }
+    })
+}

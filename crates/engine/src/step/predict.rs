@@ -1,0 +1,147 @@
+//! The step that forecasts a drain before anything is changed.
+
+use crate::context::{StepContext, StepResult};
+use crate::forecast::{DrainForecast, describe_pod, forecast, format_pod_line, summarize_pods};
+use pitstop_domain::config::DrainOptions;
+use pitstop_domain::drain::PodClass;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::forecast::{DrainVerdict, Expectation, Forecast, findings};
+use pitstop_domain::gate::GateId;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::{Kind, SHORT_TIMEOUT, Step, StepKind};
+use pitstop_domain::roll::Roll;
+use pitstop_domain::run::{Outcome, PodForecast, Progress, RunChange};
+use pitstop_domain::text::pluralize;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Plans the drain forecast for `node`.
+pub(crate) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
+    Step {
+        unchecked: vec!["room that preemption or an autoscaler would create".to_owned()],
+        ..Step::for_node(
+            StepKind::Predict,
+            node,
+            format!("predict for each pod of {node} whether it moves, stays or is blocked"),
+            crate::cmd!("kubectl drain {} {} --dry-run=server; kubectl get pdb -A", node, *drain),
+        )
+    }
+}
+
+/// Plans the forecast for a whole roll.
+pub(crate) fn plan_for_roll(nodes: &[NodeName], roll: &Roll, drain: &DrainOptions) -> Step {
+    let node_count = roll.describe_node_counts();
+    Step {
+        timeout: SHORT_TIMEOUT * 5,
+        unchecked: vec!["what others change before a node's turn".to_owned()],
+        ..Step::new(
+            StepKind::Predict,
+            format!("forecast the drains of {node_count} in their order, and how long the roll takes"),
+            crate::cmd!("kubectl drain {} {} --dry-run=server; kubectl get pdb -A", ..nodes, *drain),
+        )
+    }
+}
+
+const MAX_LISTED: usize = 12;
+
+/// How long a node run waits for PDBs to recover from the roll's other drains.
+const BUDGET_RECOVERY_GRACE: Duration = Duration::from_secs(45);
+
+/// Forecasts whether each pod moves, stays or is blocked, and whether the drain will finish.
+///
+/// Fails if a pod cannot be moved with the given options. Everything else is handled by the policy for its finding.
+pub(super) async fn predict(ctx: &StepContext) -> StepResult {
+    let node = ctx.node()?;
+    ctx.set_status("reading nodes, pods and budgets");
+    let cluster = &ctx.backends().cluster;
+    let options = &ctx.shared.plan.drain;
+    // The run's other nodes consume the same PDBs and are unschedulable too.
+    let plan = &ctx.shared.plan;
+    let is_drain = plan.kind == Kind::Drain && plan.nodes.contains(node);
+    let targets = if is_drain { plan.nodes.as_slice() } else { std::slice::from_ref(node) };
+    let deadline = Instant::now() + BUDGET_RECOVERY_GRACE;
+    let prediction = loop {
+        let read = || forecast(cluster, targets, options);
+        let mut prediction = ctx.retry("reading nodes, pods and budgets", read).await?;
+        prediction.nodes.retain(|entry| entry.node == *node);
+        // Other nodes of the roll use up allowed disruptions only temporarily.
+        let waiting_helps = match prediction.verdict() {
+            DrainVerdict::Blocked { by: blocks } => blocks.iter().any(|block| block.helps.is_some()),
+            _ => false,
+        };
+        let should_retry = plan.parent.is_some() && waiting_helps && Instant::now() < deadline;
+        if !should_retry {
+            break prediction;
+        }
+        ctx.set_status(format!(
+            "{}; looking again, as other nodes of the roll were just emptied",
+            prediction.verdict().describe()
+        ));
+        tokio::time::sleep(ctx.backends().settings.timing.poll.max(Duration::from_secs(1))).await;
+    };
+    let pods: Vec<&Forecast> = prediction.nodes.iter().flat_map(|node| &node.pods).collect();
+    for text in &prediction.notes {
+        ctx.warn(text.clone()).await;
+    }
+    for pod in &pods {
+        for warning in &pod.warnings {
+            ctx.warn(format!("{}: {warning}", pod.pod)).await;
+        }
+    }
+    let text = format!("{} on {node}", pluralize(pods.len(), "pod"));
+    ctx.progress(Progress {
+        text,
+        items: pods.iter().map(|pod| format_pod_line(pod)).collect(),
+        ..Progress::default()
+    });
+    let forecast = |pod: &&Forecast| PodForecast { pod: pod.pod.clone(), description: describe_pod(pod) };
+    let pods = pods.iter().map(forecast).collect();
+    ctx.shared.events.emit(RunChange::Forecast { step: ctx.index, pods }).await;
+    super::workload_recovery::record_app_baseline(ctx, node, prediction.cluster.pods().rows().values())
+        .await?;
+    evaluate_forecast(ctx, &prediction).await
+}
+
+/// Returns the step outcome, which is a warning unless every finding is accepted.
+async fn evaluate_forecast(ctx: &StepContext, prediction: &DrainForecast) -> StepResult {
+    let pods: Vec<Forecast> = prediction.nodes.iter().flat_map(|node| node.pods.clone()).collect();
+    ensure_pods_movable(&pods)?;
+    let mut parts = vec![format!("{} ({})", prediction.verdict().describe(), summarize_pods(&pods))];
+    if let DrainVerdict::Blocked { by: blocks } = &prediction.verdict() {
+        let first = blocks.iter().find_map(|block| block.budget.as_ref());
+        let advice = prediction.single_node_hint().filter(|_| ctx.shared.plan.kind == Kind::Reboot);
+        parts.extend(
+            advice.or_else(|| {
+                Some(format!("the ways out: {}", crate::cmd!("pitstop plan resolve {}", first?)))
+            }),
+        );
+        parts.extend(pitstop_domain::forecast::DrainBlock::lines(blocks));
+    }
+    let waiting = pods.iter().filter(|pod| matches!(pod.expectation, Expectation::Waits { .. }));
+    parts.extend(waiting.map(format_pod_line));
+    let mut all_accepted = true;
+    for (name, evidence) in findings(&prediction.nodes) {
+        all_accepted &= ctx.is_finding_accepted(&name, &evidence).await;
+        if !matches!(name, GateId::DrainBlocked | GateId::DrainUnclear) {
+            parts.push(evidence);
+        }
+    }
+    let message = parts.join("; ");
+    Ok(if all_accepted { Outcome::Done(message) } else { Outcome::Warned(message) })
+}
+
+/// Fails if any pod cannot be moved with the current drain options.
+pub(crate) fn ensure_pods_movable(pods: &[Forecast]) -> Result<(), Failure> {
+    let refused: Vec<&Forecast> =
+        pods.iter().filter(|pod| matches!(pod.class, PodClass::Refuse(_))).collect();
+    if refused.is_empty() {
+        return Ok(());
+    }
+    let message = format!("{} cannot be moved with these options", pluralize(refused.len(), "pod"));
+    let failure = Failure::new(FailureKind::Denied, message);
+    let failure = refused
+        .iter()
+        .take(MAX_LISTED)
+        .fold(failure, |failure, pod| failure.with_cause(format_pod_line(pod)));
+    Err(failure.with_hint("start again with the flags that are named, or move these pods yourself"))
+}

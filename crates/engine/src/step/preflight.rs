@@ -1,0 +1,143 @@
+//! Runs all checks before anything is changed and records the baseline that the node's return is compared with.
+
+use super::gates::{POST_CHANGE_GRACE, checks, checks_failure, summarize_passed, wait_until_passing};
+use crate::checklist;
+use crate::checkpoint::{LostNode, MemberBefore};
+use crate::context::{StepContext, StepResult};
+use crate::gate::{
+    DetailCache, GateInput, GatePhase, build_baseline, gate_names, manifest_hashes, preexisting_problems,
+};
+use crate::settings::Timing;
+use pitstop_domain::checklist::summary;
+use pitstop_domain::etcd::EtcdView;
+use pitstop_domain::failure::Failure;
+use pitstop_domain::finding::collect_findings;
+use pitstop_domain::gate::GateId;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::{Kind, Step, StepKind};
+use pitstop_domain::run::{Outcome, RunChange};
+
+/// Plans the preflight step for `node`.
+pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
+    let etcd = if is_control_plane { "; etcdctl endpoint status --cluster -w table" } else { "" };
+    Step {
+        gates: gate_names(GatePhase::Before, is_control_plane),
+        timeout: timing.checks_timeout() + POST_CHANGE_GRACE,
+        ..Step::for_node(
+            StepKind::Preflight,
+            node,
+            format!("check every gate before {node} is touched"),
+            format!(
+                "{}{etcd}; {}",
+                crate::cmd!("kubectl get --raw '/readyz?verbose'; kubectl get nodes"),
+                crate::cmd!("ssh {} cat /proc/sys/kernel/random/boot_id", node)
+            ),
+        )
+    }
+}
+
+/// Runs the checks and the command guard, and saves the baseline.
+pub(super) async fn run_preflight(ctx: &StepContext) -> StepResult {
+    ctx.set_status("reading every gate");
+    let (_, input, mut gates) = wait_until_passing(ctx).await?;
+    // a resumed roll may have a node that is down for its reboot
+    if ctx.checkpoint().node_uid.is_none()
+        && let Some(hosts) = checks(ctx).later_hosts(&input).await?
+    {
+        ctx.emit_gate(hosts.clone()).await;
+        gates.push(hosts);
+        checks_failure(&gates).map_or(Ok(()), Err)?;
+    }
+    let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
+    let guard_output = super::command::run_guard(ctx.backends(), &ctx.shared.plan, address).await?;
+    if ctx.checkpoint().node_uid.is_none() && ctx.shared.plan.parent.is_none() {
+        report_existing_problems(ctx, &input).await;
+    }
+    save_baseline(ctx, &input)?;
+    // Within a roll, the roll itself limits how many workers may be unavailable.
+    let unready = if ctx.shared.plan.parent.is_some() { Vec::new() } else { unready_workers(&input) };
+    let mut passed = format!("{}; {}", summarize_passed(&gates, ""), count_components(ctx, &input).await?);
+    passed.extend(guard_output.into_iter().flat_map(|output| ["; ".to_owned(), output]));
+    if unready.is_empty() {
+        return Ok(Outcome::Done(passed));
+    }
+    Ok(ctx
+        .finding_outcome(&GateId::NodesAway, format!("{passed}; not Ready already: {}", unready.join(", ")))
+        .await)
+}
+
+/// Logs the problems that exist before the run, which later checks ignore.
+async fn report_existing_problems(ctx: &StepContext, input: &GateInput) {
+    let mut gates = preexisting_problems(input);
+    DetailCache::default().annotate(&ctx.backends().cluster, &mut gates).await;
+    for finding in collect_findings(&gates, input.clock) {
+        ctx.warn(format!("already so, and ignored from here on: {}", finding.line(input.clock))).await;
+    }
+}
+
+/// Counts the components and returns a summary. A resumed run keeps the original counts.
+async fn count_components(ctx: &StepContext, input: &GateInput) -> Result<String, Failure> {
+    if let Some(saved) = ctx.checkpoint().components {
+        return Ok(format!("before: {}", summary(&saved)));
+    }
+    let components = match checklist::count_from_input(input) {
+        Ok(components) => components,
+        Err(failure) => return Ok(format!("the checklist could not be gone through: {}", failure.to_line())),
+    };
+    ctx.save(|checkpoint| checkpoint.components = Some(components.clone()))?;
+    let message = summary(&components);
+    ctx.shared.events.emit(RunChange::Counted { step: ctx.index, components }).await;
+    Ok(message)
+}
+
+fn unready_workers(input: &GateInput) -> Vec<String> {
+    input
+        .cluster
+        .nodes
+        .values()
+        .filter(|row| !row.is_control_plane() && !row.is_ready() && input.node.as_ref() != Some(&row.name))
+        .map(|row| row.name.0.clone().into())
+        .collect()
+}
+
+/// Saves the state that the node's return is compared with. A resumed run keeps the original baseline.
+fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
+    let uid = input.target().map(|row| row.uid.clone());
+    if ctx.checkpoint().node_uid.is_some() {
+        return Ok(());
+    }
+    let view = input.etcd.as_ref().and_then(|samples| samples.second.as_ref().ok());
+    let on_node = |view: &EtcdView| member_baseline(view, input.node.as_ref()?);
+    let member = view.and_then(on_node);
+    let extra_members: Vec<MemberBefore> =
+        view.iter().flat_map(|view| &view.others).filter_map(on_node).collect();
+    let members = member.iter().chain(&extra_members).cloned().collect();
+    let row = input.target().filter(|_| ctx.shared.plan.kind == Kind::Replace);
+    let lost = row.map(|row| LostNode { row: row.clone(), members, is_requested: false, is_made: false });
+    let from_roll = ctx.shared.siblings.as_ref().and_then(|siblings| siblings.baseline());
+    let baseline = from_roll.unwrap_or_else(|| build_baseline(input));
+    let manifests = manifest_hashes(input.cluster.pods());
+    let boot = input.target().map(|row| row.boot_id.clone()).filter(|boot| !boot.is_empty());
+    ctx.save(|checkpoint| {
+        checkpoint.node_uid = uid;
+        checkpoint.lost = lost;
+        checkpoint.boot_at_start = boot;
+        checkpoint.member_before = member;
+        checkpoint.other_members = extra_members;
+        checkpoint.baseline = baseline;
+        checkpoint.manifests = manifests;
+    })
+}
+
+/// Returns the current state of the etcd member on `node`, for comparison after the reboot.
+pub(super) fn member_baseline(view: &EtcdView, node: &NodeName) -> Option<MemberBefore> {
+    let row = view.member_on(node)?;
+    let statuses = view.members.iter().filter_map(|member| member.status.as_ref());
+    Some(MemberBefore {
+        id: row.id,
+        cluster_id: view.cluster_id,
+        index: statuses.map(|status| status.index).max().unwrap_or(0),
+        revision: row.status.as_ref().map_or(0, |status| status.revision),
+        cluster: view.name.clone(),
+    })
+}

@@ -1,0 +1,318 @@
+//! Requests a reboot exactly once and waits for the host to go down.
+
+use super::boot_id::{fetch_boot_id, has_ssh};
+use super::patch::log_output;
+use super::reboot_check;
+use crate::context::{StepContext, StepResult};
+use crate::plan_input::PlanInput;
+use crate::service::RebootMethod;
+use crate::settings::Settings;
+use pitstop_backend::clock::now;
+use pitstop_backend::error::Error;
+use pitstop_backend::host::{Hosts, RebootResponse};
+use pitstop_backend::local;
+use pitstop_domain::change::Change;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::guard::{OUTAGE_IMPACT, causes_outage};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
+use pitstop_domain::run::{Outcome, Progress};
+use pitstop_domain::time::{Stamp, format_duration, format_timer};
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// How long a shutdown can be blocked before systemd forces the reboot (`JobTimeoutSec` of `reboot.target`).
+const FORCED_REBOOT_TIMEOUT: Duration = Duration::from_mins(32);
+
+/// Plans the step that requests the reboot of `node`.
+pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
+    let (settings, service) = (&input.settings, &input.settings.service);
+    let outage = if causes_outage(node, &input.cluster) {
+        format!(". Until it is back {OUTAGE_IMPACT}")
+    } else {
+        String::new()
+    };
+    let what = match &service.reboot_method {
+        RebootMethod::Ssh => format!("ask the host of {node} to reboot, once"),
+        RebootMethod::Command(argv) => {
+            format!("have {node} rebooted by {}, once", argv.first().map_or("", String::as_str))
+        }
+        RebootMethod::Manual => {
+            format!("reboot {node} by hand, now or after the confirmation; its boot id proves it")
+        }
+    };
+    // Allow time to wait out an earlier request with an unknown result before sending another.
+    let timeout = SHORT_TIMEOUT
+        + settings.timing.shutdown_timeout
+        + if service.reboot_method == RebootMethod::Ssh { Duration::ZERO } else { service.command_timeout };
+    Step {
+        timeout,
+        undo: Some("cannot be undone".to_owned()),
+        ..Step::for_node(
+            StepKind::Reboot,
+            node,
+            what + &outage,
+            service.reboot_method.command_line(node, input.address(node)),
+        )
+    }
+}
+
+/// Plans the step that waits for `node` to go down.
+pub(crate) fn plan_shutdown(node: &NodeName, settings: &Settings) -> Step {
+    let timing = &settings.timing;
+    // Allow extra time for the user to reach the machine.
+    let is_manual = settings.service.reboot_method == RebootMethod::Manual;
+    let timeout =
+        if is_manual { timing.shutdown_timeout + timing.boot_timeout } else { timing.shutdown_timeout };
+    Step {
+        timeout,
+        may_skip: true,
+        ..Step::for_node(
+            StepKind::Down,
+            node,
+            format!(
+                "{node} stops answering within {} (or has a new boot id already)",
+                format_duration(timeout)
+            ),
+            crate::cmd!("ssh {} cat /proc/sys/kernel/random/boot_id", node),
+        )
+    }
+}
+
+/// Returns the SSH backend, or fails if SSH is not configured.
+pub(super) fn require_hosts(ctx: &StepContext) -> Result<&Hosts, Failure> {
+    ctx.backends().hosts.as_ref().ok_or_else(|| {
+        Failure::new(FailureKind::Local, "the host cannot be reached: SSH is not configured")
+            .with_hint("see [cluster.X.ssh] in the configuration")
+    })
+}
+
+/// Requests the reboot.
+///
+/// The boot ID is read immediately beforehand, and stale checks are rerun. If an earlier request was sent and the boot
+/// ID has changed, the host has rebooted and gets no second request, whatever the response was. The same applies to a
+/// host that was rebooted externally since the run started.
+pub(super) async fn request_reboot(ctx: &StepContext) -> StepResult {
+    let method = ctx.backends().settings.service.reboot_method.clone();
+    if method == RebootMethod::Ssh {
+        require_hosts(ctx)?;
+    }
+    if let Some(message) = reboot_check::resolve_pending_request(ctx).await? {
+        return Ok(Outcome::Done(message));
+    }
+    let row = fetch_node(ctx).await?;
+    let boot = ctx.retry("reading the boot id", || fetch_boot_id(ctx, &row)).await?;
+    if let Some(outcome) = reboot_check::detect_completed_reboot(ctx, &row, &boot).await? {
+        return Ok(outcome);
+    }
+    if !row.boot_id.is_empty() && row.boot_id != boot {
+        return Err(Failure::new(
+            FailureKind::Identity,
+            format!(
+                "the host says boot {boot}, the node {} says {}: not the same machine",
+                row.name, row.boot_id
+            ),
+        ));
+    }
+    super::recheck::recheck_if_stale(ctx).await?;
+    // The check results may be 15s old, so read the node again.
+    super::node_check::recheck_node(ctx).await?;
+    let (before, heartbeat, node_before) = (boot.clone(), row.heartbeat, row.clone());
+    let change = Change::Reboot(row.name.clone());
+    let before_send = ctx.begin_irreversible(&change, |checkpoint| {
+        checkpoint.node = Some(node_before);
+        checkpoint.boot_before = Some(before);
+        checkpoint.heartbeat_before = heartbeat;
+        checkpoint.reboot_requested = Some(now());
+    });
+    let response = send_reboot_request(ctx, &method, &row, before_send).await;
+    ctx.record_result(&change, &response);
+    handle_reboot_response(ctx, &method, response, &row, &boot).await
+}
+
+/// Converts the response to a reboot request into the step's result.
+async fn handle_reboot_response(
+    ctx: &StepContext,
+    method: &RebootMethod,
+    response: Result<RebootResponse, Error>,
+    row: &NodeRow,
+    boot: &str,
+) -> StepResult {
+    match response {
+        Ok(_) if *method == RebootMethod::Manual => {
+            let message = format!("reboot {} now, by hand (it was in boot {boot})", row.name);
+            ctx.warn(message.clone()).await;
+            Ok(Outcome::Done(message))
+        }
+        Ok(RebootResponse::Requested { status: Some(_) }) => {
+            Ok(Outcome::Done(format!("{} accepted the reboot (boot {boot})", row.name)))
+        }
+        Ok(RebootResponse::Requested { status: None }) => {
+            Ok(Outcome::Done(format!("{} cut the connection after the request (boot {boot})", row.name)))
+        }
+        // failed before the request was sent
+        Err(error) if ctx.checkpoint().reboot_requested.is_none() => Err(error.into()),
+        Err(error) if error.kind.is_transient() => Err(request_failure(error)),
+        // A failed command may still have sent the request, for example if the connection dropped afterwards.
+        Err(error) if matches!(method, RebootMethod::Command(_)) && error.kind == FailureKind::Refused => {
+            Err(Failure::from(error)
+                .with_hint("the request may have arrived. A retry checks the boot id first"))
+        }
+        Err(error) => {
+            // The request was definitely rejected, so no reboot is pending.
+            ctx.save(|checkpoint| checkpoint.reboot_requested = None)?;
+            Err(request_failure(error))
+        }
+    }
+}
+
+/// Sends the reboot request with the configured method. Nothing is sent until `before_send` succeeds.
+async fn send_reboot_request(
+    ctx: &StepContext,
+    method: &RebootMethod,
+    row: &NodeRow,
+    before_send: impl Future<Output = Result<(), Error>> + Send,
+) -> Result<RebootResponse, Error> {
+    match method {
+        RebootMethod::Ssh => require_hosts(ctx)?.reboot(row, ctx.permit(), before_send).await,
+        RebootMethod::Manual => {
+            ctx.permit().check(&Change::Reboot(row.name.clone()))?;
+            before_send.await.map(|()| RebootResponse::Requested { status: None })
+        }
+        RebootMethod::Command(template) => {
+            ctx.permit().check(&Change::Reboot(row.name.clone()))?;
+            let argv = local::expand_template(template, row.name.as_str(), row.address.as_deref())?;
+            before_send.await?;
+            let (sender, receiver) = mpsc::channel(64);
+            let timeout = ctx.backends().settings.service.command_timeout;
+            let (status, (_, last_line)) = futures::join!(
+                local::run(&argv, || timeout + ctx.extra_time(), sender),
+                log_output(ctx, receiver)
+            );
+            match status? {
+                0 => Ok(RebootResponse::Requested { status: Some(0) }),
+                status => Err(Error::new(
+                    FailureKind::Refused,
+                    "reboot",
+                    row.name.as_str(),
+                    format!("{} ended with status {status}", argv[0]),
+                )
+                .because(last_line)),
+            }
+        }
+    }
+}
+
+/// Fetches the step's node, retrying transient errors.
+pub(super) async fn fetch_node(ctx: &StepContext) -> Result<NodeRow, Failure> {
+    let node = ctx.node()?;
+    ctx.retry("reading the node", || ctx.backends().cluster.fetch_node(node)).await
+}
+
+/// Converts a failed request into a failure. After a transient error, the request may still have arrived.
+fn request_failure(error: Error) -> Failure {
+    if error.kind.is_transient() {
+        return Failure::from(error)
+            .with_hint("the request may have arrived. A retry checks the boot id first");
+    }
+    error.into()
+}
+
+/// Polls until the host stops responding or reports a new boot ID.
+pub(super) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
+    let checkpoint = ctx.checkpoint();
+    let before = checkpoint.boot_before.unwrap_or_default();
+    let row = last_known_node(ctx).await?;
+    let started = now();
+    loop {
+        if let Some(outcome) = detect_shutdown_via_api(ctx, &row, started).await {
+            return Ok(outcome);
+        }
+        match fetch_boot_id(ctx, &row).await {
+            Ok(boot) if boot != before => {
+                return Ok(Outcome::Done(format!("{} runs boot {boot} already", row.name)));
+            }
+            Ok(_) => report_pending_shutdown(ctx, &row, now().since(started)).await,
+            // Without SSH, this error comes from the API server and does not show that the node is down.
+            Err(error) if error.kind.is_transient() && has_ssh(ctx) => {
+                return Ok(Outcome::Done(format!(
+                    "{} stopped answering after {}",
+                    row.name,
+                    format_duration(now().since(started))
+                )));
+            }
+            // A different host key means a different host.
+            Err(error) if error.kind == FailureKind::Identity => return Err(error.into()),
+            // A host that is shutting down refuses logins for a while (`pam_nologin`).
+            Err(error) => {
+                let elapsed = format_timer(now().since(started));
+                let text = match error.kind {
+                    FailureKind::Unauthorized | FailureKind::Forbidden => {
+                        format!("{} refuses logins: going down, {elapsed}", row.name)
+                    }
+                    _ => format!("{}: {error}, {elapsed}", row.name),
+                };
+                ctx.progress(Progress { text, ..Progress::default() });
+            }
+        }
+        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+    }
+}
+
+/// Reports what is delaying the shutdown and extends the step's deadline.
+///
+/// A visibly blocked shutdown gets until systemd forces the reboot. Otherwise the timeout is tripled, because not every
+/// cause of delay is visible.
+async fn report_pending_shutdown(ctx: &StepContext, row: &NodeRow, elapsed: Duration) {
+    let name = &row.name;
+    let is_manual = ctx.backends().settings.service.reboot_method == RebootMethod::Manual;
+    let blocker = match &ctx.backends().hosts {
+        Some(hosts) if !is_manual => hosts.describe_shutdown_delay(row).await.ok().flatten(),
+        _ => None,
+    };
+    let elapsed_text = format_timer(elapsed);
+    ctx.set_status(match &blocker {
+        Some(blocker) => format!("{name} is going down, {elapsed_text}: {blocker}"),
+        None if is_manual => format!("reboot {name} now, by hand: it has not rebooted yet, {elapsed_text}"),
+        None => format!("{name} has not rebooted yet, {elapsed_text}"),
+    });
+    if !is_manual {
+        ctx.extend_to(if blocker.is_some() { FORCED_REBOOT_TIMEOUT } else { ctx.step.timeout * 3 });
+    }
+}
+
+/// Detects the shutdown without SSH by the node becoming NotReady. Returns `None` to keep polling.
+///
+/// A reboot shorter than the kubelet's grace period is never observed this way. The step is then skipped, and the next
+/// one waits for the node's return.
+async fn detect_shutdown_via_api(ctx: &StepContext, row: &NodeRow, started: Stamp) -> Option<Outcome> {
+    if has_ssh(ctx) {
+        return None;
+    }
+    let (elapsed, timing) = (now().since(started), &ctx.backends().settings.timing);
+    match ctx.backends().cluster.fetch_node(&row.name).await {
+        Ok(node) if !node.is_ready() => Some(Outcome::Done(format!(
+            "{} is not Ready any more, after {}",
+            row.name,
+            format_duration(elapsed)
+        ))),
+        _ if elapsed + timing.poll * 3 >= ctx.step.timeout => {
+            let message = format!(
+                "{} was not seen going down, as there is no SSH: the next step waits for its return",
+                row.name
+            );
+            Some(Outcome::not_needed(message))
+        }
+        _ => None,
+    }
+}
+
+/// Returns the node as recorded before the reboot, since the API may now be unavailable. Fetches it if none was
+/// recorded.
+pub(super) async fn last_known_node(ctx: &StepContext) -> Result<NodeRow, Failure> {
+    match ctx.checkpoint().node {
+        Some(row) => Ok(row),
+        None => fetch_node(ctx).await,
+    }
+}

@@ -1,0 +1,112 @@
+//! Detects whether a host has already rebooted, either after a request with an unknown result or externally since the
+//! run started.
+
+use super::boot_id::{BootEvidence, has_ssh};
+use super::reboot::last_known_node;
+use crate::context::StepContext;
+use crate::service::RebootMethod;
+use pitstop_backend::clock::now;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::run::Outcome;
+use pitstop_domain::time::{Stamp, format_duration};
+
+/// Returns the step's outcome if the boot ID has changed since the run started or since the last request, or `None` if
+/// it has not.
+///
+/// No further request is sent, regardless of who rebooted the host. Its return is verified as usual.
+pub(super) async fn detect_completed_reboot(
+    ctx: &StepContext,
+    row: &NodeRow,
+    boot: &str,
+) -> Result<Option<Outcome>, Failure> {
+    let checkpoint = ctx.checkpoint();
+    // This is set just before a request. Even a host that reported an error may have rebooted, if systemctl gave up
+    // after queuing the job.
+    if let Some(before) = &checkpoint.boot_before
+        && before != boot
+    {
+        return Ok(Some(Outcome::Done(already_rebooted_message(row, boot, before))));
+    }
+    let Some(start) = checkpoint.boot_at_start.filter(|start| start != boot) else { return Ok(None) };
+    let (node_before, start_boot) = (row.clone(), start.clone());
+    ctx.save(|checkpoint| {
+        checkpoint.node = Some(node_before);
+        checkpoint.boot_before = Some(start_boot);
+    })?;
+    let message = format!(
+        "{} was rebooted since this run started (boot {boot} instead of {start}); it is not asked again",
+        row.name
+    );
+    if ctx.backends().settings.service.reboot_method != RebootMethod::Manual {
+        ctx.warn(message.clone()).await;
+    }
+    Ok(Some(Outcome::Done(message)))
+}
+
+fn already_rebooted_message(row: &NodeRow, boot: &str, before: &str) -> String {
+    format!("{} has rebooted already: boot {boot} instead of {before}", row.name)
+}
+
+/// Determines the result of an earlier reboot request whose response was lost, for example because the process was
+/// killed.
+///
+/// Returns a message if the host went down or has a new boot ID. Returns `None` if no request is pending, or if the
+/// host or a live kubelet still reports the old boot ID after the shutdown timeout. Fails if there is no such evidence,
+/// since another request would be unsafe.
+pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<String>, Failure> {
+    let checkpoint = ctx.checkpoint();
+    let (Some(requested), Some(before)) = (checkpoint.reboot_requested, checkpoint.boot_before) else {
+        return Ok(None);
+    };
+    let row = last_known_node(ctx).await?;
+    let timing = &ctx.backends().settings.timing;
+    // Allow time for the next kubelet heartbeat.
+    let deadline = requested.plus(timing.shutdown_timeout).max(if has_ssh(ctx) {
+        now()
+    } else {
+        now().plus(timing.stale_after)
+    });
+    let (mut missed, mut evidence) = (0, BootEvidence::default());
+    loop {
+        match evidence.poll_boot_id(ctx, &row).await {
+            Ok(boot) if boot != before => return Ok(Some(already_rebooted_message(&row, &boot, &before))),
+            Ok(_) => missed = 0,
+            Err(error) if error.kind == FailureKind::Identity => return Err(error.into()),
+            // A single lost response does not indicate a reboot.
+            Err(error) if error.kind.is_transient() && missed < 2 => missed += 1,
+            Err(error) if error.kind.is_transient() && has_ssh(ctx) => {
+                let message = format!("{} was asked before, in boot {before}, and does not answer", row.name);
+                return Ok(Some(message));
+            }
+            // A host that is shutting down refuses logins.
+            Err(error) => ctx.set_status(format!("{}: {error}", row.name)),
+        }
+        if now() >= deadline && !evidence.is_confirmed(timing.stale_after) {
+            return Err(unknown_state_failure(&row, requested));
+        }
+        if now() >= deadline {
+            let message =
+                format!("{} kept its boot for {}", row.name, format_duration(timing.shutdown_timeout));
+            ctx.warn(format!("{message}: the request did not reach it, and is sent again")).await;
+            return Ok(None);
+        }
+        ctx.set_status(format!(
+            "{} may have been asked to reboot {} ago and still answers; waiting before asking again",
+            row.name,
+            format_duration(now().since(requested))
+        ));
+        tokio::time::sleep(timing.poll).await;
+    }
+}
+
+fn unknown_state_failure(row: &NodeRow, requested: Stamp) -> Failure {
+    let message = format!(
+        "{} was asked to reboot {} ago, and its state is unknown: it refuses logins, or its kubelet is silent",
+        row.name,
+        format_duration(now().since(requested))
+    );
+    Failure::new(FailureKind::Timeout, message).with_hint(
+        "look at the machine; retrying asks it for its boot id first, and never for a reboot before that",
+    )
+}

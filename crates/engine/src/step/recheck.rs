@@ -1,0 +1,130 @@
+//! Reruns all checks just before a host is rebooted or anything is removed.
+
+use super::gates::{POST_CHANGE_GRACE, concurrent_nodes, summarize_passed, wait_until_passing};
+use crate::context::{StepContext, StepResult};
+use crate::gate::GateInput;
+use crate::settings::Timing;
+use pitstop_backend::clock::now;
+use pitstop_domain::boot::ContainerStarts;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::plan::{Kind, Step, StepKind};
+use pitstop_domain::run::Outcome;
+use pitstop_domain::time::{Stamp, format_duration};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Plans the recheck step for `node`.
+pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
+    let preflight = super::preflight::plan(node, is_control_plane, timing);
+    Step {
+        kind: StepKind::Recheck,
+        what: format!("check every gate again before {node} reboots"),
+        ..preflight
+    }
+}
+
+/// How long check results remain valid.
+const MAX_RESULT_AGE: Duration = Duration::from_secs(15);
+
+/// How far in the future a timestamp may be before the clock is assumed to have been set back.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
+
+/// Reruns the checks, verifies the node's cordon, the snapshot's age and etcd leadership, and records when the checks
+/// ran.
+pub(super) async fn run_recheck(ctx: &StepContext) -> StepResult {
+    ctx.set_status("reading every gate again");
+    let deadline = Instant::now() + POST_CHANGE_GRACE;
+    let (started, input, gates) = loop {
+        let results = wait_until_passing(ctx).await?;
+        match ensure_within_quota(ctx, &results.1) {
+            Ok(()) => break results,
+            Err(failure) if Instant::now() >= deadline => return Err(failure),
+            // A kubelet may have lost contact with its API server only briefly.
+            Err(failure) => ctx.set_status(failure.message),
+        }
+        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+    };
+    match input.target() {
+        // A lost node was never cordoned.
+        Some(row) if ctx.shared.plan.kind == Kind::Replace => super::node_check::ensure_same_node(ctx, row)?,
+        Some(row) => super::node_check::ensure_unchanged(ctx, row).await?,
+        None => {}
+    }
+    super::backup::ensure_snapshot_recent(ctx)?;
+    let view = input.etcd.as_ref().and_then(|samples| samples.second.as_ref().ok());
+    let leader_note = super::leader::ensure_not_leader(ctx, view).await?;
+    let containers = input.target().and_then(|row| ContainerStarts::record(row, input.cluster.pods().all()));
+    ctx.save(|checkpoint| {
+        (checkpoint.rechecked, checkpoint.containers_before) = (Some(started), containers)
+    })?;
+    let passed = summarize_passed(&gates, " again");
+    Ok(Outcome::Done(leader_note.into_iter().fold(passed, |message, note| message + "; " + &note)))
+}
+
+/// In a roll, fails if workers have become NotReady since it started and servicing this node would exceed the
+/// max-unavailable quota.
+fn ensure_within_quota(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
+    let plan = &ctx.shared.plan;
+    let (Some(roll), Ok(nodes), false) =
+        (&plan.roll, input.nodes(), input.is_control_plane || plan.parent.is_none())
+    else {
+        return Ok(());
+    };
+    let (node, concurrent, baseline) = (ctx.node()?, concurrent_nodes(ctx), ctx.checkpoint().baseline.nodes);
+    let workers = || nodes.values().filter(|row| !row.is_control_plane());
+    let is_known =
+        |row: &NodeRow| row.name == *node || concurrent.contains(&row.name) || baseline.contains(&row.name);
+    let mut unready = workers().filter(|row| !row.is_ready() && !is_known(row));
+    let max_unavailable = roll.options.max_unavailable.resolve(workers().count());
+    let Some(first_unready) =
+        unready.next().filter(|_| concurrent.len() + 2 + unready.count() > max_unavailable)
+    else {
+        return Ok(());
+    };
+    let message = format!(
+        "{} has gone since the run began: with {node} more than {max_unavailable} at a time would be away",
+        first_unready.name
+    );
+    Err(Failure::new(FailureKind::Denied, message)
+        .with_hint(format!("bring {} back, then retry", first_unready.name)))
+}
+
+fn is_fresh(checked_at: Option<Stamp>, now: Stamp) -> bool {
+    checked_at.is_some_and(|timestamp| {
+        timestamp.since(now) <= CLOCK_TOLERANCE && now.since(timestamp) <= MAX_RESULT_AGE
+    })
+}
+
+/// Reruns the checks if their results have expired, for example while the user was deciding whether to reboot.
+pub(super) async fn recheck_if_stale(ctx: &StepContext) -> Result<(), Failure> {
+    let (checked_at, now) = (ctx.checkpoint().rechecked, now());
+    if is_fresh(checked_at, now) {
+        return Ok(());
+    }
+    let age = match checked_at {
+        Some(timestamp) if timestamp <= now => {
+            format!("were read {} ago", format_duration(now.since(timestamp)))
+        }
+        Some(_) => "were read before the clock was set back".to_owned(),
+        None => "were not read".to_owned(),
+    };
+    ctx.note(format!("the gates {age}: reading them once more")).await;
+    Box::pin(run_recheck(ctx)).await.map(|_| ())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_are_stale_when_old_or_in_the_future() {
+        let now = Stamp(100_000);
+        assert!(is_fresh(Some(Stamp(85_000)), now));
+        assert!(!is_fresh(Some(Stamp(84_999)), now));
+        assert!(is_fresh(Some(Stamp(101_000)), now), "read on a busy machine");
+        assert!(!is_fresh(Some(Stamp(101_001)), now), "the clock was set back");
+        assert!(!is_fresh(None, now));
+    }
+}

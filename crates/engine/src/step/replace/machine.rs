@@ -1,0 +1,128 @@
+//! Provisions the replacement machine with the configured command, or instructs the user to do so.
+
+use super::{current_node, lost_node};
+use crate::checkpoint::Checkpoint;
+use crate::context::{StepContext, StepResult};
+use crate::gate::verify_still_lost;
+use crate::plan_input::PlanInput;
+use crate::step::command::{ensure_no_interrupted_command, run_journaled};
+use pitstop_backend::local;
+use pitstop_domain::change::Change;
+use pitstop_domain::etcd::discovery::Distribution;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
+use pitstop_domain::restore::{join_commands, join_credential_commands};
+use pitstop_domain::run::Outcome;
+use pitstop_domain::time::format_duration;
+use tokio::time::Instant;
+
+/// Plans the provisioning step for `node`.
+pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
+    let undo = Some("cannot be undone by pitstop".to_owned());
+    let Some(command) = &input.settings.service.replace.command else {
+        let description = format!("make a new machine named {node} by hand: it has to join the cluster");
+        return Step {
+            undo,
+            ..Step::for_node(StepKind::Provision, node, description, manual_join_command(node, input))
+        };
+    };
+    let program = command.argv.first().map_or("", String::as_str);
+    Step {
+        timeout: command.timeout + SHORT_TIMEOUT,
+        may_skip: true,
+        undo,
+        ..Step::for_node(
+            StepKind::Provision,
+            node,
+            format!(
+                "have a new machine named {node} made by {program}, within {}",
+                format_duration(command.timeout)
+            ),
+            input.format_command(&command.argv, node),
+        )
+    }
+}
+
+/// Returns the commands that join the new machine. For distributions other than kubeadm, returns only a generic hint.
+fn manual_join_command(node: &NodeName, input: &PlanInput) -> String {
+    let control_planes =
+        input.cluster.nodes.values().filter(|row| row.is_control_plane() && row.name != *node);
+    let source_node = control_planes.into_iter().find(|row| row.is_ready()).map(|row| row.name.as_str());
+    match (source_node, input.distribution) {
+        (Some(source_node), Some(Distribution::Kubeadm | Distribution::External)) => {
+            let is_control_plane = input.cluster.hosts_control_plane_or_etcd(node);
+            join_credential_commands(source_node, is_control_plane)
+                .into_iter()
+                .chain(join_commands(node.as_str(), is_control_plane))
+                .collect::<Vec<_>>()
+                .join("; ")
+        }
+        _ => format!(
+            "ssh-keygen -R {node}  # its SSH host key is new; let it join as your distribution does it"
+        ),
+    }
+}
+
+/// Runs the provisioning command once, unless the new node already exists. If no command is configured, logs
+/// instructions instead.
+pub(in crate::step) async fn provision(ctx: &StepContext) -> StepResult {
+    let (node, lost) = (ctx.node()?, lost_node(ctx)?);
+    if let Some(row) = current_node(ctx).await? {
+        if row.uid == lost.row.uid {
+            let message = format!("the Node object of the lost {node} is still there");
+            return Err(Failure::new(FailureKind::Conflict, message).with_hint("abort, then start again"));
+        }
+        let is_same_id = |current: &str, previous: &str| !current.is_empty() && current == previous;
+        if !lost.is_requested
+            && (is_same_id(&row.machine_id, &lost.row.machine_id)
+                || is_same_id(&row.boot_id, &lost.row.boot_id))
+        {
+            let message = format!("the old machine runs again, and has registered {node} again");
+            return Err(Failure::new(FailureKind::Identity, message).with_hint(format!(
+                "switch it off for good, {}, then retry",
+                crate::cmd!("kubectl delete node {}", node)
+            )));
+        }
+        return Ok(Outcome::Done(format!("a new Node {node} is there already, with uid {}", row.uid)));
+    }
+    if lost.is_made {
+        return Ok(Outcome::Done("the new machine was made before, and has to join yet".to_owned()));
+    }
+    let Some(command) = ctx.backends().settings.service.replace.command.clone() else {
+        ctx.mark_request_sent().await;
+        let message = manual_instructions(node, !lost.members.is_empty());
+        ctx.warn(message.clone()).await;
+        ctx.note(format!("to let it join: {}", ctx.step.command)).await;
+        return Ok(Outcome::Done(message));
+    };
+    ensure_no_interrupted_command(ctx, "the command that makes a new machine")?;
+    if !lost.is_requested {
+        // Once a command may have created the new machine, a response could come from that machine.
+        verify_still_lost(ctx.backends(), &lost.row).await?;
+    }
+    let argv = local::expand_template(&command.argv, node.as_str(), lost.row.address.as_deref())?;
+    let program = argv.first().cloned().unwrap_or_default();
+    let started = Instant::now();
+    let change = Change::Provision { node: node.clone(), program: program.clone() };
+    ctx.permit().check(&change)?;
+    let on_exit = |checkpoint: &mut Checkpoint, status| {
+        checkpoint.lost.iter_mut().for_each(|lost| lost.is_made = status == 0);
+    };
+    let status = run_journaled(ctx, &change, &argv, command.timeout, on_exit).await?;
+    if status != 0 {
+        ctx.save(|checkpoint| checkpoint.lost.iter_mut().for_each(|lost| lost.is_requested = true))?;
+        return Err(Failure::new(FailureKind::Refused, format!("{program} ended with exit code {status}"))
+            .with_hint(
+                "its output is in the log; a retry runs it again, unless the new node is there then",
+            ));
+    }
+    Ok(Outcome::Done(format!("{program} ended well after {}", format_duration(started.elapsed()))))
+}
+
+fn manual_instructions(node: &NodeName, had_member: bool) -> String {
+    let join = if had_member { "as a control-plane node, with a new etcd member" } else { "as a worker" };
+    format!(
+        "make a new machine now, with an empty disk and the name {node}, and let it join the cluster {join}; the old one stays off"
+    )
+}

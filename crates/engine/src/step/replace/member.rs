@@ -1,0 +1,82 @@
+//! Removes the lost node's member from each etcd cluster that it belonged to.
+
+use super::{NO_UNDO, loss_checks_timeout, lost_node};
+use crate::checkpoint::MemberBefore;
+use crate::context::{StepContext, StepResult};
+use crate::settings::Settings;
+use pitstop_domain::change::Change;
+use pitstop_domain::etcd::EtcdView;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
+use pitstop_domain::run::Outcome;
+
+/// Plans the removal of the etcd members of `node`.
+pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {
+    Step {
+        timeout: SHORT_TIMEOUT + loss_checks_timeout(settings),
+        undo: Some(NO_UNDO.to_owned()),
+        ..Step::for_node(
+            StepKind::RemoveMember,
+            node,
+            format!("remove the etcd member of {node} for good, through another member"),
+            "etcdctl member remove MEMBER-ID  # of the lost node".to_owned(),
+        )
+    }
+}
+
+/// Removes the members by the IDs recorded at the start of the run. Fails if the node now has a different member.
+pub(in crate::step) async fn remove_members(ctx: &StepContext) -> StepResult {
+    let (node, lost) = (ctx.node()?, lost_node(ctx)?);
+    let etcd = ctx.backends().etcd.as_ref().ok_or_else(|| {
+        Failure::new(FailureKind::Local, "etcd is not configured")
+            .with_hint("see [cluster.X.etcd] in the configuration")
+    })?;
+    let rows = ctx.retry("reading the nodes", || ctx.backends().cluster.list_node_objects()).await?;
+    crate::locate_etcd(ctx.backends(), &rows).await;
+    let view = ctx.retry("looking at etcd", || etcd.fetch_status()).await?;
+    let is_known = |cluster: &EtcdView| {
+        let id = cluster.member_on(node).map(|member| member.id);
+        id.is_none_or(|id| {
+            lost.members.iter().any(|recorded| recorded.cluster == cluster.name && recorded.id == id)
+        })
+    };
+    if let Some(cluster) = view.clusters().find(|cluster| !is_known(cluster)) {
+        let messages =
+            format!("the {} member on {node} is another one than at the beginning", cluster.label());
+        return Err(Failure::new(FailureKind::Identity, messages)
+            .with_hint("somebody works on it already: look at etcdctl member list, then abort"));
+    }
+    if lost.members.is_empty() {
+        return Ok(Outcome::not_needed(format!("{node} had no etcd member")));
+    }
+    let mut messages = Vec::new();
+    for member in &lost.members {
+        messages.push(remove_one_member(ctx, member).await?);
+    }
+    Ok(Outcome::Done(messages.join("; ")))
+}
+
+/// Removes one member unless it is already gone, and returns a log message.
+async fn remove_one_member(ctx: &StepContext, member: &MemberBefore) -> Result<String, Failure> {
+    let (node, id) = (ctx.node()?, member.id);
+    let client = ctx.backends().etcd.as_ref().and_then(|etcd| etcd.cluster_by_name(&member.cluster));
+    let etcd = client.ok_or_else(|| {
+        Failure::new(FailureKind::NotFound, format!("etcd {} is not looked at any more", member.cluster))
+    })?;
+    let already_removed = format!("member {id:x} is on no list any more");
+    let view = ctx.retry("looking at etcd", || etcd.fetch_status()).await?;
+    if view.unseen.is_none() && !view.members.iter().any(|row| row.id == id) {
+        return Ok(already_removed);
+    }
+    crate::step::recheck::recheck_if_stale(ctx).await?;
+    let change = Change::RemoveMember { node: node.clone(), member: id };
+    let before_send = ctx.begin_irreversible(&change, |_| {});
+    ctx.set_status(format!("removing member {id:x}"));
+    let result = etcd.remove_member(node, id, ctx.permit(), before_send).await;
+    ctx.record_result(&change, &result);
+    Ok(match result? {
+        Some(witness) => format!("member {id:x} removed: {witness} does not list it any more"),
+        None => already_removed,
+    })
+}

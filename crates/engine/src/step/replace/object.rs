@@ -1,0 +1,69 @@
+//! Deletes the Node object of the lost node and waits until it is gone.
+
+use super::{NO_UNDO, current_node, loss_checks_timeout, lost_node};
+use crate::context::{StepContext, StepResult};
+use crate::gate::verify_still_lost;
+use crate::settings::Settings;
+use pitstop_backend::error::Error;
+use pitstop_domain::change::Change;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
+use pitstop_domain::run::Outcome;
+
+/// Plans the deletion of the Node object.
+pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {
+    Step {
+        timeout: SHORT_TIMEOUT + loss_checks_timeout(settings),
+        undo: Some(NO_UNDO.to_owned()),
+        unchecked: vec!["data on its local volumes: it is lost with the machine".to_owned()],
+        ..Step::for_node(
+            StepKind::DeleteNode,
+            node,
+            format!(
+                "delete the Node object of {node}: its pods are cleared, and start elsewhere where they can"
+            ),
+            crate::cmd!("kubectl delete node {}", node),
+        )
+    }
+}
+
+/// Deletes the Node object unless it is already gone or has been replaced. Fails if the node is Ready again.
+pub(in crate::step) async fn delete_node_object(ctx: &StepContext) -> StepResult {
+    let (node, lost) = (ctx.node()?, lost_node(ctx)?.row);
+    let is_lost_uid = |uid: &str| uid == lost.uid;
+    let current = current_node(ctx).await?;
+    let Some(row) = current.filter(|row| is_lost_uid(&row.uid)) else {
+        return Ok(Outcome::Done(format!("the Node object {node} with uid {} is gone already", lost.uid)));
+    };
+    if row.is_ready() {
+        let message = format!("{node} is Ready again: it is not lost");
+        return Err(Failure::new(FailureKind::Identity, message)
+            .with_hint("abort; its etcd member may have to join again"));
+    }
+    crate::step::recheck::recheck_if_stale(ctx).await?;
+    verify_still_lost(ctx.backends(), &lost).await?;
+    let change = Change::DeleteNode(node.clone());
+    let cluster = &ctx.backends().cluster;
+    let attempt = || async {
+        match cluster.fetch_node_object(node).await {
+            Ok(row) if is_lost_uid(&row.uid) => {
+                ctx.begin_irreversible(&change, |_| {}).await?;
+                let answer = cluster.delete_node(node, &lost.uid, ctx.permit()).await;
+                ctx.record_result(&change, &answer);
+                answer
+            }
+            Ok(_) => Ok(()),
+            Err(error) if error.kind == FailureKind::NotFound => Ok(()),
+            Err(error) => Err::<(), Error>(error),
+        }
+    };
+    ctx.retry("deleting the Node object", attempt).await?;
+    while current_node(ctx).await?.is_some_and(|row| is_lost_uid(&row.uid)) {
+        ctx.set_status(format!(
+            "{node} is marked as deleted: whoever put finalizers on it has to clear them"
+        ));
+        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+    }
+    Ok(Outcome::Done(format!("the Node object {node} with uid {} is deleted; its pods follow", lost.uid)))
+}

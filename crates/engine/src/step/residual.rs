@@ -1,0 +1,152 @@
+//! Verifies after a drain that only the expected pods remain on the node and that all other volumes are detached.
+
+use crate::context::{StepContext, StepResult};
+use pitstop_backend::kube::Cluster;
+use pitstop_domain::failure::Failure;
+use pitstop_domain::gate::GateId;
+use pitstop_domain::ids::{NodeName, PodKey};
+use pitstop_domain::plan::{Step, StepKind};
+use pitstop_domain::pod::PodRow;
+use pitstop_domain::roll::RollAction;
+use pitstop_domain::run::{Outcome, Progress};
+use pitstop_domain::selector;
+use pitstop_domain::text::pluralize;
+use pitstop_domain::upgrade::Upgrade;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Plans the post-drain check for `node`.
+pub(crate) fn plan(node: &NodeName) -> Step {
+    Step {
+        timeout: Duration::from_mins(5),
+        may_skip: true,
+        ..Step::for_node(
+            StepKind::Residual,
+            node,
+            format!("only DaemonSet and mirror pods are left on {node}, and its volumes are detached"),
+            crate::cmd!(
+                "kubectl get pods -A --field-selector spec.nodeName={}; kubectl get volumeattachments",
+                node
+            ),
+        )
+    }
+}
+
+/// Waits until only the pods that are meant to stay remain, and only their volumes are attached.
+pub(super) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
+    let node = ctx.node()?;
+    let cluster = &ctx.backends().cluster;
+    super::node_check::recheck_node(ctx).await?;
+    loop {
+        let pods = ctx.retry("reading the node's pods", || cluster.list_pods_on_node(node)).await?;
+        let attached = ctx.retry("reading the volume attachments", || cluster.list_attachments(node)).await?;
+        let (staying, others): (Vec<PodRow>, Vec<PodRow>) =
+            pods.into_iter().partition(|pod| pod.mirror || pod.is_daemon());
+        let skipped = ctx.checkpoint().excused;
+        let (leftover, leaving): (Vec<PodRow>, Vec<PodRow>) =
+            others.into_iter().partition(|pod| stay_reason(ctx, &skipped, pod).is_some());
+        let retained = retained_volumes(ctx, cluster, &attached, staying.iter().chain(&leftover)).await?;
+        let volumes: Vec<&String> = attached.iter().filter(|volume| !retained.contains(*volume)).collect();
+        if volumes.is_empty() && leaving.is_empty() {
+            super::node_check::recheck_node(ctx).await?;
+            let leftover = leftover.iter().filter_map(|pod| Some((stay_reason(ctx, &skipped, pod)?, pod)));
+            let (summary, is_expected) = summarize_remaining(&staying, leftover, retained.len());
+            // Pods that were left on purpose keep running through a kubelet upgrade.
+            let action = ctx.shared.plan.roll.as_ref().map(|roll| &roll.options.action);
+            let stays_up = matches!(action, Some(RollAction::Upgrade(Upgrade { reboots: false, .. })));
+            let is_acceptable = is_expected || stays_up;
+            return Ok(if is_acceptable {
+                Outcome::Done(summary)
+            } else {
+                ctx.finding_outcome(&GateId::PodsLeft, summary).await
+            });
+        }
+        let items = leaving
+            .iter()
+            .map(|pod| format!("{} is still here", pod.key))
+            .chain(volumes.iter().map(|volume| format!("{volume} is still attached")))
+            .collect();
+        let text =
+            format!("{} and {} left", pluralize(leaving.len(), "pod"), pluralize(volumes.len(), "volume"));
+        ctx.progress(Progress { text, items, ..Progress::default() });
+        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+    }
+}
+
+/// Why a pod that is neither a DaemonSet pod nor a static pod stays on the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum StayReason {
+    /// The user chose to skip the pod.
+    Skipped,
+    /// The pod does not match the drain's pod selector.
+    Unselected,
+    /// The pod tolerates the cordon and was scheduled onto the node again.
+    ToleratesCordon,
+}
+
+impl StayReason {
+    fn label(self) -> &'static str {
+        match self {
+            Self::Skipped => "skipped, as you chose",
+            Self::Unselected => "left by the pod selector",
+            Self::ToleratesCordon => "back again, as it tolerates the cordon",
+        }
+    }
+}
+
+/// Returns why `pod` may stay, or `None` if it must leave.
+fn stay_reason(ctx: &StepContext, skipped: &BTreeSet<PodKey>, pod: &PodRow) -> Option<StayReason> {
+    if skipped.contains(&pod.key) {
+        return Some(StayReason::Skipped);
+    }
+    let is_selected = selector::parse(&ctx.shared.plan.drain.pod_selector)
+        .is_ok_and(|selector| selector.matches(&pod.labels));
+    match pod.tolerates_cordon {
+        _ if !is_selected => Some(StayReason::Unselected),
+        true if pod.deleting.is_none() => Some(StayReason::ToleratesCordon),
+        _ => None,
+    }
+}
+
+/// Returns the attached volumes of the pods that stay. They are not detached until the node goes down.
+async fn retained_volumes<'a>(
+    ctx: &StepContext,
+    cluster: &Cluster,
+    attached: &[String],
+    staying: impl Iterator<Item = &'a PodRow>,
+) -> Result<BTreeSet<String>, Failure> {
+    let claims: BTreeSet<(String, String)> = staying
+        .flat_map(|pod| pod.claims.iter().map(|claim| (pod.key.namespace.to_string(), claim.clone())))
+        .collect();
+    if attached.is_empty() || claims.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let volumes = ctx.retry("reading the volumes", || cluster.list_volumes()).await?;
+    let is_retained_claim =
+        |claim: &Option<(String, String)>| claim.as_ref().is_some_and(|key| claims.contains(key));
+    let names =
+        volumes.into_iter().filter(|volume| is_retained_claim(&volume.claim)).map(|volume| volume.name);
+    Ok(names.filter(|name| attached.contains(name)).collect())
+}
+
+/// Summarizes what remains on the node. The flag is false if any pod was skipped or excluded by the selector.
+fn summarize_remaining<'a>(
+    staying: &[PodRow],
+    leftover: impl Iterator<Item = (StayReason, &'a PodRow)>,
+    retained: usize,
+) -> (String, bool) {
+    let volumes = match retained {
+        0 => "no volume attached".to_owned(),
+        _ => format!("{} attached for pods that stay", pluralize(retained, "volume")),
+    };
+    let summary =
+        format!("{} of DaemonSets and static pods left, {volumes}", pluralize(staying.len(), "pod"));
+    let mut reasons: BTreeMap<StayReason, Vec<String>> = BTreeMap::new();
+    for (reason, pod) in leftover {
+        reasons.entry(reason).or_default().push(pod.key.to_string());
+    }
+    let is_expected = reasons.keys().all(|reason| *reason == StayReason::ToleratesCordon);
+    let leftover =
+        reasons.into_iter().map(|(reason, pods)| format!("{}: {}; ", reason.label(), pods.join(", ")));
+    (leftover.collect::<String>() + &summary, is_expected)
+}

@@ -1,0 +1,30 @@
+//! Reverts a run's temporary changes. A value is restored only if it is still the one that the run set.
+
+use crate::context::{StepContext, StepResult};
+use crate::resolve;
+use pitstop_domain::change::TemporaryChange;
+use pitstop_domain::failure::Failure;
+use pitstop_domain::run::Outcome;
+
+/// Reverts the step's own change or, if it has none, all of the run's temporary changes in reverse order.
+pub(super) async fn revert_changes(ctx: &StepContext) -> StepResult {
+    let changes = match &ctx.step.reverts {
+        Some(change) => vec![TemporaryChange::clone(change)],
+        None => ctx.checkpoint().pending_reverts,
+    };
+    let mut messages = Vec::new();
+    for change in changes.iter().rev() {
+        messages.push(revert_change(ctx, change).await?);
+    }
+    if messages.is_empty() {
+        return Ok(Outcome::not_needed("nothing to restore"));
+    }
+    Ok(Outcome::Done(messages.join("; ")))
+}
+
+async fn revert_change(ctx: &StepContext, change: &TemporaryChange) -> Result<String, Failure> {
+    let TemporaryChange::NodesMarked { nodes } = change else { return resolve::revert(ctx, change).await };
+    let message = ctx.retry("taking marks away", || super::taint::untaint_nodes(ctx, nodes)).await?;
+    ctx.mark_reverted(change).await?;
+    Ok(message)
+}

@@ -1,0 +1,92 @@
+//! Waits for the cluster to settle and then runs the final checks.
+
+use super::gates::{concurrent_nodes, evaluate_checks, recount_components, summarize_passed};
+use crate::context::{StepContext, StepResult};
+use crate::gate::{CheckPurpose, DetailCache, GateInput, failed_gates};
+use crate::settings::Timing;
+use pitstop_backend::clock::now;
+use pitstop_domain::gate::GateId;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::plan::{Step, StepKind};
+use pitstop_domain::run::{Outcome, Progress};
+use pitstop_domain::time::format_duration;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Plans the settle step for `node`.
+pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
+    let period = timing.settle_period(is_control_plane);
+    Step {
+        timeout: period + timing.checks_timeout(),
+        may_skip: true,
+        ..Step::for_node(
+            StepKind::Settle,
+            node,
+            format!("wait {}, then check {node} and the control plane again", format_duration(period)),
+            crate::cmd!("kubectl get nodes; kubectl get pods -A"),
+        )
+    }
+}
+
+/// How long the final checks wait for transient failures to clear.
+const FINAL_CHECK_GRACE: Duration = Duration::from_secs(20);
+
+/// Waits for the settle period, then runs the final checks and recounts the components. Problems are reported as a
+/// finding.
+pub(super) async fn settle(ctx: &StepContext) -> StepResult {
+    debug_assert_eq!(ctx.step.kind, StepKind::Settle);
+    wait_settle_period(ctx).await;
+    let (started, mut details) = (Instant::now(), DetailCache::default());
+    let (input, gates) = loop {
+        let purpose = CheckPurpose::Settle {
+            checkpoint: Box::new(ctx.checkpoint()),
+            concurrent: concurrent_nodes(ctx),
+        };
+        let (input, gates) = evaluate_checks(ctx, purpose, &mut details).await?;
+        if failed_gates(&gates).is_empty() || started.elapsed() >= FINAL_CHECK_GRACE {
+            break (input, gates);
+        }
+        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+    };
+    let failing = failed_gates(&gates);
+    let node = ctx.node()?;
+    let schedulable = describe_scheduling(&input);
+    let counted = recount_components(ctx).await;
+    let mut problems: Vec<String> =
+        failing.iter().map(|gate| format!("{}: {}", gate.name, gate.evidence)).collect();
+    match counted {
+        Ok(components) if failing.is_empty() => {
+            let passed = summarize_passed(&gates, "");
+            return Ok(Outcome::Done(format!("{passed}; {components}; {node} is {schedulable}")));
+        }
+        Ok(_) => {}
+        Err(problem) => problems.push(problem),
+    }
+    Ok(ctx
+        .finding_outcome(&GateId::LastCheck, format!("{node} is {schedulable}, but {}", problems.join("; ")))
+        .await)
+}
+
+/// Sleeps for the settle period, which can be changed while it runs.
+async fn wait_settle_period(ctx: &StepContext) {
+    let started = Instant::now();
+    let mut period = ctx.shared.settle.subscribe();
+    loop {
+        let duration = *period.borrow_and_update();
+        let text = format!("waiting {} before the last check", format_duration(duration));
+        let remaining = duration.saturating_sub(started.elapsed());
+        ctx.progress(Progress { text, deadline: Some(now().plus(remaining)), ..Progress::default() });
+        tokio::select! {
+            biased;
+            () = tokio::time::sleep_until(started + duration) => return,
+            Ok(()) = period.changed() => {}
+        }
+    }
+}
+
+fn describe_scheduling(input: &GateInput) -> String {
+    input
+        .target()
+        .map_or_else(|| "in a state that could not be read".to_owned(), NodeRow::describe_scheduling)
+}

@@ -1,0 +1,149 @@
+//! Taints the pending nodes of a roll and removes the taints again. They count as a temporary change until the last one
+//! is removed.
+
+use crate::context::{StepContext, StepResult};
+use pitstop_backend::error::Error;
+use pitstop_domain::change::{Change, SCHEDULED_TAINT, TemporaryChange};
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
+use pitstop_domain::run::{Outcome, StepState};
+use pitstop_domain::text::pluralize;
+use std::collections::BTreeSet;
+
+/// Plans the step that taints `nodes` so that evicted pods prefer finished nodes.
+pub(crate) fn plan(nodes: &[NodeName]) -> Step {
+    Step {
+        timeout: SHORT_TIMEOUT * 5,
+        may_skip: true,
+        undo: Some("the taints are removed".to_owned()),
+        ..Step::new(
+            StepKind::Taint,
+            format!(
+                "taint {} with {SCHEDULED_TAINT}, so that pods prefer nodes that are done; each node loses it when it is done",
+                pluralize(nodes.len(), "node")
+            ),
+            crate::cmd!("kubectl taint nodes {} {}:PreferNoSchedule", ..nodes, SCHEDULED_TAINT),
+        )
+    }
+}
+
+/// Plans the step that removes any remaining taints.
+pub(crate) fn plan_untaint(nodes: &[NodeName]) -> Step {
+    Step {
+        timeout: SHORT_TIMEOUT * 5,
+        may_skip: true,
+        ..Step::new(
+            StepKind::Untaint,
+            format!("remove the taint {SCHEDULED_TAINT} from every node that still has it"),
+            crate::cmd!("kubectl taint nodes {} {}:PreferNoSchedule-", ..nodes, SCHEDULED_TAINT),
+        )
+    }
+}
+
+/// Taints every node of the roll whose step has not ended.
+pub(super) async fn taint_pending(ctx: &StepContext) -> StepResult {
+    let pending = || super::upgrade::pending_nodes(ctx.backends(), &ctx.shared.plan);
+    let pending: BTreeSet<NodeName> = ctx.retry("reading the nodes", pending).await?.into_iter().collect();
+    let open: Vec<NodeName> = ctx
+        .shared
+        .events
+        .with_view(|view| {
+            let node_runs = view.roll.iter().flat_map(|roll| roll.node_runs.iter());
+            let is_pending = |step: usize| {
+                view.steps.get(step).is_some_and(|step| !matches!(step.state, StepState::Ended(..)))
+            };
+            node_runs
+                .filter(|node_run| is_pending(node_run.step) && pending.contains(&node_run.node))
+                .map(|node_run| node_run.node.clone())
+                .collect()
+        })
+        .unwrap_or_default();
+    // Journal the change before the first node is tainted.
+    record_tainted(ctx, open.clone()).await?;
+    for (done, node) in open.iter().enumerate() {
+        ctx.set_status(format!("{done} of {} tainted", pluralize(open.len(), "node")));
+        let change = Change::Mark(node.clone());
+        let request =
+            || ctx.apply_change(&change, ctx.backends().cluster.set_pending_taint(node, true, ctx.permit()));
+        match ctx.retry("tainting", request).await {
+            Ok(_) => {}
+            Err(failure) if failure.kind == FailureKind::NotFound => {}
+            Err(failure) => {
+                return Err(failure.with_hint(
+                    "the role needs patch on nodes; without the taints (K skips them) pods may move twice",
+                ));
+            }
+        }
+    }
+    Ok(Outcome::Done(format!("{} tainted", pluralize(open.len(), "node"))))
+}
+
+/// Removes the taint from every node that still has it.
+pub(super) async fn untaint_remaining(ctx: &StepContext) -> StepResult {
+    let tainted: Vec<NodeName> = ctx
+        .checkpoint()
+        .pending_reverts
+        .into_iter()
+        .flat_map(|change| match change {
+            TemporaryChange::NodesMarked { nodes } => nodes,
+            _ => Vec::new(),
+        })
+        .collect();
+    if tainted.is_empty() {
+        return Ok(Outcome::not_needed("no node has the taint any more"));
+    }
+    for node in &tainted {
+        ctx.retry("removing taints", || remove_taint(ctx, node)).await?;
+        record_untainted(ctx, node).await?;
+    }
+    Ok(Outcome::Done(format!("the taints of {} are removed", pluralize(tainted.len(), "node"))))
+}
+
+/// Removes the taint from `node` and updates the checkpoint.
+pub(crate) async fn untaint_node(ctx: &StepContext, node: &NodeName) -> Result<(), Failure> {
+    remove_taint(ctx, node).await?;
+    record_untainted(ctx, node).await
+}
+
+/// Removes the taint from `nodes` during an abort and returns a summary. Does not update the checkpoint.
+pub(crate) async fn untaint_nodes(ctx: &StepContext, nodes: &[NodeName]) -> Result<String, Error> {
+    for node in nodes {
+        remove_taint(ctx, node).await?;
+    }
+    Ok(format!("the taints of {} are removed", pluralize(nodes.len(), "node")))
+}
+
+async fn remove_taint(ctx: &StepContext, node: &NodeName) -> Result<(), Error> {
+    let request = ctx.backends().cluster.set_pending_taint(node, false, ctx.permit());
+    match ctx.revert_change(&Change::Unmark(node.clone()), request).await {
+        Err(error) if error.kind == FailureKind::NotFound => Ok(()),
+        result => result.map(drop),
+    }
+}
+
+async fn record_tainted(ctx: &StepContext, nodes: Vec<NodeName>) -> Result<(), Failure> {
+    ctx.save(|checkpoint| {
+        checkpoint.pending_reverts.retain(|change| !matches!(change, TemporaryChange::NodesMarked { .. }));
+        if !nodes.is_empty() {
+            checkpoint.pending_reverts.push(TemporaryChange::NodesMarked { nodes });
+        }
+    })?;
+    ctx.emit_temporary_changes().await;
+    Ok(())
+}
+
+async fn record_untainted(ctx: &StepContext, node: &NodeName) -> Result<(), Failure> {
+    ctx.save(|checkpoint| {
+        for change in &mut checkpoint.pending_reverts {
+            if let TemporaryChange::NodesMarked { nodes } = change {
+                nodes.retain(|tainted| tainted != node);
+            }
+        }
+        checkpoint
+            .pending_reverts
+            .retain(|change| !matches!(change, TemporaryChange::NodesMarked { nodes } if nodes.is_empty()));
+    })?;
+    ctx.emit_temporary_changes().await;
+    Ok(())
+}

@@ -1,0 +1,146 @@
+//! Installs the new kubeadm and pulls the new images on every host before the first node is changed.
+
+use super::unit::{run, run_with_output};
+use super::versions::HOST_CONCURRENCY;
+use crate::context::{StepContext, StepResult};
+use futures::StreamExt;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::plan::{Step, StepKind};
+use pitstop_domain::run::{Outcome, Progress};
+use pitstop_domain::text::pluralize;
+use pitstop_domain::upgrade::{HostSoftware, Image, Task, etcd_downgrade, import_images_task};
+use pitstop_domain::version::Version;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const FETCH_TIMEOUT: Duration = Duration::from_mins(30);
+/// How long to wait for another package manager to release its lock.
+const PACKAGE_LOCK_TIMEOUT: Duration = Duration::from_mins(5);
+const LOCK_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// Plans the step that fetches kubeadm and the images on `nodes`.
+pub(crate) fn plan(nodes: &[NodeName], target: Version) -> Step {
+    Step {
+        timeout: FETCH_TIMEOUT,
+        undo: Some("stays; nothing runs a new version yet".to_owned()),
+        unchecked: vec!["images with their own registry or tag in kubeadm's configuration".to_owned()],
+        ..Step::new(
+            StepKind::Fetch,
+            format!(
+                "kubeadm {target} and the images of the version on {}, from the repository of its minor",
+                pluralize(nodes.len(), "host")
+            ),
+            format!(
+                "apt-get install kubeadm={}-*; kubeadm config images pull --kubernetes-version {target}",
+                target.without_prefix()
+            ),
+        )
+    }
+}
+
+/// Installs the target version of kubeadm on a host unless it is already there. Returns the host's software as found
+/// beforehand.
+pub(super) async fn install_kubeadm(
+    ctx: &StepContext,
+    row: &NodeRow,
+    target: Version,
+) -> Result<HostSoftware, Failure> {
+    let hosts = super::super::reboot::require_hosts(ctx)?;
+    let software = ctx.retry("asking the host what it has", || hosts.fetch_software(row)).await?;
+    let mut output = Vec::new();
+    for task in software.kubeadm_tasks(target) {
+        run_with_lock_retry(ctx, row, &task, &mut output).await?;
+    }
+    Ok(software)
+}
+
+/// Runs `task`, retrying while another package manager holds a lock. apt waits for the dpkg lock, but not for the lock
+/// on its package lists.
+async fn run_with_lock_retry(
+    ctx: &StepContext,
+    row: &NodeRow,
+    task: &Task,
+    output: &mut Vec<String>,
+) -> Result<(), Failure> {
+    let deadline = Instant::now() + PACKAGE_LOCK_TIMEOUT;
+    loop {
+        let offset = output.len();
+        let result = run_with_output(ctx, row, task, output).await;
+        let is_locked = output[offset..].iter().any(|line| line.contains("Could not get lock"));
+        if result.is_ok() || !is_locked || Instant::now() >= deadline {
+            return result;
+        }
+        output.truncate(offset);
+        ctx.set_status(format!("waiting for another package manager on {}", row.name));
+        tokio::time::sleep(LOCK_RETRY_DELAY).await;
+    }
+}
+
+/// Prepares all hosts concurrently. Fails if any host fails or if kubeadm would downgrade etcd.
+pub(crate) async fn prefetch(ctx: &StepContext) -> StepResult {
+    let target = super::planned_upgrade(ctx)?.to;
+    let cluster = &ctx.backends().cluster;
+    let rows = ctx.retry("reading the nodes", || cluster.list_node_objects()).await?;
+    let control_planes =
+        ctx.retry("reading the control planes", || cluster.list_control_plane_components()).await?;
+    let configured = ctx.retry("reading kubeadm's configuration", || cluster.fetch_kubeadm_config()).await?;
+    let components = ctx.retry("reading the versions", || cluster.list_components(&rows)).await?;
+    let has_proxy = components.iter().any(|component| component.name == "kube-proxy");
+    let archive = ctx.backends().settings.service.images.as_deref();
+    let control_plane_nodes: Vec<NodeRow> =
+        rows.iter().filter(|row| row.is_control_plane()).cloned().collect();
+    let pending = || super::pending_nodes(ctx.backends(), &ctx.shared.plan);
+    let pending = ctx.retry("reading the nodes", pending).await?;
+    let rows = rows.into_iter().filter(|row| pending.contains(&row.name));
+    let runs_control_plane =
+        |row: &NodeRow| control_planes.iter().any(|component| component.node.as_ref() == Some(&row.name));
+    let images = |row: &NodeRow, software: &HostSoftware| match (archive, &configured) {
+        (Some(archive), _) => Some(import_images_task(archive)),
+        (None, Some(config)) if runs_control_plane(row) => config.pull_images_task(target, software),
+        (None, Some(config)) if has_proxy => config.pull_proxy_task(target),
+        _ => None,
+    };
+    let work: Vec<_> = rows.map(|row| prepare_host(ctx, row, target, &images)).collect();
+    let total = work.len();
+    let mut work = futures::stream::iter(work).buffer_unordered(HOST_CONCURRENCY);
+    let (mut done, mut failed) = (0, Vec::new());
+    while let Some(result) = work.next().await {
+        done += usize::from(result.is_ok());
+        failed.extend(result.err());
+        let text = format!("{done} of {} have it", pluralize(total, "host"));
+        ctx.progress(Progress { text, ..Progress::default() });
+    }
+    // Each failure names its host. The step uses the hint of the first one.
+    let mut failed = failed.into_iter();
+    if let Some(first) = failed.next() {
+        return Err(failed.fold(first, |first, more| first.with_cause(more.to_line())));
+    }
+    let done = format!("kubeadm {target} is on {}", pluralize(total, "host"));
+    let bundled = super::versions::fetch_bundled_images(ctx.backends(), &control_plane_nodes, target).await;
+    // for the next minor, the images are known only now that the new kubeadm is installed
+    if let Some(etcd) = etcd_downgrade(&components, &bundled) {
+        let failure = Failure::new(FailureKind::Denied, format!("{done}, but {}", etcd.describe()));
+        return Err(Failure { hint: etcd.hint, ..failure });
+    }
+    let bundled = if bundled.is_empty() {
+        String::new()
+    } else {
+        format!("; it brings {}", Image::describe_all(&bundled))
+    };
+    Ok(Outcome::Done(format!("{done}{bundled}")))
+}
+
+async fn prepare_host(
+    ctx: &StepContext,
+    row: NodeRow,
+    target: Version,
+    images: &(impl Fn(&NodeRow, &HostSoftware) -> Option<Task> + Sync),
+) -> Result<(), Failure> {
+    let software = install_kubeadm(ctx, &row, target).await?;
+    match images(&row, &software) {
+        Some(task) => run(ctx, &row, &task).await,
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,285 @@
+//! Upgrades one node: kubeadm upgrades its control plane or configuration, and then the kubelet is upgraded.
+
+use super::super::{command, node_check, reboot, recheck};
+use super::{fetch, unit};
+use crate::context::{StepContext, StepResult};
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
+use pitstop_domain::run::Outcome;
+use pitstop_domain::text::pluralize;
+use pitstop_domain::time::{Stamp, format_duration};
+use pitstop_domain::upgrade::{Component, KUBERNETES_COMPONENTS, Task, Versions};
+use pitstop_domain::version::Version;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Timeout for the kubeadm step. kubeadm waits up to 10 minutes for each of four components and must not be interrupted
+/// before it can roll them back.
+const KUBEADM_TIMEOUT: Duration = Duration::from_hours(1);
+const KUBEADM: &str = "kubeadm";
+/// How long to wait for a new kubelet to recreate its static pods.
+const STATIC_POD_RESTART_TIMEOUT: Duration = Duration::from_secs(100);
+const NO_ROLLBACK: &str = "no rollback; the same version can be applied again";
+
+/// Plans the `kubeadm upgrade` step for `node`.
+pub(crate) fn plan_kubeadm(node: &NodeName, is_control_plane: bool, target: Version) -> Step {
+    let (description, command) = if is_control_plane {
+        (
+            format!("kubeadm upgrades the control plane of {node} to {target}"),
+            format!("kubeadm upgrade apply {target} --yes, or kubeadm upgrade node"),
+        )
+    } else {
+        (
+            format!("kubeadm upgrades the configuration of {node} to {target}"),
+            "kubeadm upgrade node".to_owned(),
+        )
+    };
+    Step {
+        timeout: KUBEADM_TIMEOUT,
+        undo: Some(NO_ROLLBACK.to_owned()),
+        unchecked: vec!["manual changes in /etc/kubernetes/manifests, which kubeadm overwrites".to_owned()],
+        ..Step::for_node(StepKind::Kubeadm, node, description, command)
+    }
+}
+
+/// Plans the kubelet upgrade step for `node`.
+pub(crate) fn plan_kubelet(node: &NodeName, target: Version, ready_timeout: Duration) -> Step {
+    Step {
+        timeout: KUBEADM_TIMEOUT / 2 + ready_timeout,
+        undo: Some(NO_ROLLBACK.to_owned()),
+        ..Step::for_node(
+            StepKind::Kubelet,
+            node,
+            format!("kubelet and kubectl {target} on {node}; the node is Ready with it"),
+            format!(
+                "apt-get install kubelet={0}-* kubectl={0}-*; systemctl restart kubelet",
+                target.without_prefix()
+            ),
+        )
+    }
+}
+
+/// Runs `kubeadm upgrade` and waits until the upgraded components are running.
+pub(crate) async fn run_kubeadm(ctx: &StepContext) -> StepResult {
+    let row = reboot::fetch_node(ctx).await?;
+    if ctx.shared.events.with_view(|view| view.steps.get(ctx.index).is_some_and(|step| step.is_undo))
+        == Some(true)
+    {
+        return await_running_kubeadm(ctx, &row).await;
+    }
+    let target = super::planned_upgrade(ctx)?.to;
+    // If an earlier process started kubeadm, follow it regardless of the checks, which may fail while it runs.
+    let is_running = unit::exists(ctx, &row, KUBEADM).await?;
+    if !is_running {
+        ensure_checks_pass(ctx).await?;
+        node_check::recheck_node(ctx).await?;
+    }
+    // kubeadm replaces this node's static pods, so drop their recorded manifests.
+    let pod_suffix = format!("-{}", row.name);
+    ctx.save(|checkpoint| {
+        checkpoint.node.get_or_insert_with(|| row.clone());
+        checkpoint.manifests.retain(|pod, _| !pod.ends_with(&pod_suffix));
+    })?;
+    if !is_running {
+        fetch::install_kubeadm(ctx, &row, target).await?;
+    }
+    let cluster = &ctx.backends().cluster;
+    let node_components = check_upgrade_order(ctx, &row, target).await?;
+    let configured = ctx.retry("reading kubeadm's configuration", || cluster.fetch_kubeadm_config()).await?;
+    let configured = configured.map(|config| config.version).unwrap_or_default();
+    let is_first = Version::parse_lenient(&configured) != Some(target);
+    if is_first && node_components.is_empty() {
+        let message = format!("kubeadm would bring {} to {configured}, not to {target}", row.name);
+        return Err(Failure::new(FailureKind::Denied, message)
+            .with_hint("upgrade the control plane first: it says the version for all others"));
+    }
+    let version = target.to_string();
+    let argv: &[&str] = if is_first {
+        &["kubeadm", "upgrade", "apply", &version, "--yes"]
+    } else {
+        &["kubeadm", "upgrade", "node"]
+    };
+    let started = Instant::now();
+    let flags = ctx.backends().settings.service.kubeadm_flags.iter().map(String::as_str);
+    let task = Task::new(KUBEADM, argv.iter().copied().chain(flags));
+    // The impact of a failure depends on which node this is.
+    let impact = match (is_first, node_components.is_empty()) {
+        (true, _) => "the cluster runs the old version; no other node was touched",
+        (false, false) => "the cluster runs the new version with one control plane less; no worker starts",
+        (false, true) => "the control plane runs the new version; the other workers are unchanged",
+    };
+    unit::run(ctx, &row, &task).await.map_err(|failure| failure.with_cause(impact))?;
+    let elapsed = format_duration(started.elapsed());
+    // It is not known which of the two subcommands the earlier process started.
+    let command = if is_running { "kubeadm upgrade" } else { &argv[..3].join(" ") };
+    let message = format!("{command} ended well after {elapsed}");
+    if node_components.is_empty() {
+        return Ok(Outcome::Done(message));
+    }
+    wait_for_control_plane(ctx, &row, target).await?;
+    Ok(Outcome::Done(format!("{message}; its control plane runs {target}")))
+}
+
+/// Waits during an abort for a running kubeadm to finish, since it must not be interrupted.
+async fn await_running_kubeadm(ctx: &StepContext, row: &NodeRow) -> StepResult {
+    if !unit::exists(ctx, row, KUBEADM).await? {
+        return Ok(Outcome::not_needed(format!("kubeadm is not at work on {}", row.name)));
+    }
+    unit::run(ctx, row, &Task::new(KUBEADM, ["kubeadm", "upgrade"])).await?;
+    Ok(Outcome::Done(format!("kubeadm has ended on {}", row.name)))
+}
+
+/// Requires the checks to pass just before kubeadm runs. On a retry, waits for the node's own pods to recover.
+async fn ensure_checks_pass(ctx: &StepContext) -> Result<(), Failure> {
+    let timing = &ctx.backends().settings.timing;
+    let attempts =
+        ctx.shared.events.with_view(|view| view.steps.get(ctx.index).map_or(0, |step| step.attempts));
+    let deadline = Instant::now() + if attempts > Some(1) { timing.ready_timeout } else { Duration::ZERO };
+    loop {
+        match recheck::recheck_if_stale(ctx).await {
+            Err(failure) if Instant::now() < deadline => ctx.set_status(failure.to_line()),
+            result => return result,
+        }
+        tokio::time::sleep(timing.poll).await;
+    }
+}
+
+/// Returns the control-plane components on the node.
+///
+/// For a worker, which has none, fails unless every API server runs the target minor version. A kubelet must not be
+/// newer than an API server.
+async fn check_upgrade_order(
+    ctx: &StepContext,
+    row: &NodeRow,
+    target: Version,
+) -> Result<Vec<Component>, Failure> {
+    let components = fetch_control_planes(ctx).await?;
+    let on_node = components_on_node(&components, row);
+    let versions = Versions { components, ..Versions::default() };
+    match versions.servers_before(target.minor).next() {
+        Some(old) if on_node.is_empty() => {
+            let location = old.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
+            let message = format!("{} waits: {}{location} has {}", row.name, old.name, old.version);
+            Err(Failure::new(FailureKind::Denied, message)
+                .with_hint("a kubelet is never newer than an API server: upgrade that node first"))
+        }
+        _ => Ok(on_node),
+    }
+}
+
+async fn fetch_control_planes(ctx: &StepContext) -> Result<Vec<Component>, Failure> {
+    let cluster = &ctx.backends().cluster;
+    ctx.retry("reading the control plane", || cluster.list_control_plane_components()).await
+}
+
+fn components_on_node(components: &[Component], row: &NodeRow) -> Vec<Component> {
+    let is_on_node = |component: &&Component| {
+        component.node.as_ref() == Some(&row.name) && KUBERNETES_COMPONENTS.contains(&component.name.as_str())
+    };
+    components.iter().filter(is_on_node).cloned().collect()
+}
+
+/// Polls until the node's control-plane components are running the target version.
+async fn wait_for_control_plane(ctx: &StepContext, row: &NodeRow, target: Version) -> Result<(), Failure> {
+    let timing = &ctx.backends().settings.timing;
+    let deadline = Instant::now() + timing.ready_timeout;
+    loop {
+        let on_node = components_on_node(&fetch_control_planes(ctx).await?, row);
+        let is_old =
+            |component: &&Component| component.kubernetes_version() != Some(target) || !component.is_running;
+        let Some(old) = on_node.iter().find(is_old) else { return Ok(()) };
+        let text = if old.kubernetes_version() == Some(target) {
+            format!("{} {target} on {} is not Ready yet", old.name, row.name)
+        } else {
+            format!("{} on {} does not run {target} yet: its pod is of {}", old.name, row.name, old.version)
+        };
+        if Instant::now() >= deadline {
+            return Err(Failure::new(FailureKind::Timeout, text).with_hint(
+                "look at its pod in kube-system; retrying runs kubeadm once more, which is safe",
+            ));
+        }
+        ctx.set_status(text);
+        tokio::time::sleep(timing.poll).await;
+    }
+}
+
+/// Upgrades and restarts the kubelet, then waits for the node and its control plane to be Ready.
+pub(crate) async fn upgrade_kubelet(ctx: &StepContext) -> StepResult {
+    let target = super::planned_upgrade(ctx)?.to;
+    let hosts = reboot::require_hosts(ctx)?;
+    let row = reboot::fetch_node(ctx).await?;
+    check_upgrade_order(ctx, &row, target).await?;
+    let software = ctx.retry("asking the host what it has", || hosts.fetch_software(&row)).await?;
+    let mut since = None;
+    for task in software.kubelet_tasks(target) {
+        // Use the API server's clock, since this is compared with the node's heartbeat.
+        let cluster = &ctx.backends().cluster;
+        since = Some(ctx.retry("reading the time", || cluster.server_time()).await?);
+        unit::run(ctx, &row, &task).await?;
+    }
+    ctx.save(|checkpoint| checkpoint.serviced = Some(format!("an upgrade to {target}")))?;
+    let is_new_minor =
+        Version::parse_lenient(&row.version).is_none_or(|previous| previous.minor != target.minor);
+    let row = wait_for_kubelet(ctx, target, since).await?;
+    if is_new_minor {
+        wait_for_static_pods(ctx, &row, since).await?;
+    }
+    wait_for_control_plane(ctx, &row, target).await?;
+    let changed = command::record_node_changes(ctx, &row)?.unwrap_or_default();
+    Ok(Outcome::Done(format!("{} is Ready with kubelet {target}; {changed}", row.name)))
+}
+
+/// Waits for the node's static pods to be recreated.
+///
+/// A kubelet of a new minor version restarts all static pods, including etcd, and this shows in the API within 90s. The
+/// next node must wait for it. A timeout is not an error, because the kubelet may have no reason to restart them.
+async fn wait_for_static_pods(ctx: &StepContext, row: &NodeRow, since: Option<Stamp>) -> Result<(), Failure> {
+    let (cluster, deadline) = (&ctx.backends().cluster, Instant::now() + STATIC_POD_RESTART_TIMEOUT);
+    loop {
+        let pods = ctx.retry("reading the static pods", || cluster.list_pods_on_node(&row.name)).await?;
+        let old = pods.iter().filter(|pod| pod.mirror && pod.created < since).count();
+        if old == 0 || Instant::now() >= deadline {
+            return Ok(());
+        }
+        ctx.set_status(format!(
+            "the new kubelet of {} begins {} again",
+            row.name,
+            pluralize(old, "static pod")
+        ));
+        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+    }
+}
+
+/// Polls until the node is Ready with the target kubelet version and has sent a heartbeat since `since`.
+async fn wait_for_kubelet(
+    ctx: &StepContext,
+    target: Version,
+    since: Option<Stamp>,
+) -> Result<NodeRow, Failure> {
+    let timing = &ctx.backends().settings.timing;
+    let deadline = Instant::now() + timing.ready_timeout + SHORT_TIMEOUT;
+    loop {
+        let row = reboot::fetch_node(ctx).await?;
+        let has_reported = row.heartbeat >= since;
+        if Version::parse_lenient(&row.version) == Some(target) && row.is_ready() && has_reported {
+            return Ok(row);
+        }
+        let state = if row.is_ready() { "Ready" } else { "not Ready" };
+        let text = format!(
+            "kubelet {target} does not run on {} yet: the node is {state}, of {}",
+            row.name, row.version
+        );
+        if Instant::now() >= deadline {
+            let failure = Failure::new(FailureKind::Timeout, text)
+                .with_hint("see why the kubelet does not run, then retry");
+            let log_lines = reboot::require_hosts(ctx)?.kubelet_log(&row).await.unwrap_or_default();
+            return Err(log_lines
+                .iter()
+                .fold(failure, |failure, line| failure.with_cause(format!("the kubelet says: {line}"))));
+        }
+        ctx.set_status(text);
+        tokio::time::sleep(timing.poll).await;
+    }
+}

@@ -1,0 +1,107 @@
+//! Runs a command on a host as a systemd unit and logs its output. The command starts only once, and a resumed run can
+//! reattach to it.
+
+use super::super::reboot::require_hosts;
+use pitstop_backend::host::{Unit, unit_name};
+use pitstop_domain::change::Change;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::secret::redact;
+
+use crate::context::StepContext;
+use pitstop_domain::upgrade::{Task, diagnose_failure, error_lines};
+
+/// Maximum number of output lines included in a failure.
+const MAX_ERROR_LINES: usize = 5;
+
+fn task_unit_name(ctx: &StepContext, task: &str) -> String {
+    unit_name(&ctx.shared.run, task)
+}
+
+/// Returns whether this run's unit for `task` exists on the host.
+pub(super) async fn exists(ctx: &StepContext, row: &NodeRow, task: &str) -> Result<bool, Failure> {
+    let (hosts, name) = (require_hosts(ctx)?, task_unit_name(ctx, task));
+    Ok(ctx.retry("asking the host", || hosts.fetch_unit(row, &name)).await?.is_some())
+}
+
+/// Runs `task` as root until it exits. Reattaches if an earlier process of this run already started it.
+pub(super) async fn run(ctx: &StepContext, row: &NodeRow, task: &Task) -> Result<(), Failure> {
+    run_with_output(ctx, row, task, &mut Vec::new()).await
+}
+
+/// Runs `task` until it exits and appends its lines to `output`. Lines already there, from earlier tasks, may help to
+/// explain a failure.
+pub(super) async fn run_with_output(
+    ctx: &StepContext,
+    row: &NodeRow,
+    task: &Task,
+    output: &mut Vec<String>,
+) -> Result<(), Failure> {
+    let hosts = require_hosts(ctx)?;
+    let name = task_unit_name(ctx, task.name);
+    let command = redact(&task.argv.join(" "));
+    let change = Change::Patch { node: row.name.clone(), command: command.clone() };
+    let fetch_unit = || hosts.fetch_unit(row, &name);
+    if ctx.retry("asking the host", fetch_unit).await?.is_some() {
+        let text = format!("{}: {} was begun before, and is followed to its end", row.name, task.name);
+        ctx.note(text).await;
+    } else {
+        ctx.note(format!("on {}: {command}", row.name)).await;
+        ctx.apply_change(&change, hosts.start_unit(row, &name, &task.argv, ctx.permit())).await?;
+    }
+    // In a step that covers several hosts, prefix each line with its host.
+    let prefix = if ctx.step.node.is_none() { format!("{}: ", row.name) } else { String::new() };
+    let mut logged = 0;
+    loop {
+        let unit = ctx.retry("asking the host", fetch_unit).await?.ok_or_else(|| Unit::missing_error(row))?;
+        let lines = ctx.retry("reading what it says", || hosts.fetch_unit_log(row, &unit)).await?;
+        for line in lines.iter().skip(logged) {
+            ctx.note(format!("{prefix}{line}")).await;
+        }
+        if let Some(last) = lines.get(logged..).and_then(<[String]>::last) {
+            ctx.set_status(format!("{prefix}{last}"));
+        }
+        logged = logged.max(lines.len());
+        if let Some(status) = unit.exit_code {
+            ctx.retry("clearing up", || hosts.remove_unit(row, &unit, &name)).await?;
+            output.extend(lines);
+            return check_exit_status(row, task, status, output);
+        }
+        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+    }
+}
+
+/// Converts an unexpected exit status into a failure with the relevant output lines and a hint.
+fn check_exit_status(row: &NodeRow, task: &Task, status: i32, lines: &[String]) -> Result<(), Failure> {
+    if status == 0 || task.extra_success_codes.contains(&status) {
+        return Ok(());
+    }
+    let is_script = task.argv.first().is_some_and(|arg| arg == "sh");
+    let command_line = task.argv[if is_script { 2 } else { 0 }..].join(" ");
+    let program = match task.name {
+        "images" => "pulling images".to_owned(),
+        _ => command_line.split_whitespace().take(3).collect::<Vec<_>>().join(" "),
+    };
+    let exit = if status < 0 { "was killed".to_owned() } else { format!("ended with exit code {status}") };
+    let diagnosis = diagnose_failure(lines);
+    let cause = diagnosis.map(|(cause, ..)| format!("{cause}: ")).unwrap_or_default();
+    let failure = Failure::new(FailureKind::Refused, format!("{cause}{program} {exit} on {}", row.name));
+    let mut relevant = error_lines(lines);
+    // kubeadm's individual checks state the problem, whereas its last line only reports that there is one.
+    if relevant.iter().any(|line| line.contains("[ERROR ")) {
+        relevant.retain(|line| line.contains("[ERROR "));
+    } else if relevant.is_empty() {
+        relevant = lines.iter().map(String::as_str).collect();
+    }
+    let start = relevant.len().saturating_sub(MAX_ERROR_LINES);
+    let failure = relevant[start..]
+        .iter()
+        .fold(failure, |failure, line| failure.with_cause(format!("it said: {}", line.trim())));
+    Err(match diagnosis {
+        Some((_, state, hint)) => failure.with_cause(format!("{} {state}", row.name)).with_hint(hint),
+        None => failure.with_cause(format!("the state of {} is unknown", row.name)).with_hint(format!(
+            "look at it there, then retry: {}",
+            crate::cmd!("ssh {} sudo journalctl -e", row.name)
+        )),
+    })
+}

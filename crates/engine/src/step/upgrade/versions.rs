@@ -1,0 +1,265 @@
+//! Pre-upgrade checks: the version of each component, whether the target version is compatible, and whether each host
+//! can be upgraded.
+
+use super::super::gates::checks_failure;
+use crate::context::{StepContext, StepResult};
+use crate::settings::Backends;
+use futures::StreamExt;
+use pitstop_backend::clock::now;
+use pitstop_backend::error::Error;
+use pitstop_backend::etcd::Etcd;
+use pitstop_backend::host::Hosts;
+use pitstop_domain::drift::differences;
+use pitstop_domain::etcd::{EtcdView, MemberRow, parse_version};
+use pitstop_domain::failure::Failure;
+use pitstop_domain::gate::{Gate, GateGroup, GateId, Offender, Verdict};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::plan::{Plan, SHORT_TIMEOUT, Step, StepKind};
+use pitstop_domain::run::Outcome;
+use pitstop_domain::text::pluralize;
+use pitstop_domain::upgrade::{
+    EtcdMember, Image, VersionChange, Versions, evaluate_rules, evaluate_version_skew, summarize_changes,
+    version_changes,
+};
+use pitstop_domain::version::Version;
+use serde::Serialize;
+use serde_json::Value;
+use std::time::Duration;
+
+/// Maximum number of hosts that are worked on concurrently.
+pub(super) const HOST_CONCURRENCY: usize = 8;
+
+/// The version changes that an upgrade would make, and the results of its checks.
+#[derive(Debug, Clone, Serialize)]
+pub struct UpgradePlan {
+    pub versions: Vec<VersionChange>,
+    pub gates: Vec<Gate>,
+}
+
+/// Returns the etcd and CoreDNS images that an upgrade to `to` deploys; empty if the installed kubeadm cannot list them.
+pub(super) async fn fetch_bundled_images(
+    backends: &Backends,
+    rows: &[NodeRow],
+    target: Version,
+) -> Vec<Image> {
+    let Some(row) = rows.iter().find(|row| row.is_control_plane() && row.is_ready()) else {
+        return Vec::new();
+    };
+    let mut images = super::offers::bundled_images(backends, row, target).await;
+    // `kubeadm config images list` ignores the cluster's configuration, but the upgrade does not
+    let config = backends.cluster.fetch_config_map("kube-system", "kubeadm-config").await.ok().flatten();
+    let pinned = config.and_then(|map| yaml_field(map.get("ClusterConfiguration")?, "/etcd/local/imageTag"));
+    let etcd = images.iter_mut().find(|image| image.name == "etcd");
+    if let (Some(etcd), Some(Value::String(tag))) = (etcd, pinned) {
+        etcd.version = tag;
+    }
+    images
+}
+
+/// Returns the value at a JSON pointer in a YAML document.
+fn yaml_field(document: &str, pointer: &str) -> Option<Value> {
+    serde_saphyr::from_str::<Value>(document).ok()?.pointer(pointer).cloned()
+}
+
+/// Reads the component versions and evaluates the version rules for an upgrade of `nodes`.
+pub async fn plan_upgrade(
+    backends: &Backends,
+    nodes: &[NodeName],
+    target: Version,
+) -> Result<UpgradePlan, Error> {
+    let rows = backends.cluster.list_node_objects().await?;
+    let versions = fetch_versions(backends, &rows, target).await?;
+    Ok(UpgradePlan {
+        versions: version_changes(&versions, target, &versions.images),
+        gates: evaluate_rules(&versions, nodes, target, now()),
+    })
+}
+
+/// Evaluates the version rules and checks every host that the upgrade will change. Read-only.
+pub(crate) async fn check_upgrade(
+    backends: &Backends,
+    plan: &Plan,
+    target: Version,
+) -> Result<UpgradePlan, Error> {
+    let mut upgrade = plan_upgrade(backends, &plan.nodes, target).await?;
+    let pending = super::pending_nodes(backends, plan).await?;
+    upgrade.gates.push(check_hosts(backends, &pending, target).await?);
+    Ok(upgrade)
+}
+
+/// Checks the version skew between components, and that all control planes have the same versions and flags.
+pub async fn check_version_skew(backends: &Backends) -> [Gate; 2] {
+    const CONSISTENCY_CHECK: GateId = GateId::ControlPlanesAlike;
+    let cluster = &backends.cluster;
+    let read = async {
+        let rows = cluster.list_node_objects().await?;
+        let components = cluster.list_components(&rows).await?;
+        Ok::<_, Error>((rows, components))
+    };
+    match read.await {
+        Ok((rows, components)) => {
+            let consistency = match cluster.list_control_plane_pods().await {
+                Err(error) => CONSISTENCY_CHECK.gate(Verdict::Unknown, Failure::from(error).to_line(), now()),
+                Ok(pods) => CONSISTENCY_CHECK.result(
+                    differences(&pods, &components, &rows.into_iter().collect()),
+                    "no difference",
+                    now(),
+                ),
+            };
+            [evaluate_version_skew(&components, now()), consistency]
+        }
+        // Without read access to everything, report both checks as unknown.
+        Err(error) => {
+            let reason = Failure::from(error).to_line();
+            [GateId::VersionSkew, CONSISTENCY_CHECK].map(|id| id.gate(Verdict::Unknown, &reason, now()))
+        }
+    }
+}
+
+/// Timeout for reading the member lists from the etcd databases.
+const DATABASE_READ_TIMEOUT: Duration = Duration::from_mins(1);
+
+async fn fetch_versions(backends: &Backends, rows: &[NodeRow], target: Version) -> Result<Versions, Error> {
+    let mut versions = backends.cluster.fetch_versions(rows).await?;
+    if let Some(etcd) = &backends.etcd
+        && let Ok(view) = etcd.fetch_status().await
+    {
+        versions.etcd = etcd_members(etcd, &view, target).await;
+    }
+    versions.images = fetch_bundled_images(backends, rows, target).await;
+    Ok(versions)
+}
+
+/// Returns the etcd members. For an upgrade to etcd 3.6, which trusts the member list in its database, also compares
+/// that list with the live one.
+async fn etcd_members(etcd: &Etcd, view: &EtcdView, target: Version) -> Vec<EtcdMember> {
+    let version = |row: &MemberRow| row.status.as_ref().map(|status| status.version.clone());
+    let is_old =
+        |row| version(row).and_then(|text| parse_version(&text)).is_none_or(|current| current < (3, 6, 0));
+    let upgrades_to_3_6 = (34..=36).contains(&target.minor) && view.members.iter().any(is_old);
+    let stored = if upgrades_to_3_6 {
+        etcd.fetch_stored_members(view, DATABASE_READ_TIMEOUT).await
+    } else {
+        Vec::new()
+    };
+    let mut stored = stored.into_iter();
+    let member = |row: &MemberRow| EtcdMember {
+        name: row.label(),
+        version: version(row).unwrap_or_else(|| "no known version".to_owned()),
+        member_mismatches: match stored.next() {
+            Some(Ok(stored)) => Ok(stored.differences(&view.members)),
+            Some(Err(error)) => {
+                Err(format!(", and its database was not read: {}", Failure::from(error).to_line()))
+            }
+            None => Err(String::new()),
+        },
+    };
+    view.members.iter().map(member).collect()
+}
+
+/// Plans the version check step.
+pub(crate) fn plan(nodes: &[NodeName], target: Version) -> Step {
+    Step {
+        gates: GateId::all_in(GateGroup::Upgrade).chain([GateId::UpgradeHosts]).collect(),
+        timeout: SHORT_TIMEOUT * 3,
+        unchecked: vec![
+            "old API versions in manifests that were not applied lately".to_owned(),
+            "the network plugin and other add-ons".to_owned(),
+        ],
+        ..Step::new(
+            StepKind::Versions,
+            format!(
+                "every component can be upgraded to {target}, and {} too",
+                pluralize(nodes.len(), "host")
+            ),
+            format!("kubeadm upgrade plan {target}"),
+        )
+    }
+}
+
+/// Runs the version and host checks, failing unless all of them pass.
+pub(crate) async fn check_versions(ctx: &StepContext) -> StepResult {
+    let target = super::planned_upgrade(ctx)?.to;
+    ctx.set_status("checking component versions, etcd's databases and the hosts");
+    let check = || check_upgrade(ctx.backends(), &ctx.shared.plan, target);
+    let UpgradePlan { versions, gates } = ctx.retry("reading the versions", check).await?;
+    for line in summarize_changes(&versions) {
+        ctx.note(line).await;
+    }
+    let apply_overrides = |gate: Gate| ctx.shared.accepted.apply(gate, ctx.step.kind);
+    let gates: Vec<Gate> = gates.into_iter().map(apply_overrides).collect();
+    for gate in &gates {
+        ctx.emit_gate(gate.clone()).await;
+    }
+    match checks_failure(&gates) {
+        Some(failure) => Err(failure),
+        None => Ok(Outcome::Done(format!("{} passed", pluralize(gates.len(), "rule")))),
+    }
+}
+
+async fn check_hosts(backends: &Backends, nodes: &[NodeName], target: Version) -> Result<Gate, Error> {
+    let Some(hosts) = &backends.hosts else {
+        return Ok(GateId::UpgradeHosts.gate(
+            Verdict::Unknown,
+            "an upgrade needs SSH, which is disabled",
+            now(),
+        ));
+    };
+    // The upgrade applies this configuration to every kubelet.
+    let kubelet =
+        backends.cluster.fetch_config_map("kube-system", "kubelet-config").await?.unwrap_or_default();
+    let may_cgroup_1 = kubelet.values().any(|config| allows_cgroup_v1(config));
+    let rows =
+        backends.cluster.list_node_objects().await?.into_iter().filter(|row| nodes.contains(&row.name));
+    let queries: Vec<_> = rows.map(|row| host_offenders(hosts.clone(), row, target, may_cgroup_1)).collect();
+    let per_host: Vec<Vec<Offender>> =
+        futures::stream::iter(queries).buffered(HOST_CONCURRENCY).collect().await;
+    Ok(GateId::UpgradeHosts.result(
+        per_host.concat(),
+        format!("{} asked", pluralize(nodes.len(), "host")),
+        now(),
+    ))
+}
+
+fn allows_cgroup_v1(kubelet_config: &str) -> bool {
+    yaml_field(kubelet_config, "/failCgroupV1") == Some(Value::Bool(false))
+}
+
+async fn host_offenders(
+    hosts: Hosts,
+    row: NodeRow,
+    target: Version,
+    allows_cgroup_v1: bool,
+) -> Vec<Offender> {
+    let problems = match hosts.fetch_software(&row).await {
+        Ok(software) => software.upgrade_blockers(target, allows_cgroup_v1),
+        Err(error) => vec![Failure::from(error).to_line()],
+    };
+    let offender = |problem| Offender::new("Host", row.name.as_str(), problem).on_node(Some(&row.name));
+    problems.into_iter().map(offender).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cgroup_v1_setting_is_parsed_as_yaml() {
+        for config in [
+            "failCgroupV1: false\n",
+            "kind: X\n\"failCgroupV1\":   false # old hosts\n",
+            "{\"failCgroupV1\":false}",
+        ] {
+            assert!(allows_cgroup_v1(config), "{config}");
+        }
+        for config in [
+            "# failCgroupV1: false\nkind: X\n",
+            "failCgroupV1: true # not failCgroupV1: false",
+            "a:\n  failCgroupV1: false\n",
+            "",
+        ] {
+            assert!(!allows_cgroup_v1(config), "{config}");
+        }
+    }
+}

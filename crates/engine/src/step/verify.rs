@@ -1,0 +1,174 @@
+//! Verifies a node after its return by running the checks until they pass twice.
+
+use super::gates::{concurrent_nodes, ensure_node_exists, evaluate_checks, report_failing, summarize_passed};
+use crate::context::{StepContext, StepResult};
+use crate::gate::{
+    CheckPurpose, DetailCache, GateInput, GatePhase, StabilitySnapshot, detect_data_loss, failed_gates,
+    gate_names,
+};
+use crate::settings::Timing;
+use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::gate::GateId;
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::plan::{Step, StepKind};
+use pitstop_domain::run::Outcome;
+use pitstop_domain::time::{Stamp, format_duration};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Plans the verification step for `node`.
+pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
+    Step {
+        gates: gate_names(GatePhase::Return, is_control_plane),
+        timeout: timing.verify_timeout + timing.verify_interval,
+        unchecked: vec!["traffic through the node's own load balancer entry".to_owned()],
+        ..Step::for_node(
+            StepKind::Verify,
+            node,
+            format!("all gates pass twice, {} apart", format_duration(timing.verify_interval)),
+            crate::cmd!("kubectl get pods -n kube-system --field-selector spec.nodeName={}", node),
+        )
+    }
+}
+
+/// Runs the checks until they pass twice in a row and the node has been Ready for long enough.
+pub(super) async fn verify(ctx: &StepContext) -> StepResult {
+    let Timing { verify_interval: interval, poll, .. } = ctx.backends().settings.timing;
+    let mut passed_since: Option<Instant> = None;
+    let mut steady: Option<Box<StabilitySnapshot>> = None;
+    let mut last_warning: Option<String> = None;
+    let mut details = DetailCache::default();
+    let mut timer = ReadyTimer::new(ctx.checkpoint().returned);
+    loop {
+        let checkpoint = Box::new(ctx.checkpoint());
+        let purpose =
+            CheckPurpose::Return { checkpoint, steady: steady.clone(), concurrent: concurrent_nodes(ctx) };
+        let began = Instant::now();
+        let (input, gates) = evaluate_checks(ctx, purpose, &mut details).await?;
+        ensure_node_exists(ctx, &input)?;
+        timer.observe(input.target());
+        if let Some(row) = input.target() {
+            super::node_check::ensure_same_node(ctx, row)?;
+            if let Some(message) = super::node_check::describe_external_change(ctx, row)
+                .filter(|message| last_warning.as_ref() != Some(message))
+            {
+                ctx.warn(message.clone()).await;
+                last_warning = Some(message);
+            }
+        }
+        let failing = failed_gates(&gates);
+        if failing.is_empty() {
+            let unproven =
+                remaining_stability_wait(ctx, &input, began.saturating_duration_since(timer.since));
+            match passed_since {
+                Some(first) if first.elapsed() >= interval && unproven.is_none() => {
+                    let mut message = summarize_passed(
+                        &gates,
+                        &format!(" twice, {} apart", format_duration(first.elapsed())),
+                    );
+                    if let Some(row) = input.target()
+                        && let Some(changed) = super::command::record_node_changes(ctx, row)?
+                    {
+                        message = format!("{message}; {changed}");
+                    }
+                    // The node counts as stable from here on, so earlier transitions no longer matter.
+                    let since = input.target().and_then(|row| row.ready_since);
+                    ctx.save(|checkpoint| checkpoint.returned = since)?;
+                    return Ok(match last_warning {
+                        None => Outcome::Done(message),
+                        Some(external_change) => {
+                            ctx.finding_outcome(&GateId::NodeChanged, format!("{message}; {external_change}"))
+                                .await
+                        }
+                    });
+                }
+                Some(_) => {}
+                None => {
+                    passed_since = Some(Instant::now());
+                    steady = Some(Box::new(StabilitySnapshot::capture(&input)));
+                }
+            }
+            let (delay, reason) = unproven.unwrap_or_default();
+            let delay = delay.saturating_sub(began.elapsed()).max(interval);
+            ctx.set_status(format!(
+                "all gates passed once; the second check follows within {}{reason}",
+                format_duration(delay)
+            ));
+            tokio::time::sleep(delay).await;
+        } else {
+            (passed_since, steady) = (None, None);
+            report_failing(ctx, &failing);
+            ensure_member_has_data(&input)?;
+            tokio::time::sleep(poll).await;
+        }
+    }
+}
+
+/// Measures how long a node has been Ready in its current boot. Uses the local monotonic clock, so clock skew has no effect.
+struct ReadyTimer {
+    since: Instant,
+    boot_id: Option<String>,
+    transition: Option<Stamp>,
+}
+
+impl ReadyTimer {
+    /// Starts the timer. `transition` is the time of the Ready condition that an earlier step saw in the new boot.
+    fn new(transition: Option<Stamp>) -> Self {
+        Self { since: Instant::now(), boot_id: None, transition }
+    }
+
+    /// Restarts the timer if the node is not Ready, changed its Ready condition, or booted again.
+    fn observe(&mut self, node: Option<&NodeRow>) {
+        let Some(node) = node else { return };
+        let has_booted = self.boot_id.replace(node.boot_id.clone()).is_some_and(|last| last != node.boot_id);
+        let has_changed = std::mem::replace(&mut self.transition, node.ready_since) != node.ready_since;
+        if has_booted || has_changed || !node.is_ready() {
+            self.since = Instant::now();
+        }
+    }
+}
+
+/// Fails immediately if the etcd member came back without its data, since continuing would endanger the other members'
+/// data.
+fn ensure_member_has_data(input: &GateInput) -> Result<(), Failure> {
+    let Some(evidence) = detect_data_loss(input) else { return Ok(()) };
+    Err(Failure::new(FailureKind::Identity, evidence).with_hint(
+        "leave the node cordoned; remove the old member and add this one as a learner before anything else",
+    ))
+}
+
+/// Returns how much longer the node must stay Ready, and why, or `None` if it has been Ready for long enough.
+///
+/// A flapping node can pass twice by chance. It must be Ready for three check intervals, or for twelve if it went
+/// NotReady after its return or was unstable before the run.
+fn remaining_stability_wait(
+    ctx: &StepContext,
+    input: &GateInput,
+    observed: Duration,
+) -> Option<(Duration, String)> {
+    let interval = ctx.backends().settings.timing.verify_interval;
+    let (checkpoint, row) = (ctx.checkpoint(), input.target()?);
+    let has_flapped =
+        row.ready_since.zip(checkpoint.returned).is_some_and(|(since, returned)| since > returned);
+    let (required, reason) = match (has_flapped, checkpoint.baseline.unsteady.contains(&row.name)) {
+        (true, _) => (interval * 12, "it was not Ready again after its return"),
+        (_, true) => (interval * 12, "it was unstable before"),
+        _ => (interval * 3, "it is back only now"),
+    };
+    // A node that reboots quickly keeps the transition time of its Ready condition, so that time proves nothing then.
+    let boot_before = checkpoint.boot_before.or(checkpoint.boot_at_start);
+    let has_rebooted = boot_before.is_some_and(|before| before != row.boot_id);
+    let reported = row.ready_since.filter(|_| !has_rebooted).map(|since| input.clock.since(since));
+    let ready_for = observed.max(reported.unwrap_or_default());
+    let remaining = required.checked_sub(ready_for).filter(|remaining| !remaining.is_zero())?;
+    Some((
+        remaining,
+        format!(
+            ": {} has been Ready for {}, and {} are needed: {reason}",
+            row.name,
+            format_duration(ready_for),
+            format_duration(required)
+        ),
+    ))
+}

@@ -1,0 +1,279 @@
+//! Waits for the applications that had pods on a node to recover before the next node starts.
+//!
+//! Each application must have as many Ready pods as before, and its Services as many endpoints. Shortfalls that predate
+//! the run are logged up front and ignored.
+
+use crate::checkpoint::Checkpoint;
+use crate::context::{StepContext, StepResult};
+use crate::gate::DetailCache;
+use pitstop_backend::clock::now;
+use pitstop_domain::apps::{
+    AppBefore, AppPods, AppSize, Application, MAX_STARTUP_TIME, group_by_app, under_replicated,
+};
+use pitstop_domain::failure::Failure;
+use pitstop_domain::gate::{Gate, GateId, Offender, Verdict};
+use pitstop_domain::ids::{NodeName, Text};
+use pitstop_domain::plan::{Kind, Step, StepKind};
+use pitstop_domain::pod::PodRow;
+use pitstop_domain::run::{Outcome, Progress, RunView, SkipReason, StepState, StepView};
+use pitstop_domain::text::pluralize;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Minimum time that any application gets to recover, regardless of its usual startup time.
+const BASE_TIMEOUT: Duration = Duration::from_mins(2);
+/// Multiple of an application's usual startup time that is added to the timeout.
+const STARTUP_FACTOR: u32 = 3;
+
+/// Plans the workload recovery step for `node`.
+pub(crate) fn plan(node: &NodeName) -> Step {
+    Step {
+        // Leave enough time for the step's internal timeout to expire first.
+        timeout: BASE_TIMEOUT + MAX_STARTUP_TIME * (STARTUP_FACTOR + 1),
+        may_skip: true,
+        ..Step::for_node(
+            StepKind::WorkloadRecovery,
+            node,
+            format!("wait until the applications that had pods on {node} have as many Ready pods as before"),
+            crate::cmd!("kubectl get deployments,statefulsets,daemonsets -A; kubectl get endpointslices -A"),
+        )
+    }
+}
+
+/// Plans a single workload recovery step for several nodes.
+pub(crate) fn plan_for_nodes(nodes: &[NodeName]) -> Step {
+    let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
+    Step { node: None, ..plan(&names.join(", ").into()) }
+}
+
+/// Records the Ready pod counts of the applications on `node` before it is changed. `pods` must include the pods on all
+/// nodes.
+pub(crate) async fn record_app_baseline<'a>(
+    ctx: &StepContext,
+    node: &NodeName,
+    pods: impl Iterator<Item = &'a PodRow> + Clone,
+) -> Result<(), Failure> {
+    let is_on_node = |pod: &&PodRow| pod.node.as_ref() == Some(node);
+    let local_apps = group_by_app(pods.clone().filter(is_on_node));
+    let namespaces: BTreeSet<&Text> = local_apps.keys().map(|app| &app.namespace).collect();
+    let all = group_by_app(pods.filter(|pod| namespaces.contains(&pod.key.namespace)));
+    let mut baseline = ctx.checkpoint().apps;
+    let affected = || all.iter().filter(|(app, _)| local_apps.contains_key(app));
+    for (app, pods) in affected() {
+        let is_new = !baseline.iter().any(|before| before.app == *app);
+        let starts_in = pods.startup_time();
+        baseline.extend(is_new.then(|| AppBefore { app: app.clone(), ready: pods.ready.len(), starts_in }));
+    }
+    if let Some(siblings) = &ctx.shared.siblings {
+        siblings.record_node_pods(
+            node,
+            local_apps.iter().map(|(app, pods)| (app.clone(), pods.ready.len())),
+            &mut baseline,
+        );
+    }
+    // An application that lost Ready pods during this run is not excused.
+    let is_excused = |app: &Application, pods: &AppPods<'_>| {
+        !pods.unready.is_empty()
+            && baseline.iter().any(|entry| entry.app == *app && entry.ready <= pods.ready.len())
+    };
+    let degraded: Vec<String> = affected()
+        .filter(|(app, pods)| is_excused(app, pods))
+        .map(|(app, pods)| {
+            format!("{app} ({} of {} Ready)", pods.ready.len(), pods.ready.len() + pods.unready.len())
+        })
+        .collect();
+    if !degraded.is_empty() {
+        ctx.note(format!("short of pods already, which does not count later: {}", degraded.join(", "))).await;
+    }
+    ctx.save(|checkpoint| checkpoint.apps = baseline)
+}
+
+/// Compares the applications with the run's baseline once, and returns the result as the finding `applications`.
+pub(crate) async fn check(ctx: &StepContext) -> Result<Gate, Failure> {
+    let (offenders, _) = find_shortfalls(ctx, &ctx.checkpoint().apps).await?;
+    Ok(finding(ctx, offenders, &mut DetailCache::default()).await)
+}
+
+async fn finding(ctx: &StepContext, offenders: Vec<Offender>, details: &mut DetailCache) -> Gate {
+    if offenders.is_empty() {
+        return GateId::Applications.gate(Verdict::Passed, "no application is under-replicated", now());
+    }
+    let mut gates = [GateId::Applications.failed(offenders, now())];
+    details.annotate(&ctx.backends().cluster, &mut gates).await;
+    let [gate] = gates;
+    gate
+}
+
+/// Polls until the applications have recovered or the timeout expires.
+pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
+    let before = ctx.checkpoint().apps;
+    if before.is_empty() {
+        return Ok(Outcome::not_needed("no application had pods there"));
+    }
+    let (started, mut details) = (Instant::now(), DetailCache::default());
+    let has_failed = |view: &RunView| view.steps.get(ctx.index).is_some_and(|step| !step.gates.is_empty());
+    loop {
+        let is_accepted = ctx.shared.accepted.contains(&GateId::Applications, ctx.step.kind);
+        let (offenders, unschedulable) = find_shortfalls(ctx, &before).await?;
+        if offenders.is_empty() && ctx.shared.events.with_view(has_failed).unwrap_or_default() {
+            // Replace the finding of the earlier attempt.
+            ctx.emit_gate(finding(ctx, Vec::new(), &mut details).await).await;
+        }
+        if offenders.is_empty() && unschedulable.is_empty() {
+            let message =
+                format!("{} have as many Ready pods as before", pluralize(before.len(), "application"));
+            return Ok(Outcome::Done(message));
+        }
+        if offenders.is_empty() {
+            let when = match ctx.node() {
+                Ok(node) => format!("{node} takes pods ({})", crate::cmd!("pitstop uncordon {}", node)),
+                Err(_) => "a drained node takes pods".to_owned(),
+            };
+            let message = format!("run again in full when {when}: {}", unschedulable.join(", "));
+            return Ok(Outcome::Done(message));
+        }
+        let lagging = before.iter().filter(|entry| is_offender(entry, &offenders));
+        let startup_time = lagging.map(|entry| entry.starts_in).max().unwrap_or_default();
+        let base_timeout =
+            if is_accepted { Duration::ZERO } else { BASE_TIMEOUT + startup_time * STARTUP_FACTOR };
+        let timeout = base_timeout + ctx.extra_time();
+        let gate = finding(ctx, offenders, &mut details).await;
+        if started.elapsed() >= timeout {
+            return handle_timeout(ctx, gate).await;
+        }
+        ctx.progress(Progress {
+            text: format!("{} short of pods", pluralize(gate.offenders.len(), "application")),
+            items: gate.offenders.iter().map(|entry| entry.line(now())).collect(),
+            deadline: Some(now().plus(timeout.saturating_sub(started.elapsed()))),
+            ..Progress::default()
+        });
+        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+    }
+}
+
+fn is_offender(entry: &AppBefore, offenders: &[Offender]) -> bool {
+    let matches_app = |offender: &Offender| {
+        offender.name == entry.app.name.as_str()
+            && offender.namespace.as_deref() == Some(entry.app.namespace.as_str())
+    };
+    offenders.iter().any(matches_app)
+}
+
+/// Reports the applications that are still under-replicated. They stay in the baseline, for a resume and for later nodes.
+async fn handle_timeout(ctx: &StepContext, gate: Gate) -> StepResult {
+    let lines: Vec<String> = gate.offenders.iter().map(|entry| entry.line(gate.at)).collect();
+    let is_accepted = ctx.submit_gate(gate).await;
+    Ok(if is_accepted { Outcome::Done(lines.join("; ")) } else { Outcome::Warned(lines.join("; ")) })
+}
+
+/// Returns whether this is the run's last node and it stays cordoned, after a drain or because it was already cordoned.
+///
+/// In that case no later step can make things worse for pods that can only run on a cordoned node.
+fn is_last_and_stays_cordoned(ctx: &StepContext) -> bool {
+    let plan = &ctx.shared.plan;
+    let has_more = plan.steps.iter().skip(ctx.index).any(|step| step.kind == StepKind::Drain);
+    let was_cordoned = |view: &RunView| {
+        let was_skipped = |step: &StepView| {
+            matches!(step.state, StepState::Ended(Outcome::Skipped(SkipReason::NotNeeded(_)), _))
+        };
+        view.steps.iter().any(|step| step.step.kind == StepKind::Cordon && was_skipped(step))
+    };
+    let stays_cordoned = plan.kind.rules().leaves_cordoned
+        || plan.kind == Kind::Reboot && ctx.shared.events.with_view(was_cordoned).unwrap_or_default();
+    stays_cordoned && plan.parent.is_none() && !has_more
+}
+
+/// Returns the under-replicated applications and, separately, descriptions of those that only lack pods that need a
+/// drained node.
+async fn find_shortfalls(
+    ctx: &StepContext,
+    before: &[AppBefore],
+) -> Result<(Vec<Offender>, Vec<String>), Failure> {
+    let cluster = &ctx.backends().cluster;
+    let (is_last, mut unschedulable) = (is_last_and_stays_cordoned(ctx), Vec::new());
+    let namespaces: BTreeSet<&Text> = before.iter().map(|entry| &entry.app.namespace).collect();
+    let Checkpoint { containers_before, boot_before, .. } = ctx.checkpoint();
+    let rebooted = containers_before.filter(|before| boot_before.as_ref() == Some(&before.boot_id));
+    let mut offenders = Vec::new();
+    for namespace in namespaces {
+        let mut rows = ctx.retry("reading the pods", || cluster.list_pods_in_namespace(namespace)).await?;
+        for pod in &mut rows {
+            pod.ready &= !rebooted.as_ref().is_some_and(|before| before.is_unchanged(pod));
+        }
+        let (apps, empty) = (group_by_app(&rows), AppPods::default());
+        let required = |entry: &AppBefore| {
+            let displaced = ctx
+                .shared
+                .siblings
+                .as_ref()
+                .map_or(0, |siblings| siblings.displaced_pods(&ctx.shared.plan.nodes, &entry.app));
+            entry.ready.saturating_sub(displaced)
+        };
+        let in_namespace = before.iter().filter(|entry| entry.app.namespace == *namespace);
+        let candidates = in_namespace.map(|entry| (entry, apps.get(&entry.app).unwrap_or(&empty)));
+        let candidates: Vec<_> =
+            candidates.filter(|(entry, pods)| pods.ready.len() < required(entry)).collect();
+        // An application may have been scaled down since. If its size cannot be read, use the earlier count.
+        let sizes =
+            if candidates.is_empty() { None } else { cluster.list_app_sizes(Some(namespace)).await.ok() };
+        let size = |app: &Application| sizes.iter().flatten().find(|size: &&AppSize| size.app == *app);
+        let mut is_scaled_down = false;
+        for (entry, pods) in candidates {
+            let size = size(&entry.app);
+            let is_listed =
+                sizes.is_some() && matches!(entry.app.kind.as_str(), "Deployment" | "StatefulSet");
+            let is_deleted = is_listed && size.is_none() && !apps.contains_key(&entry.app);
+            let needed = if is_deleted {
+                0
+            } else {
+                size.map_or(usize::MAX, |size| size.desired).min(required(entry))
+            };
+            is_scaled_down |= needed < required(entry);
+            let ready = pods.ready.len();
+            let unplaced = pods.unready.iter().filter(|pod| pod.unschedulable_reason().is_some()).count();
+            if ready < needed && is_last && ready + unplaced >= needed {
+                unschedulable.push(format!("{} ({ready} of {needed} pods Ready)", entry.app));
+            } else if ready < needed {
+                offenders.push(under_replicated(
+                    &entry.app,
+                    pods,
+                    needed,
+                    size.and_then(|size| size.failure.as_deref()),
+                ));
+            }
+        }
+        if offenders.is_empty() && unschedulable.is_empty() && !is_scaled_down {
+            offenders.extend(find_degraded_services(ctx, namespace).await);
+        }
+    }
+    Ok((offenders, unschedulable))
+}
+
+/// Returns the Services in `namespace` that have fewer ready endpoints than before. Returns none while other node runs
+/// are active.
+async fn find_degraded_services(ctx: &StepContext, namespace: &Text) -> Vec<Offender> {
+    let all = ctx.checkpoint().endpoints;
+    let service_name =
+        |service: &String| Some(service.strip_prefix(namespace.as_str())?.strip_prefix('/')?.to_owned());
+    let before: Vec<(String, usize)> =
+        all.iter().filter_map(|(service, previous)| Some((service_name(service)?, *previous))).collect();
+    if before.is_empty() || !ctx.shared.siblings().is_empty() {
+        return Vec::new();
+    }
+    let Ok(ready) = ctx.backends().cluster.list_ready_endpoints(namespace).await else { return Vec::new() };
+    let current = |name: &String| ready.get(name).map_or(0, Vec::len);
+    let lost = before.into_iter().filter(|(name, previous)| current(name) < *previous);
+    lost.map(|(name, previous)| {
+        if let Some(siblings) = &ctx.shared.siblings {
+            siblings.expect_endpoints(format!("{namespace}/{name}"), previous);
+        }
+        let problem = format!("has {} of {previous} ready endpoints", current(&name));
+        let hint = format!(
+            "let its selector match Ready pods: {}",
+            crate::cmd!("kubectl -n {} describe service {}", namespace, name)
+        );
+        Offender::new("Service", name, problem).in_namespace(namespace).hint(hint)
+    })
+    .collect()
+}

@@ -1,0 +1,45 @@
+//! Fixtures shared by the engine's unit tests.
+
+use crate::settings::{BackupOptions, Settings, Timing};
+use pitstop_domain::ids::NodeName;
+use pitstop_domain::node::NodeRow;
+use pitstop_domain::plan::{Step, StepKind};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Returns a sample node with the given name and role.
+pub(crate) fn node(name: &str, role: &str) -> NodeRow {
+    NodeRow {
+        name: name.into(),
+        uid: format!("uid-{name}"),
+        roles: vec![role.into()],
+        boot_id: "boot-1".into(),
+        machine_id: "machine-1".into(),
+        address: Some("10.0.0.11".into()),
+        ..pitstop_domain::node::sample()
+    }
+}
+
+/// Returns default settings for the `sim` context.
+pub(crate) fn settings() -> Settings {
+    Settings {
+        context: "sim".into(),
+        holder: "ann@desk".into(),
+        lease_namespace: "kube-system".into(),
+        snapshot_dir: PathBuf::from("/snaps"),
+        backup: BackupOptions::default(),
+        state_dir: PathBuf::from("/state"),
+        timing: Timing::default(),
+        service: crate::service::ServiceOptions::default(),
+        components: Vec::new(),
+    }
+}
+
+/// Returns a step of the given kind on `node`, with a one-minute timeout.
+pub(crate) fn step(kind: StepKind, node: &str) -> Step {
+    Step {
+        node: Some(NodeName::from(node)),
+        timeout: Duration::from_mins(1),
+        ..Step::new(kind, kind.name().to_owned(), String::new())
+    }
+}

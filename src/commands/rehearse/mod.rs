@@ -1,0 +1,172 @@
+//! `pitstop rehearse`: simulates a run on a copy of the cluster, in virtual time.
+//!
+//! The copy lives in memory. The engine, plan and flags are those of a real run, but the hosts, etcd and API server are
+//! simulated, so nothing external can be reached.
+
+mod monitor;
+mod operator;
+mod sandbox;
+mod text;
+
+use crate::backend::clock;
+use crate::cli::{Action, Output};
+use crate::commands::RunFlags;
+use crate::commands::headless::{Exit, print_json, print_line, print_notice};
+use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::lock::LockChoice;
+use crate::domain::plan::Kind;
+use crate::domain::rehearsal::{Rehearsal, SimulatedRun};
+use crate::domain::text::sanitize;
+use crate::engine::{Settings, simulations};
+use crate::sim::Scenario;
+use parking_lot::Mutex;
+use sandbox::RehearsalCluster;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+const THREAD_STACK_SIZE: usize = 32 << 20;
+
+/// The inputs of a simulation.
+#[derive(Clone)]
+pub struct Simulation {
+    pub scenario: Scenario,
+    pub flags: RunFlags,
+    pub settings: Settings,
+    /// The number of times to simulate the run.
+    pub times: usize,
+    /// The scratch directory.
+    pub dir: PathBuf,
+    /// The state directory in which to save the result for the real run, or `None` to discard it.
+    pub save_dir: Option<PathBuf>,
+    /// Notes about configured behavior that is not simulated.
+    pub unsimulated: Vec<String>,
+}
+
+/// The node names and the result of one trial.
+type Trial = (Vec<String>, SimulatedRun);
+
+fn simulation_error(error: impl std::fmt::Display) -> Failure {
+    Failure::new(FailureKind::Local, format!("the rehearsal cannot be played: {error}"))
+}
+
+/// Returns the run kind for `action`, or fails if it cannot be simulated.
+pub fn simulated_kind(action: Action) -> Result<Kind, Failure> {
+    let kind = match action {
+        Action::Restore => None,
+        action => Some(Kind::try_from(action)?),
+    };
+    kind.filter(|kind| kind.rules().can_be_rehearsed).ok_or_else(|| {
+        Failure::new(FailureKind::Local, "this cannot be rehearsed")
+            .with_hint("drain, reboot, roll, cordon and uncordon can")
+    })
+}
+
+/// Runs the simulation and prints the result. Returns `Exit::Findings` if the run would need intervention or a pod was
+/// unschedulable.
+pub async fn rehearse(simulation: Simulation, output: Output) -> Result<Exit, Failure> {
+    // Initialize the wall clock before virtual time starts to advance.
+    clock::now();
+    let (dir, save_dir) = (simulation.dir.clone(), simulation.save_dir.clone());
+    let result = tokio::task::spawn_blocking(move || run_trials(&simulation));
+    let rehearsal = tokio::select! {
+        result = result => result.map_err(simulation_error)??,
+        _ = tokio::signal::ctrl_c() => {
+            // Discard the partial results.
+            let _ = std::fs::remove_dir_all(dir);
+            return Ok(Exit::Interrupted);
+        }
+    };
+    if let Some(state_dir) = &save_dir
+        && let Err(error) = simulations::save(state_dir, &rehearsal)
+    {
+        print_notice(&format!("the rehearsal is not kept for the real run: {error}"));
+    }
+    match output {
+        Output::Json => print_json(&rehearsal)?,
+        Output::Text => text::format_rehearsal(&rehearsal).iter().try_for_each(|text| print_line(text))?,
+    }
+    Ok(if rehearsal.play.is_smooth() { Exit::Done } else { Exit::Findings })
+}
+
+/// Runs all trials on parallel threads and summarizes them.
+pub fn run_trials(simulation: &Simulation) -> Result<Rehearsal, Failure> {
+    let next = AtomicUsize::new(0);
+    let trials: Mutex<Vec<Result<Trial, Failure>>> = Mutex::default();
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(simulation.times);
+    std::thread::scope(|scope| {
+        for _ in 0..threads {
+            let work = || {
+                loop {
+                    let number = next.fetch_add(1, Ordering::Relaxed);
+                    if number >= simulation.times {
+                        return;
+                    }
+                    let result = run_trial(simulation, number);
+                    trials.lock().push(result);
+                }
+            };
+            std::thread::Builder::new().stack_size(THREAD_STACK_SIZE).spawn_scoped(scope, work)?;
+        }
+        Ok(())
+    })
+    .map_err(|error: std::io::Error| simulation_error(error))?;
+    let _ = std::fs::remove_dir(&simulation.dir);
+    let trials = trials.into_inner();
+    let trials: Vec<Trial> = trials.into_iter().collect::<Result<_, _>>()?;
+    summarize_trials(simulation, trials)
+}
+
+/// Runs one trial on a runtime with a paused, auto-advancing clock.
+///
+/// Trial 0 uses the captured timings, and the others vary the pod timings.
+fn run_trial(simulation: &Simulation, number: usize) -> Result<Trial, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+    let mut scenario = simulation.scenario.clone();
+    scenario.jitter_seed = u64::try_from(number).ok().filter(|number| *number > 0);
+    let dir: &Path = &simulation.dir.join(number.to_string());
+    runtime.map_err(simulation_error)?.block_on(async {
+        let cluster = RehearsalCluster::new(scenario, &simulation.settings, dir)?;
+        let request = simulation.flags.to_request(&cluster.backends, LockChoice::Take).await?;
+        let nodes = request.nodes.iter().map(ToString::to_string).collect();
+        Ok((nodes, operator::simulate_run(&cluster, &request).await?))
+    })
+}
+
+/// Summarizes the trials as the median one, plus the 90th percentile duration and the blocks seen only in other trials.
+fn summarize_trials(simulation: &Simulation, mut trials: Vec<Trial>) -> Result<Rehearsal, Failure> {
+    trials.sort_by_key(|(_, trial)| trial.took);
+    let times = trials.len();
+    let slow = trials.get((times * 9).div_ceil(10).saturating_sub(1)).map(|(_, trial)| trial.took);
+    let middle = (times / 2).min(times.saturating_sub(1));
+    let (nodes, trial) = trials.get(middle).cloned().ok_or_else(|| simulation_error("it was not played"))?;
+    let mut other_blocks: Vec<crate::domain::rehearsal::RehearsedBlock> = Vec::new();
+    for block in trials.iter().flat_map(|(_, trial)| &trial.blocks) {
+        let is_same = |other: &crate::domain::rehearsal::RehearsedBlock| {
+            other.node == block.node && other.budget == block.budget
+        };
+        if trial.blocks.iter().any(is_same) {
+            continue;
+        }
+        match other_blocks.iter_mut().find(|other| is_same(other)) {
+            Some(longest) if longest.lasted < block.lasted => *longest = block.clone(),
+            Some(_) => {}
+            None => other_blocks.push(block.clone()),
+        }
+    }
+    let header =
+        simulation.scenario.captured.as_ref().map(|capture| capture.header.clone()).unwrap_or_default();
+    let unreadable = header.unknown.iter().map(|entry| sanitize(&format!("{}: {}", entry.what, entry.why)));
+    Ok(Rehearsal {
+        context: simulation.settings.context.clone(),
+        taken: sanitize(&header.taken),
+        kind: simulated_kind(simulation.flags.target.kind)?,
+        action: simulation.flags.roll.action.clone(),
+        nodes: nodes.iter().map(|name| name.as_str().into()).collect(),
+        times,
+        median: trial.took,
+        slow: slow.unwrap_or(trial.took),
+        play: trial,
+        also: other_blocks,
+        unknown: unreadable.chain(simulation.unsimulated.iter().cloned()).collect(),
+    })
+}

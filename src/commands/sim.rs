@@ -1,0 +1,233 @@
+//! Commands for the simulated cluster: `pitstop sim` serves it to other clients, and `pitstop demo` opens the console
+//! on it.
+
+use crate::cli::{DemoOptions, GlobalFlags};
+use crate::commands::headless::{Exit, print_line, print_notice};
+use crate::config;
+use crate::domain::decode::{decode, diagnose_paste_artifact};
+use crate::domain::failure::{Failure, FailureKind};
+use crate::setup::Environment;
+use crate::sim::scenario::captured::is_capture;
+use crate::sim::{Cluster, Pace, Scenario, ServedCluster, serve as publish};
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::cell::Cell;
+use std::error::Error;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The node count from which a scenario is large enough to announce its creation.
+const LARGE_NODE_COUNT: usize = 100;
+const LARGE_POD_COUNT: u32 = 2000;
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Builds a local failure from `error` and its chain of sources.
+fn local_failure(context: &str, error: &dyn Error) -> Failure {
+    let mut failure = Failure::new(FailureKind::Local, format!("{context}: {error}"));
+    let mut source = error.source();
+    while let Some(cause) = source {
+        failure = failure.with_cause(cause.to_string());
+        source = cause.source();
+    }
+    failure
+}
+
+/// Loads a built-in scenario by name, or a scenario or capture from a file.
+pub fn load_scenario(name: &str) -> Result<Scenario, Failure> {
+    let to_failure = |reason: String| Failure::new(FailureKind::Local, reason);
+    let Some(path) = Scenario::file_path(name) else {
+        return Scenario::built_in(name).map_err(|error| to_failure(error.to_string()));
+    };
+    let unusable = |reason: String| to_failure(format!("the scenario {name:?} cannot be used: {reason}"));
+    let bytes = std::fs::read(path).map_err(|error| unusable(error.to_string()))?;
+    let text = decode(&bytes).map_err(unusable)?;
+    Scenario::from_file_content(name, &text).map_err(|error| {
+        let lines = text.lines().zip(1..).filter(|_| !is_capture(&text));
+        let mut strays = lines
+            .filter_map(|(line, number)| Some(format!("line {number}: {}", diagnose_paste_artifact(line)?)));
+        strays.next().map_or_else(|| to_failure(error.to_string()), unusable)
+    })
+}
+
+fn start_cluster(options: &DemoOptions) -> Result<Cluster, Failure> {
+    let scenario = load_scenario(&options.scenario)?;
+    raise_open_file_limit();
+    let nodes = scenario.machines().len();
+    if nodes >= LARGE_NODE_COUNT || scenario.size.pods >= LARGE_POD_COUNT {
+        print_notice(&format!("creating the cluster with {nodes} nodes and {} pods", scenario.size.pods));
+    }
+    let last = Cell::new(Instant::now());
+    let on_progress = |pods: usize| {
+        if last.get().elapsed() >= PROGRESS_INTERVAL {
+            last.set(Instant::now());
+            print_notice(&format!("{pods} pods run"));
+        }
+    };
+    Cluster::start_with_progress(scenario, Pace::new(options.speed), &on_progress)
+        .map_err(|error| local_failure("the simulated cluster cannot be started", &error))
+}
+
+/// Raises the open file limit, which often defaults to 1024, because every simulated host has its own listener.
+fn raise_open_file_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    // Best effort. If the limit is too low, opening a listener reports it.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+}
+
+async fn publish_cluster(cluster: &Cluster, dir: &Path) -> Result<ServedCluster, Failure> {
+    publish(cluster, dir).await.map_err(|error| {
+        local_failure(&format!("the simulated cluster cannot be served from {}", dir.display()), &error)
+    })
+}
+
+/// Serves a simulated cluster from `dir` until SIGINT or SIGTERM.
+pub async fn serve(dir: &Path, options: &DemoOptions) -> Result<Exit, Failure> {
+    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
+        .map_err(|error| local_failure("signals cannot be caught", &error))?;
+    let cluster = start_cluster(options)?;
+    let _lock = lock_dir(dir).map_err(|failure| {
+        failure.with_hint(
+            "another `pitstop sim` may be serving from it: end that one, or name another directory",
+        )
+    })?;
+    let served = publish_cluster(&cluster, dir).await?;
+    print_line(&format!(
+        "serving scenario {} at speed {} on https://{}",
+        options.scenario, options.speed, served.api
+    ))?;
+    print_line(&format!(
+        "  {}",
+        crate::cmd!("kubectl --kubeconfig {} get nodes,pods,pdb -A", served.kubeconfig.display())
+    ))?;
+    print_line(&format!(
+        "  {}",
+        crate::cmd!(
+            "pitstop --kubeconfig {} --config {}",
+            served.kubeconfig.display(),
+            served.config.display()
+        )
+    ))?;
+    print_line("Ctrl-C ends it")?;
+    tokio::select! {
+        _ = tokio::signal::ctrl_c() => {}
+        _ = terminate.recv() => {}
+    }
+    served.shutdown().await;
+    Ok(Exit::Done)
+}
+
+/// Acts as the provisioner: replaces the machine of a failed node in the cluster that `pitstop sim` or `pitstop demo`
+/// serves from `dir`.
+pub async fn replace_node(dir: &Path, node: &str) -> Result<Exit, Failure> {
+    let unreachable = |error: &dyn Error| {
+        let failure = local_failure(&format!("no simulated cluster answers from {}", dir.display()), error);
+        failure.with_hint("serve one with pitstop sim --dir, or name the directory of a demo that is open")
+    };
+    let kubeconfig = Kubeconfig::read_from(dir.join("kubeconfig")).map_err(|error| unreachable(&error))?;
+    let options = KubeConfigOptions::default();
+    let mut config = kube::Config::from_custom_kubeconfig(kubeconfig, &options)
+        .await
+        .map_err(|error| unreachable(&error))?;
+    config.proxy_url = None; // it is on this machine
+    let client = kube::Client::try_from(config).map_err(|error| unreachable(&error))?;
+    let body = serde_json::json!({ "node": node }).to_string().into_bytes();
+    let request = http::Request::post("/sim/replace").body(body).map_err(|error| unreachable(&error))?;
+    match client.request::<serde_json::Value>(request).await {
+        Ok(_) => print_line(&format!("a new machine for {node} starts and joins automatically"))
+            .map(|()| Exit::Done),
+        Err(kube::Error::Api(refusal)) => Err(Failure::new(FailureKind::Refused, refusal.message.clone())),
+        Err(error) => Err(unreachable(&error)),
+    }
+}
+
+/// A simulated cluster for one demo.
+pub struct DemoCluster {
+    _cluster: Cluster,
+    served: ServedCluster,
+    dir: PathBuf,
+    label: String,
+    // Prevents a second demo from using the directory.
+    _lock: File,
+}
+
+impl DemoCluster {
+    /// Starts the cluster. Its files go to `demo` in the state directory, or to a per-process directory if that is in
+    /// use.
+    pub async fn open(options: &DemoOptions) -> Result<Self, Failure> {
+        let (dir, lock) = lock_demo_dir(&config::state_dir())?;
+        let cluster = start_cluster(options)?;
+        let served = publish_cluster(&cluster, &dir).await?;
+        let label = format!("demo: {}, speed {}", options.scenario, options.speed);
+        Ok(Self { _cluster: cluster, served, dir, label, _lock: lock })
+    }
+
+    /// Returns the environment for connecting to the demo as to any other cluster. Appearance flags still apply.
+    pub fn environment(&self, flags: &GlobalFlags) -> Result<Environment, Failure> {
+        let global = GlobalFlags {
+            kubeconfig: Some(self.served.kubeconfig.clone()),
+            config: Some(self.served.config.clone()),
+            read_only: flags.read_only,
+            probe: flags.probe.clone(),
+            ..GlobalFlags::default()
+        };
+        let mut environment = Environment { state_dir: self.dir.join("state"), ..Environment::new(&global)? };
+        // Protected contexts, probes and components from an explicit configuration apply to the demo too.
+        if flags.config.is_some() {
+            let config = config::load(flags.config.as_deref())?;
+            environment.config.protected = config.protected;
+            environment.config.probe = config.probe;
+            environment.config.component = config.component;
+        }
+        Ok(environment)
+    }
+
+    /// Returns the label for the console header.
+    pub fn label(&self) -> String {
+        self.label.clone()
+    }
+
+    /// Stops the cluster. Its files, including any snapshots, are kept.
+    pub async fn close(self) {
+        self.served.shutdown().await;
+    }
+}
+
+fn lock_demo_dir(state: &Path) -> Result<(PathBuf, File), Failure> {
+    let candidates = [state.join("demo"), state.join(format!("demo-{}", std::process::id()))];
+    let mut last_error = None;
+    for dir in candidates {
+        match lock_dir(&dir) {
+            Ok(file) => return Ok((dir, file)),
+            Err(failure) => last_error = Some(failure),
+        }
+    }
+    Err(last_error.unwrap_or_else(|| Failure::new(FailureKind::Local, "no directory for the demo")))
+}
+
+/// Creates `dir` and locks it exclusively until the returned file is dropped.
+fn lock_dir(dir: &Path) -> Result<File, Failure> {
+    std::fs::create_dir_all(dir)
+        .and_then(|()| File::create(dir.join(".lock")))
+        .and_then(|file| file.try_lock().map(|()| file).map_err(std::io::Error::other))
+        .map_err(|error| local_failure(&format!("{} cannot be used", dir.display()), &error))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn invalid_scenario_error_names_line_and_cause() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("a.toml").display().to_string();
+        for (text, cause) in [
+            ("```\n[size]\n```\n", "line 1: ``` marks a quotation"),
+            ("[size]\nworkers\u{a0}= 1\n", "line 2: a no-break space"),
+            ("", "it is empty"),
+        ] {
+            std::fs::write(&file, text).unwrap();
+            let message = super::load_scenario(&file).expect_err("no scenario").message;
+            assert!(message.contains(cause) && message.matches("the scenario").count() == 1, "{message}");
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! Implements `pitstop plan KIND` and `pitstop run KIND` by turning their flags into a request.
+
+use super::{connect, run_options};
+use crate::backend::clock::now;
+use crate::cli::{
+    AcceptFlags, Action, DrainFlags, DryRun, ExecutionFlags, GlobalFlags, Intervals, KindFlags, PlanArgs,
+    RollFlags, RunArgs, RunTarget,
+};
+use crate::commands::headless::resolve::{self, ResolveArgs};
+use crate::commands::headless::{Exit, plan, print_notice, restore, run};
+use crate::domain::config::DrainOptions;
+use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::guard::{Request, check_node_count};
+use crate::domain::ids::NodeName;
+use crate::domain::kinds::NodeScope;
+use crate::domain::lock::LockChoice;
+use crate::domain::plan::Kind;
+use crate::domain::roll::RollAction;
+use crate::domain::selector;
+use crate::domain::table::Table;
+use crate::domain::typo::unknown_node;
+use crate::engine::service::missing_program_error;
+use crate::engine::{Backends, fetch_available_upgrades};
+use crate::setup::Environment;
+use std::collections::BTreeSet;
+
+/// Implements `pitstop plan`.
+pub(super) async fn plan(global: &GlobalFlags, args: PlanArgs) -> Result<Exit, Failure> {
+    let PlanArgs { target, pods, restore: restore_flags, own: kind_flags, how, output, .. } = args;
+    let ExecutionFlags { accept, intervals, roll, upgrade, patch, drain } = how;
+    let environment = Environment { patch, ..Environment::new(global)? };
+    let backends = connect(&environment).await?;
+    if target.kind == Action::Upgrade && upgrade.to.is_none() {
+        let offers = fetch_available_upgrades(&backends).await?;
+        return plan::print_upgrade_targets(&offers, output.into());
+    }
+    let roll = roll.with_upgrade(target.kind, upgrade)?;
+    let policy = environment.policy(backends.cluster.context());
+    if target.kind == Action::Restore {
+        if restore_flags.require_quorum_lost {
+            return restore::require_quorum_lost(&backends).await;
+        }
+        let (nodes, config) = (parse_node_names(&target.nodes)?, global.config.clone());
+        let wanted = restore::RestoreRequest {
+            nodes,
+            from: restore_flags.from,
+            despite_quorum: restore_flags.despite_quorum,
+            config,
+        };
+        return restore::restore(&backends, &wanted, output.into()).await;
+    }
+    if target.kind == Action::Run(Kind::Resolve) {
+        let args =
+            ResolveArgs { budgets: target.nodes, remedy: None, pods: pods.pods, drain: drain.options()? };
+        return resolve::plan(&backends, &policy, &args, output.into()).await;
+    }
+    if target.kind == Action::Run(Kind::Move) {
+        return plan::plan(&backends, &policy, &move_request(&target, &kind_flags, false)?, output.into())
+            .await;
+    }
+    let wanted = RunFlags { target, accept, intervals, roll, drain };
+    let request = kind_flags.apply_next_boot(wanted.to_request(&backends, LockChoice::Take).await?)?;
+    if request.nodes.is_empty() && request.kind.rules().nodes != NodeScope::None {
+        return Ok(no_resources_found());
+    }
+    plan::plan(&backends, &policy, &request, output.into()).await
+}
+
+/// Implements `pitstop run`.
+pub(super) async fn run(global: &GlobalFlags, args: RunArgs) -> Result<Exit, Failure> {
+    let RunArgs { target, start, how, own: kind_flags, remedy, pods } = args;
+    let ExecutionFlags { accept, intervals, roll, upgrade, patch, drain } = how;
+    if target.kind == Action::Upgrade && upgrade.to.is_none() {
+        let offers = fetch_available_upgrades(&connect(&Environment::new(global)?).await?).await?;
+        let message = format!("an upgrade needs the version to go to; {}", offers.lines().join("\n"));
+        let advised = offers.recommended().map(|to| crate::cmd!("pitstop upgrade --to {}", to));
+        return Err(Failure::new(FailureKind::Local, message)
+            .with_hint(advised.unwrap_or_else(|| "there is nothing newer".to_owned())));
+    }
+    let roll = roll.with_upgrade(target.kind, upgrade)?;
+    if accept.accept_outage && target.kind != Action::Run(Kind::Reboot) && !target.kind.is_roll() {
+        return Err(Failure::new(FailureKind::Local, "--accept-outage is for reboots, rolls and upgrades")
+            .with_hint("remove it"));
+    }
+    // A roll's intervals apply between nodes. Each node run uses the configured settle times.
+    let node_intervals = if target.kind.is_roll() { Intervals::default() } else { intervals };
+    let environment = Environment { intervals: node_intervals, patch, ..Environment::new(global)? };
+    let options = run_options(global, &environment, start.yes, start.dry_run != DryRun::None, start.output)?;
+    if target.kind == Action::Run(Kind::Resolve) {
+        let args = ResolveArgs { budgets: target.nodes, remedy, pods: pods.pods, drain: drain.options()? };
+        let backends = connect(&environment).await?;
+        let policy = environment.policy(backends.cluster.context());
+        return resolve::run(backends, &policy, &args, &options).await;
+    }
+    if target.kind == Action::Run(Kind::Move) {
+        let backends = connect(&environment).await?;
+        let policy = environment.policy(backends.cluster.context());
+        return run::run(backends, &policy, move_request(&target, &kind_flags, start.yes)?, &options).await;
+    }
+    let lock = match (start.adopt_lock, start.unlocked) {
+        (true, _) => LockChoice::Adopt,
+        (_, true) => LockChoice::Without,
+        _ => LockChoice::Take,
+    };
+    let backends = connect(&environment).await?;
+    let policy = environment.policy(backends.cluster.context());
+    let args = RunFlags { target, accept, intervals, roll, drain };
+    let request = kind_flags.apply_next_boot(args.to_request(&backends, lock).await?)?;
+    if request.nodes.is_empty() && request.kind.rules().nodes != NodeScope::None {
+        return Ok(no_resources_found());
+    }
+    run::run(backends, &policy, request, &options).await
+}
+
+impl KindFlags {
+    fn apply_next_boot(&self, request: Request) -> Result<Request, Failure> {
+        if self.next_boot.is_some() && !request.kind.rules().cuts_power {
+            return Err(Failure::new(FailureKind::Local, "--next-boot is for power-off and power-cycle"));
+        }
+        Ok(Request { next_boot: self.next_boot, ..request })
+    }
+}
+
+fn no_resources_found() -> Exit {
+    print_notice("No resources found");
+    Exit::Done
+}
+
+fn move_request(target: &RunTarget, flags: &KindFlags, is_confirmed: bool) -> Result<Request, Failure> {
+    let invalid = |message: &str| {
+        Failure::new(FailureKind::Local, message).with_hint(crate::cmd!("pitstop run move CONTEXT"))
+    };
+    match target.nodes.as_slice() {
+        _ if is_confirmed => Err(invalid("each part of a move is done by hand: remove --yes")),
+        [to] => Ok(Request {
+            to: Some(to.clone()),
+            keep_until: Some(now().plus(flags.keep_old)),
+            ..Request::new(Kind::Move, Vec::new())
+        }),
+        _ => Err(invalid("a move needs the context of the new cluster")),
+    }
+}
+
+/// The flags that describe what a run does.
+#[derive(Debug, Clone)]
+pub struct RunFlags {
+    pub target: RunTarget,
+    pub accept: AcceptFlags,
+    pub intervals: Intervals,
+    pub roll: RollFlags,
+    pub drain: DrainFlags,
+}
+
+impl RunFlags {
+    /// Validates the flags and builds the request, listing the cluster's nodes to resolve `--all` or a selector.
+    pub async fn to_request(&self, backends: &Backends, lock: LockChoice) -> Result<Request, Failure> {
+        let target = expand_all(backends, self.target.clone(), &self.roll).await?;
+        let request = base_request(backends, &target, &self.drain, lock).await?;
+        let request = apply_roll_flags(request, &self.roll, self.intervals, backends)?;
+        let accept = self.accept.accept.iter().cloned().collect();
+        Ok(Request { outage: self.accept.accept_outage, accept, ..request })
+    }
+}
+
+/// Targets every node if `--all` is set or an upgrade specifies no nodes.
+async fn expand_all(backends: &Backends, target: RunTarget, roll: &RollFlags) -> Result<RunTarget, Failure> {
+    let has_no_targets = target.nodes.is_empty() && target.selector.is_none();
+    if !(roll.all || target.kind == Action::Upgrade && has_no_targets) {
+        return Ok(target);
+    }
+    if !target.kind.is_roll() {
+        return Err(Failure::new(FailureKind::Local, "--all is for rolls"));
+    }
+    let rows = backends.cluster.list_node_objects().await?;
+    Ok(RunTarget { nodes: rows.into_iter().map(|row| row.name.0.into()).collect(), ..target })
+}
+
+fn apply_roll_flags(
+    request: Request,
+    flags: &RollFlags,
+    intervals: Intervals,
+    backends: &Backends,
+) -> Result<Request, Failure> {
+    if request.kind != Kind::Roll {
+        return Ok(request);
+    }
+    if let RollAction::Command(name) = &flags.action {
+        let command = backends.settings.service.commands.get(name);
+        let reason = match command {
+            None => Some(format!("no command {name} is configured")),
+            Some(command) => missing_program_error(&command.argv),
+        };
+        if let Some(reason) = reason {
+            return Err(Failure::new(FailureKind::Local, reason).with_hint(format!(
+                "see [cluster.X.command.{name}] in the configuration: argv and timeout"
+            )));
+        }
+    }
+    Ok(Request { roll: Some(Box::new(flags.options(intervals))), ..request })
+}
+
+/// Builds a request of `kind` for the named nodes.
+pub(super) fn new_request(kind: Kind, nodes: &[String], drain: DrainOptions, lock: LockChoice) -> Request {
+    let nodes = nodes.iter().map(|name| NodeName::from(name.as_str())).collect();
+    Request { drain, lock, ..Request::new(kind, nodes) }
+}
+
+/// Builds a request from the node names or selector and the drain flags.
+async fn base_request(
+    backends: &Backends,
+    target: &RunTarget,
+    flags: &DrainFlags,
+    lock: LockChoice,
+) -> Result<Request, Failure> {
+    let invalid = |message: String| Failure::new(FailureKind::Local, message);
+    let drain = flags.options()?;
+    let kind = Kind::try_from(target.kind)?;
+    if drain.parallel > 1 && kind != Kind::Drain {
+        return Err(invalid(format!("--parallel is for drains, not for {kind}")));
+    }
+    if flags.chunk_size.is_some() {
+        print_notice("--chunk-size is ignored: lists are read in pages of 500");
+    }
+    let mut names: Vec<String> = target.nodes.iter().map(|arg| strip_node_prefix(arg).to_owned()).collect();
+    match target.selector.as_ref().filter(|text| !text.trim().is_empty()) {
+        Some(_) if !names.is_empty() => {
+            return Err(invalid("cannot specify both a node name and a --selector option".to_owned()));
+        }
+        None if names.is_empty() && kind.rules().nodes != NodeScope::None => {
+            return Err(invalid(format!("{kind} needs the name of a node, or a --selector")));
+        }
+        None => {}
+        Some(text) => {
+            let selector = selector::parse(text)
+                .map_err(|reason| invalid(format!("--selector {text:?} cannot be read: {reason}")))?;
+            let rows = backends.cluster.list_node_objects().await?;
+            let matching = rows.into_iter().filter(|row| selector.matches(&row.labels));
+            names = matching.map(|row| row.name.0.into()).collect();
+            names.sort();
+            if names.is_empty() && kind.rules().nodes == NodeScope::Several && kind != Kind::Roll {
+                return Ok(new_request(kind, &names, drain, lock));
+            }
+            if names.is_empty() {
+                return Err(Failure::new(
+                    FailureKind::NotFound,
+                    format!("no node matches --selector {text}"),
+                ));
+            }
+        }
+    }
+    let mut seen = BTreeSet::new();
+    names.retain(|name| seen.insert(name.clone()));
+    check_node_count(kind, names.len())?;
+    Ok(new_request(kind, &names, drain, lock))
+}
+
+/// Parses node names without checking them against the API server, which may be down. Fails if a name is empty.
+pub(super) fn parse_node_names(input: &[String]) -> Result<Vec<NodeName>, Failure> {
+    let names: Vec<NodeName> = input.iter().map(|input| strip_node_prefix(input).into()).collect();
+    match names.iter().find(|name| name.as_str().trim().is_empty()) {
+        Some(empty) => Err(unknown_node(empty, &Table::default())),
+        None => Ok(names),
+    }
+}
+
+/// Strips a resource prefix as kubectl does, so that `node/worker-1` becomes `worker-1`.
+fn strip_node_prefix(arg: &str) -> &str {
+    match arg.split_once('/') {
+        Some((kind, name))
+            if ["node", "nodes", "no"].iter().any(|alias| kind.eq_ignore_ascii_case(alias)) =>
+        {
+            name
+        }
+        _ => arg,
+    }
+}
