@@ -3,7 +3,7 @@
 use crate::backend::kube::KubeconfigOverrides;
 use crate::backend::store::Location;
 use crate::config::{KeyPreset, ThemeName};
-use crate::domain::probe::ProbeTarget as Asked;
+use crate::domain::probe::ProbeTarget;
 use crate::domain::time::{Stamp, parse_duration};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
@@ -98,8 +98,8 @@ pub struct GlobalFlags {
     pub read_only: bool,
     /// Probe this endpoint during runs, in addition to the configured ones: http(s)://..., tcp://HOST:PORT,
     /// dns://[SERVER/]NAME, or service://NAMESPACE/NAME:PORT/PATH through the API server; can be repeated
-    #[arg(long, global = true, value_name = "URL", value_parser = Asked::parse, help_heading = "pitstop")]
-    pub probe: Vec<Asked>,
+    #[arg(long, global = true, value_name = "URL", value_parser = ProbeTarget::parse, help_heading = "pitstop")]
+    pub probe: Vec<ProbeTarget>,
     /// Color theme [default: auto, detected from the terminal background]
     #[arg(
         long,

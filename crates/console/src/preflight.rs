@@ -69,7 +69,7 @@ pub fn record(model: &mut Model, request: &Request, result: PreflightResult) {
 
 /// Adds the preflight result to the facts of a dialog. A favorable drain forecast is shown only after the preflight has passed.
 ///
-/// `suspected` is a failure that the watches already show; it stands in for the result until that arrives.
+/// `suspected` is a failure that the watches already show; it is shown until the result arrives.
 pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String>, facts: &mut Vec<Fact>) {
     if !applies(confirm) {
         return;

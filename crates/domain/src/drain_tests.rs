@@ -138,7 +138,7 @@ fn class_name(class: &PodClass) -> &'static str {
 
 proptest! {
     #[test]
-    fn every_pod_is_in_the_class_of_the_table(
+    fn classification_matches_the_table(
         owner in prop::sample::select(vec!["", "apps/v1 ReplicaSet", "apps/v1 DaemonSet", "apps.kruise.io/v1alpha1 DaemonSet"]),
         (finished, mirror, local, selected, set_exists) in any::<(bool, bool, bool, bool, bool)>(),
         deleted_ago in prop::option::of(-100_i64..100),

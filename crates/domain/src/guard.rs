@@ -383,5 +383,4 @@ pub fn grant_for(
 }
 
 #[cfg(test)]
-#[path = "guard_tests.rs"]
 mod tests;

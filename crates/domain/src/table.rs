@@ -251,7 +251,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn does_as_a_map_does(first in proptest::collection::vec((0_u16..900, 0_u32..9), 0..700),
+        fn behaves_like_btree_map(first in proptest::collection::vec((0_u16..900, 0_u32..9), 0..700),
                               then in proptest::collection::vec((0_u16..900, 0_u32..9, any::<bool>()), 0..700)) {
             let mut table: Table<Pair> = first.iter().map(|(key, value)| Pair(*key, *value)).collect();
             let mut map: BTreeMap<u16, u32> = first.into_iter().collect();

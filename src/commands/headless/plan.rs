@@ -1,6 +1,6 @@
 //! `pitstop plan` and `--dry-run`: prints whether the run can start, the drain forecast and the steps. Changes nothing.
 
-use super::forecast::{self, ForecastJson as ForecastPage};
+use super::forecast::{self, ForecastJson};
 use super::text::wrap_labeled;
 use super::{Exit, Format, no_drain, print_json, print_line, text};
 use crate::domain::checklist::{ExpectedComponent, summary};
@@ -35,7 +35,7 @@ struct PlanJson<'a> {
     kind: Kind,
     nodes: &'a [NodeName],
     /// The drain forecast, or null if the run drains nothing.
-    forecast: Option<ForecastPage>,
+    forecast: Option<ForecastJson>,
     /// The estimated duration of a roll, or null for other kinds.
     estimate: Option<&'a RollEstimate>,
     /// The version changes and checks of an upgrade. Omitted for other kinds.
@@ -74,7 +74,7 @@ pub async fn plan(
             upgrade: prepared.upgrade.as_ref(),
             kind: request.kind,
             nodes: &request.nodes,
-            forecast: prepared.forecast.as_ref().map(ForecastPage::new),
+            forecast: prepared.forecast.as_ref().map(ForecastJson::new),
             estimate: prepared.estimate.as_ref(),
             components: components.as_deref(),
             confirm: prepared.confirmation.as_ref(),

@@ -66,7 +66,7 @@ pub(super) fn format_roll(plan: &Plan, forecast: &DrainForecast, estimate: &Roll
     lines
 }
 
-/// Formats what the drains block, lose or interrupt. Each section lists at most [`MOST`] pods.
+/// Formats what the drains block, lose or interrupt. Each section lists at most [`MAX_LISTED_PODS`] pods.
 fn impact(forecast: &DrainForecast) -> Vec<String> {
     let (mut blocked, mut data, mut down, mut other) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for node in &forecast.nodes {

@@ -14,7 +14,9 @@ use crate::domain::run::{RunState, RunView};
 use crate::domain::undo::{UndoPlan, plan_undo};
 use crate::engine::journal::{self, Record};
 use crate::engine::prepare::lock_holder;
-use crate::engine::{Backends, PlanInput, check_takeover, resume as go_on, spec, undo_run, verified_plan};
+use crate::engine::{
+    Backends, PlanInput, check_takeover, resume as resume_run, spec, undo_run, verified_plan,
+};
 
 fn ensure_inactive(record: &Record) -> Result<(), Failure> {
     if !record.is_alive {
@@ -94,7 +96,7 @@ pub async fn resume(
     let permit = confirm(confirmation, options, &mut prompt).await?;
     // With `--yes`, a resumed roll advances from node to node automatically and is subject to the usual holds.
     let is_automatic = request.kind == Kind::Roll && options.is_confirmed;
-    let run = go_on(backends, record, permit, OpId(1), is_automatic)?;
+    let run = resume_run(backends, record, permit, OpId(1), is_automatic)?;
     follow(run, options, policy.context.clone(), prompt).await
 }
 

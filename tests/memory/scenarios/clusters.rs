@@ -251,7 +251,9 @@ fn drain_matches_prediction() {
     let config = ProptestConfig {
         cases,
         max_shrink_iters: 48,
-        failure_persistence: Some(Box::new(FileFailurePersistence::Direct("tests/scenarios/clusters.seeds"))),
+        failure_persistence: Some(Box::new(FileFailurePersistence::Direct(
+            "tests/memory/scenarios/clusters.seeds",
+        ))),
         ..ProptestConfig::default()
     };
     let result = TestRunner::new(config).run(&cluster_strategy(), |spec| {

@@ -26,7 +26,7 @@ const LIST_TTL: Duration = Duration::from_secs(20);
 const PATCHED_NODE_TTL: Duration = Duration::from_millis(500);
 const NODE_LIST_TTL: Duration = Duration::from_secs(2);
 const NAMESPACES_TTL: Duration = Duration::from_mins(10);
-/// How long a list answers for what is in it. What is not in it is asked for by name every time.
+/// How long a cached list is used. An object that it lacks is always fetched by name.
 const DAEMONSETS: Duration = Duration::from_mins(1);
 const MAX_CACHED_ROWS: usize = 5_000;
 
@@ -57,7 +57,7 @@ struct CacheState {
     node: Option<CachedRows<NodeRow>>,
     nodes: Option<(Instant, Vec<NodeRow>)>,
     admission: Option<(Instant, WebhookBackends)>,
-    /// The last list: namespaces and names, and when it was asked for.
+    /// The namespaces and names from the last list, and when it was fetched.
     daemonsets: Option<(Instant, BTreeSet<(String, String)>)>,
 }
 

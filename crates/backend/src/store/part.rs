@@ -6,7 +6,7 @@ use super::writer::Writer;
 use crate::error::Error;
 use crate::state_file::{create_private_dir, with_suffix};
 use pitstop_domain::failure::FailureKind;
-use pitstop_domain::text::format_bytes as size_in_words;
+use pitstop_domain::text::format_bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::{self, Write};
@@ -171,7 +171,7 @@ impl PartFile {
         if free >= needed {
             return Ok(());
         }
-        let (needed, free) = (size_in_words(needed), size_in_words(free));
+        let (needed, free) = (format_bytes(needed), format_bytes(free));
         Err(Error::new(
             FailureKind::Local,
             "write",

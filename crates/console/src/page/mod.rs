@@ -11,7 +11,7 @@ mod source;
 mod step;
 mod timeline;
 
-pub use node::summary_facts as node_head;
+pub use node::summary_facts;
 
 use super::dialog::resolve::offer_facts;
 use super::dialog::{Fact, FactTone, Subject};

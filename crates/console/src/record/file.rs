@@ -1,6 +1,6 @@
 //! Reads and writes recordings as JSON Lines: a header, the initial model, then one line per message.
 //!
-//! Every string is passed through `scrub` before it is written. String values whose key looks like a secret, such as a
+//! Every string is passed through `redact` before it is written. String values whose key looks like a secret, such as a
 //! `db-password` label, are removed entirely.
 
 use super::{Recorded, Recording};

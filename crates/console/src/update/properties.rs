@@ -203,7 +203,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn nothing_changes_without_its_confirmation(acts in prop::collection::vec(action_strategy(), 1..60), alone in any::<bool>()) {
+    fn changes_require_confirmation(acts in prop::collection::vec(action_strategy(), 1..60), alone in any::<bool>()) {
         let mut model = if alone { samples::model() } else { model() };
         for act in &acts {
             perform(&mut model, act);
@@ -226,7 +226,7 @@ proptest! {
     }
 
     #[test]
-    fn an_unarmed_dialog_takes_no_yes(opening in prop::sample::select(vec![Command::Automatic, Command::Abort]), pause in 0_i64..249) {
+    fn unarmed_dialog_ignores_confirmation(opening in prop::sample::select(vec![Command::Automatic, Command::Abort]), pause in 0_i64..249) {
         let mut model = model();
         let letter = if opening == Command::Abort { 'X' } else { 'A' };
         press_after(&mut model, Key::char(letter), 400);

@@ -21,7 +21,7 @@ mod table;
 mod text;
 pub mod theme;
 
-pub use self::labels::run_title as title_of;
+pub use self::labels::run_title;
 
 use self::style::FrameStyle;
 use self::theme::{Palette, Tone};

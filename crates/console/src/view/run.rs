@@ -12,7 +12,7 @@ use crate::list::visible_range;
 use crate::model::{Model, Pane};
 use crate::mouse::MouseTarget;
 use pitstop_domain::plan::StepKind;
-use pitstop_domain::run::text::step_name as name_of;
+use pitstop_domain::run::text::step_name;
 use pitstop_domain::run::{Outcome, RunState, RunView, StepState, StepView};
 use pitstop_domain::time::{format_duration, format_timer};
 use pitstop_domain::window::WindowState;
@@ -148,7 +148,7 @@ fn step_line<'a>(
 ) -> Line<'a> {
     let badge = labels::step_badge(style, run, index, view);
     let current = run.current() == Some(index) && !run.state.is_terminal();
-    let mut name = name_of(&view.step);
+    let mut name = step_name(&view.step);
     if view.is_undo {
         name.insert_str(0, "undo: ");
     }

@@ -51,7 +51,7 @@ fn row((name, node_id, app): (u8, Option<u8>, u8)) -> Shared<PodRow> {
 
 proptest! {
     #[test]
-    fn indexes_tell_what_a_look_at_every_pod_would(steps in prop::collection::vec(operation_strategy(), 0..40)) {
+    fn indexes_match_a_full_scan(steps in prop::collection::vec(operation_strategy(), 0..40)) {
         let mut state = ClusterState::default();
         for step in steps {
             match step {

@@ -184,7 +184,7 @@ fn reference_evictions(pods: &[PodRow], budgets: &[BudgetRow]) -> Vec<bool> {
 
 proptest! {
     #[test]
-    fn foretells_what_the_server_would_answer(
+    fn forecast_matches_the_eviction_api(
         pods in prop::collection::vec((0..3_u8, 0..5_u8, any::<bool>(), any::<bool>()), 0..12),
         budgets in prop::collection::vec((0..3_u8, 0..4_i32, 0..5_i32, 0..6_i32, any::<bool>(), 0..5_u8), 0..4),
     ) {
@@ -207,7 +207,7 @@ proptest! {
     }
 
     #[test]
-    fn a_budget_is_never_overspent(count in 0..20_usize, allowed in 0..6_i32) {
+    fn forecast_never_exceeds_allowed_disruptions(count in 0..20_usize, allowed in 0..6_i32) {
         let pods: Vec<PodRow> = (0..count).map(|i| pod(&format!("p{i:02}"), "web")).collect();
         let total = i32::try_from(count).unwrap();
         let row = budget("web", allowed.min(total), total, (total - allowed).max(0), total);

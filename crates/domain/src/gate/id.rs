@@ -1,6 +1,6 @@
 //! The ID of every check and finding, and the table of their properties.
 
-use super::{Gate, Offender, Unacceptable as Why, Verdict};
+use super::{Gate, Offender, Unacceptable, Verdict};
 use crate::finding::Severity;
 use crate::time::Stamp;
 use Acceptance::{AfterReboot, Always, BeforeReboot, Never};
@@ -22,9 +22,9 @@ pub enum GateGroup {
 #[derive(Clone, Copy)]
 enum Acceptance {
     Always,
-    BeforeReboot(Why),
-    AfterReboot(Why),
-    Never(Why),
+    BeforeReboot(Unacceptable),
+    AfterReboot(Unacceptable),
+    Never(Unacceptable),
 }
 
 /// How a run treats a failure over time.
@@ -66,7 +66,7 @@ macro_rules! gate_ids {
             fn row(&self) -> GateProperties {
                 match self {
                     $(Self::$id => GateProperties(GateGroup::$group, Severity::$weight, $accept, Persistence::$lasts, $text),)*
-                    Self::Unknown(_) => GateProperties(GateGroup::Check, Severity::Stops, Never(Why::Unlisted), Persistence::Transient, ""),
+                    Self::Unknown(_) => GateProperties(GateGroup::Check, Severity::Stops, Never(Unacceptable::Unlisted), Persistence::Transient, ""),
                 }
             }
         }
@@ -76,56 +76,56 @@ macro_rules! gate_ids {
 // Within a group, the order of the rows is the order in plans and messages.
 gate_ids! {
     Api = "api", Check, StopsYes, Always, Transient: "every API server is ready (/readyz)";
-    ApiEndpoints = "api-endpoints", Check, Stops, AfterReboot(Why::ControlPlane), Transient: "the Service kubernetes has one address per control-plane node";
-    Leaders = "leaders", Check, Stops, AfterReboot(Why::ControlPlane), Transient: "controller manager and scheduler have leaders that renew their leases";
+    ApiEndpoints = "api-endpoints", Check, Stops, AfterReboot(Unacceptable::ControlPlane), Transient: "the Service kubernetes has one address per control-plane node";
+    Leaders = "leaders", Check, Stops, AfterReboot(Unacceptable::ControlPlane), Transient: "controller manager and scheduler have leaders that renew their leases";
     Permissions = "permissions", Check, StopsYes, Always, Lasting: "the API server allows all that the run will do";
-    Locks = "locks", Check, Stops, Never(Why::Lock), Lasting: "nobody else does maintenance on this cluster";
-    Cordons = "cordons", Check, Word, Never(Why::Unlisted), Transient: "no node is cordoned";
-    Node = "node", Check, StopsYes, BeforeReboot(Why::Node), Transient: "the node is Ready, with a fresh heartbeat";
-    NodeLost = "node-lost", Check, Stops, Never(Why::Alive), Lasting: "the node is lost: not Ready, without a heartbeat, its host silent and without power";
-    BootId = "boot-id", Check, Stops, Never(Why::Boot), Transient: "the node has rebooted: its kubelet and its host report a new boot id";
-    ControlPlanes = "control-planes", Check, Stops, AfterReboot(Why::ControlPlane), Transient: "every other control-plane node is Ready, with a fresh heartbeat";
+    Locks = "locks", Check, Stops, Never(Unacceptable::Lock), Lasting: "nobody else does maintenance on this cluster";
+    Cordons = "cordons", Check, Word, Never(Unacceptable::Unlisted), Transient: "no node is cordoned";
+    Node = "node", Check, StopsYes, BeforeReboot(Unacceptable::Node), Transient: "the node is Ready, with a fresh heartbeat";
+    NodeLost = "node-lost", Check, Stops, Never(Unacceptable::Alive), Lasting: "the node is lost: not Ready, without a heartbeat, its host silent and without power";
+    BootId = "boot-id", Check, Stops, Never(Unacceptable::Boot), Transient: "the node has rebooted: its kubelet and its host report a new boot id";
+    ControlPlanes = "control-planes", Check, Stops, AfterReboot(Unacceptable::ControlPlane), Transient: "every other control-plane node is Ready, with a fresh heartbeat";
     Provisioner = "provisioner", Check, StopsYes, Always, Lasting: "the provisioner would change nothing else";
     Workers = "workers", Check, StopsYes, Always, Transient: "every worker is Ready, except those that were not before";
     Steady = "steady", Check, StopsYes, Always, Transient: "no node is unstable, and none is under pressure";
-    StaticPods = "static-pods", Check, Stops, AfterReboot(Why::ControlPlane), Transient: "every static pod of the control planes is Ready, of its manifest, and does not restart";
+    StaticPods = "static-pods", Check, Stops, AfterReboot(Unacceptable::ControlPlane), Transient: "every static pod of the control planes is Ready, of its manifest, and does not restart";
     CriticalPods = "critical-pods", Check, StopsYes, Always, Transient: "every system-critical pod is Ready, except those that were not before";
-    Network = "network", Check, Stops, Never(Why::Node), Transient: "the pod network's agents run where they have to";
+    Network = "network", Check, Stops, Never(Unacceptable::Node), Transient: "the pod network's agents run where they have to";
     Dns = "dns", Check, StopsYes, Always, Transient: "the cluster's name service has an address that is ready";
-    Budgets = "budgets", Check, Word, Never(Why::Unlisted), Transient: "no disruption budget forbids every disruption, is broken, or shares its pods with another";
-    HostIdentity = "host-identity", Check, Stops, Never(Why::Identity), Lasting: "the host that answers over SSH is this node";
-    HostReady = "host-ready", Check, Stops, Never(Why::Host), Lasting: "the host may be asked to reboot, and nothing on it prevents that";
-    EtcdMember = "etcd-member", Check, Stops, Never(Why::Quorum), Transient: "the node's etcd member is back, or the new one is there: healthy, caught up";
-    EtcdQuorum = "etcd-quorum", Check, Stops, Never(Why::Quorum), Transient: "etcd can lose a member";
-    EtcdHealthy = "etcd-healthy", Check, Stops, Never(Why::Quorum), Transient: "etcd is healthy: no errors, one stable leader, nobody far behind";
-    EtcdRead = "etcd-read", Check, Stops, Never(Why::Quorum), Transient: "a read that needs a quorum works, through another member or the node's own member";
-    EtcdHash = "etcd-hash", Check, Stops, Never(Why::Quorum), Transient: "all etcd members hold the same keys";
+    Budgets = "budgets", Check, Word, Never(Unacceptable::Unlisted), Transient: "no disruption budget forbids every disruption, is broken, or shares its pods with another";
+    HostIdentity = "host-identity", Check, Stops, Never(Unacceptable::Identity), Lasting: "the host that answers over SSH is this node";
+    HostReady = "host-ready", Check, Stops, Never(Unacceptable::Host), Lasting: "the host may be asked to reboot, and nothing on it prevents that";
+    EtcdMember = "etcd-member", Check, Stops, Never(Unacceptable::Quorum), Transient: "the node's etcd member is back, or the new one is there: healthy, caught up";
+    EtcdQuorum = "etcd-quorum", Check, Stops, Never(Unacceptable::Quorum), Transient: "etcd can lose a member";
+    EtcdHealthy = "etcd-healthy", Check, Stops, Never(Unacceptable::Quorum), Transient: "etcd is healthy: no errors, one stable leader, nobody far behind";
+    EtcdRead = "etcd-read", Check, Stops, Never(Unacceptable::Quorum), Transient: "a read that needs a quorum works, through another member or the node's own member";
+    EtcdHash = "etcd-hash", Check, Stops, Never(Unacceptable::Quorum), Transient: "all etcd members hold the same keys";
     EtcdBackup = "etcd-backup", Check, StopsYes, Always, Lasting: "a scheduled backup of etcd is fresh";
     HostAccess = "host-access", Check, StopsYes, Always, Transient: "every host is reachable over SSH, is the expected machine, and can be rebooted";
     UpgradeHosts = "upgrade-hosts", Check, StopsYes, Always, Transient: "every host gets its packages, has room for them, and can run the new kubelet";
-    VersionSkew = "version-skew", Check, Word, Never(Why::Unlisted), Transient: "the versions of the components fit each other";
-    ControlPlanesAlike = "control-planes-alike", Check, Word, Never(Why::Unlisted), Transient: "all control planes run the same versions with the same flags";
-    EtcdQuota = "etcd-quota", Check, Stops, Never(Why::Unlisted), Transient: "every etcd member ends up below its quota";
-    EtcdDisk = "etcd-disk", Check, Stops, Never(Why::Unlisted), Transient: "each member's disk has space for a second copy of its data";
-    EtcdPause = "etcd-pause", Check, Stops, Never(Why::Unlisted), Transient: "no member is blocked long enough to fail its liveness probe";
+    VersionSkew = "version-skew", Check, Word, Never(Unacceptable::Unlisted), Transient: "the versions of the components fit each other";
+    ControlPlanesAlike = "control-planes-alike", Check, Word, Never(Unacceptable::Unlisted), Transient: "all control planes run the same versions with the same flags";
+    EtcdQuota = "etcd-quota", Check, Stops, Never(Unacceptable::Unlisted), Transient: "every etcd member ends up below its quota";
+    EtcdDisk = "etcd-disk", Check, Stops, Never(Unacceptable::Unlisted), Transient: "each member's disk has space for a second copy of its data";
+    EtcdPause = "etcd-pause", Check, Stops, Never(Unacceptable::Unlisted), Transient: "no member is blocked long enough to fail its liveness probe";
 
-    Kubeadm = "kubeadm", Upgrade, Stops, Never(Why::Version), Transient: "kubeadm manages the cluster";
+    Kubeadm = "kubeadm", Upgrade, Stops, Never(Unacceptable::Version), Transient: "kubeadm manages the cluster";
     KnownMinor = "K3-known-minor", Upgrade, StopsYes, Always, Transient: "the rules of the target's minor are known";
-    OneMinor = "V7-one-minor", Upgrade, Stops, Never(Why::Version), Transient: "the API servers go at most one minor up";
-    NoDowngrade = "U2-no-downgrade", Upgrade, Stops, Never(Why::Version), Transient: "nothing is downgraded";
-    ApiServers = "V1-api-servers", Upgrade, Stops, Never(Why::Version), Transient: "the API servers are within one minor of each other";
-    Kubelets = "V2-kubelets", Upgrade, Stops, Never(Why::Version), Transient: "each kubelet fits the API servers of now";
-    ControlPlaneFirst = "V2-control-plane-first", Upgrade, Stops, Never(Why::Version), Transient: "every API server has the target's minor before a worker gets it";
-    KubeProxies = "V3-kube-proxies", Upgrade, Stops, Never(Why::Version), Transient: "each kube-proxy fits the API servers of now";
-    ProxiesBesideKubelets = "V4-proxies-beside-kubelets", Upgrade, Stops, Never(Why::Version), Transient: "kube-proxy fits the kubelet of each node";
-    Controllers = "V5-controllers", Upgrade, Stops, Never(Why::Version), Transient: "controller managers and schedulers are of the API servers' minor, or one behind";
-    OldKubelets = "V9-old-kubelets", Upgrade, Stops, Never(Why::Version), Transient: "no kubelet is too old for the target";
-    ControlPlanePods = "control-plane-pods", Upgrade, Stops, Never(Why::Version), Transient: "every control-plane pod runs";
+    OneMinor = "V7-one-minor", Upgrade, Stops, Never(Unacceptable::Version), Transient: "the API servers go at most one minor up";
+    NoDowngrade = "U2-no-downgrade", Upgrade, Stops, Never(Unacceptable::Version), Transient: "nothing is downgraded";
+    ApiServers = "V1-api-servers", Upgrade, Stops, Never(Unacceptable::Version), Transient: "the API servers are within one minor of each other";
+    Kubelets = "V2-kubelets", Upgrade, Stops, Never(Unacceptable::Version), Transient: "each kubelet fits the API servers of now";
+    ControlPlaneFirst = "V2-control-plane-first", Upgrade, Stops, Never(Unacceptable::Version), Transient: "every API server has the target's minor before a worker gets it";
+    KubeProxies = "V3-kube-proxies", Upgrade, Stops, Never(Unacceptable::Version), Transient: "each kube-proxy fits the API servers of now";
+    ProxiesBesideKubelets = "V4-proxies-beside-kubelets", Upgrade, Stops, Never(Unacceptable::Version), Transient: "kube-proxy fits the kubelet of each node";
+    Controllers = "V5-controllers", Upgrade, Stops, Never(Unacceptable::Version), Transient: "controller managers and schedulers are of the API servers' minor, or one behind";
+    OldKubelets = "V9-old-kubelets", Upgrade, Stops, Never(Unacceptable::Version), Transient: "no kubelet is too old for the target";
+    ControlPlanePods = "control-plane-pods", Upgrade, Stops, Never(Unacceptable::Version), Transient: "every control-plane pod runs";
     Webhooks = "V11-webhooks", Upgrade, StopsYes, Always, Transient: "webhooks take new versions of resources";
     RemovedApis = "removed-apis", Upgrade, StopsYes, Always, Transient: "nobody asks for API versions that the target does not have";
     EtcdUpgrade = "E2-etcd", Upgrade, StopsYes, Always, Final: "etcd is ready for the version that the target brings";
 
-    PodsRefused = "pods-refused", Finding, Stops, Never(Why::Unlisted), Transient: "every pod may be moved with these options";
+    PodsRefused = "pods-refused", Finding, Stops, Never(Unacceptable::Unlisted), Transient: "every pod may be moved with these options";
     DrainBlocked = "drain-blocked", Finding, StopsYes, Always, Transient: "every pod of the node can go";
     NoNode = "no-node", Finding, StopsYes, Always, Transient: "every pod that moves finds a node";
     JobFails = "job-fails", Finding, StopsYes, Always, Transient: "no Job fails because its pod is stopped";
@@ -136,10 +136,10 @@ gate_ids! {
     NodeChanged = "node-changed", Finding, StopsYes, Always, Transient: "nobody else has changed the node meanwhile";
     LastCheck = "last-check", Finding, StopsYes, Always, Transient: "everything is as it was before the node was touched";
     // a budget allows these, and the return of the node puts them right
-    WaitsForNode = "waits-for-node", Finding, Word, Never(Why::Unlisted), Transient: "every pod that moves runs elsewhere meanwhile";
+    WaitsForNode = "waits-for-node", Finding, Word, Never(Unacceptable::Unlisted), Transient: "every pod that moves runs elsewhere meanwhile";
     // the drain finds out, within its time limit and before anything that cannot be undone
-    DrainUnclear = "drain-unclear", Finding, Word, Never(Why::Unlisted), Transient: "it is clear that every pod can go";
-    NodesAway = "nodes-away", Finding, Word, Never(Why::Unlisted), Transient: "every other worker is Ready";
+    DrainUnclear = "drain-unclear", Finding, Word, Never(Unacceptable::Unlisted), Transient: "it is clear that every pod can go";
+    NodesAway = "nodes-away", Finding, Word, Never(Unacceptable::Unlisted), Transient: "every other worker is Ready";
     NoWindow = "no-window", Finding, StopsYes, Always, Transient: "it ends within the maintenance window";
 }
 
@@ -168,7 +168,7 @@ impl GateId {
     ///
     /// Nothing that makes a reboot unsafe can be accepted before it. After it, checks of the other nodes can be accepted,
     /// because making this node schedulable does not harm them.
-    pub fn unacceptable(&self, is_after_reboot: bool) -> Option<Why> {
+    pub fn unacceptable(&self, is_after_reboot: bool) -> Option<Unacceptable> {
         match self.row().2 {
             Always => None,
             BeforeReboot(why) => is_after_reboot.then_some(why),

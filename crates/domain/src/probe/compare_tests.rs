@@ -101,14 +101,14 @@ fn slow_limit_comes_from_config_or_baseline() {
 
 proptest! {
     #[test]
-    fn two_bad_answers_never_spend_a_budget(total in 0_u64..200, failed in 0_u64..=2, slow in 0_u64..=2) {
+    fn two_failures_never_exhaust_the_error_budget(total in 0_u64..200, failed in 0_u64..=2, slow in 0_u64..=2) {
         let total = total.max(failed + slow);
         let (verdict, _) = evaluate(&digest(100, 0, 0, 38), &digest(total, failed, slow, 40));
         prop_assert_ne!(verdict, ProbeVerdict::Spent);
     }
 
     #[test]
-    fn more_failures_never_look_better(total in 10_u64..200, failed in 0_u64..199, before in 0_u64..=50) {
+    fn result_is_monotonic_in_failures(total in 10_u64..200, failed in 0_u64..199, before in 0_u64..=50) {
         let failed = failed.min(total - 1);
         let baseline = digest(100, before, 0, 38);
         let one = evaluate(&baseline, &digest(total, failed, 0, 40)).0;
@@ -117,7 +117,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_as_the_baseline_spends_nothing(failed in 0_u64..=100) {
+    fn baseline_performance_never_exhausts_the_error_budget(failed in 0_u64..=100) {
         let baseline = digest(100, failed, 0, 38);
         prop_assert_ne!(evaluate(&baseline, &baseline).0, ProbeVerdict::Spent);
     }

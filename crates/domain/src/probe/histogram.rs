@@ -71,7 +71,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_percentile_is_off_by_a_twentieth_at_most(
+        fn percentile_error_is_at_most_five_percent(
             mut list in proptest::collection::vec(51_u64..100_000_000, 1..300), percent in 1_u64..=99,
         ) {
             let mut scale = Histogram::default();

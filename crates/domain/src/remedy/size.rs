@@ -103,7 +103,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_surge_is_enough_and_the_smallest(demand in any_demand(), pods in 1..20) {
+        fn surge_is_sufficient_and_minimal(demand in any_demand(), pods in 1..20) {
             let room = |pods| pods - desired_healthy(demand, pods);
             match required_surge(demand, pods) {
                 Some(delta) => {
@@ -115,7 +115,7 @@ mod tests {
         }
 
         #[test]
-        fn a_relaxed_budget_lets_exactly_one_go(demand in any_demand(), healthy in 1..20, missing in 0..5) {
+        fn relaxed_budget_allows_exactly_one_disruption(demand in any_demand(), healthy in 1..20, missing in 0..5) {
             let expected = healthy + missing;
             let relaxed = relaxed_demand(demand, healthy, expected).unwrap();
             prop_assert_eq!(healthy - desired_healthy(relaxed, expected), 1);

@@ -10,7 +10,7 @@ use crate::event_log::EventLog;
 use crate::journal::{self, Journal, JournalHeader, JournalLine, Record};
 use crate::roll_context::RollContext;
 use crate::settings::{Backends, Settings};
-use crate::step::take_lock_of_run;
+use crate::step::reacquire_for_takeover;
 use futures::FutureExt;
 use pitstop_backend::error::Error;
 use pitstop_domain::failure::{Failure, FailureKind};
@@ -216,7 +216,7 @@ impl Driver {
         let is_lock = |step: &Step| step.kind == StepKind::Lock && step.not_applicable.is_none();
         let index = plan.steps.iter().position(is_lock).filter(|_| plan.parent.is_none());
         let Some(ctx) = index.and_then(|index| self.step_context(index)) else { return Ok(()) };
-        let acquire = tokio::time::timeout(API_TIMEOUT, take_lock_of_run(&ctx));
+        let acquire = tokio::time::timeout(API_TIMEOUT, reacquire_for_takeover(&ctx));
         tokio::select! {
             biased;
             () = self.cancel.cancelled() => Err(Failure::new(FailureKind::Cancelled, "stopped before taking the lock")),

@@ -16,7 +16,7 @@ mod temporary;
 mod wait;
 
 pub use read::fetch_budget_facts;
-pub(super) use recovery::aftermath;
+pub(super) use recovery::await_recovery;
 pub use skip_node::restrict_skips;
 pub(super) use skip_node::skip_node;
 pub use temporary::revert;

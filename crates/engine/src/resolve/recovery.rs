@@ -13,7 +13,7 @@ const CREATE_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Waits for the replacements, and fails if they do not appear or do not become Ready in time.
-pub(crate) async fn aftermath(ctx: &StepContext) -> StepResult {
+pub(crate) async fn await_recovery(ctx: &StepContext) -> StepResult {
     let chosen = planned_resolution(ctx)?;
     // The replacement of an unhealthy pod is not expected to be healthy.
     let was_unhealthy = matches!(chosen.remedy, Remedy::AllowUnhealthy | Remedy::DeleteUnready);

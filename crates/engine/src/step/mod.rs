@@ -33,7 +33,7 @@ pub(super) mod upgrade;
 pub(super) mod verify;
 pub(super) mod workload_recovery;
 
-pub(super) use lock::reacquire_for_takeover as take_lock_of_run;
+pub(super) use lock::reacquire_for_takeover;
 pub(super) use taint::untaint_node;
 
 use super::context::{StepContext, StepResult};
@@ -70,7 +70,7 @@ pub fn execute(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
         StepKind::Diagnose => resolve::diagnose(ctx).boxed(),
         StepKind::Remedy => resolve::run_remedy(ctx).boxed(),
         StepKind::WorkloadRecovery if ctx.shared.plan.kind == Kind::Resolve => {
-            resolve::aftermath(ctx).boxed()
+            resolve::await_recovery(ctx).boxed()
         }
         StepKind::WorkloadRecovery => workload_recovery::wait_for_recovery(ctx).boxed(),
         StepKind::Restore => restore::revert_changes(ctx).boxed(),

@@ -30,7 +30,7 @@ pub(super) struct CommandProvider<C> {
 
 impl<C> fmt::Debug for CommandProvider<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ByProgram").finish_non_exhaustive()
+        f.debug_struct("CommandProvider").finish_non_exhaustive()
     }
 }
 

@@ -29,7 +29,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn phases_move_as_they_may_and_the_counts_add_up(
+    fn phase_transitions_are_valid_and_counts_add_up(
         steps in proptest::collection::vec((0u8..13, 0usize..7), 1..50),
     ) {
         let names = ["cp-1", "cp-2", "worker-1", "worker-2", "worker-3", "worker-8", "worker-9"];
