@@ -1,7 +1,7 @@
 # What pitstop asks of the API server, as two roles.
 #
-#   pitstop-viewer    looks: the console, check, plan, watch. No verb that writes.
-#   pitstop-operator  and changes: cordon, uncordon, drain, reboot, replace, the maintenance lock, ways out of a blocked budget.
+#   pitstop-viewer    read-only: the console, check and watch. plan prints the plan, but exits 2 because the run would be refused.
+#   pitstop-operator  adds cordon, uncordon, drain, reboot, replace, the maintenance lock and the remedies for a blocking PDB.
 #
 # An operator needs both. Bind them to your engineers, for example:
 #

@@ -11,6 +11,7 @@ use std::net::IpAddr;
 
 /// The proxy settings from the environment. Unset variables are empty.
 #[derive(Default)]
+#[expect(clippy::struct_field_names, reason = "named after the environment variables")]
 pub(super) struct ProxyEnv {
     /// `HTTPS_PROXY`.
     pub https_proxy: String,

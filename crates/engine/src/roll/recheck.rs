@@ -115,7 +115,7 @@ impl Driver {
             self.publish_wait_status(turns, String::new(), None, None).await;
             return ControlFlow::Break(None);
         };
-        let Some(findings) = self.cancel.run_until_cancelled(open_findings(ctx)).await else {
+        let Some(findings) = self.cancel.run_until_cancelled(Box::pin(open_findings(ctx))).await else {
             return ControlFlow::Break(None);
         };
         if findings.is_empty() {

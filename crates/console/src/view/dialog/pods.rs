@@ -7,7 +7,7 @@ use crate::layout::{inset, rows, split_bottom, split_top};
 use crate::list::visible_range;
 use crate::model::Model;
 use crate::mouse::MouseTarget;
-use crate::page::node_head;
+use crate::page::summary_facts;
 use crate::panes::{Column, pods::COLUMNS};
 use crate::view::listing;
 use crate::view::style::FrameStyle;
@@ -33,7 +33,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, bro
     let (inner, keys) = split_bottom(inner, 1);
     draw_footer(style, buf, inset(keys, 1), browse);
     let summary = match &browse.scope {
-        BrowseScope::Node(node) => model.known.cluster.nodes.get(node).map(|row| node_head(model, row)),
+        BrowseScope::Node(node) => model.known.cluster.nodes.get(node).map(|row| summary_facts(model, row)),
         _ => None,
     };
     let summary =
