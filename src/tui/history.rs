@@ -2,7 +2,7 @@
 
 use crate::console::history::{PastRun, RunHistory};
 use crate::console::msg::{Msg, UnfinishedRun};
-use crate::console::view::title_of;
+use crate::console::view::run_title;
 use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::plan::StepKind;
 use crate::domain::resume::resume_blocker;
@@ -35,7 +35,7 @@ pub(super) fn load(state_dir: &Path, context: &str) -> RunHistory {
         }
         history.runs.push(PastRun {
             run: record.header.run.clone(),
-            title: title_of(view),
+            title: run_title(view),
             context: record.header.context.clone(),
             state: record.state(),
             at: record.header.at,

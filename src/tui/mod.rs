@@ -106,7 +106,7 @@ fn exit_summary(model: &Model) -> Vec<String> {
         let _target = away.map(|away| CommandTarget::current().for_context(&away.context).enter());
         let step = run.current().and_then(|step| run.steps.get(step));
         let at_step = step.map(|view| format!(" at {}", view.step.kind.label())).unwrap_or_default();
-        lines.push(format!("{} was interrupted{at_step}", crate::console::view::title_of(run)));
+        lines.push(format!("{} was interrupted{at_step}", crate::console::view::run_title(run)));
         let leftovers = match run.ended {
             Some(_) => run.left.clone(),
             // The run was still active when the grace period expired.

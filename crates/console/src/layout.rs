@@ -145,7 +145,7 @@ pub fn compute_regions(area: Rect, input: &LayoutInput) -> Regions {
             layout_below_run(&mut regions, body, input);
         }
         (Breakpoint::Two, false) if input.focus == Pane::Budgets => {
-            layout_wide_pdbs(&mut regions, body, input)
+            layout_wide_pdbs(&mut regions, body, input);
         }
         (Breakpoint::Two | Breakpoint::Four, false) => layout_grid(&mut regions, body, input),
         (Breakpoint::Two | Breakpoint::Four, true) => layout_with_run(&mut regions, body, input, breakpoint),

@@ -299,7 +299,7 @@ impl StepContext {
     /// Removes a temporary change from the pending ones, because it was reverted or no longer needs to be.
     pub async fn mark_reverted(&self, change: &TemporaryChange) -> Result<(), Failure> {
         self.save(|checkpoint| {
-            checkpoint.pending_reverts.retain(|pending| !pending.has_same_target(change))
+            checkpoint.pending_reverts.retain(|pending| !pending.has_same_target(change));
         })?;
         self.emit_temporary_changes().await;
         Ok(())

@@ -104,7 +104,7 @@ async fn wait_for_holder(
                 );
             }
             Ok(Some(row)) if !row.is_unchanged_since(&lock) => {
-                (lock, unchanged_since) = (row, Instant::now())
+                (lock, unchanged_since) = (row, Instant::now());
             }
             Ok(Some(_)) if unchanged_since.elapsed() < watch_duration(&lock) => {}
             Ok(Some(_)) => {

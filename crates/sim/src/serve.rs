@@ -118,7 +118,7 @@ fn ssh_handler(cluster: &Cluster, machine: &Machine) -> Result<ConnectionHandler
     if machine.is_control_plane() {
         let host = cluster.host(machine.name())?;
         return Ok(Arc::new(move |stream| {
-            accept_or_reset(stream, host.is_open(), |stream| host.accept(stream))
+            accept_or_reset(stream, host.is_open(), |stream| host.accept(stream));
         }));
     }
     let (hosts, machine, credentials) =

@@ -452,8 +452,7 @@ impl State {
         }
         self.index_owners(resource, key, &object);
         let kind = if previous.is_some() { ChangeKind::Modified } else { ChangeKind::Added };
-        let change =
-            Change { revision: self.revision, kind, resource: resource, object: object.clone(), previous };
+        let change = Change { revision: self.revision, kind, resource, object: object.clone(), previous };
         self.record(change);
         object
     }
@@ -477,7 +476,7 @@ impl State {
         self.record(Change {
             revision: self.revision,
             kind: ChangeKind::Deleted,
-            resource: resource,
+            resource,
             object: object.clone(),
             previous: Some(previous),
         });

@@ -57,16 +57,16 @@ impl MemberMetrics {
             "etcd_mvcc_db_total_size_in_bytes" => self.db_size = to_count(value),
             "etcd_mvcc_db_total_size_in_use_in_bytes" => self.db_in_use = to_count(value),
             "etcd_server_quota_backend_bytes" => {
-                self.quota = Some(to_count(value)).filter(|quota| *quota > 0)
+                self.quota = Some(to_count(value)).filter(|quota| *quota > 0);
             }
             "etcd_server_proposals_committed_total" => self.committed = to_count(value),
             "etcd_server_proposals_applied_total" => self.applied = to_count(value),
             "etcd_debugging_mvcc_current_revision" => self.revision = to_count(value),
             "etcd_network_peer_sent_bytes_total" => {
-                self.peers.extend(label_value(labels, "To").and_then(parse_member_id))
+                self.peers.extend(label_value(labels, "To").and_then(parse_member_id));
             }
             "etcd_network_active_peers" => {
-                self.peers.extend(label_value(labels, "Remote").and_then(parse_member_id))
+                self.peers.extend(label_value(labels, "Remote").and_then(parse_member_id));
             }
             _ => {}
         }

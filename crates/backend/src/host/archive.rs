@@ -165,7 +165,7 @@ impl Hosts {
                     progress(sink.part.size());
                 }
                 Some(OutputChunk::Stderr(data)) if errors.len() < 64 * 1024 => {
-                    errors.extend_from_slice(&data)
+                    errors.extend_from_slice(&data);
                 }
                 Some(OutputChunk::Stderr(_)) => {}
                 None => break,

@@ -129,7 +129,7 @@ impl TarValidator {
             }
             EntryContent::LongName(text) => self.long_name = Some(parse_nul_terminated(&text)),
             EntryContent::PaxRecords(text) => {
-                self.long_name = parse_pax_path(&text).or(self.long_name.take())
+                self.long_name = parse_pax_path(&text).or(self.long_name.take());
             }
             EntryContent::Other => {}
         }

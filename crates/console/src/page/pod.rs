@@ -98,7 +98,7 @@ fn detail_facts(model: &Model, detail: &PodDetail) -> Vec<Fact> {
     facts.extend(labeled_list(FactTone::Attention, "not met", detail.unmet.iter().cloned()));
     match &detail.no_events {
         Some(reason) => {
-            facts.push(Fact::with_tone(FactTone::Attention, "events", format!("unknown: {reason}")))
+            facts.push(Fact::with_tone(FactTone::Attention, "events", format!("unknown: {reason}")));
         }
         None if detail.events.is_empty() => {
             facts.push(Fact::with_tone(FactTone::Dim, "events", "none in the last hour"));

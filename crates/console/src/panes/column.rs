@@ -114,7 +114,7 @@ pub fn filter_and_sort<'m, R, K: Ord>(
         // The rows are already sorted by name.
         _ if list.query.sort == "name" && list.query.descending => rows.reverse(),
         Some(sort_key) if list.query.descending => {
-            rows.sort_by_cached_key(|row| Reverse(sort_key(model, row)))
+            rows.sort_by_cached_key(|row| Reverse(sort_key(model, row)));
         }
         Some(sort_key) => rows.sort_by_cached_key(|row| sort_key(model, row)),
         None => {}

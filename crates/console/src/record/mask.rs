@@ -164,7 +164,7 @@ pub(super) fn mask_model(model: &mut Model) {
             Dialog::Pods(browse) => browse.list.query.filter = mask_text(&browse.list.query.filter),
             Dialog::Tail(tail) => tail.filter = mask_text(&tail.filter),
             Dialog::Palette(palette) if !is_known_command(model, &palette.text) => {
-                palette.text = mask_text(&palette.text)
+                palette.text = mask_text(&palette.text);
             }
             _ => {}
         }

@@ -121,5 +121,5 @@ fn submit(model: &mut Model) -> Vec<Effect> {
         };
         flash(model, Level::Info, format!("{gate} accepted. {hint}"));
     }
-    vec![Effect::Command { op, command: command }]
+    vec![Effect::Command { op, command }]
 }

@@ -57,13 +57,13 @@ pub fn details<'a>(
             }
         }
         StepState::Ended(Outcome::Done(text), _) => {
-            lines.extend(labeled_lines(style, Tone::Text, "", text, max_width))
+            lines.extend(labeled_lines(style, Tone::Text, "", text, max_width));
         }
         StepState::Ended(Outcome::Skipped(reason), _) => {
             lines.extend(labeled_lines(style, Tone::Text, "", reason.message(), max_width));
         }
         StepState::Ended(Outcome::Warned(text), _) => {
-            lines.extend(labeled_lines(style, Tone::Warn, "", text, max_width))
+            lines.extend(labeled_lines(style, Tone::Warn, "", text, max_width));
         }
         StepState::Pending | StepState::Ended(Outcome::Aborted, _) => {
             lines.extend(previous_result(style, run, index, max_width));

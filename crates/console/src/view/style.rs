@@ -90,7 +90,7 @@ impl FrameStyle {
             {
                 // The terminal's default foreground may match the selection background.
                 let fg = if cell.fg == Color::Reset { style.fg } else { None };
-                cell.set_style(Style { fg: fg, ..style });
+                cell.set_style(Style { fg, ..style });
             }
         }
     }

@@ -282,7 +282,7 @@ impl<'a> DrainSimulation<'a, '_> {
                 Ok(()) => has_changed = true,
                 Err(Unscheduled::Retry(why)) => self.pending.push(PendingPod { reason: why, ..pending }),
                 Err(Unscheduled::NoCapacity) => {
-                    self.parked.park_until_capacity(pending, self.space.capacity_generation())
+                    self.parked.park_until_capacity(pending, self.space.capacity_generation());
                 }
                 Err(Unscheduled::Unknown(why)) => self.parked.park_unknown(&pending, why),
             }

@@ -82,7 +82,7 @@ impl Listener {
                 self.running.insert(step_key(*step), event.at);
             }
             RunChange::Progressed { step, progress } => {
-                self.update_blocks(&step_key(*step), &progress.waits, event.at)
+                self.update_blocks(&step_key(*step), &progress.waits, event.at);
             }
             RunChange::StepEnded { step, outcome, .. } => self.end_step(&step_key(*step), outcome, event.at),
             RunChange::Child { child, .. } => self.apply_event(child),

@@ -255,7 +255,7 @@ impl RunView {
             RunChange::Recorded { what, patch: Some(state), .. } => self.record_patch(what, *state),
             RunChange::Recorded { step, what, is_made, patch: None } => self.record(*step, what, *is_made),
             RunChange::Deleted { step, pods } => {
-                self.update_step(*step, |view| view.deleted.extend(pods.clone()))
+                self.update_step(*step, |view| view.deleted.extend(pods.clone()));
             }
             RunChange::StepStarted { step, attempt } => {
                 self.held = None;

@@ -71,7 +71,7 @@ pub(super) fn estimate_remaining(drain: &NodeDrain, ledger: &Ledger, now: Instan
                 longest = longest.max(expected_stop);
             }
             EvictionState::Terminating(since) => {
-                longest = longest.max(expected_stop.saturating_sub(now - *since))
+                longest = longest.max(expected_stop.saturating_sub(now - *since));
             }
         }
     }

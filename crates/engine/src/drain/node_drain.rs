@@ -139,7 +139,7 @@ impl NodeDrain {
                 self.host.listed_at = wall();
             }
             Delta::Upsert(row) if row.node.as_ref() == Some(&self.node) => {
-                self.observe_pod(row, daemonsets, now)
+                self.observe_pod(row, daemonsets, now);
             }
             Delta::Upsert(_) => {}
             Delta::Remove(row) => self.remove_pod(&row.key, now),

@@ -195,7 +195,7 @@ impl Driver {
         match self.shared.accepted.add(&gate, view.steps[step].step.kind, &reason) {
             Ok(()) => self.record_decision(index, RunCommand::Accept { step, gate, reason }, ()).await,
             Err(error) => {
-                self.reject(index, format!("gate {gate} cannot be accepted: {}", error.message())).await
+                self.reject(index, format!("gate {gate} cannot be accepted: {}", error.message())).await;
             }
         }
     }

@@ -53,7 +53,7 @@ fn any_problem_on_remaining_member_fails_check() {
 #[test]
 fn rebooting_member_may_be_down_or_lagging_but_not_alarmed() {
     let unreachable = with_etcd(healthy_input(), |view| {
-        view.members[CP_2].health = MemberHealth::Silent(unreachable_failure())
+        view.members[CP_2].health = MemberHealth::Silent(unreachable_failure());
     });
     assert!(failed_gates(&evaluate_checks(&unreachable)).is_empty(), "{:?}", only_failed_gate(&unreachable));
     assert!(
@@ -74,7 +74,7 @@ fn rebooting_member_may_be_down_or_lagging_but_not_alarmed() {
         with_etcd(healthy_input(), |view| update_status(view, CP_2, |status| status.downgrading = true));
     assert_fails(&downgrading, "etcd-healthy", "a downgrade is in progress");
     let returned = with_etcd(rebooted_input(initial_checkpoint()), |view| {
-        view.members[CP_2].health = MemberHealth::Silent(unreachable_failure())
+        view.members[CP_2].health = MemberHealth::Silent(unreachable_failure());
     });
     assert_eq!(health_gate(&returned).verdict, Verdict::Failed);
 }

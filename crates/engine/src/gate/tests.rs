@@ -384,11 +384,8 @@ fn ignores_critical_pods_that_already_failed() {
     );
     let baseline = build_baseline(&with_failing_pod(initial_checkpoint()));
     assert!(
-        failed_gates(&evaluate_checks(&with_failing_pod(Checkpoint {
-            baseline: baseline,
-            ..initial_checkpoint()
-        })))
-        .is_empty()
+        failed_gates(&evaluate_checks(&with_failing_pod(Checkpoint { baseline, ..initial_checkpoint() })))
+            .is_empty()
     );
 }
 

@@ -173,7 +173,7 @@ pub(crate) fn plan_node_run(parent: &Plan, roll: &RunId, node: &NodeName, input:
             plan.steps.push(step::workload_recovery::plan(node));
         }
         RollAction::Command(name) => {
-            plan.steps = with_command(plan.steps, node, name, position.as_ref(), input)
+            plan.steps = with_command(plan.steps, node, name, position.as_ref(), input);
         }
         RollAction::Upgrade(upgrade) => plan.steps = with_upgrade(plan.steps, node, *upgrade, input),
     }

@@ -58,7 +58,7 @@ impl Driver {
                 self.end_step(step, outcome, Duration::ZERO).await;
             }
             Ok(NodeRunStart::Finished(outcome)) => {
-                self.complete_node_run(step, &node, outcome, Duration::ZERO).await
+                self.complete_node_run(step, &node, outcome, Duration::ZERO).await;
             }
             Err(failure) => self.fail_node_run(runs, step, failure, Duration::ZERO).await,
         }
@@ -165,7 +165,7 @@ impl Driver {
         self.publish_active_nodes(runs);
         match child.disposition {
             Disposition::Postpone(reason) => {
-                self.requeue_last(step, format!("{} comes last: {reason}", child.node)).await
+                self.requeue_last(step, format!("{} comes last: {reason}", child.node)).await;
             }
             Disposition::Exclude => {
                 self.end_step(step, Outcome::skipped_by_user(), Duration::ZERO).await;

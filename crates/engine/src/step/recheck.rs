@@ -57,7 +57,7 @@ pub(super) async fn run_recheck(ctx: &StepContext) -> StepResult {
     let leader_note = super::leader::ensure_not_leader(ctx, view).await?;
     let containers = input.target().and_then(|row| ContainerStarts::record(row, input.cluster.pods().all()));
     ctx.save(|checkpoint| {
-        (checkpoint.rechecked, checkpoint.containers_before) = (Some(started), containers)
+        (checkpoint.rechecked, checkpoint.containers_before) = (Some(started), containers);
     })?;
     let passed = summarize_passed(&gates, " again");
     Ok(Outcome::Done(leader_note.into_iter().fold(passed, |message, note| message + "; " + &note)))

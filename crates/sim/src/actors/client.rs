@@ -86,7 +86,7 @@ impl Client {
         loop {
             match self.send(method.clone(), path, content_type, body).await {
                 Err(error) if error.is_transient() => {
-                    tokio::time::sleep(self.pace.scale(RETRY_INTERVAL)).await
+                    tokio::time::sleep(self.pace.scale(RETRY_INTERVAL)).await;
                 }
                 response => return response,
             }

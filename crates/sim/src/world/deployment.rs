@@ -128,7 +128,7 @@ fn sync_revision(context: &Context, deployment: &Object, new: &Object, old: &[Ob
     let highest = old.iter().map(|set| revision(set)).max().unwrap_or_default();
     let number = if revision(new) > highest { revision(new) } else { highest + 1 };
     let set_revision = |object: &mut Value| {
-        object["metadata"]["annotations"][REVISION_ANNOTATION] = number.to_string().into()
+        object["metadata"]["annotations"][REVISION_ANNOTATION] = number.to_string().into();
     };
     if revision(new) != number {
         context.modify(&REPLICA_SETS, &Key::of(new), set_revision);

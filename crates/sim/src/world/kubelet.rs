@@ -134,9 +134,9 @@ impl Kubelets {
                 let key = Key::of(&pod);
                 context.modify(&PODS, &key, |pod| {
                     if fails {
-                        pods::set_terminated(pod, false, &now)
+                        pods::set_terminated(pod, false, &now);
                     } else {
-                        pods::set_interrupted(pod, &now)
+                        pods::set_interrupted(pod, &now);
                     }
                 });
                 if !fails {

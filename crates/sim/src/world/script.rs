@@ -68,7 +68,7 @@ impl Script {
                 Task::Action(action) => self.apply(&action, context),
                 Task::ApiUp => context.is_api_down = false,
                 Task::FailKubelet { node, every, remaining } => {
-                    self.fail_kubelet(node, every, remaining, context)
+                    self.fail_kubelet(node, every, remaining, context);
                 }
                 Task::RestartKubelet(node) => {
                     context.restarting.insert(node);
@@ -145,7 +145,7 @@ impl Script {
             Action::Webhook(webhook) => context.faults.add_webhook(webhook.clone()),
             Action::ClearFaults => context.faults.clear(),
             Action::Unsteady { node, every, times } => {
-                self.fail_kubelet(node.clone(), *every, *times, context)
+                self.fail_kubelet(node.clone(), *every, *times, context);
             }
             Action::Service { namespace, name, latency, failing, code, length } => {
                 let duration = length.map(|length| context.delay(length));

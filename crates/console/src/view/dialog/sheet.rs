@@ -46,7 +46,7 @@ impl Sheet<'_> {
             x: area.x + (area.width - outer_width) / 2,
             y: area.y + (area.height - height) / 2,
             width: outer_width,
-            height: height,
+            height,
         };
         style.add_click_target(rect, MouseTarget::Dialog);
         draw_frame(style, buf, rect, &self.title, self.tone);

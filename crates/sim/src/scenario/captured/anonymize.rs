@@ -161,7 +161,7 @@ impl Anonymizer {
                 Value::String(text) if field == "topologyKey" => *text = self.anonymize_key(text),
                 Value::String(_) if is_builtin_kind && ["kind", "apiVersion"].contains(&field.as_str()) => {}
                 Value::String(text) if NAME_FIELDS.contains(&field.as_str()) => {
-                    *text = self.anonymize_name(text)
+                    *text = self.anonymize_name(text);
                 }
                 Value::Array(items) if field == "finalizers" => {
                     for text in items {

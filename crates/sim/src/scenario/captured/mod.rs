@@ -228,7 +228,7 @@ impl Capture {
         };
         let description = format!("a copy of {}, taken {}", self.header.context, self.header.taken);
         Scenario {
-            description: description,
+            description,
             size: Size { control_planes: 0, workers: 0, pods: 0, zones: 0 },
             cluster,
             // The real database size is unknown, and a small one is fast to read.
