@@ -68,6 +68,19 @@ async fn pods_are_unknown_rather_than_stuck_while_the_connection_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn pods_are_not_stuck_because_the_local_clock_is_ahead() {
+    // Virtual time advances the local clock, while a new simulator starts from the system time.
+    pitstop::backend::clock::now();
+    tokio::time::sleep(Duration::from_mins(10)).await;
+    let stage = TestEnv::new(&format!("{CLUSTER}{SLOW_TO_STOP}"));
+    let mut log = Vec::new();
+    let view = run(&stage, Kind::Drain, |change, _| log.extend(messages(change))).await;
+    assert_eq!(view.state, RunState::Done);
+    assert_eq!(log.iter().find(|line| line.contains("stuck")), None);
+    assert!(log.iter().any(|line| line.contains("of grace left")), "{log:#?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn pod_that_the_server_still_lists_is_reported_as_stuck() {
     let stage = TestEnv::new(&format!("{CLUSTER}{SLOW_TO_STOP}finalizer = \"example.net/flush\"\n"));
     let mut log = Vec::new();

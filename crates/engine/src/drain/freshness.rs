@@ -20,6 +20,8 @@ const MAX_AGE: Duration = Duration::from_secs(10);
 const SLOW: Duration = Duration::from_secs(3);
 /// The time that kubelets get to remove their pods after an outage, which may have affected them too.
 const CATCH_UP: Duration = Duration::from_secs(15);
+/// Smaller clock offsets are ignored, because the API server reports its time in whole seconds.
+const MIN_CLOCK_OFFSET_MS: i64 = 2_000;
 
 /// The index of a node in the drain, and its pods.
 type NodePodList = (usize, Result<Vec<PodRow>, Error>);
@@ -82,6 +84,18 @@ impl PodFreshness {
         self.received_at = now();
         if drain.targets().all(|(key, _)| pods.iter().any(|pod| pod.key == *key)) {
             drain.host.listed_at = self.requested_at;
+        }
+    }
+}
+
+/// Records the offset of the local clock from the API server's, which dates the end of each grace period. Assumes no
+/// offset if the server's time is unavailable.
+pub(super) async fn measure_clock_offset(cluster: &Cluster, drains: &mut [NodeDrain]) {
+    let Ok(Ok(server)) = tokio::time::timeout(SLOW, cluster.server_time().boxed()).await else { return };
+    let offset = now().0.saturating_sub(server.0);
+    if offset.saturating_abs() >= MIN_CLOCK_OFFSET_MS {
+        for drain in drains {
+            drain.host.clock_offset_ms = offset;
         }
     }
 }

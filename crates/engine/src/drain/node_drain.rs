@@ -147,6 +147,7 @@ impl NodeDrain {
     }
 
     fn observe_pod(&mut self, row: &PodRow, daemonsets: &Daemonsets, now: Instant) {
+        let row = &self.host.to_local_time(row);
         let class = if self.skipped.contains(&row.key) && row.deleting.is_none() {
             skipped_class()
         } else {

@@ -3,7 +3,7 @@
 mod watch;
 
 use super::feeds::Feeds;
-use super::freshness::PodFreshness;
+use super::freshness::{PodFreshness, measure_clock_offset};
 use super::ledger::Ledger;
 use super::manifest;
 use super::node_drain::{Daemonsets, DrainAction, NodeDrain};
@@ -106,6 +106,7 @@ impl<'a> Drain<'a> {
         let mut in_flight: FuturesUnordered<PendingEviction> = FuturesUnordered::new();
         let mut freshness = PodFreshness::default();
         self.load_admission_webhooks().await?;
+        measure_clock_offset(&cluster, &mut self.drains).await;
         loop {
             let wake = self.next_wake(Instant::now());
             tokio::select! {

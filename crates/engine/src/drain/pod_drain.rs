@@ -22,6 +22,16 @@ pub(super) struct PodHost {
     pub(super) listed_at: Stamp,
     /// The time of the last data from the API server, set while it is unreachable.
     pub(super) unknown_since: Option<Stamp>,
+    /// How many milliseconds the local clock is ahead of the API server's. Negative if it is behind.
+    pub(super) clock_offset_ms: i64,
+}
+
+impl PodHost {
+    /// Returns `row` with the end of its grace period converted from the API server's clock to the local one.
+    pub(super) fn to_local_time(&self, row: &PodRow) -> PodRow {
+        let deleting = row.deleting.map(|at| Stamp(at.0.saturating_add(self.clock_offset_ms)));
+        PodRow { deleting, ..row.clone() }
+    }
 }
 
 /// The progress of a pod's eviction.
