@@ -1,5 +1,6 @@
 //! The patch command outlives the process that started it: a resume follows it, and an abort waits for it and reports it.
 
+use super::spec::approved;
 use super::{RunDriver, assert_final_state, bobs_backends, find_record, start_run, take_over};
 use crate::test_env::TestEnv;
 use pitstop::domain::guard::Request;
@@ -83,6 +84,11 @@ fn failure(view: &RunView, kind: StepKind) -> String {
     }
 }
 
+async fn assert_needs_approval(backends: &Backends, record: &Record) {
+    let refused = take_over(backends, record, false).await.err().expect("refused");
+    assert!(matches!(&refused.causes[..], [item] if item.starts_with("patch command")), "{refused}");
+}
+
 #[track_caller]
 fn assert_left(left: &[String], text: &str) {
     assert_eq!(left.iter().filter(|line| line.contains(text)).count(), 1, "{text}: {left:?}");
@@ -97,7 +103,13 @@ async fn resume_elsewhere_follows_the_patch_without_a_configured_command() {
         sleep(Duration::from_secs(pause)).await;
         let mut bob = bobs_backends(&stage);
         bob.settings.service.patch = None;
-        let view = resumed(&bob, &view).await;
+        let mut copy = record(&bob, &view).await;
+        // A roll can start an unfinished node again, for example after postponing it, so it still needs the command.
+        if view.kind == Kind::Roll {
+            assert_needs_approval(&bob, &copy).await;
+            copy = approved(&bob, view.id.as_str(), false).await;
+        }
+        let view = take_over(&bob, &copy, false).await.expect("resumed").finish().await.0;
         assert_eq!((view.state, view.left.len()), (RunState::Done, 0), "{view:#?}");
         assert!(view.kind == Kind::Roll || view.has_completed(StepKind::Recheck), "{view:#?}");
         assert_eq!(exit_codes(&stage), [Some(0)]);
@@ -116,14 +128,40 @@ async fn resume_reports_a_failure_it_missed_and_only_a_retry_runs_the_patch_agai
     assert!(error.contains("exit code 1") && error.contains("apt-get broke"), "{error}");
     assert_left(&view.left, FAILED);
 
+    let mut bob = bobs_backends(&stage);
+    bob.settings.service.patch = None;
+    assert_needs_approval(&bob, &record(&bob, &view).await).await;
+    assert_eq!(exit_codes(&stage), [Some(1)]);
+
+    // The machine that started the run takes the command from its own journal.
     let mut unconfigured = stage.backends.clone();
     unconfigured.settings.service.patch = None;
     let view = resumed(&unconfigured, &view).await;
-    assert!(failure(&view, StepKind::Patch).contains("no patch command is configured"));
     assert_left(&view.left, FAILED);
+    assert_eq!(exit_codes(&stage), [Some(1), Some(1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_elsewhere_runs_a_followed_patch_again_only_after_approval() {
+    let stage = stage(SLOW_FAILING);
+    let view = interrupted(&stage, &reboot()).await;
+    let mut bob = bobs_backends(&stage);
+    bob.settings.service.patch = None;
+    let mut run = take_over(&bob, &record(&bob, &view).await, false).await.expect("resumed");
+    while !matches!(
+        run.next_event().await.expect("a failure").change,
+        RunChange::State { state: RunState::Failed, .. }
+    ) {}
+    run.run.commands.send(RunCommand::Retry).await.expect("the run listens");
+    run.wait_for_step(StepKind::Patch).await;
+    let view = run.finish().await.0;
+    assert!(failure(&view, StepKind::Patch).contains("no patch command is configured"), "{view:#?}");
+    assert_left(&view.left, FAILED);
+    assert_needs_approval(&bob, &record(&bob, &view).await).await;
     assert_eq!(exit_codes(&stage), [Some(1)]);
 
-    resumed(&stage.backends, &view).await;
+    let copy = approved(&bob, view.id.as_str(), false).await;
+    take_over(&bob, &copy, false).await.expect("approved").finish().await;
     assert_eq!(exit_codes(&stage), [Some(1), Some(1)]);
 }
 

@@ -83,7 +83,7 @@ impl<'a> PatchExecution<'a> {
         let (ctx, node) = (self.job, &self.row.name);
         let Some(patch) = &ctx.backends().settings.service.patch else {
             return Err(Failure::new(FailureKind::Local, "no patch command is configured any more")
-                .with_hint("set patch in [cluster.X.reboot] and retry, or skip this step"));
+                .with_hint("stop the run and resume it to approve its patch command, or skip this step"));
         };
         let argv: Vec<&str> = patch.argv.iter().map(String::as_str).collect();
         let change = Change::Patch { node: node.clone(), command: redact(&argv.join(" ")) };
