@@ -219,10 +219,17 @@ async fn resumed_roll_repeats_the_last_check() {
         false
     };
     let view = follow(begin(&stage, Kind::Roll, false).await, fail_after_uncordon).await;
-    assert_eq!(open_findings(&view), ["last-check"]);
-    let view = resume_to_end(&stage.backends, &view, &[]).await;
+    // The DaemonSets of worker-1 also lose their pods on worker-4. Accept that, so that only the last check holds the roll.
+    assert_eq!(open_findings(&view), ["last-check", "applications"]);
+    let mut gates = view.steps.iter().flat_map(|step| &step.gates);
+    let applications = gates.find(|gate| gate.name == "applications").expect("a finding");
+    assert!(applications.evidence.contains("kube-proxy"), "{applications:?}");
+    let view = resume_to_end(&stage.backends, &view, &["applications"]).await;
     let why = view.held.as_deref().unwrap_or_default();
-    assert!(why.contains("last-check") && why.contains("worker-4"), "{why}");
+    assert!(
+        why.contains("last-check") && why.contains("worker-4") && !why.contains("applications:"),
+        "{why}"
+    );
     assert_eq!(stage.sim.machine("worker-2").expect("a machine").reboots(), 0);
     bystander.power_on();
     tokio::time::sleep(Duration::from_mins(5)).await;
