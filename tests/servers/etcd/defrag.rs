@@ -4,6 +4,7 @@ use super::members::{EtcdCluster, healthy_count};
 use super::reboot::env_with_real_etcd;
 use crate::outcomes::{describe_step, describe_steps, run_to_completion};
 use crate::rows;
+use pitstop::domain::etcd::EtcdView;
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::guard::Request;
 use pitstop::domain::ids::OpId;
@@ -16,10 +17,14 @@ async fn full_members(key: impl Fn(usize) -> String) -> EtcdCluster {
     let members = EtcdCluster::start_with(3, &["--quota-backend-bytes=8388608"]).await;
     let value = vec![b'x'; 1024 * 1024];
     assert!((0..40).take_while(|n| members.put(0, &key(*n), &value)).count() < 40, "never full");
-    for index in 0..3 {
-        assert!(!members.put(index, "/registry/rejected", &value));
-    }
-    members.wait_until(&members.etcd(), |view| view.alarms().len() == 3 && view.leader().is_some()).await;
+    // A member raises its own alarm only for a write that arrives after it has committed enough data, so keep writing.
+    let is_full = |view: &EtcdView| {
+        for index in 0..3 {
+            assert!(!members.put(index, "/registry/rejected", &value));
+        }
+        view.alarms().len() == 3 && view.leader().is_some()
+    };
+    members.wait_until(&members.etcd(), is_full).await;
     members
 }
 
