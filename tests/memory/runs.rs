@@ -345,9 +345,17 @@ async fn preserves_concurrent_cordon_by_another_user() {
 #[tokio::test(start_paused = true)]
 async fn reboot_interrupted_before_request_is_not_reported_as_requested() {
     let env = TestEnv::new("default");
-    let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", true).await;
+    let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", false).await;
+    // Stall the step before it starts, or the request can get ahead of this task.
+    driver.wait_for_state(RunState::Waiting).await;
+    while driver.current_step() != StepKind::Reboot {
+        driver.send(RunCommand::Confirm(driver.view().current().expect("a step"))).await;
+        driver.wait_for_state(RunState::Waiting).await;
+    }
+    let reads = RequestFilter { resource: Some("nodes".into()), ..RequestFilter::default() };
+    env.sim.faults().add(Rule::always(reads, Effect::DelayMs(400)));
+    driver.send(RunCommand::Confirm(driver.view().current().expect("a step"))).await;
     driver.wait_for_step(StepKind::Reboot).await;
-    env.sim.host("worker-1").expect("a host").update_faults(|faults| faults.hang = true);
     let machine = env.sim.machine("worker-1").expect("a machine");
     let boot = machine.boot_id();
     driver.run.cancel.cancel();

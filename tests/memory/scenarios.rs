@@ -67,6 +67,7 @@ scenario_tests! {
     reboot_held_by_a_service,
     unlock_what_was_left,
     reboot_uncordoned_before_the_drain,
+    reboot_uncordoned_in_the_drain,
     reboot_uncordoned_after_the_drain,
     reboot_uncordoned_while_away,
     reboot_uncordoned_after_the_return,

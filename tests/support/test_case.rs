@@ -154,6 +154,9 @@ pub struct TriggeredAction {
     pub at: StepKind,
     #[serde(default)]
     pub failed: bool,
+    /// Acts while the step waits for confirmation, so that the step cannot get ahead. Requires `step_by_step`.
+    #[serde(default)]
+    pub before: bool,
     /// The delay between the trigger and the action.
     #[serde(default)]
     pub after: Option<String>,

@@ -216,6 +216,12 @@ pub async fn drive_run(name: &str, case: &TestCase, env: &TestEnv, mut run: Run)
             }
             RunChange::State { state: RunState::Waiting, .. } => {
                 let index = current.current().expect("a step waits");
+                let kind = current.steps[index].step.kind;
+                for item in pending.extract_if(.., |item| item.before && item.at == kind).collect::<Vec<_>>()
+                {
+                    tokio::time::sleep(item.after.as_deref().map(expect_duration).unwrap_or_default()).await;
+                    apply_action(env, Some(&run), &item.deed).await;
+                }
                 let _ = run.commands.send(RunCommand::Confirm(index)).await;
                 (None, false)
             }
@@ -223,7 +229,7 @@ pub async fn drive_run(name: &str, case: &TestCase, env: &TestEnv, mut run: Run)
         };
         let Some(kind) = kind else { continue };
         let (due, rest): (Vec<_>, Vec<_>) =
-            pending.into_iter().partition(|item| item.at == kind && item.failed == failed);
+            pending.into_iter().partition(|item| item.at == kind && item.failed == failed && !item.before);
         pending = rest;
         if failed && due.is_empty() {
             // No action handles this failure, so end the run in its failed state.

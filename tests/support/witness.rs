@@ -22,12 +22,14 @@ struct PodLocation {
     node: String,
 }
 
-/// Tracks changes to pods and PDBs and collects violations of the eviction invariants.
+/// Tracks changes to pods, PDBs and nodes and collects violations of the eviction invariants.
 pub struct EvictionChecker {
     store: Store,
     changes: Subscription,
     pods: BTreeMap<ObjectKey, Arc<Value>>,
     budgets: BTreeMap<ObjectKey, Arc<Value>>,
+    /// The nodes as of the change being checked. The store may already be further ahead.
+    nodes: BTreeMap<ObjectKey, Arc<Value>>,
     /// The location of every scheduled pod seen so far, by UID.
     locations: BTreeMap<String, PodLocation>,
     violations: Vec<String>,
@@ -61,6 +63,7 @@ impl EvictionChecker {
             changes,
             pods: by_key(pods),
             budgets: by_key(store.list(&POD_DISRUPTION_BUDGETS, None)),
+            nodes: by_key(store.list(&NODES, None)),
             locations: BTreeMap::new(),
             violations: Vec::new(),
             store: store.clone(),
@@ -99,6 +102,8 @@ impl EvictionChecker {
             &mut self.pods
         } else if *change.resource == POD_DISRUPTION_BUDGETS {
             &mut self.budgets
+        } else if *change.resource == NODES {
+            &mut self.nodes
         } else {
             return;
         };
@@ -119,7 +124,7 @@ impl EvictionChecker {
             return;
         }
         let (namespace, name) = object_key(pod);
-        let node = self.store.get(&NODES, "", str_at(pod, "/spec/nodeName"));
+        let node = self.nodes.get(&(String::new(), str_at(pod, "/spec/nodeName").to_owned()));
         if node.is_some_and(|node| node["spec"]["unschedulable"] != json!(true)) {
             self.violations.push(format!("{namespace}/{name} was evicted from a node that is schedulable"));
         }
