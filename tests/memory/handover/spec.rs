@@ -20,7 +20,9 @@ use pitstop::engine::{Backends, Settings};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-pub(super) const SMALL: &str = "[size]\ncontrol_planes = 3\nworkers = 2\n";
+/// The etcd database is tiny because encrypting its snapshots is slow in an unoptimized build.
+pub(super) const SMALL: &str =
+    "[size]\ncontrol_planes = 3\nworkers = 2\n[etcd]\nsize_kib = 64\nused_kib = 32\n";
 const RECIPIENT: &str = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
 
 /// The timeout is long because virtual time races ahead while a real process runs.
@@ -221,11 +223,12 @@ async fn short_runs_resume_from_every_step_without_configuration() {
         (drain, "cordon cp-2"),
         (roll(RollAction::DrainOnly, &["worker-1"]), "cordon worker-1"),
         (request(Kind::Snapshot, &[]), "uploaded .age"),
-        (request(Kind::Defrag, &[]), "uploaded .age"),
     ];
     for (request, effect) in cases {
         Box::pin(assert_resumes_from_every_step(SMALL, &request, &[effect])).await;
     }
+    let defrag = request(Kind::Defrag, &[]);
+    Box::pin(assert_resumes_from_every_step(SMALL, &defrag, &["uploaded .age", "defragment"])).await;
     let cordoned =
         "[[node]]\nname = 'worker-1'\ncordoned = true\n[[node]]\nname = 'worker-2'\ncordoned = true\n";
     let uncordon = request(Kind::Uncordon, &["worker-1", "worker-2"]);
