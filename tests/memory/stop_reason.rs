@@ -83,7 +83,7 @@ async fn follow(mut run: Run, kill: impl Fn(&RunChange) -> bool) -> RunView {
         }
         match event.change {
             RunChange::Held { .. } | RunChange::StepEnded { outcome: Outcome::Warned(_), .. } => {
-                has_warned = true
+                has_warned = true;
             }
             RunChange::State { state: RunState::Waiting, .. } if !has_warned => {
                 let step = view.as_ref().and_then(RunView::current).expect("a step");
@@ -212,7 +212,7 @@ async fn resumed_roll_repeats_the_last_check() {
         {
             bystander.power_off();
             let not_ready = |node: &mut Value| {
-                node["status"]["conditions"] = json!([{"type": "Ready", "status": "False"}])
+                node["status"]["conditions"] = json!([{"type": "Ready", "status": "False"}]);
             };
             stage.sim.store().modify(&NODES, "", "worker-4", not_ready).expect("the node");
         }

@@ -31,7 +31,7 @@ pub struct Terminal {
 }
 
 fn pty_size(columns: u16, rows: u16) -> PtySize {
-    PtySize { rows: rows, cols: columns, pixel_width: 0, pixel_height: 0 }
+    PtySize { rows, cols: columns, pixel_width: 0, pixel_height: 0 }
 }
 
 impl Terminal {

@@ -272,7 +272,7 @@ async fn apply_action(env: &TestEnv, run: Option<&Run>, scripted: &TestAction) {
             changed.expect("the node");
         }
         TestAction::ApiDown { lasts: duration } => {
-            env.sim.faults().set_connection_for(Connection::Down, expect_duration(duration))
+            env.sim.faults().set_connection_for(Connection::Down, expect_duration(duration));
         }
         TestAction::Lock { holder, lasts: duration } => {
             let duration = duration.as_deref().map_or(3600, |duration| expect_duration(duration).as_secs());

@@ -105,7 +105,7 @@ pub async fn print_comparison(
     let unknown = [unreadable(&a), unreadable(&b)].concat();
     match format {
         Format::Json => {
-            print_json(&CompareJson { a: &a.name, b: &b.name, differences: &differences, unknown })?
+            print_json(&CompareJson { a: &a.name, b: &b.name, differences: &differences, unknown })?;
         }
         Format::Text => {
             format_differences(&a.name, &b.name, &differences)

@@ -87,7 +87,7 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
             })?;
         }
         Format::Text if exit == Exit::Done => {
-            print_line(&format!("{}{omitted}", format_healthy(context, &gates)))?
+            print_line(&format!("{}{omitted}", format_healthy(context, &gates)))?;
         }
         Format::Text => {
             for finding in &all_findings {

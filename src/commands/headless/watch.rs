@@ -185,7 +185,7 @@ impl Watcher {
             }
             // Connections drop while control-plane nodes are replaced. An unreachable API server is reported above.
             Observation::TableFailure(_, Some(failure)) if !failure.kind.is_transient() => {
-                print_notice(&failure.to_line())
+                print_notice(&failure.to_line());
             }
             _ => {}
         }

@@ -45,7 +45,7 @@ fn read_copy(stage: &TestEnv, id: &str) -> Vec<Value> {
 
 fn write_copy(stage: &TestEnv, id: &str, lines: &[Value]) {
     modify_journal_copies(stage, |map| {
-        map["binaryData"][format!("{id}.v1.gz")] = STANDARD.encode(encode(lines)).into()
+        map["binaryData"][format!("{id}.v1.gz")] = STANDARD.encode(encode(lines)).into();
     });
 }
 

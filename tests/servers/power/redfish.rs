@@ -127,7 +127,7 @@ fn system_resource(state: &BmcState) -> Value {
     let mut action = json!({"target": "/redfish/v1/Systems/one/Actions/ComputerSystem.Reset"});
     match state.quirks.advertised {
         ResetTypeListing::InAction => {
-            action["ResetType@Redfish.AllowableValues"] = json!(state.quirks.reset_types)
+            action["ResetType@Redfish.AllowableValues"] = json!(state.quirks.reset_types);
         }
         ResetTypeListing::InActionInfo => {
             action["@Redfish.ActionInfo"] = json!("/redfish/v1/Systems/one/ResetActionInfo");
