@@ -82,6 +82,12 @@ pub(super) async fn acquire(ctx: &StepContext) -> StepResult {
     if let Some(message) = check_shared_lock(ctx).await? {
         return Ok(Outcome::not_needed(message));
     }
+    let (_, message) = acquire_and_renew(ctx).await?;
+    Ok(Outcome::Done(message))
+}
+
+/// Acquires the lease, and returns its renewer and a description of how it was obtained.
+async fn acquire_and_renew(ctx: &StepContext) -> Result<(Arc<LeaseRenewer>, String), Failure> {
     let settings = &ctx.backends().settings;
     let claim = LeaseClaim {
         namespace: settings.lease_namespace.clone(),
@@ -106,14 +112,15 @@ pub(super) async fn acquire(ctx: &StepContext) -> StepResult {
     let renewer = LeaseRenewer::start(ctx.backends().cluster.clone(), held, ctx.permit().clone());
     renewer.cancel_on_takeover(ctx.shared.stop.clone(), ctx.shared.copier());
     renewer.cancel_on_handover_request(ctx.shared.hand_over.clone());
-    ctx.shared.replace_renewer(Some(Arc::new(renewer)));
+    let renewer = Arc::new(renewer);
+    ctx.shared.replace_renewer(Some(Arc::clone(&renewer)));
     if previous_run.is_some() {
         ctx.save(|checkpoint| checkpoint.took_over = previous_run)?;
     }
-    Ok(Outcome::Done(message))
+    Ok((renewer, message))
 }
 
-/// Returns a message if a power operation can skip the lock because the same holder already has it for this node.
+/// Returns a message if a power operation can skip the lock because another run of the same holder has it for this node.
 ///
 /// The operation then only helps the run that is waiting for the node.
 async fn check_shared_lock(ctx: &StepContext) -> Result<Option<String>, Failure> {
@@ -123,7 +130,10 @@ async fn check_shared_lock(ctx: &StepContext) -> Result<Option<String>, Failure>
     let settings = &ctx.backends().settings;
     let read = || ctx.backends().cluster.fetch_lease(&settings.lease_namespace);
     let lease = ctx.retry("reading the maintenance lock", read).await?;
-    let existing = lease.filter(|lease| lease.is_held_for(&settings.holder, ctx.step.node.as_ref()));
+    let existing = lease.filter(|lease| {
+        lease.run.as_ref() != Some(&ctx.shared.run)
+            && lease.is_held_for(&settings.holder, ctx.step.node.as_ref())
+    });
     Ok(existing.map(|lease| format!("the lock is held for that node already, by {}", lease.describe(now()))))
 }
 
@@ -185,7 +195,13 @@ fn add_acquire_hint(failure: Failure, namespace: &str) -> Failure {
 
 /// Releases the maintenance lock. Fails if another process has taken over the run.
 pub(super) async fn release(ctx: &StepContext) -> StepResult {
-    let Some(renewer) = ctx.shared.renewer() else { return release_from_earlier_process(ctx).await };
+    match ctx.shared.renewer() {
+        Some(renewer) => release_held(ctx, &renewer).await,
+        None => release_from_earlier_process(ctx).await,
+    }
+}
+
+async fn release_held(ctx: &StepContext, renewer: &LeaseRenewer) -> StepResult {
     if let Some(message) = ctx.shared.find_new_owner().await {
         return Err(taken_over_failure(&message));
     }
@@ -264,8 +280,8 @@ async fn release_from_earlier_process(ctx: &StepContext) -> StepResult {
             Ok(Outcome::not_needed(format!("this run does not hold the maintenance lock, but {message}")))
         }
         Some(_) => {
-            acquire(ctx).await?;
-            Box::pin(release(ctx)).await
+            let (renewer, _) = acquire_and_renew(ctx).await?;
+            release_held(ctx, &renewer).await
         }
     }
 }
