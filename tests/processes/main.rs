@@ -7,6 +7,7 @@ mod certificates;
 mod headless;
 mod kills;
 mod pasted;
+mod power_kills;
 mod preflight;
 mod pty;
 mod released;

@@ -5,6 +5,7 @@
 
 pub mod defrag;
 mod patch;
+mod power;
 mod replacement;
 mod roll;
 
@@ -326,6 +327,7 @@ fn irreversible_changes(history: &NodeHistory<'_>) -> Vec<String> {
     if history.has_completed(StepKind::MoveLeader) {
         descriptions.push(format!("the etcd leadership was moved away from {node} and stays where it is"));
     }
+    descriptions.extend(power::describe(history));
     descriptions
 }
 
