@@ -221,3 +221,18 @@ async fn resumed_remedy_completes_and_reverts_temporary_changes() {
         assert!(view.compared.iter().all(|entry| !entry.what.contains("billing") || entry.is_unchanged()));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn resumed_surge_continues_while_its_extra_pod_is_not_ready() {
+    let scenario = "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'one'\nreplicas = 1\n\
+                    port = 8080\nready = '50s'\nbudget = { min_available = 1 }\n";
+    let fixture = Fixture { env: crate::test_env::TestEnv::new(scenario) };
+    let node = fixture.cordon_node_of("shop", "one");
+    let stall = Some(Span(Duration::from_millis(1)));
+    let record = interrupt_remedy_with_stall(&fixture, "shop/one", Remedy::Surge, stall).await;
+    assert_done(&take_over(&fixture, &record, PermitPurpose::Resume { request_sent: false }).await);
+    assert_eq!(fixture.replicas("shop/one"), 1);
+    assert!(fixture.pods("shop", "one").iter().all(|pod| pod["spec"]["nodeName"] != node.as_str()));
+    let writes = fixture.write_requests();
+    assert_eq!(writes.iter().filter(|write| write.contains(" scale")).count(), 2, "{writes:?}");
+}

@@ -175,6 +175,10 @@ fn check_preconditions(analysis: &Analysis, remedy: Remedy) -> StepResult {
 /// Runs the remedy step, then reverts its temporary changes whether or not it succeeded.
 pub(super) async fn run_remedy(ctx: &StepContext) -> StepResult {
     let resolution = planned_resolution(ctx)?;
+    if let Some(change) = surge::find_active(ctx).boxed().await {
+        let result = with_remedy_timeout(ctx, surge::resume(ctx, &change).boxed()).await;
+        return temporary::revert_all(ctx, result).await;
+    }
     // Revert the changes of an earlier attempt first. Each change records the original value, so a second one stacked
     // on top could not be reverted.
     temporary::revert_all(ctx, Ok(Outcome::Done(String::new()))).await?;

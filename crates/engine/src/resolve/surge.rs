@@ -11,7 +11,7 @@ use pitstop_domain::budget::BudgetRow;
 use pitstop_domain::change::{Change, ObjectKey, TemporaryChange};
 use pitstop_domain::failure::{Failure, FailureKind};
 use pitstop_domain::remedy::facts::{Autoscaler, Workload};
-use pitstop_domain::remedy::{BudgetFacts, Remedy, analyze};
+use pitstop_domain::remedy::{BudgetFacts, Remedy, Resolution, analyze};
 use pitstop_domain::run::Outcome;
 use tokio::time::Instant;
 
@@ -29,8 +29,6 @@ fn target_workload(facts: &BudgetFacts) -> Result<Workload, Failure> {
 /// Scales up, evicts the targets and waits until their replacements are Ready. The caller scales back down.
 pub(super) async fn surge(ctx: &StepContext) -> StepResult {
     let facts = fetch_facts(ctx).await?;
-    let key = planned_resolution(ctx)?.budget.clone();
-    let targets = planned_resolution(ctx)?.targets.clone();
     if facts.targets().next().is_none() {
         return Ok(Outcome::Done("the pods are gone already".to_owned()));
     }
@@ -43,9 +41,28 @@ pub(super) async fn surge(ctx: &StepContext) -> StepResult {
         Ok(Some(autoscaler)) => raise_min_replicas(ctx, &workload, autoscaler, delta).await?,
         _ => scale_up(ctx, &workload, delta).await?,
     };
-    for target in &targets {
-        wait::watch_budget_until(ctx, &key, WAIT_TIMEOUT, wait::check_disruption_allowed, || {
-            ensure_surge_intact(ctx, &temporary)
+    move_targets(ctx, &facts, &temporary).await
+}
+
+/// Returns the surge of an earlier attempt if it is still in effect.
+pub(super) async fn find_active(ctx: &StepContext) -> Option<TemporaryChange> {
+    let change = ctx.checkpoint().pending_reverts.pop()?;
+    let is_surge = matches!(change, TemporaryChange::OwnerScaled { .. } | TemporaryChange::HpaRaised { .. });
+    (is_surge && ensure_surge_intact(ctx, &change).await.is_ok()).then_some(change)
+}
+
+/// Continues a surge that is still in effect. It is not sized again, because its own pods would distort the analysis.
+pub(super) async fn resume(ctx: &StepContext, temporary: &TemporaryChange) -> StepResult {
+    ctx.emit_temporary_changes().await;
+    move_targets(ctx, &fetch_facts(ctx).await?, temporary).await
+}
+
+/// Evicts the targets that still exist, and waits until all pods of the PDB are Ready.
+async fn move_targets(ctx: &StepContext, facts: &BudgetFacts, temporary: &TemporaryChange) -> StepResult {
+    let Resolution { budget: key, targets, .. } = planned_resolution(ctx)?;
+    for target in targets.iter().filter(|target| facts.pod(&target.pod).is_some()) {
+        wait::watch_budget_until(ctx, key, WAIT_TIMEOUT, wait::check_disruption_allowed, || {
+            ensure_surge_intact(ctx, temporary)
         })
         .await?;
         let message = eviction::evict(ctx, target, EVICTION_TIMEOUT).await?;
@@ -61,7 +78,7 @@ pub(super) async fn surge(ctx: &StepContext) -> StepResult {
             row.healthy, row.expected
         ))
     };
-    wait::watch_budget_until(ctx, &key, WAIT_TIMEOUT, evaluate, || ensure_surge_intact(ctx, &temporary))
+    wait::watch_budget_until(ctx, key, WAIT_TIMEOUT, evaluate, || ensure_surge_intact(ctx, temporary))
         .await?;
     Ok(Outcome::Done(format!("{} moved, the new ones are Ready", super::format_pod_count(targets.len()))))
 }
