@@ -48,7 +48,13 @@ fn self_command(global: &GlobalFlags) -> Vec<String> {
 fn kube_options(global: &GlobalFlags) -> KubeOptions {
     // Treat empty values as unset.
     let non_empty = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
+    // A pasted command inherits `$PITSTOP_CONFIG` from the shell.
+    let inherited = std::env::var_os("PITSTOP_CONFIG").unwrap_or_default();
     KubeOptions {
+        config_file: global
+            .config
+            .clone()
+            .filter(|path| !path.as_os_str().is_empty() && path.as_os_str() != inherited),
         kubeconfig: global.kubeconfig.clone().filter(|path| !path.as_os_str().is_empty()),
         context: non_empty(&global.context),
         cluster: non_empty(&global.cluster),

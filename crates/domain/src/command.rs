@@ -173,12 +173,12 @@ fn local_args(parts: &[&str], arguments: &mut Arguments<'_>, target: &CommandTar
         }
         expects_value = part.len() > 1 && part.starts_with('-') && !part.contains('=');
     }
-    let (context, kubeconfig) = target.flags_for(parts);
+    let (context, files) = target.flags_for(parts);
     // The context comes first, so that a wrapped or truncated line is never a complete command for another cluster.
     // kubectl rejects flags before the name of a plugin.
     let at = if matches!(parts, ["kubectl", "cnpg", ..]) { 2 } else { words.len().min(1) };
     words.splice(at..at, context);
-    words.extend(kubeconfig);
+    words.extend(files);
     words.extend((!operands.is_empty()).then(|| "--".to_owned()));
     words.extend(operands);
     words

@@ -114,6 +114,8 @@ pub fn pod_row(object: &serde_json::Value) -> Option<PodRow> {
 pub struct KubeOptions {
     /// The file from `--kubeconfig`. Defaults to `$KUBECONFIG`, then `~/.kube/config`, then the pod's service account.
     pub kubeconfig: Option<PathBuf>,
+    /// The pitstop configuration file from `--config`. Only used to repeat that flag in printed commands.
+    pub config_file: Option<PathBuf>,
     /// The context to use instead of the current one (`--context`).
     pub context: Option<String>,
     /// The cluster to use instead of the context's (`--cluster`).

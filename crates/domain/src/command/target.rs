@@ -20,10 +20,14 @@ thread_local! {
 pub struct CommandTarget {
     /// The absolute path given with `--kubeconfig`, unless that file would be used anyway.
     pub kubeconfig: Option<String>,
+    /// The absolute path given with `--config`. Only pitstop commands repeat it.
+    pub config: Option<String>,
     /// The context in use.
     pub context: String,
     /// The kubeconfig's current context, empty if it is unset. `None` if there is no kubeconfig, as in a pod.
     pub current_context: Option<String>,
+    /// The names of the kubeconfig's contexts, or `None` if they are unknown.
+    pub known_contexts: Option<Vec<String>>,
     /// Flags that replace a part of the context, such as `--cluster`, with their values.
     pub overrides: Vec<(&'static str, String)>,
 }
@@ -75,14 +79,14 @@ impl CommandTarget {
         flags.join(" ")
     }
 
-    /// Returns the context flags and the `--kubeconfig` flag to add to a command, given the words of its template.
-    pub(super) fn flags_for(&self, template: &[&str]) -> (Vec<String>, Option<String>) {
+    /// Returns the context flags and the `--kubeconfig` and `--config` flags to add to a command, given the words of its template.
+    pub(super) fn flags_for(&self, template: &[&str]) -> (Vec<String>, Vec<String>) {
         let uses_cluster = match template {
             ["pitstop", "demo" | "sim" | "replay", ..] | [] => false,
             [program, ..] => ["pitstop", "kubectl", "virtctl"].contains(program),
         };
         if !uses_cluster || template.contains(&"--kubeconfig") {
-            return (Vec::new(), None);
+            return (Vec::new(), Vec::new());
         }
         let mut context = Vec::new();
         if !template.contains(&"--context") {
@@ -90,7 +94,9 @@ impl CommandTarget {
             context.extend((differs && !self.context.is_empty()).then(|| flag("--context", &self.context)));
             context.extend(self.overrides.iter().map(|(name, value)| flag(name, value)));
         }
-        (context, self.kubeconfig.as_ref().map(|path| flag("--kubeconfig", path)))
+        let needs_config = template.first() == Some(&"pitstop") && !template.contains(&"--config");
+        let config = self.config.iter().filter(|_| needs_config).map(|path| flag("--config", path));
+        (context, self.kubeconfig.iter().map(|path| flag("--kubeconfig", path)).chain(config).collect())
     }
 }
 

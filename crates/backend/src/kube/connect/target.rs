@@ -8,14 +8,22 @@ use std::sync::Arc;
 
 /// Returns what a pasted command needs in order to reach the cluster that `options` select. Reads the kubeconfig.
 pub fn command_target(options: &KubeOptions) -> Arc<CommandTarget> {
-    let current_context = match files::find(options) {
-        Ok(KubeconfigSource::Files { config, .. }) => Some(config.current_context.unwrap_or_default()),
-        Ok(KubeconfigSource::InCluster) => None,
-        Err(_) => Some(String::new()),
+    let (current_context, known_contexts) = match files::find(options) {
+        Ok(KubeconfigSource::Files { config, .. }) => {
+            let names = config.contexts.iter().map(|context| context.name.clone()).collect();
+            (Some(config.current_context.unwrap_or_default()), Some(names))
+        }
+        Ok(KubeconfigSource::InCluster) => (None, Some(Vec::new())),
+        Err(_) => (Some(String::new()), None),
     };
     let server = options.overrides.server.as_deref().map(without_credentials);
-    let overrides =
-        [("--cluster", options.cluster.clone()), ("--user", options.user.clone()), ("--server", server)];
+    let overrides = [
+        ("--cluster", options.cluster.clone()),
+        ("--user", options.user.clone()),
+        ("--server", server),
+        ("--as", options.as_user.clone()),
+    ];
+    let groups = options.as_groups.iter().map(|group| ("--as-group", Some(group.clone())));
     let kubeconfig = options
         .kubeconfig
         .as_deref()
@@ -25,8 +33,11 @@ pub fn command_target(options: &KubeOptions) -> Arc<CommandTarget> {
         kubeconfig: kubeconfig.map(|path| path.display().to_string()),
         context: options.context.clone().or_else(|| current_context.clone()).unwrap_or_default(),
         current_context,
+        known_contexts,
+        config: options.config_file.as_deref().map(|path| absolute(path).display().to_string()),
         overrides: overrides
             .into_iter()
+            .chain(groups)
             .filter_map(|(flag, value)| Some((flag, value.filter(|value| !value.is_empty())?)))
             .collect(),
     })
