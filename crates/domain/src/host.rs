@@ -51,7 +51,7 @@ impl LoginFailure {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostFinding {
     /// Stable name of the check (`kexec`, `soft-reboot`, `scheduled-shutdown`, `inhibitor`, `package-manager`,
-    /// `package-state`, `kubeadm`, `privilege`, `system`, `shutdown-job`, `boot-room`, `certificates`).
+    /// `package-state`, `kubeadm`, `privilege`, `system`, `shutdown-job`, `boot-room`, `certificates`, `patch-sudo`).
     pub check: String,
     /// Whether the condition blocks a reboot. Otherwise it is a warning.
     pub blocks: bool,

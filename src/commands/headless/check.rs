@@ -57,7 +57,8 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
     gates.extend(check_version_skew(backends).await);
     if with_hosts {
         let rows = input.cluster.nodes.values().filter(|row| row.is_ready() && !row.is_windows());
-        gates.push(host_access(backends, &input, rows.cloned().collect(), Duration::MAX).await);
+        let patch = backends.settings.service.patch.as_ref().map_or(&[][..], |patch| &patch.argv);
+        gates.push(host_access(backends, &input, rows.cloned().collect(), patch, Duration::MAX).await);
     }
     let (not_checked, omitted): (&[GateId], _) = if with_hosts {
         (&[], "")

@@ -43,6 +43,7 @@ mod unit;
 pub use archive::ArchiveContents;
 pub use output::PolledOutput;
 pub use patch::{PatchLaunch, PatchProcess, PatchStatus, patch_directory};
+pub use privilege::SudoVerdict;
 pub use reboot::RebootResponse;
 pub use ssh_config::OpenSsh;
 pub(crate) use ssh_config::is_host_name;

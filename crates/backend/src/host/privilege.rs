@@ -3,15 +3,49 @@
 //! Sources: sudo(8) and sudoers(5). The last matching rule wins.
 
 use super::readiness::REBOOT_COMMAND;
-use super::{HostTarget, Hosts};
+use super::{CommandOutput, HostTarget, Hosts};
 use crate::error::Error;
 use pitstop_domain::host::Privilege;
+use pitstop_domain::node::NodeRow;
 use pitstop_domain::text::{matches_glob, sanitize};
 
 /// The prefixes that start an entry in the output of `sudo -l -l`.
 const ENTRY_HEADERS: [&str; 3] = ["Sudoers entry:", "LDAP Role:", "SSSD Role:"];
 
+/// Whether sudo would run a command without a password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SudoVerdict {
+    Allowed,
+    Denied,
+    /// The answer cannot be determined without running the command.
+    Unknown,
+}
+
 impl Hosts {
+    /// Queries whether the SSH user may run `sudo` with `args`, without running the command.
+    pub async fn check_sudo(&self, node: &NodeRow, args: &[String]) -> SudoVerdict {
+        let is_neutral = |arg: &&str| matches!(*arg, "-n" | "--non-interactive" | "-H" | "--");
+        let args: Vec<&str> = args.iter().map(String::as_str).skip_while(is_neutral).collect();
+        let variables = args.iter().take_while(|arg| !arg.starts_with('-') && arg.contains('=')).count();
+        let command = &args[variables..];
+        // Other options, such as `-u`, change which rules apply.
+        if command.first().is_none_or(|program| program.starts_with('-')) {
+            return SudoVerdict::Unknown;
+        }
+        let (target, query) = (self.target(node), [&["sudo", "-n", "-l", "--"], command].concat());
+        let outputs = tokio::join!(
+            self.run_in_c_locale(&target, &query),
+            self.run_in_c_locale(&target, &["sudo", "-n", "-l", "-l"])
+        );
+        // Errors are dropped because they quote the command, which may contain secrets.
+        let (Ok(answer), Ok(listing)) = outputs else { return SudoVerdict::Unknown };
+        match sudo_verdict(&answer, &listing) {
+            // Setting variables needs the SETENV tag, which the query does not test.
+            SudoVerdict::Allowed if variables > 0 => SudoVerdict::Unknown,
+            verdict => verdict,
+        }
+    }
+
     /// Determines whether the SSH user may reboot the host.
     ///
     /// No single sudo query is sufficient: `sudo -n true` fails if a rule covers only the reboot command, `sudo -n -l
@@ -50,6 +84,19 @@ impl Hosts {
             _ => sanitize(&listing.failure_reason()),
         };
         Ok(Privilege::Doubtful(reason))
+    }
+}
+
+/// Interprets the results of `sudo -l COMMAND` and `sudo -l -l`.
+fn sudo_verdict(answer: &CommandOutput, listing: &CommandOutput) -> SudoVerdict {
+    // A denial is silent in most versions. General warnings, such as an unresolvable host name, appear in both outputs.
+    let is_denial = |line: &str| line.contains("is not allowed to execute") || listing.stderr.contains(line);
+    match (listing.status, answer.status) {
+        (Some(0), Some(0)) if runs_without_password(&listing.stdout, answer.stdout.trim()) => {
+            SudoVerdict::Allowed
+        }
+        (Some(0), Some(1)) if answer.stderr.lines().all(is_denial) => SudoVerdict::Denied,
+        _ => SudoVerdict::Unknown,
     }
 }
 
@@ -138,6 +185,26 @@ mod tests {
             assert!(!is_passwordless(&narrow_last.replace("systemctl reboot", other)), "{other}");
         }
         assert!(!is_passwordless(&narrow_last.replace("RunAsUsers: root", "RunAsUsers: backup")));
+    }
+
+    #[test]
+    fn only_a_clear_denial_is_denied() {
+        let output = |status, stdout: &str, stderr: &str| CommandOutput {
+            stdout: stdout.into(),
+            stderr: stderr.into(),
+            status: Some(status),
+            signal: None,
+        };
+        let rules =
+            output(0, &format!("{PASSWORD_RULE}{REBOOT_ONLY_RULE}"), "sudo: unable to resolve host cp-1");
+        for (answer, expected) in [
+            (output(0, REBOOT, ""), SudoVerdict::Allowed),
+            (output(0, "/usr/bin/apt-get upgrade", ""), SudoVerdict::Unknown),
+            (output(1, "", &rules.stderr), SudoVerdict::Denied),
+            (output(1, "", "sudo: dnf: command not found"), SudoVerdict::Unknown),
+        ] {
+            assert_eq!(sudo_verdict(&answer, &rules), expected, "{answer:?}");
+        }
     }
 
     #[test]

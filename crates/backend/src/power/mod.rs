@@ -16,7 +16,7 @@ use pitstop_domain::guard::Permit;
 use pitstop_domain::ids::NodeName;
 use pitstop_domain::power::{NextBoot, PowerState};
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use zeroize::Zeroizing;
@@ -192,17 +192,36 @@ impl Bmc {
         match &self.password {
             PasswordSource::Command(argv) => local::read_secret(argv, PASSWORD_COMMAND_TIMEOUT).await,
             PasswordSource::File(path) => {
-                let fail = |reason: &str| {
-                    Error::new(FailureKind::Local, "read the password for", self.label(node), reason)
-                        .because(path.display().to_string())
-                };
-                let text = tokio::fs::read_to_string(path).await.map_err(|error| fail(&error.to_string()))?;
-                let text = Zeroizing::new(text);
-                match text.lines().next().filter(|line| !line.is_empty()) {
-                    Some(line) => Ok(Zeroizing::new(line.to_owned())),
-                    None => Err(fail("the file is empty")),
-                }
+                self.parse_password(node, path, tokio::fs::read_to_string(path).await)
             }
+        }
+    }
+
+    /// Verifies that the password file, if there is one, is readable and not empty. A pipe is not read, because that
+    /// would consume the password.
+    pub fn check_password_file(&self, node: &NodeName) -> Result<(), Error> {
+        match &self.password {
+            PasswordSource::File(path) if path.is_file() || path.is_dir() || !path.exists() => {
+                self.parse_password(node, path, std::fs::read_to_string(path)).map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn parse_password(
+        &self,
+        node: &NodeName,
+        path: &Path,
+        content: std::io::Result<String>,
+    ) -> Result<Zeroizing<String>, Error> {
+        let fail = |reason: &str| {
+            Error::new(FailureKind::Local, "read the password for", self.label(node), reason)
+                .because(path.display().to_string())
+        };
+        let text = Zeroizing::new(content.map_err(|error| fail(&error.to_string()))?);
+        match text.lines().next().filter(|line| !line.is_empty()) {
+            Some(line) => Ok(Zeroizing::new(line.to_owned())),
+            None => Err(fail("the file is empty")),
         }
     }
 }

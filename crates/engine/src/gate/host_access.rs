@@ -1,6 +1,6 @@
 //! The `host-access` check: applies the host checks of a reboot to many nodes at once.
 
-use super::{GateInput, RuleOutcome, host};
+use super::{GateInput, RuleOutcome, host, patch_access};
 use crate::settings::Backends;
 use futures::StreamExt;
 use pitstop_backend::clock::now;
@@ -22,11 +22,13 @@ type Probe = (NodeRow, Result<HostFacts, Failure>, Option<Result<HostReadiness, 
 
 /// Checks SSH access, identity, sudo and reboot blockers on the hosts of `nodes`. Read-only.
 ///
+/// `patch` is the patch command that sudo must allow, or empty if there is none.
 /// No new connection is opened after `budget` has elapsed; the evidence counts the hosts that were not checked.
 pub async fn host_access(
     backends: &Backends,
     cluster: &GateInput,
     nodes: Vec<NodeRow>,
+    patch: &[String],
     budget: Duration,
 ) -> Gate {
     let gate = |verdict, evidence: String| GateId::HostAccess.gate(verdict, evidence, now());
@@ -38,11 +40,13 @@ pub async fn host_access(
         };
     };
     let (total, started) = (nodes.len(), Instant::now());
-    let probes: Vec<_> = nodes.into_iter().map(|row| probe(hosts.clone(), row)).collect();
+    let probes: Vec<_> = nodes.into_iter().map(|row| probe(hosts.clone(), row, patch.to_vec())).collect();
     let in_time = probes.into_iter().take_while(move |_| started.elapsed() < budget);
     let results: Vec<Probe> = futures::stream::iter(in_time).buffer_unordered(CONCURRENCY).collect().await;
     let (checked, mut offenders) = (results.len(), Vec::new());
+    let mut warning = None;
     for (row, facts, readiness) in results {
+        warning = warning.or_else(|| patch_access::warning(readiness.as_ref()?.as_ref().ok()?));
         (input.node, input.host, input.readiness) = (Some(row.name.clone()), Some(facts), readiness);
         offenders.extend(problems(&input, &row));
     }
@@ -54,18 +58,20 @@ pub async fn host_access(
         0 => String::new(),
         rest => format!("; {rest} more not checked yet (each is checked before its node is cordoned)"),
     };
-    gate(Verdict::Passed, format!("{} checked{rest}", pluralize(checked, "host")))
+    let warning = warning.map(|text| format!("; {text}")).unwrap_or_default();
+    gate(Verdict::Passed, format!("{} checked{rest}{warning}", pluralize(checked, "host")))
 }
 
-async fn probe(hosts: Hosts, row: NodeRow) -> Probe {
+async fn probe(hosts: Hosts, row: NodeRow, patch: Vec<String>) -> Probe {
     let facts = hosts.fetch_facts(&row).await.map_err(Failure::from);
     if facts.is_err() {
         return (row, facts, None);
     }
-    let readiness = hosts.check_readiness(&row).await.map_err(Failure::from).map(|mut readiness| {
+    let mut readiness = hosts.check_readiness(&row).await.map_err(Failure::from);
+    if let Ok(readiness) = &mut readiness {
         readiness.findings.retain(|finding| !TRANSIENT.contains(&finding.check.as_str()));
-        readiness
-    });
+        patch_access::check(&hosts, &row, &patch, readiness).await;
+    }
     (row, facts, Some(readiness))
 }
 

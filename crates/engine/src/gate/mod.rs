@@ -19,6 +19,7 @@ mod loss;
 mod network;
 mod nodes;
 mod nospace;
+pub(crate) mod patch_access;
 mod pods;
 mod table;
 mod watched;

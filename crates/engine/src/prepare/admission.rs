@@ -39,6 +39,7 @@ pub(super) async fn admit(
     let confirmation =
         required_level(policy, &request, GuardInput { cluster: Some(&facts.cluster), lock: lock.as_deref() });
     refusals.extend(confirmation.as_ref().err().cloned());
+    refusals.extend(request.to.as_deref().and_then(|to| check_destination(backends, to).err()));
     let plan = crate::plan(&request, &facts);
     let steps = plan.steps.iter().filter(|step| step.not_applicable.is_none());
     refusals.extend(steps.filter_map(|step| check_setup(backends, &plan, step, &facts).err()).take(1));
@@ -49,6 +50,7 @@ pub(super) async fn admit(
         plan,
         lock,
         refusals,
+        pod_refusal: None,
         stops: Vec::new(),
         warnings,
         checks: Vec::new(),
@@ -57,6 +59,23 @@ pub(super) async fn admit(
         upgrade: None,
         guard_output: None,
     }
+}
+
+/// The destination of a move must be another context of the kubeconfig.
+fn check_destination(backends: &Backends, to: &str) -> Result<(), Failure> {
+    let target = backends.cluster.command_target();
+    let message = if to == backends.settings.context {
+        format!("cannot move from context {to} to itself")
+    } else if target.known_contexts.as_ref().is_some_and(|names| !names.iter().any(|name| name == to)) {
+        format!("there is no context named {to} in the kubeconfig")
+    } else {
+        return Ok(());
+    };
+    let hint = format!(
+        "name the context of the new cluster; to list them: {}",
+        crate::cmd!("kubectl config get-contexts")
+    );
+    Err(Failure::new(FailureKind::Denied, message).with_hint(hint))
 }
 
 /// An unattended run starts only within a maintenance window.
@@ -129,7 +148,7 @@ fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput)
         (StepKind::Backup, node, _) => {
             return step::backup::check_destination(&backends.settings, node.as_ref(), &facts.cluster);
         }
-        (StepKind::Power, Some(node), _) => return step::power::configured_bmc(service, node).map(drop),
+        (StepKind::Power, Some(node), _) => return step::power::check_setup(service, node),
         (StepKind::Patch, ..) | (StepKind::NodeRun, _, Some(RollAction::Reboot))
             if service.patch.is_some() && backends.hosts.is_none() =>
         {

@@ -2,7 +2,9 @@
 
 use super::{Caller, Prepared};
 use crate::forecast::{DrainForecast, forecast};
-use crate::gate::{CheckPurpose, DetailCache, GateInput, evaluate_checks, failed_gates, host_access};
+use crate::gate::{
+    CheckPurpose, DetailCache, GateInput, evaluate_checks, failed_gates, host_access, patch_access,
+};
 use crate::overrides::Overrides;
 use crate::roll::{RollEstimate, forecast_roll};
 use crate::settings::Backends;
@@ -32,6 +34,8 @@ pub(crate) struct StepChecks<'a> {
     pub accepted: &'a Overrides,
     /// Other nodes that the same roll is working on.
     pub siblings: BTreeSet<NodeName>,
+    /// Whether the run has already completed or skipped its patch step.
+    pub is_patched: bool,
 }
 
 impl StepChecks<'_> {
@@ -48,6 +52,11 @@ impl StepChecks<'_> {
         let mut input = GateInput::fetch_with_role(self.backends, Some(&node), was_master, purpose).await;
         input.sibling_nodes = self.siblings.clone();
         input.run_nodes = self.plan.nodes.iter().cloned().collect();
+        if let (Some(hosts), Some(row), Some(Ok(readiness))) =
+            (&self.backends.hosts, input.cluster.nodes.get(&node), &mut input.readiness)
+        {
+            patch_access::check(hosts, row, self.pending_patch(), readiness).boxed().await;
+        }
         let mut gates = self.judge(&input);
         if matches!(&failed_gates(&gates)[..], [last] if last.name == GateId::EtcdHash)
             && input.etcd.is_some()
@@ -71,7 +80,8 @@ impl StepChecks<'_> {
         if rows.is_empty() || self.only_drains() || self.backends.hosts.is_none() || is_waived {
             return Ok(None);
         }
-        let mut gate = host_access(self.backends, input, rows, HOST_BUDGET).boxed().await;
+        let mut gate =
+            host_access(self.backends, input, rows, self.pending_patch(), HOST_BUDGET).boxed().await;
         if roll.options.keep_going && !gate.verdict.allows_progress() {
             gate.verdict = Verdict::Accepted("--keep-going".to_owned());
         }
@@ -94,6 +104,23 @@ impl StepChecks<'_> {
             self.accepted.apply(gate, self.step.kind)
         };
         evaluate_checks(input).into_iter().map(weigh).collect()
+    }
+
+    /// Returns the patch command that the run has yet to execute, or an empty slice if there is none.
+    fn pending_patch(&self) -> &[String] {
+        let patches = match self.plan.roll.as_ref().map(|roll| &roll.options.action) {
+            Some(RollAction::Reboot) if self.is_roll_preflight() => true,
+            Some(RollAction::Upgrade(upgrade)) if self.is_roll_preflight() => upgrade.reboots,
+            _ => self
+                .plan
+                .steps
+                .iter()
+                .any(|step| step.kind == StepKind::Patch && step.not_applicable.is_none()),
+        };
+        match &self.backends.settings.service.patch {
+            Some(patch) if patches && !self.is_patched => &patch.argv,
+            _ => &[],
+        }
     }
 
     fn is_roll_preflight(&self) -> bool {
@@ -153,10 +180,18 @@ async fn run_checks(
                 record_checks(prepared, gates);
             }
             (StepKind::Preflight, _) => {
-                let checks = StepChecks { backends, plan, step, accepted, siblings: BTreeSet::new() };
+                let checks = StepChecks {
+                    backends,
+                    plan,
+                    step,
+                    accepted,
+                    siblings: BTreeSet::new(),
+                    is_patched: false,
+                };
                 let (input, gates) =
                     checks.read(before_change(plan, None, false), &mut DetailCache::default()).await?;
                 record_checks(prepared, gates);
+                prepared.warnings.extend(input.readiness.iter().flatten().filter_map(patch_access::warning));
                 record_checks(prepared, checks.later_hosts(&input).await?.into_iter().collect());
                 let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
                 match command::run_guard(backends, plan, address).await {
@@ -206,7 +241,10 @@ async fn predict(
 fn record_findings(prepared: &mut Prepared, forecast: &DrainForecast, accepted: &Overrides) {
     prepared.request.blocked = forecast.has_findings();
     let pods: Vec<Forecast> = forecast.nodes.iter().flat_map(|node| node.pods.clone()).collect();
-    prepared.refusals.extend(predict::ensure_pods_movable(&pods).err());
+    if let Err(failure) = predict::ensure_pods_movable(&pods) {
+        prepared.pod_refusal = Some(prepared.refusals.len());
+        prepared.refusals.push(failure);
+    }
     for (name, evidence) in findings(&forecast.nodes) {
         if name.weight() != Severity::StopsYes {
             continue;

@@ -76,6 +76,8 @@ pub struct Prepared {
     pub confirmation: Option<ConfirmLevel>,
     /// Why the run would be refused, in the order in which it would find out.
     pub refusals: Vec<Failure>,
+    /// The index in `refusals` of the one that lists the pods that the drain cannot move.
+    pub pod_refusal: Option<usize>,
     /// Findings of the forecast that stop `--yes` and have not been accepted.
     pub stops: Vec<Failure>,
     /// Risks that the operator should read before confirming.

@@ -21,7 +21,17 @@ use tokio::time::Instant;
 /// Returns the checks of the current step, with the failures that were accepted for this run.
 pub(super) fn checks(ctx: &StepContext) -> StepChecks<'_> {
     let (plan, accepted) = (&ctx.shared.plan, &ctx.shared.accepted);
-    StepChecks { backends: ctx.backends(), plan, step: &ctx.step, accepted, siblings: ctx.shared.siblings() }
+    let is_patched = ctx.shared.events.with_view(|view| {
+        view.steps.iter().any(|step| step.step.kind == StepKind::Patch && step.state.is_done_or_skipped())
+    }) == Some(true);
+    StepChecks {
+        backends: ctx.backends(),
+        plan,
+        step: &ctx.step,
+        accepted,
+        siblings: ctx.shared.siblings(),
+        is_patched,
+    }
 }
 
 /// Reads the cluster, evaluates all checks for the step's node and publishes the results.

@@ -1,9 +1,9 @@
 //! Powers a machine off or power-cycles it through its BMC.
 
 use crate::context::{StepContext, StepResult};
-use crate::service::ServiceOptions;
+use crate::service::{ServiceOptions, missing_program_error};
 use pitstop_backend::clock::now;
-use pitstop_backend::power::Bmc;
+use pitstop_backend::power::{Bmc, PasswordSource, Protocol};
 use pitstop_domain::change::Change;
 use pitstop_domain::failure::{Failure, FailureKind};
 use pitstop_domain::ids::NodeName;
@@ -66,10 +66,28 @@ fn require_bmc(ctx: &StepContext) -> Result<&Bmc, Failure> {
 }
 
 /// Returns the management controller of `node`, or an error that names the missing configuration.
-pub(crate) fn configured_bmc<'a>(service: &'a ServiceOptions, node: &NodeName) -> Result<&'a Bmc, Failure> {
+fn configured_bmc<'a>(service: &'a ServiceOptions, node: &NodeName) -> Result<&'a Bmc, Failure> {
     service.bmc.get(node).ok_or_else(|| {
         Failure::new(FailureKind::Local, format!("no management controller (BMC) is configured for {node}"))
             .with_hint(format!("see [cluster.X.bmc.{node}] in the configuration"))
+    })
+}
+
+/// Verifies that this machine has the configuration, the password file and the programs for the BMC of `node`.
+pub(crate) fn check_setup(service: &ServiceOptions, node: &NodeName) -> Result<(), Failure> {
+    let bmc = configured_bmc(service, node)?;
+    let hint = format!("correct [cluster.CONTEXT.bmc.{node}] in the configuration");
+    bmc.check_password_file(node).map_err(|error| Failure::from(error).with_hint(hint.clone()))?;
+    let missing = match &bmc.protocol {
+        Protocol::Ipmi { program, .. } => missing_program_error(&[program.display().to_string()]),
+        Protocol::Redfish { .. } => None,
+    };
+    let missing = missing.or_else(|| match &bmc.password {
+        PasswordSource::Command(argv) => missing_program_error(argv),
+        PasswordSource::File(_) => None,
+    });
+    missing.map_or(Ok(()), |why| {
+        Err(Failure::new(FailureKind::Local, why).with_hint(format!("install it, or {hint}")))
     })
 }
 
