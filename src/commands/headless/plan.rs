@@ -106,20 +106,36 @@ pub fn print_upgrade_targets(offers: &AvailableUpgrades, format: Format) -> Resu
     Ok(Exit::Done)
 }
 
-/// Formats the result, each reason with its hint, and the checks that did not pass.
-fn result_lines(prepared: &Prepared) -> Vec<String> {
-    let label = match prepared.readiness() {
+/// Returns the line that states whether the run can start.
+pub(super) fn result_label(result: Readiness) -> &'static str {
+    match result {
         Readiness::Ready => "result: ready to start",
         Readiness::Unknown => "result: unknown; the run can start, but its drain may not finish",
         Readiness::Refused => "result: the run would be refused",
         Readiness::Stops => "result: --yes would stop at a drain",
-    };
-    let mut lines = vec![label.to_owned()];
-    for reason in prepared.refusals.iter().chain(&prepared.stops) {
-        lines.extend(wrap_labeled("  ", &reason.message, WIDTH));
-        lines.extend(reason.causes.iter().flat_map(|cause| wrap_labeled("    because: ", cause, WIDTH)));
-        lines.extend(reason.hint.iter().map(|hint| format!("    hint: {hint}")));
     }
+}
+
+/// Formats a reason against a run. Its message and causes are wrapped to `width`.
+pub(super) fn reason_lines(reason: &Failure, width: usize) -> Vec<String> {
+    let mut lines = wrap_labeled("  ", &reason.message, width);
+    lines.extend(reason.causes.iter().flat_map(|cause| wrap_labeled("    because: ", cause, width)));
+    lines.extend(reason.hint.iter().map(|hint| format!("    hint: {hint}")));
+    lines
+}
+
+/// Formats the result, each reason with its hint, and the checks that did not pass.
+///
+/// Only text from the drain forecast is wrapped. Other reasons may contain a command, which must stay on one line.
+fn result_lines(prepared: &Prepared) -> Vec<String> {
+    let mut lines = vec![result_label(prepared.readiness()).to_owned()];
+    for (index, reason) in prepared.refusals.iter().enumerate() {
+        lines.extend(reason_lines(
+            reason,
+            if prepared.pod_refusal == Some(index) { WIDTH } else { usize::MAX },
+        ));
+    }
+    lines.extend(prepared.stops.iter().flat_map(|reason| reason_lines(reason, WIDTH)));
     let total =
         |wanted: fn(&Verdict) -> bool| prepared.checks.iter().filter(|gate| wanted(&gate.verdict)).count();
     let (passed, failed) =
@@ -128,15 +144,11 @@ fn result_lines(prepared: &Prepared) -> Vec<String> {
         let failed = if failed > 0 { format!(", {failed} did not") } else { String::new() };
         lines.push(format!("preflight: {} passed{failed}", pluralize(passed, "check")));
     }
-    lines.extend(prepared.warnings.iter().flat_map(|warning| wrap_labeled("  warning: ", warning, WIDTH)));
+    lines.extend(prepared.warnings.iter().map(|warning| format!("  warning: {warning}")));
     for gate in &prepared.checks {
         match &gate.verdict {
             Verdict::Accepted(_) => {
-                lines.extend(wrap_labeled(
-                    "  accepted: ",
-                    &format!("{}: {}", gate.name, gate.evidence),
-                    WIDTH,
-                ));
+                lines.push(format!("  accepted: {}: {}", gate.name, gate.evidence));
             }
             Verdict::Passed if gate.name == GateId::HostAccess => {
                 lines.extend(wrap_labeled("  later nodes: ", &gate.evidence, WIDTH));

@@ -2,7 +2,7 @@
 
 use crate::domain::failure::Failure;
 use crate::domain::gate::{Gate, GateId, Verdict};
-use crate::domain::plan::Step;
+use crate::domain::plan::{Step, StepKind};
 use crate::domain::time::{Stamp, format_duration};
 use std::fmt::Write;
 
@@ -77,8 +77,9 @@ pub fn format_step(number: usize, step: &Step) -> String {
     let head = wrap_labeled(&format!("{number:>2}. {:<17} ", step.kind.label()), &step.what, WIDTH);
     let mut text = format!("{}\n", head.join("\n"));
     let mut add = |label: &str, value: &str| {
-        // Never wrap a command.
-        let width = if label == "command" { usize::MAX } else { WIDTH };
+        // Never wrap a command. The undo action of a power step contains one.
+        let has_command = label == "command" || (label == "undo" && step.kind == StepKind::Power);
+        let width = if has_command { usize::MAX } else { WIDTH };
         let lines = wrap_labeled(&format!("      {label:<9} "), value, width);
         let _ = writeln!(text, "{}", lines.join("\n"));
     };
