@@ -43,3 +43,57 @@ fn roll_plan_lists_lost_data_and_downtime() {
     let (code, output) = run(&served, "plan roll worker-1 worker-2 --delete-emptydir-data");
     assert!(code == 0 && output.contains("local data is lost") && output.contains("! lab/db-"), "{output}");
 }
+
+#[test]
+fn move_needs_an_existing_context() {
+    let served = ServedCluster::start("default");
+    let (code, output) = run(&served, "plan move nope");
+    assert!(code == 2 && output.contains("no context named nope"), "{output}");
+    assert_eq!(run(&served, "plan move pitstop-sim-cp-1").0, 0);
+}
+
+#[test]
+fn resolve_dry_run_predicts_the_chosen_remedy() {
+    let served = serve(
+        "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'web'\nreplicas = 3\nbudget = { min_available = 3 }\n",
+    );
+    let dry_run = |flags: &str| run(&served, &format!("run resolve shop/web --dry-run {flags}"));
+    assert_eq!(dry_run("--remedy surge").0, 2, "no pod has to move");
+    assert_eq!(run(&served, "cordon worker-1 --yes").0, 0);
+    let (code, output) = dry_run("--remedy surge");
+    assert_eq!((code, output.lines().next()), (0, Some("result: ready to start")), "{output}");
+    for flags in ["--remedy delete-unready", "--remedy surge --read-only"] {
+        let (code, output) = dry_run(&format!("{flags} -o json"));
+        let page: Value = serde_json::from_str(&output).expect("JSON");
+        assert!(code == 2 && page["result"] == "refused" && page["remedies"].is_array(), "{output}");
+    }
+    assert_eq!(dry_run("-o json").0, 2);
+}
+
+#[test]
+fn plan_repeats_identity_and_configuration_flags() {
+    let served = ServedCluster::start("default");
+    let (_, output) = run(&served, "plan power-off worker-1 --as operator --as-group ops");
+    let undo = output.lines().find(|line| line.contains("run power-cycle")).expect("an undo command");
+    assert!(
+        undo.contains("pitstop --as operator --as-group ops run power-cycle worker-1 --kubeconfig "),
+        "{output}"
+    );
+    assert!(
+        undo.contains(&format!("--config {}", served.sim_dir().join("config.toml").display())),
+        "{output}"
+    );
+    let (_, output) = run(&served, "plan cordon worker-1 --as operator");
+    let kubectl = output.lines().find(|line| line.contains("kubectl --as operator ")).expect("a command");
+    assert!(!kubectl.contains("--config"), "{output}");
+}
+
+#[test]
+fn plan_does_not_wrap_a_command_in_a_reason() {
+    let served = serve("[[node]]\nname = 'worker-2'\nhost = { half_configured = 'grub-pc' }\n");
+    let (_, output) = run(&served, "plan reboot worker-2");
+    assert!(
+        output.contains("run sudo dpkg --configure -a on the host, and sudo apt-get -f install"),
+        "{output}"
+    );
+}

@@ -3,6 +3,7 @@
 //! `plan` explains why a PDB blocks evictions and lists the remedies without changing anything. `run` applies one of
 //! them.
 
+use super::plan::{reason_lines, result_label};
 use super::run::RunOptions;
 use super::{Exit, Format, print_json, print_line};
 use crate::domain::config::{DrainOptions, Policy};
@@ -10,8 +11,9 @@ use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::guard::{ConfirmLevel, GuardInput, Request, required_level};
 use crate::domain::ids::BudgetKey;
 use crate::domain::remedy::{Analysis, Met, Offer, PodToMove, Remedy};
+use crate::engine::prepare::Readiness;
 use crate::engine::resolve::{diagnose_budget, preview_diagnosis, restrict_skips};
-use crate::engine::{Backends, PlanInput};
+use crate::engine::{Backends, Caller, PlanInput, prepare};
 use serde::Serialize;
 
 /// The arguments of `plan resolve` and `run resolve`.
@@ -88,6 +90,12 @@ struct ResolveJson<'a> {
     targets: &'a [PodToMove],
     remedies: Vec<OfferJson<'a>>,
     notes: &'a [String],
+    /// Whether the run would start. Present only in a dry run with `--remedy`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result: Option<Readiness>,
+    /// Why the run would be refused. Present only with `result`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reasons: Option<&'a [Failure]>,
 }
 
 #[derive(Debug, Serialize)]
@@ -106,7 +114,19 @@ pub async fn plan(
     args: &ResolveArgs,
     format: Format,
 ) -> Result<Exit, Failure> {
+    explain(backends, policy, args, format, None).await
+}
+
+/// Prints the diagnosis. In a dry run of one remedy, `refusals` is printed first and determines the exit status.
+async fn explain(
+    backends: &Backends,
+    policy: &Policy,
+    args: &ResolveArgs,
+    format: Format,
+    refusals: Option<&[Failure]>,
+) -> Result<Exit, Failure> {
     let budget = args.budget()?;
+    let result = refusals.map(|list| if list.is_empty() { Readiness::Ready } else { Readiness::Refused });
     let mut analysis = preview_diagnosis(&backends.cluster, &budget, &args.pod_names(&budget)?).await?;
     let input = PlanInput::fetch(backends).await?;
     restrict_skips(&mut analysis, &input.cluster, &backends.settings);
@@ -138,10 +158,22 @@ pub async fn plan(
             targets: &analysis.targets,
             remedies: offers,
             notes: &analysis.notes,
+            result,
+            reasons: refusals,
         })?,
-        Format::Text => print_analysis(policy, &analysis, &offers)?,
+        Format::Text => {
+            let label = result.map(|result| result_label(result).to_owned());
+            let reasons =
+                refusals.into_iter().flatten().flat_map(|refusal| reason_lines(refusal, usize::MAX));
+            label.into_iter().chain(reasons).try_for_each(|line| print_line(&line))?;
+            print_analysis(policy, &analysis, &offers)?;
+        }
     }
-    Ok(if analysis.is_blocked { Exit::Findings } else { Exit::Done })
+    Ok(if result.map_or(analysis.is_blocked, |result| result != Readiness::Ready) {
+        Exit::Findings
+    } else {
+        Exit::Done
+    })
 }
 
 fn evaluate_offer<'a>(
@@ -219,7 +251,7 @@ fn print_offer(evaluated: &OfferJson<'_>) -> Result<(), Failure> {
     print_line(&format!("      after     {}", offer.restores))
 }
 
-/// Applies the remedy selected with `--remedy`, or prints the plan on a dry run.
+/// Applies the remedy selected with `--remedy`, or reports on a dry run whether it would start.
 pub async fn run(
     backends: Backends,
     policy: &Policy,
@@ -227,7 +259,7 @@ pub async fn run(
     options: &RunOptions,
 ) -> Result<Exit, Failure> {
     let budget = args.budget()?;
-    if options.is_dry_run {
+    if options.is_dry_run && args.remedy.is_none() {
         return plan(&backends, policy, args, options.format).await;
     }
     let Some(remedy) = args.remedy else {
@@ -243,12 +275,21 @@ pub async fn run(
     if matches!(remedy, Remedy::SkipPod | Remedy::SkipNode) {
         restrict_skips(&mut analysis, &PlanInput::fetch(&backends).await?.cluster, &backends.settings);
     }
-    ensure_applicable(&analysis, remedy)?;
+    let request = ensure_applicable(&analysis, remedy).map(|()| {
+        let request = Request::from_resolution(analysis.choose(remedy));
+        if remedy == Remedy::DisableEviction { request.with_drain(&args.drain) } else { request }
+    });
+    if options.is_dry_run {
+        let refusals = match request {
+            Ok(request) => prepare(&backends, policy, &request, &Caller::Plan).await?.refusals,
+            Err(refusal) => vec![refusal],
+        };
+        return explain(&backends, policy, args, options.format, Some(&refusals)).await;
+    }
+    let request = request?;
     if let Some(offer) = analysis.offer(remedy).filter(|offer| offer.downtime) {
         super::print_notice(&format!("{remedy}: {}", offer.effect));
     }
-    let request = Request::from_resolution(analysis.choose(remedy));
-    let request = if remedy == Remedy::DisableEviction { request.with_drain(&args.drain) } else { request };
     super::run::run(backends, policy, request, options).await
 }
 
