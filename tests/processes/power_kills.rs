@@ -54,6 +54,10 @@ fn assert_unlocked(served: &ServedCluster) {
 fn killed_power_run_resumes_and_releases_the_lock() {
     for kind in ["power-off", "power-cycle"] {
         let (served, id) = killed(kind);
+        if kind == "power-cycle" {
+            let (code, output) = run(&served, &format!("runs resume {id} --yes"));
+            assert!(code == Some(1) && output.contains("its result is unknown"), "{output}");
+        }
         let (code, output) = run(&served, &format!("runs resume {id} --yes"));
         assert_eq!(code, Some(0), "{output}");
         assert_unlocked(&served);

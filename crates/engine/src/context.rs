@@ -425,7 +425,7 @@ impl StepContext {
 
     /// Prepares an irreversible change: renews an overdue lock, saves the checkpoint and journals the intent.
     ///
-    /// Call it immediately before sending the request, and pass the response to [`Self::answered`]. If it fails, do not send
+    /// Call it immediately before sending the request, and pass the response to [`Self::record_result`]. If it fails, do not send
     /// the request.
     pub async fn begin_irreversible(
         &self,

@@ -1,8 +1,8 @@
-//! Carries out a plan: steps, gates, lock, journal, drain. No screen, no terminal.
+//! Plans and executes runs: steps, checks, drains, the maintenance lock and the journal. Has no user interface.
 //!
-//! [`prepare()`] builds the plan and checks whether it can start, and [`start`] runs it as one task. The [`driver`] owns order, confirmations,
-//! deadlines and undo; each [`step`] knows one thing; whatever changes the world goes through [`job::Job::change`],
-//! which writes it to the [`journal`] first.
+//! [`prepare()`] builds the plan and checks whether it can start, and [`start`] runs it as one task. The [`driver`] handles
+//! ordering, confirmations, timeouts and undo. Each [`step`] makes its changes through [`context::StepContext`], which
+//! writes them to the [`journal`] first.
 
 pub mod change_status;
 pub mod checklist;

@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 /// Quotes a value as one POSIX shell word that fits on one line and contains no control characters.
 ///
-/// Unlike [`crate::shell::word`], which quotes for execution, this spells out characters that a terminal would interpret.
+/// Unlike [`crate::shell::quote`], which quotes for execution, this spells out characters that a terminal would interpret.
 pub fn quote(value: impl Display) -> String {
     let text = value.to_string();
     let is_plain = |ch: char| ch.is_ascii_alphanumeric() || "_@%+:,./-=".contains(ch);

@@ -21,7 +21,7 @@ pub fn up_to_date(action: &RollAction, nodes: &[NodeName], cluster: &ClusterStat
     current().filter(|row| !row.cordoned).map(|row| row.name.clone()).collect()
 }
 
-/// Orders the nodes of a roll like [`sequence`], with up-to-date workers last so that none of them becomes the canary.
+/// Orders the nodes of a roll like [`order_nodes`], with up-to-date workers last so that none of them becomes the canary.
 pub fn order(options: &RollOptions, nodes: &[NodeName], cluster: &ClusterState) -> Vec<RollNode> {
     let current = up_to_date(&options.action, nodes, cluster);
     let (skipped, pending): (Vec<NodeName>, Vec<NodeName>) = nodes

@@ -115,11 +115,23 @@ async fn power_off(ctx: &StepContext) -> StepResult {
     }))
 }
 
+/// Cycles the power. If an earlier process was interrupted after sending the request, fails once instead of repeating it.
 async fn power_cycle(ctx: &StepContext) -> StepResult {
+    super::command::ensure_no_interrupted_command(ctx, "a power cycle").map_err(|failure| {
+        failure.with_hint(
+            "check whether the node has booted; then abort the run, or resume it to cycle the power again",
+        )
+    })?;
+    let result = cycle_and_wait(ctx).await;
+    ctx.save(|checkpoint| checkpoint.command_started = None)?;
+    result
+}
+
+async fn cycle_and_wait(ctx: &StepContext) -> StepResult {
     let (node, bmc) = (ctx.node()?, require_bmc(ctx)?);
     ctx.set_status("asking the management controller");
     let change = Change::PowerCycle(node.clone());
-    let before_send = ctx.begin_irreversible(&change, |_| {});
+    let before_send = ctx.begin_irreversible(&change, |checkpoint| checkpoint.command_started = Some(now()));
     let result = bmc.power_cycle(node, ctx.permit(), ctx.shared.plan.next_boot, before_send).await;
     ctx.record_result(&change, &result);
     let before = result?;
