@@ -145,7 +145,7 @@ mod tests {
         assert!(write("open", "SECRET", 0o644).contains("chmod 600"));
         assert!(!write("junk", "SECRET", 0o600).contains("SECRET"));
         let encrypted = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nMIIB\n-----END ENCRYPTED PRIVATE KEY-----\n";
-        assert_eq!(write("pkcs8", encrypted, 0o600), "Passphrase");
+        assert_eq!(write("pkcs8", encrypted, 0o600), "Encrypted");
         let missing = load_key_file(&dir.path().join("none"), &prompts).private.expect_err("missing");
         assert!(matches!(missing, KeyUnavailable::Invalid(reason) if reason.contains("No such file")));
     }
