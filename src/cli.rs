@@ -31,10 +31,8 @@ pub use start::{
 };
 
 const ABOUT: &str = "Kubernetes node maintenance, one confirmed step at a time";
-const AFTER_HELP: &str = "\
-Without a command, the console opens on the current kube context.
-
-Exit codes: 0 done; 1 error; 2 findings, or a gate not passed; 3 stopped by the operator; 130 interrupted.";
+const AFTER_HELP: &str = "With no command, pitstop opens the console on the current kubeconfig context.\n\nExit codes: 0 success; 1 \
+     error; 2 findings or a failed check; 3 stopped by the user; 130 interrupted.";
 
 /// The arguments of `pitstop`, or of `kubectl pitstop` when installed as kubectl-pitstop
 #[derive(Debug, Parser)]
@@ -50,7 +48,7 @@ pub struct Cli {
 
 /// Flags accepted by every command
 #[derive(Debug, Clone, Default, Args)]
-#[command(next_help_heading = "Cluster (as kubectl)")]
+#[command(next_help_heading = "Cluster options (same as kubectl)")]
 pub struct GlobalFlags {
     /// Path to the kubeconfig file [default: $KUBECONFIG, then ~/.kube/config]
     #[arg(long, global = true, value_name = "FILE")]
@@ -71,7 +69,7 @@ pub struct GlobalFlags {
     #[arg(long = "as-group", global = true, value_name = "GROUP")]
     pub as_group: Vec<String>,
     /// Timeout for a single request, such as 30s or 2m; 0 disables it
-    #[arg(long, global = true, value_name = "TIME", value_parser = parse_timeout)]
+    #[arg(long, global = true, value_name = "DURATION", value_parser = parse_timeout)]
     pub request_timeout: Option<Duration>,
     /// Overrides for kubeconfig entries
     #[command(flatten)]
@@ -158,7 +156,7 @@ pub enum CliCommand {
     Plan(PlanArgs),
     /// Simulate a run on a copy of the cluster to see its duration and blockers
     #[command(
-        after_help = "Exit codes: 0 it goes through; 2 somebody would be needed, or a pod finds no place."
+        after_help = "Exit codes: 0 the run would complete; 2 it would need intervention, or a pod is unschedulable."
     )]
     Rehearse(RehearseArgs),
     /// Run without the console, prompting before each step unless --yes is given
@@ -181,7 +179,7 @@ pub enum CliCommand {
     Defrag(CordonArgs),
     /// Watch a rolling update by any tool until it ends, without changing anything
     #[command(
-        after_help = "Exit codes: 0 it is over; 2 it is over, and nodes failed or are left; 130 interrupted."
+        after_help = "Exit codes: 0 completed; 2 ended with failed or remaining nodes; 130 interrupted."
     )]
     Watch {
         /// Target kubelet version [default: detected from the nodes]
@@ -212,7 +210,7 @@ pub enum CliCommand {
         nodes: Vec<String>,
         /// Directory to save to, or a bucket (s3://bucket/prefix, gs://bucket/prefix, az://container/prefix) to upload
         /// to in addition to the configured snapshot dir [default: as configured]
-        #[arg(long, value_name = "PLACE")]
+        #[arg(long, value_name = "LOCATION")]
         to: Option<Location>,
         /// Output format; json prints one event per line
         #[arg(short, long, value_enum, default_value_t)]
@@ -241,7 +239,7 @@ pub enum CliCommand {
         anonymous: bool,
     },
     /// Compare two clusters, listing migration blockers first
-    #[command(after_help = "Exit codes: 0 nothing differs; 2 something does.")]
+    #[command(after_help = "Exit codes: 0 no differences; 2 differences found.")]
     Compare {
         /// Context or capture file to compare with
         #[arg(long, value_name = "CONTEXT|FILE", add = complete::contexts())]
@@ -318,7 +316,7 @@ fn parse_start_time(text: &str) -> Result<StartTime, String> {
         Some(at) => Ok(StartTime::At(at)),
         None => parse_duration(text)
             .map(StartTime::Ago)
-            .map_err(|error| format!("{error}, or a time as 2026-11-20T14:00:00Z")),
+            .map_err(|error| format!("{error}, or a timestamp such as 2026-11-20T14:00:00Z")),
     }
 }
 
@@ -371,7 +369,7 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 fn parse_speed(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(speed) if (0.1..=1000.0).contains(&speed) => Ok(speed),
-        _ => Err("a number from 0.1 to 1000 is needed".to_owned()),
+        _ => Err("must be a number from 0.1 to 1000".to_owned()),
     }
 }
 

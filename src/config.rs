@@ -37,7 +37,7 @@ pub fn load(explicit_path: Option<&Path>) -> Result<Config, Failure> {
     let read_error = |reason: String| {
         Failure::new(
             FailureKind::Local,
-            format!("the configuration {} cannot be read: {reason}", path.display()),
+            format!("could not read configuration file {}: {reason}", path.display()),
         )
     };
     let bytes = std::fs::read(&path)

@@ -40,7 +40,7 @@ pub fn init(directory: &Path, level: &str) -> Result<Option<LogFile>, Failure> {
     if tracing::subscriber::set_global_default(subscriber).is_err() {
         return Ok(None);
     }
-    tracing::info!(version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "begin");
+    tracing::info!(version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "starting");
     Ok(Some(LogFile { _guard: guard }))
 }
 
@@ -68,8 +68,8 @@ fn parse_filter(level: &str) -> Result<EnvFilter, Failure> {
     let is_bare = !level.contains(['=', ',']);
     let directives = if is_bare { format!("warn,kube_client=off,pitstop={level}") } else { level.to_owned() };
     EnvFilter::builder().parse(directives).map_err(|error| {
-        Failure::new(FailureKind::Local, format!("--log-level {level:?} is not understood: {error}"))
-            .with_hint("error, warn, info, debug, trace, or a filter such as info,kube=debug")
+        Failure::new(FailureKind::Local, format!("invalid --log-level {level:?}: {error}"))
+            .with_hint("use error, warn, info, debug, trace, or a filter such as info,kube=debug")
     })
 }
 

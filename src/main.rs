@@ -10,7 +10,7 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     // Report panics with their location. The terminal is restored by its own guard.
     if let Err(error) = color_eyre::install() {
-        tracing::warn!("no crash reports: {error}");
+        tracing::warn!("crash reports are disabled: {error}");
     }
     match complete::try_complete() {
         Ok(false) => {}

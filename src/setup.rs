@@ -113,10 +113,10 @@ impl Environment {
         let service = self.service_options(&config);
         let mut notes = Vec::new();
         if service.patch.is_some() {
-            notes.push("what runs on a host before its reboot is not played: add its time".to_owned());
+            notes.push("pre-reboot host commands are not simulated; add their duration".to_owned());
         }
         if service.reboot_method != RebootMethod::Ssh {
-            notes.push("nodes are rebooted over SSH here, not as configured".to_owned());
+            notes.push("the simulation reboots nodes over SSH, not by the configured method".to_owned());
         }
         let settings = Settings {
             context: context.to_owned(),

@@ -24,11 +24,14 @@ pub(super) fn parse_acceptance(text: &str) -> Result<(String, String), String> {
     if let (Some(objection), Some(_)) = (id.unacceptable(false), id.unacceptable(true)) {
         let findings: Vec<GateId> = acceptable_names().collect();
         let objection =
-            if id.weight() == Severity::Word { "no run stops at it" } else { objection.message() };
-        return Err(format!("{name} cannot be accepted: {objection}; findings: {}", GateId::join(&findings)));
+            if id.weight() == Severity::Word { "it never blocks a run" } else { objection.message() };
+        return Err(format!(
+            "cannot accept {name}: {objection} (valid names are {})",
+            GateId::join(&findings)
+        ));
     }
     if reason.is_empty() {
-        return Err(format!("say why: --accept {name}=\"the reason\""));
+        return Err(format!("a reason is required; use --accept {name}=\"REASON\""));
     }
     Ok((name.to_owned(), reason.to_owned()))
 }

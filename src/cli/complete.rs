@@ -27,12 +27,9 @@ const API_TIMEOUT: Duration = Duration::from_secs(3);
 const SHELLS: Shells = Shells(&[&Bash, &Elvish, &Fish, &Powershell, &Zsh, &Kubectl]);
 
 /// Help text that lists where to install each script.
-pub(super) const INSTALL_HELP: &str = "\
-Where the script goes:
-  bash     ~/.local/share/bash-completion/completions/pitstop
-  zsh      a file _pitstop in a directory of $fpath
-  fish     ~/.config/fish/completions/pitstop.fish
-  kubectl  a file kubectl_complete-pitstop in a directory of $PATH; make it executable";
+pub(super) const INSTALL_HELP: &str = "Install the script as:\n  bash     ~/.local/share/bash-completion/completions/pitstop\n  zsh      _pitstop in \
+     a directory in $fpath\n  fish     ~/.config/fish/completions/pitstop.fish\n  kubectl  kubectl_complete-pitstop \
+     in a directory in $PATH; make it executable";
 
 /// A shell to generate completions for
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -56,7 +53,8 @@ impl Shell {
     ///
     /// Fails if no script can be generated for this shell.
     pub fn script(self) -> Result<String, Failure> {
-        let unsupported = || Failure::new(FailureKind::Unexpected, "no completions for this shell");
+        let unsupported =
+            || Failure::new(FailureKind::Unexpected, "completion is not supported for this shell");
         let name = self.to_possible_value().ok_or_else(unsupported)?;
         let completer = SHELLS.completer(name.get_name()).ok_or_else(unsupported)?;
         let mut script = Vec::new();

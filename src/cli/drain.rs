@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// Flags that control how pods are evicted.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-#[command(next_help_heading = "Drain (as kubectl)")]
+#[command(next_help_heading = "Drain options (same as kubectl)")]
 pub struct DrainFlags {
     /// Ignore DaemonSet-managed pods
     #[arg(long, action = ArgAction::Set, default_value_t = true, num_args = 0..=1, require_equals = true,
@@ -24,7 +24,7 @@ pub struct DrainFlags {
     #[arg(long, default_value_t = -1, value_name = "SECONDS", allow_negative_numbers = true)]
     pub grace_period: i64,
     /// Timeout for draining one node; 0 disables it
-    #[arg(long, default_value = "30m", value_name = "TIME", value_parser = super::parse_timeout, allow_hyphen_values = true)]
+    #[arg(long, default_value = "30m", value_name = "DURATION", value_parser = super::parse_timeout, allow_hyphen_values = true)]
     pub timeout: Duration,
     /// Evict only pods that match this label selector
     #[arg(long, default_value = "", hide_default_value = true, value_name = "SELECTOR")]
@@ -90,18 +90,21 @@ impl DrainFlags {
     /// Fails if a number is out of range or the pod selector is invalid.
     pub fn options(&self) -> Result<DrainOptions, Failure> {
         if self.grace_period < -1 {
-            let message = format!("--grace-period {} is not a number of seconds", self.grace_period);
-            return Err(usage_error(message).with_hint("-1 leaves each pod its own"));
+            let message =
+                format!("invalid --grace-period {}: must be a number of seconds", self.grace_period);
+            return Err(usage_error(message).with_hint("use -1 for each pod's own grace period"));
         }
         let skip = u64::try_from(self.skip_wait_for_delete_timeout).map_err(|_| {
             let value = self.skip_wait_for_delete_timeout;
-            usage_error(format!("--skip-wait-for-delete-timeout {value} is not a number of seconds"))
+            usage_error(format!(
+                "invalid --skip-wait-for-delete-timeout {value}: must be a number of seconds"
+            ))
         })?;
         let parallel = usize::try_from(self.parallel).ok().filter(|count| *count > 0).ok_or_else(|| {
-            usage_error(format!("--parallel {} is not possible: use 1 or more", self.parallel))
+            usage_error(format!("invalid --parallel {}: must be at least 1", self.parallel))
         })?;
         selector::parse(&self.pod_selector).map_err(|error| {
-            usage_error(format!("--pod-selector {:?} cannot be read: {error}", self.pod_selector))
+            usage_error(format!("invalid --pod-selector {:?}: {error}", self.pod_selector))
         })?;
         Ok(DrainOptions {
             ignore_daemonsets: self.ignore_daemonsets,

@@ -21,13 +21,13 @@ pub fn render_page(names: &[String]) -> Result<String, Failure> {
     for name in names {
         command = command.find_subcommand(name).ok_or_else(|| {
             let path = names.join(" ");
-            Failure::new(FailureKind::NotFound, format!("there is no command {path}"))
-                .with_hint("pitstop --help lists them")
+            Failure::new(FailureKind::NotFound, format!("unknown command {path}"))
+                .with_hint("run pitstop --help to list commands")
         })?;
     }
     let mut text = Vec::new();
     clap_mangen::Man::new(command.clone()).render(&mut text).map_err(|error| {
-        Failure::new(FailureKind::Unexpected, format!("the manual could not be written: {error}"))
+        Failure::new(FailureKind::Unexpected, format!("could not write the man page: {error}"))
     })?;
     Ok(String::from_utf8_lossy(&text).trim_end().to_owned())
 }
@@ -38,6 +38,6 @@ pub fn render_page(names: &[String]) -> Result<String, Failure> {
 /// Fails if the directory or a page cannot be written.
 pub fn write_pages(dir: &Path) -> Result<(), Failure> {
     std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Cli::command(), dir)).map_err(
-        |error| Failure::new(FailureKind::Local, format!("{} cannot be written: {error}", dir.display())),
+        |error| Failure::new(FailureKind::Local, format!("could not write to {}: {error}", dir.display())),
     )
 }

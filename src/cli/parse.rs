@@ -38,7 +38,7 @@ impl Cli {
             args.iter().take_while(|arg| *arg != "--").filter_map(|arg| arg.to_str()).find(has_unicode_dash)
         {
             let flag = arg.trim_start_matches(|ch: char| !ch.is_ascii_alphanumeric());
-            let text = format!("{arg} begins with a long dash: type --{flag}");
+            let text = format!("{arg} starts with a Unicode dash; use --{flag}");
             return Err(command.error(ErrorKind::UnknownArgument, text));
         }
         let mut matches = command.try_get_matches_from_mut(normalize_args(args, &command))?;
@@ -81,7 +81,7 @@ fn normalize_args(args: &[OsString], command: &Command) -> Vec<OsString> {
         let (name, value) = long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value)));
         let name = match name {
             "delete-local-data" => {
-                print_notice("--delete-local-data is called --delete-emptydir-data now");
+                print_notice("--delete-local-data is deprecated; use --delete-emptydir-data");
                 "delete-emptydir-data"
             }
             name => name,
@@ -114,7 +114,7 @@ fn match_bool(value: &str) -> Option<bool> {
 
 /// Parses a boolean flag value in any spelling that kubectl accepts.
 pub(super) fn parse_bool(value: &str) -> Result<bool, String> {
-    match_bool(value).ok_or_else(|| "write true or false".to_owned())
+    match_bool(value).ok_or_else(|| "must be true or false".to_owned())
 }
 
 /// Formats a clap error as one line, with a suggestion if there is one and a pointer to `--help`.
@@ -126,7 +126,7 @@ pub fn format_usage_error(error: &clap::Error, args: &[OsString]) -> String {
         message.push_str("; ");
         message.push_str(&args);
     }
-    format!("{message} ({} --help lists what may be given)", command_path(args, error))
+    format!("{message} (see {} --help)", command_path(args, error))
 }
 
 /// Returns the program name and the recognized subcommands in `args`, such as `pitstop runs show`.
@@ -157,11 +157,11 @@ fn suggest_fix(error: &clap::Error) -> Option<String> {
     let invalid_arg = context_value(ContextKind::InvalidArg).unwrap_or_default();
     if error.kind() == ErrorKind::UnknownArgument && matches!(invalid_arg.as_str(), "-A" | "--all-namespaces")
     {
-        return Some("a node is in no namespace, and a drain moves the pods of all".to_owned());
+        return Some("nodes are not namespaced; a drain evicts pods in all namespaces".to_owned());
     }
     let command = context_value(ContextKind::InvalidSubcommand).unwrap_or_default();
     if Action::from_str(&command, true).is_ok() {
-        return Some(format!("write: {}", crate::cmd!("pitstop run {}", command)));
+        return Some(format!("use {}", crate::cmd!("pitstop run {}", command)));
     }
     let suggestions =
         [ContextKind::SuggestedArg, ContextKind::SuggestedSubcommand, ContextKind::SuggestedValue];

@@ -13,10 +13,10 @@ use std::time::Duration;
 pub struct Intervals {
     /// Settle time before the final check of a control-plane node [default: [cluster.X.timing] settle_control_plane];
     /// for roll: the pause after each node [default: 15s]
-    #[arg(long = "control-plane-interval", visible_alias = "master-interval", value_name = "TIME", value_parser = super::parse_timeout)]
+    #[arg(long = "control-plane-interval", visible_alias = "master-interval", value_name = "DURATION", value_parser = super::parse_timeout)]
     pub control_plane: Option<Duration>,
     /// Settle time or roll pause for a worker [default: [cluster.X.timing] settle; for roll: 15s]
-    #[arg(long = "node-interval", value_name = "TIME", value_parser = super::parse_timeout)]
+    #[arg(long = "node-interval", value_name = "DURATION", value_parser = super::parse_timeout)]
     pub node: Option<Duration>,
 }
 
@@ -50,7 +50,7 @@ pub struct RollFlags {
     #[arg(long, overrides_with = "canary")]
     pub no_canary: bool,
     /// For roll with --yes: how long to pause after the canary
-    #[arg(long, default_value = "1m", value_name = "TIME", value_parser = super::parse_timeout)]
+    #[arg(long, default_value = "1m", value_name = "DURATION", value_parser = super::parse_timeout)]
     pub canary_pause: Duration,
     /// For roll: continue with the remaining nodes after a failure
     #[arg(long)]
@@ -90,8 +90,8 @@ impl RollFlags {
                 let action = RollAction::Upgrade(Upgrade { to, reboots: flags.reboot });
                 Ok(Self { action, ..self })
             }
-            (Action::Upgrade, None) => usage_error("an upgrade needs the version to go to"),
-            (_, Some(_)) => usage_error("--to is for upgrade"),
+            (Action::Upgrade, None) => usage_error("upgrade requires a target version (--to)"),
+            (_, Some(_)) => usage_error("--to is only valid for upgrade"),
             (_, None) => Ok(self),
         }
     }

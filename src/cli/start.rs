@@ -55,8 +55,10 @@ impl ValueEnum for Action {
     fn to_possible_value(&self) -> Option<PossibleValue> {
         let (name, about) = match self {
             Self::Run(kind) => (kind.rules().name, kind.rules().about),
-            Self::Upgrade => ("upgrade", "Upgrade the whole cluster with kubeadm, one node at a time"),
-            Self::Restore => ("restore", "Restore etcd from the newest snapshot; printed by plan, never run"),
+            Self::Upgrade => ("upgrade", "Upgrade the cluster with kubeadm, one node at a time"),
+            Self::Restore => {
+                ("restore", "Restore etcd from the latest snapshot (plan only; prints the commands)")
+            }
         };
         Some(PossibleValue::new(name).help(about))
     }
@@ -76,9 +78,9 @@ impl TryFrom<Action> for Kind {
         match action {
             Action::Run(kind) => Ok(kind),
             Action::Upgrade => Ok(Self::Roll),
-            Action::Restore => Err(Failure::new(FailureKind::Denied, "pitstop never runs a restore")
+            Action::Restore => Err(Failure::new(FailureKind::Denied, "pitstop does not run restores")
                 .with_hint(format!(
-                    "{} prints the commands, with your paths and the newest snapshot",
+                    "run {} to print the commands for your paths and latest snapshot",
                     crate::cmd!("pitstop plan restore")
                 ))),
         }
@@ -97,7 +99,7 @@ pub struct PodFlags {
 fn parse_remedy(text: &str) -> Result<Remedy, String> {
     Remedy::from_name(text).ok_or_else(|| {
         let names: Vec<&str> = Remedy::ALL.into_iter().map(Remedy::name).collect();
-        format!("no such remedy. There are {}", names.join(", "))
+        format!("unknown remedy; must be one of {}", names.join(", "))
     })
 }
 
@@ -120,7 +122,7 @@ pub struct RestoreFlags {
 #[derive(Debug, Clone, Args)]
 pub struct KindFlags {
     /// For move: how long to keep the old cluster for rollback before removing it
-    #[arg(long, value_name = "TIME", default_value = "14d", value_parser = super::parse_timeout, help_heading = "Move")]
+    #[arg(long, value_name = "DURATION", default_value = "14d", value_parser = super::parse_timeout, help_heading = "Move")]
     pub keep_old: Duration,
     /// For power-off and power-cycle: the device for the next boot only: pxe, disk, cdrom or bios
     #[arg(long, value_name = "DEVICE", value_parser = NextBoot::from_str, help_heading = "Power")]

@@ -69,7 +69,7 @@ impl ProcessSession {
     fn block_on(&self, future: impl Future<Output = Result<Exit, Failure>>) -> Result<Exit, Failure> {
         match &self.runtime {
             Some(runtime) => runtime.block_on(future),
-            None => Err(Failure::new(FailureKind::Unexpected, "pitstop is ending")),
+            None => Err(Failure::new(FailureKind::Unexpected, "pitstop is shutting down")),
         }
     }
 }
@@ -161,7 +161,7 @@ async fn rehearse(global: &GlobalFlags, args: RehearseArgs) -> Result<Exit, Fail
     let mut scenario = if let Some(name) = &scenario_name {
         sim::load_scenario(name)?
     } else {
-        print_notice("reading the cluster");
+        print_notice("capturing cluster state");
         let cluster = connect(&environment).await?.cluster.read_only();
         capture::read_cluster(&cluster, false, Some(&environment.state_dir))
             .await?
@@ -258,7 +258,7 @@ async fn connect(environment: &Environment) -> Result<Backends, Failure> {
         let is_near_miss =
             |name: &&str| is_equivalent(name, context) || name.contains(context) || context.contains(*name);
         for name in environment.config.unused_tables(&context_names).filter(is_near_miss) {
-            print_notice(&format!("[cluster.{name:?}] is not used: the context is named {context}"));
+            print_notice(&format!("ignoring [cluster.{name:?}]: the context is named {context}"));
         }
     }
     Ok(backends)
@@ -288,7 +288,7 @@ fn environment_info(environment: &Environment, context: Option<&str>) -> info::L
     let unused = |name: &str| {
         let suggestion = did_you_mean(name, contexts.iter().map(String::as_str));
         let suggestion = suggestion.map(|question| format!("; {question}")).unwrap_or_default();
-        format!("[cluster.{name:?}]: no context of the kubeconfig has this name{suggestion}")
+        format!("[cluster.{name:?}] matches no kubeconfig context{suggestion}")
     };
     info::LocalInfo {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -296,7 +296,7 @@ fn environment_info(environment: &Environment, context: Option<&str>) -> info::L
             || {
                 let default_path =
                     config::config_path().map_or_else(|| "none".to_owned(), |path| display(&path));
-                format!("{default_path} (missing, defaults apply)")
+                format!("{default_path} (not found, using defaults)")
             },
             display,
         ),

@@ -48,7 +48,7 @@ pub(super) async fn run_subcommand(global: &GlobalFlags, command: Runs) -> Resul
             let remote =
                 query_cluster(global, async |backends| Ok(remote_runs::list_runs(backends).await?)).await;
             let remote = remote.unwrap_or_else(|failure| {
-                print_notice(&format!("runs of other machines are unknown: {}", failure.to_line()));
+                print_notice(&format!("could not list runs from other machines: {}", failure.to_line()));
                 Vec::new()
             });
             let mut records = remote_runs::merge_runs(journal::list(&state_dir), remote);
@@ -74,7 +74,7 @@ async fn watch_holder(global: &GlobalFlags, record: &mut Record) {
     let global = GlobalFlags { context: Some(record.header.context.clone()), ..global.clone() };
     match async { build_backends(&Environment::new(&global)?).await }.await {
         Ok(backends) => remote_runs::watch_holder(&backends, record, |text| print_notice(&text)).await,
-        Err(failure) => print_notice(&format!("cannot watch the lock: {}", failure.to_line())),
+        Err(failure) => print_notice(&format!("could not watch the lock: {}", failure.to_line())),
     }
 }
 
@@ -90,7 +90,7 @@ async fn query_cluster<T>(
     query: impl AsyncFnOnce(&Backends) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let future = async { query(&build_backends(&Environment::new(global)?).await?).await };
-    let timed_out = |_| Err(Failure::new(FailureKind::Timeout, "the cluster does not answer"));
+    let timed_out = |_| Err(Failure::new(FailureKind::Timeout, "timed out waiting for the cluster"));
     tokio::time::timeout(CLUSTER_TIMEOUT, future).await.unwrap_or_else(timed_out)
 }
 
@@ -135,7 +135,7 @@ async fn verify_leftovers(global: &GlobalFlags, record: Record) -> Vec<LeftoverC
     match tokio::time::timeout(CLUSTER_TIMEOUT, verification).await {
         Ok(Ok(leftovers)) => leftovers,
         Ok(Err(failure)) => change_status::unverified(&record, &failure.to_line()),
-        Err(_) => change_status::unverified(&record, "its cluster does not answer"),
+        Err(_) => change_status::unverified(&record, "the cluster is unreachable"),
     }
 }
 
@@ -164,9 +164,10 @@ async fn take_over(
         };
     record.approval = args.approve.clone();
     if environment.patch.patch_command.is_some() && !spec::patch_matches(&backends, &record) {
-        let message = format!("--patch-command differs from what run {} was started with", record.header.run);
+        let message =
+            format!("--patch-command differs from the command that run {} started with", record.header.run);
         return Err(Failure::new(FailureKind::Denied, message)
-            .with_hint("omit the flag to use the run's own command, or abort the run and start a new one"));
+            .with_hint("omit the flag to use the original command, or abort the run and start a new one"));
     }
     let policy = environment.policy(backends.cluster.context());
     let options = run_options(global, &environment, args.yes, false, args.output)?;

@@ -40,7 +40,7 @@ pub fn load_scenario(name: &str) -> Result<Scenario, Failure> {
     let Some(path) = Scenario::file_path(name) else {
         return Scenario::built_in(name).map_err(|error| to_failure(error.to_string()));
     };
-    let unusable = |reason: String| to_failure(format!("the scenario {name:?} cannot be used: {reason}"));
+    let unusable = |reason: String| to_failure(format!("could not load scenario {name:?}: {reason}"));
     let bytes = std::fs::read(path).map_err(|error| unusable(error.to_string()))?;
     let text = decode(&bytes).map_err(unusable)?;
     Scenario::from_file_content(name, &text).map_err(|error| {
@@ -62,11 +62,11 @@ fn start_cluster(options: &DemoOptions) -> Result<Cluster, Failure> {
     let on_progress = |pods: usize| {
         if last.get().elapsed() >= PROGRESS_INTERVAL {
             last.set(Instant::now());
-            print_notice(&format!("{pods} pods run"));
+            print_notice(&format!("{pods} pods running"));
         }
     };
     Cluster::start_with_progress(scenario, Pace::new(options.speed), &on_progress)
-        .map_err(|error| local_failure("the simulated cluster cannot be started", &error))
+        .map_err(|error| local_failure("could not start the simulated cluster", &error))
 }
 
 /// Raises the open file limit, which often defaults to 1024, because every simulated host has its own listener.
@@ -78,18 +78,18 @@ fn raise_open_file_limit() {
 
 async fn publish_cluster(cluster: &Cluster, dir: &Path) -> Result<ServedCluster, Failure> {
     publish(cluster, dir).await.map_err(|error| {
-        local_failure(&format!("the simulated cluster cannot be served from {}", dir.display()), &error)
+        local_failure(&format!("could not serve the simulated cluster from {}", dir.display()), &error)
     })
 }
 
 /// Serves a simulated cluster from `dir` until SIGINT or SIGTERM.
 pub async fn serve(dir: &Path, options: &DemoOptions) -> Result<Exit, Failure> {
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
-        .map_err(|error| local_failure("signals cannot be caught", &error))?;
+        .map_err(|error| local_failure("could not install signal handlers", &error))?;
     let cluster = start_cluster(options)?;
     let _lock = lock_dir(dir).map_err(|failure| {
         failure.with_hint(
-            "another `pitstop sim` may be serving from it: end that one, or name another directory",
+            "another `pitstop sim` may be using the directory; stop it or specify another directory",
         )
     })?;
     let served = publish_cluster(&cluster, dir).await?;
@@ -109,7 +109,7 @@ pub async fn serve(dir: &Path, options: &DemoOptions) -> Result<Exit, Failure> {
             served.config.display()
         )
     ))?;
-    print_line("Ctrl-C ends it")?;
+    print_line("press Ctrl-C to stop")?;
     tokio::select! {
         _ = tokio::signal::ctrl_c() => {}
         _ = terminate.recv() => {}
@@ -122,8 +122,9 @@ pub async fn serve(dir: &Path, options: &DemoOptions) -> Result<Exit, Failure> {
 /// serves from `dir`.
 pub async fn replace_node(dir: &Path, node: &str) -> Result<Exit, Failure> {
     let unreachable = |error: &dyn Error| {
-        let failure = local_failure(&format!("no simulated cluster answers from {}", dir.display()), error);
-        failure.with_hint("serve one with pitstop sim --dir, or name the directory of a demo that is open")
+        let failure =
+            local_failure(&format!("could not connect to a simulated cluster in {}", dir.display()), error);
+        failure.with_hint("start one with pitstop sim --dir, or specify the directory of a running demo")
     };
     let kubeconfig = Kubeconfig::read_from(dir.join("kubeconfig")).map_err(|error| unreachable(&error))?;
     let options = KubeConfigOptions::default();
@@ -135,8 +136,10 @@ pub async fn replace_node(dir: &Path, node: &str) -> Result<Exit, Failure> {
     let body = serde_json::json!({ "node": node }).to_string().into_bytes();
     let request = http::Request::post("/sim/replace").body(body).map_err(|error| unreachable(&error))?;
     match client.request::<serde_json::Value>(request).await {
-        Ok(_) => print_line(&format!("a new machine for {node} starts and joins automatically"))
-            .map(|()| Exit::Done),
+        Ok(_) => {
+            print_line(&format!("starting a replacement machine for {node}; it will join automatically"))
+                .map(|()| Exit::Done)
+        }
         Err(kube::Error::Api(refusal)) => Err(Failure::new(FailureKind::Refused, refusal.message.clone())),
         Err(error) => Err(unreachable(&error)),
     }
@@ -203,7 +206,7 @@ fn lock_demo_dir(state: &Path) -> Result<(PathBuf, File), Failure> {
             Err(failure) => last_error = Some(failure),
         }
     }
-    Err(last_error.unwrap_or_else(|| Failure::new(FailureKind::Local, "no directory for the demo")))
+    Err(last_error.unwrap_or_else(|| Failure::new(FailureKind::Local, "no usable directory for the demo")))
 }
 
 /// Creates `dir` and locks it exclusively until the returned file is dropped.
@@ -211,7 +214,7 @@ fn lock_dir(dir: &Path) -> Result<File, Failure> {
     std::fs::create_dir_all(dir)
         .and_then(|()| File::create(dir.join(".lock")))
         .and_then(|file| file.try_lock().map(|()| file).map_err(std::io::Error::other))
-        .map_err(|error| local_failure(&format!("{} cannot be used", dir.display()), &error))
+        .map_err(|error| local_failure(&format!("could not use {}", dir.display()), &error))
 }
 
 #[cfg(test)]

@@ -72,15 +72,18 @@ pub(super) async fn run(global: &GlobalFlags, args: RunArgs) -> Result<Exit, Fai
     let ExecutionFlags { accept, intervals, roll, upgrade, patch, drain } = how;
     if target.kind == Action::Upgrade && upgrade.to.is_none() {
         let offers = fetch_available_upgrades(&connect(&Environment::new(global)?).await?).await?;
-        let message = format!("an upgrade needs the version to go to; {}", offers.lines().join("\n"));
+        let message = format!("upgrade requires a target version; {}", offers.lines().join("\n"));
         let advised = offers.recommended().map(|to| crate::cmd!("pitstop upgrade --to {}", to));
         return Err(Failure::new(FailureKind::Local, message)
-            .with_hint(advised.unwrap_or_else(|| "there is nothing newer".to_owned())));
+            .with_hint(advised.unwrap_or_else(|| "no newer version is available".to_owned())));
     }
     let roll = roll.with_upgrade(target.kind, upgrade)?;
     if accept.accept_outage && target.kind != Action::Run(Kind::Reboot) && !target.kind.is_roll() {
-        return Err(Failure::new(FailureKind::Local, "--accept-outage is for reboots, rolls and upgrades")
-            .with_hint("remove it"));
+        return Err(Failure::new(
+            FailureKind::Local,
+            "--accept-outage is only valid for reboot, roll and upgrade",
+        )
+        .with_hint("remove the flag"));
     }
     // A roll's intervals apply between nodes. Each node run uses the configured settle times.
     let node_intervals = if target.kind.is_roll() { Intervals::default() } else { intervals };
@@ -115,7 +118,10 @@ pub(super) async fn run(global: &GlobalFlags, args: RunArgs) -> Result<Exit, Fai
 impl KindFlags {
     fn apply_next_boot(&self, request: Request) -> Result<Request, Failure> {
         if self.next_boot.is_some() && !request.kind.rules().cuts_power {
-            return Err(Failure::new(FailureKind::Local, "--next-boot is for power-off and power-cycle"));
+            return Err(Failure::new(
+                FailureKind::Local,
+                "--next-boot is only valid for power-off and power-cycle",
+            ));
         }
         Ok(Request { next_boot: self.next_boot, ..request })
     }
@@ -131,13 +137,13 @@ fn move_request(target: &RunTarget, flags: &KindFlags, is_confirmed: bool) -> Re
         Failure::new(FailureKind::Local, message).with_hint(crate::cmd!("pitstop run move CONTEXT"))
     };
     match target.nodes.as_slice() {
-        _ if is_confirmed => Err(invalid("each part of a move is done by hand: remove --yes")),
+        _ if is_confirmed => Err(invalid("each step of a migration is manual; remove --yes")),
         [to] => Ok(Request {
             to: Some(to.clone()),
             keep_until: Some(now().plus(flags.keep_old)),
             ..Request::new(Kind::Move, Vec::new())
         }),
-        _ => Err(invalid("a move needs the context of the new cluster")),
+        _ => Err(invalid("move requires the context of the new cluster")),
     }
 }
 
@@ -169,7 +175,7 @@ async fn expand_all(backends: &Backends, target: RunTarget, roll: &RollFlags) ->
         return Ok(target);
     }
     if !target.kind.is_roll() {
-        return Err(Failure::new(FailureKind::Local, "--all is for rolls"));
+        return Err(Failure::new(FailureKind::Local, "--all is only valid for roll"));
     }
     let rows = backends.cluster.list_node_objects().await?;
     Ok(RunTarget { nodes: rows.into_iter().map(|row| row.name.0.into()).collect(), ..target })
@@ -187,12 +193,12 @@ fn apply_roll_flags(
     if let RollAction::Command(name) = &flags.action {
         let command = backends.settings.service.commands.get(name);
         let reason = match command {
-            None => Some(format!("no command {name} is configured")),
+            None => Some(format!("command {name} is not configured")),
             Some(command) => missing_program_error(&command.argv),
         };
         if let Some(reason) = reason {
             return Err(Failure::new(FailureKind::Local, reason).with_hint(format!(
-                "see [cluster.X.command.{name}] in the configuration: argv and timeout"
+                "set argv and timeout under [cluster.CONTEXT.command.{name}] in the configuration"
             )));
         }
     }
@@ -216,10 +222,10 @@ async fn base_request(
     let drain = flags.options()?;
     let kind = Kind::try_from(target.kind)?;
     if drain.parallel > 1 && kind != Kind::Drain {
-        return Err(invalid(format!("--parallel is for drains, not for {kind}")));
+        return Err(invalid(format!("--parallel is only valid for drain, not {kind}")));
     }
     if flags.chunk_size.is_some() {
-        print_notice("--chunk-size is ignored: lists are read in pages of 500");
+        print_notice("ignoring --chunk-size; the page size is always 500");
     }
     let mut names: Vec<String> = target.nodes.iter().map(|arg| strip_node_prefix(arg).to_owned()).collect();
     match target.selector.as_ref().filter(|text| !text.trim().is_empty()) {
@@ -227,12 +233,12 @@ async fn base_request(
             return Err(invalid("cannot specify both a node name and a --selector option".to_owned()));
         }
         None if names.is_empty() && kind.rules().nodes != NodeScope::None => {
-            return Err(invalid(format!("{kind} needs the name of a node, or a --selector")));
+            return Err(invalid(format!("{kind} requires a node name or --selector")));
         }
         None => {}
         Some(text) => {
             let selector = selector::parse(text)
-                .map_err(|reason| invalid(format!("--selector {text:?} cannot be read: {reason}")))?;
+                .map_err(|reason| invalid(format!("invalid --selector {text:?}: {reason}")))?;
             let rows = backends.cluster.list_node_objects().await?;
             let matching = rows.into_iter().filter(|row| selector.matches(&row.labels));
             names = matching.map(|row| row.name.0.into()).collect();
@@ -241,10 +247,7 @@ async fn base_request(
                 return Ok(new_request(kind, &names, drain, lock));
             }
             if names.is_empty() {
-                return Err(Failure::new(
-                    FailureKind::NotFound,
-                    format!("no node matches --selector {text}"),
-                ));
+                return Err(Failure::new(FailureKind::NotFound, format!("no nodes match --selector {text}")));
             }
         }
     }

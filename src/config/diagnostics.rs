@@ -24,10 +24,10 @@ const CLUSTER_SUBTABLES: [&str; 13] = [
 
 /// User-facing replacements for the Rust type names in serde's messages.
 const TYPE_DESCRIPTIONS: [(&str, &str); 5] = [
-    ("expected a sequence", "expected a list: [ … ]"),
-    ("expected u16", "expected a whole number"),
-    ("expected u32", "expected a whole number"),
-    ("expected u64", "expected a whole number"),
+    ("expected a sequence", "expected an array"),
+    ("expected u16", "expected a non-negative integer"),
+    ("expected u32", "expected a non-negative integer"),
+    ("expected u64", "expected a non-negative integer"),
     ("expected struct", "expected a table:"),
 ];
 
@@ -49,12 +49,12 @@ pub(super) fn explain_error(text: &str, path: &Path, error: &toml::de::Error) ->
     }
     let is_misplaced = message.starts_with("unknown field") || message.starts_with("invalid type: map");
     if let Some(quoted) = quote_dotted_name(line).filter(|_| is_misplaced) {
-        return failure(&message).with_hint(format!("a name with dots needs quotes: {quoted}"));
+        return failure(&message).with_hint(format!("quote names that contain dots: {quoted}"));
     }
     if let Some((key, suggestion)) = misspelled_key(&message) {
-        return failure(&format!("there is no key {key}: {suggestion}"));
+        return failure(&format!("unknown key {key}; {suggestion}"));
     }
-    failure(&message).with_hint("the sample configuration lists every key: pitstop info --sample-config")
+    failure(&message).with_hint("run pitstop info --sample-config to list all keys")
 }
 
 /// Extracts the unknown key from a serde message, along with a suggestion based on the valid keys that the message

@@ -241,7 +241,9 @@ pub struct SnapshotConfig {
 fn deserialize_directory<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<PathBuf>, D::Error> {
     match Location::deserialize(deserializer)? {
         Location::Directory(dir) => Ok(Some(dir)),
-        Location::Bucket(_) => Err(de::Error::custom("this has to be a directory; upload copies to a store")),
+        Location::Bucket(_) => {
+            Err(de::Error::custom("must be a directory; use the upload key for object storage"))
+        }
     }
 }
 

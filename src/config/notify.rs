@@ -20,7 +20,7 @@ pub struct Secret(String);
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(not shown)")
+        f.write_str("(redacted)")
     }
 }
 
@@ -69,7 +69,7 @@ impl NotifyConfig {
                 let text =
                     std::fs::read(path).map_err(|error| error.to_string()).and_then(|bytes| decode(&bytes));
                 Some(text.map_err(|why| {
-                    let message = format!("the webhook's file {} cannot be read: {why}", path.display());
+                    let message = format!("could not read webhook file {}: {why}", path.display());
                     Failure::new(FailureKind::Local, message)
                 })?)
             }

@@ -41,7 +41,7 @@ impl TryFrom<RawProbe> for ProbeConfig {
         let (pace, budget) = (ProbePace::default(), Budget::default());
         let target = ProbeTarget::parse(&raw.url)?;
         let name = match raw.name {
-            Some(name) if name.trim().is_empty() => return Err("a probe's name cannot be empty".to_owned()),
+            Some(name) if name.trim().is_empty() => return Err("probe name must not be empty".to_owned()),
             Some(name) => crate::domain::text::sanitize(&name),
             None => target.host(),
         };
@@ -58,13 +58,15 @@ impl TryFrom<RawProbe> for ProbeConfig {
             window: raw.window.map_or(budget.window, |span| span.0),
         };
         if pace.interval < compare::MIN_INTERVAL || pace.timeout.is_zero() || budget.window.is_zero() {
-            return Err(format!("probe {name}: interval is 50ms at least, timeout and window are not 0"));
+            return Err(format!(
+                "probe {name}: interval must be at least 50ms; timeout and window must not be 0"
+            ));
         }
         if !(1..=100_000).contains(&pace.count) || !(1..=64).contains(&pace.concurrency) {
-            return Err(format!("probe {name}: count is 1 to 100000, concurrency 1 to 64"));
+            return Err(format!("probe {name}: count must be 1-100000 and concurrency 1-64"));
         }
         if budget.failed > 100 || budget.slow > 100 {
-            return Err(format!("probe {name}: failed and slow are percentages"));
+            return Err(format!("probe {name}: failed and slow must be percentages (0-100)"));
         }
         let spec = ProbeSpec { name, target, pace, budget, ca: raw.ca, is_ad_hoc: false };
         Ok(Self { spec, contexts: raw.contexts })
@@ -121,14 +123,14 @@ impl TryFrom<RawComponent> for ComponentConfig {
     fn try_from(raw: RawComponent) -> Result<Self, String> {
         let name = raw.name;
         let selector = selector::parse(&raw.selector)
-            .map_err(|error| format!("component {name}: the selector cannot be read: {error}"))?;
+            .map_err(|error| format!("invalid selector for component {name}: {error}"))?;
         let expected = match raw.expected {
             RawExpectedCount::Count(count) => ExpectedCount::Count(count),
             RawExpectedCount::Word(keyword) if keyword == "nodes" => ExpectedCount::Nodes,
             RawExpectedCount::Word(keyword) if keyword == "control-plane" => ExpectedCount::ControlPlanes,
             RawExpectedCount::Word(_) => {
                 return Err(format!(
-                    "component {name}: expected is \"nodes\", \"control-plane\" or a number"
+                    "component {name}: expected must be \"nodes\", \"control-plane\" or a number"
                 ));
             }
         };

@@ -251,7 +251,7 @@ where
                 if let Effect::Copy(text) = &effect
                     && let Err(error) = self.control.copy(text)
                 {
-                    tracing::warn!(%error, "the text was not copied");
+                    tracing::warn!(%error, "could not copy to the clipboard");
                 }
                 match &effect {
                     Effect::Unlock(path) => self.executor.unlock(path.clone(), self.secret.take()),
@@ -279,12 +279,12 @@ where
     fn notify(&mut self, notice: Notice) {
         let escapes = self.notifier.escape_sequences(&notice);
         if let Err(error) = self.control.write_escapes(&escapes) {
-            tracing::warn!(%error, "the terminal was not told");
+            tracing::warn!(%error, "could not send terminal notification");
         }
         let (notifier, tx) = (self.notifier.clone(), self.executor.sender());
         self.notifications.spawn(async move {
             if let Err(failure) = notifier.post(&notice).await {
-                let text = format!("the notice was not sent: {}", failure.to_line());
+                let text = format!("could not send notification: {}", failure.to_line());
                 let origin = Origin::System;
                 let line = LogLine { at: now(), level: Level::Warn, origin, op: None, node: None, text };
                 let _ = tx.send(Msg::Log(line)).await;
@@ -298,7 +298,7 @@ where
             && let Some(escape) = self.notifier.title_sequence(&title)
         {
             if let Err(error) = self.control.write_escapes(&escape) {
-                tracing::warn!(%error, "the title was not set");
+                tracing::warn!(%error, "could not set the window title");
             }
             self.title = title;
         }
@@ -308,7 +308,7 @@ where
         self.executor.shutdown(&self.model).await;
         let pending = async { while self.notifications.join_next().await.is_some() {} };
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, pending).await.is_err() {
-            tracing::warn!("the console ended before a notice was sent");
+            tracing::warn!("console exited before a notification was sent");
         }
     }
 
@@ -327,7 +327,7 @@ where
             self.control.copy(&text).map_err(|error| Failure::new(FailureKind::Local, error.to_string()))
         });
         if let Err(rendered) = copied {
-            let text = format!("the report of {run} was not copied: {}", rendered.to_line());
+            let text = format!("could not copy the report for {run}: {}", rendered.to_line());
             let line = LogLine {
                 at: now(),
                 level: Level::Error,

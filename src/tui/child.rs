@@ -52,7 +52,7 @@ impl NodeShell {
         let (name, args) = match hosts {
             Some(hosts) => (String::new(), hosts.ssh_command(node)?),
             None if policy.read_only => {
-                let args = "this console is read-only, and kubectl debug would make a pod";
+                let args = "this console is read-only, and kubectl debug would create a pod";
                 return Err(Failure::new(FailureKind::Denied, args));
             }
             None => {
@@ -75,7 +75,7 @@ impl NodeShell {
         match self.child.wait().await {
             // ssh exits with 255 on its own errors. Any other status comes from the user's last command.
             Ok(status) if status.code() != Some(255) => Ok(()),
-            Ok(_) => Err(Failure::new(FailureKind::Unreachable, "ssh could not open it")),
+            Ok(_) => Err(Failure::new(FailureKind::Unreachable, "ssh exited with status 255")),
             Err(error) => Err(Failure::new(FailureKind::Local, error.to_string())),
         }
     }
@@ -84,7 +84,7 @@ impl NodeShell {
 /// Runs this executable with the given arguments and parses its JSON output as a simulation result.
 pub(super) async fn run_rehearsal(global_args: &[String], args: &[String]) -> Result<Rehearsal, Failure> {
     let fail = |error: &dyn std::fmt::Display| {
-        Failure::new(FailureKind::Local, format!("cannot be rehearsed: {error}"))
+        Failure::new(FailureKind::Local, format!("simulation failed: {error}"))
     };
     let program = std::env::current_exe().map_err(|error| fail(&error))?;
     let mut command = Command::new(program);

@@ -52,7 +52,7 @@ impl ClusterConnection {
                 let updates = observe_etcd(etcd.clone(), ETCD_POLL_INTERVAL, cancel.child_token());
                 tokio::spawn(forward_etcd_updates(updates, generation, tx.clone()));
             }
-            None => report_absent(tx, generation, Source::Etcd, "not to be reached, by the configuration"),
+            None => report_absent(tx, generation, Source::Etcd, "disabled in the configuration"),
         }
         let token = cancel.child_token();
         let access_task = poll_permissions(backends.cluster.clone(), generation, tx.clone());
@@ -70,7 +70,7 @@ impl ClusterConnection {
             });
             Some(probe_tx)
         } else {
-            report_absent(tx, generation, Source::Ssh, "not to be used, by the configuration");
+            report_absent(tx, generation, Source::Ssh, "disabled in the configuration");
             None
         };
         Self {

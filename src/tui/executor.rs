@@ -111,12 +111,12 @@ impl Executor {
             biased;
             Some(msg) = self.inbox.recv() => TaskResult::Msg(msg),
             Some(joined) = self.journal_tasks.join_next() => joined.unwrap_or_else(|error| {
-                TaskResult::Msg(log_message(Level::Error, None, format!("a background task failed: {error}")))
+                TaskResult::Msg(log_message(Level::Error, None, format!("background task failed: {error}")))
             }),
             connected = connecting => {
                 self.connecting = None;
                 TaskResult::Connected(connected.unwrap_or_else(|error| {
-                    Err(Failure::new(FailureKind::Unexpected, format!("connecting broke off: {error}")))
+                    Err(Failure::new(FailureKind::Unexpected, format!("connection task failed: {error}")))
                 }))
             }
         }
@@ -154,12 +154,14 @@ impl Executor {
             }
             Err(report) if self.connection.is_some() => {
                 self.requested_context.clone_from(&self.context);
-                log_message(Level::Error, None, format!("not reconnected: {}", report.to_line()))
+                log_message(Level::Error, None, format!("could not reconnect: {}", report.to_line()))
             }
             Err(mut report) => {
                 self.reconnect(RECONNECT_DELAY);
-                let retry_hint =
-                    format!("it is read again every {} s, and with Ctrl-R", RECONNECT_DELAY.as_secs());
+                let retry_hint = format!(
+                    "reloading kubeconfig every {}s (Ctrl-R to reload now)",
+                    RECONNECT_DELAY.as_secs()
+                );
                 report.hint =
                     Some(report.hint.map_or(retry_hint.clone(), |hint| format!("{hint}; {retry_hint}")));
                 Msg::Source(model.known.generation, Source::Api, Liveness::Failing { last: None, report })
@@ -445,10 +447,12 @@ impl Executor {
         let sent = self.runs.get(&op).map(|run| run.commands.try_send(command));
         match sent {
             Some(Ok(())) => None,
-            Some(Err(error)) => {
-                Some(log_message(Level::Error, Some(op), format!("{op} did not take the command: {error}")))
-            }
-            None => Some(log_message(Level::Error, Some(op), format!("{op} is not active here"))),
+            Some(Err(error)) => Some(log_message(
+                Level::Error,
+                Some(op),
+                format!("could not send the command to {op}: {error}"),
+            )),
+            None => Some(log_message(Level::Error, Some(op), format!("{op} is not active in this console"))),
         }
     }
 
@@ -493,7 +497,7 @@ impl Drop for Executor {
 }
 
 fn not_connected() -> Failure {
-    Failure::new(FailureKind::Local, "there is no cluster yet")
+    Failure::new(FailureKind::Local, "not connected to a cluster")
 }
 
 /// Turns a panic into an error, so that the operation that waits for `work` ends.
@@ -508,7 +512,7 @@ async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
     tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| {
-        Err(Failure::new(FailureKind::Unexpected, format!("reading the journal broke off: {error}")))
+        Err(Failure::new(FailureKind::Unexpected, format!("could not read the journal: {error}")))
     })
 }
 
@@ -526,7 +530,7 @@ async fn forward_run_events(
         }
     }
     if !has_finished {
-        let report = Failure::new(FailureKind::Unexpected, "its task ended before the run was over");
+        let report = Failure::new(FailureKind::Unexpected, "the task exited before the run finished");
         let _ = tx.send(Msg::RunLost(op, report)).await;
     }
 }

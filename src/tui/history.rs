@@ -74,7 +74,7 @@ pub fn unfinished_run(record: &Record) -> UnfinishedRun {
         reboot_requested: record.may_have_sent_request(),
         undo: steps.chain(plan.remaining).collect(),
         obstacle: view
-            .map_or_else(|| Some("it was killed before it did anything".to_owned()), resume_blocker),
+            .map_or_else(|| Some("it was killed before it made any changes".to_owned()), resume_blocker),
         reviews: None,
     }
 }

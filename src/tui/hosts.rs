@@ -33,7 +33,7 @@ pub(super) fn spawn_trust(hosts: Hosts, host: UnknownHost, tx: mpsc::Sender<Msg>
         let result = result.unwrap_or_else(|error| {
             Err(crate::backend::error::Error::new(
                 crate::domain::failure::FailureKind::Unexpected,
-                "record the key of",
+                "save the host key for",
                 &name,
                 error.to_string(),
             ))
@@ -52,10 +52,7 @@ pub(super) fn spawn_power_query(
     tokio::spawn(async move {
         let state = match bmc {
             Some(bmc) => bmc.fetch_power_state(&node).await.map_err(Failure::from),
-            None => Err(Failure::new(
-                FailureKind::Local,
-                format!("no management controller (BMC) is configured for {node}"),
-            )),
+            None => Err(Failure::new(FailureKind::Local, format!("no BMC is configured for {node}"))),
         };
         let reading = PowerReading { at: crate::backend::clock::now(), state };
         let _ = tx.send(Msg::Power(generation, node, reading)).await;

@@ -122,7 +122,7 @@ pub(super) fn spawn_exit_watchdog() {
         while SIGNAL_STATE.load(Ordering::Relaxed) == SignalState::Received as u8 {
             tokio::time::sleep(WATCHDOG_INTERVAL).await;
         }
-        tracing::error!("the terminal takes nothing any more: the console ends without it");
+        tracing::error!("terminal is not accepting output; forcing exit");
         let _ = crossterm::terminal::disable_raw_mode();
         std::process::exit(1);
     });

@@ -72,8 +72,8 @@ impl fmt::Debug for ConsoleOptions {
 /// Returns lines that describe any interrupted runs, for the caller to print. Fails if the terminal cannot be used.
 pub async fn run(options: ConsoleOptions) -> Result<Vec<String>, Failure> {
     let terminal_failure = |error: io::Error| {
-        Failure::new(FailureKind::Local, format!("the terminal cannot be used: {error}"))
-            .with_hint("the console needs an interactive terminal; see `pitstop run` for work without one")
+        Failure::new(FailureKind::Local, format!("could not initialize the terminal: {error}"))
+            .with_hint("the console requires an interactive terminal; use `pitstop run` in scripts")
     };
     let guard = terminal::TerminalGuard::enter(&options.setup).map_err(terminal_failure)?;
     let backend = CrosstermBackend::new(BufWriter::with_capacity(1 << 16, io::stdout()));
@@ -97,7 +97,7 @@ fn exit_summary(model: &Model) -> Vec<String> {
         all.filter(|run| run.state != RunState::Done && run.state != RunState::Aborted).peekable();
     if model.setup.demo.is_some() {
         // Print no commands, because they would act on the real cluster in the kubeconfig.
-        let message = "The simulated cluster is gone; nothing to clean up.".to_owned();
+        let message = "The simulated cluster was deleted; nothing to clean up.".to_owned();
         return stopped.peek().map(|_| message).into_iter().collect();
     }
     let mut lines = Vec::new();

@@ -33,7 +33,7 @@ impl PodReader {
     ) {
         let cluster = connection.map(|connection| connection.backends.cluster.clone());
         let tx = tx.clone();
-        let not_connected = || Failure::new(FailureKind::Local, "there is no cluster yet");
+        let not_connected = || Failure::new(FailureKind::Local, "not connected to a cluster");
         match effect {
             Effect::Inspect(pod) => {
                 tokio::spawn(async move {

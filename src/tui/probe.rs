@@ -166,7 +166,7 @@ impl Prober {
                 self.send(host).await && self.send_liveness(Liveness::Live(at)).await
             }
             Err(error) => {
-                tracing::debug!(node = %row.name, error = %error.to_failure(), "the host was not reached");
+                tracing::debug!(node = %row.name, error = %error.to_failure(), "host is unreachable");
                 self.failures += 1;
                 let unreachable = Msg::HostUnreachable(self.generation, row.name.clone(), error.to_failure());
                 if !self.send(unreachable).await {

@@ -16,7 +16,7 @@ pub(super) async fn save(
 ) -> Result<(String, usize), Failure> {
     let written = tokio::task::spawn_blocking(move || write_recording(&recording, &state_dir, at)).await;
     written.unwrap_or_else(|error| {
-        Err(Failure::new(FailureKind::Unexpected, format!("writing the recording broke off: {error}")))
+        Err(Failure::new(FailureKind::Unexpected, format!("could not write the recording: {error}")))
     })
 }
 
@@ -34,7 +34,7 @@ fn write_recording(recording: &Recording, state_dir: &Path, at: Stamp) -> Result
 }
 
 fn write_failure(path: &Path, error: &io::Error) -> Failure {
-    Failure::new(FailureKind::Local, format!("{} cannot be written: {error}", path.display()))
+    Failure::new(FailureKind::Local, format!("could not write {}: {error}", path.display()))
 }
 
 /// Creates a new file with mode 0600, adding a numeric suffix rather than overwriting an existing one.

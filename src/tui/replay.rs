@@ -39,10 +39,10 @@ pub struct ReplayOptions {
 pub fn read(path: &Path) -> Result<Recording, Failure> {
     let name = path.display();
     let text = std::fs::read_to_string(path)
-        .map_err(|error| Failure::new(FailureKind::Local, format!("{name} cannot be read: {error}")))?;
+        .map_err(|error| Failure::new(FailureKind::Local, format!("could not read {name}: {error}")))?;
     let parsed = Recording::parse(&text);
     parsed.map(|(_, recording)| recording).map_err(|mut failure| {
-        failure.message = format!("{name} cannot be played: {}", failure.message);
+        failure.message = format!("could not replay {name}: {}", failure.message);
         failure
     })
 }
@@ -50,8 +50,8 @@ pub fn read(path: &Path) -> Result<Recording, Failure> {
 /// Replays `recording` in the real terminal until the user quits.
 pub async fn play(recording: Recording, options: ReplayOptions) -> Result<(), Failure> {
     let terminal_failure = |error: io::Error| {
-        Failure::new(FailureKind::Local, format!("the terminal cannot be used: {error}"))
-            .with_hint("a recording is played in an interactive terminal")
+        Failure::new(FailureKind::Local, format!("could not initialize the terminal: {error}"))
+            .with_hint("replay requires an interactive terminal")
     };
     let guard = terminal::TerminalGuard::enter(&Setup::default()).map_err(terminal_failure)?;
     let backend = CrosstermBackend::new(BufWriter::with_capacity(1 << 16, io::stdout()));
@@ -132,7 +132,7 @@ impl Playback {
         let state = match (self.peek(), is_playing) {
             (None, _) => "end",
             (Some(_), true) => "playing",
-            (Some(_), false) => "stopped",
+            (Some(_), false) => "paused",
         };
         format!(
             " replay {}/{} {} x{speed} {state} | Space play, n next, b back, + - speed, g start, G end, q quit ",

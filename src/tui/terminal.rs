@@ -38,10 +38,10 @@ impl TerminalGuard {
     /// Fails if stdin or stdout is not a terminal, or if `TERM` is `dumb`.
     pub(super) fn enter(setup: &Setup) -> io::Result<Self> {
         if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
-            return Err(io::Error::other("input or output is not a terminal"));
+            return Err(io::Error::other("stdin or stdout is not a terminal"));
         }
         if std::env::var("TERM").is_ok_and(|term| term == "dumb") {
-            return Err(io::Error::other("TERM=dumb has no screen to draw on"));
+            return Err(io::Error::other("TERM=dumb is not supported"));
         }
         // Create the guard first, so that it restores the terminal if a later step fails.
         let guard = Self { previous_hook: install_panic_hook() };

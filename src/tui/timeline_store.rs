@@ -42,7 +42,7 @@ impl TimelineStore {
             };
             let written = tokio::task::spawn_blocking(write).await;
             if let Ok(Err(report)) = written {
-                tracing::warn!("what is known of the roll is not kept: {}", report.to_line());
+                tracing::warn!("could not save the rolling update timeline: {}", report.to_line());
             }
         }));
     }

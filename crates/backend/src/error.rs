@@ -63,7 +63,7 @@ impl Error {
 
     /// Creates a timeout error with the message `WHAT within N s`.
     pub fn timeout(op: &'static str, target: impl AsRef<str>, message: &str, limit: Duration) -> Self {
-        Self::new(FailureKind::Timeout, op, target, format!("{message} within {} s", limit.as_secs()))
+        Self::new(FailureKind::Timeout, op, target, format!("{message} within {}s", limit.as_secs()))
     }
 
     /// Appends a sanitized cause.
@@ -186,7 +186,7 @@ impl From<Error> for Failure {
 /// Converts a refusal by pitstop itself, such as a missing permit, into an error of the refused call.
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
-        let mut error = Error::new(failure.kind, "go on", "", failure.message);
+        let mut error = Error::new(failure.kind, "continue", "", failure.message);
         error.causes = failure.causes;
         error.hint = failure.hint;
         error.no_login = failure.no_login;

@@ -29,7 +29,7 @@ const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Fails if the template is empty or a substituted value is not a valid host name, which rules out values that look
 /// like options.
 pub fn expand_template(template: &[String], node: &str, address: Option<&str>) -> Result<Vec<String>, Error> {
-    let refuse = |reason: &str| Error::new(FailureKind::Denied, "fill in the command for", node, reason);
+    let refuse = |reason: &str| Error::new(FailureKind::Denied, "expand the command for", node, reason);
     if template.is_empty() {
         return Err(refuse("the command is empty"));
     }
@@ -37,10 +37,10 @@ pub fn expand_template(template: &[String], node: &str, address: Option<&str>) -
     let contains_token = |token: &str| template.iter().any(|arg| arg.contains(token));
     let is_valid_host = |text: &str| super::host::is_host_name(text);
     if contains_token("{node}") && !is_valid_host(node) {
-        return Err(refuse("the node's name is not a valid host name"));
+        return Err(refuse("the node name is not a valid host name"));
     }
     if contains_token("{address}") && !is_valid_host(address) {
-        return Err(refuse("the node has no address that a host can have"));
+        return Err(refuse("the node has no valid address"));
     }
     let expand = |arg: &String| arg.replace("{node}", node).replace("{address}", address);
     Ok(template.iter().map(expand).collect())
@@ -67,7 +67,7 @@ pub async fn run(
         .map_err(|error| fail(FailureKind::Local, error.to_string()))?;
     let mut group = ProcessGroup::from_child(&child);
     let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
-        return Err(fail(FailureKind::Unexpected, "its output cannot be read".to_owned()));
+        return Err(fail(FailureKind::Unexpected, "could not read its output".to_owned()));
     };
     let mut forwarding = pin!(forward_output(stdout, stderr, output_tx).fuse());
     let outcome = tokio::select! {
@@ -86,13 +86,13 @@ pub async fn run(
         let _ = timeout(OUTPUT_DRAIN_TIMEOUT, forwarding).await;
     }
     let Some(exit_status) = outcome else {
-        let text = "it took too long and was stopped; its result is unknown";
+        let text = "timed out and was killed; the result is unknown";
         return Err(fail(FailureKind::Timeout, text.to_owned()));
     };
     let status = exit_status.map_err(|error| fail(FailureKind::Local, error.to_string()))?;
-    status.code().ok_or_else(|| {
-        fail(FailureKind::Timeout, "it was stopped by a signal; its result is unknown".to_owned())
-    })
+    status
+        .code()
+        .ok_or_else(|| fail(FailureKind::Timeout, "killed by a signal; the result is unknown".to_owned()))
 }
 
 /// The number of trailing output lines that `run_check` keeps.
@@ -227,7 +227,7 @@ pub async fn read_secret(argv: &[String], limit: Duration) -> Result<Zeroizing<S
     let mut child =
         command.stderr(Stdio::null()).spawn().map_err(|error| fail(FailureKind::Local, error.to_string()))?;
     let Some(stdout) = child.stdout.take() else {
-        return Err(fail(FailureKind::Unexpected, "its output cannot be read".to_owned()));
+        return Err(fail(FailureKind::Unexpected, "could not read its output".to_owned()));
     };
     let read_output = async {
         let mut text = Zeroizing::new(String::with_capacity(usize::try_from(MAX_SECRET_BYTES).unwrap_or(0)));
@@ -238,13 +238,13 @@ pub async fn read_secret(argv: &[String], limit: Duration) -> Result<Zeroizing<S
         Ok(Ok((text, status))) if status.success() => {
             let line = text.lines().next().unwrap_or_default();
             if line.is_empty() {
-                return Err(fail(FailureKind::Local, "it printed nothing".to_owned()));
+                return Err(fail(FailureKind::Local, "no output".to_owned()));
             }
             Ok(Zeroizing::new(line.to_owned()))
         }
-        Ok(Ok((_, status))) => Err(fail(FailureKind::Local, format!("it failed ({status})"))),
+        Ok(Ok((_, status))) => Err(fail(FailureKind::Local, format!("command failed ({status})"))),
         Ok(Err(error)) => Err(fail(FailureKind::Local, error.to_string())),
-        Err(_) => Err(fail(FailureKind::Timeout, format!("it took longer than {} s", limit.as_secs()))),
+        Err(_) => Err(fail(FailureKind::Timeout, format!("timed out after {}s", limit.as_secs()))),
     }
 }
 

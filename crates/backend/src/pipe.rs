@@ -97,7 +97,7 @@ pub(super) fn spawn_stream(argv: &[String]) -> Result<Stream, Error> {
         // A grandchild may hold stderr open, so use whatever has arrived by the timeout.
         let _ = timeout(CLOSE_REASON_TIMEOUT / 2, stderr_task).await;
         let line = last_line.lock().clone();
-        Some(if line.is_empty() { format!("{name} ended") } else { format!("{name}: {line}") })
+        Some(if line.is_empty() { format!("{name} exited") } else { format!("{name}: {line}") })
     };
     Ok(Box::new(ExplainedStream::new(tokio::io::join(output, input), reason, child)))
 }

@@ -49,6 +49,6 @@ pub(super) fn spawn_piped(
     let mut child = command.stdin(Stdio::piped()).spawn()?;
     match (child.stdin.take(), child.stdout.take(), child.stderr.take()) {
         (Some(input), Some(output), Some(errors)) => Ok((child, input, output, errors)),
-        _ => Err(io::Error::other("its input and output cannot be used")),
+        _ => Err(io::Error::other("could not open its stdio pipes")),
     }
 }

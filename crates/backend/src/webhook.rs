@@ -29,9 +29,8 @@ impl fmt::Debug for Webhook {
 impl Webhook {
     /// Creates a client for `address` without connecting. Fails unless it is an HTTP or HTTPS URL.
     pub fn new(address: &str) -> Result<Self, Failure> {
-        let invalid_url = || {
-            Failure::new(FailureKind::Local, "the address of the webhook is not one of http:// or https://")
-        };
+        let invalid_url =
+            || Failure::new(FailureKind::Local, "the webhook URL must start with http:// or https://");
         let url: Uri = address.trim().parse().map_err(|_| invalid_url())?;
         let host = url.host().map(str::to_owned).ok_or_else(invalid_url)?;
         if !matches!(url.scheme_str(), Some("http" | "https")) {
@@ -57,20 +56,20 @@ impl Webhook {
             .body(body.into());
         let failed =
             |kind, message: String| Failure::new(kind, format!("the webhook at {} {message}", self.host));
-        let request = request.map_err(|_| failed(FailureKind::Local, "has no usable address".to_owned()))?;
+        let request = request.map_err(|_| failed(FailureKind::Local, "has an invalid URL".to_owned()))?;
         match tokio::time::timeout(self.timeout, self.client.send(request)).await {
             Err(_) => {
-                let message = format!("did not answer within {} s", self.timeout.as_secs());
+                let message = format!("did not respond within {}s", self.timeout.as_secs());
                 Err(failed(FailureKind::Timeout, message))
             }
             // hyper's error message may reveal more of the URL than the host.
             Ok(Err(error)) if error.is_connect() => {
-                Err(failed(FailureKind::Unreachable, "cannot be connected to".to_owned()))
+                Err(failed(FailureKind::Unreachable, "is unreachable".to_owned()))
             }
             Ok(Err(_)) => Err(failed(FailureKind::Unreachable, "closed the connection".to_owned())),
             Ok(Ok(response)) if response.status().is_success() => Ok(()),
             Ok(Ok(response)) => {
-                Err(failed(FailureKind::Refused, format!("answered {}", response.status().as_u16())))
+                Err(failed(FailureKind::Refused, format!("returned HTTP {}", response.status().as_u16())))
             }
         }
     }

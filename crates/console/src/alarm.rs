@@ -32,12 +32,11 @@ pub struct TopProblem {
 pub fn top_problem(model: &Model) -> Option<TopProblem> {
     let observed = &model.known;
     if let SourceState::Lost(Some(age)) = source_state(model, Source::Api) {
-        let text =
-            format!("The API server has not answered for {}; what you see is old", format_rounded(age));
+        let text = format!("API server unreachable for {}; showing stale data", format_rounded(age));
         return Some(TopProblem { is_critical: true, text, key: None });
     }
     if observed.cluster.etcd.as_ref().is_some_and(EtcdView::has_nospace) {
-        let text = "etcd is full: the cluster accepts no changes".to_owned();
+        let text = "etcd is full: the cluster is read-only".to_owned();
         let key = if model.focus == Pane::Etcd { "D defragment" } else { "2 open" };
         return Some(TopProblem { is_critical: true, text, key: Some(key.to_owned()) });
     }
@@ -125,7 +124,7 @@ fn quorum(model: &Model) -> Option<Quorum> {
 
 fn quorum_suffix(model: &Model) -> &'static str {
     match quorum(model).map(|quorum| (quorum.voters, quorum.margin())) {
-        Some((_, None)) => "; etcd has lost its quorum",
+        Some((_, None)) => "; etcd has lost quorum",
         Some((2.., Some(0))) => "; etcd cannot lose another member",
         _ => "",
     }

@@ -66,12 +66,12 @@ impl DrainSummary {
             return Fact::with_tone(
                 FactTone::Attention,
                 "impact",
-                "Pods are not loaded yet, so blocked pods cannot be seen",
+                "Pods are not loaded yet; cannot check for blocked pods",
             );
         }
         let waits: usize = self.waiting.values().map(|(pods, _)| pods).sum();
         let moves = self.evictable + waits + self.unclear.len();
-        let mut text = format!("moves {}, {} stay", pluralize(moves, "pod"), self.skipped);
+        let mut text = format!("evicts {}, skips {}", pluralize(moves, "pod"), self.skipped);
         let blocked: usize = self.blocked.values().map(|(pods, _)| pods).sum::<usize>() + self.refused.len();
         if blocked > 0 {
             text.push_str(&format!(", {blocked} blocked"));
@@ -91,12 +91,12 @@ impl DrainSummary {
         let is = if blocked == 1 { "is" } else { "are" };
         let text = match &self.verdict {
             DrainVerdict::Blocked { .. } => {
-                let suffix = if self.needs_intervention { ". Waiting does not help" } else { "" };
-                format!("This drain will get stuck: {} {is} blocked{suffix}", pluralize(blocked, "pod"))
+                let suffix = if self.needs_intervention { ". Waiting will not help" } else { "" };
+                format!("This drain will not finish: {} {is} blocked{suffix}", pluralize(blocked, "pod"))
             }
-            DrainVerdict::Unclear { .. } => "This drain may get stuck".to_owned(),
-            DrainVerdict::Waits { .. } => "This drain will finish, after some waiting".to_owned(),
-            DrainVerdict::Finishes => "This drain will finish: nothing blocks it".to_owned(),
+            DrainVerdict::Unclear { .. } => "This drain may not finish".to_owned(),
+            DrainVerdict::Waits { .. } => "This drain will finish after a delay".to_owned(),
+            DrainVerdict::Finishes => "This drain will finish: no pods are blocked".to_owned(),
         };
         Some(Fact::with_tone(tone, VERDICT, text))
     }
@@ -106,21 +106,21 @@ impl DrainSummary {
         let mut facts = Vec::new();
         for (budget, (pods, reason)) in &self.blocked {
             let pods = if *pods == 1 { String::new() } else { format!(" ({pods} pods)") };
-            let label = if facts.is_empty() { "blocks" } else { "" };
+            let label = if facts.is_empty() { "blocked" } else { "" };
             facts.push(Fact::with_tone(FactTone::Attention, label, format!("{budget}{pods}: {reason}")));
         }
         let format_pods = |list: &[(PodKey, String)]| -> Vec<String> {
             list.iter().map(|(pod, reason)| format!("{pod}: {reason}")).collect()
         };
-        facts.extend(truncated_facts(FactTone::Bad, "blocks", &format_pods(&self.refused)));
+        facts.extend(truncated_facts(FactTone::Bad, "blocked", &format_pods(&self.refused)));
         for (reason, pods) in &self.unschedulable {
-            let text = format!("{} until the node is back: {reason}", pluralize(*pods, "pod"));
-            facts.push(Fact::with_tone(FactTone::Attention, "waits", text));
+            let text = format!("{} Pending until the node is back: {reason}", pluralize(*pods, "pod"));
+            facts.push(Fact::with_tone(FactTone::Attention, "delayed", text));
         }
-        facts.extend(truncated_facts(FactTone::Attention, "unclear", &format_pods(&self.unclear)));
+        facts.extend(truncated_facts(FactTone::Attention, "uncertain", &format_pods(&self.unclear)));
         for (budget, (pods, reason)) in &self.waiting {
-            let text = format!("{} of {budget} will wait: {reason}", pluralize(*pods, "pod"));
-            facts.push(Fact::with_tone(FactTone::Attention, "waits", text));
+            let text = format!("{} will wait for PDB {budget}: {reason}", pluralize(*pods, "pod"));
+            facts.push(Fact::with_tone(FactTone::Attention, "delayed", text));
         }
         facts.extend(truncated_facts(FactTone::Attention, "warnings", &self.warnings));
         facts
@@ -130,16 +130,16 @@ impl DrainSummary {
     pub fn describe_option(&self, toggle: Toggle) -> String {
         match toggle {
             Toggle::IgnoreDaemonsets => {
-                format!("leave {} where they are", pluralize(self.daemonset_pods, "DaemonSet pod"))
+                format!("leave {} running", pluralize(self.daemonset_pods, "DaemonSet pod"))
             }
-            Toggle::DeleteEmptydirData if self.local_data == 0 => "not needed".to_owned(),
-            Toggle::Force if self.unmanaged == 0 => "not needed".to_owned(),
+            Toggle::DeleteEmptydirData if self.local_data == 0 => "not required".to_owned(),
+            Toggle::Force if self.unmanaged == 0 => "not required".to_owned(),
             Toggle::DeleteEmptydirData => {
                 format!("{} would lose local data", pluralize(self.local_data, "pod"))
             }
             Toggle::Force => format!("{} without a controller", pluralize(self.unmanaged, "pod")),
-            Toggle::DisableEviction => "deletes pods and ignores their budgets".to_owned(),
-            Toggle::SkipPods => "stay on the node".to_owned(),
+            Toggle::DisableEviction => "delete pods, bypassing PDBs".to_owned(),
+            Toggle::SkipPods => "leave on the node".to_owned(),
         }
     }
 
@@ -184,7 +184,7 @@ impl DrainSummary {
         let is_unschedulable = matches!(expected.replacement, Replacement::Nowhere { .. });
         let duplicate_warning = expected.replacement.warning().filter(|_| is_unschedulable);
         if let Replacement::Nowhere { why: reason, tied_to, .. } = expected.replacement {
-            let reason = tied_to.map_or(reason, |node| format!("tied to {node} until it is back"));
+            let reason = tied_to.map_or(reason, |node| format!("pinned to {node}"));
             *self.unschedulable.entry(reason).or_default() += 1;
         }
         if matches!(expected.class, PodClass::Evict | PodClass::Refuse(_)) {

@@ -48,7 +48,7 @@ fn typical_duration(model: &Model, view: &StepView) -> Option<Duration> {
 
 /// Returns the typical duration of a step as a label, such as `usually 30 s`.
 pub fn typical_duration_label(model: &Model, view: &StepView) -> Option<String> {
-    Some(format!("usually {}", format_rounded(typical_duration(model, view)?)))
+    Some(format!("typically {}", format_rounded(typical_duration(model, view)?)))
 }
 
 /// Returns a warning if a running step is taking much longer than usual and may need attention.
@@ -56,9 +56,8 @@ pub fn slow_step_warning(model: &Model, view: &StepView) -> Option<String> {
     let StepState::Running(since) = view.state else { return None };
     let elapsed = model.now.since(since);
     let Some(typical) = typical_duration(model, view) else {
-        return (view.step.kind == StepKind::Back && elapsed >= DEFAULT_SLOW_BOOT)
-            .then(|| "takes long".to_owned());
+        return (view.step.kind == StepKind::Back && elapsed >= DEFAULT_SLOW_BOOT).then(|| "slow".to_owned());
     };
     let factor = elapsed.as_secs() / typical.as_secs().max(1);
-    (factor >= SLOW_FACTOR).then(|| format!("takes {factor} times as long as usual"))
+    (factor >= SLOW_FACTOR).then(|| format!("{factor}x slower than usual"))
 }

@@ -62,7 +62,7 @@ impl Pane {
         match self {
             Self::Nodes => "nodes",
             Self::Etcd => "etcd",
-            Self::Budgets => "budgets",
+            Self::Budgets => "PDBs",
             Self::Log => "log",
             Self::Run => "run",
             Self::RollingUpdate => "rollout",

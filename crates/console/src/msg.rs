@@ -77,7 +77,7 @@ impl UnfinishedRun {
         let context =
             if self.context == current_context { String::new() } else { format!(" in {}", self.context) };
         let leftovers = match (self.is_reverted(), self.brief.is_empty()) {
-            (true, _) => "nothing is left of it".to_owned(),
+            (true, _) => "no changes remain".to_owned(),
             (false, true) => self.left.join(", "),
             (false, false) => self.brief.clone(),
         };

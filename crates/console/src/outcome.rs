@@ -39,7 +39,9 @@ pub fn summarize_run(model: &Model, run: &RunView) -> RunOutcome {
     let readings = run.watched.ended.iter().filter(|reading| reading.verdict.is_worse());
     problems.extend(readings.map(|reading| format!("probe {}: {}", reading.name, reading.headline())));
     problems.extend(
-        regressions(&run.watched.components).into_iter().map(|text| format!("fewer than before: {text}")),
+        regressions(&run.watched.components)
+            .into_iter()
+            .map(|text| format!("fewer pods than before: {text}")),
     );
     problems.extend(run.left.iter().cloned());
     RunOutcome { success_message: success_message(model, run), problems }
@@ -53,7 +55,7 @@ fn node_problem(model: &Model, run: &RunView, node: &NodeName) -> Option<String>
     match model.known.cluster.nodes.get(node).map(|row| row.readiness) {
         Some(Readiness::Ready) => None,
         Some(Readiness::NotReady) => Some(format!("{node} is NotReady")),
-        Some(Readiness::Unknown) => Some(format!("{node} does not report")),
+        Some(Readiness::Unknown) => Some(format!("{node} is not reporting status")),
         None => Some(format!("{node} is not in the cluster")),
     }
 }
@@ -69,13 +71,13 @@ fn remaining_pods(model: &Model, run: &RunView) -> Option<String> {
         return None;
     }
     if !model.known.cluster.was_listed(TableKind::Pods) {
-        return Some("its pods are unknown".to_owned());
+        return Some("pod status is unknown".to_owned());
     }
     let pods = run.nodes.iter().flat_map(|node| model.known.cluster.pods().on_node(node));
     let remaining: Vec<String> =
         pods.filter(|pod| pod.needs_eviction()).map(|pod| pod.key.to_string()).collect();
     let is = if remaining.len() == 1 { "is" } else { "are" };
-    let place = if run.nodes.len() == 1 { "it" } else { "the nodes" };
+    let place = if run.nodes.len() == 1 { "the node" } else { "the nodes" };
     let more = if remaining.len() > MAX_LISTED_PODS { ", …" } else { "" };
     let names = remaining.iter().take(MAX_LISTED_PODS).map(String::as_str).collect::<Vec<_>>().join(", ");
     (!remaining.is_empty())
@@ -95,14 +97,14 @@ fn step_warnings(run: &RunView, is_drain_known: bool) -> Option<String> {
         .filter(|view| matches!(view.state, StepState::Ended(Outcome::Warned(_), _)))
         .map(|view| view.step.kind.label())
         .collect();
-    (!names.is_empty()).then(|| format!("look at {}", names.join(", ")))
+    (!names.is_empty()).then(|| format!("review {}", names.join(", ")))
 }
 
 fn success_message(model: &Model, run: &RunView) -> String {
     if run.state != RunState::Done {
-        return "nothing is left changed".to_owned();
+        return "no changes remain".to_owned();
     }
     let text = summarize_result(run, |node| model.known.cluster.nodes.get(node).map(|row| row.cordoned));
     let runs_elsewhere = run.kind == Kind::Drain && model.moved.contains_key(&run.op);
-    if runs_elsewhere { format!("{text}; the pods run elsewhere") } else { text }
+    if runs_elsewhere { format!("{text}; pods rescheduled") } else { text }
 }

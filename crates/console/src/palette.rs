@@ -61,60 +61,55 @@ use ArgumentKind as T;
 use Command as C;
 
 const COMMANDS: &[PaletteCommand] = &[
-    entry("cordon", T::Node, Some(C::Run(Kind::Cordon)), "let no new pods onto a node"),
-    entry("uncordon", T::Node, Some(C::Run(Kind::Uncordon)), "let new pods onto a node again"),
-    entry("drain", T::Node, Some(C::Run(Kind::Drain)), "cordon a node and move its pods away"),
-    entry("reboot", T::Node, Some(C::Run(Kind::Reboot)), "reboot a node, step by step"),
-    entry("upgrade", T::Version, None, "upgrade the whole cluster, node by node"),
+    entry("cordon", T::Node, Some(C::Run(Kind::Cordon)), "mark a node as unschedulable"),
+    entry("uncordon", T::Node, Some(C::Run(Kind::Uncordon)), "mark a node as schedulable"),
+    entry("drain", T::Node, Some(C::Run(Kind::Drain)), "cordon a node and evict its pods"),
+    entry("reboot", T::Node, Some(C::Run(Kind::Reboot)), "reboot a node step by step"),
+    entry("upgrade", T::Version, None, "upgrade the cluster, one node at a time"),
     entry("defrag", T::Nothing, Some(C::Run(Kind::Defrag)), "defragment etcd, one member at a time"),
-    entry("snapshot", T::Nothing, Some(C::Run(Kind::Snapshot)), "take an etcd snapshot and check it"),
-    entry("block", T::Budget, Some(C::Block), "why a budget blocks, and the ways out"),
-    entry("confirm", T::Nothing, Some(C::Confirm), "confirm the step that waits"),
-    entry("automatic", T::Nothing, Some(C::Automatic), "run the other steps until one fails or warns"),
+    entry("snapshot", T::Nothing, Some(C::Run(Kind::Snapshot)), "take and verify an etcd snapshot"),
+    entry("block", T::Budget, Some(C::Block), "diagnose a blocking PDB and list remedies"),
+    entry("confirm", T::Nothing, Some(C::Confirm), "confirm the next step"),
+    entry("automatic", T::Nothing, Some(C::Automatic), "run remaining steps until one fails or warns"),
     entry("pause", T::Nothing, Some(C::Pause), "pause the open run"),
-    entry("handover", T::Nothing, Some(C::HandOver), "end after this step; a colleague can resume the run"),
+    entry("handover", T::Nothing, Some(C::HandOver), "stop after this step so another user can resume"),
     entry("retry", T::Nothing, Some(C::Retry), "retry the failed step"),
     entry("skip", T::Nothing, Some(C::Skip), "skip the step"),
-    entry("abort", T::Nothing, Some(C::Abort), "stop the open run and undo"),
-    entry("accept", T::Nothing, Some(C::Accept), "accept a gate that did not pass, with a reason"),
-    entry("settle", T::Nothing, Some(C::Settle), "change the waiting time before the last check"),
-    entry("lock", T::Nothing, Some(C::Lock), "who holds the maintenance lock; adopt or clear it"),
-    entry("nodes", T::Nothing, Some(C::Focus(Pane::Nodes)), "go to the nodes"),
-    entry("etcd", T::Nothing, Some(C::Focus(Pane::Etcd)), "go to the etcd members"),
-    entry("budgets", T::Nothing, Some(C::Focus(Pane::Budgets)), "go to the disruption budgets"),
-    entry("pods", T::Pods, None, "the pods of the cluster, or of a node or namespace"),
-    entry("ns", T::Namespace, None, "the pods of a namespace"),
-    entry("logs", T::Pods, None, "choose a pod: l shows its log"),
-    entry("events", T::Nothing, Some(C::Events), "the Events of nodes and pods, in the log"),
-    entry("ctx", T::Context, None, "go to the cluster of another context"),
-    entry("log", T::Nothing, Some(C::Focus(Pane::Log)), "go to the log"),
-    entry("runs", T::Nothing, Some(C::Runs), "past runs, the newest first"),
-    entry("run", T::Run, Some(C::Focus(Pane::Run)), "go to the open run, or to the one named"),
-    entry("rollout", T::Nothing, Some(C::Focus(Pane::RollingUpdate)), "go to the rolling update under way"),
-    entry("timeline", T::Nothing, Some(C::Timeline), "what happened in the rolling update since it began"),
-    entry("orphans", T::Nothing, Some(C::Unfinished), "interrupted runs, and what they left changed"),
-    entry("answer", T::Nothing, Some(C::Answer), "answer what SSH asks: a passphrase, an unknown host"),
-    entry("needs-reboot", T::Node, Some(C::Needs), "ask the hosts whether they need a reboot"),
-    entry("extend", T::Nothing, Some(C::Extend), "give the running step 5 more minutes"),
-    entry("shell", T::Node, Some(C::Shell), "a shell on a node: over SSH, else by kubectl debug"),
-    entry("power", T::Node, Some(C::Power), "whether a machine has power (asks its BMC)"),
-    entry("power-cycle", T::Node, Some(C::Run(Kind::PowerCycle)), "switch a machine off and on"),
-    entry(
-        "power-off",
-        T::Node,
-        Some(C::Run(Kind::PowerOff)),
-        "switch a machine off, so that it cannot come back",
-    ),
-    entry("replace", T::Node, Some(C::Run(Kind::Replace)), "replace a lost node with a new machine"),
+    entry("abort", T::Nothing, Some(C::Abort), "abort the open run and undo its changes"),
+    entry("accept", T::Nothing, Some(C::Accept), "accept a failed check, with a reason"),
+    entry("settle", T::Nothing, Some(C::Settle), "set the wait time before the final check"),
+    entry("lock", T::Nothing, Some(C::Lock), "show, adopt or clear the maintenance lock"),
+    entry("nodes", T::Nothing, Some(C::Focus(Pane::Nodes)), "show nodes"),
+    entry("etcd", T::Nothing, Some(C::Focus(Pane::Etcd)), "show etcd members"),
+    entry("budgets", T::Nothing, Some(C::Focus(Pane::Budgets)), "show PodDisruptionBudgets"),
+    entry("pods", T::Pods, None, "list pods in the cluster, a node or a namespace"),
+    entry("ns", T::Namespace, None, "list pods in a namespace"),
+    entry("logs", T::Pods, None, "select a pod, then press l for its logs"),
+    entry("events", T::Nothing, Some(C::Events), "show node and pod events in the log"),
+    entry("ctx", T::Context, None, "switch context"),
+    entry("log", T::Nothing, Some(C::Focus(Pane::Log)), "show the log"),
+    entry("runs", T::Nothing, Some(C::Runs), "list past runs, newest first"),
+    entry("run", T::Run, Some(C::Focus(Pane::Run)), "show the open or specified run"),
+    entry("rollout", T::Nothing, Some(C::Focus(Pane::RollingUpdate)), "show the rolling update in progress"),
+    entry("timeline", T::Nothing, Some(C::Timeline), "show the rolling update timeline"),
+    entry("orphans", T::Nothing, Some(C::Unfinished), "list interrupted runs and their remaining changes"),
+    entry("answer", T::Nothing, Some(C::Answer), "open the SSH passphrase or host key prompt"),
+    entry("needs-reboot", T::Node, Some(C::Needs), "check whether hosts need a reboot"),
+    entry("extend", T::Nothing, Some(C::Extend), "extend the running step's timeout by 5m"),
+    entry("shell", T::Node, Some(C::Shell), "open a node shell (SSH or kubectl debug)"),
+    entry("power", T::Node, Some(C::Power), "query a machine's BMC for its power state"),
+    entry("power-cycle", T::Node, Some(C::Run(Kind::PowerCycle)), "power a machine off and on"),
+    entry("power-off", T::Node, Some(C::Run(Kind::PowerOff)), "power off a machine so it cannot rejoin"),
+    entry("replace", T::Node, Some(C::Run(Kind::Replace)), "replace a failed node with a new machine"),
     entry("filter", T::Text, None, "filter the focused pane"),
     entry("sort", T::Column, None, "sort the focused pane"),
-    entry("reverse", T::Nothing, Some(C::Reverse), "reverse the order"),
-    entry("theme", T::Theme, None, "dark, light or mono"),
-    entry("ascii", T::Nothing, None, "ASCII glyphs on or off"),
-    entry("record", T::Nothing, Some(C::Record), "record this console for a bug report, without secrets"),
-    entry("reconnect", T::Nothing, Some(C::Reconnect), "read the kubeconfig again and reconnect"),
-    entry("help", T::Nothing, Some(C::Help), "show the keys"),
-    entry("quit", T::Nothing, Some(C::Quit), "close the console"),
+    entry("reverse", T::Nothing, Some(C::Reverse), "reverse the sort order"),
+    entry("theme", T::Theme, None, "set the theme (dark, light or mono)"),
+    entry("ascii", T::Nothing, None, "toggle ASCII glyphs"),
+    entry("record", T::Nothing, Some(C::Record), "save a redacted recording for a bug report"),
+    entry("reconnect", T::Nothing, Some(C::Reconnect), "reload the kubeconfig and reconnect"),
+    entry("help", T::Nothing, Some(C::Help), "show key bindings"),
+    entry("quit", T::Nothing, Some(C::Quit), "quit pitstop"),
 ];
 
 const ALIASES: &[(&str, &str)] = &[
@@ -164,16 +159,16 @@ pub fn parse(model: &Model, text: &str) -> Result<PaletteAction, String> {
     let (first, rest) = text.split_once(char::is_whitespace).map_or((text, ""), |(a, b)| (a, b.trim()));
     let first = resolve_alias(first);
     let Some(spec) = COMMANDS.iter().find(|spec| spec.name == first) else {
-        return Err(format!("there is no command {first}"));
+        return Err(format!("unknown command {first}"));
     };
     let bare = spec.command.map(PaletteAction::Command);
     match spec.argument {
-        T::Nothing if !rest.is_empty() => Err(format!("{first} stands alone: no word after it")),
+        T::Nothing if !rest.is_empty() => Err(format!("{first} takes no arguments")),
         T::Nothing => bare.map_or(Ok(PaletteAction::Ascii), Ok),
         T::Text => Ok(PaletteAction::Filter(rest.to_owned())),
         T::Pods if rest.is_empty() => Ok(PaletteAction::Pods(BrowseScope::All)),
         T::Context if model.setup.demo.is_some() => {
-            Err("The demo has one cluster. Start pitstop without demo for yours".to_owned())
+            Err("The demo has one cluster. Run pitstop without demo to use yours".to_owned())
         }
         T::Context | T::Namespace | T::Version if rest.is_empty() => {
             Ok(PaletteAction::Incomplete(format!("{} ", spec.name)))
@@ -183,22 +178,20 @@ pub fn parse(model: &Model, text: &str) -> Result<PaletteAction, String> {
         T::Context if model.setup.contexts.iter().any(|candidate| candidate == rest) => {
             Ok(PaletteAction::Context(rest.to_owned()))
         }
-        T::Context => Err(format!("the kubeconfig has no context {rest}")),
-        _ if rest.is_empty() => bare.ok_or_else(|| format!("{first} needs a word after it")),
+        T::Context => Err(format!("context {rest} not found in kubeconfig")),
+        _ if rest.is_empty() => bare.ok_or_else(|| format!("{first} requires an argument")),
         T::Node => parse_node(model, rest).and_then(|node| {
             spec.command
                 .map(|command| PaletteAction::OnNode(command, node))
-                .ok_or_else(|| "not a command".to_owned())
+                .ok_or_else(|| "unknown command".to_owned())
         }),
         T::Budget => parse_pdb(model, rest).map(PaletteAction::Block),
         T::Column => Ok(PaletteAction::Sort(rest.to_owned())),
         T::Theme => parse_theme(rest).map(PaletteAction::Theme),
         T::Version => rest.parse().map(PaletteAction::Upgrade),
         T::Run => {
-            let number = rest
-                .trim_start_matches('#')
-                .parse()
-                .map_err(|_| format!("{rest} is not the number of a run"))?;
+            let number =
+                rest.trim_start_matches('#').parse().map_err(|_| format!("invalid run number {rest}"))?;
             Ok(PaletteAction::Open(OpId(number)))
         }
     }
@@ -217,7 +210,7 @@ fn parse_pod_scope(model: &Model, text: &str) -> Result<BrowseScope, String> {
     parse_node(model, text)
         .map(BrowseScope::Node)
         .or_else(|_| parse_namespace(model, text))
-        .map_err(|_| format!("no node and no namespace with pods is called {text}"))
+        .map_err(|_| format!("{text} is not a node or a namespace with pods"))
 }
 
 fn parse_node(model: &Model, text: &str) -> Result<NodeName, String> {
@@ -225,13 +218,13 @@ fn parse_node(model: &Model, text: &str) -> Result<NodeName, String> {
     if model.known.cluster.nodes.contains_key(&name) {
         Ok(name)
     } else {
-        Err(format!("there is no node {text}"))
+        Err(format!("node {text} not found"))
     }
 }
 
 fn parse_pdb(model: &Model, text: &str) -> Result<BudgetKey, String> {
     let found = model.known.cluster.budgets().keys().find(|key| key.to_string() == text);
-    found.cloned().ok_or_else(|| format!("there is no budget {text} (namespace/name)"))
+    found.cloned().ok_or_else(|| format!("PDB {text} not found (use namespace/name)"))
 }
 
 fn parse_theme(text: &str) -> Result<Theme, String> {
@@ -239,7 +232,7 @@ fn parse_theme(text: &str) -> Result<Theme, String> {
         "dark" => Ok(Theme::Dark),
         "light" => Ok(Theme::Light),
         "mono" => Ok(Theme::Mono),
-        _ => Err("themes: dark, light, mono".to_owned()),
+        _ => Err("theme must be dark, light or mono".to_owned()),
     }
 }
 

@@ -148,7 +148,7 @@ pub fn quorum_summary(model: &Model, with_prefix: bool) -> Option<String> {
     let mut summary = etcd.summary(with_prefix)?;
     let lagging = count_lagging_members(etcd);
     if lagging > 0 {
-        summary.push_str(&format!(", {lagging} behind"));
+        summary.push_str(&format!(", {lagging} lagging"));
     }
     let last_known = model.known.last_quorum.filter(|_| etcd.is_unreachable());
     Some(match last_known {

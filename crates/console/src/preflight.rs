@@ -85,12 +85,12 @@ pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String
             return;
         }
         (Some(PreflightResult::Refused(failure)), _) => {
-            (FactTone::Bad, format!("Preflight fails: {}", failure.message), failure.hint.clone())
+            (FactTone::Bad, format!("Preflight failed: {}", failure.message), failure.hint.clone())
         }
         (Some(PreflightResult::Unknown(failure)), _) => {
             (FactTone::Attention, format!("Preflight result unknown: {}", failure.to_line()), None)
         }
-        (None, Some(reason)) => (FactTone::Bad, format!("Preflight fails: {reason}"), None),
+        (None, Some(reason)) => (FactTone::Bad, format!("Preflight failed: {reason}"), None),
         (None, None) if confirm.request.kind.rules().confirms_each_step => {
             (FactTone::Attention, "Running preflight checks".to_owned(), None)
         }

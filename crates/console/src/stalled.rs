@@ -37,7 +37,7 @@ impl StalledDrain {
         if self.budgets.is_empty() {
             return format!("{pods} stuck in Terminating");
         }
-        let budgets = if self.budgets.len() == 1 { "a budget" } else { "budgets" };
+        let budgets = if self.budgets.len() == 1 { "a PDB" } else { "PDBs" };
         format!("{pods} blocked by {budgets}")
     }
 }

@@ -121,9 +121,10 @@ pub fn denial_reason(reviews: &[AccessReview], kind: Kind) -> Option<String> {
 /// requires.
 pub fn denial_failure(reviews: &[AccessReview], kind: Kind) -> Option<Failure> {
     let (permission, reason) = first_denied(reviews, kind)?;
-    let failure = Failure::new(FailureKind::Forbidden, format!("{kind} is not allowed here: {reason}"));
+    let failure =
+        Failure::new(FailureKind::Forbidden, format!("missing RBAC permissions for {kind}: {reason}"));
     Some(failure.with_hint(format!(
-        "a role bound to this user must allow it: {}; the role pitstop-operator (rbac.yaml) has all that is needed",
+        "add this rule to a role bound to your user: {}; or bind the pitstop-operator role (rbac.yaml)",
         permission.to_rbac_rule()
     )))
 }

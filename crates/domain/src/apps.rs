@@ -106,13 +106,13 @@ pub fn under_replicated(
     desired: usize,
     failure: Option<&str>,
 ) -> Offender {
-    let ready_summary = format!("has {} of {desired} pods Ready", pods.ready.len());
+    let ready_summary = format!("has {}/{desired} pods Ready", pods.ready.len());
     let offender =
         |message: String| Offender::new(&app.kind, app.name.as_str(), message).in_namespace(&app.namespace);
     let namespace = &app.namespace;
     // Prefer a pod with a waiting reason over one that is only starting.
     let Some(pod) = pods.unready.iter().max_by_key(|pod| (pod.waiting.is_some(), pod.restarts)) else {
-        let reason = failure.map_or_else(|| "the others were not created".to_owned(), str::to_owned);
+        let reason = failure.map_or_else(|| "the remaining pods were not created".to_owned(), str::to_owned);
         return offender(format!("{ready_summary}: {reason}")).hint(crate::cmd!(
             "kubectl -n {} describe {} {}",
             namespace,
@@ -120,25 +120,25 @@ pub fn under_replicated(
             app.name
         ));
     };
-    let default_reason = if pod.phase == PodPhase::Pending { "does not start" } else { "is not Ready" };
+    let default_reason = if pod.phase == PodPhase::Pending { "has not started" } else { "is not Ready" };
     let reason = pod.waiting.as_deref().unwrap_or(default_reason);
     let name = &pod.key.name;
     let hint = match reason.split([':', ' ']).next().unwrap_or_default() {
         "Unschedulable" => {
             format!(
-                "make room on a node, or uncordon one: {}",
+                "free up capacity or uncordon a node: {}",
                 crate::cmd!("kubectl -n {} describe pod {}", namespace, name)
             )
         }
         "ImagePullBackOff" | "ErrImagePull" => {
             format!(
-                "is its image there, and the registry to be reached? {}",
+                "check that the image exists and the registry is reachable: {}",
                 crate::cmd!("kubectl -n {} describe pod {}", namespace, name)
             )
         }
         "CrashLoopBackOff" => crate::cmd!("kubectl -n {} logs {} --previous", namespace, name),
         _ => format!(
-            "what it waits for (image, volume, secret): {}",
+            "check for a missing image, volume or secret: {}",
             crate::cmd!("kubectl -n {} describe pod {}", namespace, name)
         ),
     };

@@ -140,17 +140,17 @@ impl BudgetRow {
     /// `expectedPods`, while `expectedPods` is 0, or after `SyncFailed`.
     pub fn permanent_block_reason(&self) -> Option<String> {
         if let Some(error) = &self.sync_failed {
-            return Some(format!("cannot be computed: {error}"));
+            return Some(format!("status cannot be computed: {error}"));
         }
         match self.demand {
             BudgetConstraint::Nothing => {
                 return Some("sets neither minAvailable nor maxUnavailable".to_owned());
             }
             BudgetConstraint::MaxUnavailable(Amount::Pods(..=0) | Amount::Percent(..=0)) => {
-                return Some(format!("{} allows no disruption", self.demand));
+                return Some(format!("{} allows no disruptions", self.demand));
             }
             BudgetConstraint::MinAvailable(Amount::Percent(100..)) => {
-                return Some("minAvailable 100% needs every pod".to_owned());
+                return Some("minAvailable 100% requires all pods".to_owned());
             }
             _ => {}
         }
@@ -158,7 +158,7 @@ impl BudgetRow {
             return None;
         }
         if self.expected > 0 && self.desired >= self.expected {
-            return Some(format!("needs {} of its {} pods", self.desired, self.expected));
+            return Some(format!("requires {} of {} pods", self.desired, self.expected));
         }
         if self.expected == 0 && self.healthy > 0 {
             return Some("its pods have no controller with a replica count".to_owned());

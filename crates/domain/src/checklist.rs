@@ -93,11 +93,11 @@ impl ExpectedComponent {
     pub fn describe(&self) -> String {
         let Count { ready, expected } = self.now;
         match self.before {
-            _ if self.is_unknown => format!("{} not counted (not configured on this machine)", self.name),
+            _ if self.is_unknown => format!("{} not checked (not configured on this machine)", self.name),
             Some(before) => {
-                format!("{} {ready} of {expected}, before {} of {}", self.name, before.ready, before.expected)
+                format!("{} {ready}/{expected} (was {}/{})", self.name, before.ready, before.expected)
             }
-            None => format!("{} {ready} of {expected}", self.name),
+            None => format!("{} {ready}/{expected}", self.name),
         }
     }
 }
@@ -276,7 +276,7 @@ pub fn summary(components: &[ExpectedComponent]) -> String {
         .map(|component| component.name.as_str())
         .collect();
     if !changed.is_empty() {
-        let _ = write!(text, "; changed meanwhile: {}", changed.join(", "));
+        let _ = write!(text, "; changed during the run: {}", changed.join(", "));
     }
     text
 }

@@ -36,7 +36,7 @@ impl Area {
             Self::Storage => "storage",
             Self::Nodes => "nodes",
             Self::Workload => "workload",
-            Self::Budget => "budget",
+            Self::Budget => "PDB",
             Self::Probe => "probe",
         }
     }

@@ -5,7 +5,7 @@
 /// Returns an error message if the input is gzip-compressed or in another encoding.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = match bytes {
-        [0x1f, 0x8b, ..] => Err("it is compressed: unpack it first (gunzip)".to_owned()),
+        [0x1f, 0x8b, ..] => Err("the file is compressed; run gunzip first".to_owned()),
         [0xef, 0xbb, 0xbf, rest @ ..] => decode_utf8(rest),
         [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
@@ -21,9 +21,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
 /// and comments are ignored.
 pub fn diagnose_paste_artifact(line: &str) -> Option<String> {
     if line.trim_start().starts_with("```") {
-        return Some(
-            "``` marks a quotation and is no part of the file: copy it without the lines of ```".to_owned(),
-        );
+        return Some("``` is a Markdown code fence; remove the ``` lines".to_owned());
     }
     let mut quote = None;
     for ch in line.chars() {
@@ -35,15 +33,13 @@ pub fn diagnose_paste_artifact(line: &str) -> Option<String> {
             '#' => return None,
             '"' | '\'' => quote = Some(ch),
             '“' | '”' | '„' | '‟' | '«' | '»' | '‘' | '’' | '‚' => {
-                return Some(format!("{ch} is a curly quote: write a straight one, \""));
+                return Some(format!("{ch} is a curly quote; use a straight quote (\")"));
             }
             '\u{a0}' | '\u{202f}' | '\u{2007}' => {
-                return Some("a no-break space stands outside of the quotes: type a blank".to_owned());
+                return Some("non-breaking space outside quotes; use a regular space".to_owned());
             }
             '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => {
-                return Some(
-                    "an invisible character stands outside of the quotes: type the line again".to_owned(),
-                );
+                return Some("invisible character outside quotes; retype the line".to_owned());
             }
             _ => {}
         }
@@ -54,13 +50,13 @@ pub fn diagnose_paste_artifact(line: &str) -> Option<String> {
 fn decode_utf8(bytes: &[u8]) -> Result<String, String> {
     std::str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
         let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-        format!("it is not UTF-8, from line {line} on: save it as UTF-8")
+        format!("invalid UTF-8 at line {line}; save the file as UTF-8")
     })
 }
 
 fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
     let units = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect::<Vec<u16>>();
-    String::from_utf16(&units).map_err(|_| "it is neither UTF-8 nor UTF-16: save it as UTF-8".to_owned())
+    String::from_utf16(&units).map_err(|_| "not valid UTF-8 or UTF-16; save the file as UTF-8".to_owned())
 }
 
 #[cfg(test)]

@@ -42,21 +42,19 @@ pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, no
         && now.since(deleting) > options.skip_wait_for_delete
     {
         skip_reasons.push(format!(
-            "deleted {} ago, not waited for (--skip-wait-for-delete-timeout)",
+            "deleted {} ago, not waiting (--skip-wait-for-delete-timeout)",
             format_duration(now.since(deleting))
         ));
     }
     let is_daemon = pod.is_daemon() && !pod.is_finished();
     if is_daemon && daemonset_exists {
         if !options.ignore_daemonsets && skip_reasons.is_empty() {
-            return PodClass::Refuse(vec![
-                "managed by a DaemonSet (--ignore-daemonsets leaves it where it is)".into(),
-            ]);
+            return PodClass::Refuse(vec!["managed by a DaemonSet (use --ignore-daemonsets to skip)".into()]);
         }
         skip_reasons.push("managed by a DaemonSet".into());
     }
     if is_daemon && !daemonset_exists && !options.force && skip_reasons.is_empty() {
-        let mut refused = vec!["its DaemonSet does not exist any more (--force moves it)".to_owned()];
+        let mut refused = vec!["its DaemonSet no longer exists (use --force to evict)".to_owned()];
         // A static pod would stay even with `--force`.
         if !pod.mirror {
             refused.extend(refusal_reasons(pod, options));
@@ -64,7 +62,7 @@ pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, no
         return PodClass::Refuse(refused);
     }
     if pod.mirror && (skip_reasons.is_empty() || !is_daemon) {
-        skip_reasons.push("static pod of the node (mirror)".into());
+        skip_reasons.push("static (mirror) pod".into());
     }
     if !skip_reasons.is_empty() {
         return PodClass::Skip(skip_reasons);
@@ -88,12 +86,12 @@ fn refusal_reasons(pod: &PodRow, options: &DrainOptions) -> Vec<String> {
     }
     if !pod.empty_dirs.is_empty() && !options.delete_emptydir_data {
         refused.push(format!(
-            "loses local data in emptyDir {} (--delete-emptydir-data allows it)",
+            "has local data in emptyDir {} (use --delete-emptydir-data to evict)",
             pod.empty_dirs.join(", ")
         ));
     }
     if pod.owner.is_none() && !options.force {
-        refused.push("has no controller and will not come back (--force allows it)".into());
+        refused.push("has no controller and will not be recreated (use --force to evict)".into());
     }
     refused
 }

@@ -65,8 +65,12 @@ fn drift_offender(
         format!("{value} on {}", nodes.iter().map(String::as_str).collect::<Vec<_>>().join(", "))
     };
     let details = values.iter().map(describe_value).collect::<Vec<_>>().join("; ");
-    Offender::new("Component", component, format!("differs between control planes ({setting}): {details}"))
-        .hint("compare /etc/kubernetes/manifests on these nodes; during an upgrade this is usual")
+    Offender::new(
+        "Component",
+        component,
+        format!("differs between control-plane nodes ({setting}): {details}"),
+    )
+    .hint("compare /etc/kubernetes/manifests on these nodes; differences are expected during an upgrade")
 }
 
 #[cfg(test)]

@@ -123,11 +123,11 @@ impl MemberRow {
         let mut concerns = match &self.health {
             MemberHealth::Healthy => Vec::new(),
             MemberHealth::Unhealthy(reasons) => reasons.clone(),
-            MemberHealth::Silent(failure) => vec![format!("does not answer: {}", failure.to_line())],
-            MemberHealth::Unstarted => vec!["added, but never started; it counts as a voter".to_owned()],
+            MemberHealth::Silent(failure) => vec![format!("is unreachable: {}", failure.to_line())],
+            MemberHealth::Unstarted => vec!["was added but never started; it counts as a voter".to_owned()],
         };
         if self.learner {
-            concerns.push("is a learner, which does not vote".to_owned());
+            concerns.push("is a learner (non-voting)".to_owned());
         }
         if let Some(lag) = self.lag.filter(|lag| *lag >= LAG_LIMIT) {
             concerns.push(format!("is {lag} entries behind"));
@@ -135,7 +135,7 @@ impl MemberRow {
         if let Some((percent, _)) =
             self.quota_usage().filter(|(percent, is_assumed)| *percent >= 80 && !is_assumed)
         {
-            concerns.push(format!("database file takes {percent}% of its quota"));
+            concerns.push(format!("database file uses {percent}% of its quota"));
         }
         if self.status.as_ref().is_some_and(|status| status.downgrading) {
             concerns.push("a downgrade is in progress".to_owned());
@@ -152,26 +152,25 @@ impl MemberRow {
         let needs_defrag = self.quota_usage().is_some_and(|(percent, _)| percent >= 80)
             && self.status.as_ref().is_some_and(is_fragmented);
         alarm.or_else(|| match &self.health {
-            _ if needs_defrag => Some(format!("free unused space with {}", crate::cmd!("pitstop defrag"))),
+            _ if needs_defrag => Some(format!("reclaim unused space with {}", crate::cmd!("pitstop defrag"))),
             MemberHealth::Unstarted => {
                 Some(format!("start it, or remove it with etcdctl member remove {id:x}"))
             }
             MemberHealth::Silent(_) => {
                 let node = self.node.as_ref()?;
                 Some(format!(
-                    "start etcd on {node}. If the machine is lost: {}",
+                    "start etcd on {node}, or replace the node if it is lost: {}",
                     crate::cmd!("pitstop replace {}", node)
                 ))
             }
             _ if self.status.as_ref().is_some_and(|status| status.downgrading) => {
-                Some("finish the downgrade, or end it: etcdctl downgrade cancel".to_owned())
+                Some("finish the downgrade or cancel it: etcdctl downgrade cancel".to_owned())
             }
             MemberHealth::Healthy if self.learner => {
-                Some(format!("let {} vote, once it has caught up: etcdctl member promote {id:x}", self.name))
+                Some(format!("promote {} after it catches up: etcdctl member promote {id:x}", self.name))
             }
             MemberHealth::Healthy if self.lag.is_some_and(|lag| lag >= LAG_LIMIT) => Some(
-                "it has to catch up within minutes; if it does not, its disk or network is too slow"
-                    .to_owned(),
+                "wait a few minutes; if it does not catch up, its disk or network is too slow".to_owned(),
             ),
             _ => None,
         })
@@ -182,14 +181,14 @@ impl MemberRow {
         let version = self.status.as_ref().and_then(|status| parse_version(&status.version));
         let mut advice = Vec::new();
         if matches!(version, Some((3, 5, 0..=2))) {
-            advice.push("versions 3.5.0 to 3.5.2 may corrupt data when they crash: upgrade".to_owned());
+            advice.push("versions 3.5.0 to 3.5.2 can corrupt data on a crash; upgrade etcd".to_owned());
         }
         if let Some((percent, _)) =
             self.quota_usage().filter(|(percent, is_assumed)| *percent >= 80 && *is_assumed)
         {
             advice.push(format!(
-                "the quota is unknown, and the database file takes {percent}% of the default of 2 GiB: compare \
-                 with the metric etcd_server_quota_backend_bytes"
+                "the quota is unknown and the database file uses {percent}% of the 2 GiB default; check the \
+                 etcd_server_quota_backend_bytes metric"
             ));
         }
         advice
@@ -208,7 +207,10 @@ pub fn parse_version(text: &str) -> Option<(u32, u32, u32)> {
 
 /// The hint shown when etcd has lost quorum.
 pub const RESTORE_HINT: crate::command::LazyText = crate::command::LazyText(|| {
-    format!("are the others lost for good: {}; else bring them back", crate::cmd!("pitstop plan restore"))
+    format!(
+        "recover the other members, or run {} if they are permanently lost",
+        crate::cmd!("pitstop plan restore")
+    )
 });
 
 /// The observed state of an etcd cluster.
@@ -253,10 +255,10 @@ impl EtcdView {
     /// blocking is still allowed and clients wait.
     pub fn check_can_block(&self, member: &MemberRow) -> Result<String, String> {
         if !member.is_serving() {
-            return Err(format!("{} does not serve now", member.label()));
+            return Err(format!("{} is not serving", member.label()));
         }
         if let Some(row) = self.members.iter().find(|row| row.lag.is_some_and(|lag| lag >= LAG_LIMIT)) {
-            return Err(format!("{} has to catch up first", row.label()));
+            return Err(format!("{} must catch up first", row.label()));
         }
         if let Some(alarm) = self.alarms().iter().find(|alarm| alarm.kind != AlarmKind::NoSpace) {
             return Err(alarm.describe(&self.member_name(alarm.member)));
@@ -267,7 +269,7 @@ impl EtcdView {
         if quorum.healthy == quorum.voters || remaining >= quorum.needed() {
             return Ok(summary);
         }
-        Err(format!("{summary}: none may be busy until all serve"))
+        Err(format!("{summary}; cannot block a member until all are serving"))
     }
 
     /// Counts the voters, treating every one that has a leader as healthy.
@@ -352,9 +354,9 @@ impl EtcdView {
     /// Explains why the cluster has no leader.
     pub fn describe_no_leader(&self) -> String {
         if self.has_lost_quorum() {
-            return format!("no quorum: {RESTORE_HINT}");
+            return format!("no quorum; {RESTORE_HINT}");
         }
-        "no leader that most voters agree on".to_owned()
+        "no leader is recognized by a majority of voters".to_owned()
     }
 
     /// Returns the responsive voters whose leader or term differs from the majority's, each with a description.
@@ -390,7 +392,7 @@ impl EtcdView {
     /// Returns the name of the member with `id`. Falls back to the hex ID for an unnamed or unlisted member, and to a
     /// placeholder for `None`.
     pub fn member_name(&self, id: Option<u64>) -> String {
-        let Some(id) = id else { return "a member that it does not name".to_owned() };
+        let Some(id) = id else { return "an unidentified member".to_owned() };
         let row = self.members.iter().find(|member| member.id == id);
         row.map_or_else(|| format!("{id:x}"), MemberRow::label)
     }
@@ -412,9 +414,9 @@ impl EtcdView {
         let voters = self.members.iter().filter(|member| !member.learner);
         let responding = voters.clone().filter(|member| member.is_responsive()).count();
         let quorum = Quorum { voters: voters.count(), healthy: responding };
-        let verb = if responding == 1 { "answers" } else { "answer" };
+        let verb = if responding == 1 { "responds" } else { "respond" };
         let (label, needed) = (self.label(), quorum.needed());
-        format!("{label} has no quorum: {responding} of {} voters {verb}, {needed} are needed", quorum.voters)
+        format!("{label} has no quorum: {responding} of {} voters {verb}, {needed} required", quorum.voters)
     }
 
     /// Summarizes the quorum of every cluster. Reports `QUORUM LOST` only if at least one member responds.
@@ -443,16 +445,16 @@ impl EtcdView {
             let responding = self.members.iter().filter(|member| member.is_responsive()).count();
             return Some(match responding {
                 0 => (" ", "quorum unknown".to_owned()),
-                _ => (": ", format!("{responding} answer, quorum unknown")),
+                _ => (": ", format!("{responding} reachable, quorum unknown")),
             });
         }
         let quorum = self.quorum()?;
         if self.is_unreachable() {
-            return Some((": ", "no member answers".to_owned()));
+            return Some((": ", "no member responds".to_owned()));
         }
         if quorum.margin().is_none() && self.leader().is_some() {
             // The responsive members have a leader, but too few of them are healthy.
-            return Some((" ", format!("{}/{} healthy, none to spare", quorum.healthy, quorum.voters)));
+            return Some((" ", format!("{}/{} healthy, can lose 0", quorum.healthy, quorum.voters)));
         }
         Some((" ", quorum.summary()))
     }

@@ -45,7 +45,7 @@ impl Finding {
         if self.consequences.is_empty() {
             return self.offender.line(now);
         }
-        let what = format!("{}; with it: {}", self.offender.what, self.consequences.join(", "));
+        let what = format!("{}; also affects {}", self.offender.what, self.consequences.join(", "));
         Offender { what, ..self.offender.clone() }.line(now)
     }
 }

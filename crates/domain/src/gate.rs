@@ -221,16 +221,16 @@ impl Unacceptable {
     /// Returns the explanation shown to the user.
     pub fn message(self) -> &'static str {
         match self {
-            Self::Quorum => "etcd could lose its quorum or its data",
-            Self::Identity => "it is not certain that the host is this node",
-            Self::Boot => "it is not certain that the node has rebooted",
-            Self::ControlPlane => "another control-plane node, or a part of it, is away",
-            Self::Host => "something on the host prevents a reboot",
-            Self::Alive => "a machine that still runs would be there twice",
-            Self::Lock => "somebody else is at work: adopt or clear their lock instead",
-            Self::Node => "pods must not be placed on a node that is not Ready",
-            Self::Version => "Kubernetes does not support an upgrade that breaks this rule",
-            Self::Unlisted => "it is not among the gates that can be accepted",
+            Self::Quorum => "etcd could lose quorum or data",
+            Self::Identity => "the host is not verified to be this node",
+            Self::Boot => "the reboot could not be verified",
+            Self::ControlPlane => "another control-plane node or one of its components is down",
+            Self::Host => "a condition on the host blocks the reboot",
+            Self::Alive => "a machine that is still running would duplicate its replacement",
+            Self::Lock => "another user or tool is doing maintenance; adopt or clear the lock instead",
+            Self::Node => "pods must not be scheduled on a node that is not Ready",
+            Self::Version => "Kubernetes does not support upgrades that violate this rule",
+            Self::Unlisted => "this check does not support overrides",
         }
     }
 }

@@ -139,7 +139,7 @@ impl Permit {
         Err(Failure::new(
             FailureKind::Denied,
             format!(
-                "no permit to {}: it was given for {} of {}",
+                "not authorized to {}: the confirmation covers {} of {}",
                 change.describe(),
                 self.kind,
                 nodes.join(", ")
@@ -207,9 +207,9 @@ pub fn required_level_for(
     if policy.read_only && request.kind.rules().changes_cluster {
         return Err(Failure::new(
             FailureKind::Denied,
-            format!("{} is denied: this console is read-only", request.kind),
+            format!("{} denied: this console is read-only", request.kind),
         )
-        .with_hint("start pitstop without --read-only"));
+        .with_hint("restart pitstop without --read-only"));
     }
     if request.drain.skip && purpose == PermitPurpose::Begin {
         check_no_drain_allowed(request, input)?;
@@ -222,7 +222,7 @@ pub fn required_level_for(
     };
     if let (Some(holder), true) = (input.lock, respects_lock && purpose != PermitPurpose::Undo) {
         return Err(Failure::new(FailureKind::Denied, format!("the maintenance lock is held: {holder}"))
-            .with_hint(format!("wait for that run to end; when it is dead, the lock can be taken over (--adopt-lock) or cleared ({})", crate::cmd!("pitstop runs unlock"))));
+            .with_hint(format!("wait for that run to finish; if it is abandoned, take over the lock (--adopt-lock) or clear it ({})", crate::cmd!("pitstop runs unlock"))));
     }
     let is_high_risk = policy.is_protected() || request.accepts_outage(input);
     if is_high_risk && request.kind.rules().changes_cluster {
@@ -250,15 +250,16 @@ fn check_no_drain_allowed(request: &Request, input: GuardInput<'_>) -> Result<()
     if request.kind == Kind::Reboot && (is_only || request.nodes.iter().all(is_worker)) {
         return Ok(());
     }
-    Err(Failure::new(FailureKind::Denied, "--no-drain is for the reboot of one worker")
-        .with_hint("remove it: the drain takes as long as the pods need"))
+    Err(Failure::new(FailureKind::Denied, "--no-drain applies only to rebooting a single worker")
+        .with_hint("remove --no-drain; the drain lasts only as long as the pods take to stop"))
 }
 
 /// Fails if `kind` operates on a single node but `nodes` is greater than one.
 pub fn check_node_count(kind: Kind, nodes: usize) -> Result<(), Failure> {
     match kind.rules().nodes {
         NodeScope::One(hint) if nodes > 1 => {
-            Err(Failure::new(FailureKind::Denied, format!("{kind} takes one node at a time")).with_hint(hint))
+            Err(Failure::new(FailureKind::Denied, format!("{kind} supports only one node at a time"))
+                .with_hint(hint))
         }
         _ => Ok(()),
     }
@@ -272,7 +273,7 @@ fn validate_nodes(request: &Request, input: GuardInput<'_>, purpose: PermitPurpo
         return Ok(());
     }
     if request.nodes.is_empty() && scope != NodeScope::FromPods {
-        return Err(Failure::new(FailureKind::Denied, format!("{kind} needs the name of a node")));
+        return Err(Failure::new(FailureKind::Denied, format!("{kind} requires a node name")));
     }
     check_node_count(kind, request.nodes.len())?;
     let is_resumed_roll = kind == Kind::Roll && purpose != PermitPurpose::Begin;
@@ -375,7 +376,7 @@ pub fn grant_for(
     let failure = Failure::new(FailureKind::Denied, format!("{} was not confirmed", request.kind));
     Err(match level {
         ConfirmLevel::TypeContext(context) => failure.with_hint(format!(
-            "context {context} is protected: add --context {context} to --yes, or use the console"
+            "context {context} is protected; use --context {context} with --yes, or use the console"
         )),
         ConfirmLevel::TypeName(name) => failure.with_hint(format!("type {name}")),
         ConfirmLevel::Key => failure,

@@ -124,12 +124,9 @@ impl SshPrompt {
     /// Returns the text shown to the user.
     pub fn message(&self) -> String {
         match self {
-            Self::Passphrase(path) => format!("the key {path} needs its passphrase"),
+            Self::Passphrase(path) => format!("key {path} requires a passphrase"),
             Self::HostKey(host) => {
-                format!(
-                    "the host {} shows a key that is not recorded: {} {}",
-                    host.name, host.algorithm, host.fingerprint
-                )
+                format!("unknown host key for {}: {} {}", host.name, host.algorithm, host.fingerprint)
             }
         }
     }

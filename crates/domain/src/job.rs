@@ -51,16 +51,18 @@ impl JobRow {
     pub fn failure_reason(&self, stopped: u32, by_eviction: bool) -> Option<String> {
         match self.on_eviction {
             OnEviction::Ignored if by_eviction => None,
-            OnEviction::Fails if by_eviction => Some("its podFailurePolicy says so".to_owned()),
+            OnEviction::Fails if by_eviction => {
+                Some("its podFailurePolicy fails the Job on eviction".to_owned())
+            }
             _ if self.limit_per_index == Some(0) => {
-                Some("a stopped pod counts as failed, and its backoffLimitPerIndex is 0".to_owned())
+                Some("a terminated pod counts as failed, and backoffLimitPerIndex is 0".to_owned())
             }
             _ if self.failed.saturating_add(stopped) <= self.limit => None,
             _ if self.failed == 0 => {
-                Some(format!("a stopped pod counts as failed, and its backoffLimit is {}", self.limit))
+                Some(format!("a terminated pod counts as failed, and backoffLimit is {}", self.limit))
             }
             _ => Some(format!(
-                "a stopped pod counts as failed, {} failed before, and its backoffLimit is {}",
+                "a terminated pod counts as failed, {} already failed, and backoffLimit is {}",
                 self.failed, self.limit
             )),
         }

@@ -22,9 +22,9 @@ impl LeftoverState {
     /// Formats the state for display.
     pub fn describe(&self) -> String {
         match self {
-            Self::Still => "still changed".to_owned(),
-            Self::PutBack => "already undone".to_owned(),
-            Self::Changed(details) => format!("changed since: {details}"),
+            Self::Still => "not reverted".to_owned(),
+            Self::PutBack => "already reverted".to_owned(),
+            Self::Changed(details) => format!("modified after the run: {details}"),
             Self::Unknown(reason) => format!("unknown: {reason}"),
         }
     }
@@ -67,13 +67,13 @@ impl ObjectReading {
         match self {
             Self::Budget(spec) => spec.to_string(),
             Self::Count(count) => count.to_string(),
-            Self::Marked(nodes) if nodes.is_empty() => "on no node".to_owned(),
+            Self::Marked(nodes) if nodes.is_empty() => "on no nodes".to_owned(),
             Self::Marked(nodes) => {
                 let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
                 format!("on {}", names.join(", "))
             }
-            Self::Replaced => "another one of that name".to_owned(),
-            Self::Gone => "not there".to_owned(),
+            Self::Replaced => "a different object with the same name".to_owned(),
+            Self::Gone => "absent".to_owned(),
         }
     }
 }
@@ -82,9 +82,9 @@ impl TemporaryChange {
     /// Names the changed object or field, such as `budget shop/web`.
     pub fn title(&self) -> String {
         match self {
-            Self::BudgetChanged { budget, .. } => format!("budget {budget}"),
+            Self::BudgetChanged { budget, .. } => format!("PDB {budget}"),
             Self::OwnerScaled { owner, .. } => format!("{owner} replicas"),
-            Self::HpaRaised { autoscaler, .. } => format!("{autoscaler} minimum"),
+            Self::HpaRaised { autoscaler, .. } => format!("{autoscaler} minReplicas"),
             Self::NodesMarked { .. } => format!("taint {SCHEDULED_TAINT}"),
         }
     }
@@ -118,7 +118,7 @@ impl TemporaryChange {
         } else if *now == self.applied_value() {
             LeftoverState::Still
         } else {
-            LeftoverState::Changed(format!("it is {}", now.describe()))
+            LeftoverState::Changed(format!("now {}", now.describe()))
         }
     }
 }

@@ -92,12 +92,12 @@ impl LeaseRow {
             text.push_str(&format!(", step {step}"));
         }
         if let Some(since) = self.since {
-            text.push_str(&format!(", since {}", format_age(now.since(since))));
+            text.push_str(&format!(", held for {}", format_age(now.since(since))));
         }
         if let Some(note) = &self.failure_note {
-            text.push_str(&format!(", left behind: {note}"));
+            text.push_str(&format!(", abandoned: {note}"));
         } else if self.is_stale(now) {
-            text.push_str(", not renewed any more");
+            text.push_str(", no longer renewed");
         }
         text
     }

@@ -61,7 +61,7 @@ impl NodeMark {
     pub fn leftover_autoscaler_guard() -> Self {
         Self {
             tool: "pitstop".to_owned(),
-            what: "autoscalers still ignore it".to_owned(),
+            what: "still excluded from autoscaling".to_owned(),
             meaning: Meaning::Noted,
             clear: "pitstop run uncordon NODE".to_owned(),
         }

@@ -160,8 +160,8 @@ impl NodeRow {
         match taints.as_slice() {
             _ if self.cordoned => "cordoned".to_owned(),
             [] => "schedulable".to_owned(),
-            [taint] => format!("uncordoned; its taint {taint} still keeps pods away"),
-            all => format!("uncordoned; its taints {} still keep pods away", all.join(", ")),
+            [taint] => format!("uncordoned, but taint {taint} still blocks scheduling"),
+            all => format!("uncordoned, but taints {} still block scheduling", all.join(", ")),
         }
     }
 

@@ -47,7 +47,7 @@ pub fn headline(run: &RunView) -> String {
     let position = current
         .map(|(position, view)| format!(" {}/{} {}", position + 1, run.steps.len(), view.step.kind.label()));
     let state = match run.state {
-        RunState::Waiting => " waits for you",
+        RunState::Waiting => " awaiting confirmation",
         RunState::Running => "",
         RunState::Paused => " paused",
         RunState::Failed => " failed",
@@ -90,9 +90,9 @@ fn details(run: &RunView, change: &RunChange) -> Option<String> {
             Some(summarize_recorded_result(run))
         }
         RunChange::Finished { left, .. } if left.is_empty() => {
-            Some("all temporary changes were undone".to_owned())
+            Some("all temporary changes were reverted".to_owned())
         }
-        RunChange::Finished { left, .. } => Some(format!("left changed: {}", left.join("; "))),
+        RunChange::Finished { left, .. } => Some(format!("not reverted: {}", left.join("; "))),
         _ if run.held.is_some() => run.held.clone(),
         _ => match &run.steps.get(run.current()?)?.state {
             StepState::Ended(super::run::Outcome::Failed(failure), _) => Some(failure.to_line()),

@@ -191,17 +191,17 @@ impl StepKind {
     /// Returns the display name. Files and JSON use `name` instead.
     pub fn label(self) -> &'static str {
         match self {
-            Self::Residual => "check it is empty",
-            Self::Recheck => "check gates again",
-            Self::Down => "wait until down",
-            Self::Back => "wait until Ready",
-            Self::Verify => "check twice",
-            Self::Settle => "last check",
+            Self::Residual => "verify drained",
+            Self::Recheck => "repeat checks",
+            Self::Down => "wait for shutdown",
+            Self::Back => "wait for Ready",
+            Self::Verify => "verify health",
+            Self::Settle => "final check",
             Self::WorkloadRecovery => "wait for new pods",
             Self::Components => "check components",
             Self::Taint => "taint nodes",
             Self::Untaint => "remove taints",
-            Self::NodeRun => "node",
+            Self::NodeRun => "node run",
             other => other.name(),
         }
     }

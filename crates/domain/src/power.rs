@@ -63,6 +63,6 @@ impl FromStr for NextBoot {
         let all = [Self::Pxe, Self::Disk, Self::Cdrom, Self::Bios];
         all.into_iter()
             .find(|device| device.as_str() == text)
-            .ok_or_else(|| "it is pxe, disk, cdrom or bios".to_owned())
+            .ok_or_else(|| "must be pxe, disk, cdrom or bios".to_owned())
     }
 }

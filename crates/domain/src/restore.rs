@@ -97,7 +97,8 @@ pub fn restore_guide(
     let distribution = location.map_or(Distribution::Kubeadm, |location| location.distribution);
     if location.is_none() {
         notes.push(
-            "how this etcd was set up is unknown: the paths are kubeadm's, compare them with yours".into(),
+            "could not detect how etcd was installed; verify that these kubeadm default paths match yours"
+                .into(),
         );
     }
     let dir = &quote(location.map_or("/var/lib/etcd", |location| &location.data_dir));
@@ -130,20 +131,20 @@ pub fn join_credential_commands(from: &str, is_control_plane: bool) -> Vec<Strin
 /// Returns the instructions for removing the old SSH host key of `node` and joining it to the cluster.
 pub fn join_commands(node: &str, is_control_plane: bool) -> [String; 2] {
     let flags = if is_control_plane {
-        " with --control-plane --certificate-key and the key, good for two hours"
+        " with --control-plane --certificate-key and the printed key (valid for 2h)"
     } else {
         ""
     };
     [
         cmd!("ssh-keygen -R {}", node),
-        format!("# on {node}, whose SSH host key is new: run the printed join command{flags}"),
+        format!("# on {node} (its SSH host key has changed), run the printed join command{flags}"),
     ]
 }
 
 /// Builds the step that restarts API clients, whose caches hold revisions that no longer exist.
 fn restart_clients_step(peers: &[&Peer], distribution: Distribution) -> RestoreStep {
     let mut lines =
-        vec!["# caches hold revisions that do not exist any more: restart what watches the API".to_owned()];
+        vec!["# restart everything that watches the API; cached revisions no longer exist".to_owned()];
     if !matches!(distribution, Distribution::K3s | Distribution::Rke2) {
         // The kubelet restarts them.
         let stop = "sudo pkill \"^kube-(controller|scheduler)\"";
@@ -151,7 +152,7 @@ fn restart_clients_step(peers: &[&Peer], distribution: Distribution) -> RestoreS
     }
     lines.push("# on every node: sudo systemctl restart kubelet (k3s, rke2: their own service)".to_owned());
     lines.push(cmd!("pitstop check; pitstop snapshot"));
-    restore_step("afterwards, when etcd is healthy", lines)
+    restore_step("restart API clients after etcd is healthy", lines)
 }
 
 fn rejoin_step(
@@ -162,7 +163,7 @@ fn rejoin_step(
     location: Option<&EtcdLocation>,
 ) -> RestoreStep {
     let mut lines = vec![
-        "# one machine at a time: two that start with the old data are a quorum of the old cluster"
+        "# rejoin one machine at a time; two members started with old data can form a quorum of the old cluster"
             .to_owned(),
     ];
     if distribution == Distribution::Kubeadm {
@@ -173,7 +174,7 @@ fn rejoin_step(
         match distribution {
             Distribution::Kubeadm => {
                 lines.extend([
-                    format!("# {name}: switch it on now, or set up a new machine of that name"),
+                    format!("# power on {name} now, or provision a new machine with the same name"),
                     // The old etcd has just restarted and may write again after the reset.
                     ssh_script(name, &format!("sudo kubeadm reset --force && sudo rm -rf {dir}/member")),
                     cmd!("kubectl delete node {}", name),
@@ -187,15 +188,16 @@ fn rejoin_step(
                 lines.extend([
                     ssh_script(host(first), &format!("sudo {client} member add {member} --peer-urls={url}")),
                     format!(
-                        "# start etcd on {name} with an empty {dir} and the ETCD_INITIAL_… that this prints"
+                        "# start etcd on {name} with an empty {dir} and the printed ETCD_INITIAL_… values"
                     ),
                 ]);
             }
-            _ => lines
-                .push(format!("# {name}: let it join as your distribution makes a new control-plane node")),
+            _ => lines.push(format!(
+                "# join {name} using your distribution's procedure for a new control-plane node"
+            )),
         }
     }
-    restore_step("let the others join again, one after the other", lines)
+    restore_step("rejoin the other members, one at a time", lines)
 }
 
 /// Returns the `etcdctl` invocation for a member's host, including endpoint and certificates. `bin_dir` is the
@@ -214,31 +216,32 @@ fn etcdctl_command(peer: &Peer, location: Option<&EtcdLocation>, bin_dir: &str) 
 
 fn restore_notes(source: &RestoreSource, peers: &[Peer], usable: &[&Peer], lost: &[&Peer]) -> Vec<String> {
     let mut notes = vec![format!(
-        "everything written after revision {} of cluster {} is lost by a restore; with a quorum left, replace single members instead",
+        "a restore discards all writes after revision {} of cluster {}; if etcd still has quorum, replace \
+         individual members instead",
         source.revision, source.cluster_id
     )];
     if let Some((member, revision)) = &source.newer_member {
-        notes.insert(0, format!("{member} runs and is at revision {revision}, the snapshot is older: take a new one first, step 1"));
+        notes.insert(0, format!("{member} is running at revision {revision}, which is newer than the snapshot; take a new snapshot \
+             first (step 1)"));
     }
     if !source.has_quorum {
-        notes.push("the snapshot was taken without a quorum: it may miss the last writes".into());
+        notes.push("the snapshot was taken without quorum and may be missing the latest writes".into());
     }
     if !lost.is_empty() {
         let names = |peers: &[&Peer]| peers.iter().map(|peer| host(peer)).collect::<Vec<_>>().join(", ");
         let (restored, lost) = (names(usable), names(lost));
         notes.push(format!(
-            "restored on {restored}; {lost} must not start again with the old data: that is another cluster. Other members: {}",
+            "restoring on {restored}; do not start {lost} with the old data, which belongs to a different cluster. \
+             To select other members, run {}",
  cmd!("pitstop plan restore NODE...")
         ));
     }
-    notes.push("the other way: a new, empty cluster, and the applications deployed there".into());
+    notes.push("alternatively, create a new cluster and redeploy the applications".into());
     if usable.is_empty() {
-        notes.push(
-            "the snapshot does not say who the members were: put in names and peer URLs by hand".into(),
-        );
+        notes.push("the snapshot has no member list; fill in the names and peer URLs manually".into());
     } else if usable.len() + lost.len() < peers.len() {
         notes.push(format!(
-            "skipped, learner or never started: {}",
+            "skipped {} (learner or never started)",
             pluralize(peers.len() - usable.len() - lost.len(), "member")
         ));
     }
@@ -254,21 +257,19 @@ fn prepare_step(source: &RestoreSource, peers: &[&Peer]) -> RestoreStep {
     if let Some((member, _)) = &source.newer_member {
         lines.push(cmd!("pitstop snapshot && pitstop plan restore"));
         lines.push(format!(
-            "# {member} has newer data than this snapshot: follow the recipe that the previous command prints"
+            "# {member} has newer data than this snapshot; follow the procedure printed by the previous command"
         ));
     }
     let verify_command =
         |sha256: &str, file: &str| cmd!("echo {} | sha256sum -c", format!("{sha256}  {file}"));
     if let Some((encrypted, sha256)) = &source.encrypted {
         lines.push(verify_command(sha256, encrypted));
-        lines.push(
-            "# KEY: the secret key of one of those for whom it was sealed, from where you keep it".to_owned(),
-        );
+        lines.push("# replace KEY with the private key file of one of the snapshot's recipients".to_owned());
         lines.push(format!("(umask 077; {})", cmd!("age --decrypt -i KEY -o {} {}", source.file, encrypted)));
     }
     lines.push(verify_command(&source.sha256, &source.file));
     lines.extend(peers.iter().map(|peer| cmd!("scp {} {}:/var/tmp/", source.file, host(peer))));
-    restore_step("before anything is stopped", lines)
+    restore_step("prepare before stopping anything", lines)
 }
 
 /// The commands that stop and start an etcd member.
@@ -317,7 +318,7 @@ fn restore_commands(source: &RestoreSource, peers: &[&Peer], dir: &str, bin_dir:
     if bump.is_empty() {
         commands.insert(
             0,
-            "# an etcdutl of 3.5.10 or newer: add --bump-revision 1000000000 --mark-compacted".to_owned(),
+            "# with etcdutl 3.5.10 or later, add --bump-revision 1000000000 --mark-compacted".to_owned(),
         );
     }
     commands
@@ -342,25 +343,26 @@ fn member_steps(
         ),
     });
     let (title, fallback) = if bin_dir.is_empty() {
-        let archive = format!("# where it is missing: the release archive of etcd {} has it", source.version);
-        ("make sure that every member's host has the program that restores", archive)
+        let archive =
+            format!("# if it is missing, install it from the etcd {} release archive", source.version);
+        ("verify that the restore tool is installed on every member host", archive)
     } else {
         let other =
-            "# without containerd: mount or unpack that image at /run/etcd by your runtime's own means";
-        ("take etcd's own programs out of its image, which every member's host has", other.to_owned())
+            "# without containerd, use your container runtime to mount or unpack the image at /run/etcd";
+        ("extract the etcd binaries from the image on every member host", other.to_owned())
     };
     let backup_command =
         format!("sudo mkdir -m 700 {dir}/before-{0} && sudo mv {dir}/member {dir}/before-{0}/", source.stamp);
     vec![
         restore_step(title, tool_checks.into_iter().chain([fallback])),
-        restore_step("stop the API servers and every member", on_each_host(&|_| service.stop.to_owned())),
-        restore_step("keep the old data; delete nothing", on_each_host(&|_| backup_command.clone())),
+        restore_step("stop the API servers and all members", on_each_host(&|_| service.stop.to_owned())),
+        restore_step("move the old data aside; do not delete it", on_each_host(&|_| backup_command.clone())),
         restore_step(
             "restore on every member, with the same cluster and token",
             restore_commands(source, peers, dir, bin_dir),
         ),
         restore_step(
-            "start every member, then look",
+            "start all members and check their health",
             [
                 on_each_host(&|_| service.start.to_owned()),
                 peers
@@ -412,7 +414,7 @@ fn rancher_steps(name: &str, source: &RestoreSource, peers: &[&Peer], dir: &str)
         ]
     });
     vec![
-        restore_step("stop every server", stop),
+        restore_step("stop all servers", stop),
         restore_step(
             "restore on one server",
             [
@@ -421,7 +423,7 @@ fn rancher_steps(name: &str, source: &RestoreSource, peers: &[&Peer], dir: &str)
                 cmd!("kubectl get nodes  # until it answers"),
             ],
         ),
-        restore_step("let the other servers join again, one after the other", others),
+        restore_step("rejoin the other servers, one at a time", others),
     ]
 }
 
@@ -433,10 +435,11 @@ fn openshift_steps(source: &RestoreSource, peers: &[&Peer]) -> Vec<RestoreStep> 
         source.stamp
     );
     vec![restore_step(
-        "OpenShift restores by its own script, which needs a backup of cluster-backup.sh (snapshot and static pods)",
+        "run the OpenShift restore script, which requires a backup from cluster-backup.sh (snapshot and static pods)",
         [
             ssh_script(&first, &stage),
-            "# put static_kuberesources_*.tar.gz of the same control plane beside it".to_owned(),
+            "# copy static_kuberesources_*.tar.gz from the same control-plane node to the same directory"
+                .to_owned(),
             ssh_script(&first, "sudo -E /usr/local/bin/cluster-restore.sh /home/core/backup"),
         ],
     )]
@@ -444,10 +447,11 @@ fn openshift_steps(source: &RestoreSource, peers: &[&Peer]) -> Vec<RestoreStep> 
 
 fn kops_steps() -> Vec<RestoreStep> {
     vec![restore_step(
-        "kops: etcd-manager restores from its own backups, main and events each",
+        "restore both main and events from the kops etcd-manager backups",
         [
             "etcd-manager-ctl --backup-store=BACKUP-STORE/main list-backups".to_owned(),
-            "etcd-manager-ctl --backup-store=BACKUP-STORE/main restore-backup NAME  # then restart etcd-manager on every control plane".to_owned(),
+            "etcd-manager-ctl --backup-store=BACKUP-STORE/main restore-backup NAME  # then restart etcd-manager on \
+             every control-plane node".to_owned(),
         ],
     )]
 }

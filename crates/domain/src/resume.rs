@@ -21,10 +21,10 @@ pub enum OnResume {
 /// Returns the reason why a run cannot be resumed, or `None` if it can.
 pub fn resume_blocker(view: &RunView) -> Option<String> {
     match view.state {
-        RunState::Done if view.ended.is_some() => Some("it is done".to_owned()),
+        RunState::Done if view.ended.is_some() => Some("it is already complete".to_owned()),
         RunState::Aborted if view.ended.is_some() => Some("it was aborted".to_owned()),
         _ if view.steps.iter().any(|step| step.is_undo) => {
-            Some(format!("its undo has started: finish it with {}", crate::cmd!("pitstop runs abort")))
+            Some(format!("it is partially undone; finish with {}", crate::cmd!("pitstop runs abort")))
         }
         _ => None,
     }

@@ -86,13 +86,13 @@ impl WorkloadTemplates {
                 ..Self::default()
             };
             return Some(if first_template == Some(&new) {
-                format!("is rolled out: {total} of the new template")
+                format!("rolled out: {total} updated")
             } else {
-                format!("is back at its earlier template: {total}")
+                format!("rolled back to its previous template: {total}")
             });
         }
         let ready = pods.iter().filter(|(template, pod)| *template == new && is_healthy(pod)).count();
-        let message = format!("is being rolled out: {ready} of {total} Ready with the new template");
+        let message = format!("is rolling out: {ready} of {total} updated and Ready");
         let is_due = match &self.last_report {
             None => true,
             Some((last_message, reported_at)) => {

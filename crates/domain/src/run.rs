@@ -61,8 +61,8 @@ impl RunState {
             Self::Failed => "failed",
             Self::Interrupted => "was interrupted",
             Self::Aborted => "was aborted",
-            Self::Done => "is done",
-            Self::Waiting | Self::Running | Self::Paused => "is not over",
+            Self::Done => "completed",
+            Self::Waiting | Self::Running | Self::Paused => "has not finished",
         }
     }
 

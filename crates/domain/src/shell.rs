@@ -41,7 +41,7 @@ pub fn split(text: &str) -> Result<Vec<String>, String> {
                 arg.get_or_insert_default();
             }
             (None | Some('"'), '\\') => {
-                let next = chars.next().ok_or("a \\ ends the command")?;
+                let next = chars.next().ok_or("trailing backslash")?;
                 arg.get_or_insert_default().push(next);
             }
             (None, _) if ch.is_whitespace() => args.extend(arg.take()),
@@ -49,7 +49,7 @@ pub fn split(text: &str) -> Result<Vec<String>, String> {
         }
     }
     if let Some(open) = quote {
-        return Err(format!("a {open} is not closed"));
+        return Err(format!("missing closing {open}"));
     }
     args.extend(arg);
     Ok(args)

@@ -78,9 +78,9 @@ impl StateDiff {
     /// Describes the property with its old and new values.
     pub fn describe(&self) -> String {
         if self.is_unchanged() {
-            format!("{}: {}, as found", self.what, self.left)
+            format!("{}: {} (unchanged)", self.what, self.left)
         } else {
-            format!("{}: was {}, is {}", self.what, self.found, self.left)
+            format!("{}: was {}, now {}", self.what, self.found, self.left)
         }
     }
 }
@@ -103,7 +103,7 @@ pub fn compare(
         let format_pair = |property: fn(&NodeSnapshot) -> String| {
             let format_node = |node: Option<Option<&NodeSnapshot>>| match node {
                 None => UNKNOWN.to_owned(),
-                Some(None) => "not there".to_owned(),
+                Some(None) => "not found".to_owned(),
                 Some(Some(node)) => property(node),
             };
             (format_node(before), format_node(after))

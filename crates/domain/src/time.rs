@@ -54,14 +54,14 @@ pub fn format_duration(duration: Duration) -> String {
     }
 }
 
-/// Formats a duration rounded to one unit: `40 s`, `7 min`, `3 h`, `2 days`.
+/// Formats an estimate rounded to one unit: `40s`, `7m`, `3h`, `2d`.
 pub fn format_rounded(duration: Duration) -> String {
     let secs = duration.as_secs();
     match secs {
-        0..=90 => format!("{secs} s"),
-        91..=5400 => format!("{} min", (secs + 30) / 60),
-        5401..=172_800 => format!("{} h", (secs + 1800) / 3600),
-        _ => format!("{} days", secs / 86_400),
+        0..=119 => format!("{secs}s"),
+        120..=5400 => format!("{}m", (secs + 30) / 60),
+        5401..=172_800 => format!("{}h", (secs + 1800) / 3600),
+        _ => format!("{}d", secs / 86_400),
     }
 }
 
@@ -70,20 +70,20 @@ pub fn format_age(duration: Duration) -> String {
     if duration.as_secs() == 0 { "<1s".to_owned() } else { format_duration(duration) }
 }
 
-/// Formats elapsed time as `01:42`, or as `1:01:42` from one hour.
+/// Formats a running timer, which always shows its seconds: `4s`, `29m54s`, `1h1m42s`.
 pub fn format_timer(duration: Duration) -> String {
     let secs = duration.as_secs();
-    if secs < 3600 {
-        format!("{:02}:{:02}", secs / 60, secs % 60)
-    } else {
-        format!("{}:{:02}:{:02}", secs / 3600, secs / 60 % 60, secs % 60)
+    match secs {
+        0..=119 => format!("{secs}s"),
+        120..=3599 => format!("{}m{}s", secs / 60, secs % 60),
+        _ => format!("{}h{}m{}s", secs / 3600, secs / 60 % 60, secs % 60),
     }
 }
 
 /// Parses a duration in the format of kubectl's flags (`0`, `90s`, `5m`, `1h30m`, `1.5h`, `250ms`), with `d` for days
 /// as an extension.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("{text:?} is not a duration: write 90s, 5m or 1h30m");
+    let invalid = || format!("invalid duration {text:?}: use a format such as 90s, 5m or 1h30m");
     let is_digit = |ch: char| ch.is_ascii_digit() || ch == '.';
     let mut rest = text.trim();
     if rest == "0" {

@@ -52,17 +52,17 @@ pub fn did_you_mean<'a>(input: &str, names: impl IntoIterator<Item = &'a str>) -
 pub fn unknown_node(input: &NodeName, nodes: &Table<NodeRow>) -> Failure {
     let name = input.as_str();
     if name.trim().is_empty() {
-        return Failure::new(FailureKind::NotFound, "the name of a node is empty")
-            .with_hint("is a variable not set?");
+        return Failure::new(FailureKind::NotFound, "node name is empty")
+            .with_hint("check for an unset shell variable");
     }
-    let failure = Failure::new(FailureKind::NotFound, format!("there is no node named {name}"));
+    let failure = Failure::new(FailureKind::NotFound, format!("node {name} not found"));
     let hint = if name.contains([',', ' ']) {
         let names: Vec<&str> = name.split([',', ' ']).filter(|name| !name.is_empty()).collect();
-        Some(format!("names are separated by spaces, without quotes around them: {}", names.join(" ")))
+        Some(format!("separate names with spaces and do not quote them: {}", names.join(" ")))
     } else if name.contains(['*', '?', '[']) {
-        Some("names have no wildcards: several nodes are chosen by their labels, with -l SELECTOR".to_owned())
+        Some("wildcards are not supported; select nodes by label with -l SELECTOR".to_owned())
     } else if let Some((kind, _)) = name.split_once('/').filter(|(kind, _)| !kind.is_empty()) {
-        Some(format!("{kind} is not a kind of node: write NAME or node/NAME"))
+        Some(format!("resource type {kind} is not supported; use NAME or node/NAME"))
     } else if let Some(row) = nodes.values().find(|row| row.matches_host(name)) {
         Some(format!("{name} is an address of {}", row.name))
     } else {

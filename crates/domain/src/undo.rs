@@ -179,9 +179,10 @@ pub fn plan_undo(view: &RunView) -> UndoPlan {
     for node in &view.nodes {
         let history = NodeHistory { view, node };
         match (history.is_cordoned_by_us(), history.is_down(), history.is_unverified()) {
-            (true, true, _) => plan.remaining.push(format!("{node} stays cordoned: this run has not seen it return from its reboot. Once it is Ready: {}", crate::cmd!("pitstop uncordon {}", node))),
+            (true, true, _) => plan.remaining.push(format!("{node} remains cordoned because its return from the reboot was not verified. Once it is Ready, run \
+                 {}", crate::cmd!("pitstop uncordon {}", node))),
             (true, false, true) => plan.remaining.push(format!(
-                "{node} is back and Ready, but not all checks have passed: look at them first"
+                "{node} is back and Ready, but not all checks have passed; review them first"
             )),
             _ => {}
         }
@@ -210,9 +211,9 @@ pub fn summarize_changes(view: &RunView) -> String {
     let nodes = view.nodes.iter().filter_map(|node| {
         let history = NodeHistory { view, node };
         match (history.is_cordoned_by_us(), history.is_unverified()) {
-            (true, true) => Some(format!("{node} is cordoned, and its checks after the reboot are missing")),
+            (true, true) => Some(format!("{node} is cordoned and its post-reboot checks are incomplete")),
             (true, false) => Some(format!("{node} is cordoned")),
-            (false, true) => Some(format!("the checks of {node} after its reboot are missing")),
+            (false, true) => Some(format!("post-reboot checks of {node} are incomplete")),
             (false, false) => replacement::describe_progress(&history),
         }
     });
@@ -236,7 +237,7 @@ pub fn is_cordon_unconfirmed(view: &RunView, node: &NodeName) -> bool {
 /// Describes the maintenance lock as marked by this run, if the run has not released it.
 pub fn marked_lock_leftover(view: &RunView) -> Option<Leftover> {
     let description = format!(
-        "the maintenance lock is marked with run {}: its holder may take it again, others with --adopt-lock",
+        "the maintenance lock is still assigned to run {}: its holder can reacquire it; other users need --adopt-lock",
         view.id
     );
     is_locked(view).then_some(Leftover { description, change: Some(Change::TakeLock) })
@@ -244,7 +245,7 @@ pub fn marked_lock_leftover(view: &RunView) -> Option<Leftover> {
 
 /// Describes the maintenance lock as held by this run, if the run has not released it.
 pub fn held_lock_leftover(view: &RunView) -> Option<Leftover> {
-    let description = format!("the maintenance lock is held for run {}", view.id);
+    let description = format!("the maintenance lock is held by run {}", view.id);
     is_locked(view).then_some(Leftover { description, change: Some(Change::TakeLock) })
 }
 
@@ -253,7 +254,7 @@ pub fn held_lock_leftover(view: &RunView) -> Option<Leftover> {
 pub fn unfinished_run_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
     let id = &view.id;
     let description = format!(
-        "the maintenance lock was left behind: {}, or {}",
+        "the maintenance lock was not released: run {} or {}",
         crate::cmd!("pitstop runs resume {}", id),
         crate::cmd!("pitstop runs abort {}", id)
     );
@@ -272,7 +273,7 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
         leftovers.extend(self::roll::roll_leftovers(roll, view, end));
     }
     leftovers.extend(pending_after_command(view).map(|step| {
-        Leftover::from_description(format!("your command after the run has not run: {}", step.command))
+        Leftover::from_description(format!("the post-run command has not run: {}", step.command))
     }));
     leftovers.extend(defrag::left(view));
     for node in &view.nodes {
@@ -295,7 +296,8 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
             );
             if history.is_unverified() {
                 let description = format!(
-                    "{node} was asked to reboot, and its return was not verified: uncordon it only once it is Ready"
+                    "a reboot of {node} was requested but its return was not verified; uncordon it only once it is \
+                     Ready"
                 );
                 leftovers.push(Leftover::from_description(description));
             }
@@ -317,15 +319,15 @@ fn irreversible_changes(history: &NodeHistory<'_>) -> Vec<String> {
     let node = if is_shared_drain { nodes.join(", ") } else { history.node.to_string() };
     let moved = history.pods_moved();
     if moved > 0 {
-        let (pods, stay) = if moved == 1 { ("pod", "stays") } else { ("pods", "stay") };
-        descriptions.push(format!("{moved} {pods} moved away from {node} and {stay} there"));
+        let (pods, stay) = if moved == 1 { ("pod", "does not") } else { ("pods", "do not") };
+        descriptions.push(format!("{moved} {pods} evicted from {node} {stay} move back"));
     }
     let deleted: BTreeSet<&PodKey> = history.drains().flat_map(|view| &view.deleted).collect();
     if !deleted.is_empty() {
         descriptions.push(describe_deleted_pods(deleted));
     }
     if history.has_completed(StepKind::MoveLeader) {
-        descriptions.push(format!("the etcd leadership was moved away from {node} and stays where it is"));
+        descriptions.push(format!("etcd leadership was transferred from {node} and does not move back"));
     }
     descriptions.extend(power::describe(history));
     descriptions
@@ -334,7 +336,7 @@ fn irreversible_changes(history: &NodeHistory<'_>) -> Vec<String> {
 /// Describes pods that were permanently deleted, with their count and names.
 pub fn describe_deleted_pods<'a>(pods: impl IntoIterator<Item = &'a PodKey>) -> String {
     let names: Vec<String> = pods.into_iter().map(PodKey::to_string).collect();
-    format!("{} deleted for good: {}", pluralize(names.len(), "pod"), names.join(", "))
+    format!("{} permanently deleted: {}", pluralize(names.len(), "pod"), names.join(", "))
 }
 
 fn await_kubeadm_step(node: &NodeName) -> Step {
@@ -344,7 +346,7 @@ fn await_kubeadm_step(node: &NodeName) -> Step {
         ..Step::for_node(
             StepKind::Kubeadm,
             node,
-            format!("wait until kubeadm on {node} has ended"),
+            format!("wait for kubeadm on {node} to finish"),
             crate::cmd!("ssh {} systemctl list-units 'pitstop-*'", node),
         )
     }
@@ -357,7 +359,7 @@ fn uncordon_step(node: &NodeName) -> Step {
         may_skip: true,
         ..Step::new(
             StepKind::Uncordon,
-            format!("uncordon {node}, if this run cordoned it"),
+            format!("uncordon {node} if this run cordoned it"),
             crate::cmd!("kubectl uncordon {}", node),
         )
     }
@@ -370,7 +372,7 @@ fn restore_step(change: &TemporaryChange) -> Step {
         reverts: Some(Box::new(change.clone())),
         ..Step::new(
             StepKind::Restore,
-            format!("undo what is still as this run set it: {}", change.describe()),
+            format!("revert unless modified since: {}", change.describe()),
             change.revert_command(),
         )
     }
@@ -384,7 +386,7 @@ fn unlock_step(view: &RunView) -> Step {
         may_skip: true,
         ..Step::new(
             StepKind::Unlock,
-            "release the maintenance lock, if this run holds it",
+            "release the maintenance lock if this run holds it",
             planned.map(|view| view.step.command.clone()).unwrap_or_default(),
         )
     }

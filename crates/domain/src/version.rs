@@ -41,11 +41,11 @@ impl FromStr for Version {
     /// Parses an upgrade target, which must be a full release version without a suffix.
     fn from_str(text: &str) -> Result<Self, String> {
         let version =
-            Self::parse_lenient(text).ok_or_else(|| "Not a version. Example: v1.36.3".to_owned())?;
+            Self::parse_lenient(text).ok_or_else(|| "Invalid version. Example: v1.36.3".to_owned())?;
         if text.trim().trim_start_matches('v') == version.without_prefix() {
             return Ok(version);
         }
-        Err(format!("{text} is not a release: pitstop upgrades to releases such as {version}"))
+        Err(format!("{text} is not a release version; specify one such as {version}"))
     }
 }
 

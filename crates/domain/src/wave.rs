@@ -57,9 +57,9 @@ impl Wave {
     /// Describes the wave, such as `the pods of priority 1000`.
     pub fn describe(self) -> String {
         match self {
-            Self::Priority(0) => "the ordinary pods".to_owned(),
-            Self::Priority(priority) => format!("the pods of priority {priority}"),
-            Self::Admission => "the pods behind admission webhooks".to_owned(),
+            Self::Priority(0) => "default-priority pods".to_owned(),
+            Self::Priority(priority) => format!("pods with priority {priority}"),
+            Self::Admission => "admission webhook pods".to_owned(),
             Self::Last => "cluster DNS".to_owned(),
         }
     }

@@ -76,7 +76,7 @@ pub(super) async fn is_same_cluster(cluster: &Cluster, record: &Record) -> bool 
 /// Returns each of the run's leftover changes with its current state. The maintenance lock is looked up in `namespace`.
 pub async fn verify(cluster: &Cluster, namespace: &str, record: &Record) -> Vec<LeftoverChange> {
     if !is_same_cluster(cluster, record).await {
-        return unverified(record, "its context leads to other nodes now, perhaps to another cluster");
+        return unverified(record, "its context now has different nodes and may point to another cluster");
     }
     let runs = record.view.as_ref().map_or_else(|| vec![record.header.run.clone()], RunView::run_ids);
     let verify_one = async |leftover: Leftover| {
@@ -110,7 +110,7 @@ pub(super) async fn fetch_change_state(
     match tokio::time::timeout(READ_TIMEOUT, evaluate_change(cluster, namespace, runs, change)).await {
         Ok(Ok(state)) => state,
         Ok(Err(error)) => LeftoverState::Unknown(error.to_string()),
-        Err(_) => LeftoverState::Unknown("its cluster does not answer".to_owned()),
+        Err(_) => LeftoverState::Unknown("its cluster is unreachable".to_owned()),
     }
 }
 
@@ -129,7 +129,7 @@ async fn evaluate_change(
         },
         Change::Cordon(node) => evaluate_node(cluster, node, |row| cordon_state(row, runs)).await?,
         Change::Uncordon(node) => evaluate_node(cluster, node, uncordon_state).await?,
-        _ => LeftoverState::Unknown("nothing in the cluster tells".to_owned()),
+        _ => LeftoverState::Unknown("cannot be verified from cluster state".to_owned()),
     })
 }
 
@@ -140,7 +140,7 @@ async fn evaluate_node(
 ) -> Result<LeftoverState, Error> {
     match cluster.fetch_node_object(node).await {
         Err(error) if error.kind == FailureKind::NotFound => {
-            Ok(LeftoverState::Changed("the node is gone".to_owned()))
+            Ok(LeftoverState::Changed("the node was deleted".to_owned()))
         }
         row => Ok(evaluate(&row?)),
     }
@@ -152,9 +152,9 @@ fn cordon_state(row: &NodeRow, runs: &[RunId]) -> LeftoverState {
         Some(note) if note.run.as_ref().is_some_and(|run| runs.contains(run)) => LeftoverState::Still,
         Some(note) => {
             let run_suffix = note.run.as_ref().map(|run| format!(" for run {run}")).unwrap_or_default();
-            LeftoverState::Changed(format!("it is cordoned by {}{run_suffix}", note.holder))
+            LeftoverState::Changed(format!("it was cordoned by {}{run_suffix}", note.holder))
         }
-        None => LeftoverState::Changed("it is cordoned, not by this run".to_owned()),
+        None => LeftoverState::Changed("it was cordoned by another user or tool".to_owned()),
     }
 }
 

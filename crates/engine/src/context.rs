@@ -323,7 +323,7 @@ impl StepContext {
         if self.cancel.is_cancelled() {
             return Err(Failure::new(
                 FailureKind::Cancelled,
-                format!("stopped before: {}", change.describe()),
+                format!("stopped before this change: {}", change.describe()),
             ));
         }
         let is_undo = self.step.kind.is_cleanup();
@@ -492,7 +492,7 @@ impl StepContext {
             };
             let delay = error.retry_after.unwrap_or_else(|| backoff_delay(tries));
             tries += 1;
-            self.set_status(format!("{operation}: {error}; again in {}", format_duration(delay)));
+            self.set_status(format!("{operation}: {error}; retrying in {}", format_duration(delay)));
             tokio::time::sleep(delay).await;
         }
     }

@@ -58,17 +58,17 @@ fn entry_name(run: &RunId) -> String {
 
 /// Decodes the copy stored under `name`. Fails if the format is unknown or newer than this version supports.
 pub(super) fn decode_copy(name: &str, bytes: &[u8], context: &str) -> Result<Arc<JournalCopy>, Failure> {
-    let origin = format!("the copy {name} in the cluster");
+    let origin = format!("in-cluster journal copy {name}");
     let version = name.strip_suffix(".gz").and_then(|name| name.rsplit_once(".v")?.1.parse::<u32>().ok());
     match version {
         Some(FORMAT_VERSION) => JournalCopy::unpack(bytes, context, &origin),
         Some(newer) if newer > FORMAT_VERSION => Err(Failure::new(
             FailureKind::Local,
             format!(
-                "{origin} was written by a newer pitstop (format {newer}; this one reads up to {FORMAT_VERSION}): use that one"
+                "{origin} has format {newer}, but this pitstop supports up to {FORMAT_VERSION}; upgrade pitstop"
             ),
         )),
-        _ => Err(Failure::new(FailureKind::Unexpected, format!("{origin} is not from pitstop"))),
+        _ => Err(Failure::new(FailureKind::Unexpected, format!("{origin} was not written by pitstop"))),
     }
 }
 
@@ -125,9 +125,9 @@ impl Copier {
         let remote = decode_copy(&self.name, copies.entries.get(&self.name)?, "").ok()?.record().ok()?;
         let local = journal::read(&self.path).ok()?;
         let header = remote.last_header();
-        remote.is_ahead_of(&local).then(|| {
-            format!("{} went on with run {}, and it is {}", header.holder, header.run, remote.state().label())
-        })
+        remote
+            .is_ahead_of(&local)
+            .then(|| format!("{} resumed run {} (now {})", header.holder, header.run, remote.state().label()))
     }
 
     /// Uploads the journal if it has changed.
@@ -140,12 +140,15 @@ impl Copier {
             return None;
         }
         let error = self.write(&mut state, renewer).await.err()?;
-        tracing::warn!("no copy of the run in the cluster: {error}");
+        tracing::warn!("could not copy the journal to the cluster: {error}");
         state.is_disabled = !error.kind.is_transient();
         let should_warn = is_required || state.is_disabled;
         let is_lock_lost = renewer.is_some_and(|renewer| renewer.permanent_loss_reason().is_some());
         (should_warn && !is_lock_lost && !std::mem::replace(&mut state.has_warned, true)).then(|| {
-            format!("this run can be resumed only on this machine, as the cluster has no copy of its journal: {error}")
+            format!(
+                "this run can be resumed only on this machine because its journal could not be copied to the \
+                 cluster: {error}"
+            )
         })
     }
 

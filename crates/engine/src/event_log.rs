@@ -97,7 +97,7 @@ impl EventLog {
             Some(journal) => journal.write(line, is_durable),
             None => Err(Failure::new(
                 pitstop_domain::failure::FailureKind::Local,
-                "there is no journal, and nothing is changed without one",
+                "cannot make changes without a journal",
             )),
         }
     }

@@ -48,8 +48,9 @@ impl DrainForecast {
     /// Returns a hint for a single-node cluster, where the pods have no other node to move to regardless of PDBs.
     pub fn single_node_hint(&self) -> Option<String> {
         let is_single_node = self.cluster.nodes.len() == 1;
-        is_single_node
-            .then(|| "there is no other node for the pods: --no-drain reboots it with them".to_owned())
+        is_single_node.then(|| {
+            "no other node can run the pods; use --no-drain to reboot without evicting them".to_owned()
+        })
     }
 
     /// Describes the first finding that stops a run confirmed with `--yes`.
@@ -91,14 +92,14 @@ pub async fn forecast_in_waves(
     }
     let mut notes = Vec::new();
     let has_claims = target_pods.iter().any(|pod| !pod.claims.is_empty());
-    let note = "whether volumes tie pods to their node is unknown";
+    let note = "could not check volume node affinity";
     let volumes = fetch_optional(has_claims, cluster.list_volumes(), note, &mut notes).await?;
     let has_jobs = target_pods.iter().any(|pod| pod.owner.as_ref().is_some_and(|owner| owner.kind == "Job"));
-    let note = "whether Jobs retry is unknown";
+    let note = "could not check Job retry limits";
     let jobs = fetch_optional(has_jobs, cluster.list_jobs(), note, &mut notes).await?;
     let admission = match admission {
         Err(error) if error.kind == FailureKind::Forbidden => {
-            notes.push(format!("which pods serve admission webhooks is unknown: {error}"));
+            notes.push(format!("could not identify admission webhook pods: {error}"));
             WebhookBackends::default()
         }
         admission => admission?,
@@ -110,7 +111,7 @@ pub async fn forecast_in_waves(
     if let Some(rows) = volumes {
         let are_attached = rows.iter().any(|volume| volume.driver.is_some());
         state.observe(Observation::Volumes(Delta::Reset(rows)));
-        let note = "how many volumes the nodes take is unknown";
+        let note = "could not check node volume limits";
         if let Some(rows) = fetch_optional(are_attached, cluster.list_csi_nodes(), note, &mut notes).await? {
             state.observe(Observation::Slots(Delta::Reset(rows)));
         }
@@ -191,16 +192,16 @@ pub fn format_pod_line(pod: &Forecast) -> String {
 /// Describes a pod's predicted outcome.
 pub fn describe_pod(pod: &Forecast) -> String {
     let budget_clause = |budget: &Option<_>, connector: &str| match budget {
-        Some(budget) => format!("{connector} budget {budget}: "),
+        Some(budget) => format!("{connector} PDB {budget}: "),
         None => ": ".to_owned(),
     };
     match (&pod.class, &pod.expectation) {
         (PodClass::Skip(reason), _) => format!("stays: {}", reason.join("; ")),
         (PodClass::Refuse(reason), _) => format!("refused: {}", reason.join("; ")),
-        (_, Expectation::Waits { budget, why: reason }) => format!("waits for budget {budget}: {reason}"),
+        (_, Expectation::Waits { budget, why: reason }) => format!("waits for PDB {budget}: {reason}"),
         (_, Expectation::Blocked { budget, why: reason, helps }) => {
             let wait = match helps {
-                None => "waiting does not help".to_owned(),
+                None => "waiting will not help".to_owned(),
                 Some(when) => format!("waiting helps only if {when}"),
             };
             format!("blocked{}{reason}; {wait}", budget_clause(budget, " by"))
@@ -209,9 +210,9 @@ pub fn describe_pod(pod: &Forecast) -> String {
             format!("unknown{}{reason}", budget_clause(budget, ":"))
         }
         (_, Expectation::Stays) => "stays".to_owned(),
-        (PodClass::Terminating, Expectation::Moves) => "is going already".to_owned(),
-        (PodClass::Finished, Expectation::Moves) => "has ended, is removed".to_owned(),
-        (PodClass::Evict, Expectation::Moves) => "can go now".to_owned(),
+        (PodClass::Terminating, Expectation::Moves) => "already terminating".to_owned(),
+        (PodClass::Finished, Expectation::Moves) => "finished, will be removed".to_owned(),
+        (PodClass::Evict, Expectation::Moves) => "evictable now".to_owned(),
     }
 }
 
@@ -220,11 +221,11 @@ pub fn summarize_pods(pods: &[Forecast]) -> String {
     let count_matching =
         |wanted: fn(&Expectation) -> bool| pods.iter().filter(|pod| wanted(&pod.expectation)).count();
     let parts = [
-        (count_matching(|expectation| matches!(expectation, Expectation::Moves)), "can go now"),
-        (count_matching(|expectation| matches!(expectation, Expectation::Waits { .. })), "wait"),
+        (count_matching(|expectation| matches!(expectation, Expectation::Moves)), "evictable"),
+        (count_matching(|expectation| matches!(expectation, Expectation::Waits { .. })), "waiting"),
         (count_matching(|expectation| matches!(expectation, Expectation::Blocked { .. })), "blocked"),
-        (count_matching(|expectation| matches!(expectation, Expectation::Unclear { .. })), "unclear"),
-        (count_matching(|expectation| matches!(expectation, Expectation::Stays)), "stay"),
+        (count_matching(|expectation| matches!(expectation, Expectation::Unclear { .. })), "unknown"),
+        (count_matching(|expectation| matches!(expectation, Expectation::Stays)), "staying"),
     ];
     let labels: Vec<String> = parts
         .iter()

@@ -98,7 +98,7 @@ async fn wait_for_holder(
         match held(backends, record).await {
             Ok(None) => return Ok(true),
             Ok(Some(row)) if row.since != lock.since => {
-                let message = format!("{} has resumed run {} in the meantime", row.holder, record.header.run);
+                let message = format!("{} has already resumed run {}", row.holder, record.header.run);
                 return Err(
                     Failure::new(FailureKind::Denied, message).with_hint("run this command again to stop it")
                 );

@@ -187,7 +187,7 @@ impl<D: Disk> LineWriter<D> {
 
     fn append_line(&mut self, line: &[u8], is_durable: bool) -> std::io::Result<()> {
         if self.is_broken {
-            return Err(std::io::Error::other("an earlier line was not written in full"));
+            return Err(std::io::Error::other("a previous line was only partially written"));
         }
         if let Err(error) = self.disk.append(line) {
             self.is_broken = self.disk.truncate_to(self.valid_len).is_err();
@@ -215,8 +215,8 @@ pub fn is_run_id(run: &RunId) -> bool {
 }
 
 fn io_failure(path: &Path, action: &str, error: &std::io::Error) -> Failure {
-    Failure::new(FailureKind::Local, format!("the journal {} cannot be {action}: {error}", path.display()))
-        .with_hint("nothing is changed without a journal: make room or set XDG_STATE_HOME")
+    Failure::new(FailureKind::Local, format!("journal {} could not be {action}: {error}", path.display()))
+        .with_hint("pitstop makes no changes without a journal; free up disk space or set XDG_STATE_HOME")
 }
 
 impl Journal {

@@ -26,7 +26,7 @@ pub async fn verify(backends: &Backends, record: &Record) -> Vec<LeftoverChange>
                 &format!("etcd is full and rejects writes; run {}", crate::cmd!("pitstop defrag")),
                 LeftoverState::Still,
             ),
-            Ok(Ok(false)) => found("etcd has no NOSPACE alarm any more", LeftoverState::PutBack),
+            Ok(Ok(false)) => found("the etcd NOSPACE alarm is no longer active", LeftoverState::PutBack),
             Ok(Err(failure)) => found(&entry.what, LeftoverState::Unknown(failure.to_line())),
             Err(_) => found(&entry.what, LeftoverState::Unknown("etcd did not respond in time".to_owned())),
         };

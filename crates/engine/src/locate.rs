@@ -16,7 +16,7 @@ pub async fn locate_etcd(backends: &Backends, nodes: &[NodeRow]) {
             Ok(pods) => etcd.set_discovery(discover(nodes, &pods)),
             // Without permission to read these pods, discover from the nodes alone.
             Err(error) if error.kind == FailureKind::Forbidden => etcd.set_discovery(discover(nodes, &[])),
-            Err(error) => tracing::debug!(%error, "etcd was not found"),
+            Err(error) => tracing::debug!(%error, "etcd not found"),
         }
     }
     etcd.set_nodes(nodes);

@@ -165,13 +165,13 @@ impl LeaseRenewer {
 /// Builds the failure for a run that has lost its lock.
 pub(super) fn lock_lost_failure(reason: &str) -> Failure {
     Failure::new(FailureKind::Denied, format!("the maintenance lock was lost: {reason}"))
-        .with_hint("abort this run; nothing more is changed")
+        .with_hint("abort this run; it will make no further changes")
 }
 
 /// Builds the failure for a run that another process has taken over.
 pub(super) fn taken_over_failure(reason: &str) -> Failure {
-    Failure::new(FailureKind::Cancelled, format!("this run goes on elsewhere: {reason}"))
-        .with_hint("nothing is changed here any more")
+    Failure::new(FailureKind::Cancelled, format!("this run was resumed elsewhere: {reason}"))
+        .with_hint("this process will make no further changes")
 }
 
 /// Converts a refused lease operation into an error.
@@ -217,7 +217,7 @@ pub(super) async fn watch_idle(
         tokio::select! {
             biased;
             () = cancel.cancelled() => {
-                return Err(Failure::new(FailureKind::Cancelled, "stopped before taking the lock").into());
+                return Err(Failure::new(FailureKind::Cancelled, "stopped before acquiring the lock").into());
             }
             () = tokio::time::sleep_until(deadline.min(Instant::now() + poll)) => {}
         }
@@ -282,13 +282,13 @@ impl Renewal {
             match renewed {
                 Ok(()) => {}
                 Err(LeaseError::Held(row)) => {
-                    tracing::error!("the maintenance lock was taken by {}", row.describe(now()));
+                    tracing::error!("the maintenance lock was taken over by {}", row.describe(now()));
                     return;
                 }
                 // The API server may be down while a control-plane node reboots, so retry soon.
                 Err(LeaseError::Failed(error)) => {
                     delay = RETRY_DELAY;
-                    tracing::warn!("the maintenance lock was not renewed: {error}");
+                    tracing::warn!("could not renew the maintenance lock: {error}");
                     if error.kind == FailureKind::NotFound {
                         return;
                     }

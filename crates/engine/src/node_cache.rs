@@ -84,7 +84,7 @@ pub(super) fn store(backends: &Backends, nodes: &[NodeRow]) {
     let (dir, name) = cache_location(backends);
     let text = serde_json::to_vec(&cached).map_err(std::io::Error::from);
     if let Err(error) = text.and_then(|text| write_atomically(&dir, &name, &text)) {
-        tracing::warn!("{} cannot be written: {error}", dir.display());
+        tracing::warn!("could not write {}: {error}", dir.display());
     }
 }
 
@@ -128,7 +128,10 @@ pub async fn list_nodes(backends: &Backends) -> Result<NodeListing, Failure> {
     let has_members = backends.etcd.as_ref().is_some_and(|etcd| !etcd.hosts().is_empty());
     let limit = if cached.is_some() || has_members { LIST_TIMEOUT } else { LIST_TIMEOUT_NO_FALLBACK };
     let timed_out = || {
-        Failure::new(FailureKind::Timeout, format!("the API has not answered for {}", format_duration(limit)))
+        Failure::new(
+            FailureKind::Timeout,
+            format!("the API server did not respond within {}", format_duration(limit)),
+        )
     };
     let failure = match timeout(limit, backends.cluster.list_nodes()).await {
         Ok(Ok(nodes)) => return Ok(NodeListing { nodes, warning: None }),
@@ -137,17 +140,16 @@ pub async fn list_nodes(backends: &Backends) -> Result<NodeListing, Failure> {
     };
     if let Some((nodes, saved_at)) = restore(backends) {
         let age = format_duration(now().since(saved_at));
-        let warning = format!(
-            "the API server does not answer ({failure}): the control plane is taken as it was {age} ago"
-        );
+        let warning =
+            format!("the API server is unreachable ({failure}); using control-plane nodes cached {age} ago");
         return Ok(NodeListing { nodes, warning: Some(warning) });
     }
     if has_members {
         let warning =
-            format!("the API server does not answer ({failure}): etcd's members are taken as you named them");
+            format!("the API server is unreachable ({failure}); using the etcd members you specified");
         return Ok(NodeListing { nodes: Vec::new(), warning: Some(warning) });
     }
-    Err(failure.with_hint(format!("name a control-plane host: {}", crate::cmd!("pitstop snapshot NODE"))))
+    Err(failure.with_hint(format!("specify a control-plane host: {}", crate::cmd!("pitstop snapshot NODE"))))
 }
 
 /// Replaces an API failure with a more specific one if etcd has lost quorum, in which case no API server can read or
@@ -161,8 +163,9 @@ pub async fn diagnose_api_failure(backends: &Backends, failure: Failure) -> Fail
     let Ok(Ok(view)) = timeout(ETCD_TIMEOUT, etcd.fetch_status()).await else { return failure };
     match view.clusters().find(|cluster| cluster.has_lost_quorum()) {
         Some(lost) => {
-            let message = format!("the API server does not answer: {}", lost.describe_quorum_loss());
-            let hint = format!("{} saves what is left; {RESTORE_HINT}", crate::cmd!("pitstop snapshot"));
+            let message = format!("the API server is unreachable: {}", lost.describe_quorum_loss());
+            let hint =
+                format!("save the remaining data with {}; {RESTORE_HINT}", crate::cmd!("pitstop snapshot"));
             Failure::new(FailureKind::Unreachable, message).with_cause(failure.to_line()).with_hint(hint)
         }
         None => failure,

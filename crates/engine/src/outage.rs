@@ -20,10 +20,10 @@ pub fn describe_outage(settings: &Settings, node: &NodeName) -> String {
     });
     let last = reboots.filter_map(|record| record.view).find_map(|view| downtime(&view));
     let estimate = match last {
-        Some(duration) => format!("the last time that took {}", format_duration(duration)),
-        None => "no reboot of it was measured yet".to_owned(),
+        Some(duration) => format!("the last outage lasted {}", format_duration(duration)),
+        None => "no previous reboot to estimate from".to_owned(),
     };
-    format!("a planned outage: until {node} is back {OUTAGE_IMPACT}; {estimate}")
+    format!("planned outage: until {node} is back, {OUTAGE_IMPACT}; {estimate}")
 }
 
 fn downtime(view: &RunView) -> Option<Duration> {

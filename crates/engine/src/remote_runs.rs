@@ -34,7 +34,7 @@ pub async fn list_runs(backends: &Backends) -> Result<Vec<Result<Record, Failure
 pub async fn watch_holder(backends: &Backends, record: &mut Record, notify: impl FnOnce(String)) {
     let Some(lock) = record.lock.as_deref().filter(|_| record.is_alive) else { return };
     let (settings, duration) = (&backends.settings, format_duration(watch_duration(lock)));
-    notify(format!("checking whether {} still renews the lock (up to {duration})", lock.holder));
+    notify(format!("checking whether {} is still renewing the lock (up to {duration})", lock.holder));
     let (namespace, poll) = (&settings.lease_namespace, settings.timing.poll);
     match watch_idle(&backends.cluster, lock, namespace, poll, &CancellationToken::new()).await {
         Ok(Some(_)) => (record.is_alive, record.is_lock_idle) = (false, true),
@@ -105,7 +105,7 @@ pub async fn find(backends: &Backends, id: &str) -> Result<Option<Record>, Failu
         (0 | 1, _) => Ok(found.pop()),
         (count, _) => Err(Failure::new(
             FailureKind::Local,
-            format!("{count} runs begin with {id:?}: give more of the id"),
+            format!("{count} runs match {id:?}; specify a longer ID prefix"),
         )),
     }
 }
@@ -153,14 +153,15 @@ async fn find_stopped(
     let record = match (newest(local, remote), missing) {
         (Some(record), _) => record,
         (None, Some(failure)) => return Err(failure),
-        (None, None) => return Err(Failure::new(FailureKind::NotFound, format!("there is no run {id:?}"))),
+        (None, None) => return Err(Failure::new(FailureKind::NotFound, format!("run {id:?} not found"))),
     };
     if record.copy.is_none() {
         let (run, context) = (&record.header.run, &record.header.context);
         if !record.header.cluster.is_empty() && !is_same_cluster(&backends.cluster, &record).await {
-            let message = format!("run {run} was on another cluster, whose context is called {context} too");
+            let message =
+                format!("run {run} belongs to a different cluster whose context is also named {context}");
             return Err(Failure::new(FailureKind::Identity, message)
-                .with_hint("name the kubeconfig of that cluster: --kubeconfig FILE"));
+                .with_hint("specify that cluster's kubeconfig with --kubeconfig FILE"));
         }
         return Ok(record);
     }
@@ -178,13 +179,17 @@ async fn wait_until_idle(
     record.is_alive = false;
     let Some(lock) = lock else { return Ok(record) };
     let duration = format_duration(watch_duration(&lock));
-    on_wait(format!("{} has this run: watching for {duration} that nobody renews its lock", lock.holder));
+    on_wait(format!(
+        "{} holds this run; waiting {duration} to verify that its lock is not being renewed",
+        lock.holder
+    ));
     let poll = backends.settings.timing.poll;
     let watched = watch_idle(&backends.cluster, &lock, namespace, poll, &CancellationToken::new()).await;
     let watched = watched.map_err(|error| match error.kind {
         FailureKind::Denied => {
-            let message = format!("run {} is under way: {}", record.header.run, lock.describe(now()));
-            Failure::new(FailureKind::Denied, message).with_hint("look there, or ask its holder")
+            let message = format!("run {} is in progress: {}", record.header.run, lock.describe(now()));
+            Failure::new(FailureKind::Denied, message)
+                .with_hint("follow the run on that machine, or contact the lock holder")
         }
         _ => error.into(),
     })?;

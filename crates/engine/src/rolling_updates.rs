@@ -104,7 +104,7 @@ fn remove_duplicates(dir: &Path, started: Stamp) {
 }
 
 fn write_failure(dir: &Path, error: &io::Error) -> Failure {
-    Failure::new(FailureKind::Local, format!("{} cannot be written: {error}", dir.display()))
+    Failure::new(FailureKind::Local, format!("could not write to {}: {error}", dir.display()))
 }
 
 fn write_update(state_dir: &Path, context: &str, rolling_update: &RollingUpdate) -> Result<(), Failure> {
@@ -112,7 +112,7 @@ fn write_update(state_dir: &Path, context: &str, rolling_update: &RollingUpdate)
     let dir = context_dir(state_dir, context);
     let stored = StoredUpdate { format: FORMAT_VERSION, context: context.to_owned(), rolling_update };
     let contents = serde_json::to_vec(&stored).map_err(|error| {
-        Failure::new(FailureKind::Unexpected, format!("a roll could not be saved: {error}"))
+        Failure::new(FailureKind::Unexpected, format!("could not save the rolling update: {error}"))
     })?;
     write_atomically(&dir, &format!("{:015}.json", started.0), &contents)
         .map_err(|error| write_failure(&dir, &error))?;
@@ -150,7 +150,7 @@ pub fn load(state_dir: &Path, context: &str, now: Stamp) -> Option<RollingUpdate
     let stored: StoredUpdate<RollingUpdate> = match serde_json::from_slice(&contents) {
         Ok(stored) => stored,
         Err(error) => {
-            tracing::warn!("{} cannot be read: {error}", path.display());
+            tracing::warn!("could not read {}: {error}", path.display());
             return None;
         }
     };

@@ -98,7 +98,7 @@ impl RebootMethod {
         match self {
             Self::Ssh => crate::cmd!("ssh {} sudo -n /usr/bin/systemctl reboot", node),
             Self::Command(argv) => format_command_line(argv, node, address),
-            Self::Manual => format!("# reboot {node} by hand, at its console or at its provider"),
+            Self::Manual => format!("# reboot {node} manually from its console or provider"),
         }
     }
 }
@@ -112,7 +112,7 @@ pub fn missing_program_error(argv: &[String]) -> Option<String> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         std::env::split_paths(&path).any(|dir| dir.join(program).is_file())
     };
-    (!exists).then(|| format!("the program {program} is not on this machine, or not on PATH"))
+    (!exists).then(|| format!("command {program} is not on PATH or does not exist"))
 }
 
 /// Formats `argv` as a shell command line, with placeholders substituted and secrets redacted.

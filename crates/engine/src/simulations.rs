@@ -100,6 +100,6 @@ pub fn annotate_plan(state_dir: &Path, context: &str, plan: &mut Plan) {
     let Ok(bytes) = fs::read(&path) else { return };
     match serde_json::from_slice::<Rehearsal>(&bytes) {
         Ok(simulation) => simulation.annotate_plan(plan),
-        Err(error) => tracing::warn!("{} is no rehearsal: {error}", path.display()),
+        Err(error) => tracing::warn!("{} is not a valid simulation result: {error}", path.display()),
     }
 }

@@ -4,22 +4,22 @@
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A certificate or key could not be generated or parsed.
-    #[error("the simulated cluster's certificate or key is unusable: {0}")]
+    #[error("invalid certificate or key for the simulated cluster: {0}")]
     Certificate(String),
-    #[error("the simulated cluster cannot set up TLS")]
+    #[error("could not set up TLS for the simulated cluster")]
     Tls(#[from] rustls::Error),
     /// A file in the cluster's directory could not be read or written.
-    #[error("cannot use {path}")]
+    #[error("could not access {path}")]
     File {
         path: String,
         #[source]
         source: std::io::Error,
     },
     /// No machine has this name, or the machine does not run the requested service.
-    #[error("the simulated cluster has no control plane or machine {0:?}")]
+    #[error("the simulated cluster has no machine or control-plane node {0:?}")]
     UnknownMachine(String),
     /// No port could be bound on the loopback interface.
-    #[error("cannot listen on the loopback interface")]
+    #[error("could not listen on the loopback interface")]
     Listen(#[source] std::io::Error),
 }
 

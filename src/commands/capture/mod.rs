@@ -34,7 +34,7 @@ pub async fn capture(
 ) -> Result<Exit, Failure> {
     let packer = read_cluster(cluster, args.anonymous, state_dir).await?;
     for unknown in &packer.header.unknown {
-        print_notice(&format!("not in it: {}: {}", unknown.what, unknown.why));
+        print_notice(&format!("could not capture {}: {}", unknown.what, unknown.why));
     }
     let Some(path) = args.to.as_ref().filter(|path| path.as_os_str() != "-") else {
         for text in packer.lines() {
@@ -43,11 +43,16 @@ pub async fn capture(
         return Ok(Exit::Done);
     };
     write_file(&packer, path).map_err(|error| {
-        Failure::new(FailureKind::Local, format!("{} cannot be written: {error}", path.display()))
-            .with_hint("name another file with --to")
+        Failure::new(FailureKind::Local, format!("could not write {}: {error}", path.display()))
+            .with_hint("specify another file with --to")
     })?;
     let (nodes, pods) = (packer.node_count(), packer.pod_count());
-    print_line(&format!("{}, {} in {}", pluralize(nodes, "node"), pluralize(pods, "pod"), path.display()))?;
+    print_line(&format!(
+        "saved {} and {} to {}",
+        pluralize(nodes, "node"),
+        pluralize(pods, "pod"),
+        path.display()
+    ))?;
     print_line(&format!("  {}", crate::cmd!("pitstop demo --scenario {}", path.display())))?;
     Ok(Exit::Done)
 }

@@ -46,13 +46,13 @@ impl Side {
     /// Loads a file written by `pitstop capture`.
     pub fn from_file(path: &Path) -> Result<Self, Failure> {
         let invalid = |reason: String| {
-            Failure::new(FailureKind::Local, format!("{} cannot be compared: {reason}", path.display()))
-                .with_hint("name a context, or a file that pitstop capture wrote")
+            Failure::new(FailureKind::Local, format!("cannot compare {}: {reason}", path.display()))
+                .with_hint("specify a context or a file written by pitstop capture")
         };
         let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
         let text = decode(&bytes).map_err(invalid)?;
         if !is_capture(&text) {
-            return Err(invalid("not a copy of a cluster".to_owned()));
+            return Err(invalid("not a cluster capture".to_owned()));
         }
         let captured = Capture::parse(&text).map_err(invalid)?;
         Ok(Self::from_capture(captured, Some(path.display().to_string())))

@@ -123,14 +123,17 @@ fn format_unknown_checks(gates: &[Gate]) -> Vec<String> {
             None => causes.push((cause, vec![gate.name.as_str()])),
         }
     }
-    causes.into_iter().map(|(cause, names)| format!("? {cause} (not told: {})", names.join(", "))).collect()
+    causes
+        .into_iter()
+        .map(|(cause, names)| format!("? {cause} (could not check {})", names.join(", ")))
+        .collect()
 }
 
 /// Rewrites an RBAC denial as a message with a fix. Returns `None` for any other evidence.
 fn explain_forbidden(evidence: &str) -> Option<String> {
     let (_, denial) = evidence.split_once(" cannot ")?;
     let resource = denial.split_once("resource \"")?.1.split('"').next()?;
-    Some(format!("not allowed to read {resource}. Bind the ClusterRole pitstop-viewer of rbac.yaml"))
+    Some(format!("no RBAC permission to read {resource}; bind the pitstop-viewer ClusterRole from rbac.yaml"))
 }
 
 /// Formats the summary for a healthy cluster, such as `ok: lab: 13 of 15 checks pass; not applicable: workers (there is
@@ -143,10 +146,10 @@ fn format_healthy(context: &str, gates: &[Gate]) -> String {
         .collect();
     let passed = gates.len() - not_applicable.len();
     if not_applicable.is_empty() {
-        return format!("ok: {context}: {} pass", pluralize(passed, "check"));
+        return format!("ok: {context}: {} passed", pluralize(passed, "check"));
     }
     format!(
-        "ok: {context}: {passed} of {} checks pass; not applicable: {}",
+        "ok: {context}: {passed} of {} checks passed; not applicable: {}",
         gates.len(),
         not_applicable.join(", ")
     )

@@ -226,7 +226,7 @@ fn format_pods(pods: &[Forecast]) -> Vec<String> {
     }
     let list = |pods: &[&PodKey]| pods.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     if !evictable.is_empty() {
-        lines.extend(wrap_labeled("  can go now: ", &list(&evictable), WIDTH));
+        lines.extend(wrap_labeled("  evictable now: ", &list(&evictable), WIDTH));
     }
     for (description, pods) in &rest {
         lines.extend(wrap_labeled(&format!("  {description}: "), &list(pods), WIDTH));

@@ -21,7 +21,7 @@ pub async fn hand_over(
     let resume = crate::cmd!("pitstop runs resume {}", run);
     match format {
         Format::Json => print_json(&serde_json::json!({"run": run, "resume": resume}))?,
-        Format::Text => print_line(&format!("handed over: your colleague types: {resume}"))?,
+        Format::Text => print_line(&format!("handed over; another user can resume with: {resume}"))?,
     }
     Ok(Exit::Done)
 }

@@ -46,7 +46,7 @@ pub(super) async fn authenticate_hosts(
 async fn prompt_for_passphrase(hosts: &Hosts, path: &str, prompt: &mut LinePrompt) -> Result<bool, Failure> {
     for _ in 0..MAX_PASSPHRASE_ATTEMPTS {
         let Some(passphrase) =
-            prompt.read_secret(&format!("passphrase of the key {path} (empty = none):")).await?
+            prompt.read_secret(&format!("Enter passphrase for key {path} (empty to skip):")).await?
         else {
             return Ok(false);
         };
@@ -65,12 +65,14 @@ async fn prompt_for_host_key(
     prompt: &mut LinePrompt,
 ) -> Result<bool, Failure> {
     super::print_notice(&format!(
-        "the host {} shows a key that is not recorded: {} {}",
+        "unknown host key for {}: {} {}",
         host.name, host.algorithm, host.fingerprint
     ));
-    super::print_notice("Compare it on the host's own console. If it differs, another machine answers");
+    super::print_notice(
+        "Verify the fingerprint on the host's console. If it differs, this is a different machine",
+    );
     let name = host.node.as_ref().map_or(host.name.as_str(), NodeName::as_str);
-    let question = format!("type {name} to record it in {}, anything else to refuse:", host.file);
+    let question = format!("type {name} to add the key to {}, or anything else to reject it:", host.file);
     if prompt.read_line(&question).await?.as_deref() != Some(name) {
         return Ok(false);
     }

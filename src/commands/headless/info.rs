@@ -77,7 +77,7 @@ pub async fn info(
     let rows = [
         ("pitstop", Some(local.version.as_str())),
         ("configuration", Some(&local.config)),
-        ("settings", Some(local.table.as_deref().unwrap_or("the defaults: no table is for this context"))),
+        ("settings", Some(local.table.as_deref().unwrap_or("defaults (no table matches this context)"))),
         ("state", Some(&local.state_dir)),
         ("journals", Some(&local.runs)),
         ("holder", Some(&local.holder)),
@@ -85,7 +85,7 @@ pub async fn info(
         ("snapshots", output.snapshots.as_deref()),
         ("server", output.server.as_deref()),
         ("identity", output.identity.as_deref()),
-        ("trouble", output.connection_error.as_deref()),
+        ("error", output.connection_error.as_deref()),
     ];
     let unused = local.unused_tables.iter().map(|text| ("unused", Some(text.as_str())));
     let etcd = output.etcd.iter().map(|text| ("etcd", Some(text.as_str())));
@@ -98,7 +98,7 @@ pub async fn info(
 }
 
 async fn describe_etcd(backends: &Backends) -> Vec<String> {
-    let Some(etcd) = &backends.etcd else { return vec!["switched off by access = \"none\"".to_owned()] };
+    let Some(etcd) = &backends.etcd else { return vec!["disabled by access = \"none\"".to_owned()] };
     if let Ok(nodes) = backends.cluster.list_node_objects().await {
         locate_etcd(backends, &nodes).await;
     }

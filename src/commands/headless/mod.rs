@@ -102,7 +102,7 @@ fn write_line(text: &str) -> Result<(), Failure> {
 }
 
 fn stdout_error(error: std::io::Error) -> Failure {
-    Failure::new(FailureKind::Local, format!("standard output cannot be written: {error}"))
+    Failure::new(FailureKind::Local, format!("could not write to stdout: {error}"))
 }
 
 /// Returns `true` if the reader has closed stdout.
@@ -112,9 +112,8 @@ pub(crate) fn is_stdout_closed() -> bool {
 
 /// Writes `value` to stdout as one line of JSON.
 pub fn print_json(value: &impl serde::Serialize) -> Result<(), Failure> {
-    let text = serde_json::to_string(value).map_err(|error| {
-        Failure::new(FailureKind::Unexpected, format!("JSON could not be written: {error}"))
-    })?;
+    let text = serde_json::to_string(value)
+        .map_err(|error| Failure::new(FailureKind::Unexpected, format!("could not write JSON: {error}")))?;
     write_line(&text)
 }
 

@@ -23,9 +23,9 @@ pub(super) async fn describe_impact(backends: &Backends, request: &Request) -> R
         affected.iter().filter(|pod| owner(pod).is_none_or(|owner| !covered_owners.contains(&owner)));
     let uncovered: Vec<String> = uncovered.map(|pod| format!("  {}", pod.key)).collect();
     let mut lines =
-        vec![format!("{} stop with the node, until it is back", pluralize(affected.len(), "pod"))];
+        vec![format!("{} will be down until the node recovers", pluralize(affected.len(), "pod"))];
     if !uncovered.is_empty() {
-        lines.push("without another Ready pod meanwhile:".to_owned());
+        lines.push("no Ready replica on another node:".to_owned());
         lines.extend(uncovered);
     }
     Ok(lines)

@@ -77,7 +77,7 @@ impl RunNotifier {
         }
         let join_all = async { while self.deliveries.join_next().await.is_some() {} };
         if tokio::time::timeout(FLUSH_TIMEOUT, join_all).await.is_err() {
-            tracing::warn!("the run ended before a notice was sent");
+            tracing::warn!("run ended before a notification was sent");
         }
     }
 }
@@ -87,8 +87,8 @@ async fn deliver(notifier: &Notifier, is_terminal: bool, notice: &Notice) {
         write_escapes(&notifier.escape_sequences(notice));
     }
     if let Err(failure) = notifier.post(notice).await {
-        tracing::warn!("the notice was not sent: {failure}");
-        super::print_notice(&format!("the notice was not sent: {failure}"));
+        tracing::warn!("could not send notification: {failure}");
+        super::print_notice(&format!("could not send notification: {failure}"));
     }
 }
 

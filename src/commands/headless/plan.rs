@@ -119,7 +119,7 @@ pub(super) fn result_label(result: Readiness) -> &'static str {
 /// Formats a reason against a run. Its message and causes are wrapped to `width`.
 pub(super) fn reason_lines(reason: &Failure, width: usize) -> Vec<String> {
     let mut lines = wrap_labeled("  ", &reason.message, width);
-    lines.extend(reason.causes.iter().flat_map(|cause| wrap_labeled("    because: ", cause, width)));
+    lines.extend(reason.causes.iter().flat_map(|cause| wrap_labeled("    cause: ", cause, width)));
     lines.extend(reason.hint.iter().map(|hint| format!("    hint: {hint}")));
     lines
 }
@@ -141,7 +141,7 @@ fn result_lines(prepared: &Prepared) -> Vec<String> {
     let (passed, failed) =
         (total(|verdict| *verdict == Verdict::Passed), total(|verdict| !verdict.allows_progress()));
     if passed > 0 {
-        let failed = if failed > 0 { format!(", {failed} did not") } else { String::new() };
+        let failed = if failed > 0 { format!(", {failed} failed") } else { String::new() };
         lines.push(format!("preflight: {} passed{failed}", pluralize(passed, "check")));
     }
     lines.extend(prepared.warnings.iter().map(|warning| format!("  warning: {warning}")));
@@ -207,13 +207,13 @@ fn print_plan_text(policy: &Policy, prepared: &Prepared, details: &[String]) -> 
         print_line(text::format_step(index + 1, step).trim_end())?;
     }
     match (prepared.refusals.first(), &prepared.confirmation) {
-        (Some(_), _) | (None, None) => print_line("this run cannot start now; see the result at the top"),
-        (None, Some(ConfirmLevel::Key)) => print_line("to start it: confirm with y, or --yes"),
+        (Some(_), _) | (None, None) => print_line("this run cannot start now; see the result above"),
+        (None, Some(ConfirmLevel::Key)) => print_line("to start, confirm with y or use --yes"),
         (None, Some(ConfirmLevel::TypeName(name))) => {
-            print_line(&format!("to start it: type {name}, or --yes"))
+            print_line(&format!("to start, type {name} or use --yes"))
         }
         (None, Some(ConfirmLevel::TypeContext(name))) => {
-            print_line(&format!("to start it: type {name}, or --yes with --context {name}"))
+            print_line(&format!("to start, type {name} or use --yes with --context {name}"))
         }
     }
 }

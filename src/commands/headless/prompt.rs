@@ -27,7 +27,7 @@ impl LinePrompt {
     /// The prompt goes to stderr to keep stdout free for the command's output.
     pub(super) async fn read_line(&mut self, question: &str) -> Result<Option<String>, Failure> {
         let to_failure = |error: std::io::Error| {
-            Failure::new(FailureKind::Local, format!("the terminal cannot be read: {error}"))
+            Failure::new(FailureKind::Local, format!("could not read from the terminal: {error}"))
         };
         loop {
             {
@@ -45,7 +45,7 @@ impl LinePrompt {
     /// Prompts for a secret with echo disabled. Returns `None` on an empty line, an interrupt or end of input.
     pub(super) async fn read_secret(&mut self, question: &str) -> Result<Option<Zeroizing<String>>, Failure> {
         let to_failure = |error: std::io::Error| {
-            Failure::new(FailureKind::Local, format!("the terminal cannot be read: {error}"))
+            Failure::new(FailureKind::Local, format!("could not read from the terminal: {error}"))
         };
         // Catch SIGINT from here on so that an interrupt cannot leave echo disabled.
         let mut interrupt = signal(SignalKind::interrupt()).map_err(to_failure)?;
@@ -71,7 +71,7 @@ struct EchoGuard(Termios);
 impl EchoGuard {
     fn new() -> Result<Self, Failure> {
         let to_failure = |error: rustix::io::Errno| {
-            Failure::new(FailureKind::Local, format!("the terminal cannot hide what is typed: {error}"))
+            Failure::new(FailureKind::Local, format!("could not disable terminal echo: {error}"))
         };
         let original = tcgetattr(std::io::stdin()).map_err(to_failure)?;
         let mut hidden = original.clone();
@@ -85,7 +85,7 @@ impl EchoGuard {
 impl Drop for EchoGuard {
     fn drop(&mut self) {
         if let Err(error) = tcsetattr(std::io::stdin(), OptionalActions::Flush, &self.0) {
-            tracing::warn!(%error, "the terminal was not reset");
+            tracing::warn!(%error, "could not restore the terminal");
         }
     }
 }

@@ -31,11 +31,11 @@ pub struct ResolveArgs {
 impl ResolveArgs {
     fn budget(&self) -> Result<BudgetKey, Failure> {
         let [arg] = self.budgets.as_slice() else {
-            return Err(usage_error("resolve takes one budget, as NAMESPACE/NAME".to_owned()));
+            return Err(usage_error("resolve requires exactly one PDB (NAMESPACE/NAME)".to_owned()));
         };
         let (namespace, name) = parse_namespaced_name(arg).ok_or_else(|| {
             usage_error(format!(
-                "{arg:?} is not a budget. Write NAMESPACE/NAME ({} lists them)",
+                "invalid PDB {arg:?}: expected NAMESPACE/NAME (list PDBs with {})",
                 crate::cmd!("kubectl get pdb -A")
             ))
         })?;
@@ -46,8 +46,8 @@ impl ResolveArgs {
     fn pod_names(&self, budget: &BudgetKey) -> Result<Vec<String>, Failure> {
         let name = |text: &String| match parse_namespaced_name(text) {
             Some((namespace, name)) if namespace == budget.namespace => Ok(name),
-            Some(_) => Err(usage_error(format!("{text} is in another namespace than budget {budget}"))),
-            None => Err(usage_error(format!("{text:?} is not a pod. Write NAMESPACE/NAME"))),
+            Some(_) => Err(usage_error(format!("{text} is not in the same namespace as PDB {budget}"))),
+            None => Err(usage_error(format!("invalid pod {text:?}: expected NAMESPACE/NAME"))),
         };
         self.pods.iter().map(name).collect()
     }
@@ -203,10 +203,10 @@ fn print_analysis(policy: &Policy, analysis: &Analysis, offers: &[OfferJson<'_>]
     }
     for target in &analysis.targets {
         let ready = if target.is_ready { "Ready" } else { "not Ready" };
-        print_line(&format!("to move: {} on {}, {ready}", target.pod, target.node))?;
+        print_line(&format!("to evict: {} on {}, {ready}", target.pod, target.node))?;
     }
     if !offers.is_empty() {
-        print_line("ways out, the safest first:")?;
+        print_line("remedies (safest first):")?;
     }
     for evaluated in offers {
         print_offer(evaluated)?;
@@ -220,13 +220,13 @@ fn print_analysis(policy: &Policy, analysis: &Analysis, offers: &[OfferJson<'_>]
 fn print_offer(evaluated: &OfferJson<'_>) -> Result<(), Failure> {
     let offer = evaluated.offer;
     let state = match (&evaluated.confirm, &evaluated.denied) {
-        (Some(ConfirmLevel::Key), _) => "may run, y confirms".to_owned(),
-        (Some(ConfirmLevel::TypeName(name)), _) => format!("may run, confirmed by typing {name}"),
+        (Some(ConfirmLevel::Key), _) => "available; confirm with y".to_owned(),
+        (Some(ConfirmLevel::TypeName(name)), _) => format!("available; type {name} to confirm"),
         (Some(ConfirmLevel::TypeContext(name)), _) => {
-            format!("may run, confirmed by typing the context {name}")
+            format!("available; type the context name ({name}) to confirm")
         }
-        (None, Some(reason)) => format!("not now: {reason}"),
-        (None, None) => "by hand".to_owned(),
+        (None, Some(reason)) => format!("unavailable: {reason}"),
+        (None, None) => "manual".to_owned(),
     };
     let size = offer.surge.map(|delta| format!(" (+{delta})")).unwrap_or_default();
     let relaxed = offer.relaxed.map(|demand| format!(" (to {demand})")).unwrap_or_default();
@@ -240,13 +240,13 @@ fn print_offer(evaluated: &OfferJson<'_>) -> Result<(), Failure> {
             Met::Unknown => "?",
         };
         let reason = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
-        print_line(&format!("      needs   {mark} {} ({}){reason}", condition.what, condition.met))?;
+        print_line(&format!("      requires  {mark} {} ({}){reason}", condition.what, condition.met))?;
     }
     for command in &offer.commands {
-        print_line(&format!("      by hand   {command}"))?;
+        print_line(&format!("      manually  {command}"))?;
     }
     for warning in &offer.traps {
-        print_line(&format!("      beware    {warning}"))?;
+        print_line(&format!("      warning   {warning}"))?;
     }
     print_line(&format!("      after     {}", offer.restores))
 }
@@ -265,9 +265,9 @@ pub async fn run(
     let Some(remedy) = args.remedy else {
         let names: Vec<&str> =
             Remedy::ALL.into_iter().filter(|one| one.is_automated()).map(Remedy::name).collect();
-        return Err(usage_error(format!("run resolve needs --remedy, one of {}", names.join(", ")))
+        return Err(usage_error(format!("run resolve requires --remedy (one of {})", names.join(", ")))
             .with_hint(format!(
-                "{} shows which of them apply",
+                "run {} to list applicable remedies",
                 crate::cmd!("pitstop plan resolve NAMESPACE/NAME")
             )));
     };
@@ -300,19 +300,19 @@ fn ensure_applicable(analysis: &Analysis, remedy: Remedy) -> Result<(), Failure>
     };
     match analysis.offer(remedy) {
         None if !analysis.is_blocked => {
-            denied(format!("{} does not block anything now: {remedy} is not needed", analysis.budget))
+            denied(format!("{} is not blocking any evictions; {remedy} is not needed", analysis.budget))
         }
         None => denied(format!("{remedy} does not apply to {}", analysis.budget)),
         Some(offer) => match offer.first_unmet() {
-            Some(condition) => denied(format!("{remedy} is not possible now: {}", condition.unmet_reason()))
+            Some(condition) => denied(format!("cannot apply {remedy} now: {}", condition.unmet_reason()))
                 .map_err(|failure| {
                     failure.with_hint(match remedy {
                         Remedy::SkipPod => {
-                            "press B in the console that drains the node, or drain with --pod-selector"
+                            "press B in the console running the drain, or drain with --pod-selector"
                                 .to_owned()
                         }
                         _ => format!(
-                            "{} lists the available remedies",
+                            "run {} to list available remedies",
                             crate::cmd!("pitstop plan resolve {}", analysis.budget)
                         ),
                     })

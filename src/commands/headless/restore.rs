@@ -73,7 +73,7 @@ pub async fn require_quorum_lost(backends: &Backends) -> Result<Exit, Failure> {
     let refuse = |message: &str| {
         let unguarded = crate::cmd!("pitstop plan restore --despite-quorum");
         Failure::new(FailureKind::Denied, message).with_hint(format!(
-            "to restore anyway and discard every write since the snapshot, follow the recipe from {unguarded}"
+            "to restore anyway and discard all writes since the snapshot, follow the steps from {unguarded}"
         ))
     };
     let (_, view, _) = fetch_cluster_state(backends).await;
@@ -84,14 +84,14 @@ pub async fn require_quorum_lost(backends: &Backends) -> Result<Exit, Failure> {
     let read = timeout(QUERY_TIMEOUT, backends.cluster.fetch_lease(&backends.settings.lease_namespace)).await;
     match read.map(|read| read.map_err(Failure::from)) {
         Ok(Ok(_)) => {
-            return Err(refuse("the API server serves reads, so etcd has quorum; do not restore it"));
+            return Err(refuse("the API server is serving reads, so etcd has quorum; do not restore it"));
         }
         _ if view.as_ref().is_some_and(EtcdView::has_lost_quorum) => print_notice("etcd has lost quorum"),
         Ok(Err(failure)) if !failure.kind.is_transient() && failure.kind != FailureKind::Unexpected => {
             return Err(refuse("could not verify that etcd has lost quorum").with_cause(failure.to_line()));
         }
         _ => print_notice(
-            "warning: neither the API server nor an etcd leader responds; assuming that quorum is lost",
+            "warning: no response from the API server or an etcd leader; assuming quorum is lost",
         ),
     }
     Ok(Exit::Done)
@@ -115,8 +115,15 @@ pub async fn plan_restore(backends: &Backends, request: &RestoreRequest) -> Resu
     let found = task.await.map_err(|error| Failure::new(FailureKind::Unexpected, error.to_string()))??;
     let Some(file) = found else {
         let dir = backends.settings.snapshot_dir.display();
-        return Err(Failure::new(FailureKind::NotFound, format!("no complete snapshot of this cluster in {dir}"))
-            .with_hint(format!("{} takes one while a member runs, even without a quorum. Download copies from a bucket with their .json, and name them with --from", crate::cmd!("pitstop snapshot"))));
+        return Err(Failure::new(
+            FailureKind::NotFound,
+            format!("no complete snapshot of this cluster in {dir}"),
+        )
+        .with_hint(format!(
+            "run {} if any member is running (quorum is not required), or download a snapshot and its .json \
+                 file from the bucket and specify it with --from",
+            crate::cmd!("pitstop snapshot")
+        )));
     };
     let location = location.or_else(|| file.meta.place.clone());
     let mut peers = snapshot_peers(&file);
@@ -132,7 +139,8 @@ pub async fn plan_restore(backends: &Backends, request: &RestoreRequest) -> Resu
     );
     if cluster_id.is_none() {
         let note = format!(
-            "etcd does not answer, so this is the newest complete snapshot of any cluster in the directory, of {}. Make sure that it is yours",
+            "etcd is unreachable, so this is the latest complete snapshot in the directory, from any cluster. \
+             Verify that {} is your cluster ID",
             file.meta.cluster_id
         );
         recipe.notes.insert(0, note);
@@ -198,7 +206,7 @@ fn select_peers(peers: &mut [Peer], nodes: &[NodeName]) -> Result<(), Failure> {
     if let Some(node) = nodes.iter().find(|node| !peers.iter().any(|peer| runs_on(peer, node))) {
         let names: Vec<&str> = peers.iter().map(|peer| &*peer.name).collect();
         return Err(Failure::new(FailureKind::NotFound, format!("the snapshot has no member on {node}"))
-            .with_hint(format!("its members: {}", names.join(", "))));
+            .with_hint(format!("snapshot members: {}", names.join(", "))));
     }
     for peer in peers.iter_mut().filter(|_| !nodes.is_empty()) {
         peer.is_lost = !nodes.iter().any(|node| runs_on(peer, node));
@@ -260,9 +268,9 @@ fn snapshot_peers(file: &SnapshotFile) -> Vec<Peer> {
 
 fn print_recipe(file: &SnapshotFile, recipe: &RestoreGuide) -> Result<(), Failure> {
     let meta = &file.meta;
-    print_line("restore etcd: printed for you to read and type, never run by pitstop")?;
+    print_line("etcd restore procedure (review and run manually; pitstop does not run it)")?;
     print_line(&format!(
-        "snapshot {}, {}, verified now; of {} at revision {}, taken {}",
+        "snapshot {} ({}, verified) of {} at revision {}, taken {}",
         file.path.display(),
         format_bytes(meta.size),
         meta.member,
@@ -270,7 +278,7 @@ fn print_recipe(file: &SnapshotFile, recipe: &RestoreGuide) -> Result<(), Failur
         super::text::format_date(meta.taken)
     ))?;
     for member in &meta.members {
-        let node = member.node.as_ref().map_or("no known node", |node| node.as_str());
+        let node = member.node.as_ref().map_or("unknown node", |node| node.as_str());
         let urls = member.peer_urls.join(", ");
         print_line(&sanitize(&format!("    member {} {} on {node}: {urls}", member.id, member.name)))?;
     }

@@ -44,25 +44,25 @@ pub(super) fn format_roll(plan: &Plan, forecast: &DrainForecast, estimate: &Roll
         alone.entry(&entry.why).or_default().push(entry.node.as_str());
     }
     for (reason, nodes) in alone {
-        lines.extend(wrap_labeled("  left alone     ", &format!("{}: {reason}", nodes.join(", ")), WIDTH));
+        lines.extend(wrap_labeled("  excluded       ", &format!("{}: {reason}", nodes.join(", ")), WIDTH));
     }
-    lines.extend(wrap_labeled("  takes          ", &estimate.summary, WIDTH));
+    lines.extend(wrap_labeled("  duration       ", &estimate.summary, WIDTH));
     if let Some(window) = &estimate.window {
         lines.extend(wrap_labeled("  window         ", window, WIDTH));
     }
     lines.extend(impact(forecast));
     lines.extend(forecast.notes.iter().map(|note| format!("  {note}")));
     let rollback = match &roll.options.action {
-        RollAction::Reboot => "none, a reboot cannot be undone",
+        RollAction::Reboot => "none; a reboot cannot be undone",
         RollAction::DrainOnly => &format!(
-            "{}, or {}: pods stay where they went",
+            "{} or {}; evicted pods do not move back",
             crate::cmd!("pitstop runs abort ID"),
             crate::cmd!("kubectl uncordon")
         ),
-        RollAction::Command(_) => "none, what the command did stays",
-        RollAction::Upgrade(_) => "no rollback; fix the cause, then run it again",
+        RollAction::Command(_) => "none; the command's changes remain",
+        RollAction::Upgrade(_) => "none; fix the cause, then rerun the upgrade",
     };
-    lines.extend(wrap_labeled("  way back       ", rollback, WIDTH));
+    lines.extend(wrap_labeled("  rollback       ", rollback, WIDTH));
     lines
 }
 
@@ -103,16 +103,14 @@ pub(super) fn format_upgrade(plan: &UpgradePlan, distribution: Option<Distributi
     let mut lines: Vec<String> =
         summarize_changes(&plan.versions).iter().map(|line| format!("  {line}")).collect();
     if distribution == Some(Distribution::External) {
-        lines.push(
-            "  etcd first     it runs outside of the cluster: no run of pitstop upgrades it".to_owned(),
-        );
+        lines.push("  etcd first     etcd is external; pitstop does not upgrade it".to_owned());
     }
     let failed: Vec<_> = plan.gates.iter().filter(|gate| !gate.verdict.allows_progress()).collect();
     if failed.is_empty() {
-        lines.push(format!("  rules          {} passed", plan.gates.len()));
+        lines.push(format!("  checks         {} passed", plan.gates.len()));
     }
     for gate in failed {
-        lines.extend(wrap_labeled("  not passed     ", &format!("{}: {}", gate.name, gate.evidence), WIDTH));
+        lines.extend(wrap_labeled("  failed         ", &format!("{}: {}", gate.name, gate.evidence), WIDTH));
         // Print a hint only once if several offenders share it.
         let hints: BTreeSet<&String> =
             gate.offenders.iter().filter_map(|offender| offender.hint.as_ref()).collect();
@@ -125,8 +123,8 @@ pub(super) fn format_upgrade(plan: &UpgradePlan, distribution: Option<Distributi
 
 /// Formats the upgrade history and the result of the precondition command, if any.
 pub(super) fn format_preconditions(backends: &Backends, plan: &Plan, allowed: Option<String>) -> Vec<String> {
-    let history = upgrade_history(backends, plan).map(|text| format!("  before         {text}"));
-    let precondition = allowed.iter().flat_map(|output| wrap_labeled("  asked before   ", output, WIDTH));
+    let history = upgrade_history(backends, plan).map(|text| format!("  history        {text}"));
+    let precondition = allowed.iter().flat_map(|output| wrap_labeled("  precondition   ", output, WIDTH));
     history.into_iter().chain(precondition).collect()
 }
 
@@ -143,7 +141,7 @@ pub(super) fn print_estimate(backends: &Backends, prepared: &Prepared) {
     if let Some(text) = upgrade_history(backends, &prepared.plan) {
         super::print_notice(&text);
     }
-    super::print_notice(&format!("takes {}", estimate.summary));
+    super::print_notice(&format!("estimated duration: {}", estimate.summary));
     if let Some(window) = &estimate.window {
         super::print_notice(window);
     }

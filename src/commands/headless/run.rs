@@ -85,7 +85,7 @@ fn announce(backends: &Backends, prepared: &Prepared) {
 pub async fn unlock(backends: Backends, policy: &Policy, options: &RunOptions) -> Result<Exit, Failure> {
     let row = backends.cluster.fetch_lease(&backends.settings.lease_namespace).await?;
     let Some(row) = row else {
-        super::print_notice("nobody holds the maintenance lock");
+        super::print_notice("the maintenance lock is not held");
         return Ok(Exit::Done);
     };
     super::print_notice(&format!("the maintenance lock is held by {}", row.describe(now())));
@@ -134,24 +134,27 @@ pub(super) async fn confirm(
     let verb = match permit_for {
         PermitPurpose::Begin => String::new(),
         PermitPurpose::Resume { .. } => "resume ".to_owned(),
-        PermitPurpose::Undo => "undo what was left by ".to_owned(),
+        PermitPurpose::Undo => "undo ".to_owned(),
     };
     if !prompt::is_interactive() {
-        return Err(Failure::new(FailureKind::Local, format!("{verb}{} is not confirmed", request.kind))
-            .with_hint("there is no terminal to ask in: add --yes"));
+        return Err(Failure::new(
+            FailureKind::Local,
+            format!("{verb}{} requires confirmation", request.kind),
+        )
+        .with_hint("cannot prompt without a terminal; use --yes"));
     }
     let nodes: Vec<&str> = request.nodes.iter().map(crate::domain::ids::NodeName::as_str).collect();
     let object = match &request.resolve {
-        Some(chosen) => format!("{} by {}", chosen.budget, chosen.remedy),
+        Some(chosen) => format!("{} with {}", chosen.budget, chosen.remedy),
         None if nodes.len() > 8 => format!("{} and {} more nodes", nodes[..4].join(", "), nodes.len() - 4),
         None => nodes.join(", "),
     };
     let summary = format!("{verb}{} {object} in context {}", request.kind, policy.context);
     let question = match &level {
-        ConfirmLevel::Key => format!("{summary}: type y to confirm:"),
-        ConfirmLevel::TypeName(name) => format!("{summary}: type {name} to confirm:"),
+        ConfirmLevel::Key => format!("{summary}? Type y to confirm:"),
+        ConfirmLevel::TypeName(name) => format!("{summary}? Type {name} to confirm:"),
         ConfirmLevel::TypeContext(context) => {
-            format!("{summary}: type the context's name ({context}) to confirm:")
+            format!("{summary}? Type the context name ({context}) to confirm:")
         }
     };
     let response = prompt.read_line(&question).await?.unwrap_or_default();
@@ -189,7 +192,7 @@ pub(super) async fn follow(
                     driver.report_unfinished();
                     return Ok(Exit::Interrupted);
                 }
-                super::print_notice("interrupted: the run stops here; once more to quit now");
+                super::print_notice("interrupted; stopping the run (interrupt again to quit immediately)");
                 cancel.cancel();
                 continue;
             }
@@ -211,7 +214,7 @@ pub(super) async fn follow(
             biased;
             () = signals.next() => {
                 interrupts += 1;
-                super::print_notice("interrupted: the run stops here");
+                super::print_notice("interrupted; stopping the run");
                 cancel.cancel();
                 Ok(None)
             }

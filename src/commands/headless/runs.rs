@@ -107,7 +107,7 @@ pub async fn list(
     format: Format,
 ) -> Result<Exit, Failure> {
     if records.is_empty() && format == Format::Text {
-        print_line("no runs in the cluster, and none on this machine")?;
+        print_line("no runs found in the cluster or on this machine")?;
     }
     for record in records {
         let leftovers = fetch_open_changes(record.as_ref().ok(), check_leftovers).await;
@@ -134,9 +134,9 @@ fn describe_remote_holder(record: &Record) -> Option<String> {
     let holder = &record.last_header().holder;
     Some(match &record.lock {
         _ if record.view.as_ref().is_some_and(|view| view.ended.is_some()) => format!("by {holder}"),
-        Some(lock) if record.is_alive => format!("under way: {}", lock.describe(now())),
-        Some(_) => format!("by {holder}, who no longer renews the lock"),
-        None => format!("by {holder}, who no longer holds the lock"),
+        Some(lock) if record.is_alive => format!("in progress: {}", lock.describe(now())),
+        Some(_) => format!("by {holder} (lock no longer renewed)"),
+        None => format!("by {holder} (lock no longer held)"),
     })
 }
 
@@ -150,7 +150,7 @@ fn format_unsettled(record: &Record, leftovers: &[LeftoverChange]) -> Vec<String
     }
     let age = format_duration(now().since(record.last_activity()));
     let mut lines: Vec<String> =
-        leftovers.iter().map(|leftovers| format!("left {age} ago: {}", leftovers.line())).collect();
+        leftovers.iter().map(|leftovers| format!("change left {age} ago: {}", leftovers.line())).collect();
     lines.extend(recovery_commands(record));
     lines
 }
@@ -190,11 +190,11 @@ fn format_summary(record: &Record) -> String {
     if record.state() != RunState::Done
         && let Some(kind) = current_step(record)
     {
-        summary.push_str(&format!(", at step: {}", kind.label()));
+        summary.push_str(&format!(", at step {}", kind.label()));
     }
     let leftovers = record.describe_leftovers();
     if !leftovers.is_empty() {
-        summary.push_str(&format!("; {} left changed", pluralize(leftovers.len(), "thing")));
+        summary.push_str(&format!("; {} not reverted", pluralize(leftovers.len(), "change")));
     }
     for outcome in record.view.iter().flat_map(|view| patch_outcomes(view, record.state())) {
         summary.push_str("; ");
@@ -221,13 +221,13 @@ pub async fn show(
     let _target = record.command_target().enter();
     let missing_flags = record.missing_flags();
     if let Some(flags) = &missing_flags {
-        print_line(&format!("note: recorded hints are omitted, and other recorded commands need {flags}"))?;
+        print_line(&format!("note: recorded hints are omitted; other recorded commands require {flags}"))?;
     }
     for (index, view) in record.view.iter().flat_map(|view| &view.steps).enumerate() {
         let status = match &view.state {
             StepState::Pending if view.attempts > 0 => "not finished".to_owned(),
-            StepState::Pending => "not reached".to_owned(),
-            StepState::Running(_) => "under way".to_owned(),
+            StepState::Pending => "not started".to_owned(),
+            StepState::Running(_) => "in progress".to_owned(),
             StepState::Ended(Outcome::Failed(failure), took) if missing_flags.is_some() => {
                 format!("FAILED: {} ({})", Failure { hint: None, ..failure.clone() }, format_duration(*took))
             }
@@ -254,11 +254,11 @@ pub async fn show(
         uncordon_reminder(view).iter().try_for_each(|text| print_line(text))?;
     }
     if record.is_torn {
-        print_line("the last line of the journal is cut off (the program was killed)")?;
+        print_line("the last journal line is truncated (the process was killed)")?;
     }
     let recorded = record.describe_leftovers().into_iter().map(|what| LeftoverChange { what, now: None });
     for leftovers in if leftovers.is_empty() { recorded.collect() } else { leftovers } {
-        print_line(&format!("left: {}", leftovers.line()))?;
+        print_line(&format!("change: {}", leftovers.line()))?;
     }
     if record.is_unsettled() || record.is_unfinished() {
         for text in recovery_commands(record) {

@@ -15,7 +15,7 @@ impl Signals {
     pub(super) fn new() -> Result<Self, Failure> {
         let listen = |kind| {
             signal(kind).map_err(|error| {
-                Failure::new(FailureKind::Local, format!("signals cannot be caught: {error}"))
+                Failure::new(FailureKind::Local, format!("could not install signal handlers: {error}"))
             })
         };
         Ok(Self {

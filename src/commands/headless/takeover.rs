@@ -23,11 +23,10 @@ fn ensure_inactive(record: &Record) -> Result<(), Failure> {
         return Ok(());
     }
     let header = record.last_header();
-    let message = format!(
-        "run {} is active in another process ({}, process {})",
-        header.run, header.holder, header.pid
-    );
-    Err(Failure::new(FailureKind::Denied, message).with_hint("go to that one. If it is stuck, end it first"))
+    let message =
+        format!("run {} is active in another process ({}, PID {})", header.run, header.holder, header.pid);
+    Err(Failure::new(FailureKind::Denied, message)
+        .with_hint("use that process, or stop it first if it is stuck"))
 }
 
 /// Shows what comes from the in-cluster copy, and obtains approval for commands that are not configured locally. `--yes` does
@@ -51,10 +50,10 @@ async fn approve(
         let _target = options.context.is_some().then(|| CommandTarget::current().pinned().enter());
         let command =
             crate::cmd!("pitstop runs {} {} --approve {} --yes", verb, record.header.run, review.digest);
-        let hint = format!("review them, then approve them (with the same other flags): {command}");
+        let hint = format!("review the values, then approve them (keep your other flags): {command}");
         return Err(spec::approval_required(record, &review).with_hint(hint));
     }
-    print_notice("from the in-cluster copy, and not in the local configuration:");
+    print_notice("values from the in-cluster journal that are not in the local configuration:");
     review.unapproved.iter().for_each(|item| print_notice(&format!("  {item}")));
     let question = "Anyone who can edit the pitstop ConfigMap can change these. Type approve to use them:";
     if !is_approved && prompt.read_line(question).await?.as_deref() != Some("approve") {
@@ -81,7 +80,10 @@ pub async fn resume(
     request.accept.extend(accept);
     let input = match PlanInput::fetch(&backends).await {
         Err(failure) if failure.kind.is_transient() => {
-            print_notice(&format!("{}. Retrying, a node of this run may be rebooting", failure.to_line()));
+            print_notice(&format!(
+                "{}; retrying because a node in this run may be rebooting",
+                failure.to_line()
+            ));
             PlanInput::fetch_with_retry(backends.clone()).await?
         }
         input => input?,
@@ -143,7 +145,7 @@ fn format_undo_plan(plan: &UndoPlan, view: Option<&RunView>) -> Vec<String> {
     if plan.steps.is_empty() {
         lines.push("nothing to undo".to_owned());
     }
-    lines.extend(plan.remaining.iter().map(|stays| format!("stays: {stays}")));
+    lines.extend(plan.remaining.iter().map(|stays| format!("not reverted: {stays}")));
     lines
 }
 
@@ -162,7 +164,7 @@ pub async fn explain_missing_journal(backends: &Backends, id: &str) -> Option<Fa
     Some(
         Failure::new(
             FailureKind::Denied,
-            format!("run {id} was started by {holder}, and the cluster has no copy of its journal"),
+            format!("run {id} was started by {holder}, and its journal is not stored in the cluster"),
         )
         .with_hint("resume or abort it on that machine"),
     )

@@ -11,7 +11,7 @@ pub fn format_error(failure: &Failure) -> String {
     let mut text = format!("error: {}\n", failure.message);
     for cause in &failure.causes {
         // Writing to a `String` cannot fail.
-        let _ = writeln!(text, "  because: {cause}");
+        let _ = writeln!(text, "  cause: {cause}");
     }
     if let Some(hint) = &failure.hint {
         let _ = writeln!(text, "hint: {hint}");
@@ -36,7 +36,7 @@ pub fn format_gate(gate: &Gate) -> String {
     let (mark, note) = match &gate.verdict {
         Verdict::Passed => ("ok", String::new()),
         Verdict::Failed => ("NO", String::new()),
-        Verdict::Unknown => ("?", " (unknown counts as not passed)".to_owned()),
+        Verdict::Unknown => ("?", " (unknown counts as failed)".to_owned()),
         Verdict::NotApplicable => ("-", String::new()),
         Verdict::Accepted(reason) => ("ok", format!(" (accepted: {reason})")),
     };
@@ -89,10 +89,10 @@ pub fn format_step(number: usize, step: &Step) -> String {
     }
     add("command", &step.command);
     if !step.gates.is_empty() {
-        add("gates", &GateId::join(&step.gates));
+        add("checks", &GateId::join(&step.gates));
     }
     if !step.timeout.is_zero() {
-        add("deadline", &format_duration(step.timeout));
+        add("timeout", &format_duration(step.timeout));
     }
     if let Some(undo) = &step.undo {
         add("undo", undo);
@@ -101,7 +101,7 @@ pub fn format_step(number: usize, step: &Step) -> String {
         add("unchecked", note);
     }
     if let Some(rehearsed) = &step.rehearsed {
-        add("rehearsed", &rehearsed.describe());
+        add("simulated", &rehearsed.describe());
     }
     text
 }

@@ -177,11 +177,11 @@ impl Watcher {
         match &observation {
             Observation::Liveness(Liveness::Failing { report: failure, .. }) if !self.is_unreachable => {
                 self.is_unreachable = true;
-                let message = format!("the API does not answer ({}); waiting", failure.to_line());
+                let message = format!("API server is unreachable ({}); waiting", failure.to_line());
                 self.emit("unreachable", &message)?;
             }
             Observation::Liveness(Liveness::Live(_)) if std::mem::take(&mut self.is_unreachable) => {
-                self.emit("reachable", "the API answers again")?;
+                self.emit("reachable", "API server is reachable again")?;
             }
             // Connections drop while control-plane nodes are replaced. An unreachable API server is reported above.
             Observation::TableFailure(_, Some(failure)) if !failure.kind.is_transient() => {
@@ -261,11 +261,11 @@ impl Watcher {
         }
         let (done, total) = self.rolling_update.progress();
         if self.rolling_update.args != WatchArgs::default() && done == total && total > 0 {
-            let message = format!("nothing to follow: {}", self.rolling_update.describe_idle());
+            let message = format!("nothing to watch: {}", self.rolling_update.describe_idle());
             self.emit_at(at, "waiting", &message)?;
             return Ok(Some(Exit::Done));
         }
-        let message = format!("{}; waiting for a roll to start", self.rolling_update.describe_idle());
+        let message = format!("{}; waiting for a rolling update", self.rolling_update.describe_idle());
         if message != self.last_idle_message {
             self.emit_at(at, "waiting", &message)?;
             self.last_idle_message = message;
@@ -324,16 +324,16 @@ impl Watcher {
                     stall.describe(at)
                 );
             }
-            RollPace::Blind(since) => format!("unknown since {}; ", format_duration(at.since(since))),
+            RollPace::Blind(since) => format!("status unknown for {}; ", format_duration(at.since(since))),
             RollPace::Quiet(message) if !self.rolling_update.unwell.is_empty() => format!("{message}; "),
             _ => String::new(),
         };
         let end = match self.rolling_update.estimate(at) {
-            Ok(_) if self.rolling_update.is_tentative() => "no other node is known to follow".to_owned(),
+            Ok(_) if self.rolling_update.is_tentative() => "no further nodes detected".to_owned(),
             Ok(estimate) => {
                 let (ends, late) = (format_hour_minute(estimate.ends), format_hour_minute(estimate.late));
                 let slow = if ends == late { String::new() } else { format!(", {late}Z if slow") };
-                format!("ends about {ends}Z{slow}")
+                format!("ETA {ends}Z{slow}")
             }
             Err(reason) => reason,
         };
@@ -373,12 +373,12 @@ impl Watcher {
 
     fn emit_report(&self, at: Stamp, report: &RollingReport, incomplete: &[String]) -> Result<(), Failure> {
         if !incomplete.is_empty() {
-            self.emit_at(at, "components", &format!("not complete: {}", incomplete.join(", ")))?;
+            self.emit_at(at, "components", &format!("missing pods: {}", incomplete.join(", ")))?;
         }
         if self.format == Format::Json {
             return print_json(&WatchLine { event: "account", at, rest: report });
         }
-        print_line(&format!("{} the roll is over: {}", format_time(at), report.text))?;
+        print_line(&format!("{} rolling update ended: {}", format_time(at), report.text))?;
         for node in &report.nodes {
             let took = node.took.map_or_else(|| "-".to_owned(), |span| format_duration(span.0));
             let phases =
@@ -389,13 +389,13 @@ impl Watcher {
         }
         if let Some((median, slow)) = report.turn {
             print_line(&format!(
-                "  a turn took {}, one in ten {} or longer",
+                "  time per node: median {}, p90 {}",
                 format_duration(median.0),
                 format_duration(slow.0)
             ))?;
         }
         if let Some((median, _)) = report.interval {
-            print_line(&format!("  {} between two turns", format_duration(median.0)))?;
+            print_line(&format!("  time between nodes: {}", format_duration(median.0)))?;
         }
         match (&report.pods_before, &report.pods) {
             (Some(before), Some(pods)) => print_line(&format!("  pods: {}", before.describe_changes(pods))),
@@ -417,7 +417,7 @@ impl Watcher {
         if let Err(failure) = result
             && !std::mem::replace(&mut self.save_failed, true)
         {
-            print_notice(&format!("what is seen is not kept for a later look: {}", failure.to_line()));
+            print_notice(&format!("could not save the timeline: {}", failure.to_line()));
         }
     }
 }

@@ -46,7 +46,7 @@ pub struct Simulation {
 type Trial = (Vec<String>, SimulatedRun);
 
 fn simulation_error(error: impl std::fmt::Display) -> Failure {
-    Failure::new(FailureKind::Local, format!("the rehearsal cannot be played: {error}"))
+    Failure::new(FailureKind::Local, format!("could not run the simulation: {error}"))
 }
 
 /// Returns the run kind for `action`, or fails if it cannot be simulated.
@@ -56,8 +56,8 @@ pub fn simulated_kind(action: Action) -> Result<Kind, Failure> {
         action => Some(Kind::try_from(action)?),
     };
     kind.filter(|kind| kind.rules().can_be_rehearsed).ok_or_else(|| {
-        Failure::new(FailureKind::Local, "this cannot be rehearsed")
-            .with_hint("drain, reboot, roll, cordon and uncordon can")
+        Failure::new(FailureKind::Local, "this action cannot be simulated")
+            .with_hint("use drain, reboot, roll, cordon or uncordon")
     })
 }
 
@@ -79,7 +79,7 @@ pub async fn rehearse(simulation: Simulation, output: Output) -> Result<Exit, Fa
     if let Some(state_dir) = &save_dir
         && let Err(error) = simulations::save(state_dir, &rehearsal)
     {
-        print_notice(&format!("the rehearsal is not kept for the real run: {error}"));
+        print_notice(&format!("could not save the simulation results for the real run: {error}"));
     }
     match output {
         Output::Json => print_json(&rehearsal)?,
@@ -138,7 +138,7 @@ fn summarize_trials(simulation: &Simulation, mut trials: Vec<Trial>) -> Result<R
     let times = trials.len();
     let slow = trials.get((times * 9).div_ceil(10).saturating_sub(1)).map(|(_, trial)| trial.took);
     let middle = (times / 2).min(times.saturating_sub(1));
-    let (nodes, trial) = trials.get(middle).cloned().ok_or_else(|| simulation_error("it was not played"))?;
+    let (nodes, trial) = trials.get(middle).cloned().ok_or_else(|| simulation_error("no trials were run"))?;
     let mut other_blocks: Vec<crate::domain::rehearsal::RehearsedBlock> = Vec::new();
     for block in trials.iter().flat_map(|(_, trial)| &trial.blocks) {
         let is_same = |other: &crate::domain::rehearsal::RehearsedBlock| {

@@ -141,13 +141,13 @@ impl ClusterMonitor {
 /// Suggests fixes for the scheduler's Unschedulable message.
 fn suggest_fixes(message: &str) -> Vec<String> {
     let fixes = [
-        ("Insufficient", "another node, or smaller requests: the nodes that are left are full"),
-        ("Too many pods", "another node: the ones that are left have as many pods as they take"),
-        ("anti-affinity", "one node more than it has pods, or a preference in the place of the rule"),
-        ("topology spread", "a node more in the zone that is short of one, or ScheduleAnyway"),
-        ("volume node affinity", "nothing but the node's return: its volume is there"),
-        ("max volume count", "a node more that takes volumes"),
-        ("affinity/selector", "another node with the labels that it asks for"),
+        ("Insufficient", "add a node or reduce requests; the remaining nodes are full"),
+        ("Too many pods", "add a node; the remaining nodes are at their pod limit"),
+        ("anti-affinity", "run one more node than replicas, or use preferred anti-affinity"),
+        ("topology spread", "add a node in the zone that lacks one, or use ScheduleAnyway"),
+        ("volume node affinity", "wait for the node to return; the volume is bound to it"),
+        ("max volume count", "add a node that can attach more volumes"),
+        ("affinity/selector", "add a node that matches the pod's node selector or affinity"),
     ];
     fixes.iter().filter(|(pattern, _)| message.contains(pattern)).map(|(_, fix)| (*fix).to_owned()).collect()
 }

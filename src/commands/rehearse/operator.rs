@@ -98,10 +98,12 @@ fn suggest_prevention(block: &RehearsedBlock, remedies: &BTreeMap<BudgetKey, Vec
     let mut suggestions = remedies.get(&block.budget).cloned().unwrap_or_default();
     if block.ended && block.lasted >= BLOCK_THRESHOLD {
         let (pause, node) = (format_duration(block.lasted), &block.node);
-        suggestions.push(format!("a pause of {pause} before {node}: it serves meanwhile"));
+        suggestions.push(format!("pause {pause} before {node} so that it keeps serving"));
     } else if !block.ended && suggestions.is_empty() {
-        suggestions
-            .push(format!("{} tells all ways out", crate::cmd!("pitstop plan resolve {}", block.budget)));
+        suggestions.push(format!(
+            "run {} to list all remedies",
+            crate::cmd!("pitstop plan resolve {}", block.budget)
+        ));
     }
     suggestions
 }

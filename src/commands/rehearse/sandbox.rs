@@ -47,7 +47,7 @@ pub(super) struct RehearsalCluster {
 }
 
 fn startup_error(error: &dyn std::error::Error) -> Failure {
-    Failure::new(FailureKind::Local, format!("the copy of the cluster cannot be started: {error}"))
+    Failure::new(FailureKind::Local, format!("could not start the simulated cluster: {error}"))
 }
 
 impl RehearsalCluster {

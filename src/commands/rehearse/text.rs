@@ -21,32 +21,31 @@ pub(super) fn format_rehearsal(rehearsal: &Rehearsal) -> Vec<String> {
     } else {
         format!("{} as of {}", rehearsal.context, rehearsal.taken)
     };
-    let mut lines = vec![format!("{} of {nodes} on a copy of {source}", rehearsal.kind), String::new()];
+    let mut lines = vec![format!("simulated {} of {nodes} in {source}", rehearsal.kind), String::new()];
     lines.extend(format_timeline(trial));
-    let end = if trial.state == RunState::Done { "done" } else { "stops here" };
+    let end = if trial.state == RunState::Done { "done" } else { "stopped" };
     lines.push(format!("  {:>8}  {end}", format_offset(trial.took)));
     if rehearsal.times > 1 {
         let (times, median, slow) =
             (rehearsal.times, format_duration(rehearsal.median), format_duration(rehearsal.slow));
         lines.push(String::new());
-        lines
-            .push(format!("played {times} times: {median} by the median, one in ten takes {slow} or longer"));
+        lines.push(format!("{times} trials: median {median}, p90 {slow}"));
     }
-    push_section(&mut lines, "budgets that block", format_blocks(&trial.blocks));
-    push_section(&mut lines, "and with other timings", format_blocks(&rehearsal.also));
+    push_section(&mut lines, "blocking PDBs", format_blocks(&trial.blocks));
+    push_section(&mut lines, "blocking PDBs in other trials", format_blocks(&rehearsal.also));
     let unplaced =
         trial.unplaced.iter().filter(|pod| !pod.ended || pod.lasted >= MIN_LISTED_DELAY).map(|pod| {
             let end = if pod.ended {
-                format!("waits {} for a node", format_duration(pod.lasted))
+                format!("unschedulable for {}", format_duration(pod.lasted))
             } else {
-                "never gets a node".to_owned()
+                "never scheduled".to_owned()
             };
             with_suggestions(
                 format!("{:>8}  {} {end}: {}", format_offset(pod.at), pod.pod, truncate(&pod.why)),
                 &pod.avoid,
             )
         });
-    push_section(&mut lines, "pods without a node", unplaced.flatten());
+    push_section(&mut lines, "unschedulable pods", unplaced.flatten());
     let interventions = trial.person.iter().map(|intervention| {
         let node = intervention.node.as_ref().map(|node| format!("{node} ")).unwrap_or_default();
         with_suggestions(
@@ -59,9 +58,9 @@ pub(super) fn format_rehearsal(rehearsal: &Rehearsal) -> Vec<String> {
             &intervention.avoid,
         )
     });
-    push_section(&mut lines, "needs you", interventions.flatten());
-    push_section(&mut lines, "budgets at their lowest", format_budgets(&trial.budgets));
-    push_section(&mut lines, "unknown on the copy", rehearsal.unknown.iter().cloned());
+    push_section(&mut lines, "intervention required", interventions.flatten());
+    push_section(&mut lines, "lowest PDB margins", format_budgets(&trial.budgets));
+    push_section(&mut lines, "not simulated", rehearsal.unknown.iter().cloned());
     lines
 }
 
@@ -86,7 +85,7 @@ fn format_offset(span: Duration) -> String {
 }
 
 fn with_suggestions(text: String, suggestions: &[String]) -> Vec<String> {
-    let hints = suggestions.iter().map(|suggestion| format!("{:>8}  helps: {suggestion}", ""));
+    let hints = suggestions.iter().map(|suggestion| format!("{:>8}  hint: {suggestion}", ""));
     std::iter::once(text).chain(hints).collect()
 }
 
@@ -97,7 +96,7 @@ fn format_blocks(blocks: &[RehearsedBlock]) -> impl Iterator<Item = String> + '_
         let end = if block.ended {
             format!("for {lasted}")
         } else {
-            format!("for {lasted}, then the drain gave up")
+            format!("for {lasted}, then the drain failed")
         };
         let pods = block.pods.join(", ");
         let text = format!("{start:>8}  {}: {} {end}: {} ({pods})", block.node, block.budget, block.why);
@@ -110,12 +109,17 @@ fn format_budgets(budgets: &[BudgetLow]) -> Vec<String> {
     sorted.sort_by_key(|lowest| (lowest.healthy - lowest.desired, lowest.at));
     let line = |lowest: &&BudgetLow| {
         let (start, spare) = (format_offset(lowest.at), lowest.healthy - lowest.desired);
-        let margin = if spare < 0 { format!("{} too few", -spare) } else { format!("{spare} to spare") };
+        let margin =
+            if spare < 0 { format!("{} below minimum", -spare) } else { format!("{spare} above minimum") };
         format!("{start:>8}  {}: {} of {} healthy, {margin}", lowest.budget, lowest.healthy, lowest.before)
     };
     let mut lines: Vec<String> = sorted.iter().take(MAX_LISTED_BUDGETS).map(line).collect();
     if sorted.len() > MAX_LISTED_BUDGETS {
-        lines.push(format!("{:>8}  and {} more (-o json has all)", "", sorted.len() - MAX_LISTED_BUDGETS));
+        lines.push(format!(
+            "{:>8}  and {} more (use -o json to list all)",
+            "",
+            sorted.len() - MAX_LISTED_BUDGETS
+        ));
     }
     lines
 }

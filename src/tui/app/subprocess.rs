@@ -21,7 +21,7 @@ where
         let (hosts, policy) = (self.executor.hosts(), self.model.setup.policy.clone());
         let kubeconfig = self.kubeconfig.clone();
         self.suspend_for_shell(node, || {
-            let row = row.ok_or_else(|| Failure::new(FailureKind::NotFound, "the node is gone"))?;
+            let row = row.ok_or_else(|| Failure::new(FailureKind::NotFound, "the node no longer exists"))?;
             NodeShell::start(&row, hosts.as_ref(), &policy, kubeconfig.as_deref())
         });
     }

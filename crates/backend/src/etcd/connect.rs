@@ -121,7 +121,7 @@ impl Etcd {
             Ok(Err(status)) => {
                 (fault::from_grpc_status(op, &slot.label, &status), fault::is_transport_error(&status))
             }
-            Err(_) => (Error::timeout(op, &slot.label, "no answer", time_limit), false),
+            Err(_) => (Error::timeout(op, &slot.label, "no response", time_limit), false),
         };
         if is_transport || error.kind == FailureKind::Timeout {
             slot.connection.lock().take();
@@ -273,10 +273,7 @@ impl Etcd {
             }
             (EtcdRoute::PortForward, ..) => match (self.inner.kube.get(), &slot.pod) {
                 (Some(cluster), Some(pod)) => cluster.port_forward(pod, port).await,
-                _ => Err(fail(
-                    FailureKind::Local,
-                    "no pod that is known runs it, so there is no port to forward",
-                )),
+                _ => Err(fail(FailureKind::Local, "no etcd pod found to port-forward to")),
             },
             (EtcdRoute::Command, ..) => {
                 let args = self.inner.options.command.iter();
@@ -325,7 +322,7 @@ fn all_routes_failed(slot: &MemberSlot, mut failed: Vec<(EtcdRoute, Error)>) -> 
         return failed.remove(0).1;
     }
     let kind = failed.first().map_or(FailureKind::Unreachable, |(_, error)| error.kind);
-    let mut combined = Error::new(kind, "connect to", &slot.label, "no way leads there");
+    let mut combined = Error::new(kind, "connect to", &slot.label, "all connection methods failed");
     for (route, error) in &failed {
         combined = combined.because(format!("{}: {error}", route.label()));
     }

@@ -144,7 +144,9 @@ impl Credentials {
             }
         }
         let error = first_error.unwrap_or_else(|| credentials_error(node.name.as_str(), "none found"));
-        Err(error.hint("the login must be allowed to read it with sudo, or give local copies in etcd.ca, etcd.cert and etcd.key"))
+        Err(error.hint(
+            "allow the SSH user to read it with sudo, or set etcd.ca, etcd.cert and etcd.key to local copies",
+        ))
     }
 
     async fn from_paths(hosts: &Hosts, node: &NodeRow, paths: &[String; 3]) -> Result<Self, Error> {
@@ -162,22 +164,21 @@ impl Credentials {
             let certs: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
             match certs {
                 Ok(certs) if !certs.is_empty() => Ok(certs),
-                _ => Err(credentials_error(target, "holds no certificate in PEM")),
+                _ => Err(credentials_error(target, "contains no PEM certificate")),
             }
         };
         let mut roots = RootCertStore::empty();
         for cert in certs(&self.ca, "etcd.ca")? {
             roots.add(cert).map_err(|error| credentials_error("etcd.ca", error.to_string()))?;
         }
-        let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|_| {
-            credentials_error("etcd.key", "holds no private key in PEM that can be used without a passphrase")
-        })?;
+        let key = PrivateKeyDer::from_pem_slice(&self.key)
+            .map_err(|_| credentials_error("etcd.key", "contains no unencrypted PEM private key"))?;
         let client_certs = certs(&self.cert, "etcd.cert")?;
         let mut config = config_builder()
             .and_then(|builder| {
                 builder.with_root_certificates(roots).with_client_auth_cert(client_certs, key)
             })
-            .map_err(|error| credentials_error("etcd.cert", format!("does not go with its key: {error}")))?;
+            .map_err(|error| credentials_error("etcd.cert", format!("does not match its key: {error}")))?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Arc::new(config))
     }

@@ -15,7 +15,7 @@ pub(super) fn is_transport_error(status: &Status) -> bool {
 /// Converts a gRPC status into an error. The kind depends on the status code, never on the message.
 pub(super) fn from_grpc_status(op: &'static str, label: &str, status: &Status) -> Error {
     if is_transport_error(status) {
-        return Error::new(FailureKind::Unreachable, op, label, "the connection was lost")
+        return Error::new(FailureKind::Unreachable, op, label, "connection lost")
             .because(root_cause(status).to_string());
     }
     let kind = match status.code() {
@@ -43,16 +43,16 @@ pub(super) fn from_tls_error(label: &str, server_name: &str, error: &io::Error) 
             from_certificate_error(label, server_name, cert_error)
         }
         Some(rustls::Error::AlertReceived(alert)) if is_client_certificate_alert(*alert) => {
-            fail(FailureKind::Unauthorized, format!("the member refused our client certificate ({alert:?})"))
-                .hint("etcd.cert must be signed by the authority that the member trusts, and not be expired")
+            fail(FailureKind::Unauthorized, format!("the member rejected the client certificate ({alert:?})"))
+                .hint("etcd.cert must be unexpired and signed by a CA that the member trusts")
         }
         Some(rustls::Error::InvalidMessage(_)) => {
-            fail(FailureKind::Unexpected, "it does not speak TLS there".to_owned())
-                .hint("check the port, or write the endpoint as http://host:port")
+            fail(FailureKind::Unexpected, "the endpoint does not use TLS".to_owned())
+                .hint("check the port, or specify the endpoint as http://host:port")
         }
         Some(other) => fail(FailureKind::Unexpected, format!("TLS: {other}")),
         None if error.kind() == io::ErrorKind::UnexpectedEof => {
-            fail(FailureKind::Unreachable, "it closed the connection during the TLS handshake".to_owned())
+            fail(FailureKind::Unreachable, "connection closed during the TLS handshake".to_owned())
         }
         None => fail(FailureKind::Unreachable, error.to_string()),
     }
@@ -61,21 +61,21 @@ pub(super) fn from_tls_error(label: &str, server_name: &str, error: &io::Error) 
 fn from_certificate_error(label: &str, server_name: &str, cert_error: &CertificateError) -> Error {
     let fail = |message: String| Error::new(FailureKind::Identity, "connect to", label, message);
     match cert_error {
-        CertificateError::NotValidForName => fail(format!("its certificate is not for {server_name}"))
-            .hint("set etcd.server_name to a name that the certificate bears"),
+        CertificateError::NotValidForName => fail(format!("its certificate is not valid for {server_name}"))
+            .hint("set etcd.server_name to a name in the certificate"),
         CertificateError::NotValidForNameContext { presented, .. } => {
-            fail(format!("its certificate is not for {server_name}, but for {}", presented.join(", ")))
+            fail(format!("its certificate is valid for {}, not {server_name}", presented.join(", ")))
                 .hint("set etcd.server_name to one of these names")
         }
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            fail("its certificate is not signed by the configured authority".to_owned())
-                .hint("etcd.ca must be the authority that signed the members' certificates")
+            fail("its certificate is not signed by the configured CA".to_owned())
+                .hint("set etcd.ca to the CA that signed the members' certificates")
         }
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             fail("its certificate has expired".to_owned())
                 .hint("renew it, for example with kubeadm certs renew")
         }
-        other => fail(format!("its certificate is not valid: {other}")),
+        other => fail(format!("its certificate is invalid: {other}")),
     }
 }
 

@@ -28,8 +28,8 @@ const ROUTE_TIMEOUT: Duration = Duration::from_secs(6);
 /// Timeout for each of `/health` and `/readyz`.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_BODY_SIZE: usize = 8 * 1024 * 1024;
-const OP: &str = "read the health port of";
-const CONFIGURE_HINT: &str = "set [cluster.NAME.ssh] or [cluster.NAME.etcd] in the configuration";
+const OP: &str = "query the health port of";
+const CONFIGURE_HINT: &str = "set [cluster.CONTEXT.ssh] or [cluster.CONTEXT.etcd] in the configuration";
 
 impl Etcd {
     /// Builds a view from the members' health ports, as a fallback when there is no certificate.
@@ -90,14 +90,14 @@ impl Etcd {
             let address = with_port(&endpoint.address, port);
             let started = Instant::now();
             let exchange = self.fetch_metrics(slot, endpoint.route, &address);
-            let timed_out = || Err(Error::timeout(OP, &slot.label, "no answer", ROUTE_TIMEOUT));
+            let timed_out = || Err(Error::timeout(OP, &slot.label, "no response", ROUTE_TIMEOUT));
             match timeout(ROUTE_TIMEOUT, exchange).await.unwrap_or_else(|_| timed_out()) {
                 Ok(metrics) if metrics.id.is_some() => {
                     let latency = started.elapsed();
                     return Ok(HealthResponse { metrics, latency, route: endpoint.route });
                 }
                 Ok(_) => {
-                    let reason = format!("what listens on port {port} does not tell a member's id");
+                    let reason = format!("the server on port {port} reports no etcd member ID");
                     first_error =
                         first_error.or(Some(Error::new(FailureKind::Unexpected, OP, &slot.label, reason)));
                 }
@@ -105,7 +105,12 @@ impl Etcd {
             }
         }
         Err(first_error.unwrap_or_else(|| {
-            Error::new(FailureKind::Local, OP, &slot.label, "it listens on the host's own loopback only")
+            Error::new(
+                FailureKind::Local,
+                OP,
+                &slot.label,
+                "it listens only on the host's loopback interface",
+            )
         }))
     }
 
@@ -117,7 +122,12 @@ impl Etcd {
     ) -> Result<MemberMetrics, Error> {
         let (status, text) = self.get_health_path(slot, route, address, "/metrics").await?;
         if status != 200 {
-            return Err(Error::new(FailureKind::Unexpected, OP, &slot.label, format!("it answers {status}")));
+            return Err(Error::new(
+                FailureKind::Unexpected,
+                OP,
+                &slot.label,
+                format!("it returned HTTP {status}"),
+            ));
         }
         let mut metrics = MemberMetrics::parse(&text);
         // Without quorum, etcd 3.5 and later block a readiness request for six seconds.
@@ -147,8 +157,7 @@ impl Etcd {
     ) -> Result<(u16, String), Error> {
         match (self.open_stream(slot, route, address).await, route, &self.inner.hosts, &slot.row) {
             (Ok(stream), ..) => http_get(stream, path).await.map_err(|reason| {
-                Error::new(FailureKind::Unreachable, OP, &slot.label, "the connection was lost")
-                    .because(reason)
+                Error::new(FailureKind::Unreachable, OP, &slot.label, "connection lost").because(reason)
             }),
             (Err(error), EtcdRoute::Ssh, Some(hosts), Some(row)) if error.kind == FailureKind::Forbidden => {
                 hosts.curl(row, &format!("http://{address}{path}")).await

@@ -42,7 +42,7 @@ impl MemberCache {
                 self.member_row(id, health_from_metrics(&response.metrics), response.metrics.is_learner);
             if let Some(other) = rows.insert(id, row) {
                 let other = other.node.map_or_else(String::new, |node| node.0.into());
-                conflicts.push(format!("{other} and {node} lead to the same member {id:x}"));
+                conflicts.push(format!("{other} and {node} resolve to the same member {id:x}"));
             }
         }
         let mut tried = Vec::new();
@@ -57,7 +57,7 @@ impl MemberCache {
             }
         }
         for id in response().flat_map(|(_, response)| &response.metrics.peers) {
-            let failure = Failure::new(FailureKind::NotFound, "only the metrics of others tell of it");
+            let failure = Failure::new(FailureKind::NotFound, "seen only in other members' metrics");
             let row = self.member_row(*id, MemberHealth::Silent(failure), false);
             rows.entry(*id).or_insert(row);
         }
@@ -77,7 +77,7 @@ impl MemberCache {
             members,
             disagreement: (!conflicts.is_empty()).then(|| conflicts.join("; ")),
             unseen: Some(format!(
-                "{}. Until then only etcd's health ports are read",
+                "{}. Until then, pitstop queries only the etcd health ports",
                 no_certificate.summary()
             )),
             tried,
@@ -101,7 +101,7 @@ impl MemberCache {
 }
 
 fn health_from_metrics(metrics: &MemberMetrics) -> MemberHealth {
-    let leaderless = (!metrics.has_leader).then(|| "sees no leader".to_owned());
+    let leaderless = (!metrics.has_leader).then(|| "has no leader".to_owned());
     let problems: Vec<String> = leaderless.into_iter().chain(metrics.problems.iter().cloned()).collect();
     if problems.is_empty() { MemberHealth::Healthy } else { MemberHealth::Unhealthy(problems) }
 }

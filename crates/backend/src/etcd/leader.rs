@@ -52,7 +52,7 @@ impl Etcd {
     /// if another member already leads.
     async fn move_cluster_leader(&self, from_node: &NodeName, permit: &Permit) -> Result<String, Error> {
         permit.check(&Change::MoveLeader(from_node.clone()))?;
-        let view = self.fetch_full_view("move the leadership of").await?;
+        let view = self.fetch_full_view("transfer leadership of").await?;
         let applied = |member: &&MemberRow| member.status.as_ref().map(|status| status.applied);
         self.transfer_leadership(from_node, &view, successors(&view, from_node).max_by_key(applied)).await
     }
@@ -67,32 +67,32 @@ impl Etcd {
         target: Option<&MemberRow>,
     ) -> Result<String, Error> {
         let fail = |kind: FailureKind, reason: String| {
-            Error::new(kind, "move the etcd leader away from", from_node.as_str(), reason)
+            Error::new(kind, "transfer etcd leadership from", from_node.as_str(), reason)
         };
         let Some(leader) = view.leader() else {
-            return Err(fail(FailureKind::Unreachable, "no leader that a majority names".to_owned()));
+            return Err(fail(FailureKind::Unreachable, "no leader is recognized by a majority".to_owned()));
         };
         if leader.node.as_ref() != Some(from_node) {
             return Ok(leader.label());
         }
         let Some(target) = target else {
-            return Err(fail(FailureKind::Denied, "no other healthy voter could lead".to_owned()));
+            return Err(fail(FailureKind::Denied, "no other healthy voting member is available".to_owned()));
         };
         let slot = self.slot_for_member(leader).ok_or_else(|| {
-            fail(FailureKind::NotFound, format!("the leader {} is on no known node", leader.label()))
+            fail(FailureKind::NotFound, format!("leader {} is not on a known node", leader.label()))
         })?;
         let (connection, _) = self.connection(&slot).await?;
         let request = MoveLeaderRequest { target_id: target.id };
         let transfer = async move { connection.maintenance().move_leader(request).await };
         let response =
-            self.call_once(&slot, "move the etcd leader away from", MOVE_LEADER_TIMEOUT, transfer).await;
+            self.call_once(&slot, "transfer etcd leadership from", MOVE_LEADER_TIMEOUT, transfer).await;
         // What the members report is authoritative, whatever the response was.
         match (self.confirm_leader(view, target.id).await, response) {
             (true, _) => Ok(target.label()),
             (false, Err((error, _))) => Err(error),
             (false, Ok(_)) => Err(fail(
                 FailureKind::Timeout,
-                format!("members do not see {} as the leader", target.label()),
+                format!("members do not report {} as the leader", target.label()),
             )),
         }
     }
@@ -133,17 +133,22 @@ impl Etcd {
     ///
     /// This reads the whole keyspace, so use it to verify a change, not for regular polling.
     pub async fn hash_kv(&self) -> Result<KeyspaceHash, Error> {
-        let view = self.fetch_full_view("hash the keys of").await?;
+        let view = self.fetch_full_view("hash the keyspace of").await?;
         let voters = || view.members.iter().filter(|member| !member.learner && member.is_responsive());
         let revision = voters().filter_map(|member| Some(member.status.as_ref()?.revision)).min();
         let Some(revision) = revision else {
-            return Err(Error::new(FailureKind::Unreachable, "hash the keys of", "etcd", "no voter answers"));
+            return Err(Error::new(
+                FailureKind::Unreachable,
+                "hash the keyspace of",
+                "etcd",
+                "no voting member is reachable",
+            ));
         };
         let requests = voters().filter_map(|member| Some((member, self.slot_for_member(member)?))).map(
             |(member, slot)| async move {
                 let response = self.call_with_reconnect(
                     &slot,
-                    "hash the keys of",
+                    "hash the keyspace of",
                     HASH_TIMEOUT,
                     |connection| async move {
                         Ok(connection.maintenance().hash_kv(HashKvRequest { revision }).await?.into_inner())
@@ -172,7 +177,7 @@ impl Etcd {
             futures::future::join_all(clusters.map(|etcd| etcd.read_from_cluster(node, via))).await;
         let latencies: Vec<Option<Duration>> = latencies.into_iter().collect::<Result<_, _>>()?;
         latencies.into_iter().flatten().max().ok_or_else(|| {
-            let reason = format!("no member is known on {node}");
+            let reason = format!("no known member on {node}");
             Error::new(FailureKind::Unreachable, "read from", "etcd", reason)
         })
     }
@@ -193,7 +198,7 @@ impl Etcd {
             ReadVia::OwnMember => view.member_on(node),
         };
         let Some(slot) = chosen.and_then(|member| self.slot_for_member(member)) else {
-            let reason = format!("no healthy voter besides {node}");
+            let reason = format!("no healthy voting member other than {node}");
             return Err(Error::new(FailureKind::Unreachable, "read from", "etcd", reason));
         };
         self.call_with_reconnect(&slot, "read from", REQUEST_TIMEOUT, |connection| async move {

@@ -51,7 +51,7 @@ impl Etcd {
         view.check_can_block(member).map_err(|reason| fail(FailureKind::Denied, reason))?;
         let slot = self
             .slot_for_member(member)
-            .ok_or_else(|| fail(FailureKind::NotFound, "no known node".to_owned()))?;
+            .ok_or_else(|| fail(FailureKind::NotFound, "not on a known node".to_owned()))?;
         let size = |view: &EtcdView| Some(view.member_on(node)?.status.as_ref()?.db_size);
         let before = size(&view).unwrap_or_default();
         let (connection, _) = self.connection(&slot).await?;
@@ -68,7 +68,7 @@ impl Etcd {
             if Instant::now() >= deadline {
                 return Err(fail(
                     FailureKind::Timeout,
-                    "it is done, and does not serve again yet".to_owned(),
+                    "defragmentation finished, but the member is not serving requests yet".to_owned(),
                 ));
             }
             sleep(RECOVERY_TIMING.1).await;
@@ -137,7 +137,7 @@ impl Etcd {
             .and_then(|leader| self.slot_for_member(leader))
         {
             Some(slot) => Ok((view, slot)),
-            None => Err(Error::new(FailureKind::Unreachable, op, "etcd", "no leader can be reached")),
+            None => Err(Error::new(FailureKind::Unreachable, op, "etcd", "no leader is reachable")),
         }
     }
 }

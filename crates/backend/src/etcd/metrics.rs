@@ -82,8 +82,8 @@ impl MemberMetrics {
         self.alarms.extend(reason.strip_prefix("ALARM ").map(|alarm| format!("alarm:{alarm}")));
         self.problems.push(match reason.strip_prefix("ALARM ") {
             Some(alarm) => format!("alarm {alarm}"),
-            None if reason.is_empty() => format!("its health port answers {status}"),
-            None => format!("its health port says {}", reason.to_lowercase()),
+            None if reason.is_empty() => format!("its health port returned HTTP {status}"),
+            None => format!("its health port reports {}", reason.to_lowercase()),
         });
     }
 
@@ -102,7 +102,7 @@ impl MemberMetrics {
 
     /// Records that the given probe timed out.
     pub(super) fn record_probe_timeout(&mut self, probe: &str) {
-        self.problems.push(format!("does not answer for its {probe}"));
+        self.problems.push(format!("timed out on its {probe} probe"));
     }
 
     /// Converts the metrics into a member status. The term is always 0, and so is the leader ID unless this member

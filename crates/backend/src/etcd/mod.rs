@@ -265,7 +265,7 @@ impl Etcd {
         let absent = self.discovery().filter(|_| self.is_absent());
         if let Some(Discovery::NotAvailable { reason, hint, .. }) = absent {
             let reason = format!("not available: {reason}");
-            return Err(Error::new(FailureKind::Local, "reach etcd", "", reason).hint(hint));
+            return Err(Error::new(FailureKind::Local, "connect to etcd", "", reason).hint(hint));
         }
         let transports =
             Transports { ssh: self.inner.hosts.is_some(), port_forward: self.inner.kube.get().is_some() };

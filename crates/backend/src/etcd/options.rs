@@ -90,22 +90,23 @@ impl EtcdOptions {
     /// Returns the routes to try, in order, or an error that explains why there are none.
     pub(super) fn routes(&self, transports: Transports) -> Result<Vec<EtcdRoute>, Error> {
         let no_route = |reason: &str, hint: &str| {
-            Err(Error::new(FailureKind::Local, "reach etcd", "", reason).hint(hint))
+            Err(Error::new(FailureKind::Local, "connect to etcd", "", reason).hint(hint))
         };
         let can_connect_directly = self.cert_files().is_some() || self.is_plaintext();
         match self.access {
-            Access::None => no_route("etcd access is switched off", "set etcd.access in the configuration"),
+            Access::None => no_route("etcd access is disabled", "set etcd.access in the configuration"),
             Access::Direct if !can_connect_directly => no_route(
-                "direct access needs a CA, a client certificate and its key",
+                "direct access requires a CA, a client certificate and its key",
                 "set etcd.ca, etcd.cert and etcd.key in the configuration",
             ),
             Access::Direct => Ok(vec![EtcdRoute::Direct]),
             Access::Ssh if transports.ssh => Ok(vec![EtcdRoute::Ssh]),
             Access::Ssh => no_route("SSH is not configured", "set ssh in the configuration"),
             Access::PortForward if transports.port_forward => Ok(vec![EtcdRoute::PortForward]),
-            Access::PortForward => {
-                no_route("there is no API server to go through", "choose another etcd.access")
-            }
+            Access::PortForward => no_route(
+                "no API server is available for port forwarding",
+                "set etcd.access to another method",
+            ),
             Access::Command if self.command.is_empty() => {
                 no_route("no command is configured", "set etcd.command in the configuration")
             }
@@ -125,7 +126,7 @@ impl EtcdOptions {
                     .collect();
                 if available.is_empty() {
                     return no_route(
-                        "neither etcd certificates nor SSH are configured",
+                        "no etcd certificates or SSH access configured",
                         "set etcd.ca, etcd.cert and etcd.key, or ssh, in the configuration",
                     );
                 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(12);
 /// Timeout and polling interval for confirming a removal.
 const CONFIRM_TIMING: (Duration, Duration) = (Duration::from_secs(5), Duration::from_millis(200));
-const OP: &str = "remove the etcd member of";
+const OP: &str = "remove the etcd member on";
 
 impl Etcd {
     /// Returns the client for the etcd cluster called `name`, which may be this one.
@@ -46,27 +46,33 @@ impl Etcd {
         let view = self.fetch_full_view(OP).await?;
         let Some(member) = view.members.iter().find(|member| member.id == id) else { return Ok(None) };
         if member.node.as_ref() != Some(lost) {
-            let host = member.node.as_ref().map_or("a node that is unknown", NodeName::as_str);
+            let host = member.node.as_ref().map_or("an unknown node", NodeName::as_str);
             return Err(fail(FailureKind::Identity, format!("member {id:x} is on {host}")));
         }
         if member.is_responsive() {
-            return Err(fail(FailureKind::Denied, format!("member {id:x} answers, so it is not lost")));
+            return Err(fail(FailureKind::Denied, format!("member {id:x} is responding, so it is not lost")));
         }
         if view.leader().is_some_and(|leader| leader.id == id) {
-            let reason = format!("member {id:x} leads etcd, so it is not lost");
+            let reason = format!("member {id:x} is the leader, so it is not lost");
             return Err(fail(FailureKind::Denied, reason));
         }
         let quorum = view.quorum().filter(|quorum| quorum.can_remove(member));
         if quorum.is_none() {
             let quorum_summary = view.quorum().map(|quorum| quorum.describe_removal(member));
-            let reason = quorum_summary.unwrap_or_else(|| "the quorum is unknown".to_owned());
-            return Err(fail(FailureKind::Denied, format!("the others would have no quorum: {reason}")));
+            let reason = quorum_summary.unwrap_or_else(|| "quorum status is unknown".to_owned());
+            return Err(fail(
+                FailureKind::Denied,
+                format!("the remaining members would have no quorum: {reason}"),
+            ));
         }
         let can_serve = |row: &&MemberRow| row.id != id && !row.learner && row.health.is_healthy();
         let mut others =
             view.members.iter().filter(can_serve).filter_map(|row| Some((row, self.slot_for_member(row)?)));
         let Some((first, slot)) = others.next() else {
-            return Err(fail(FailureKind::Unreachable, "no other healthy voter can be reached".to_owned()));
+            return Err(fail(
+                FailureKind::Unreachable,
+                "no other healthy voting member is reachable".to_owned(),
+            ));
         };
         // Prefer to confirm the removal with a member other than the one that handled it.
         let (witness, other) = others.next().unwrap_or_else(|| (first, Arc::clone(&slot)));

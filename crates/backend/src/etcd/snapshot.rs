@@ -59,7 +59,7 @@ impl Etcd {
         let (Some(slot), Some(status), Some(cluster_id)) =
             (self.slot_for_member(member), member.status.as_ref(), view.cluster_id)
         else {
-            return Err(Error::new(FailureKind::NotFound, OP, member.label(), "it is on no known node"));
+            return Err(Error::new(FailureKind::NotFound, OP, member.label(), "not on a known node"));
         };
         let taken = clock::now();
         let name = format!("etcd-{cluster_id:016x}-{}.db", format_file_timestamp(taken));
@@ -69,7 +69,7 @@ impl Etcd {
         receive_snapshot(&connection, &slot, &mut part, progress).await?;
         let written = part.close().await?;
         let sha256 = written.verdict.clone().map_err(|reason| {
-            invalid_snapshot_error(&slot, format!("what came is not a whole snapshot: {reason}"))
+            invalid_snapshot_error(&slot, format!("received an invalid snapshot: {reason}"))
         })?;
         let describe = |size, sha256| SnapshotMeta {
             cluster_id: format!("{cluster_id:016x}"),
@@ -129,7 +129,7 @@ async fn receive_snapshot(
     if part.size() == expected {
         return Ok(());
     }
-    Err(invalid_snapshot_error(slot, format!("{} bytes came, {expected} were announced", part.size())))
+    Err(invalid_snapshot_error(slot, format!("received {} bytes, expected {expected}", part.size())))
 }
 
 /// Awaits one step of a snapshot stream. On timeout, drops the member's connection and fails.
@@ -142,7 +142,7 @@ pub(super) async fn with_idle_timeout<T>(
         Ok(Err(status)) => Err(fault::from_grpc_status(OP, &slot.label, &status)),
         Err(_) => {
             slot.connection.lock().take();
-            let reason = format!("nothing came for {} s", IDLE_TIMEOUT.as_secs());
+            let reason = format!("no data received for {}s", IDLE_TIMEOUT.as_secs());
             Err(Error::new(FailureKind::Timeout, OP, &slot.label, reason))
         }
     }
@@ -166,7 +166,12 @@ fn select_source<'a>(view: &'a EtcdView, not_from: Option<&NodeName>) -> Result<
         (member.health.is_healthy(), !member.is_leader(), applied)
     };
     view.members.iter().filter(may_serve).max_by_key(rank).ok_or_else(|| {
-        let exclusion = not_from.map(|node| format!(" besides the one on {node}")).unwrap_or_default();
-        Error::new(FailureKind::Unreachable, OP, "etcd", format!("no member{exclusion} can give one"))
+        let exclusion = not_from.map(|node| format!(" other than the one on {node}")).unwrap_or_default();
+        Error::new(
+            FailureKind::Unreachable,
+            OP,
+            "etcd",
+            format!("no member{exclusion} can provide a snapshot"),
+        )
     })
 }

@@ -43,7 +43,7 @@ impl Etcd {
         let mut clusters = Vec::new();
         for client in std::iter::once(self.clone()).chain(self.extra_clusters()) {
             let mut view =
-                EtcdView { name: client.name(), ..client.fetch_full_view("read the status of").await? };
+                EtcdView { name: client.name(), ..client.fetch_full_view("get the status of").await? };
             join_all(view.members.iter_mut().map(|member| client.refresh_quota(member))).await;
             clusters.push(EtcdCluster { client, view });
         }

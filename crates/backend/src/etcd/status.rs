@@ -48,7 +48,7 @@ impl Etcd {
     fn named_view(&self, view: Result<EtcdView, Error>) -> EtcdView {
         let empty_view = |error: Error| EtcdView {
             at: clock::now(),
-            unseen: Some(format!("etcd {} cannot be looked at: {error}", self.name())),
+            unseen: Some(format!("could not query etcd {}: {error}", self.name())),
             ..EtcdView::default()
         };
         EtcdView { name: self.name(), ..view.unwrap_or_else(empty_view) }
@@ -66,7 +66,7 @@ impl Etcd {
         if slots.is_empty() {
             let reason = "no control-plane node is known yet";
             return Err(Error::new(FailureKind::NotFound, "find etcd members", "", reason)
-                .hint("name the members in etcd.endpoints if they are not on control-plane nodes"));
+                .hint("list the members in etcd.endpoints if they are not on control-plane nodes"));
         }
         // An open connection no longer needs the certificate.
         let is_closed = |slot: &Arc<MemberSlot>| slot.connection.lock().is_none();
@@ -124,7 +124,7 @@ impl Etcd {
     /// Fetches one member's status, without the member list.
     pub(super) async fn fetch_member_status(&self, slot: &Arc<MemberSlot>) -> Result<MemberResponse, Error> {
         let (response, latency) = self
-            .call_with_reconnect(slot, "read the status of", REQUEST_TIMEOUT, |connection| async move {
+            .call_with_reconnect(slot, "get the status of", REQUEST_TIMEOUT, |connection| async move {
                 let started = Instant::now();
                 let response = connection.maintenance().status(StatusRequest {}).await?.into_inner();
                 Ok((response, started.elapsed()))
@@ -132,7 +132,7 @@ impl Etcd {
             .await?;
         let Some(header) = &response.header else {
             let reason = "its answer has no header";
-            return Err(Error::new(FailureKind::Unexpected, "read the status of", &slot.label, reason));
+            return Err(Error::new(FailureKind::Unexpected, "get the status of", &slot.label, reason));
         };
         Ok(MemberResponse {
             cluster_id: header.cluster_id,
@@ -281,7 +281,7 @@ fn liveness_of(
                 _ => None,
             });
             let failure = first_failure.unwrap_or_else(|| {
-                pitstop_domain::failure::Failure::new(FailureKind::Unreachable, "no etcd member answers")
+                pitstop_domain::failure::Failure::new(FailureKind::Unreachable, "no etcd member is reachable")
             });
             Liveness::Failing { last: *last_seen, report: failure }
         }

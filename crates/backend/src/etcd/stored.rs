@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-const OP: &str = "read the members in the database of";
+const OP: &str = "read the stored member list of";
 
 impl Etcd {
     /// Reads the stored member list of every member in `view` concurrently.
@@ -28,10 +28,9 @@ impl Etcd {
         join_all(view.members.iter().map(|member| async move {
             let fail = |kind, reason: String| Error::new(kind, OP, member.label(), reason);
             let slot = self.slot_for_member(member);
-            let slot =
-                slot.ok_or_else(|| fail(FailureKind::NotFound, "it is on no known node".to_owned()))?;
+            let slot = slot.ok_or_else(|| fail(FailureKind::NotFound, "not on a known node".to_owned()))?;
             let timed_out =
-                |_| fail(FailureKind::Timeout, format!("not all came within {} s", time_limit.as_secs()));
+                |_| fail(FailureKind::Timeout, format!("timed out after {}s", time_limit.as_secs()));
             timeout(time_limit, self.read_stored_members(&slot)).await.map_err(timed_out)?
         }))
         .await
@@ -48,6 +47,6 @@ impl Etcd {
                 return Ok(members);
             }
         }
-        Err(fail("it ended before all of them had come"))
+        Err(fail("the stream ended before the list was complete"))
     }
 }

@@ -105,6 +105,6 @@ impl Etcd {
 
 fn no_certificates_error() -> Error {
     let reason = "no certificates are configured, and none could be read from a host";
-    Error::new(FailureKind::Local, "reach etcd", "", reason)
+    Error::new(FailureKind::Local, "connect to etcd", "", reason)
         .hint("set etcd.ca, etcd.cert and etcd.key, or ssh, in the configuration")
 }

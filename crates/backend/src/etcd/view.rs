@@ -100,9 +100,11 @@ impl MemberCache {
         let mut conflicts = Vec::new();
         let clusters = group_nodes_by(&responses, |response| Some(response.cluster_id));
         if clusters.len() > 1 {
-            let parts = clusters.iter().map(|(id, nodes)| format!("{} of {id:x}", nodes.join(", ")));
-            conflicts
-                .push(format!("members of different clusters: {}", parts.collect::<Vec<_>>().join("; ")));
+            let parts = clusters.iter().map(|(id, nodes)| format!("{} in {id:x}", nodes.join(", ")));
+            conflicts.push(format!(
+                "members belong to different clusters: {}",
+                parts.collect::<Vec<_>>().join("; ")
+            ));
         }
         let (majority_id, count) = clusters.first().map(|(id, nodes)| (*id, nodes.len()))?;
         let cluster_id = match self.cluster_id {
@@ -110,8 +112,7 @@ impl MemberCache {
             // A single stray response does not indicate a new cluster. A majority does, as after a restore from a
             // snapshot.
             Some(known) if majority_id != known && count * 2 <= self.members.len() => {
-                conflicts
-                    .push(format!("what answers is of cluster {majority_id:x}, not of {known:x} as before"));
+                conflicts.push(format!("the cluster ID changed from {known:x} to {majority_id:x}"));
                 known
             }
             Some(known) if majority_id != known => {
@@ -125,11 +126,10 @@ impl MemberCache {
             responses.into_iter().filter(|(_, response)| response.cluster_id == cluster_id).collect();
         let lists = group_nodes_by(&in_cluster, |response| response.members.as_deref().map(membership_key));
         if lists.len() > 1 {
-            let parts = lists.iter().map(|(list, nodes)| format!("{} list {}", nodes.join(", "), list.len()));
-            conflicts.push(format!(
-                "members disagree about the membership: {}",
-                parts.collect::<Vec<_>>().join("; ")
-            ));
+            let parts = lists
+                .iter()
+                .map(|(list, nodes)| format!("member count on {} is {}", nodes.join(", "), list.len()));
+            conflicts.push(format!("member lists differ: {}", parts.collect::<Vec<_>>().join("; ")));
         }
         if let Some((chosen, _)) = lists.first() {
             let list = in_cluster.iter().filter_map(|(_, response)| response.members.as_ref());
@@ -141,7 +141,7 @@ impl MemberCache {
         for (node, response) in &in_cluster {
             if let Some(other) = member_nodes.insert(response.member_id, node) {
                 conflicts
-                    .push(format!("{other} and {node} lead to the same member {:x}", response.member_id));
+                    .push(format!("{other} and {node} resolve to the same member {:x}", response.member_id));
             }
             self.statuses.insert(response.member_id, response.status.clone());
             self.nodes.insert(response.member_id, (*node).clone());
@@ -212,10 +212,11 @@ fn member_health(
         Some(Err(error)) => error.to_failure(),
         Some(Ok(other)) => Failure::new(
             FailureKind::Identity,
-            format!("its node answers as another member, {:x}", other.member_id),
+            format!("its node responds as a different member ({:x})", other.member_id),
         ),
-        None => Failure::new(FailureKind::NotFound, "no node is known for it")
-            .with_hint("name it in etcd.endpoints"),
+        None => {
+            Failure::new(FailureKind::NotFound, "not on a known node").with_hint("add it to etcd.endpoints")
+        }
     })
 }
 
@@ -224,7 +225,7 @@ fn member_health(
 fn member_problems(response: &MemberResponse) -> Vec<String> {
     let mut problems = Vec::new();
     if response.status.leader == 0 {
-        problems.push("sees no leader".to_owned());
+        problems.push("has no leader".to_owned());
     }
     for error in &response.status.errors {
         match Alarm::parse(error) {
@@ -268,7 +269,7 @@ fn group_nodes_by<K: Ord>(
 fn no_members_error(replies: &[MemberReply]) -> Error {
     let errors = || replies.iter().filter_map(|reply| reply.response.as_ref().err());
     let kind = errors().next().map_or(FailureKind::Unreachable, |error| error.kind);
-    let mut error = Error::new(kind, "read the members of", "etcd", "no member answered");
+    let mut error = Error::new(kind, "list the members of", "etcd", "no member responded");
     error.causes = errors().map(ToString::to_string).collect();
     error.hint = errors().find_map(|error| error.hint.clone());
     error

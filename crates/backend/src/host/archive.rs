@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Maximum time to wait for more output from tar.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-const OP: &str = "archive files of";
+const OP: &str = "archive files on";
 /// The directory where kubeadm backs up etcd's data on every run, without ever cleaning up.
 const KUBEADM_BACKUP_DIR: &str = "/etc/kubernetes/tmp";
 const EXCLUDE_KUBEADM_BACKUPS: &str = "--exclude=etc/kubernetes/tmp";
@@ -56,7 +56,7 @@ impl Hosts {
         cancel: &CancellationToken,
         permit: &Permit,
     ) -> Result<ArchiveFile, Error> {
-        permit.check(&Change::File(format!("archive files of {}", node.name)))?;
+        permit.check(&Change::File(format!("archive files on {}", node.name)))?;
         match cancel.run_until_cancelled(self.download_archive(node, contents, dir, progress)).await {
             Some(result) => result,
             None => Err(Error::new(FailureKind::Cancelled, OP, node.name.as_str(), "cancelled")),
@@ -154,7 +154,7 @@ impl Hosts {
         loop {
             let chunk = timeout(IDLE_TIMEOUT, running.next()).await;
             let Ok(chunk) = chunk else {
-                let reason = format!("nothing came for {} s", IDLE_TIMEOUT.as_secs());
+                let reason = format!("no data received for {}s", IDLE_TIMEOUT.as_secs());
                 return Err(Error::new(FailureKind::Timeout, OP, target.label(), reason));
             };
             match chunk {

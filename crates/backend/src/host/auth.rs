@@ -89,13 +89,14 @@ fn authentication_error(login: &SshLogin<'_>, hop: &Hop) -> Error {
     let notes = &login.notes;
     let (message, hint) = if login.needs_second_factor {
         (
-            format!("a key alone is not enough for {}", hop.user),
-            "let this login in with its key (sshd_config: Match User …, AuthenticationMethods publickey)",
+            format!("public key authentication alone is not sufficient for {}", hop.user),
+            "allow key-only login for this SSH user (sshd_config: Match User …, AuthenticationMethods publickey)",
         )
     } else {
         (
             format!("no key was accepted for {}", hop.user),
-            "give the key's passphrase when asked, add the right key to the agent (ssh-add), or name it in ssh.identity_files",
+            "enter the key's passphrase when prompted, add the correct key to the agent (ssh-add), or list it in \
+             ssh.identity_files",
         )
     };
     let mut error =
@@ -121,7 +122,8 @@ impl SshLogin<'_> {
     /// Counts an attempt. Returns `false` if no more attempts are allowed.
     fn begin_attempt(&mut self, key_label: &str) -> bool {
         if self.is_finished || self.attempts >= MAX_ATTEMPTS {
-            self.notes.push(format!("{key_label}: not offered, {} keys were refused before", self.attempts));
+            self.notes
+                .push(format!("{key_label}: not offered, {} keys were already rejected", self.attempts));
             return false;
         }
         self.attempts += 1;
@@ -163,7 +165,7 @@ impl SshLogin<'_> {
         for certificate in &file.certificates {
             let key_label = format!("{} with certificate {:?}", file.path.display(), certificate.key_id());
             if u64::try_from(now().0 / 1000).is_ok_and(|now| now >= certificate.valid_before()) {
-                self.notes.push(format!("{key_label}: the certificate has expired, get a new one"));
+                self.notes.push(format!("{key_label}: the certificate has expired; renew it"));
                 continue;
             }
             let Some(hash) = self.select_hash(&public.algorithm(), &key_label).await else { continue };
@@ -186,11 +188,11 @@ impl SshLogin<'_> {
         let key = match &file.private {
             Ok(key) => Arc::clone(key),
             Err(KeyUnavailable::Encrypted) => {
-                self.notes.push(format!("{key_label}: needs a passphrase"));
+                self.notes.push(format!("{key_label}: requires a passphrase"));
                 return false;
             }
             Err(KeyUnavailable::PublicOnly) => {
-                self.notes.push(format!("{key_label}: is a public key, and no agent holds its private half"));
+                self.notes.push(format!("{key_label}: public key only, and no agent has the private key"));
                 return false;
             }
             Err(KeyUnavailable::Invalid(reason)) => {
@@ -215,8 +217,9 @@ impl SshLogin<'_> {
         }
         match self.handle.best_supported_rsa_hash().await {
             Ok(Some(None)) => {
-                self.notes
-                    .push(format!("{key_label}: the host accepts RSA only with SHA-1, which is not used"));
+                self.notes.push(format!(
+                    "{key_label}: the host accepts RSA only with SHA-1, which pitstop does not support"
+                ));
                 None
             }
             Ok(Some(hash)) => Some(hash),
@@ -230,10 +233,11 @@ impl SshLogin<'_> {
         match result {
             Ok(AuthResult::Success) => return true,
             Ok(AuthResult::Failure { partial_success: true, .. }) => {
-                self.notes.push(format!("{key_label}: accepted, but the host asks for more than a key"));
+                self.notes
+                    .push(format!("{key_label}: accepted, but the host requires further authentication"));
                 (self.is_finished, self.needs_second_factor) = (true, true);
             }
-            Ok(AuthResult::Failure { .. }) => self.notes.push(format!("{key_label}: refused")),
+            Ok(AuthResult::Failure { .. }) => self.notes.push(format!("{key_label}: rejected")),
             Err(reason) => {
                 self.notes.push(format!("{key_label}: {reason}"));
                 self.is_finished = self.handle.is_closed();
@@ -253,7 +257,7 @@ struct SigningError(&'static str);
 
 impl From<russh::SendError> for SigningError {
     fn from(_: russh::SendError) -> Self {
-        Self("the connection was lost")
+        Self("connection lost")
     }
 }
 
@@ -270,15 +274,15 @@ impl Signer for CertificateSigner<'_> {
             Self::File(key) => key,
             Self::Agent(agent, identity) => {
                 let signed = agent.sign_request(identity, hash, to_sign).await;
-                return signed.map_err(|_| SigningError("the agent does not sign"));
+                return signed.map_err(|_| SigningError("the agent failed to sign"));
             }
         };
         let signature: Signature = match key.key_data() {
             // An RSA key signs with the negotiated hash.
             KeypairData::Rsa(key) => {
-                (key, hash).try_sign(&to_sign).map_err(|_| SigningError("the key cannot sign"))?
+                (key, hash).try_sign(&to_sign).map_err(|_| SigningError("signing with the key failed"))?
             }
-            _ => key.try_sign(&to_sign).map_err(|_| SigningError("the key cannot sign"))?,
+            _ => key.try_sign(&to_sign).map_err(|_| SigningError("signing with the key failed"))?,
         };
         // The signature is an RFC 4251 string that contains two strings: the algorithm name and the signature bytes.
         let (name, value) = (signature.algorithm().to_string(), signature.as_bytes().to_vec());
@@ -308,7 +312,7 @@ async fn list_identities(agent: &mut Agent, notes: &mut Vec<String>) -> Vec<Agen
     match agent.request_identities().await {
         Ok(identities) => {
             if identities.is_empty() {
-                notes.push("agent: holds no keys".to_owned());
+                notes.push("agent: no keys loaded".to_owned());
             }
             identities
         }

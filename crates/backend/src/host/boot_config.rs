@@ -72,7 +72,8 @@ impl Hosts {
         let blocks = node.managed_group().is_none();
         let disabled_units = disabled_units?.into_iter().flatten().map(|unit| {
             let message = format!(
-                "{unit} runs and is not enabled, so that the node would not come back. First: systemctl enable {unit}"
+                "{unit} is running but not enabled, so the node would not return after a reboot; run systemctl \
+                 enable {unit}"
             );
             finding("start", blocks, message)
         });
@@ -84,7 +85,7 @@ impl Hosts {
             && !self.tolerates_swap(target, as_root).await?
         {
             let message = format!(
-                "/etc/fstab turns swap on again ({}), and the kubelet does not start with it: take that line out",
+                "/etc/fstab re-enables swap ({}), which prevents the kubelet from starting; remove that entry",
                 sanitize(entry.source)
             );
             findings.push(finding("swap", true, message));
@@ -101,7 +102,8 @@ impl Hosts {
             {
                 let (mount_point, source) = (sanitize(entry.mount_point), sanitize(entry.source));
                 let message = format!(
-                    "/etc/fstab mounts {mount_point} from {source}, which is not there: the host would stop at its start. Take that line out"
+                    "/etc/fstab mounts {mount_point} from missing device {source}, which would block the boot; \
+                     remove that entry"
                 );
                 findings.push(finding("mount", true, message));
             }

@@ -40,20 +40,20 @@ fn is_image_based(os_release: &str) -> bool {
 fn evaluate_df(output: &CommandOutput) -> Option<HostFinding> {
     let finding = |blocks, text: String| Some(HostFinding { check: "boot-room".to_owned(), blocks, text });
     if output.status != Some(0) {
-        return finding(false, "how much room is in /boot is unknown".to_owned());
+        return finding(false, "could not determine free space in /boot".to_owned());
     }
     let fields: Vec<&str> = output.stdout.lines().nth(1)?.split_whitespace().collect();
     let Some(available) = fields.get(3).and_then(|available| available.parse::<u64>().ok()) else {
-        return finding(false, "how much room is in /boot is unknown".to_owned());
+        return finding(false, "could not determine free space in /boot".to_owned());
     };
     let available = available.saturating_mul(1024);
     match available {
         available if available < MIN_FREE_BYTES => finding(
             true,
-            format!("/boot is full ({} left): a kernel in it may be cut off", format_bytes(available)),
+            format!("/boot is full ({} free); a kernel image may be truncated", format_bytes(available)),
         ),
         available if available < LOW_FREE_BYTES => {
-            finding(false, format!("/boot has only {} left", format_bytes(available)))
+            finding(false, format!("/boot has only {} free", format_bytes(available)))
         }
         _ => None,
     }

@@ -33,7 +33,7 @@ pub(super) async fn verify_machine_id(
 ) -> Result<(), Error> {
     let reject = |kind, message: &str| {
         Error::new(kind, "connect to", target.label(), message)
-            .hint("name the node's own address in ssh.addresses")
+            .hint("set the node's address in ssh.addresses")
     };
     for path in MACHINE_ID {
         let read = async {
@@ -47,7 +47,7 @@ pub(super) async fn verify_machine_id(
         match output.status {
             Some(0) if output.stdout.trim_end().ends_with(id) => return Ok(()),
             Some(0) => {
-                let error = reject(FailureKind::Unreachable, "another machine answers under that name");
+                let error = reject(FailureKind::Unreachable, "a different machine responds at that address");
                 return Err(error.with_login_problem(Some(LoginFailure::NoRoute)));
             }
             _ => {}
@@ -173,11 +173,11 @@ impl Hosts {
         Box::pin(async move {
             let running = self.start_with_hook(target, argv, before_send).await?;
             let Ok((output, refused)) = timeout(COMMAND_TIMEOUT, running.collect()).await else {
-                let message = format!("{} took longer than {} s", argv.join(" "), COMMAND_TIMEOUT.as_secs());
+                let message = format!("{} timed out after {}s", argv.join(" "), COMMAND_TIMEOUT.as_secs());
                 return Err(Error::new(FailureKind::Timeout, "run a command on", target.label(), message));
             };
             if refused {
-                let message = "the host's SSH server does not run commands for this login";
+                let message = "the SSH server does not allow this user to run commands";
                 return Err(Error::new(FailureKind::Forbidden, "run a command on", target.label(), message));
             }
             Ok(output)
@@ -234,9 +234,9 @@ impl Hosts {
     pub(super) async fn read_single_line(&self, target: &HostTarget, argv: &[&str]) -> Result<String, Error> {
         let text = self.read_stdout(target, argv).await?;
         let Some((noise, _)) = text.trim().split_once('\n') else { return Ok(sanitize(text.trim())) };
-        let message = format!("the login's start files print text: {noise}");
-        Err(Error::new(FailureKind::Unexpected, "ask", target.label(), message)
-            .hint("let ~/.bashrc and the like print only in a terminal: [ -t 1 ] && echo ..."))
+        let message = format!("the SSH user's shell startup files print output: {noise}");
+        Err(Error::new(FailureKind::Unexpected, "query", target.label(), message)
+            .hint("make ~/.bashrc and similar files print only to a terminal: [ -t 1 ] && echo ..."))
     }
 
     /// Reads a file as root. Its contents never appear in an error or a log.
@@ -258,7 +258,7 @@ impl Hosts {
                 FailureKind::Unexpected,
                 "run `curl` on",
                 target.label(),
-                "it names no status",
+                "its output has no HTTP status",
             )),
         }
     }
@@ -273,7 +273,7 @@ impl Hosts {
                     FailureKind::Unexpected,
                     "run `id` on",
                     target.label(),
-                    format!("it said {text:?}"),
+                    format!("unexpected output {text:?}"),
                 )
             })
         });
@@ -296,10 +296,10 @@ impl CommandOutput {
     pub(super) fn failure_reason(&self) -> String {
         let last_line = self.stderr.lines().rev().map(str::trim).find(|line| !line.is_empty());
         match (self.status, &self.signal, last_line) {
-            (None, None, _) => "the connection was lost before it ended".to_owned(),
+            (None, None, _) => "connection lost before the command finished".to_owned(),
             (_, _, Some(line)) => line.to_owned(),
-            (Some(status), _, None) => format!("exit status {status}"),
-            (None, Some(signal), None) => format!("ended by signal {signal}"),
+            (Some(status), _, None) => format!("exited with status {status}"),
+            (None, Some(signal), None) => format!("terminated by signal {signal}"),
         }
     }
 
@@ -310,7 +310,7 @@ impl CommandOutput {
             None => FailureKind::Unreachable,
         };
         let mut error = Error::new(kind, "run a command on", target.label(), self.failure_reason())
-            .because(format!("the command was {}", argv.join(" ")));
+            .because(format!("command: {}", argv.join(" ")));
         error.code = self.status.and_then(|status| u16::try_from(status).ok());
         error
     }

@@ -51,53 +51,53 @@ const KUBEADM: CertificateRenewal = CertificateRenewal::Manual("kubeadm certs re
 const DEFAULT_CERTIFICATES: [CertificateSpec; 10] = [
     (
         "/var/lib/kubelet/pki/kubelet-client-current.pem",
-        "the kubelet's client certificate",
+        "the kubelet client certificate",
         CertificateRenewal::ByKubelet,
     ),
-    ("/var/lib/kubelet/pki/kubelet.crt", "the kubelet's serving certificate", CertificateRenewal::Never),
-    ("/etc/kubernetes/pki/apiserver.crt", "the API server's certificate", KUBEADM),
+    ("/var/lib/kubelet/pki/kubelet.crt", "the kubelet serving certificate", CertificateRenewal::Never),
+    ("/etc/kubernetes/pki/apiserver.crt", "the API server certificate", KUBEADM),
     (
         "/etc/kubernetes/pki/apiserver-kubelet-client.crt",
-        "the API server's certificate for kubelets",
+        "the API server's kubelet client certificate",
         KUBEADM,
     ),
-    ("/etc/kubernetes/pki/apiserver-etcd-client.crt", "the API server's certificate for etcd", KUBEADM),
-    ("/etc/kubernetes/pki/front-proxy-client.crt", "the front proxy's certificate", KUBEADM),
-    ("/etc/kubernetes/pki/etcd/server.crt", "etcd's server certificate", KUBEADM),
-    ("/etc/kubernetes/pki/etcd/peer.crt", "etcd's peer certificate", KUBEADM),
-    ("/etc/kubernetes/pki/etcd/healthcheck-client.crt", "etcd's health check certificate", KUBEADM),
+    ("/etc/kubernetes/pki/apiserver-etcd-client.crt", "the API server's etcd client certificate", KUBEADM),
+    ("/etc/kubernetes/pki/front-proxy-client.crt", "the front proxy client certificate", KUBEADM),
+    ("/etc/kubernetes/pki/etcd/server.crt", "the etcd server certificate", KUBEADM),
+    ("/etc/kubernetes/pki/etcd/peer.crt", "the etcd peer certificate", KUBEADM),
+    ("/etc/kubernetes/pki/etcd/healthcheck-client.crt", "the etcd health check certificate", KUBEADM),
     (
         "/var/snap/microk8s/current/certs/server.crt",
-        "the API server's certificate",
+        "the API server certificate",
         CertificateRenewal::Manual("microk8s refresh-certs --cert server.crt"),
     ),
 ];
 const RKE2: [CertificateSpec; 2] = [
     (
         "/var/lib/rancher/rke2/server/tls/serving-kube-apiserver.crt",
-        "the API server's certificate",
+        "the API server certificate",
         CertificateRenewal::AtStart,
     ),
     (
         "/var/lib/rancher/rke2/server/tls/etcd/server-client.crt",
-        "etcd's client certificate",
+        "the etcd client certificate",
         CertificateRenewal::AtStart,
     ),
 ];
 const K3S: [CertificateSpec; 2] = [
     (
         "/var/lib/rancher/k3s/server/tls/serving-kube-apiserver.crt",
-        "the API server's certificate",
+        "the API server certificate",
         CertificateRenewal::AtStart,
     ),
     (
         "/var/lib/rancher/k3s/server/tls/etcd/server-client.crt",
-        "etcd's client certificate",
+        "the etcd client certificate",
         CertificateRenewal::AtStart,
     ),
 ];
 const K0S: [CertificateSpec; 1] =
-    [("/var/lib/k0s/pki/server.crt", "the API server's certificate", CertificateRenewal::AtStart)];
+    [("/var/lib/k0s/pki/server.crt", "the API server certificate", CertificateRenewal::AtStart)];
 
 /// Returns the certificates that matter for a node with this kubelet version, ignoring leftovers from other
 /// distributions.
@@ -138,10 +138,8 @@ impl Hosts {
             }
         }
         if !unreadable.is_empty() {
-            let text = format!(
-                "whether these certificates end soon is unknown (they cannot be read): {}",
-                unreadable.join(", ")
-            );
+            let text =
+                format!("could not read these certificates to check their expiry: {}", unreadable.join(", "));
             findings.push(HostFinding { check: "certificates".to_owned(), blocks: false, text });
         }
         Ok(findings)
@@ -156,27 +154,30 @@ fn evaluate_certificate(
     let finding = |blocks, text| Some(HostFinding { check: "certificates".to_owned(), blocks, text });
     // The first certificate is the leaf, and any others are its issuers.
     let Some(Ok(certificate)) = CertificateDer::pem_slice_iter(text.as_bytes()).next() else {
-        return finding(false, format!("{description} cannot be understood: {}", sanitize(path)));
+        return finding(false, format!("could not parse {description}: {}", sanitize(path)));
     };
     let Some(expiry) = parse_not_after(&certificate) else {
-        return finding(false, format!("when {description} ends is unknown: {}", sanitize(path)));
+        return finding(false, format!("could not determine when {description} expires: {}", sanitize(path)));
     };
     let advice = match renewal {
-        CertificateRenewal::Manual(command) => format!("renew it first: {command}"),
-        CertificateRenewal::ByKubelet => "the node would not come back".to_owned(),
+        CertificateRenewal::Manual(command) => format!("renew it first with {command}"),
+        CertificateRenewal::ByKubelet => "the node would not rejoin after a reboot".to_owned(),
         CertificateRenewal::AtStart => "it is renewed when the node starts".to_owned(),
-        CertificateRenewal::Never => "the kubelet goes on with it".to_owned(),
+        CertificateRenewal::Never => "the kubelet continues to use it".to_owned(),
     };
     if expiry.0 <= now.0 {
         let text =
-            format!("{description} ended {} ago ({path}): {advice}", format_duration(now.since(expiry)));
+            format!("{description} expired {} ago ({path}): {advice}", format_duration(now.since(expiry)));
         return finding(renewal.margin().is_some(), text);
     }
     let remaining = expiry.since(now);
     let is_soon = renewal.margin().is_some_and(|margin| remaining <= margin);
     is_soon
         .then(|| {
-            finding(true, format!("{description} ends in {} ({path}): {advice}", format_duration(remaining)))
+            finding(
+                true,
+                format!("{description} expires in {} ({path}): {advice}", format_duration(remaining)),
+            )
         })
         .flatten()
 }

@@ -25,7 +25,7 @@ impl Hosts {
         if id.is_empty() {
             return Err(Error::new(
                 FailureKind::Unexpected,
-                "read the boot id of",
+                "read the boot ID of",
                 target.label(),
                 format!("{BOOT_ID_PATH} is empty"),
             ));
@@ -46,7 +46,7 @@ impl Hosts {
         );
         let uptime = uptime?;
         let Some(uptime) = parse_uptime(&uptime) else {
-            let message = format!("/proc/uptime says {uptime:?}");
+            let message = format!("unexpected /proc/uptime content {uptime:?}");
             return Err(Error::new(FailureKind::Unexpected, "read the uptime of", target.label(), message));
         };
         Ok(HostFacts {

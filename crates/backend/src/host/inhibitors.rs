@@ -29,8 +29,7 @@ pub(super) fn evaluate(output: &CommandOutput) -> Result<Vec<HostFinding>, Error
         .map(|who| finding("inhibitor", true, format!("shutdown is inhibited: {who}")))
         .collect();
     if output.status == Some(1) {
-        let text =
-            format!("whether shutdown is inhibited is unknown: {}", sanitize(&output.failure_reason()));
+        let text = format!("could not check shutdown inhibitors: {}", sanitize(&output.failure_reason()));
         findings.push(finding("inhibitor", false, text));
     }
     Ok(findings)

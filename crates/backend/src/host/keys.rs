@@ -39,7 +39,7 @@ pub(super) fn load_key_files(
     for path in certificates {
         match Certificate::read_file(path) {
             Ok(certificate) => configured.push(certificate),
-            Err(_) => notes.push(format!("{}: is not a certificate that can be read", path.display())),
+            Err(_) => notes.push(format!("{}: not a readable certificate", path.display())),
         }
     }
     paths
@@ -83,7 +83,9 @@ fn load_key_file(path: &Path, prompts: &PromptState) -> KeyFile {
     }
     let is_insecure = path.metadata().is_ok_and(|meta| meta.permissions().mode() & 0o077 != 0);
     if is_insecure {
-        return invalid("others may read it; ssh would not use it either: chmod 600".to_owned());
+        return invalid(
+            "permissions are too open (ssh also rejects this key); run chmod 600 on it".to_owned(),
+        );
     }
     let usable = |key: Arc<PrivateKey>| KeyFile {
         path: path.to_owned(),
@@ -107,7 +109,7 @@ fn load_key_file(path: &Path, prompts: &PromptState) -> KeyFile {
     }
     match russh::keys::decode_secret_key(&text, None) {
         Ok(key) => usable(Arc::new(key)),
-        Err(_) => fail(public, KeyUnavailable::Invalid("is not a private key in a known format".to_owned())),
+        Err(_) => fail(public, KeyUnavailable::Invalid("not a private key in a supported format".to_owned())),
     }
 }
 
@@ -115,7 +117,7 @@ fn load_key_file(path: &Path, prompts: &PromptState) -> KeyFile {
 pub(super) fn decrypt_key_file(path: &Path, passphrase: &str) -> Result<PrivateKey, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
     let text = zeroize::Zeroizing::new(text);
-    russh::keys::decode_secret_key(&text, Some(passphrase)).map_err(|_| "the passphrase is wrong".to_owned())
+    russh::keys::decode_secret_key(&text, Some(passphrase)).map_err(|_| "incorrect passphrase".to_owned())
 }
 
 /// Returns whether two public keys have the same key data, ignoring comments.

@@ -197,7 +197,7 @@ impl KnownHosts {
                 None if certificate.principals.iter().any(matches_host) => KeyVerdict::Known,
                 None => KeyVerdict::BadCertificate(
                     entry.location.clone(),
-                    format!("it is for {}, not for {host}", format_principals(certificate.principals)),
+                    format!("valid for {}, not {host}", format_principals(certificate.principals)),
                 ),
             };
         }
@@ -255,7 +255,7 @@ impl KnownHosts {
 }
 
 fn format_principals(principals: &[String]) -> String {
-    if principals.is_empty() { "no host by name".to_owned() } else { principals.join(", ") }
+    if principals.is_empty() { "no hosts".to_owned() } else { principals.join(", ") }
 }
 
 /// Returns the known hosts files that OpenSSH reads by default.
@@ -282,9 +282,8 @@ fn parse_line(line: &str, name: &str) -> Option<KeyLine> {
         return None;
     }
     Some(marker.and_then(|marker| {
-        let algorithm = fields.next().ok_or("the key is missing")?;
-        let blob =
-            BASE64.decode(fields.next().ok_or("the key is missing")?).map_err(|error| error.to_string())?;
+        let algorithm = fields.next().ok_or("missing key")?;
+        let blob = BASE64.decode(fields.next().ok_or("missing key")?).map_err(|error| error.to_string())?;
         // A key blob starts with its length-prefixed type name.
         let has_matching_type = blob.get(4..4 + algorithm.len()) == Some(algorithm.as_bytes())
             && blob.first_chunk::<4>().map(|length| u32::from_be_bytes(*length) as usize)
@@ -292,7 +291,7 @@ fn parse_line(line: &str, name: &str) -> Option<KeyLine> {
         if has_matching_type {
             Ok((marker, algorithm.to_owned(), blob))
         } else {
-            Err(format!("the key is not of type {algorithm}"))
+            Err(format!("key type is not {algorithm}"))
         }
     }))
 }

@@ -28,11 +28,11 @@ pub(super) async fn run(
         ('K', presented.and_then(key_base64).unwrap_or_else(none)),
     ]);
     let mut argv = shell::split(command)?.into_iter();
-    let program = argv.next().filter(|program| program.starts_with('/')).ok_or("it is no absolute path")?;
+    let program = argv.next().filter(|program| program.starts_with('/')).ok_or("not an absolute path")?;
     let arguments = argv.map(|arg| tokens.expand(&arg)).collect::<Result<Vec<_>, _>>()?;
     let output = process::output(process::command(&program).args(arguments), COMMAND_TIMEOUT).await;
     let output = output.map_err(|error| match error {
-        ProcessError::Timeout => format!("{program} does not end"),
+        ProcessError::Timeout => format!("{program} timed out"),
         ProcessError::Io(error) => format!("{program}: {error}"),
     })?;
     if output.status.success() {

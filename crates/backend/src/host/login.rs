@@ -13,9 +13,9 @@ impl Hosts {
     pub fn ssh_command(&self, node: &NodeRow) -> Result<Vec<String>, Error> {
         let target = self.target(node);
         if !is_host_name(&target.host) {
-            let args = "its address is not a valid one";
+            let args = "invalid address";
             return Err(Error::new(FailureKind::Denied, "log in to", target.label(), args)
-                .hint("give its address in ssh.addresses"));
+                .hint("set its address in ssh.addresses"));
         }
         let options = &self.inner.options;
         let mut args = vec!["ssh".to_owned()];

@@ -226,7 +226,7 @@ impl Hosts {
             result => result,
         }
         .map_err(|mut error| {
-            error.causes.push(format!("through it to {}", pitstop_domain::text::sanitize(address)));
+            error.causes.push(format!("forwarding to {}", pitstop_domain::text::sanitize(address)));
             error
         })
     }

@@ -101,14 +101,14 @@ impl Hosts {
 }
 
 fn update_finding(detail: &str) -> HostFinding {
-    finding("package-manager", true, format!("packages are being changed: {}", sanitize(detail)))
+    finding("package-manager", true, format!("package update in progress: {}", sanitize(detail)))
 }
 
 fn inconclusive_finding(subject: &str, output: &CommandOutput) -> HostFinding {
     finding(
         "package-manager",
         false,
-        format!("whether {subject} is unknown: {}", sanitize(&output.failure_reason())),
+        format!("could not check {subject}: {}", sanitize(&output.failure_reason())),
     )
 }
 
@@ -129,7 +129,7 @@ fn kubeadm_finding(line: &str) -> Option<HostFinding> {
     let args = format!(" {} ", args.join(" "));
     let subcommand =
         KUBEADM_SUBCOMMANDS.iter().find(|subcommand| args.contains(&format!(" {subcommand} ")))?;
-    Some(finding("kubeadm", true, format!("kubeadm {subcommand} is running there: wait until it has ended")))
+    Some(finding("kubeadm", true, format!("kubeadm {subcommand} is running; wait for it to finish")))
 }
 
 /// Returns whether a `pgrep -a` line (PID and command line) shows a process that is modifying packages.
@@ -208,7 +208,7 @@ fn parse_rpm_ostree_status(status: &CommandOutput) -> Option<HostFinding> {
             Some(update_finding(&format!("rpm-ostree is {state}")))
         }
         (Some(0), ..) => None,
-        _ => Some(inconclusive_finding("rpm-ostree changes the system", status)),
+        _ => Some(inconclusive_finding("rpm-ostree status", status)),
     }
 }
 
@@ -216,11 +216,11 @@ fn parse_update_engine_status(status: &CommandOutput) -> Option<HostFinding> {
     match status.status {
         Some(0) => {
             let state = status.stdout.lines().find_map(|line| line.trim().strip_prefix("CURRENT_OP="))?;
-            let text = format!("an update of the system is being written: {}", sanitize(state));
+            let text = format!("OS update in progress: {}", sanitize(state));
             UPDATE_ENGINE_BUSY_STATES.contains(&state).then(|| finding("package-manager", true, text))
         }
         Some(127) => None,
-        _ => Some(inconclusive_finding("an update of the system is being written", status)),
+        _ => Some(inconclusive_finding("for an OS update in progress", status)),
     }
 }
 

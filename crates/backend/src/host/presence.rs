@@ -17,7 +17,7 @@ impl Hosts {
     ///
     /// Loopback addresses are not probed, because a local port forward responds whether or not the machine is up.
     pub async fn evidence_of_running(&self, node: &NodeRow, failure: &Error) -> Option<&'static str> {
-        const NO_ROUTE: &str = "the way to it cannot be found";
+        const NO_ROUTE: &str = "its SSH route could not be resolved";
         let target = self.target(node);
         let Ok(routes) = route::resolve_all(&self.inner.options, &target).await else {
             return Some(NO_ROUTE);
@@ -31,8 +31,9 @@ impl Hosts {
             // Behind a jump host or `ProxyCommand`, a refused connection is indistinguishable from a machine that is
             // down.
             let is_unreachable = failure.kind == FailureKind::Unreachable;
-            return is_unreachable
-                .then_some("behind a jump host, a machine that refuses looks like one that is gone");
+            return is_unreachable.then_some(
+                "behind a jump host, a refused connection is indistinguishable from a host that is down",
+            );
         }
         let probes = direct.iter().map(|route| self.probe_ssh_port(&route.host.target));
         futures::future::join_all(probes).await.into_iter().flatten().next()
@@ -45,9 +46,9 @@ impl Hosts {
             return None;
         }
         match timeout(PROBE_TIMEOUT, self.inner.dialer.dial(&target.address())).await.ok()? {
-            Ok(_) => Some("its machine accepts connections on the SSH port"),
+            Ok(_) => Some("the host accepts connections on the SSH port"),
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
-                Some("its machine refuses connections on the SSH port, which takes one that runs")
+                Some("the host refuses connections on the SSH port, so it is running")
             }
             Err(_) => None,
         }

@@ -57,7 +57,7 @@ impl Hosts {
         }
         match self.run_in_c_locale(target, &["sudo", "-n", "true"]).await?.status {
             Some(0) => return Ok(Privilege::Sudo),
-            Some(127) => return Ok(Privilege::Doubtful("sudo is not there".to_owned())),
+            Some(127) => return Ok(Privilege::Doubtful("sudo is not installed".to_owned())),
             _ => {}
         }
         let command = ["sudo", "-n", "-l", REBOOT_COMMAND[0], REBOOT_COMMAND[1]];
@@ -73,13 +73,12 @@ impl Hosts {
         }
         let rule = || format!("USER ALL=(root) NOPASSWD: {}", REBOOT_COMMAND.join(" "));
         let reason = match listing.status {
-            Some(0) => format!("no sudo rule without a password covers the reboot. Add {}", rule()),
+            Some(0) => format!("no passwordless sudo rule allows the reboot. Add {}", rule()),
             _ if listing.stderr.contains("password is required") => {
-                format!("sudo asks for a password. Allow this without one: {}", rule())
+                format!("sudo requires a password. Add {}", rule())
             }
             _ if listing.stderr.contains("have a tty") => {
-                "sudo needs a terminal here (requiretty). Allow it without one: Defaults:USER !requiretty"
-                    .to_owned()
+                "sudo requires a terminal (requiretty). Add Defaults:USER !requiretty to sudoers".to_owned()
             }
             _ => sanitize(&listing.failure_reason()),
         };

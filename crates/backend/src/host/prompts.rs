@@ -75,15 +75,14 @@ impl Hosts {
     /// and never appears in an error.
     pub async fn unlock(&self, path: &Path, passphrase: Zeroizing<String>) -> Result<(), Error> {
         let display_path = path.display().to_string();
-        let fail =
-            |reason: &str| Error::new(FailureKind::Unauthorized, "open the key", &display_path, reason);
+        let fail = |reason: &str| Error::new(FailureKind::Unauthorized, "decrypt key", &display_path, reason);
         let file = path.to_owned();
         // bcrypt is slow by design.
         let decrypted = tokio::task::spawn_blocking(move || keys::decrypt_key_file(&file, &passphrase)).await;
         let key = match decrypted {
             Ok(Ok(key)) => key,
             Ok(Err(reason)) => return Err(fail(&reason)),
-            Err(_) => return Err(fail("it could not be opened")),
+            Err(_) => return Err(fail("decryption failed")),
         };
         let mut unlocked = self.inner.prompts.keys.lock();
         unlocked.insert(path.to_owned(), Arc::new(key));
@@ -96,10 +95,10 @@ impl Hosts {
     ///
     /// Only a key that the host presented and that conflicts with no entry is accepted, never a changed or revoked one.
     pub fn trust(&self, host: &UnknownHost) -> Result<(), Error> {
-        let fail = |kind, reason: &str| Error::new(kind, "record the key of", &host.name, reason);
+        let fail = |kind, reason: &str| Error::new(kind, "save the host key of", &host.name, reason);
         let prompt = SshPrompt::HostKey(host.clone());
         if !self.inner.prompts.prompts.borrow().contains(&prompt) {
-            return Err(fail(FailureKind::Conflict, "this key was not shown, or another one was meanwhile"));
+            return Err(fail(FailureKind::Conflict, "this key does not match the pending prompt"));
         }
         let file = PathBuf::from(&host.file);
         let known_hosts = KnownHosts::load(std::slice::from_ref(&file))
@@ -115,7 +114,7 @@ impl Hosts {
                 append_line(&file, &format!("{} {}\n", host.name, host.key))
                     .map_err(|error| fail(FailureKind::Local, &format!("{}: {error}", file.display())))?;
             }
-            _ => return Err(fail(FailureKind::Identity, "the file speaks against this key")),
+            _ => return Err(fail(FailureKind::Identity, "the known hosts file conflicts with this key")),
         }
         self.inner.prompts.remove_where(|pending| *pending == prompt);
         Ok(())

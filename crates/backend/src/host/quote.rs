@@ -8,7 +8,7 @@ use pitstop_domain::shell;
 /// byte.
 pub(super) fn join_args(argv: &[&str]) -> Result<String, Error> {
     if argv.is_empty() || argv.iter().any(|arg| arg.contains('\0')) {
-        return Err(Error::new(FailureKind::Local, "run", "", "a command needs words, without NUL"));
+        return Err(Error::new(FailureKind::Local, "run", "", "command is empty or contains a NUL byte"));
     }
     Ok(shell::join(argv))
 }

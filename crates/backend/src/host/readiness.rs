@@ -40,7 +40,7 @@ impl Hosts {
             findings.push(finding(
                 "privilege",
                 false,
-                format!("the login may not be allowed to reboot: {reason}"),
+                format!("could not verify sudo permission to reboot: {reason}"),
             ));
         }
         findings.extend(self.check_reboot_mode(&target).await?);
@@ -75,9 +75,8 @@ impl Hosts {
         }
         let output = self.run_in_c_locale(&self.target(node), &["ip", "-o", "addr", "show"]).await.ok()?;
         find_assigned_address(&output.stdout, &addresses).map(|address| {
-            let text = format!(
-                "holds the API's address {address}: connections break until another control plane takes it"
-            );
+            let text =
+                format!("holds the API server address {address}; connections will drop until it fails over");
             finding("api-address", false, text)
         })
     }
@@ -103,8 +102,8 @@ impl Hosts {
         let delays: Vec<String> =
             stopping_units.chain(inhibitors::delay_inhibitors(&inhibitors?.stdout)).collect();
         let delays = match &delays[..] {
-            [] => "its services stop".to_owned(),
-            all => format!("it waits for {}", all.join(", ")),
+            [] => "stopping services".to_owned(),
+            all => format!("waiting for {}", all.join(", ")),
         };
         Ok(is_shutting_down.then_some(delays))
     }
@@ -117,13 +116,12 @@ impl Hosts {
         );
         let mut findings = Vec::new();
         if successful_stdout(&kexec?)?.is_some_and(|text| text.trim() == "1") {
-            findings.push(finding("kexec", false, "a kernel is loaded: the reboot becomes a kexec"));
+            findings.push(finding("kexec", false, "a kexec kernel is loaded, so the reboot will use kexec"));
         }
         let next_root = next_root?;
         check_exit_status(&next_root)?;
         if next_root.status == Some(0) {
-            let text =
-                "/run/nextroot exists: the reboot becomes a soft reboot, and the boot id will not change";
+            let text = "/run/nextroot exists, so this will be a soft reboot and the boot ID will not change";
             findings.push(finding("soft-reboot", true, text));
         }
         Ok(findings)
@@ -143,15 +141,19 @@ impl Hosts {
         }
         findings.extend(inhibitors::evaluate(&inhibitors?)?);
         match completed_stdout(&state?)?.trim() {
-            "stopping" => findings.push(finding("system", true, "the system is going down already")),
+            "stopping" => findings.push(finding("system", true, "the system is already shutting down")),
             "degraded" | "maintenance" => {
-                findings.push(finding("system", false, "the system is degraded: systemctl --failed"));
+                findings.push(finding("system", false, "the system is degraded; run systemctl --failed"));
             }
             _ => {}
         }
         for line in completed_stdout(&jobs?)?.lines().filter(|line| is_shutdown_job(line)) {
             let job = sanitize(&line.split_whitespace().collect::<Vec<_>>().join(" "));
-            findings.push(finding("shutdown-job", true, format!("a job takes it down already: {job}")));
+            findings.push(finding(
+                "shutdown-job",
+                true,
+                format!("a shutdown job is already in progress: {job}"),
+            ));
         }
         Ok(findings)
     }
@@ -164,7 +166,7 @@ fn describe_scheduled_shutdown(text: &str) -> String {
     let time = value("USEC").and_then(|usec| jiff::Timestamp::from_microsecond(usec.parse().ok()?).ok());
     let when = time.map_or_else(String::new, |time| format!(" for {}", time.strftime("%Y-%m-%d %H:%MZ")));
     let mode = sanitize(value("MODE").unwrap_or("shutdown"));
-    format!("a {mode} is scheduled already{when}: shutdown -c cancels it")
+    format!("a {mode} is already scheduled{when}; cancel it with shutdown -c")
 }
 
 /// Returns the stdout of a command regardless of its exit status. Fails if the connection was lost before it exited.

@@ -41,9 +41,9 @@ impl Hosts {
                 FailureKind::Identity,
                 "reboot",
                 target.label(),
-                format!("it is in boot {boot_id}, but the node's kubelet reported {}", node.boot_id),
+                format!("the host's boot ID is {boot_id}, but the kubelet reported {}", node.boot_id),
             )
-            .hint("the address leads to another host, or the host has rebooted meanwhile"));
+            .hint("the address points to a different host, or the host has since rebooted"));
         }
         let argv = self.as_root(&target, &REBOOT_COMMAND).await?;
         let result = self.run_with_hook(&target, &argv, before_send).await;
@@ -54,8 +54,9 @@ impl Hosts {
         }
         match result {
             Ok(output) => interpret_output(&output, &argv, &target),
-            Err(error) if error.kind == FailureKind::Timeout => Err(error
-                .hint("it is unknown whether the host will reboot: read its boot id before asking again")),
+            Err(error) if error.kind == FailureKind::Timeout => {
+                Err(error.hint("the host may still reboot; check its boot ID before retrying"))
+            }
             Err(error) => Err(error),
         }
     }
@@ -73,22 +74,21 @@ fn interpret_output(
     match (output.status, &output.signal) {
         (Some(0), _) | (None, None) => Ok(RebootResponse::Requested { status: output.status }),
         (None, Some(signal)) => {
-            let message = format!("{} was ended by signal {signal}", argv.join(" "));
+            let message = format!("{} was killed by signal {signal}", argv.join(" "));
             Err(Error::new(FailureKind::Timeout, "reboot", target.label(), message)
-                .hint("it is unknown whether the host will reboot: read its boot id before asking again"))
+                .hint("the host may still reboot; check its boot ID before retrying"))
         }
         _ => {
             let mut error =
                 Error::new(FailureKind::Refused, "reboot", target.label(), output.failure_reason())
-                    .because(format!("the command was {}", argv.join(" ")));
+                    .because(format!("ran {}", argv.join(" ")));
             error.code = output.status.and_then(|status| u16::try_from(status).ok());
             // sudo's messages are localized, but its name and "tty" appear in every language.
             let reason = output.failure_reason().to_lowercase();
             if reason.starts_with("sudo: ") && reason.contains("tty") {
-                error = error.hint("sudo needs a terminal there. In sudoers: Defaults:USER !requiretty");
+                error = error.hint("sudo requires a terminal; add Defaults:USER !requiretty to sudoers");
             } else if reason.starts_with("sudo: ") {
-                error =
-                    error.hint("allow it in sudoers: USER ALL=(root) NOPASSWD: /usr/bin/systemctl reboot");
+                error = error.hint("add to sudoers: USER ALL=(root) NOPASSWD: /usr/bin/systemctl reboot");
             }
             Err(error)
         }

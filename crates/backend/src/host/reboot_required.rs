@@ -39,17 +39,17 @@ impl Hosts {
         if marker.status == Some(0) {
             let packages = packages.stdout.lines().map(str::trim).filter(|line| !line.is_empty()).count();
             let suffix =
-                if packages > 0 { format!(", by {}", pluralize(packages, "package")) } else { String::new() };
-            reasons.push(format!("/run/reboot-required is there{suffix}"));
+                if packages > 0 { format!(" ({})", pluralize(packages, "package")) } else { String::new() };
+            reasons.push(format!("/run/reboot-required exists{suffix}"));
         }
         if suse.status == Some(0) {
-            reasons.push("/run/reboot-needed is there".to_owned());
+            reasons.push("/run/reboot-needed exists".to_owned());
         }
         if ostree.status == Some(0) {
-            reasons.push("another system version is staged for the next boot".to_owned());
+            reasons.push("an OS update is staged for the next boot".to_owned());
         }
         if libraries == Ok(true) {
-            reasons.push("needs-restarting says so".to_owned());
+            reasons.push("reported by needs-restarting".to_owned());
         }
         let kernel = find_newer_kernel(&running, &on_disk);
         if let Ok(Some(reason)) = &kernel {
@@ -88,7 +88,7 @@ fn parse_needs_restarting(restarting: &CommandOutput, dnf: &CommandOutput) -> Re
     match parse(restarting).or_else(|| parse(dnf)) {
         Some(is_needed) => Ok(is_needed),
         None if restarting.status == Some(127) && dnf.status == Some(127) => Ok(false),
-        None => Err("needs-restarting does not answer: install dnf-utils (dnf5-plugins)".to_owned()),
+        None => Err("needs-restarting is unavailable; install dnf-utils (dnf5-plugins)".to_owned()),
     }
 }
 
@@ -96,10 +96,10 @@ fn parse_needs_restarting(restarting: &CommandOutput, dnf: &CommandOutput) -> Re
 fn find_newer_kernel(running: &CommandOutput, on_disk: &CommandOutput) -> Result<Option<String>, String> {
     let running = sanitize(running.stdout.trim());
     if running.is_empty() {
-        return Err("the running kernel is unknown".to_owned());
+        return Err("could not determine the running kernel".to_owned());
     }
     if on_disk.status != Some(0) {
-        return Err("the kernels on the disk are unknown (/lib/modules cannot be listed)".to_owned());
+        return Err("could not list the installed kernels in /lib/modules".to_owned());
     }
     // A kernel of another flavor is not an upgrade.
     let names = on_disk.stdout.lines().map(|line| sanitize(line.trim())).filter(|name| !name.is_empty());
@@ -108,9 +108,9 @@ fn find_newer_kernel(running: &CommandOutput, on_disk: &CommandOutput) -> Result
         .max_by(|a, b| compare_releases(a, b));
     match newest {
         // The host is a container, or its kernel was installed from elsewhere.
-        None => Err(format!("no kernel like the running one ({running}) is on the disk")),
+        None => Err(format!("no installed kernel has the same flavor as {running}")),
         Some(newest) if compare_releases(&newest, &running) == Ordering::Greater => {
-            Ok(Some(format!("kernel {newest} is on the disk, {running} runs")))
+            Ok(Some(format!("kernel {newest} is installed, {running} is running")))
         }
         Some(_) => Ok(None),
     }

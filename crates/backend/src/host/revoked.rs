@@ -51,7 +51,7 @@ fn is_in_key_list(list: &str, keys: &[PublicKey]) -> Result<bool, String> {
 /// one.
 async fn is_in_krl(file: &Path, key: &str) -> Result<bool, String> {
     let fail = |error: std::io::Error| match error.kind() {
-        ErrorKind::NotFound => "ssh-keygen, which reads it, is not installed".to_owned(),
+        ErrorKind::NotFound => "ssh-keygen is required but not installed".to_owned(),
         _ => format!("ssh-keygen: {error}"),
     };
     let mut command = process::command("ssh-keygen");
@@ -61,7 +61,7 @@ async fn is_in_krl(file: &Path, key: &str) -> Result<bool, String> {
         stdin.write_all(format!("{}\n", key.trim()).as_bytes()).await.map_err(fail)?;
     }
     let output =
-        timeout(KEYGEN_TIMEOUT, child.wait_with_output()).await.map_err(|_| "ssh-keygen does not end")?;
+        timeout(KEYGEN_TIMEOUT, child.wait_with_output()).await.map_err(|_| "ssh-keygen timed out")?;
     let output = output.map_err(fail)?;
     let stdout = String::from_utf8_lossy(&output.stdout);
     match output.status.code() {

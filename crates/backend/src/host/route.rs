@@ -162,7 +162,7 @@ async fn resolve_route(
     while let Some(name) = pending.pop() {
         if jumps.len() >= MAX_JUMPS {
             let message = format!("more than {MAX_JUMPS} jump hosts");
-            return Err(Error::new(FailureKind::Local, "find the way to", target.label(), message));
+            return Err(Error::new(FailureKind::Local, "resolve the SSH route to", target.label(), message));
         }
         let (jump, config) = resolve_hop(options, Destination::parse_jump(&name)).await?;
         jumps.push(jump);
@@ -201,14 +201,19 @@ pub(super) fn select_error(
         (score, !route.is_by_name)
     };
     let Some((route, error)) = failures.into_iter().max_by_key(rank) else {
-        return Error::new(FailureKind::Unexpected, "find the way to", target.label(), "there is none");
+        return Error::new(
+            FailureKind::Unexpected,
+            "resolve the SSH route to",
+            target.label(),
+            "no route found",
+        );
     };
     prompts.remove_where(|prompt| {
         matches!(prompt, SshPrompt::HostKey(host)
             if host.node.as_ref() == Some(&target.node) && route.host.names.recorded != host.name)
     });
     if matches!(error.no_login, Some(LoginFailure::Silent | LoginFailure::NoRoute)) && error.hint.is_none() {
-        return error.hint("where another address leads to it, name that in ssh.addresses");
+        return error.hint("if the host has another address, set it in ssh.addresses");
     }
     error
 }
@@ -219,14 +224,13 @@ async fn resolve_hop(options: &SshOptions, destination: Destination<'_>) -> Resu
         .node
         .map_or_else(|| format!("jump host {}", destination.host), |node| node.0.clone().into());
     let reject = |reason: &str| {
-        Error::new(FailureKind::Denied, "connect to", &label, reason)
-            .hint("give its address in ssh.addresses")
+        Error::new(FailureKind::Denied, "connect to", &label, reason).hint("set its address in ssh.addresses")
     };
     if !is_host_name(&destination.host) {
-        return Err(reject("its address is not a valid one"));
+        return Err(reject("invalid address"));
     }
     if destination.user.as_deref().is_some_and(|user| !is_user_name(user)) {
-        return Err(reject("the login name is none that is safe to hand on"));
+        return Err(reject("invalid SSH user name"));
     }
     let config = match &options.openssh {
         Some(ssh) => ssh
@@ -240,7 +244,7 @@ async fn resolve_hop(options: &SshOptions, destination: Destination<'_>) -> Resu
         .or_else(|| config.hostname.clone())
         .unwrap_or_else(|| destination.host.clone());
     if !is_host_name(&host) {
-        return Err(reject("the name that ssh_config gives it is not a valid host name"));
+        return Err(reject("invalid HostName in ssh_config"));
     }
     let port = destination.port.or(config.port).unwrap_or(22);
     let user = destination

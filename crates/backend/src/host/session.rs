@@ -61,7 +61,7 @@ impl HostSession {
     ) -> Result<Self, Error> {
         match timeout(LOGIN_TIMEOUT, Self::handshake(hop, cache_key, via, stream, prompts)).await {
             Ok(result) => result,
-            Err(_) => Err(timeout_error(hop, "no login", LOGIN_TIMEOUT)),
+            Err(_) => Err(timeout_error(hop, "login did not complete", LOGIN_TIMEOUT)),
         }
     }
 
@@ -96,7 +96,7 @@ impl HostSession {
         let handshake_timeout = hop.connect_timeout.unwrap_or(LOGIN_TIMEOUT);
         let opened = timeout(handshake_timeout, client::connect_stream(config, stream, guard)).await;
         let mut handle =
-            opened.map_err(|_| timeout_error(hop, "no answer", handshake_timeout))?.map_err(|error| {
+            opened.map_err(|_| timeout_error(hop, "no response", handshake_timeout))?.map_err(|error| {
                 match refused.lock().take() {
                     Some((verdict, key)) => untrusted_key_error(&verdict, &key, hop, prompts)
                         .with_login_problem(Some(LoginFailure::NotAccepted)),
@@ -222,7 +222,9 @@ fn map_channel_result<T>(
 ) -> Result<T, Error> {
     match opened {
         Ok(opened) => opened.map_err(|error| map_ssh_error("open a channel to", target, &error)),
-        Err(_) => Err(Error::timeout("open a channel to", target.label(), "no answer", CHANNEL_OPEN_TIMEOUT)),
+        Err(_) => {
+            Err(Error::timeout("open a channel to", target.label(), "no response", CHANNEL_OPEN_TIMEOUT))
+        }
     }
 }
 
@@ -261,12 +263,12 @@ pub(super) fn map_ssh_error(op: &'static str, target: &HostTarget, error: &russh
     let (kind, message, hint) = match error {
         russh::Error::ChannelOpenFailure(ChannelOpenFailure::AdministrativelyProhibited) => (
             FailureKind::Forbidden,
-            "the host's SSH server forbids it".to_owned(),
-            Some("allow it there: AllowTcpForwarding local"),
+            "prohibited by the SSH server".to_owned(),
+            Some("set AllowTcpForwarding local in its sshd_config"),
         ),
         russh::Error::ChannelOpenFailure(ChannelOpenFailure::ConnectFailed) => (
             FailureKind::Unreachable,
-            "the host could not connect, or has no more sessions to give (MaxSessions)".to_owned(),
+            "the host could not connect, or its MaxSessions limit was reached".to_owned(),
             None,
         ),
         russh::Error::ChannelOpenFailure(reason) => {
@@ -279,13 +281,13 @@ pub(super) fn map_ssh_error(op: &'static str, target: &HostTarget, error: &russh
         ),
         russh::Error::IO(error) => (FailureKind::Unreachable, error.to_string(), None),
         russh::Error::KeepaliveTimeout | russh::Error::ConnectionTimeout => {
-            (FailureKind::Unreachable, "the connection went silent".to_owned(), None)
+            (FailureKind::Unreachable, "connection timed out".to_owned(), None)
         }
         russh::Error::Disconnect
         | russh::Error::HUP
         | russh::Error::SendError
         | russh::Error::RecvError
-        | russh::Error::Join(_) => (FailureKind::Unreachable, "the connection was lost".to_owned(), None),
+        | russh::Error::Join(_) => (FailureKind::Unreachable, "connection lost".to_owned(), None),
         other => (FailureKind::Unexpected, other.to_string(), None),
     };
     Error { hint: hint.map(str::to_owned), ..Error::new(kind, op, target.label(), message) }

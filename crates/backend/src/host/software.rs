@@ -38,9 +38,9 @@ impl Hosts {
         )?;
         let Some(manager) = PackageManager::detect(&installed.stdout, &os_release.stdout) else {
             let reason = "it has none of apt, dnf, yum and zypper";
-            return Err(Error::new(FailureKind::Refused, "find the packages of", target.label(), reason)
+            return Err(Error::new(FailureKind::Refused, "inspect packages on", target.label(), reason)
                 .hint(format!(
-                    "see its documentation, or see [cluster.X.command.NAME] and {}",
+                    "see the OS documentation, or configure [cluster.CONTEXT.command.NAME] and run {}",
                     crate::cmd!("pitstop roll --action command:NAME")
                 )));
         };
@@ -117,11 +117,11 @@ impl Hosts {
         }
         Err(Error::new(
             FailureKind::Forbidden,
-            "act as root on",
+            "run commands as root on",
             target.label(),
             sanitize(&output.failure_reason()),
         )
-        .hint("an upgrade runs packages and kubeadm as root: allow it in sudoers (NOPASSWD: ALL)"))
+        .hint("upgrades run the package manager and kubeadm as root; allow this in sudoers (NOPASSWD: ALL)"))
     }
 }
 

@@ -101,7 +101,7 @@ impl OpenSsh {
             Err(ProcessError::Io(error)) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(ProcessError::Io(error)) => return Err(fail(FailureKind::Local, &error.to_string())),
             Err(ProcessError::Timeout) => {
-                return Err(fail(FailureKind::Timeout, "ssh -G took longer than 5 s"));
+                return Err(fail(FailureKind::Timeout, "ssh -G timed out after 5s"));
             }
         };
         if !output.status.success() {
@@ -110,11 +110,12 @@ impl OpenSsh {
             let mut lines = stderr.lines().filter(|line| !line.trim().is_empty());
             let line = lines.find(|line| line.contains(": line ")).or_else(|| stderr.lines().last());
             let line = line.unwrap_or("ssh -G failed");
-            return Err(fail(FailureKind::Local, line)
-                .hint("repair your ssh_config, or set ssh.use_ssh_config = false"));
+            return Err(
+                fail(FailureKind::Local, line).hint("fix your ssh_config, or set ssh.use_ssh_config = false")
+            );
         }
         let config = parse(&String::from_utf8_lossy(&output.stdout), host);
-        config.map(Some).map_err(|reason| fail(FailureKind::Local, &reason).hint("repair your ssh_config"))
+        config.map(Some).map_err(|reason| fail(FailureKind::Local, &reason).hint("fix your ssh_config"))
     }
 }
 

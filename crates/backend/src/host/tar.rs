@@ -86,7 +86,7 @@ impl TarValidator {
         } else if self.error.is_none() && self.zero_blocks == 0 {
             match parse_size(block) {
                 Some(size) => self.begin_entry(block, size),
-                None => self.error = Some("what came is not a tar file".to_owned()),
+                None => self.error = Some("not a tar archive".to_owned()),
             }
         }
     }
@@ -141,7 +141,7 @@ impl TarValidator {
             return Err(error);
         }
         if self.remaining > 0 || !self.block.is_empty() || self.zero_blocks < 2 {
-            return Err("the archive was cut off".to_owned());
+            return Err("the archive is truncated".to_owned());
         }
         if self.entries == 0 {
             Err("the archive is empty".to_owned())

@@ -83,11 +83,11 @@ impl SshTokens {
             out.push_str(&rest[..index]);
             rest = &rest[index..];
             if let Some((name, after)) = split_variable(rest).filter(|_| with_variables) {
-                out.push_str(&var(name).map_err(|_| format!("{text}: the variable {name} is not set"))?);
+                out.push_str(&var(name).map_err(|_| format!("variable {name} in {text} is not set"))?);
                 rest = after;
             } else if let Some(token) = rest.strip_prefix('%') {
                 let value = self.values.iter().find(|(name, _)| token.starts_with(*name));
-                let (_, value) = value.ok_or_else(|| format!("{text}: a token in it is unknown"))?;
+                let (_, value) = value.ok_or_else(|| format!("unknown token in {text}"))?;
                 out.push_str(value);
                 rest = &token[1..];
             } else {

@@ -23,7 +23,8 @@ fn unknown_key_hint(hop: &Hop) -> String {
     if hop.known_hosts.first().is_some_and(|file| file.as_path() == Path::new("/dev/null")) {
         let host = &hop.target.host;
         return format!(
-            "your ssh_config records no keys (UserKnownHostsFile /dev/null): name a file in ssh.known_hosts, with the lines of ssh-keyscan {host}"
+            "your ssh_config discards host keys (UserKnownHostsFile /dev/null); set ssh.known_hosts to a file \
+             containing the output of ssh-keyscan {host}"
         );
     }
     "log in once with ssh, then retry".to_owned()
@@ -141,19 +142,19 @@ impl client::Handler for HostKeyVerifier {
 fn certificate_problem(certificate: &Certificate) -> Option<String> {
     let seconds = u64::try_from(clock::now().0 / 1000).unwrap_or_default();
     if certificate.cert_type() != CertType::Host {
-        return Some("it is a user's certificate".to_owned());
+        return Some("not a host certificate".to_owned());
     }
     if let Some((option, _)) = certificate.critical_options().iter().next() {
-        return Some(format!("it has the critical option {option}, which is unknown"));
+        return Some(format!("unsupported critical option {option}"));
     }
     if seconds < certificate.valid_after() {
-        return Some("it is not valid yet".to_owned());
+        return Some("not yet valid".to_owned());
     }
     if seconds >= certificate.valid_before() {
-        return Some("it has expired".to_owned());
+        return Some("expired".to_owned());
     }
     let signer = certificate.signature_key().fingerprint(HashAlg::Sha256);
-    certificate.validate_at(seconds, [&signer]).err().map(|_| "its signature does not hold".to_owned())
+    certificate.validate_at(seconds, [&signer]).err().map(|_| "invalid signature".to_owned())
 }
 
 /// Builds the error for a rejected host key, with the location of the conflicting entry and a hint.
@@ -168,39 +169,40 @@ pub(super) fn untrusted_key_error(
     let algorithm = key.algorithm();
     let algorithm = algorithm.as_str();
     let presented = format!("{algorithm} {}", fingerprint(key));
-    let fail = |message: String| Error::new(FailureKind::Identity, "trust", hop.target.label(), message);
-    let changed_hint = "if the host was not reinstalled, another machine answers. Compare the new key on the host's \
-                   own console before you replace the line";
+    let fail = |message: String| {
+        Error::new(FailureKind::Identity, "verify the host key of", hop.target.label(), message)
+    };
+    let changed_hint = "unless the host was reinstalled, this is a different machine. Verify the new key on the host's console \
+         before replacing the entry";
     match verdict {
         KeyVerdict::Known | KeyVerdict::Unknown => {
             prompt_for_key(key, hop, prompts);
-            fail("host key unknown".to_owned()).hint(unknown_key_hint(hop))
+            fail("unknown host key".to_owned()).hint(unknown_key_hint(hop))
         }
         KeyVerdict::Changed(location) => {
-            fail(format!("the host shows another key than the one in {location}: {presented}"))
-                .hint(changed_hint)
+            fail(format!("host key {presented} does not match the one in {location}")).hint(changed_hint)
         }
         KeyVerdict::OtherAlgorithm(location, recorded) => {
-            fail(format!("the host shows {presented}, but {location} records a key of type {recorded}"))
+            fail(format!("the host presented {presented}, but {location} has a key of type {recorded}"))
                 .hint(changed_hint)
         }
         KeyVerdict::Revoked(location) => {
-            fail(format!("the host's key is revoked in {location}: {presented}"))
-                .hint("the host needs a new key")
+            fail(format!("host key {presented} is revoked in {location}")).hint("generate a new host key")
         }
         KeyVerdict::AuthorityOnly(location) => {
             prompt_for_key(key, hop, prompts);
             fail(format!(
-                "a certificate authority is recorded ({location}), but the host shows a plain key, or one that another authority signed: {presented}"
+                "{location} specifies a certificate authority, but host key {presented} is unsigned or signed by a \
+                 different one"
             ))
             .hint(unknown_key_hint(hop))
         }
         KeyVerdict::BadCertificate(location, reason) => {
-            fail(format!("the host's certificate by the authority in {location} does not hold: {reason}"))
-                .hint("the host needs a new certificate")
+            fail(format!("invalid host certificate (CA in {location}): {reason}"))
+                .hint("issue a new host certificate")
         }
         KeyVerdict::Unreadable(location, reason) => {
-            fail(format!("{location} cannot be read: {reason}")).hint("repair or remove it")
+            fail(format!("could not read {location}: {reason}")).hint("fix or remove it")
         }
     }
 }

@@ -109,8 +109,8 @@ impl Unit {
     /// Returns the error for a unit that disappeared from the host while it was being polled.
     pub fn missing_error(node: &NodeRow) -> Error {
         let reason = "the host does not know of it any more: it was perhaps rebooted meanwhile";
-        Error::new(FailureKind::Unexpected, "follow the work on", node.name.as_str(), reason)
-            .hint("retry; what is done is skipped")
+        Error::new(FailureKind::Unexpected, "monitor the systemd unit on", node.name.as_str(), reason)
+            .hint("retry; completed work is skipped")
     }
 }
 

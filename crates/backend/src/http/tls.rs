@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tower::BoxError;
 
 /// The message that precedes the error of [`client_config`] when no CA file was given.
-pub const NO_SYSTEM_ROOTS: &str = "the machine's certificate authorities cannot be read";
+pub const NO_SYSTEM_ROOTS: &str = "could not load the system CA certificates";
 
 /// Starts a configuration for a caller that needs its own verifier or a client certificate.
 pub fn config_builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, rustls::Error> {
@@ -23,10 +23,10 @@ pub fn config_builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, ru
 pub fn client_config(ca: Option<&Path>) -> io::Result<ClientConfig> {
     let builder = config_builder().map_err(io::Error::other)?;
     let Some(path) = ca else { return Ok(builder.with_native_roots()?.with_no_client_auth()) };
-    let fail = |why: &str| io::Error::other(format!("the authorities in {}: {why}", path.display()));
+    let fail = |why: &str| io::Error::other(format!("could not load CA file {}: {why}", path.display()));
     let roots = load_roots(path).map_err(|error| fail(&error.to_string()))?;
     if roots.is_empty() {
-        return Err(fail("no certificate in PEM"));
+        return Err(fail("no PEM certificates found"));
     }
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }

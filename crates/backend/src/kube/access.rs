@@ -41,10 +41,10 @@ impl Cluster {
         let body = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
         let url = "/apis/authentication.k8s.io/v1/selfsubjectreviews".to_owned();
         let review: KubeObject<IgnoredAny, SubjectReviewStatus> =
-            self.inner.fetch(&ApiRequest::review("ask who we are", url, &body)).await?;
+            self.inner.fetch(&ApiRequest::review("identify the current user", url, &body)).await?;
         let UserInfo { username, groups } = review.status.user_info;
         let warning = if groups.iter().any(|group| group == SUPERUSER_GROUP) {
-            format!("; in group {SUPERUSER_GROUP}, whose rights no role limits: better a user of your own")
+            format!("; in group {SUPERUSER_GROUP}, which bypasses RBAC (prefer a personal user)")
         } else {
             String::new()
         };
@@ -103,7 +103,7 @@ impl Cluster {
         });
         let url = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews".to_owned();
         let review: KubeObject<IgnoredAny, AccessStatus> =
-            self.inner.fetch(&ApiRequest::review("ask for permission", url, &body)).await?;
+            self.inner.fetch(&ApiRequest::review("check RBAC permissions", url, &body)).await?;
         if review.status.allowed {
             return Ok(None);
         }
@@ -111,7 +111,8 @@ impl Cluster {
         let subresource_suffix =
             if subresource.is_empty() { String::new() } else { format!("/{subresource}") };
         let scope = if namespace.is_empty() { String::new() } else { format!(" in namespace {namespace}") };
-        let mut message = format!("may not {verb} {resource}{subresource_suffix}{group_suffix}{scope}");
+        let mut message =
+            format!("no permission to {verb} {resource}{subresource_suffix}{group_suffix}{scope}");
         for reason in [review.status.reason, review.status.evaluation_error] {
             if !reason.is_empty() {
                 message.push_str(": ");

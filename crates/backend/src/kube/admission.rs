@@ -52,7 +52,7 @@ impl Cluster {
         (namespace, name): &WebhookService,
     ) -> Result<Option<(String, BTreeMap<String, String>)>, Error> {
         let url = path(&["api", "v1", "namespaces", namespace, "services", name]);
-        let request = ApiRequest::get("read a webhook's service", format!("{namespace}/{name}"), url);
+        let request = ApiRequest::get("read webhook Service", format!("{namespace}/{name}"), url);
         let configurations = ignore_not_found(self.inner.fetch::<KubeObject<ServiceSpec>>(&request).await)?;
         Ok(configurations
             .map(|wire| (sanitize_owned(namespace.clone()), wire.spec.selector.unwrap_or_default())))

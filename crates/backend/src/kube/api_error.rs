@@ -127,12 +127,13 @@ pub(super) fn from_status(
         FailureKind::Forbidden => {
             let rule = request.rbac_rule().map_or_else(String::new, |rule| format!(": {rule}"));
             match &identity.impersonating {
-                Some(name) => error
-                    .hint(format!("pitstop acts as {name} (--as); a role of that user must allow it{rule}")),
+                Some(name) => error.hint(format!(
+                    "pitstop is impersonating {name} (--as); grant that user the RBAC permission{rule}"
+                )),
                 None if status.message.contains("\"system:anonymous\"") => {
                     error.hint(anonymous_hint(identity))
                 }
-                None => error.hint(format!("a role bound to this user must allow it{rule}")),
+                None => error.hint(format!("grant this user the RBAC permission{rule}")),
             }
         }
         _ => error,
@@ -140,7 +141,7 @@ pub(super) fn from_status(
 }
 
 fn anonymous_hint(identity: &ClientIdentity) -> String {
-    format!("context {} names no user, so no credentials were sent: add one to it", identity.context)
+    format!("context {} has no user, so no credentials were sent; add one", identity.context)
 }
 
 fn describe_unauthorized(error: Error, identity: &ClientIdentity) -> Error {
@@ -151,12 +152,16 @@ fn describe_unauthorized(error: Error, identity: &ClientIdentity) -> Error {
     let user =
         if identity.user.is_empty() { String::new() } else { format!(" of user \"{}\"", identity.user) };
     let mut error = error;
-    error.message = format!("the server refused the {credentials}{user} (401)");
+    error.message = format!("the server rejected the {credentials}{user} (401)");
     error.hint(format!("log in again for context {}, then retry", identity.context))
 }
 
 fn status_message(code: u16, status: &ApiStatus) -> String {
-    if status.message.is_empty() { format!("the server answered {code}") } else { status.message.clone() }
+    if status.message.is_empty() {
+        format!("the server returned HTTP {code}")
+    } else {
+        status.message.clone()
+    }
 }
 
 /// Message fragments that the API server relays from an etcd that has no leader, has lost quorum or is shutting down.
@@ -201,19 +206,21 @@ pub(super) fn from_transport(request: &ApiRequest, server: &str, error: &::kube:
     let new_error = |kind, message: String| Error::new(kind, request.op, &request.target, message);
     if is_connect {
         let (kind, reason) = match error_kind {
-            Some(std::io::ErrorKind::ConnectionRefused) => (FailureKind::Unreachable, "refuses connections"),
-            Some(std::io::ErrorKind::TimedOut) => (FailureKind::Unreachable, "does not answer"),
-            _ => (FailureKind::Unreachable, "cannot be reached"),
+            Some(std::io::ErrorKind::ConnectionRefused) => {
+                (FailureKind::Unreachable, "refused the connection")
+            }
+            Some(std::io::ErrorKind::TimedOut) => (FailureKind::Unreachable, "is not responding"),
+            _ => (FailureKind::Unreachable, "is unreachable"),
         };
         let failure = new_error(kind, format!("{server} {reason}"))
             .because(root_cause(error).to_string())
             .hint(format!(
-                "{} shows the address; when it is right, look at the API server's host",
+                "check the address with {}; if it is correct, check the API server's host",
                 crate::cmd!("kubectl config view")
             ));
         return (failure, true);
     }
-    let failure = new_error(FailureKind::Unreachable, format!("the connection to {server} was lost"));
+    let failure = new_error(FailureKind::Unreachable, format!("lost connection to {server}"));
     (Error { is_connection_lost: true, ..failure.because(root_cause(error).to_string()) }, false)
 }
 
@@ -228,12 +235,12 @@ pub(super) fn from_proxy_transport(
     if !is_unconnected {
         return (failure, false);
     }
-    let message = format!("the proxy {proxy} gives no connection to {server}");
+    let message = format!("no connection to {server} through proxy {proxy}");
     let proxy_error = failure
         .causes
         .iter()
         .fold(Error::new(failure.kind, request.op, &request.target, message), Error::because);
-    let hint = "is it the right one? It is named by proxy-url in the kubeconfig, or by HTTPS_PROXY; NO_PROXY excepts servers";
+    let hint = "check proxy-url in the kubeconfig, or HTTPS_PROXY; use NO_PROXY to bypass the proxy";
     (proxy_error.hint(hint), true)
 }
 
@@ -246,12 +253,12 @@ pub(super) fn from_auth(op: &'static str, error: &::kube::client::AuthError) -> 
             let stderr = sanitize(String::from_utf8_lossy(&out.stderr).trim());
             let failure = failure(format!("the credential plugin failed ({})", out.status));
             let failure = if stderr.is_empty() { failure } else { failure.because(stderr) };
-            failure.hint("pitstop runs it without a terminal: log in with kubectl first, then retry")
+            failure.hint("pitstop runs the plugin without a terminal; log in with kubectl, then retry")
         }
         AuthError::ReadTokenFile(cause, path) => {
-            failure(format!("the token file {} cannot be read", path.display())).because(cause.to_string())
+            failure(format!("could not read token file {}", path.display())).because(cause.to_string())
         }
-        other => failure("the credentials could not be obtained".into()).because(other.to_string()),
+        other => failure("could not get credentials".into()).because(other.to_string()),
     }
 }
 
@@ -267,26 +274,30 @@ fn from_tls(request: &ApiRequest, server: &str, error: &rustls::Error) -> Error 
                     ("has expired", "renew it on that control-plane node")
                 }
                 Bad::NotValidYet | Bad::NotValidYetContext { .. } => {
-                    ("is not valid yet", "compare the clocks")
+                    ("is not yet valid", "check the local and server clocks")
                 }
                 Bad::NotValidForName | Bad::NotValidForNameContext { .. } => (
-                    "is for another name",
-                    "set tls-server-name in the kubeconfig's cluster to a name that it holds",
+                    "does not match the server name",
+                    "set tls-server-name in the kubeconfig to a name in the certificate",
                 ),
                 Bad::UnknownIssuer => (
-                    "is not signed by the authority of the kubeconfig",
-                    "set certificate-authority in the kubeconfig's cluster to the authority of this API server",
+                    "is not signed by the kubeconfig's CA",
+                    "set certificate-authority in the kubeconfig to this API server's CA",
                 ),
-                _ => ("is not accepted", "correct server in the kubeconfig's cluster, or renew the certificate there: kubeadm certs renew apiserver"),
+                _ => (
+                    "is invalid",
+                    "check the server URL in the kubeconfig, or run kubeadm certs renew apiserver on that server",
+                ),
             };
             failure(FailureKind::Identity, format!("the certificate of {server} {reason}")).hint(hint)
         }
         rustls::Error::AlertReceived(_) => {
             failure(FailureKind::Unauthorized, format!("{server} refused the TLS connection"))
-                .hint("renew the client certificate of the kubeconfig: kubeadm kubeconfig user, or log in again")
+                .hint("renew the client certificate with kubeadm kubeconfig user, or log in again")
         }
-        _ => failure(FailureKind::Identity, format!("TLS with {server} failed"))
-            .hint("correct server in the kubeconfig's cluster: it has to be an API server's HTTPS port, usually 6443"),
+        _ => failure(FailureKind::Identity, format!("TLS handshake with {server} failed")).hint(
+            "check that the server URL in the kubeconfig uses the API server's HTTPS port, usually 6443",
+        ),
     }
 }
 

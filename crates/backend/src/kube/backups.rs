@@ -15,8 +15,8 @@ impl Cluster {
     pub async fn list_etcd_backups(&self) -> Result<Vec<ScheduledBackup>, Error> {
         let list = |plural: &str| path(&["apis", "batch", "v1", plural]);
         let (cron_jobs, jobs) = (
-            ApiRequest::get("list cronjobs", "", list("cronjobs")),
-            ApiRequest::get("list jobs", "", list("jobs")),
+            ApiRequest::get("list CronJobs", "", list("cronjobs")),
+            ApiRequest::get("list Jobs", "", list("jobs")),
         );
         let (cron_jobs, jobs) = futures::join!(
             self.inner.fetch::<Items<CronWire>>(&cron_jobs),

@@ -46,8 +46,7 @@ impl Cluster {
         let mut pods = Vec::new();
         for (namespace, labels) in POD_SELECTORS {
             let url = path(&["api", "v1", "namespaces", namespace, "pods"]);
-            let request =
-                ApiRequest::list("list the control plane's pods", url).query("labelSelector", labels);
+            let request = ApiRequest::list("list control-plane pods", url).query("labelSelector", labels);
             let wire: Items<PodObject> = self.inner.fetch(&request).await?;
             pods.extend(wire.items.into_iter().map(ControlPod::from));
         }
@@ -61,7 +60,7 @@ impl Cluster {
         name: &str,
     ) -> Result<Option<BTreeMap<String, String>>, Error> {
         let url = path(&["api", "v1", "namespaces", namespace, "configmaps", name]);
-        let found = self.inner.fetch::<ConfigMapWire>(&ApiRequest::get("read config map", name, url)).await;
+        let found = self.inner.fetch::<ConfigMapWire>(&ApiRequest::get("read ConfigMap", name, url)).await;
         ignore_not_found(found.map(|wire| wire.data))
     }
 }

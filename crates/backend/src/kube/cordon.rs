@@ -83,7 +83,7 @@ impl Cluster {
             let mut annotations = cordon_annotations.as_object().cloned().unwrap_or_default();
             annotations.extend(guard(&wire));
             let Some(current) = wire.into_row() else {
-                return Err(conflict_error(op, node, "it cannot be read"));
+                return Err(conflict_error(op, node, "invalid Node object"));
             };
             ensure_unchanged(op, node, &current)?;
             if !cordon && !current.cordoned && !has_annotations {
@@ -95,7 +95,12 @@ impl Cluster {
             });
             let request = ApiRequest::merge_patch(op, node.name.as_str(), url.clone(), &body);
             if cancel.is_cancelled() {
-                return Err(Error::new(FailureKind::Cancelled, op, node.name.as_str(), "stopped before it"));
+                return Err(Error::new(
+                    FailureKind::Cancelled,
+                    op,
+                    node.name.as_str(),
+                    "cancelled before sending",
+                ));
             }
             self.inner.cache.invalidate_pods();
             let result = self.inner.execute(&request).await;
@@ -107,10 +112,9 @@ impl Cluster {
                     let updated = updated.into_row().inspect(|row| self.inner.cache.store_node(row, version));
                     return updated.filter(|row| row.cordoned == cordon && row.uid == node.uid).ok_or_else(
                         || {
-                            let message =
-                                "the server accepted the patch, but its answer shows the node unchanged";
+                            let message = "the server accepted the patch, but returned the node unchanged";
                             Error::new(FailureKind::Unexpected, op, node.name.as_str(), message)
-                                .hint("an admission webhook may have undone it")
+                                .hint("an admission webhook may have reverted it")
                         },
                     );
                 }
@@ -118,7 +122,7 @@ impl Cluster {
                 Err(error) => return Err(error),
             }
         }
-        Err(last_conflict.unwrap_or_else(|| conflict_error(op, node, "it changes all the time")))
+        Err(last_conflict.unwrap_or_else(|| conflict_error(op, node, "too many update conflicts")))
     }
 }
 
@@ -152,16 +156,17 @@ fn remove_autoscaler_guards(node: &NodeWire) -> Map<String, Value> {
 /// Fails with a conflict if the node was replaced or its cordon changed since `row` was read.
 fn ensure_unchanged(op: &'static str, row: &NodeRow, current: &NodeRow) -> Result<(), Error> {
     if current.uid != row.uid {
-        return Err(conflict_error(op, row, "another node has that name now"));
+        return Err(conflict_error(op, row, "the node was replaced"));
     }
-    let holder =
-        |row: &NodeRow| row.cordon.as_ref().map_or("somebody", |note| note.holder.as_str()).to_owned();
+    let holder = |row: &NodeRow| {
+        row.cordon.as_ref().map_or("another user or tool", |note| note.holder.as_str()).to_owned()
+    };
     match (row.cordoned, current.cordoned) {
-        (false, true) => Err(conflict_error(op, row, &format!("{} cordoned it meanwhile", holder(current)))),
+        (false, true) => Err(conflict_error(op, row, &format!("{} has since cordoned it", holder(current)))),
         // An uncordon has nothing left to do here, but a cordon was confirmed against a state that no longer holds.
-        (true, false) if op == "cordon" => Err(conflict_error(op, row, "it was uncordoned meanwhile")),
+        (true, false) if op == "cordon" => Err(conflict_error(op, row, "it has since been uncordoned")),
         (true, true) if cordon_run_id(row) != cordon_run_id(current) => {
-            Err(conflict_error(op, row, &format!("{} cordoned it again meanwhile", holder(current))))
+            Err(conflict_error(op, row, &format!("{} has since cordoned it again", holder(current))))
         }
         _ => Ok(()),
     }
@@ -172,8 +177,7 @@ fn cordon_run_id(row: &NodeRow) -> Option<&pitstop_domain::ids::RunId> {
 }
 
 fn conflict_error(op: &'static str, node: &NodeRow, message: &str) -> Error {
-    Error::new(FailureKind::Conflict, op, node.name.as_str(), message)
-        .hint("look at the node again, then decide")
+    Error::new(FailureKind::Conflict, op, node.name.as_str(), message).hint("check the node before retrying")
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ impl ClusterInner {
     async fn list_daemonsets(self: &Arc<Self>) -> Result<(), Error> {
         let started = Instant::now();
         let url = "/apis/apps/v1/daemonsets".to_owned();
-        let scope = ListScope::new("list daemonsets", "watch daemonsets", url);
+        let scope = ListScope::new("list DaemonSets", "watch DaemonSets", url);
         let (rows, _) = self.list::<DaemonSetWire>(&scope).await?;
         self.cache.keep_daemonsets(started, rows.into_iter().map(|row| row.0).collect());
         Ok(())
@@ -35,7 +35,7 @@ impl Cluster {
             return Ok(true);
         }
         let url = path(&["apis", "apps", "v1", "namespaces", namespace, "daemonsets", name]);
-        let ask = ApiRequest::get("get daemonset", format!("{namespace}/{name}"), url);
+        let ask = ApiRequest::get("read DaemonSet", format!("{namespace}/{name}"), url);
         Ok(ignore_not_found(self.inner.execute(&ask).await)?.is_some())
     }
 }

@@ -27,7 +27,7 @@ impl Cluster {
             "" => path(&["api", "v1", "events"]),
             namespace => path(&["api", "v1", "namespaces", namespace, "events"]),
         };
-        let request = ApiRequest::get("read the object's events", name, url)
+        let request = ApiRequest::get("list events for", name, url)
             .query("fieldSelector", &format!("involvedObject.kind={kind},involvedObject.name={name}"))
             .with_fixed_timeout(REQUEST_TIMEOUT);
         let events: Items<EventWire> = self.inner.fetch(&request).await?;
@@ -43,7 +43,7 @@ impl Cluster {
     pub async fn fetch_last_log_line(&self, namespace: &str, name: &str) -> Result<Option<String>, Error> {
         let url = path(&["api", "v1", "namespaces", namespace, "pods", name, "log"]);
         let request = |previous: bool| {
-            let request = ApiRequest::get("read the pod's log", name, url.clone());
+            let request = ApiRequest::get("read logs of pod", name, url.clone());
             let request = request
                 .query("tailLines", "1")
                 .query("limitBytes", "4096")

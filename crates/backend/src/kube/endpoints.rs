@@ -102,7 +102,7 @@ impl Route {
             return Ok((authenticated.client.clone(), slot.generation));
         }
         let Some(config) = self.config.clone() else {
-            return Err(Error::new(FailureKind::Local, "connect", "", "this client cannot be made again"));
+            return Err(Error::new(FailureKind::Local, "connect", "", "the client cannot be recreated"));
         };
         let authenticated = connect::build_client(config, None).await?;
         let client = authenticated.client.clone();
@@ -136,7 +136,7 @@ impl Route {
         let created_at = slot.current.as_ref().map(|authenticated| authenticated.created_at);
         let authenticated = connect::build_client(config, created_at).await?;
         let client = authenticated.client.clone();
-        tracing::info!(server = self.address(), "the credentials were refused, and are read again");
+        tracing::info!(server = self.address(), "credentials rejected; reloading");
         slot.current = Some(authenticated);
         slot.generation += 1;
         Ok(Some(client))
@@ -211,7 +211,8 @@ impl Routes {
             }
         }
         let warning = format!(
-            "{} accepted a request and did not answer it, another API server did. A load balancer has to test /readyz, not only the port",
+            "{} accepted a request but did not respond; another API server did. Configure the load balancer to \
+             check /readyz, not just the port",
             stalled.address()
         );
         tracing::warn!("{warning}");
@@ -255,7 +256,7 @@ impl Routes {
             tracing::info!(
                 from = current.address(),
                 to = route.address(),
-                "another API endpoint is used now"
+                "switched to another API endpoint"
             );
             state.preferred = index;
             state.reachable = None;
@@ -416,14 +417,14 @@ impl Cluster {
             return Ok(all);
         }
         let request =
-            ApiRequest::get("ask readiness", "", "/readyz".into()).with_fixed_timeout(READYZ_TIMEOUT);
+            ApiRequest::get("query /readyz", "", "/readyz".into()).with_fixed_timeout(READYZ_TIMEOUT);
         let address = self.inner.routes.current().address().to_owned();
         let result = timed(self.inner.execute(&request)).await;
         Ok(vec![(address, result)])
     }
 
     async fn probe_route(&self, route: &Arc<Route>) -> ServerReadiness {
-        let request = ApiRequest::get("ask readiness", route.address(), "/readyz".into())
+        let request = ApiRequest::get("query /readyz on", route.address(), "/readyz".into())
             .with_fixed_timeout(READYZ_TIMEOUT);
         let result = timed(self.inner.execute_on(&request, route)).await;
         (route.address().to_owned(), result)

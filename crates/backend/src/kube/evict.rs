@@ -133,7 +133,7 @@ impl Cluster {
         match (error.kind, self.fetch_pod_uid(pod).await) {
             (_, Ok(None)) => Ok(Eviction::Gone),
             (FailureKind::Conflict, Ok(Some(uid))) if uid != pod.uid => {
-                let mut error = error.because("another pod has that name now");
+                let mut error = error.because("replaced by a new pod with the same name");
                 error.refusal = Some(RefusalClass::Replaced);
                 Err(error)
             }

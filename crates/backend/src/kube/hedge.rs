@@ -67,7 +67,7 @@ impl ClusterInner {
     /// Rejects writes in read-only mode, and retries a 401 or 403 while the server may still be starting.
     async fn send_with_startup_retry(&self, request: &ApiRequest) -> Result<Response<Body>, Error> {
         if self.read_only && request.is_write() {
-            let message = "this pitstop is read-only";
+            let message = "pitstop is in read-only mode";
             return Err(Error::new(FailureKind::Denied, request.op, &request.target, message)
                 .hint("start pitstop without --read-only"));
         }
@@ -104,7 +104,7 @@ impl ClusterInner {
         if is_final.load(Ordering::Relaxed) {
             return false;
         }
-        let request = ApiRequest::get("ask readiness", "", "/readyz".into());
+        let request = ApiRequest::get("query /readyz", "", "/readyz".into());
         let route = self.routes.current();
         let result = tokio::time::timeout(RETRY_INTERVAL, send_on_route(&request, &route)).await;
         match result.ok().and_then(Result::ok).map(|response| response.status()) {
@@ -188,7 +188,7 @@ fn start_attempt(
                 FailureKind::Unreachable,
                 request.op,
                 &request.target,
-                "no new connection is possible",
+                "could not open a new connection",
             );
             return (AttemptVia::Alternate(current), Err(failure));
         };

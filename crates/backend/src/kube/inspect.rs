@@ -87,7 +87,7 @@ impl ContainerState {
                 let reason =
                     if state.reason.is_empty() { String::new() } else { format!(" ({})", state.reason) };
                 (
-                    with_message(format!("ended with code {}{reason}", state.exit_code), &state.message),
+                    with_message(format!("exited with status {}{reason}", state.exit_code), &state.message),
                     state.finished_at,
                 )
             }
@@ -158,12 +158,12 @@ impl Cluster {
         let request = ApiRequest::get("read pod", pod.to_string(), url);
         let wire: PodWithContainers = self.inner.fetch(&request).await?;
         if wire.metadata.uid != pod.uid {
-            let message = "the pod is gone; another one has its name now";
+            let message = "replaced by a new pod with the same name";
             return Err(Error::new(FailureKind::NotFound, request.op, &request.target, message));
         }
         let mut detail = wire.into_detail();
         let url = path(&["api", "v1", "namespaces", &pod.namespace, "events"]);
-        let events = ApiRequest::list("list events of the pod", url)
+        let events = ApiRequest::list("list pod events", url)
             .query("fieldSelector", &format!("involvedObject.uid={}", pod.uid));
         match self.inner.fetch::<Items<EventWire>>(&events).await {
             Ok(events) => {
@@ -184,7 +184,7 @@ impl Cluster {
     ) -> Result<(), Error> {
         let LogRequest { pod, container, previous } = log_request;
         let url = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name, "log"]);
-        let request = ApiRequest::get("read the log of", format!("{pod}, container {container}"), url)
+        let request = ApiRequest::get("read logs of", format!("{pod}, container {container}"), url)
             .query("container", container)
             .query("tailLines", TAIL_LINES);
         let request =

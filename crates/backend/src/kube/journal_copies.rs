@@ -37,8 +37,8 @@ impl Cluster {
     /// Fetches the journal copies. Returns an empty set if the ConfigMap does not exist.
     pub async fn fetch_journal_copies(&self) -> Result<JournalCopies, Error> {
         let url = format!("{}/{LEASE_NAME}", config_maps_path(self.maintenance_namespace()));
-        let request =
-            ApiRequest::get("read the copies of runs", LEASE_NAME, url).with_fixed_timeout(REQUEST_TIMEOUT);
+        let request = ApiRequest::get("read run journals from ConfigMap", LEASE_NAME, url)
+            .with_fixed_timeout(REQUEST_TIMEOUT);
         let found = ignore_not_found(self.inner.fetch::<ConfigMapWire>(&request).await)?;
         let Some(wire) = found else { return Ok(JournalCopies::default()) };
         let decoded = |(name, text): (String, String)| (name, STANDARD.decode(text).unwrap_or_default());
@@ -66,7 +66,7 @@ impl Cluster {
         let mut body = json!({"metadata": {"resourceVersion": version}, "binaryData": data});
         let request = if version.is_some() {
             ApiRequest::merge_patch(
-                "keep a copy of the run",
+                "save the run journal to ConfigMap",
                 LEASE_NAME,
                 format!("{url}/{LEASE_NAME}"),
                 &body,
@@ -74,7 +74,7 @@ impl Cluster {
         } else {
             body["metadata"] =
                 json!({"name": LEASE_NAME, "labels": {"app.kubernetes.io/managed-by": LEASE_NAME}});
-            ApiRequest::post("keep a copy of the run", LEASE_NAME, url, &body)
+            ApiRequest::post("save the run journal to ConfigMap", LEASE_NAME, url, &body)
                 .query("fieldManager", FIELD_MANAGER)
         };
         let wire: ConfigMapWire = self.inner.fetch(&request.with_fixed_timeout(REQUEST_TIMEOUT)).await?;

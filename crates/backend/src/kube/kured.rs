@@ -63,7 +63,7 @@ pub(super) fn lock_holders(daemon_set: &Meta<Annotations>, now: Stamp) -> Vec<Ac
         namespace: sanitize_owned(daemon_set.namespace.clone()),
         name: sanitize_owned(daemon_set.name.clone()),
         node: lock.node.map(sanitize_owned),
-        what: "its lock is held for a reboot".to_owned(),
+        what: "holding its reboot lock".to_owned(),
         since: lock.created,
         clear: clear.clone(),
     };

@@ -82,7 +82,7 @@ impl Cluster {
         if !is_new {
             url.push_str("/pitstop");
         }
-        let request = build_request("take the maintenance lease", LEASE_NAME, url, body)
+        let request = build_request("acquire the maintenance lock", LEASE_NAME, url, body)
             .query("fieldManager", FIELD_MANAGER);
         match self.inner.execute(&request).await {
             Ok(response) => {
@@ -124,7 +124,7 @@ impl Cluster {
             },
             "spec": {"renewTime": clock::rfc3339_micro(clock::now())},
         });
-        self.patch_lease(held, "renew the maintenance lease", &body).await
+        self.patch_lease(held, "renew the maintenance lock", &body).await
     }
 
     /// Releases the lease. With a `failure_note`, it instead stays held and is marked as left by a failed run.
@@ -148,7 +148,7 @@ impl Cluster {
             }),
             None => release_patch(&held.uid, &held.resource_version),
         };
-        match self.patch_lease(&mut held.clone(), "release the maintenance lease", &body).await {
+        match self.patch_lease(&mut held.clone(), "release the maintenance lock", &body).await {
             Err(LeaseError::Failed(error))
                 if error.kind == FailureKind::NotFound && failure_note.is_none() =>
             {
@@ -178,7 +178,7 @@ impl Cluster {
         }
         let body = release_patch(&wire.metadata.uid, &wire.metadata.resource_version);
         let url = format!("{}/pitstop", leases_path(namespace));
-        let request = ApiRequest::merge_patch("clear the maintenance lease", LEASE_NAME, url, &body);
+        let request = ApiRequest::merge_patch("clear the maintenance lock", LEASE_NAME, url, &body);
         self.inner.execute(&request).await?;
         Ok(())
     }
@@ -204,7 +204,7 @@ impl Cluster {
                 "annotations": {lease_step::WANTED_BY: requester},
             }});
             let url = format!("{}/pitstop", leases_path(namespace));
-            let request = ApiRequest::merge_patch("ask for the run", LEASE_NAME, url, &body);
+            let request = ApiRequest::merge_patch("request a run handover via Lease", LEASE_NAME, url, &body);
             match self.inner.execute(&request).await {
                 // The lease was renewed concurrently, so read it again.
                 Err(error) if error.kind == FailureKind::Conflict => {}
@@ -255,7 +255,7 @@ impl Cluster {
                 _ => {
                     let error = Error { kind: FailureKind::NotFound, ..error };
                     return Err(LeaseError::Failed(
-                        error.because("the lease was removed or given back meanwhile"),
+                        error.because("the lock has since been deleted or released"),
                     ));
                 }
             }
@@ -269,7 +269,7 @@ impl Cluster {
 
     async fn fetch_lease_object(&self, namespace: &str) -> Result<Option<LeaseWire>, Error> {
         let request = ApiRequest::get(
-            "read the maintenance lease",
+            "read the maintenance lock",
             LEASE_NAME,
             format!("{}/pitstop", leases_path(namespace)),
         );

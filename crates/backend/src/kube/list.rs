@@ -121,5 +121,5 @@ impl ClusterInner {
 
 /// Returns the error for a page whose task failed or never delivered it.
 pub(super) fn page_task_error(op: &'static str, error: impl ToString) -> Error {
-    Error::new(FailureKind::Local, op, "", "the answer was not read").because(error.to_string())
+    Error::new(FailureKind::Local, op, "", "could not read the response").because(error.to_string())
 }

@@ -296,7 +296,7 @@ impl Cluster {
             git_version: String,
         }
         let version: VersionInfo =
-            self.inner.fetch(&ApiRequest::get("read the version", "", "/version".into())).await?;
+            self.inner.fetch(&ApiRequest::get("read the server version", "", "/version".into())).await?;
         Ok(pitstop_domain::text::sanitize(&version.git_version))
     }
 
@@ -365,14 +365,14 @@ impl Cluster {
             ApiRequest::get("read node", name.as_str(), path(&["api", "v1", "nodes", name.as_str()]));
         let wire: NodeWire = self.inner.fetch(&request).await?;
         wire.into_row().ok_or_else(|| {
-            Error::new(FailureKind::Unexpected, "read node", name.as_str(), "it is not a node")
+            Error::new(FailureKind::Unexpected, "read node", name.as_str(), "invalid Node object")
         })
     }
 
     /// Fetches a node, with the later of its status and Lease heartbeats.
     pub async fn fetch_node(&self, name: &NodeName) -> Result<NodeRow, Error> {
         let lease = format!("{}/{name}", lease::leases_path(lease::NODE_LEASE_NAMESPACE));
-        let heartbeat = ApiRequest::get("read the node's lease", name.as_str(), lease);
+        let heartbeat = ApiRequest::get("read the Lease of node", name.as_str(), lease);
         let (row, heartbeat) =
             futures::join!(self.fetch_node_object(name), self.inner.fetch::<HeartbeatWire>(&heartbeat));
         let mut row = row?;
@@ -418,8 +418,8 @@ impl Cluster {
     /// Lists the volumes attached to a node. An attachment without a volume name is listed under its own name.
     pub async fn list_attachments(&self, node: &NodeName) -> Result<Vec<String>, Error> {
         let scope = ListScope::new(
-            "list volume attachments",
-            "watch volume attachments",
+            "list VolumeAttachments",
+            "watch VolumeAttachments",
             path(&["apis", "storage.k8s.io", "v1", "volumeattachments"]),
         );
         let (attachments, _) = self.inner.list::<rows::AttachmentWire>(&scope).await?;
@@ -479,7 +479,7 @@ fn pods_scope() -> ListScope {
 }
 
 fn budgets_scope() -> ListScope {
-    ListScope::new("list budgets", "watch budgets", "/apis/policy/v1/poddisruptionbudgets".into())
+    ListScope::new("list PDBs", "watch PDBs", "/apis/policy/v1/poddisruptionbudgets".into())
 }
 
 fn csi_nodes_scope() -> ListScope {
@@ -487,9 +487,9 @@ fn csi_nodes_scope() -> ListScope {
 }
 
 fn jobs_scope() -> ListScope {
-    ListScope::new("list jobs", "watch jobs", "/apis/batch/v1/jobs".into())
+    ListScope::new("list Jobs", "watch Jobs", "/apis/batch/v1/jobs".into())
 }
 
 fn volumes_scope() -> ListScope {
-    ListScope::new("list persistent volumes", "watch persistent volumes", "/api/v1/persistentvolumes".into())
+    ListScope::new("list PersistentVolumes", "watch PersistentVolumes", "/api/v1/persistentvolumes".into())
 }

@@ -44,14 +44,14 @@ pub fn observe(
     let (tx, rx) = mpsc::channel(CHANNEL_CAPACITY);
     let cluster = cluster.clone();
     tokio::spawn(async move {
-        tracing::debug!(generation = generation.0, context = cluster.context(), "observing begins");
+        tracing::debug!(generation = generation.0, context = cluster.context(), "starting watches");
         let out = ObservationSender { tx: tx.clone() };
         tokio::select! {
             () = cancel.cancelled() => {}
             () = tx.closed() => {}
             () = run(&cluster, out) => {}
         }
-        tracing::debug!(generation = generation.0, "observing ends");
+        tracing::debug!(generation = generation.0, "stopping watches");
     });
     rx
 }
@@ -73,8 +73,8 @@ async fn run(cluster: &Cluster, out: ObservationSender) {
     let mut jobs = watch::spawn_watcher::<JobWire>(inner, super::jobs_scope(), None);
     let mut heartbeats = watch::spawn_watcher::<HeartbeatWire>(inner, super::node_leases_scope(), None);
     let lock = ListScope::new(
-        "read the maintenance lease",
-        "watch the maintenance lease",
+        "read the maintenance lock",
+        "watch the maintenance lock",
         lease::leases_path(cluster.maintenance_namespace()),
     );
     let mut lock = watch::spawn_watcher::<LockWire>(
@@ -96,24 +96,24 @@ async fn run(cluster: &Cluster, out: ObservationSender) {
             Some(result) = probes.recv() => state.handle_probe(cluster, result).await,
             Some(item) = nodes.next() => state.handle_nodes(item).await,
             Some(items) = pods.next() => state.handle_pods(items).await,
-            Some(item) = budgets.next() => if let Some(delta) = state.report_errors("budgets", TableKind::Budgets, item).await {
+            Some(item) = budgets.next() => if let Some(delta) = state.report_errors("PDBs", TableKind::Budgets, item).await {
                 state.out.send(Observation::Budgets(delta)).await;
             },
-            Some(item) = volumes.next() => if let Some(delta) = state.report_errors("persistent volumes", TableKind::Volumes, item).await {
+            Some(item) = volumes.next() => if let Some(delta) = state.report_errors("PersistentVolumes", TableKind::Volumes, item).await {
                 state.out.send(Observation::Volumes(delta)).await;
             },
             Some(item) = slots.next() => if let Some(delta) = state.report_errors("CSI nodes", TableKind::Slots, item).await {
                 state.out.send(Observation::Slots(delta)).await;
             },
-            Some(item) = jobs.next() => if let Some(delta) = state.report_errors("jobs", TableKind::Jobs, item).await {
+            Some(item) = jobs.next() => if let Some(delta) = state.report_errors("Jobs", TableKind::Jobs, item).await {
                 state.out.send(Observation::Jobs(delta)).await;
             },
             Some(item) = heartbeats.next() => state.handle_heartbeats(item).await,
             Some(item) = lock.next() => state.handle_lock(item).await,
-            Some(item) = node_events.next() => if let Some(delta) = state.report_errors("events of nodes", TableKind::Events, item).await {
+            Some(item) = node_events.next() => if let Some(delta) = state.report_errors("node events", TableKind::Events, item).await {
                 state.handle_events(true, delta).await;
             },
-            Some(item) = pod_events.next() => if let Some(delta) = state.report_errors("events of pods", TableKind::Events, item).await {
+            Some(item) = pod_events.next() => if let Some(delta) = state.report_errors("pod events", TableKind::Events, item).await {
                 state.handle_events(false, delta).await;
             },
             _ = flush_timer.tick() => {
@@ -228,7 +228,7 @@ impl ObserverState {
                 if let Some((_, is_logged)) = self.watch_errors.remove(source) {
                     self.out.send(Observation::TableFailure(table, None)).await;
                     if is_logged {
-                        self.log(Level::Info, format!("{source} can be read again")).await;
+                        self.log(Level::Info, format!("resumed reading {source}")).await;
                     }
                 }
                 Some(delta)
@@ -343,7 +343,7 @@ impl ObserverState {
     }
 
     async fn handle_lock(&mut self, item: Result<Delta<Lock>, Error>) {
-        let Some(delta) = self.report_errors("the maintenance lease", TableKind::Lock, item).await else {
+        let Some(delta) = self.report_errors("the maintenance lock", TableKind::Lock, item).await else {
             return;
         };
         let lock = match delta {

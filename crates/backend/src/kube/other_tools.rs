@@ -143,7 +143,7 @@ impl Cluster {
         let active = plans.iter().flat_map(|plan| plan.status.applying.iter().map(move |node| (plan, node)));
         Ok(active
             .map(|(plan, node)| {
-                let activity = format!("upgrades {node}");
+                let activity = format!("upgrading {node}");
                 plan.to_actor("system-upgrade-controller", "Plan", node, &activity)
             })
             .collect())
@@ -159,7 +159,8 @@ impl Cluster {
         Ok(active
             .map(|job| {
                 let node = job.metadata.labels.get("upgrade.cattle.io/node").cloned().unwrap_or_default();
-                let actor = job.to_actor("system-upgrade-controller", "Job", &node, "its job is at work");
+                let actor =
+                    job.to_actor("system-upgrade-controller", "Job", &node, "upgrade Job in progress");
                 Actor { since: job.status.start_time, ..actor }
             })
             .collect())
@@ -172,7 +173,7 @@ impl Cluster {
     async fn deleting_machines(&self, version: Option<String>) -> ToolActivity {
         let Some(version) = version else { return Ok(Vec::new()) };
         let url = path(&["apis", "cluster.x-k8s.io", &version, "machines"]);
-        let machines = self.list_tool_objects("list machines", url, "").await?;
+        let machines = self.list_tool_objects("list Machines", url, "").await?;
         let mut deleting: Vec<(&ToolObject, Stamp)> = machines
             .iter()
             .filter_map(|machine| Some((machine, machine.metadata.deletion_timestamp?)))
@@ -188,7 +189,7 @@ impl Cluster {
                     "Cluster API",
                     "Machine",
                     &machine.status.node_ref.name,
-                    "the machine is being deleted",
+                    "deleting the Machine",
                 );
                 Actor { since: Some(since), ..actor }
             })
@@ -198,12 +199,15 @@ impl Cluster {
     async fn node_maintenances(&self, version: Option<String>) -> ToolActivity {
         let Some(version) = version else { return Ok(Vec::new()) };
         let url = path(&["apis", "nodemaintenance.medik8s.io", &version, "nodemaintenances"]);
-        let maintenances = self.list_tool_objects("list node maintenances", url, "").await?;
+        let maintenances = self.list_tool_objects("list NodeMaintenances", url, "").await?;
         Ok(maintenances
             .iter()
             .map(|maintenance| {
-                let phase =
-                    if maintenance.status.phase.is_empty() { "not begun" } else { &maintenance.status.phase };
+                let phase = if maintenance.status.phase.is_empty() {
+                    "not started"
+                } else {
+                    &maintenance.status.phase
+                };
                 let activity = format!("node maintenance, {}", sanitize(phase));
                 let actor = maintenance.to_actor(
                     "node-maintenance operator",

@@ -60,10 +60,10 @@ pub(super) fn budget_path(key: &BudgetKey) -> String {
 impl Cluster {
     /// Fetches a PDB with its field managers and resource version.
     pub async fn fetch_budget(&self, key: &BudgetKey) -> Result<BudgetDetail, Error> {
-        let request = ApiRequest::get("read budget", key.to_string(), budget_path(key));
+        let request = ApiRequest::get("read PDB", key.to_string(), budget_path(key));
         let object: Value = self.inner.fetch(&request).await?;
         parse_budget_detail(&object).ok_or_else(|| {
-            Error::new(FailureKind::Unexpected, "read budget", key.to_string(), "it is not a budget")
+            Error::new(FailureKind::Unexpected, "read PDB", key.to_string(), "invalid PDB object")
         })
     }
 
@@ -94,7 +94,7 @@ impl Cluster {
             uids.push(owner.uid.clone());
             let key = owner_key(namespace, &owner);
             let Some(url) = object_path(&key, &[]) else { return Ok(custom_workload(key, &owner, uids)) };
-            let request = ApiRequest::get("read the pods' owner", key.to_string(), url);
+            let request = ApiRequest::get("read pod owner", key.to_string(), url);
             let object: Value = self.inner.fetch(&request).await?;
             let management = parse_management(&object);
             match &management.controller {
@@ -107,9 +107,9 @@ impl Cluster {
         }
         Err(Error::new(
             FailureKind::Unexpected,
-            "read the pods' owner",
+            "read pod owner",
             &owner.name,
-            "its owners have no end",
+            "ownerReferences chain is too long",
         ))
     }
 
@@ -122,7 +122,7 @@ impl Cluster {
             &workload.namespace,
             "horizontalpodautoscalers",
         ]);
-        let list = self.inner.fetch::<Value>(&ApiRequest::list("list autoscalers", url)).await;
+        let list = self.inner.fetch::<Value>(&ApiRequest::list("list HPAs", url)).await;
         // The API group is not served, so there are no autoscalers.
         let Some(list) = ignore_not_found(list)? else { return Ok(None) };
         Ok(list["items"]
@@ -135,15 +135,10 @@ impl Cluster {
     /// Returns the time since the kube-controller-manager, which computes PDB status, last renewed its leader Lease.
     pub async fn controller_lease_age(&self) -> Result<Duration, Error> {
         let url = format!("{}/kube-controller-manager", super::lease::leases_path("kube-system"));
-        let request = ApiRequest::get("read lease", "kube-system/kube-controller-manager", url);
+        let request = ApiRequest::get("read Lease", "kube-system/kube-controller-manager", url);
         let lease = self.inner.fetch::<HeartbeatWire>(&request).await?.into_row();
         lease.map(|lease| clock::now().since(lease.at)).ok_or_else(|| {
-            Error::new(
-                FailureKind::Unexpected,
-                "read lease",
-                "kube-controller-manager",
-                "it was never renewed",
-            )
+            Error::new(FailureKind::Unexpected, "read Lease", "kube-controller-manager", "never renewed")
         })
     }
 

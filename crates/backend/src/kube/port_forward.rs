@@ -12,7 +12,7 @@ use pitstop_domain::failure::FailureKind;
 use pitstop_domain::ids::PodKey;
 use std::time::Duration;
 
-const OP: &str = "forward a port of";
+const OP: &str = "port-forward to";
 /// The timeouts of successive attempts. A server that misses the first is probably stalled, and the last allows for a
 /// slow link.
 const ATTEMPT_TIMEOUTS: [Duration; 3] =
@@ -28,7 +28,7 @@ impl Cluster {
         let route = self.inner.routes.current();
         let (mut client, _) = route.client().await?;
         let timeout_error =
-            || Error::new(FailureKind::Timeout, OP, pod.to_string(), "the API server does not answer");
+            || Error::new(FailureKind::Timeout, OP, pod.to_string(), "the API server is not responding");
         let mut opened = Err(timeout_error());
         for timeout in ATTEMPT_TIMEOUTS {
             let pods: Api<Pod> = Api::namespaced(client.clone(), &pod.namespace);
@@ -56,7 +56,7 @@ impl Cluster {
                 let error =
                     api_error::from_response(&request, status.code, None, &body, &self.inner.identity);
                 if error.kind == FailureKind::Forbidden {
-                    error.hint(format!("a role must have {RBAC_RULE}"))
+                    error.hint(format!("grant the RBAC permission {RBAC_RULE}"))
                 } else {
                     error
                 }
@@ -65,7 +65,7 @@ impl Cluster {
                 FailureKind::Refused,
                 OP,
                 pod.to_string(),
-                format!("{server} does not open a WebSocket: {reason}"),
+                format!("WebSocket upgrade failed on {server}: {reason}"),
             ),
             other => api_error::from_transport(&request, server, other).0,
         }

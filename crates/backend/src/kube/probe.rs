@@ -42,7 +42,7 @@ pub(super) fn spawn(inner: &Arc<ClusterInner>) -> mpsc::Receiver<Result<(), Erro
 /// Probes `/readyz`. If that is forbidden or missing, switches `path` to `/version`, which every user can read.
 async fn probe_once(inner: &ClusterInner, path: &mut &'static str) -> Result<(), Error> {
     let mut request =
-        ApiRequest::get("reach the API", "", (*path).to_owned()).with_fixed_timeout(PROBE_TIMEOUT);
+        ApiRequest::get("reach the API server", "", (*path).to_owned()).with_fixed_timeout(PROBE_TIMEOUT);
     request.close_connection = true;
     let (code, body) = inner.execute_raw(&request).await?;
     match code {
@@ -51,7 +51,7 @@ async fn probe_once(inner: &ClusterInner, path: &mut &'static str) -> Result<(),
             *path = "/version";
             inner
                 .execute(
-                    &ApiRequest::get("reach the API", "", (*path).to_owned())
+                    &ApiRequest::get("reach the API server", "", (*path).to_owned())
                         .with_fixed_timeout(PROBE_TIMEOUT),
                 )
                 .await
@@ -62,7 +62,7 @@ async fn probe_once(inner: &ClusterInner, path: &mut &'static str) -> Result<(),
         _ => {
             let failed = failed_checks(&String::from_utf8_lossy(&body));
             let message = if failed.is_empty() {
-                format!("it answered {code}")
+                format!("returned HTTP {code}")
             } else {
                 format!("not ready: {failed}")
             };

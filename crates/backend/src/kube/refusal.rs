@@ -59,10 +59,11 @@ pub enum RefusalClass {
 }
 
 /// The hint for a request denied during admission.
-pub(super) const ADMISSION_DENIED_HINT: &str = "ask whoever keeps that rule: a wider role does not help";
+pub(super) const ADMISSION_DENIED_HINT: &str =
+    "contact the admission policy's owner; more RBAC permissions will not help";
 /// The hint for a webhook that cannot be called.
 pub(super) const WEBHOOK_UNAVAILABLE_HINT: &str =
-    "look at the pods behind that webhook: while they are away the API server refuses this";
+    "check the webhook's pods; the API server rejects this request while they are down";
 
 /// Attaches the refusal class to an eviction or deletion error, and adjusts its kind and hint. `permission` describes
 /// the RBAC permission that the request needs.
@@ -70,15 +71,17 @@ pub(super) fn annotate_error(pod: &PodKey, permission: &str, status: &ApiStatus,
     let refusal = classify(pod, permission, status, &error);
     let (kind, hint) = match &refusal {
         RefusalClass::BudgetExhausted { .. } => (FailureKind::Refused, None),
-        RefusalClass::BudgetBroken { .. } => (FailureKind::Refused, Some("the budget needs its owner")),
+        RefusalClass::BudgetBroken { .. } => (FailureKind::Refused, Some("the PDB's owner must fix it")),
         RefusalClass::MultipleBudgets => {
-            (FailureKind::Refused, Some("its owner must remove or narrow one of the budgets"))
+            (FailureKind::Refused, Some("the pod's owner must delete or narrow one of the PDBs"))
         }
         RefusalClass::BudgetStale { .. } | RefusalClass::Throttled => (FailureKind::Throttled, None),
-        RefusalClass::NamespaceTerminating => (FailureKind::Refused, Some("the pod goes with its namespace")),
+        RefusalClass::NamespaceTerminating => {
+            (FailureKind::Refused, Some("the pod will be deleted with its namespace"))
+        }
         RefusalClass::WebhookUnavailable(_) => (FailureKind::Unreachable, Some(WEBHOOK_UNAVAILABLE_HINT)),
         RefusalClass::Webhook { .. } => {
-            (FailureKind::Refused, Some("its operator may move the pod; wait, or ask its owner"))
+            (FailureKind::Refused, Some("its operator may reschedule the pod; wait, or contact its owner"))
         }
         RefusalClass::Policy { .. } => (FailureKind::Refused, Some(ADMISSION_DENIED_HINT)),
         RefusalClass::Replaced | RefusalClass::Conflict => (FailureKind::Conflict, None),

@@ -228,7 +228,7 @@ impl ApiRequest {
             None => Body::empty(),
         };
         builder.body(body).map_err(|error| {
-            Error::new(FailureKind::Local, self.op, &self.target, "the request cannot be built")
+            Error::new(FailureKind::Local, self.op, &self.target, "could not build the request")
                 .because(error.to_string())
         })
     }

@@ -19,7 +19,7 @@ impl Cluster {
     ) -> Result<(u16, String), Error> {
         // The separators in the Service name and path must not be percent-encoded.
         let url = format!("/api/v1/namespaces/{namespace}/services/{service}/proxy{path}");
-        let request = ApiRequest::get("ask the service", format!("{namespace}/{service}"), url)
+        let request = ApiRequest::get("query Service", format!("{namespace}/{service}"), url)
             .with_fixed_timeout(timeout);
         let mut request = request.with_hedge_delay(Some(timeout / 2));
         request.is_proxied = true;

@@ -23,7 +23,7 @@ impl Cluster {
     ///
     /// Compare timestamps written by servers and kubelets against this rather than the local clock.
     pub async fn server_time(&self) -> Result<Stamp, Error> {
-        let request = ApiRequest::get("read the server's time", "", "/version".into())
+        let request = ApiRequest::get("read the server time", "", "/version".into())
             .with_fixed_timeout(Duration::from_secs(10));
         let response = self.inner.execute(&request).await?;
         Ok(response.date.unwrap_or_else(clock::now))
@@ -41,7 +41,7 @@ impl Cluster {
     /// Fetches a component's leader from its Lease in `kube-system`, or else from the newest Lease of that name in any
     /// namespace. OpenShift's scheduler uses its own namespace.
     async fn fetch_leader(&self, component: &'static str) -> Result<Option<Leader>, Error> {
-        let request = |url| ApiRequest::get("read the leader's lease", component, url);
+        let request = |url| ApiRequest::get("read the leader Lease of", component, url);
         let usual = self
             .inner
             .fetch::<LeaseWire>(&request(format!("{}/{component}", lease::leases_path(SYSTEM_NAMESPACE))))
@@ -62,7 +62,8 @@ impl Cluster {
             return Ok(Some(list));
         }
         for labels in DNS_SELECTORS {
-            let request = ApiRequest::get("find the name service", "", path(&["api", "v1", "services"]));
+            let request =
+                ApiRequest::get("find the cluster DNS Service", "", path(&["api", "v1", "services"]));
             let list: Items<KubeObject> = self.inner.fetch(&request.query("labelSelector", labels)).await?;
             if let Some(service) = list.items.first() {
                 let (namespace, name) = (&service.metadata.namespace, &service.metadata.name);
@@ -75,7 +76,7 @@ impl Cluster {
     /// Returns the ready and total endpoint counts of a Service, or `None` if it has no EndpointSlices.
     async fn count_endpoints(&self, namespace: &str, name: &str) -> Result<Option<(usize, usize)>, Error> {
         let slices = path(&["apis", "discovery.k8s.io", "v1", "namespaces", namespace, "endpointslices"]);
-        let request = ApiRequest::get("read the name service's endpoints", name, slices)
+        let request = ApiRequest::get("read endpoints of DNS Service", name, slices)
             .query("labelSelector", &format!("kubernetes.io/service-name={name}"));
         let list: Items<Slice> = self.inner.fetch(&request).await?;
         let endpoints: Vec<&EndpointWire> = list.items.iter().flat_map(|slice| &slice.endpoints).collect();
@@ -103,7 +104,7 @@ impl Cluster {
 
     /// Lists all DaemonSets, and the holders of any kured locks on them.
     pub async fn list_daemonsets_and_locks(&self) -> Result<(Vec<DaemonRow>, Vec<Actor>), Error> {
-        let request = ApiRequest::get("list daemonsets", "", path(&["apis", "apps", "v1", "daemonsets"]));
+        let request = ApiRequest::get("list DaemonSets", "", path(&["apis", "apps", "v1", "daemonsets"]));
         let response = self.inner.execute(&request).await?;
         let list: Items<DaemonWire> = decode(&request, &response.body)?;
         let now = response.date.unwrap_or_else(clock::now);
@@ -117,7 +118,7 @@ impl Cluster {
         &self,
         since: Stamp,
     ) -> Result<BTreeMap<NodeName, NotReadyCount>, Error> {
-        let request = ApiRequest::get("list events of nodes", "", "/api/v1/events".into())
+        let request = ApiRequest::get("list node events", "", "/api/v1/events".into())
             .query("fieldSelector", "involvedObject.kind=Node,reason=NodeNotReady");
         let list: Items<EventWire> = self.inner.fetch(&request).await?;
         Ok(count_transitions(&list.items, since))

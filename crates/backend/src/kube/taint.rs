@@ -28,7 +28,7 @@ impl Cluster {
     ) -> Result<bool, Error> {
         let change = if present { Change::Mark } else { Change::Unmark };
         permit.check(&change(node.clone()))?;
-        let op = if present { "mark" } else { "unmark" };
+        let op = if present { "taint" } else { "untaint" };
         self.set_taint(op, node, &json!({"key": SCHEDULED_TAINT, "effect": PENDING_TAINT_EFFECT}), present)
             .await
     }
@@ -38,7 +38,7 @@ impl Cluster {
     pub async fn taint_out_of_service(&self, node: &NodeName, permit: &Permit) -> Result<bool, Error> {
         permit.check(&Change::OutOfService(node.clone()))?;
         let taint = json!({"key": OUT_OF_SERVICE, "value": "nodeshutdown", "effect": "NoExecute"});
-        self.set_taint("declare out of service", node, &taint, true).await
+        self.set_taint("add the out-of-service taint to", node, &taint, true).await
     }
 
     async fn set_taint(
@@ -76,7 +76,7 @@ impl Cluster {
                 Err(error) => return Err(error),
             }
         }
-        let contended = || Error::new(FailureKind::Conflict, op, node.as_str(), "it changes all the time");
+        let contended = || Error::new(FailureKind::Conflict, op, node.as_str(), "too many update conflicts");
         Err(last_conflict.unwrap_or_else(contended))
     }
 }

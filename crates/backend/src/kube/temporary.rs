@@ -35,7 +35,7 @@ pub struct AutoscalerMinimum {
 /// Returns the API path of an object or one of its subresources. Fails if the kind is not built in.
 fn builtin_path(op: &'static str, key: &ObjectKey, subresource: &[&str]) -> Result<String, Error> {
     object_path(key, subresource)
-        .ok_or_else(|| Error::new(FailureKind::Unexpected, op, key.to_string(), "it is of no built-in kind"))
+        .ok_or_else(|| Error::new(FailureKind::Unexpected, op, key.to_string(), "not a built-in kind"))
 }
 
 fn string_or_empty(value: &Value) -> String {
@@ -43,9 +43,9 @@ fn string_or_empty(value: &Value) -> String {
 }
 
 fn not_applied_error(request: &ApiRequest) -> Error {
-    let message = "the server accepted the change, but its answer does not show it";
+    let message = "the server accepted the patch, but returned the object unchanged";
     Error::new(FailureKind::Unexpected, request.op, &request.target, message)
-        .hint("an admission webhook may have undone it")
+        .hint("an admission webhook may have reverted it")
 }
 
 impl Cluster {
@@ -63,7 +63,7 @@ impl Cluster {
             "metadata": {"uid": current.row.uid, "resourceVersion": current.resource_version},
             "spec": spec.patch_from(&current.spec),
         });
-        let request = ApiRequest::merge_patch("change budget", key.to_string(), budget_path(key), &body);
+        let request = ApiRequest::merge_patch("patch PDB", key.to_string(), budget_path(key), &body);
         let response: Value = self.inner.fetch(&request).await?;
         parse_budget_detail(&response)
             .filter(|updated| updated.spec == *spec)
@@ -76,7 +76,7 @@ impl Cluster {
         let url = builtin_path(op, key, &["scale"])?;
         let object: Value = self.inner.fetch(&ApiRequest::get(op, key.to_string(), url)).await?;
         parse_scale(&object)
-            .ok_or_else(|| Error::new(FailureKind::Unexpected, op, key.to_string(), "the answer is no scale"))
+            .ok_or_else(|| Error::new(FailureKind::Unexpected, op, key.to_string(), "invalid Scale object"))
     }
 
     /// Sets a workload's replica count. Fails with a conflict if the workload changed since it was read.
@@ -104,7 +104,7 @@ impl Cluster {
 
     /// Fetches the minimum replica count of a HorizontalPodAutoscaler.
     pub async fn fetch_min_replicas(&self, key: &ObjectKey) -> Result<AutoscalerMinimum, Error> {
-        let op = "read autoscaler";
+        let op = "read HPA";
         let url = builtin_path(op, key, &[])?;
         Ok(parse_min_replicas(&self.inner.fetch(&ApiRequest::get(op, key.to_string(), url)).await?))
     }
@@ -119,7 +119,7 @@ impl Cluster {
         permit: &Permit,
     ) -> Result<AutoscalerMinimum, Error> {
         permit.check(change)?;
-        let op = "change autoscaler";
+        let op = "patch HPA";
         let url = builtin_path(op, key, &[])?;
         let body = json!({
             "metadata": {"uid": current.uid, "resourceVersion": current.resource_version},

@@ -141,10 +141,10 @@ impl ClusterInner {
             FailureKind::Timeout,
             request.op,
             &request.target,
-            format!("{server} did not answer within {}", pitstop_domain::time::format_duration(timeout)),
+            format!("{server} did not respond within {}", pitstop_domain::time::format_duration(timeout)),
         );
         if request.is_write() {
-            error = error.because("it is unknown whether the request took effect");
+            error = error.because("the request may still have taken effect");
         }
         error
     }
@@ -192,9 +192,9 @@ pub(super) fn decode<T: DeserializeOwned>(request: &ApiRequest, body: &[u8]) -> 
 
 /// Returns the error for a response body that cannot be deserialized.
 pub(super) fn decode_error(request: &ApiRequest, error: &serde_json::Error) -> Error {
-    Error::new(FailureKind::Unexpected, request.op, &request.target, "the answer cannot be read")
+    Error::new(FailureKind::Unexpected, request.op, &request.target, "invalid response")
         .because(error.to_string())
-        .hint("correct server in the kubeconfig's cluster: something else than an API server answers there")
+        .hint("the endpoint is not a Kubernetes API server; check the server URL in the kubeconfig")
 }
 
 /// Reads a body to its end. Fails if it exceeds `MAX_BODY_BYTES`.
@@ -208,7 +208,7 @@ pub(super) async fn read_body(request: &ApiRequest, mut body: Body) -> Result<Ve
                 FailureKind::Unexpected,
                 request.op,
                 &request.target,
-                "the answer is too large",
+                "response too large",
             ));
         }
         bytes.extend_from_slice(&chunk);
@@ -224,8 +224,7 @@ pub(super) fn connection_lost_error(
     request: &ApiRequest,
     error: &(dyn std::error::Error + 'static),
 ) -> Error {
-    let failure =
-        Error::new(FailureKind::Unreachable, request.op, &request.target, "the connection was lost");
+    let failure = Error::new(FailureKind::Unreachable, request.op, &request.target, "connection lost");
     Error { is_connection_lost: true, ..failure.because(api_error::format_chain(error)) }
 }
 

@@ -82,8 +82,8 @@ impl Cluster {
     /// Lists the control-plane pods with their versions and readiness.
     pub async fn list_control_plane_components(&self) -> Result<Vec<Component>, Error> {
         let pods = path(&["api", "v1", "namespaces", SYSTEM_NAMESPACE, "pods"]);
-        let request = ApiRequest::list("list the control plane's pods", pods)
-            .query("labelSelector", "tier=control-plane");
+        let request =
+            ApiRequest::list("list control-plane pods", pods).query("labelSelector", "tier=control-plane");
         let found: Items<PodObject> = self.inner.fetch(&request).await?;
         let component = |pod: PodObject| {
             let name = pod.metadata.labels.get("component")?.clone();
@@ -99,7 +99,7 @@ impl Cluster {
 
     async fn fetch_addon(&self, plural: &str, name: &str) -> Result<Option<Component>, Error> {
         let url = path(&["apis", "apps", "v1", "namespaces", SYSTEM_NAMESPACE, plural, name]);
-        let found = self.inner.fetch::<WorkloadObject>(&ApiRequest::get("read an addon", name, url)).await;
+        let found = self.inner.fetch::<WorkloadObject>(&ApiRequest::get("read add-on", name, url)).await;
         let to_component = |owner: WorkloadObject| Component {
             name: name.to_owned(),
             node: None,
@@ -114,7 +114,7 @@ impl Cluster {
         let url = path(&["api", "v1", "namespaces", SYSTEM_NAMESPACE, "configmaps", "kubeadm-config"]);
         let found = self
             .inner
-            .fetch::<ConfigMapWire>(&ApiRequest::get("read kubeadm's configuration", "", url))
+            .fetch::<ConfigMapWire>(&ApiRequest::get("read the kubeadm configuration", "", url))
             .await;
         let parse = |map: ConfigMapWire| KubeadmConfig::parse(map.data.get("ClusterConfiguration")?);
         Ok(ignore_not_found(found)?.and_then(parse))
@@ -142,7 +142,7 @@ impl Cluster {
     /// Each server only counts its own requests since it started. Behind a load balancer, new connections are used to
     /// reach the other servers.
     async fn fetch_deprecated_apis(&self) -> Result<(Vec<DeprecatedApi>, usize), Error> {
-        let request = ApiRequest::get("read the API server's metrics", "", "/metrics".to_owned())
+        let request = ApiRequest::get("read API server metrics", "", "/metrics".to_owned())
             .with_fixed_timeout(METRICS_TIMEOUT);
         let count = self.discover_endpoints().await.map_or(1, |listed| listed.len().max(1));
         let (inner, mut by_server) = (&self.inner, BTreeMap::new());

@@ -185,7 +185,7 @@ impl<W: Wire> Watcher<W> {
                 Ok(WatchEnd::Resume) if started.elapsed() > Duration::from_secs(1) => self.reset_backoff(),
                 Ok(WatchEnd::Resume) => self.back_off().await,
                 Err(error) if error.kind == FailureKind::Forbidden => {
-                    let error = error.because("listing every few seconds takes its place");
+                    let error = error.because("falling back to polling");
                     self.emit(Err(Error { is_polling: true, ..error })).await;
                     self.poll().await;
                     return;
@@ -231,7 +231,7 @@ impl<W: Wire> Watcher<W> {
                 return Ok(response);
             }
             Err(self.inner.read_response(&request, response).await.err().unwrap_or_else(|| {
-                Error::new(FailureKind::Unexpected, request.op, "", "neither an answer nor a failure")
+                Error::new(FailureKind::Unexpected, request.op, "", "unexpected response")
             }))
         };
         let response = match self.inner.with_timeout(&request, opened).await {
@@ -246,7 +246,7 @@ impl<W: Wire> Watcher<W> {
                 () = wait_for_restart(&mut self.restarts) => return Ok(WatchEnd::Resume),
             };
             let Ok(chunk) = chunk else {
-                tracing::debug!(op = self.scope.watch_op, "a silent watch is opened again");
+                tracing::debug!(op = self.scope.watch_op, "reopening an idle watch");
                 return Ok(WatchEnd::Resume);
             };
             let Some(chunk) = chunk else { return Ok(WatchEnd::Resume) };
@@ -257,12 +257,7 @@ impl<W: Wire> Watcher<W> {
                 }
             }
             if lines.buffered_len() > MAX_EVENT_BYTES {
-                return Err(Error::new(
-                    FailureKind::Unexpected,
-                    request.op,
-                    "",
-                    "a line of the watch is too long",
-                ));
+                return Err(Error::new(FailureKind::Unexpected, request.op, "", "watch event too large"));
             }
         }
     }
@@ -274,7 +269,7 @@ impl<W: Wire> Watcher<W> {
         version: &mut String,
     ) -> Result<Option<WatchEnd>, Error> {
         let decode_error = |error: serde_json::Error| {
-            Error::new(FailureKind::Unexpected, request.op, "", "the watch cannot be read")
+            Error::new(FailureKind::Unexpected, request.op, "", "invalid watch event")
                 .because(error.to_string())
         };
         let kind: WatchEventType<'_> = serde_json::from_slice(line).map_err(decode_error)?;

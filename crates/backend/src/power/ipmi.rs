@@ -22,7 +22,7 @@ const UNSUPPORTED_ACTION_ERRORS: [&str; 3] =
 
 /// Fetches the chassis power state.
 pub(super) async fn fetch_power_state(bmc: &Bmc, node: &NodeName) -> Result<PowerState, Error> {
-    let stdout = execute(bmc, node, "read the power of", &["chassis", "power", "status"]).await?;
+    let stdout = execute(bmc, node, "read the power state from", &["chassis", "power", "status"]).await?;
     let stdout = stdout.to_lowercase();
     if stdout.contains("power is on") {
         Ok(PowerState::On)
@@ -41,7 +41,7 @@ pub(super) async fn request_action(bmc: &Bmc, node: &NodeName, action: PowerActi
         PowerAction::Off => "off",
         PowerAction::Cycle => "cycle",
     };
-    match execute(bmc, node, "change the power of", &["chassis", "power", verb]).await {
+    match execute(bmc, node, "send a power command to", &["chassis", "power", verb]).await {
         Ok(_) => Ok(true),
         Err(error)
             if UNSUPPORTED_ACTION_ERRORS
@@ -56,7 +56,9 @@ pub(super) async fn request_action(bmc: &Bmc, node: &NodeName, action: PowerActi
 
 /// Sets the device for the next boot.
 pub(super) async fn set_boot_device(bmc: &Bmc, node: &NodeName, device: NextBoot) -> Result<(), Error> {
-    execute(bmc, node, "set the next boot of", &["chassis", "bootdev", device.as_str()]).await.map(drop)
+    execute(bmc, node, "set the next boot device on", &["chassis", "bootdev", device.as_str()])
+        .await
+        .map(drop)
 }
 
 /// Runs `ipmitool` and returns its stdout.
@@ -84,7 +86,7 @@ async fn run_ipmitool(
     args: &[&str],
 ) -> Result<Output, Error> {
     let Protocol::Ipmi { program, interface } = &bmc.protocol else {
-        return Err(Error::new(FailureKind::Unexpected, op, bmc.label(node), "it does not speak IPMI"));
+        return Err(Error::new(FailureKind::Unexpected, op, bmc.label(node), "not configured for IPMI"));
     };
     let fail = |kind, reason: String| Error::new(kind, op, bmc.label(node), reason);
     let password = bmc.read_password(node).await?;
@@ -100,7 +102,7 @@ async fn run_ipmitool(
         ProcessError::Io(error) => {
             fail(FailureKind::Local, format!("{}: {error}", program.display())).hint("install ipmitool")
         }
-        ProcessError::Timeout => fail(FailureKind::Timeout, "ipmitool did not end in time".to_owned()),
+        ProcessError::Timeout => fail(FailureKind::Timeout, "ipmitool timed out".to_owned()),
     })
 }
 
@@ -132,15 +134,16 @@ fn classify_failure(bmc: &Bmc, node: &NodeName, op: &'static str, output: &Outpu
         return authentication_error(bmc, node);
     }
     if contains_any(&[UNAUTHORIZED_ROLE, "failed: Insufficient privilege"]) {
-        let text = format!("the user {} may not do this", bmc.user);
-        return fail(FailureKind::Forbidden, &text).hint("power needs the privilege level OPERATOR there");
+        let text = format!("permission denied for user {}", bmc.user);
+        return fail(FailureKind::Forbidden, &text)
+            .hint("power control requires the OPERATOR privilege level");
     }
     if contains_any(&["nsufficient resources"]) {
-        return fail(FailureKind::Throttled, "it has no more sessions to give").hint("retry in a minute");
+        return fail(FailureKind::Throttled, "session limit reached").hint("retry in a minute");
     }
     if contains_any(&["no cipher suite match", "no matching"]) {
-        return fail(FailureKind::Refused, "it accepts no cipher suite that ipmitool offers")
-            .hint("ipmitool 1.8.19 and newer offer suite 17; on the controller, allow it or suite 3");
+        return fail(FailureKind::Refused, "no cipher suite in common with ipmitool")
+            .hint("enable cipher suite 17 (requires ipmitool 1.8.19 or later) or 3 on the BMC");
     }
     let network_errors = [
         "Get Auth Capabilities error",
@@ -150,7 +153,7 @@ fn classify_failure(bmc: &Bmc, node: &NodeName, op: &'static str, output: &Outpu
         "Could not open socket",
     ];
     if contains_any(&network_errors) {
-        return fail(FailureKind::Unreachable, "it does not answer over IPMI");
+        return fail(FailureKind::Unreachable, "no IPMI response");
     }
     fail(FailureKind::Refused, &stderr)
 }

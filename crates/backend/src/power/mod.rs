@@ -147,8 +147,8 @@ impl Bmc {
         if self.request_action(node, action).await? {
             return Ok(());
         }
-        let message = format!("it cannot switch the machine {action}");
-        Err(Error::new(FailureKind::Refused, "change the power of", self.label(node), message))
+        let message = format!("powering {action} is not supported");
+        Err(Error::new(FailureKind::Refused, "send a power command to", self.label(node), message))
     }
 
     async fn power_off_and_wait(&self, node: &NodeName) -> Result<(), Error> {
@@ -160,11 +160,12 @@ impl Bmc {
         };
         if timeout(POWER_CHANGE_TIMEOUT, powered_off).await.is_err() {
             let message = format!(
-                "it took the order to switch off, and was not off after {} s",
+                "power-off was accepted, but the machine was not off after {}s",
                 POWER_CHANGE_TIMEOUT.as_secs()
             );
-            let error = Error::new(FailureKind::Timeout, "change the power of", self.label(node), message);
-            return Err(error.hint("ask for its power, then retry"));
+            let error =
+                Error::new(FailureKind::Timeout, "power off the machine via", self.label(node), message);
+            return Err(error.hint("check the power state, then retry"));
         }
         Ok(())
     }
@@ -179,10 +180,15 @@ impl Bmc {
                 // Some BMCs reject requests for a few seconds after powering off.
                 Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
                 Err(error) => {
-                    let message = "the machine is off, and could not be switched on again".to_owned();
-                    return Err(Error::new(error.kind, "change the power of", self.label(node), message)
-                        .because(error.to_string())
-                        .hint("cycle its power again: a machine that is off is switched on"));
+                    let message = "the machine is off and could not be powered back on".to_owned();
+                    return Err(Error::new(
+                        error.kind,
+                        "power-cycle the machine via",
+                        self.label(node),
+                        message,
+                    )
+                    .because(error.to_string())
+                    .hint("retry the power cycle to power it on"));
                 }
             }
         }
@@ -244,6 +250,6 @@ impl fmt::Display for PowerAction {
 }
 
 fn authentication_error(bmc: &Bmc, node: &NodeName) -> Error {
-    let message = format!("it does not accept the user name {} with this password", bmc.user);
+    let message = format!("invalid credentials for user {}", bmc.user);
     Error::new(FailureKind::Unauthorized, "log in to", bmc.label(node), message)
 }

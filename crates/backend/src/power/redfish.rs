@@ -52,7 +52,7 @@ pub(super) async fn set_boot_device(bmc: &Bmc, node: &NodeName, device: NextBoot
     let patch = json!({"Boot": {"BootSourceOverrideTarget": target, "BootSourceOverrideEnabled": "Once"}});
     let mut client = RedfishClient::connect(bmc, node).await?;
     let result = match client.fetch_system().await {
-        Ok((path, _)) => client.send("set the next boot of", Method::PATCH, &path, Some(&patch)).await,
+        Ok((path, _)) => client.send("set the next boot device on", Method::PATCH, &path, Some(&patch)).await,
         Err(error) => Err(error),
     };
     client.close().await;
@@ -79,7 +79,7 @@ fn parse_power_state(system: &Value) -> PowerState {
         Some("On") => PowerState::On,
         Some("Off") => PowerState::Off,
         Some(other) => PowerState::Other(pitstop_domain::text::sanitize(other)),
-        None => PowerState::Other("not told".to_owned()),
+        None => PowerState::Other("not reported".to_owned()),
     }
 }
 
@@ -128,9 +128,9 @@ impl<'a> RedfishClient<'a> {
         let Protocol::Redfish { session, .. } = &bmc.protocol else {
             return Err(Error::new(
                 FailureKind::Unexpected,
-                "speak Redfish to",
+                "connect to",
                 bmc.label(node),
-                "it does not speak Redfish",
+                "not configured for Redfish",
             ));
         };
         let basic = Zeroizing::new(format!("{}:{}", bmc.user, password.as_str()));
@@ -149,7 +149,7 @@ impl<'a> RedfishClient<'a> {
         let response = self.send("log in to", Method::POST, SESSIONS_PATH, Some(&login)).await?;
         let text = |name: &str| response.headers.get(name).and_then(|value| value.to_str().ok());
         let Some(token) = text("x-auth-token") else {
-            return Err(self.error(FailureKind::Unexpected, "log in to", "it gave no token"));
+            return Err(self.error(FailureKind::Unexpected, "log in to", "no session token returned"));
         };
         self.credentials = ("x-auth-token", Zeroizing::new(token.to_owned()));
         self.session = text("location")
@@ -168,9 +168,9 @@ impl<'a> RedfishClient<'a> {
 
     /// Fetches the configured system, or the only one, and returns its path and body.
     async fn fetch_system(&mut self) -> Result<(String, Value), Error> {
-        const OP: &str = "read the power of";
+        const OP: &str = "read the power state from";
         let Protocol::Redfish { system, .. } = &self.bmc.protocol else {
-            return Err(self.error(FailureKind::Unexpected, OP, "it does not speak Redfish"));
+            return Err(self.error(FailureKind::Unexpected, OP, "not configured for Redfish"));
         };
         let path = if let Some(path) = system {
             path.clone()
@@ -179,26 +179,26 @@ impl<'a> RedfishClient<'a> {
             let members = list["Members"].as_array().map(Vec::as_slice).unwrap_or_default();
             match members {
                 [only] => only["@odata.id"].as_str().unwrap_or_default().to_owned(),
-                [] => return Err(self.error(FailureKind::Unexpected, OP, "it names no system")),
+                [] => return Err(self.error(FailureKind::Unexpected, OP, "no systems found")),
                 many => {
                     let message =
-                        format!("it has {} systems, and the configuration does not say which", many.len());
+                        format!("found {} systems, but none is selected in the configuration", many.len());
                     return Err(self
                         .error(FailureKind::Local, OP, &message)
-                        .hint("name it: system = \"/redfish/v1/Systems/…\""));
+                        .hint("set system = \"/redfish/v1/Systems/…\""));
                 }
             }
         };
         // The path may come from the BMC and must not point to another host.
         if !path.starts_with("/redfish/") {
-            return Err(self.error(FailureKind::Unexpected, OP, "the system's path is not valid"));
+            return Err(self.error(FailureKind::Unexpected, OP, "invalid system path"));
         }
         let body = self.send(OP, Method::GET, &path, None).await?.body;
         Ok((path, body))
     }
 
     async fn reset(&mut self, power_action: PowerAction) -> Result<bool, Error> {
-        const OP: &str = "change the power of";
+        const OP: &str = "send a power command to";
         let (path, system) = self.fetch_system().await?;
         let action = &system["Actions"]["#ComputerSystem.Reset"];
         let allowed = self.allowed_reset_types(action).await;
@@ -224,7 +224,7 @@ impl<'a> RedfishClient<'a> {
             return Some(values);
         }
         let path = action["@Redfish.ActionInfo"].as_str().filter(|path| path.starts_with("/redfish/"))?;
-        let action_info = self.send("read the power of", Method::GET, path, None).await.ok()?.body;
+        let action_info = self.send("read the power state from", Method::GET, path, None).await.ok()?.body;
         let parameters = action_info["Parameters"].as_array()?;
         to_strings(&parameters.iter().find(|parameter| parameter["Name"] == "ResetType")?["AllowableValues"])
     }
@@ -246,7 +246,7 @@ impl<'a> RedfishClient<'a> {
         for _ in 0..=MAX_REDIRECTS {
             let exchange = self.send_once(op, method.clone(), &path, body);
             let Ok(response) = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await else {
-                return Err(self.error(FailureKind::Timeout, op, "no answer in time"));
+                return Err(self.error(FailureKind::Timeout, op, "request timed out"));
             };
             let response = response?;
             let (bmc, request) = (&self.bmc.host, format!("{method} {path}"));
@@ -257,7 +257,7 @@ impl<'a> RedfishClient<'a> {
                 _ => return self.check_status(op, response),
             }
         }
-        Err(self.error(FailureKind::Unexpected, op, "it sends requests from one place to the next"))
+        Err(self.error(FailureKind::Unexpected, op, "too many redirects"))
     }
 
     fn check_status(&self, op: &'static str, response: RedfishResponse) -> Result<RedfishResponse, Error> {
@@ -265,7 +265,7 @@ impl<'a> RedfishClient<'a> {
             status if status.is_success() => Ok(response),
             StatusCode::UNAUTHORIZED => Err(authentication_error(self.bmc, self.node)),
             StatusCode::FORBIDDEN => {
-                let message = format!("the user {} may not do this", self.bmc.user);
+                let message = format!("permission denied for user {}", self.bmc.user);
                 Err(self.error(FailureKind::Forbidden, op, &message))
             }
             status => {
@@ -287,7 +287,7 @@ impl<'a> RedfishClient<'a> {
         body: Option<&Value>,
     ) -> Result<RedfishResponse, Error> {
         let Protocol::Redfish { ca, fingerprint, .. } = &self.bmc.protocol else {
-            return Err(self.error(FailureKind::Unexpected, op, "it does not speak Redfish"));
+            return Err(self.error(FailureKind::Unexpected, op, "not configured for Redfish"));
         };
         let label = self.bmc.label(self.node);
         let config = tls::client_config(ca.as_deref(), fingerprint.as_deref(), &label)?;
@@ -298,17 +298,12 @@ impl<'a> RedfishClient<'a> {
             TcpStream::connect((self.bmc.host.as_str(), port)).await.map_err(|error| unreachable(&error))?;
         let name = ServerName::try_from(self.bmc.host.clone()).map_err(|error| unreachable(&error))?;
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|error| {
-            self.error(
-                FailureKind::Identity,
-                op,
-                &format!("its certificate is not the one that is configured, or TLS failed: {error}"),
-            )
+            self.error(FailureKind::Identity, op, &format!("certificate mismatch or TLS failure: {error}"))
         })?;
         let text = Zeroizing::new(body.map(Value::to_string).unwrap_or_default());
         let (header_name, value) = &self.credentials;
-        let mut value = http::HeaderValue::from_str(value).map_err(|_| {
-            self.error(FailureKind::Local, op, "the password has characters that cannot be sent")
-        })?;
+        let mut value = http::HeaderValue::from_str(value)
+            .map_err(|_| self.error(FailureKind::Local, op, "the password contains invalid characters"))?;
         value.set_sensitive(true);
         let request = Request::builder()
             .method(method)

@@ -21,20 +21,25 @@ pub(super) fn client_config(
     fingerprint: Option<&str>,
     label: &str,
 ) -> Result<ClientConfig, Error> {
-    let fail = |reason: String| Error::new(FailureKind::Local, "prepare TLS for", label, reason);
+    let fail = |reason: String| Error::new(FailureKind::Local, "configure TLS for", label, reason);
     let builder = config_builder().map_err(|error| fail(error.to_string()))?;
     if let Some(expected) = fingerprint {
         let expected = normalize_fingerprint(expected);
         if expected.len() != 64 || !expected.chars().all(|c| c.is_ascii_hexdigit()) {
-            return Err(fail("the fingerprint is not a SHA-256 in hex".to_owned()));
+            return Err(fail("the fingerprint is not a hex-encoded SHA-256 digest".to_owned()));
         }
         let algorithms = builder.crypto_provider().signature_verification_algorithms;
         let verifier = Arc::new(PinnedCertVerifier { expected, algorithms });
         return Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth());
     }
     let Some(path) = ca else {
-        return Err(fail("neither ca nor fingerprint is configured: its certificate cannot be judged".to_owned())
-            .hint(format!("openssl s_client -connect HOST:443 </dev/null | openssl x509 -noout -fingerprint -sha256  # for {label}, over a network that you trust")));
+        return Err(fail(
+            "cannot verify the certificate without ca or fingerprint in the configuration".to_owned(),
+        )
+        .hint(format!(
+            "openssl s_client -connect HOST:443 </dev/null | openssl x509 -noout -fingerprint -sha256  # for \
+                 {label}, over a trusted network"
+        )));
     };
     let roots = load_roots(path).map_err(|error| fail(format!("{}: {error}", path.display())))?;
     Ok(builder.with_root_certificates(roots).with_no_client_auth())

@@ -16,17 +16,17 @@ const MAX_MESSAGE_LEN: usize = 4096;
 pub(super) async fn resolve(server: Option<&str>, name: &str) -> Result<(), FailureReason> {
     let Some(server) = server else {
         let address = lookup_host((name, 0)).await.map_err(|error| describe_io_error(&error))?.next();
-        return address.map(drop).ok_or_else(|| "the name has no address".to_owned());
+        return address.map(drop).ok_or_else(|| "no address records".to_owned());
     };
     let server =
-        lookup_host(server).await.map_err(|_| "the server's name cannot be resolved".to_owned())?.next();
-    let server = server.ok_or("the server has no address")?;
+        lookup_host(server).await.map_err(|_| "could not resolve the DNS server's name".to_owned())?.next();
+    let server = server.ok_or("the DNS server has no address")?;
     for record_type in RECORD_TYPES {
         if query(server, name, record_type).await? {
             return Ok(());
         }
     }
-    Err("the name has no address".to_owned())
+    Err("no address records".to_owned())
 }
 
 /// Sends one query and returns whether the response contains any answer records.
@@ -76,10 +76,10 @@ fn parse_response(id: u16, message: &[u8]) -> Option<Result<bool, FailureReason>
     Some(match flags & 0x000f {
         // A truncated response still reports its answers.
         0 => Ok(read_u16(6)? > 0),
-        2 => Err("the server failed (SERVFAIL)".to_owned()),
-        3 => Err("there is no such name (NXDOMAIN)".to_owned()),
-        5 => Err("the server refused (REFUSED)".to_owned()),
-        code => Err(format!("the server answered with code {code}")),
+        2 => Err("server failure (SERVFAIL)".to_owned()),
+        3 => Err("no such host (NXDOMAIN)".to_owned()),
+        5 => Err("query refused (REFUSED)".to_owned()),
+        code => Err(format!("DNS response code {code}")),
     })
 }
 

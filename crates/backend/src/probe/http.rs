@@ -32,21 +32,20 @@ pub(super) struct HttpTarget {
 impl HttpTarget {
     /// Parses `url`. For HTTPS, trusts the CAs in `ca`, or the system roots if it is `None`.
     pub(super) fn new(url: &str, ca: Option<&Path>, dialer: &Dialer) -> Result<Self, String> {
-        let (scheme, rest) = url.split_once("://").ok_or("it is no address")?;
+        let (scheme, rest) = url.split_once("://").ok_or("not a URL")?;
         let end = rest.find(['/', '?']).unwrap_or(rest.len());
         let (authority, path) = rest.split_at(end);
         let (credentials, host) = authority
             .rsplit_once('@')
             .map_or((None, authority), |(credentials, host)| (Some(credentials), host));
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-        let uri: Uri =
-            format!("{scheme}://{host}{path}").parse().map_err(|_| "its address cannot be read")?;
+        let uri: Uri = format!("{scheme}://{host}{path}").parse().map_err(|_| "invalid URL")?;
         let is_tls = scheme == "https";
-        let name = uri.host().ok_or("its address has no host")?.to_owned();
+        let name = uri.host().ok_or("the URL has no host")?.to_owned();
         let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
         let bare = name.trim_start_matches('[').trim_end_matches(']').to_owned();
         let tls = if is_tls {
-            let server = ServerName::try_from(bare).map_err(|_| "its host is no name for TLS")?;
+            let server = ServerName::try_from(bare).map_err(|_| "invalid TLS server name")?;
             let config = client_config(ca).map_err(|error| match ca {
                 None => format!("{NO_SYSTEM_ROOTS}: {error}"),
                 Some(_) => error.to_string(),
@@ -77,12 +76,12 @@ impl HttpTarget {
                 Box::new(tls.connect(name.clone(), stream).await.map_err(|error| describe_io_error(&error))?)
             }
         };
-        let closed = || "the connection was closed".to_owned();
+        let closed = || "connection closed".to_owned();
         let response = send(stream, self.build_request()?).await.map_err(|_| closed())?;
         match (response.status().as_u16(), response.into_body().read(MAX_BODY_BYTES).await) {
             (_, Err(error)) if !error.is::<LengthLimitError>() => Err(closed()),
             (200..=399, _) => Ok(()),
-            (code, _) => Err(format!("answered {code}")),
+            (code, _) => Err(format!("HTTP {code}")),
         }
     }
 
@@ -94,6 +93,6 @@ impl HttpTarget {
         if let Some(credentials) = &self.authorization {
             request = request.header(header::AUTHORIZATION, credentials.as_str());
         }
-        request.body(Bytes::new()).map_err(|_| "the request cannot be built".to_owned())
+        request.body(Bytes::new()).map_err(|_| "could not build the request".to_owned())
     }
 }

@@ -49,7 +49,7 @@ impl Prober {
     pub fn new(spec: &ProbeSpec, cluster: &Cluster, dialer: &Dialer) -> Result<Self, Failure> {
         let timeout = spec.pace.timeout;
         let invalid = |reason: String| {
-            Failure::new(FailureKind::Local, format!("probe {} cannot be used: {reason}", spec.name))
+            Failure::new(FailureKind::Local, format!("invalid probe {}: {reason}", spec.name))
         };
         let send: Arc<ProbeFn> = match spec.target.clone() {
             ProbeTarget::Http { url } => {
@@ -106,7 +106,7 @@ impl Prober {
         let (failure, is_unknown) = match result {
             Ok(Ok(())) => (None, false),
             Ok(Err(Some(failure))) => (Some(failure), false),
-            Ok(Err(None)) => (Some("the API server cannot be reached".to_owned()), true),
+            Ok(Err(None)) => (Some("API server unreachable".to_owned()), true),
             Err(_) => (Some(timeout_reason(self.timeout)), false),
         };
         Sample { at: now(), took: started.elapsed(), failure, is_unknown }
@@ -114,7 +114,7 @@ impl Prober {
 }
 
 fn timeout_reason(timeout: Duration) -> FailureReason {
-    format!("no answer within {}", format_duration(timeout))
+    format!("no response within {}", format_duration(timeout))
 }
 
 /// Probes a Service through the API server's proxy.
@@ -128,9 +128,9 @@ async fn probe_service(
     match cluster.proxy_get(namespace, object, path, timeout, MAX_BODY_BYTES).await {
         Ok((200..=399, _)) => Ok(()),
         Ok((503, body)) if body.contains("no endpoints available") => {
-            Err(Some("no endpoint is ready".to_owned()))
+            Err(Some("no ready endpoints".to_owned()))
         }
-        Ok((code, _)) => Err(Some(format!("answered {code}"))),
+        Ok((code, _)) => Err(Some(format!("HTTP {code}"))),
         Err(error) if error.kind == FailureKind::Timeout => Err(Some(timeout_reason(timeout))),
         Err(error) if error.kind == FailureKind::Unreachable => Err(None),
         Err(error) => Err(Some(error.to_string())),
@@ -144,14 +144,12 @@ fn describe_io_error(error: &io::Error) -> FailureReason {
     match error.kind() {
         E::ConnectionRefused => "connection refused".to_owned(),
         E::ConnectionReset | E::ConnectionAborted | E::BrokenPipe | E::UnexpectedEof => {
-            "the connection was closed".to_owned()
+            "connection closed".to_owned()
         }
-        E::HostUnreachable | E::NetworkUnreachable => "no route to the host".to_owned(),
-        E::TimedOut => "the connection timed out".to_owned(),
+        E::HostUnreachable | E::NetworkUnreachable => "no route to host".to_owned(),
+        E::TimedOut => "connection timed out".to_owned(),
         E::InvalidData => format!("TLS: {}", pitstop_domain::text::sanitize(&inner.unwrap_or_default())),
-        _ if inner.as_ref().is_some_and(|text| text.contains("lookup")) => {
-            "the name cannot be resolved".to_owned()
-        }
+        _ if inner.as_ref().is_some_and(|text| text.contains("lookup")) => "DNS lookup failed".to_owned(),
         kind => inner.map_or_else(|| kind.to_string(), |text| pitstop_domain::text::sanitize(&text)),
     }
 }

@@ -50,10 +50,7 @@ impl ProxyConnector {
         let Some(text) = self.environment.proxy_for(server) else { return Ok(None) };
         let matcher = Matcher::builder().all(normalize_proxy_url(&text)).build();
         matcher.intercept(server).map(Some).ok_or_else(|| {
-            io::Error::new(
-                io::ErrorKind::InvalidInput,
-                "the address of the proxy in the environment cannot be read",
-            )
+            io::Error::new(io::ErrorKind::InvalidInput, "invalid proxy URL in the environment")
         })
     }
 
@@ -86,10 +83,10 @@ impl Service<Uri> for ProxyConnector {
             let connect = async {
                 match timeout(PROXY_TIMEOUT, connect_via_proxy(tcp, server, &proxy)).await {
                     Ok(result) => result,
-                    Err(_) => Err(format!("no answer within {} s", PROXY_TIMEOUT.as_secs())),
+                    Err(_) => Err(format!("no response within {}s", PROXY_TIMEOUT.as_secs())),
                 }
             };
-            connect.await.map_err(|reason| io::Error::other(format!("through the proxy {name}: {reason}")))
+            connect.await.map_err(|reason| io::Error::other(format!("proxy {name}: {reason}")))
         })
     }
 }
@@ -134,10 +131,7 @@ async fn connect_via_proxy(
             socks.call(server).await.map_err(|error| describe(&error))?
         }
         other => {
-            return Err(format!(
-                "{}:// is not a kind of proxy that is known here",
-                other.unwrap_or_default()
-            ));
+            return Err(format!("unsupported proxy scheme {}://", other.unwrap_or_default()));
         }
     };
     Ok(ProxiedStream { stream, is_proxied })

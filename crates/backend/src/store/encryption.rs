@@ -23,7 +23,7 @@ use tokio::io::AsyncReadExt;
 
 /// The file extension appended to encrypted files.
 pub const ENCRYPTED_EXTENSION: &str = "age";
-const OP: &str = "seal";
+const OP: &str = "encrypt";
 /// The number of bytes read at a time, which equals the age chunk size.
 const CHUNK_SIZE: usize = 64 * 1024;
 
@@ -40,25 +40,23 @@ impl FromStr for Recipient {
     fn from_str(text: &str) -> Result<Self, String> {
         if text.to_ascii_uppercase().starts_with("AGE-SECRET-KEY-") {
             // Do not echo the key, because the error may be logged.
-            return Err(
-                "this is a secret key of age: name its public key (age1…), see age-keygen -y".to_owned()
-            );
+            return Err("this is an age secret key; use its public key (age1…) from age-keygen -y".to_owned());
         }
-        let key =
-            parse_key(text).map_err(|reason| format!("{text:?} is no recipient of age (age1…): {reason}"))?;
+        let key = parse_key(text)
+            .map_err(|reason| format!("{text:?} is not an age recipient (age1…): {reason}"))?;
         Ok(Self { text: text.to_owned(), key })
     }
 }
 
 #[expect(deprecated, reason = "keys of the older kinds are what most people have")]
 fn parse_key(text: &str) -> Result<Arc<dyn age::Recipient + Send + Sync>, &'static str> {
-    let (kind, _) = text.rsplit_once('1').ok_or("it is another kind of text")?;
+    let (kind, _) = text.rsplit_once('1').ok_or("invalid format")?;
     Ok(match kind {
         "age" => Arc::new(text.parse::<age::x25519::Recipient>()?),
         "age1pq" => Arc::new(text.parse::<age::pq::Recipient>()?),
         "age1tag" => Arc::new(text.parse::<age::tag::Recipient>()?),
         "age1tagpq" => Arc::new(text.parse::<age::tagpq::Recipient>()?),
-        _ => return Err("its kind is unknown"),
+        _ => return Err("unsupported key type"),
     })
 }
 
@@ -118,7 +116,7 @@ pub fn plaintext_path(path: &Path) -> PathBuf {
 /// The encrypted file is readable only by its owner, is flushed and read back, and has its own sidecar. If encryption
 /// fails, the plaintext is kept.
 pub async fn encrypt_file(file: &Path, recipients: &[Recipient], permit: &Permit) -> Result<PathBuf, Error> {
-    permit.check(&Change::File(format!("seal {}", file.display())))?;
+    permit.check(&Change::File(format!("encrypt {}", file.display())))?;
     let fail = |reason: String| Error::new(FailureKind::Local, OP, file.display().to_string(), reason);
     let mut meta: Value = read_sidecar(file).map_err(fail)?;
     let dir = file.parent().unwrap_or(Path::new("."));
@@ -148,7 +146,7 @@ pub async fn encrypt_file(file: &Path, recipients: &[Recipient], permit: &Permit
     part.write(&bytes).await?;
     let plain_digest = hex(plain_digest.finish().as_ref());
     if meta["sha256"] != plain_digest.as_str() {
-        return Err(fail("it is not the file that its sidecar describes".to_owned()));
+        return Err(fail("the checksum does not match its metadata file".to_owned()));
     }
     let encrypted = EncryptionMeta {
         sha256: plain_digest,

@@ -20,7 +20,9 @@ impl SnapshotEntry {
     fn from_file(path: PathBuf, size: u64) -> Self {
         match read_sidecar::<SnapshotMeta>(&path) {
             Ok(meta) if meta.size == size => Self::Snapshot(Box::new(SnapshotFile { path, meta })),
-            Ok(meta) => Self::Invalid(path, format!("has {size} bytes, its sidecar says {}", meta.size)),
+            Ok(meta) => {
+                Self::Invalid(path, format!("is {size} bytes, but its metadata file specifies {}", meta.size))
+            }
             Err(reason) => Self::Invalid(path, reason),
         }
     }
@@ -125,7 +127,7 @@ pub(super) mod tests {
         let mut bytes = std::fs::read(&new).expect("read");
         bytes[6000] ^= 1;
         std::fs::write(&new, bytes).expect("write");
-        assert!(verify(&new).expect_err("changed").to_string().contains("changed on the way"));
+        assert!(verify(&new).expect_err("changed").to_string().contains("corrupted in transit"));
         assert_eq!(newest_verified(dir, None).expect("read").map(|file| file.path), Some(old));
     }
 

@@ -36,7 +36,7 @@ pub async fn store(
     text: &str,
     permit: &Permit,
 ) -> Result<ArchiveFile, Error> {
-    permit.check(&Change::File("store an object of the API".to_owned()))?;
+    permit.check(&Change::File("save an API object".to_owned()))?;
     let taken = clock::now();
     let file = format!(
         "{}-{}-{}.config",

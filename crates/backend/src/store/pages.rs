@@ -64,7 +64,7 @@ impl MemberScanner {
             self.next_page += 1;
         }
         if self.retained.len().saturating_mul(self.page_size) > MAX_RETAINED_BYTES {
-            return Err("it has too many small buckets");
+            return Err("too many small buckets");
         }
         if is_new { self.parse_members() } else { Ok(None) }
     }
@@ -75,7 +75,7 @@ impl MemberScanner {
         let number = |offset, length| self.read_uint(&self.partial_page, offset, length).unwrap_or_default();
         let (magic, size, root) = (number(16, 4), number(24, 4), number(32, 8));
         if magic != u64::from(MAGIC) || !(512..=MAX_PAGE_SIZE).contains(&size) {
-            return Err("it does not begin as a database file of etcd does");
+            return Err("not an etcd database file");
         }
         self.page_size = usize::try_from(size).unwrap_or(usize::MAX);
         self.root_page = root;
@@ -121,21 +121,21 @@ impl MemberScanner {
                     Some(entries) => entries,
                     None => return Ok(None),
                 },
-                None => return Err("a bucket is cut off"),
+                None => return Err("truncated bucket"),
             };
             for (key, value) in entries {
                 let id = String::from_utf8(key).ok().and_then(|text| u64::from_str_radix(&text, 16).ok());
-                let id = id.ok_or("a member has no id")?;
+                let id = id.ok_or("member has no ID")?;
                 if is_members {
                     let member: Member =
-                        serde_json::from_slice(&value).map_err(|_| "a member cannot be read")?;
+                        serde_json::from_slice(&value).map_err(|_| "invalid member entry")?;
                     found.members.insert(id, (sanitize(&member.name), member.learner));
                 } else {
                     found.removed.insert(id);
                 }
             }
         }
-        if found.members.is_empty() { Err("it names no members") } else { Ok(Some(found)) }
+        if found.members.is_empty() { Err("no members found") } else { Ok(Some(found)) }
     }
 
     /// Returns all entries of the tree at `root`, or `None` if some of its pages have not arrived yet.
@@ -145,14 +145,14 @@ impl MemberScanner {
             let Some(bytes) = self.page_with_overflow(page) else { return Ok(None) };
             visited += 1;
             if visited > self.retained.len() {
-                return Err("its pages go in a circle");
+                return Err("page cycle detected");
             }
             if self.read_uint(&bytes, 8, 2) == Some(LEAF_PAGE) {
                 entries.extend(self.leaf_entries(&bytes)?);
                 continue;
             }
             for element in 1..=self.element_count(&bytes) {
-                pages.push(self.read_uint(&bytes, element * HEADER_SIZE + 8, 8).ok_or("a page is cut off")?);
+                pages.push(self.read_uint(&bytes, element * HEADER_SIZE + 8, 8).ok_or("truncated page")?);
             }
         }
         Ok(Some(entries))
@@ -185,7 +185,7 @@ impl MemberScanner {
             (length <= page.len()).then_some(())?;
             Some((page.get(key..value)?.to_owned(), page.get(value..value + value_len)?.to_owned()))
         };
-        (1..=self.element_count(page)).map(|element| entry(element).ok_or("a page is cut off")).collect()
+        (1..=self.element_count(page)).map(|element| entry(element).ok_or("truncated page")).collect()
     }
 }
 

@@ -53,8 +53,8 @@ pub(crate) fn sidecar_path(path: &Path) -> PathBuf {
 
 /// Reads and parses the sidecar of a stored file. The error is a message about that file.
 pub(super) fn read_sidecar<M: DeserializeOwned>(path: &Path) -> Result<M, String> {
-    let text = std::fs::read(sidecar_path(path)).map_err(|error| format!("its sidecar: {error}"))?;
-    serde_json::from_slice(&text).map_err(|error| format!("its sidecar: {error}"))
+    let text = std::fs::read(sidecar_path(path)).map_err(|error| format!("metadata file: {error}"))?;
+    serde_json::from_slice(&text).map_err(|error| format!("metadata file: {error}"))
 }
 
 /// Creates an owner-only file that stays locked while it is open, which protects it from `remove_stale_parts`.
@@ -75,7 +75,7 @@ fn create_private(path: &Path) -> io::Result<std::fs::File> {
 
 /// Creates a `.part` file for the first unused name: `target` itself or a numbered variant.
 fn create_unique(target: &Path) -> io::Result<(PathBuf, std::fs::File)> {
-    let taken = || io::Error::new(io::ErrorKind::AlreadyExists, "exists already; it is not overwritten");
+    let taken = || io::Error::new(io::ErrorKind::AlreadyExists, "already exists; not overwriting");
     for number in 1..=9 {
         let path = numbered_path(target, number);
         if [path.clone(), sidecar_path(&path)].iter().any(|path| path.symlink_metadata().is_ok()) {
@@ -125,7 +125,7 @@ fn remove_stale_parts(dir: &Path, kind: &str) {
         }
         let Ok(file) = std::fs::OpenOptions::new().write(true).open(&path) else { continue };
         if file.try_lock().is_ok() && is_same_file(&file, &path) {
-            tracing::info!("removing {}, left by a program that was killed", path.display());
+            tracing::info!("removing {}, left by a killed process", path.display());
             let _ = std::fs::remove_file(&path);
         }
     }
@@ -176,9 +176,9 @@ impl PartFile {
             FailureKind::Local,
             "write",
             self.path.display().to_string(),
-            format!("needs {needed}, only {free} are free in {}", dir.display()),
+            format!("{needed} required, only {free} free in {}", dir.display()),
         )
-        .hint("make room, or choose another directory"))
+        .hint("free up space, or use another directory"))
     }
 
     /// Appends `bytes` to the file.
@@ -246,7 +246,7 @@ impl WrittenFile {
 }
 
 fn readback_mismatch() -> io::Error {
-    io::Error::other("the disk gave back other bytes than were written")
+    io::Error::other("data read back from disk differs from what was written")
 }
 
 async fn run_blocking<T: Send + 'static>(

@@ -85,7 +85,7 @@ fn list_files(dir: &Path) -> Result<Vec<PathBuf>, Error> {
 }
 
 fn cleanup_error(path: &Path, error: &io::Error) -> Error {
-    Error::new(FailureKind::Local, "clear up", path.display().to_string(), error.to_string())
+    Error::new(FailureKind::Local, "clean up", path.display().to_string(), error.to_string())
 }
 
 #[cfg(test)]

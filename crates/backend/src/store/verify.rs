@@ -84,7 +84,7 @@ impl Verifier for SnapshotVerifier {
     fn finish(mut self: Box<Self>) -> Result<String, String> {
         let Some(size) = self.size.checked_sub(TRAILER_LEN as u64).filter(|_| self.head.len() == HEADER_LEN)
         else {
-            return Err(format!("it ends after {} bytes", self.size));
+            return Err(format!("file ends after {} bytes", self.size));
         };
         // The file uses the byte order of the member's machine, which may differ from ours (s390x is big-endian).
         let bytes = |offset: usize| [0, 1, 2, 3].map(|index| self.head[offset + index]);
@@ -92,11 +92,12 @@ impl Verifier for SnapshotVerifier {
         let order = orders.into_iter().find(|decode| decode(bytes(16)) == MAGIC);
         let page_size = order.map_or(0, |decode| u64::from(decode(bytes(24))));
         if !page_size.is_power_of_two() || page_size > MAX_PAGE_SIZE {
-            return Err("it does not begin as a database file of etcd does".to_owned());
+            return Err("not an etcd database file".to_owned());
         }
         if !size.is_multiple_of(page_size) {
             return Err(format!(
-                "{} bytes are not a whole number of pages and a digest: it was cut off, or the digest is missing",
+                "size ({} bytes) is not a whole number of pages plus a digest; the file is truncated or the digest \
+                 is missing",
                 self.size
             ));
         }
@@ -104,7 +105,7 @@ impl Verifier for SnapshotVerifier {
         let digest = digest.as_ref();
         if digest != self.tail {
             return Err(format!(
-                "its digest is {}, but it was sent with {}: bytes were changed on the way to the disk, or on it",
+                "digest is {}, expected {}; the data was corrupted in transit or on disk",
                 hex(digest),
                 hex(&self.tail)
             ));
@@ -142,7 +143,7 @@ pub fn verify(path: &Path) -> Result<SnapshotFile, Error> {
     }
     let sha256 = verifier.finish().map_err(fail)?;
     if (size, &sha256) != (meta.size, &meta.sha256) {
-        return Err(fail(format!("it is whole, but not the file that its sidecar describes ({sha256})")));
+        return Err(fail(format!("the snapshot is valid, but does not match its metadata file ({sha256})")));
     }
     Ok(SnapshotFile { path: path.to_owned(), meta })
 }
@@ -195,7 +196,7 @@ pub(super) mod tests {
         let valid = snapshot(3);
         let mut flipped = valid.clone();
         flipped[5000] ^= 1;
-        assert!(verify_chunks(&flipped, 4096).expect_err("flipped").contains("changed on the way"));
+        assert!(verify_chunks(&flipped, 4096).expect_err("flipped").contains("corrupted in transit"));
         assert!(verify_chunks(&valid[..9000], 4096).expect_err("cut").contains("whole number of pages"));
         assert!(
             verify_chunks(&valid[..valid.len() - 32], 4096)

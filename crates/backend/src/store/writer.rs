@@ -81,7 +81,7 @@ impl Writer {
 }
 
 fn thread_exited() -> io::Error {
-    io::Error::other("the thread that writes has ended")
+    io::Error::other("the writer thread exited")
 }
 
 fn write_blocks(

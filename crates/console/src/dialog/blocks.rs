@@ -36,10 +36,10 @@ pub fn build(model: &Model, node: &NodeName, plan: RemedyPlan) -> Result<Confirm
         required_batch_level(&model.setup.policy, node, &remedies, guard_input(model, lock.as_deref()))?;
     let mut facts: Vec<Fact> = remedies.iter().flat_map(|way| remedy_facts(model, way)).collect();
     facts.extend(unresolved.iter().enumerate().map(|(index, budget)| {
-        let label = if index == 0 { "left" } else { "" };
-        Fact::with_tone(FactTone::Attention, label, format!("{budget}: choose yourself"))
+        let label = if index == 0 { "unresolved" } else { "" };
+        Fact::with_tone(FactTone::Attention, label, format!("{budget}: select a remedy manually"))
     }));
-    let title = format!("Solve {} of {node}?", pluralize(remedies.len(), "block"));
+    let title = format!("Resolve {} on {node}?", pluralize(remedies.len(), "blocking PDB"));
     let mut remedies = remedies.into_iter();
     let request =
         remedies.next().unwrap_or_else(|| Request::new(pitstop_domain::plan::Kind::Resolve, Vec::new()));
@@ -78,11 +78,11 @@ fn remedy_facts(model: &Model, request: &Request) -> Vec<Fact> {
     let Some(resolution) = &request.resolve else { return Vec::new() };
     let pods = match resolution.targets.len() {
         0 | 1 => String::new(),
-        many => format!(", {many} pods one after the other"),
+        many => format!(", {many} pods, one at a time"),
     };
     let heading = format!("{}: {}{pods}", resolution.budget, resolution.remedy);
     let tone = if resolution.remedy.weakens_protection() { FactTone::Attention } else { FactTone::Plain };
-    let mut facts = vec![Fact::with_tone(tone, "budget", heading)];
+    let mut facts = vec![Fact::with_tone(tone, "PDB", heading)];
     if let Some(offer) =
         model.analysis(&resolution.budget).and_then(|analysis| analysis.offer(resolution.remedy))
     {

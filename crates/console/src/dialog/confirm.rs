@@ -92,13 +92,13 @@ pub fn capture_targets(model: &Model, nodes: &[NodeName]) -> Vec<NodeSnapshot> {
 pub fn describe_target_change(before: &[NodeSnapshot], now: &[NodeSnapshot]) -> Option<String> {
     let (old, new) = before.iter().zip(now).find(|(old, new)| old != new)?;
     let change = match (new.uid.is_empty(), old.uid == new.uid, old.boot_id == new.boot_id) {
-        (true, false, _) => "is gone",
-        (false, false, _) => "is another node now",
+        (true, false, _) => "was deleted",
+        (false, false, _) => "was replaced",
         (_, _, false) => "has rebooted",
         _ if new.cordoned => "was cordoned",
         _ => "was uncordoned",
     };
-    Some(format!("{} {change}: read the question again", old.node))
+    Some(format!("{} {change}; review and confirm again", old.node))
 }
 
 /// Returns whether a run of this kind excludes other such runs, which limits maintenance to one node at a time. Power
@@ -120,19 +120,20 @@ pub(super) fn deny_conflicting_run(model: &Model, request: &Request) -> Result<(
             continue;
         }
         if let Some(node) = request.nodes.iter().find(|node| run.nodes.contains(node)) {
-            let message = format!("{} {node} is denied: {} {} uses it", request.kind, run.kind, run.op);
+            let message = format!("cannot {} {node}: in use by {} {}", request.kind, run.kind, run.op);
             return denied(message, "finish or abort that run first".to_owned());
         }
         if is_exclusive(run.kind) && is_exclusive(request.kind) {
             let node = run.nodes.first().map_or("", NodeName::as_str);
-            let message = format!("{} is denied: {} {} of {node} still runs", request.kind, run.kind, run.op);
-            return denied(message, "one node at a time: finish or abort that run first".to_owned());
+            let message =
+                format!("cannot start {}: {} {} is still running on {node}", request.kind, run.kind, run.op);
+            return denied(message, "only one node at a time; finish or abort that run first".to_owned());
         }
     }
     match model.starting.iter().find(|(_, other)| is_exclusive(other.kind) && is_exclusive(request.kind)) {
         Some((op, other)) => denied(
-            format!("{} is denied: {} {op} is just starting", request.kind, other.kind),
-            "look at its steps".to_owned(),
+            format!("cannot start {}: {} {op} is starting", request.kind, other.kind),
+            "check that run's steps".to_owned(),
         ),
         None => Ok(()),
     }
@@ -149,9 +150,9 @@ fn deny_second_resolution(model: &Model, resolution: &Resolution) -> Result<(), 
         None => Ok(()),
         Some(op) => Err(Failure::new(
             FailureKind::Denied,
-            format!("resolve is denied: resolve {op} works on {}", resolution.budget),
+            format!("resolve {op} is already in progress for PDB {}", resolution.budget),
         )
-        .with_hint("let it end, or abort it first")),
+        .with_hint("wait for it to finish, or abort it")),
     }
 }
 
@@ -208,7 +209,7 @@ fn facts(model: &Model, request: &Request) -> Vec<Fact> {
         && foreign_lock(model, request.lock).is_none()
         && request.kind.rules().lock != LockUse::None
     {
-        let state = if request.lock == LockChoice::Adopt { "is taken over" } else { "was left behind" };
+        let state = if request.lock == LockChoice::Adopt { "will be taken over" } else { "is stale" };
         let text = format!("the maintenance lock {state}: {}", lock.describe(model.now));
         facts.push(Fact::with_tone(FactTone::Attention, "lock", text));
     }
@@ -220,13 +221,13 @@ fn stale_data_fact(model: &Model) -> Option<Fact> {
     let text = match source_state(model, Source::Api) {
         SourceState::Live(_) => return None,
         SourceState::Delayed(age) | SourceState::Lost(Some(age)) => {
-            format!("The API does not answer; this is {} old", format_duration(age))
+            format!("API server not responding; data is {} old", format_duration(age))
         }
         SourceState::Absent | SourceState::Connecting | SourceState::Lost(None) => {
-            "the API has not answered yet".to_owned()
+            "no response from the API server yet".to_owned()
         }
     };
-    Some(Fact::with_tone(FactTone::Bad, "old data", text))
+    Some(Fact::with_tone(FactTone::Bad, "stale", text))
 }
 
 /// Summarizes a node, as in `cp-1: control-plane, Ready, etcd leader, 14 pods, booted 9d ago`.
@@ -259,7 +260,7 @@ fn cordon_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mut 
     match count_matching_nodes(model, request, |row| row.cordoned) {
         0 => {}
         done => {
-            facts.push(Fact::with_tone(FactTone::Attention, "", format!("{done} cordoned already")));
+            facts.push(Fact::with_tone(FactTone::Attention, "", format!("{done} already cordoned")));
         }
     }
     facts.push(impact_fact(request));
@@ -280,7 +281,7 @@ fn uncordon_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mu
             facts.push(Fact::with_tone(
                 FactTone::Attention,
                 "",
-                format!("{} is schedulable already", row.name),
+                format!("{} is already schedulable", row.name),
             ));
         }
         for mark in row.foreign_locks.iter().filter(|mark| mark.meaning.is_in_use()) {
@@ -305,15 +306,11 @@ fn drain_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &m
     }
     if !cordoned.is_empty() {
         let (is, stays) = if cordoned.len() == 1 { ("is", "stays") } else { ("are", "stay") };
-        sentences.push(format!("{} {is} cordoned already and {stays} so", names(cordoned)));
+        sentences.push(format!("{} {is} already cordoned and {stays} cordoned", names(cordoned)));
     }
     facts.push(Fact::plain("", sentences.join("; ")));
     if request.drain.disable_eviction {
-        facts.push(Fact::with_tone(
-            FactTone::Bad,
-            "",
-            "Pods are deleted, not evicted: budgets do not protect them",
-        ));
+        facts.push(Fact::with_tone(FactTone::Bad, "", "Pods are deleted, not evicted, which bypasses PDBs"));
     }
     facts.extend(request.nodes.iter().flat_map(|node| etcd_facts(model, node)));
     facts.extend(tally.obstacle_facts());
@@ -328,8 +325,9 @@ fn reboot_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &
     if let (LockChoice::Without, Some(reason)) =
         (request.lock, access::lock_denial_reason(&model.known.access))
     {
-        let text = format!("Runs WITHOUT the maintenance lock ({reason}): others may start maintenance too");
-        facts.push(Fact::with_tone(FactTone::Bad, "unlocked", text));
+        let text =
+            format!("Runs WITHOUT the maintenance lock ({reason}); concurrent maintenance is possible");
+        facts.push(Fact::with_tone(FactTone::Bad, "no lock", text));
     }
     facts.extend(request.nodes.iter().flat_map(|node| etcd_facts(model, node)));
     facts.extend(tally.obstacle_facts());
@@ -340,7 +338,7 @@ pub(super) fn outage_fact(request: &Request) -> Option<Fact> {
     let node = if request.nodes.len() == 1 { "it" } else { "a control-plane node" };
     request
         .outage
-        .then(|| Fact::with_tone(FactTone::Bad, "outage", format!("until {node} is back {OUTAGE_IMPACT}")))
+        .then(|| Fact::with_tone(FactTone::Bad, "outage", format!("until {node} is back, {OUTAGE_IMPACT}")))
 }
 
 /// Describes the effect on the control plane: other nodes that are down, and the quorum without this node.
@@ -364,7 +362,7 @@ fn etcd_facts(model: &Model, node: &NodeName) -> Vec<Fact> {
             facts.push(Fact::plain("quorum", text));
         }
         None if is_control_plane => {
-            let text = "etcd is not loaded yet; the run waits for it";
+            let text = "etcd status is not loaded yet; the run will wait for it";
             facts.push(Fact::with_tone(FactTone::Attention, "quorum", text));
         }
         None => {}
@@ -380,14 +378,13 @@ pub fn control_plane_down_fact(model: &Model, node: &NodeName) -> Option<Fact> {
     let others: Vec<&str> = nodes.values().filter(is_down).map(|row| row.name.as_str()).collect();
     (!others.is_empty()).then(|| {
         let text = format!("another control-plane node is down: {}", others.join(", "));
-        Fact::with_tone(FactTone::Bad, "careful", text)
+        Fact::with_tone(FactTone::Bad, "warning", text)
     })
 }
 
 fn unlock_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mut Vec<Fact>) {
-    let holder =
-        model.known.cluster.lock.as_ref().map_or("nobody".to_owned(), |lock| lock.describe(model.now));
-    facts.push(Fact::plain("held by", holder));
+    let holder = model.known.cluster.lock.as_ref().map_or("none".to_owned(), |lock| lock.describe(model.now));
+    facts.push(Fact::plain("holder", holder));
     facts.push(impact_fact(request));
 }
 
@@ -396,10 +393,10 @@ fn snapshot_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mu
     let size = etcd.and_then(|etcd| {
         etcd.members.iter().filter_map(|member| member.status.as_ref()).map(|s| s.db_size).max()
     });
-    let size = size.map_or("of unknown size".to_owned(), |size| {
+    let size = size.map_or("size unknown".to_owned(), |size| {
         format!("about {}", pitstop_domain::text::format_bytes(size))
     });
-    facts.push(Fact::plain("reads", format!("all of etcd from one healthy member, {size}")));
+    facts.push(Fact::plain("source", format!("full etcd database from one healthy member, {size}")));
     facts.push(impact_fact(request));
 }
 
@@ -440,7 +437,7 @@ fn choices(model: &Model, request: &Request) -> Vec<Choice> {
     .into_iter()
     .map(|(toggle, flag, on)| {
         let is_needed = tally.required_options.contains(&toggle);
-        let text = format!("{}{}", if is_needed { "needed: " } else { "" }, tally.describe_option(toggle));
+        let text = format!("{}{}", if is_needed { "required: " } else { "" }, tally.describe_option(toggle));
         Choice { toggle, flag: flag.to_owned(), description: text, on, is_needed }
     })
     .collect()

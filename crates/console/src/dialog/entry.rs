@@ -44,14 +44,14 @@ pub fn settle_dialog(model: &Model, run: &RunView) -> Option<InputDialog> {
         let description = description.map_or("", |view| view.step.what.as_str());
         let facts = vec![
             Fact::plain("planned", description),
-            Fact::plain("now", "type the waiting time before the last check: 90s, 5m; 0 = none"),
+            Fact::plain("new", "Enter the wait before the final check (90s, 5m; 0 for none)"),
             Fact::with_tone(
                 FactTone::Dim,
-                "counts",
-                "for this run only; the configuration has one for each role",
+                "scope",
+                "This run only; set per-role defaults in the configuration",
             ),
         ];
-        let title = format!("How long should {} {} wait before its last check?", run.kind, run.op);
+        let title = format!("Set the wait before the final check of {} {}", run.kind, run.op);
         input_dialog(model, run, InputPurpose::Settle, title, facts)
     })
 }
@@ -67,11 +67,11 @@ fn interval_dialog(model: &Model, run: &RunView, role: PauseRole) -> InputDialog
     let interval =
         run.roll.as_ref().map(|roll| format_duration(roll.options.interval(role))).unwrap_or_default();
     let facts = vec![
-        Fact::plain("is", interval),
-        Fact::plain("now", "type the time from the end of a node's turn on: 90s, 5m; 0 = no pause"),
-        Fact::with_tone(FactTone::Dim, "counts", "for this roll only, from now on"),
+        Fact::plain("current", interval),
+        Fact::plain("new", "Enter the pause after each node run (90s, 5m; 0 for none)"),
+        Fact::with_tone(FactTone::Dim, "scope", "The rest of this roll only"),
     ];
-    let title = format!("How long should {} pause after each node ({role})?", run.op);
+    let title = format!("Set the pause between nodes for {} ({role})", run.op);
     input_dialog(model, run, InputPurpose::Settle, title, facts)
 }
 
@@ -87,17 +87,17 @@ pub fn accept_dialog(model: &Model, run: &RunView) -> Option<InputDialog> {
     let mut facts = Vec::new();
     for gate in failed {
         let tone = if gate.verdict == Verdict::Unknown { FactTone::Attention } else { FactTone::Bad };
-        facts.push(Fact::with_tone(tone, "gate", format!("{}: {}", gate.name, gate.evidence)));
+        facts.push(Fact::with_tone(tone, "check", format!("{}: {}", gate.name, gate.evidence)));
         if !gates.contains(&gate.name) {
-            facts.push(Fact::with_tone(FactTone::Dim, "", "this one cannot be accepted"));
+            facts.push(Fact::with_tone(FactTone::Dim, "", "this check cannot be accepted"));
         }
     }
     facts.push(Fact::with_tone(
         FactTone::Attention,
-        "accepting",
-        "It counts as passed in this run; the report says who accepted it and why",
+        "effect",
+        "Treated as passed for this run; the report records who accepted it and why",
     ));
-    let title = format!("Accept a gate of {}?", run.steps[index].step.kind.label());
+    let title = format!("Accept a failed check ({})?", run.steps[index].step.kind.label());
     let node_run = parent
         .roll
         .iter()

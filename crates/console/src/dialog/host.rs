@@ -63,17 +63,20 @@ fn host_key_dialog(model: &Model, host: &UnknownHost) -> HostKeyDialog {
         "ssh-rsa" => "rsa",
         _ => "ecdsa",
     };
-    let role =
-        host.node.as_ref().map_or_else(|| "a jump host".to_owned(), |node| format!("the host of {node}"));
+    let role = host.node.as_ref().map_or_else(|| "a jump host".to_owned(), |node| format!("node {node}"));
     let facts = vec![
         Fact::plain("host", format!("{}, {role}", host.name)),
         Fact::with_tone(FactTone::Attention, "key", format!("{} {}", host.algorithm, host.fingerprint)),
         Fact::plain(
-            "compare",
-            format!("ssh-keygen -lf /etc/ssh/ssh_host_{kind}_key.pub  # on its own console, not over SSH"),
+            "verify",
+            format!("ssh-keygen -lf /etc/ssh/ssh_host_{kind}_key.pub  # on the host's console, not over SSH"),
         ),
-        Fact::with_tone(FactTone::Attention, "if wrong", "another machine could read every command"),
-        Fact::plain("records", format!("one line in {}", host.file)),
+        Fact::with_tone(
+            FactTone::Attention,
+            "risk",
+            "If the key is wrong, another machine could read every command",
+        ),
+        Fact::plain("adds", format!("one line to {}", host.file)),
         Fact::with_tone(FactTone::Dim, "undo", format!("ssh-keygen -R '{}' -f {}", host.name, host.file)),
     ];
     HostKeyDialog { host: host.clone(), level, facts, prompt: Prompt::new(model.now), notice: None }
@@ -90,16 +93,16 @@ pub fn unreachable_fact(model: &Model, node: &NodeName) -> Option<Fact> {
     let is_ready = model.known.cluster.nodes.get(node).is_some_and(pitstop_domain::node::NodeRow::is_ready);
     let text = if is_ready {
         format!(
-            "A reboot needs SSH, and SSH to {node} does not work ({}). Set [cluster.NAME.ssh] in the configuration",
+            "Reboot requires SSH, but SSH to {node} failed ({}). Configure [cluster.CONTEXT.ssh]",
             unreachable.report.message
         )
     } else {
         format!(
-            "No answer for {since}, so a reboot over SSH will fail. :power-cycle {node} restarts the machine, :replace \
-             {node} makes a new one"
+            "Unreachable for {since}, so a reboot over SSH will fail. Use :power-cycle {node} to restart the \
+             machine, or :replace {node} to replace it"
         )
     };
-    Some(Fact::with_tone(FactTone::Attention, if is_ready { "no ssh" } else { "away" }, text))
+    Some(Fact::with_tone(FactTone::Attention, if is_ready { "no SSH" } else { "down" }, text))
 }
 
 /// Describes the power state of each target node and the impact of the power action.
@@ -115,17 +118,17 @@ pub(super) fn power_facts(model: &Model, request: &pitstop_domain::guard::Reques
                 };
                 Fact::plain("power", text)
             }
-            None => Fact::with_tone(FactTone::Dim, "power", "unknown; p ask the management controller (BMC)"),
+            None => Fact::with_tone(FactTone::Dim, "power", "unknown; press p to query the BMC"),
         });
         let row = model.known.cluster.nodes.get(node);
         if row.is_some_and(pitstop_domain::node::NodeRow::is_ready) {
             facts.push(Fact::with_tone(
                 FactTone::Bad,
-                "careful",
-                format!("{node} is Ready: R reboots it cleanly"),
+                "warning",
+                format!("{node} is Ready; use R for a clean reboot"),
             ));
         }
     }
-    facts.push(Fact::with_tone(FactTone::Attention, "consequence", request.kind.rules().consequence));
+    facts.push(Fact::with_tone(FactTone::Attention, "impact", request.kind.rules().consequence));
     facts
 }

@@ -172,7 +172,7 @@ impl ConfirmDialog {
     pub fn missing_options_hint(&self) -> Option<String> {
         let needed = self.choices.iter().filter(|choice| choice.is_needed);
         let flags: Vec<&str> = needed.map(|choice| choice.flag.as_str()).collect();
-        (!flags.is_empty()).then(|| format!("turn on {} first: Space", flags.join(" and ")))
+        (!flags.is_empty()).then(|| format!("press Space to enable {} first", flags.join(" and ")))
     }
 
     /// Returns the confirmation that the user gave: a key press or the typed text.

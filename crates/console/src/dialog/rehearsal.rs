@@ -14,9 +14,9 @@ pub fn simulation_fact(model: &Model, request: &Request) -> Option<Fact> {
     let args = rehearse_args(request)?;
     let cached = model.rehearsed.as_ref().filter(|(cached, _)| *cached == args);
     Some(match cached.map(|(_, outcome)| outcome) {
-        None => Fact::with_tone(FactTone::Dim, "rehearse", "r try it on a copy of the cluster"),
-        Some(None) => Fact::plain("rehearse", "trying it on a copy of the cluster …"),
-        Some(Some(Err(failure))) => Fact::with_tone(FactTone::Attention, "rehearsed", failure.to_line()),
+        None => Fact::with_tone(FactTone::Dim, "simulate", "press r to simulate this run"),
+        Some(None) => Fact::plain("simulate", "running the simulation…"),
+        Some(Some(Err(failure))) => Fact::with_tone(FactTone::Attention, "simulated", failure.to_line()),
         Some(Some(Ok(rehearsal))) => result_fact(rehearsal),
     })
 }
@@ -24,19 +24,22 @@ pub fn simulation_fact(model: &Model, request: &Request) -> Option<Fact> {
 fn result_fact(rehearsal: &Rehearsal) -> Fact {
     let simulation = &rehearsal.play;
     let duration = format_rounded(rehearsal.median);
-    let block =
-        simulation.blocks.iter().find(|block| !block.ended).map(|block| format!("{} blocks", block.budget));
+    let block = simulation
+        .blocks
+        .iter()
+        .find(|block| !block.ended)
+        .map(|block| format!("blocked by PDB {}", block.budget));
     let intervention = simulation.person.first().map(|entry| entry.why.clone());
     let pod =
-        simulation.unplaced.iter().find(|pod| !pod.ended).map(|pod| format!("{} never gets a node", pod.pod));
+        simulation.unplaced.iter().find(|pod| !pod.ended).map(|pod| format!("{} is unschedulable", pod.pod));
     let problem = block.or(intervention).or(pod);
     match problem {
         None if simulation.is_smooth() => {
-            Fact::with_tone(FactTone::Good, "rehearsed", format!("{duration}, no pod blocks it"))
+            Fact::with_tone(FactTone::Good, "simulated", format!("{duration}, no blocked pods"))
         }
         problem => {
-            let reason = problem.unwrap_or_else(|| "it failed".to_owned());
-            Fact::with_tone(FactTone::Bad, "rehearsed", format!("stops: {reason}"))
+            let reason = problem.unwrap_or_else(|| "the run failed".to_owned());
+            Fact::with_tone(FactTone::Bad, "simulated", format!("will not finish: {reason}"))
         }
     }
 }

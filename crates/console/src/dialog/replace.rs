@@ -26,28 +26,32 @@ fn node_facts(model: &Model, node: &NodeName) -> Vec<Fact> {
     let mut facts = Vec::new();
     if let Some(since) = unreachable_since(model, node) {
         facts.push(Fact::plain(
-            "away",
-            format!("no answer from its host for {}", format_duration(model.now.since(since))),
+            "down",
+            format!("host unreachable for {}", format_duration(model.now.since(since))),
         ));
     }
-    let (mut label, mut quorum_facts) = ("lost for good", Vec::new());
+    let (mut label, mut quorum_facts) = ("irreversible", Vec::new());
     for cluster in observed.cluster.etcd.iter().flat_map(|etcd| etcd.clusters()) {
         let (Some(member), Some(quorum)) = (cluster.member_on(node), cluster.quorum()) else { continue };
-        let text = format!("its {} member {:x} is removed", cluster.label(), member.id);
+        let text = format!("removes its {} member {:x}", cluster.label(), member.id);
         facts.push(Fact::with_tone(FactTone::Bad, std::mem::take(&mut label), text));
         let text = quorum.describe_removal(member);
         quorum_facts.push(Fact::plain("quorum", text));
     }
-    facts.push(Fact::with_tone(FactTone::Bad, label, "its Node object, and all data on its local volumes"));
+    facts.push(Fact::with_tone(
+        FactTone::Bad,
+        label,
+        "deletes its Node object and all data on its local volumes",
+    ));
     facts.extend(quorum_facts);
     if let Some(pods) = pod_count(model, node) {
-        let text = format!("{} on it: deleted, and started elsewhere where possible", pluralize(pods, "pod"));
+        let text = format!("{} will be deleted and rescheduled if possible", pluralize(pods, "pod"));
         facts.push(Fact::plain("pods", text));
     }
     facts.push(Fact::with_tone(
         FactTone::Attention,
-        "then",
-        "A new machine takes its name. Never start the old one again: two with one identity lose data",
+        "warning",
+        "A new machine takes over its name. Never restart the old one: a duplicate identity causes data loss",
     ));
     facts
 }

@@ -51,11 +51,8 @@ pub(super) fn equivalent_command(request: &Request) -> String {
 /// Describes the remedy, its target pods and its impact.
 pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     let Some(resolution) = &request.resolve else { return Vec::new() };
-    let sequencing = if resolution.rounds() > 1 {
-        "; one pod after the other, each once the last is replaced"
-    } else {
-        ""
-    };
+    let sequencing =
+        if resolution.rounds() > 1 { "; one pod at a time, waiting for each replacement" } else { "" };
     let mut facts = vec![Fact::plain("remedy", format!("{}{sequencing}", resolution.remedy.title()))];
     for (index, target) in resolution.targets.iter().enumerate() {
         let ready = if target.is_ready { "Ready" } else { "not Ready" };
@@ -72,7 +69,9 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     }
     match model.analysis(&resolution.budget).and_then(|analysis| analysis.offer(resolution.remedy)) {
         Some(offer) => facts.extend(offer_facts(offer)),
-        None => facts.push(Fact::with_tone(FactTone::Attention, "needs", "unknown: open the block again")),
+        None => {
+            facts.push(Fact::with_tone(FactTone::Attention, "checks", "unknown; reopen the PDB's remedies"))
+        }
     }
     facts
 }
@@ -89,20 +88,18 @@ pub fn offer_facts(offer: &Offer) -> Vec<Fact> {
     for condition in unmet {
         let reason = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
         facts.push(match condition.met {
-            Met::No => Fact::with_tone(FactTone::Bad, "not now", format!("{}{reason}", condition.what)),
-            _ => {
-                Fact::with_tone(FactTone::Attention, "unsure", format!("whether {}{reason}", condition.what))
-            }
+            Met::No => Fact::with_tone(FactTone::Bad, "not met", format!("{}{reason}", condition.what)),
+            _ => Fact::with_tone(FactTone::Attention, "unverified", format!("{}{reason}", condition.what)),
         });
     }
     if !met.is_empty() {
         facts.push(Fact::with_tone(FactTone::Dim, "checks", format!("{} passed", met.len())));
     }
     for (index, warning) in offer.traps.iter().enumerate() {
-        facts.push(Fact::with_tone(FactTone::Attention, if index == 0 { "careful" } else { "" }, &**warning));
+        facts.push(Fact::with_tone(FactTone::Attention, if index == 0 { "warning" } else { "" }, &**warning));
     }
     for (index, command) in offer.commands.iter().enumerate() {
-        facts.push(Fact::with_tone(FactTone::Dim, if index == 0 { "by hand" } else { "" }, &**command));
+        facts.push(Fact::with_tone(FactTone::Dim, if index == 0 { "manual" } else { "" }, &**command));
     }
     facts
 }

@@ -26,7 +26,10 @@ pub fn build(model: &Model, run: &UnfinishedRun, aborts: bool) -> Result<Confirm
     }
     let context = &model.setup.policy.context;
     if run.context != *context {
-        return denied(format!("{} belongs to context {}, this console to {context}", run.run, run.context));
+        return denied(format!(
+            "{} belongs to context {}, but the current context is {context}",
+            run.run, run.context
+        ));
     }
     deny_conflicting_run(model, &run.request)?;
     let lock = conflicting_lock(model, run);
@@ -68,38 +71,34 @@ fn facts(run: &UnfinishedRun, aborts: bool) -> Vec<Fact> {
                 .map(|(index, text)| Fact::with_tone(FactTone::Bad, label(index, "approve"), text.as_str())),
         );
         let details = review.details.iter().enumerate();
-        facts.extend(
-            details.map(|(index, text)| {
-                Fact::with_tone(FactTone::Attention, label(index, "copy"), text.as_str())
-            }),
-        );
+        facts.extend(details.map(|(index, text)| {
+            Fact::with_tone(FactTone::Attention, label(index, "journal"), text.as_str())
+        }));
     }
     if aborts {
         let undo = run.undo.iter().enumerate();
-        facts.extend(undo.map(|(index, text)| Fact::plain(label(index, "will"), text.as_str())));
+        facts.extend(undo.map(|(index, text)| Fact::plain(label(index, "action"), text.as_str())));
         if run.undo.is_empty() {
-            facts.push(Fact::plain("will", "close the run; nothing to undo"));
+            facts.push(Fact::plain("action", "Close the run; nothing to undo"));
         }
         facts.push(Fact::plain("keys", "N runs each step"));
     } else {
         let action = if run.reboot_requested {
-            "first check whether the host has rebooted; it does not reboot twice"
+            "Check whether the host has rebooted, then resume; it is never rebooted twice"
         } else {
-            "resume; nothing is done twice. Each further step waits for N"
+            "Resume without repeating any work. Press N to run each remaining step"
         };
-        facts.push(Fact::plain("will", action));
+        facts.push(Fact::plain("action", action));
     }
     if run.now.is_empty() {
         let leftovers = run.left.iter().enumerate();
-        facts.extend(
-            leftovers.map(|(index, text)| {
-                Fact::with_tone(FactTone::Attention, label(index, "left"), text.as_str())
-            }),
-        );
+        facts.extend(leftovers.map(|(index, text)| {
+            Fact::with_tone(FactTone::Attention, label(index, "leftover"), text.as_str())
+        }));
     }
     let current = run.now.iter().enumerate();
     facts.extend(current.map(|(index, leftover)| {
-        Fact::with_tone(FactTone::Attention, label(index, "left"), leftover.line())
+        Fact::with_tone(FactTone::Attention, label(index, "leftover"), leftover.line())
     }));
     facts
 }

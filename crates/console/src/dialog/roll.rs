@@ -31,12 +31,12 @@ fn format_names(roll_nodes: &[&RollNode]) -> String {
 pub(super) fn title(request: &Request) -> String {
     let nodes = pluralize(request.nodes.len(), "node");
     match request.roll.as_ref().map(|roll| &roll.action) {
-        None | Some(RollAction::Reboot) => format!("Reboot {nodes}, one after the other?"),
-        Some(RollAction::DrainOnly) => format!("Drain {nodes}, one after the other?"),
+        None | Some(RollAction::Reboot) => format!("Reboot {nodes} sequentially?"),
+        Some(RollAction::DrainOnly) => format!("Drain {nodes} sequentially?"),
         Some(RollAction::Upgrade(upgrade)) => {
-            format!("Upgrade {nodes} to {}, one after the other?", upgrade.to)
+            format!("Upgrade {nodes} to {} sequentially?", upgrade.to)
         }
-        Some(RollAction::Command(name)) => format!("Run {name} for {nodes}, one after the other?"),
+        Some(RollAction::Command(name)) => format!("Run {name} for {nodes} sequentially?"),
     }
 }
 
@@ -52,19 +52,19 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     let mut facts = Vec::new();
     if !control_planes.is_empty() {
         let text = format!(
-            "{}: one at a time, then {}",
+            "{}: one at a time, {} pause",
             format_names(&control_planes),
             format_duration(options.control_plane_interval)
         );
         facts.push(Fact::plain("first", text));
     }
     if let Some(first) = canary.first() {
-        let text = format!("{} alone; then you decide", first.node);
+        let text = format!("{} only, then pause for confirmation", first.node);
         facts.push(Fact::plain("canary", text));
     }
     if !workers.is_empty() {
         let text = format!(
-            "{}: at most {} away at a time, then {}",
+            "{}: max {} unavailable, {} pause",
             format_names(&workers),
             options.max_unavailable,
             format_duration(options.node_interval)
@@ -73,23 +73,23 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     }
     facts.extend(super::confirm::outage_fact(request));
     let impact = match options.action {
-        RollAction::Reboot => "Drains, reboots and checks one node after the other",
-        RollAction::DrainOnly => "Drains one node after the other; they stay cordoned",
-        RollAction::Upgrade(_) => "Drains, upgrades and checks one node after the other",
-        RollAction::Command(_) => "Runs the command for one node after the other",
+        RollAction::Reboot => "Drains, reboots and verifies each node in sequence",
+        RollAction::DrainOnly => "Drains each node in sequence and leaves it cordoned",
+        RollAction::Upgrade(_) => "Drains, upgrades and verifies each node in sequence",
+        RollAction::Command(_) => "Runs the command for each node in sequence",
     };
     facts.insert(0, Fact::plain("impact", impact));
     let undo = match options.action {
-        RollAction::Reboot => "An abort undoes everything but a reboot",
-        RollAction::DrainOnly => "An abort uncordons the nodes; pods stay where they went",
-        RollAction::Command(_) => "What a command did stays",
-        RollAction::Upgrade(_) => "No rollback: fix the cause, then run it again",
+        RollAction::Reboot => "Aborting undoes everything except reboots",
+        RollAction::DrainOnly => "Aborting uncordons the nodes; evicted pods do not move back",
+        RollAction::Command(_) => "Changes made by the command are not undone",
+        RollAction::Upgrade(_) => "No rollback; fix the cause, then rerun",
     };
     facts.push(Fact::with_tone(FactTone::Attention, "undo", undo));
     if let RollAction::Upgrade(upgrade) = &options.action {
         let context = &model.setup.policy.context;
         let text = describe_previous_upgrade(&model.known.past.upgrades, context, upgrade.to, model.now);
-        facts.push(Fact::plain("before", text));
+        facts.push(Fact::plain("previous", text));
     }
     facts
 }

@@ -21,10 +21,12 @@ pub fn build(model: &Model, run: &RunView, command: Command) -> StepDialog {
     let name = view.map_or("the next step", |view| view.step.kind.label());
     let number = step.map_or(0, |step| step + 1);
     let (title, facts) = match command {
-        Command::Automatic => ("Run the rest automatically?".to_owned(), automatic_facts(run, name)),
+        Command::Automatic => {
+            ("Run the remaining steps automatically?".to_owned(), automatic_facts(run, name))
+        }
         Command::Retry => (format!("Retry step {number}, {name}?"), confirmation_facts(model, run, view)),
         Command::Skip => (format!("Skip step {number}, {name}?"), skip_facts(view)),
-        Command::Last => (format!("Do {} last?", node_label(view)), step_facts(view)),
+        Command::Last => (format!("Move {} to the end of the roll?", node_label(view)), step_facts(view)),
         Command::Abort => (format!("Abort {} {}?", run.kind, run.op), abort_facts(run, name)),
         _ => (format!("Run step {number}, {name}?"), confirmation_facts(model, run, view)),
     };
@@ -79,7 +81,7 @@ fn forecast_facts(run: &RunView) -> Vec<Fact> {
         StepState::Ended(Outcome::Done(text), _) => (FactTone::Plain, text.clone()),
         StepState::Ended(Outcome::Warned(text), _) => (FactTone::Attention, text.clone()),
         StepState::Ended(Outcome::Failed(failure), _) => (FactTone::Bad, failure.to_line()),
-        _ => (FactTone::Attention, "none: whether the drain gets stuck is unknown".to_owned()),
+        _ => (FactTone::Attention, "unavailable; the drain may not finish".to_owned()),
     };
     let mut facts = vec![Fact::with_tone(tone, "forecast", text)];
     let items = predict.progress.as_ref().map_or(&[][..], |progress| &progress.items);
@@ -102,16 +104,16 @@ fn forecast_facts(run: &RunView) -> Vec<Fact> {
 fn step_facts(view: Option<&StepView>) -> Vec<Fact> {
     let Some(view) = view else { return Vec::new() };
     let step = &view.step;
-    let mut facts = vec![Fact::plain("what", &*step.what)];
+    let mut facts = vec![Fact::plain("action", &*step.what)];
     if let StepState::Ended(Outcome::Failed(failure), _) = &view.state {
         facts.push(Fact::with_tone(FactTone::Bad, "failed", failure.to_line()));
     }
     facts.push(Fact::with_tone(FactTone::Dim, "command", &*step.command));
     for (index, name) in step.gates.iter().enumerate() {
-        let label = if index == 0 { "gates" } else { "" };
+        let label = if index == 0 { "checks" } else { "" };
         let evaluated = view.gates.iter().find(|gate| gate.name == *name);
         facts.push(match evaluated {
-            None => Fact::plain(label, format!("{name}: read when the step runs")),
+            None => Fact::plain(label, format!("{name}: checked when the step runs")),
             Some(gate) => {
                 let tone = if gate.verdict == Verdict::Passed { FactTone::Good } else { FactTone::Attention };
                 Fact::with_tone(tone, label, format!("{name}: {}", gate.evidence))
@@ -120,7 +122,7 @@ fn step_facts(view: Option<&StepView>) -> Vec<Fact> {
     }
     facts.push(Fact::plain("undo", step.undo.as_deref().unwrap_or("nothing to undo")));
     if !step.timeout.is_zero() {
-        facts.push(Fact::with_tone(FactTone::Dim, "deadline", format_duration(step.timeout)));
+        facts.push(Fact::with_tone(FactTone::Dim, "timeout", format_duration(step.timeout)));
     }
     for (index, missing) in step.unchecked.iter().enumerate() {
         facts.push(Fact::with_tone(
@@ -136,7 +138,7 @@ fn skip_facts(view: Option<&StepView>) -> Vec<Fact> {
     let mut facts = step_facts(view);
     facts.insert(
         0,
-        Fact::with_tone(FactTone::Attention, "skip", "This step is skipped; the next one runs without it"),
+        Fact::with_tone(FactTone::Attention, "skip", "Skip this step and continue with the next one"),
     );
     facts
 }
@@ -152,16 +154,16 @@ fn automatic_facts(run: &RunView, name: &str) -> Vec<Fact> {
     changing.dedup();
     let mut facts = vec![
         Fact::plain(
-            "what",
-            format!("runs {} from {name} on without asking", pluralize(remaining.len(), "step")),
+            "action",
+            format!("Run {} without prompting, starting with \"{name}\"", pluralize(remaining.len(), "step")),
         ),
         Fact::plain("changes", if changing.is_empty() { "none".to_owned() } else { changing.join(", ") }),
     ];
     if is_undoing {
-        facts.push(Fact::plain("stops", "never: if one undo step fails, the others still run"));
+        facts.push(Fact::plain("stops", "never; a failed undo step does not stop the others"));
         facts.push(Fact::plain("keys", "P pause after this step"));
     } else {
-        facts.push(Fact::plain("stops", "at the first step or check that fails"));
+        facts.push(Fact::plain("stops", "at the first failed step or check"));
         facts.push(Fact::plain("keys", "P pause after this step, X abort"));
     }
     let unchecked =
@@ -191,7 +193,7 @@ fn abort_facts(run: &RunView, name: &str) -> Vec<Fact> {
         facts.push(Fact::plain("keys", "N runs the next step, A all of them, K skips one"));
     }
     for (index, text) in plan.remaining.iter().enumerate() {
-        facts.push(Fact::with_tone(FactTone::Attention, if index == 0 { "stays" } else { "" }, &**text));
+        facts.push(Fact::with_tone(FactTone::Attention, if index == 0 { "not undone" } else { "" }, &**text));
     }
     facts
 }

@@ -44,7 +44,7 @@ pub fn footer_hints(model: &Model) -> Vec<Hint> {
 /// grouped by reason.
 pub fn help_sections(model: &Model) -> Vec<(String, Vec<Hint>)> {
     let mut sections: Vec<(String, Vec<Hint>)> =
-        ["Here and now", "Move", "In other panes"].map(|title| (title.to_owned(), Vec::new())).into();
+        ["Available", "Navigation", "Other panes"].map(|title| (title.to_owned(), Vec::new())).into();
     let mut seen: Vec<Key> = Vec::new();
     for binding in bindings(model.setup.preset) {
         let is_in_scope = binding.scope.applies_to(model.focus);
@@ -55,10 +55,10 @@ pub fn help_sections(model: &Model) -> Vec<(String, Vec<Hint>)> {
         seen.extend(binding.keys);
         let disabled_reason = rejection_reason(model, binding.command);
         let title = match &disabled_reason {
-            Some(reason) => format!("Not now: {reason}"),
-            None if is_navigation(binding.command) => "Move".to_owned(),
-            None if is_in_scope => "Here and now".to_owned(),
-            None => "In other panes".to_owned(),
+            Some(reason) => format!("Unavailable: {reason}"),
+            None if is_navigation(binding.command) => "Navigation".to_owned(),
+            None if is_in_scope => "Available".to_owned(),
+            None => "Other panes".to_owned(),
         };
         let hint = Hint {
             key: binding.keys.first().copied(),
@@ -101,24 +101,24 @@ pub fn rejection_reason(model: &Model, command: Command) -> Option<String> {
             Some("this console is read-only".to_owned())
         }
         C::Run(kind) if !kind.rules().cuts_power && !model.known.is_joined => {
-            Some("no cluster: the kubeconfig cannot be read".to_owned())
+            Some("not connected; could not read the kubeconfig".to_owned())
         }
         C::Run(kind) => access::denial_reason(&model.known.access, kind),
-        C::Reconnect if model.live_runs().next().is_some() => Some("an operation is under way".to_owned()),
-        C::Answer if model.known.questions.is_empty() => Some("SSH asks nothing".to_owned()),
+        C::Reconnect if model.live_runs().next().is_some() => Some("an operation is in progress".to_owned()),
+        C::Answer if model.known.questions.is_empty() => Some("no pending SSH prompts".to_owned()),
         C::Unfinished if model.known.unfinished.is_empty() => Some("no interrupted runs".to_owned()),
         C::Moved if model.open.is_none_or(|op| !model.moved.contains_key(&op)) => {
             Some("no drain is open".to_owned())
         }
         C::Block if pdb_to_open(model).is_none() => {
-            Some("Nothing is blocked now. 3 shows all budgets".to_owned())
+            Some("no blocked evictions; press 3 to list PDBs".to_owned())
         }
         C::Report if model.open_run().is_none() => Some("no run is open".to_owned()),
         C::Focus(Pane::Run) if model.shows_unfinished() => None,
-        C::NextRun | C::Focus(Pane::Run) if model.runs.is_empty() => Some("no run yet".to_owned()),
+        C::NextRun | C::Focus(Pane::Run) if model.runs.is_empty() => Some("no runs yet".to_owned()),
         C::Extend => crate::phase::extendable_step(model)
             .is_none()
-            .then(|| "no step with a time limit is running".to_owned()),
+            .then(|| "no step with a timeout is running".to_owned()),
         command if command.is_run_command() => run_rejection_reason(model, command),
         _ => None,
     }
@@ -136,34 +136,36 @@ fn run_rejection_reason(model: &Model, command: Command) -> Option<String> {
     use RunState as S;
     let Some(run) = model.open_run() else { return Some("no run is open".to_owned()) };
     if run.state.is_terminal() {
-        return Some(format!("run {} is over", run.op));
+        return Some(format!("run {} has ended", run.op));
     }
     let step = run.current().and_then(|index| run.steps.get(index));
     let reject = |reason: &str| Some(reason.to_owned());
     match command {
-        Command::Confirm if !matches!(run.state, S::Waiting | S::Paused) => reject("no step waits for you"),
-        Command::Automatic if run.automatic => reject("it runs automatically already"),
+        Command::Confirm if !matches!(run.state, S::Waiting | S::Paused) => {
+            reject("no step is awaiting confirmation")
+        }
+        Command::Automatic if run.automatic => reject("already running automatically"),
         // Undo steps do not wait for the maintenance window.
         Command::Automatic
             if is_window_closed(run, model.now) && !run.steps.iter().any(|view| view.is_undo) =>
         {
             Some(run.window.describe())
         }
-        Command::Automatic if run.state == S::Failed => reject("a step failed: retry, skip or abort"),
-        Command::Pause if run.state == S::Paused => reject("it is paused already"),
-        Command::Retry if run.state != S::Failed => reject("no step failed"),
-        Command::Skip if run.state == S::Running => reject("a step is under way"),
+        Command::Automatic if run.state == S::Failed => reject("a step failed; retry, skip or abort"),
+        Command::Pause if run.state == S::Paused => reject("already paused"),
+        Command::Retry if run.state != S::Failed => reject("no failed step"),
+        Command::Skip if run.state == S::Running => reject("a step is in progress"),
         Command::Skip if step.is_none_or(|view| !view.step.may_skip) => {
             reject("the plan does not allow skipping this step")
         }
         Command::Accept if acceptable_checks(run.check_target().0).next().is_none() => {
-            reject("nothing here can be accepted")
+            reject("no check can be accepted")
         }
         Command::Last if step.is_none_or(|view| view.step.kind != StepKind::NodeRun || view.is_undo) => {
-            reject("no node can be put last now")
+            reject("no node can be deferred now")
         }
-        Command::Settle if !has_pending_wait(run) => reject("no last check to come"),
-        Command::Abort if run.steps.iter().any(|view| view.is_undo) => reject("already being undone"),
+        Command::Settle if !has_pending_wait(run) => reject("no final check is pending"),
+        Command::Abort if run.steps.iter().any(|view| view.is_undo) => reject("undo already in progress"),
         _ => None,
     }
 }

@@ -11,24 +11,24 @@ use pitstop_domain::text::pluralize;
 /// Returns the lines of a PDB's page.
 pub(super) fn facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
     let mut facts = vec![verdict_fact(row)];
-    facts.extend(block_reason(model, row).map(|text| Fact::with_tone(FactTone::Attention, "block", text)));
+    facts.extend(block_reason(model, row).map(|text| Fact::with_tone(FactTone::Attention, "blocked", text)));
     facts.extend([
-        Fact::plain("asks for", row.demand.to_string()),
+        Fact::plain("policy", row.demand.to_string()),
         Fact::plain("allowed", format!("{} now", row.allowed)),
         Fact::plain(
             "pods",
-            format!("{} healthy, {} needed, {} expected", row.healthy, row.desired, row.expected),
+            format!("{} healthy, {} required, {} expected", row.healthy, row.desired, row.expected),
         ),
         unhealthy_policy_fact(row),
     ]);
     if !row.is_current() {
-        let text = format!("its status is out of date (generation {} of {})", row.observed, row.generation);
+        let text = format!("status is out of date (generation {} of {})", row.observed, row.generation);
         facts.push(Fact::with_tone(FactTone::Attention, "stale", text));
     }
     facts.extend(labeled_list(
         FactTone::Attention,
-        "evicted",
-        row.disrupted.iter().map(|pod| format!("{pod}: leaving")),
+        "disrupted",
+        row.disrupted.iter().map(|pod| format!("{pod}: being evicted")),
     ));
     let nodes = budget_nodes(model, row)
         .into_iter()
@@ -36,7 +36,7 @@ pub(super) fn facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
     facts.extend(labeled_list(FactTone::Plain, "nodes", nodes));
     facts.extend(labeled_list(
         FactTone::Plain,
-        "covers",
+        "selects",
         model.known.cluster.pods_covered_by(row).map(describe_pod),
     ));
     facts
@@ -45,13 +45,13 @@ pub(super) fn facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
 fn verdict_fact(row: &BudgetRow) -> Fact {
     match (row.permanent_block_reason(), row.allowed) {
         (Some(reason), _) => {
-            Fact::with_tone(FactTone::Bad, "verdict", format!("Never lets a pod go: {reason}"))
+            Fact::with_tone(FactTone::Bad, "verdict", format!("Never allows eviction: {reason}"))
         }
-        (None, ..=0) => Fact::with_tone(FactTone::Attention, "verdict", "No pod may go now; one may later"),
+        (None, ..=0) => Fact::with_tone(FactTone::Attention, "verdict", "No evictions currently allowed"),
         (None, allowed) => Fact::with_tone(
             FactTone::Good,
             "verdict",
-            format!("{} may go now", pluralize(to_usize(allowed), "eviction")),
+            format!("{} allowed", pluralize(to_usize(allowed), "eviction")),
         ),
     }
 }
@@ -60,14 +60,14 @@ fn unhealthy_policy_fact(row: &BudgetRow) -> Fact {
     Fact::plain(
         "unhealthy",
         match row.unhealthy {
-            UnhealthyPolicy::IfHealthyBudget => "pods that are not Ready may go only while the budget is met",
-            UnhealthyPolicy::AlwaysAllow => "pods that are not Ready may always go",
+            UnhealthyPolicy::IfHealthyBudget => "unready pods can be evicted only if the PDB is satisfied",
+            UnhealthyPolicy::AlwaysAllow => "unready pods can always be evicted",
         },
     )
 }
 
 fn describe_pod(pod: &PodRow) -> String {
-    let node = pod.node.as_ref().map_or("not bound", |node| node.as_str());
+    let node = pod.node.as_ref().map_or("<none>", |node| node.as_str());
     let ready = if pod.ready { "Ready" } else { "not Ready" };
     let waiting = pod.waiting.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
     format!("{} on {node}: {ready}{waiting}", pod.key.name)

@@ -17,7 +17,7 @@ pub(super) fn facts(model: &Model, id: u64) -> Option<Vec<Fact>> {
     if !etcd.name.is_empty() {
         facts.push(Fact::plain("cluster", &*etcd.name));
     }
-    facts.push(Fact::plain("node", row.node.as_ref().map_or("no node known", |node| node.as_str())));
+    facts.push(Fact::plain("node", row.node.as_ref().map_or("unknown", |node| node.as_str())));
     facts.extend(health_facts(row));
     let alarms = etcd.alarms();
     facts.extend(labeled_list(
@@ -25,16 +25,15 @@ pub(super) fn facts(model: &Model, id: u64) -> Option<Vec<Fact>> {
         "alarms",
         alarms.iter().map(|alarm| alarm.describe(&etcd.member_name(alarm.member))),
     ));
-    facts.extend(labeled_list(FactTone::Attention, "advice", row.advisories()));
+    facts.extend(labeled_list(FactTone::Attention, "warnings", row.advisories()));
     if let Some(status) = &row.status {
         facts.extend(self::status_facts(model, status, row.lag));
     }
-    facts.push(Fact::plain("reached", &*etcd.access));
+    facts.push(Fact::plain("access", &*etcd.access));
     facts.extend(labeled_list(FactTone::Attention, "tried", etcd.tried.iter().cloned()));
     facts.extend(etcd.unseen.iter().map(|text| Fact::with_tone(FactTone::Attention, "unknown", &**text)));
     facts.extend(describe_quorum(model).map(|text| Fact::plain("quorum", text)));
-    facts
-        .extend(etcd.disagreement.iter().map(|text| Fact::with_tone(FactTone::Bad, "disagreement", &**text)));
+    facts.extend(etcd.disagreement.iter().map(|text| Fact::with_tone(FactTone::Bad, "mismatch", &**text)));
     Some(facts)
 }
 
@@ -46,7 +45,7 @@ fn format_or_unknown(number: u64) -> String {
 fn role_fact(row: &MemberRow) -> Fact {
     let role = match (row.is_leader(), row.learner) {
         (true, _) => "leader",
-        (_, true) => "learner: does not vote",
+        (_, true) => "learner (non-voting)",
         _ => "follower",
     };
     Fact::plain("role", role)
@@ -57,13 +56,13 @@ fn health_facts(row: &MemberRow) -> Vec<Fact> {
         MemberHealth::Healthy => vec![Fact::with_tone(FactTone::Good, "health", "healthy")],
         MemberHealth::Unhealthy(reasons) => labeled_list(FactTone::Bad, "health", reasons.iter().cloned()),
         MemberHealth::Silent(failure) => {
-            vec![Fact::with_tone(FactTone::Bad, "health", format!("silent: {}", failure.to_line()))]
+            vec![Fact::with_tone(FactTone::Bad, "health", format!("unreachable: {}", failure.to_line()))]
         }
         MemberHealth::Unstarted => {
             vec![Fact::with_tone(
                 FactTone::Bad,
                 "health",
-                "added but never started; it counts as an unhealthy voter",
+                "added but not started; counts as an unhealthy voter",
             )]
         }
     }
@@ -72,8 +71,8 @@ fn health_facts(row: &MemberRow) -> Vec<Fact> {
 fn status_facts(model: &Model, status: &MemberStatus, lag: Option<u64>) -> Vec<Fact> {
     let mut facts = vec![
         Fact::plain(
-            "read",
-            format!("{}, in {} ms", format_ago(model, status.at), status.latency.as_millis()),
+            "polled",
+            format!("{}, latency {}ms", format_ago(model, status.at), status.latency.as_millis()),
         ),
         Fact::plain("version", &*status.version),
         Fact::plain("term", format_or_unknown(status.term)),

@@ -37,7 +37,7 @@ fn held_lock_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
     facts.extend(lock.run.iter().map(|run| Fact::plain("run", run.as_str())));
     facts.extend(lock.node.iter().map(|node| Fact::plain("node", node.as_str())));
     facts.extend(lock.step.iter().map(|step| Fact::plain("step", &**step)));
-    facts.extend(lock.since.map(|since| Fact::plain("since", format_ago(model, since))));
+    facts.extend(lock.since.map(|since| Fact::plain("acquired", format_ago(model, since))));
     let renewed = lock.renewed.map_or("never".to_owned(), |at| format_ago(model, at));
     let renewal = format!("{renewed}; valid for {}", format_duration(lock.lasts));
     let is_alive = !lock.is_stale(model.now) && lock.failure_note.is_none();
@@ -47,14 +47,14 @@ fn held_lock_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
         renewal,
     ));
     facts.extend(
-        lock.failure_note.iter().map(|reason| Fact::with_tone(FactTone::Bad, "left behind", &**reason)),
+        lock.failure_note.iter().map(|reason| Fact::with_tone(FactTone::Bad, "abandoned", &**reason)),
     );
     let options: &[&str] = if is_ours {
-        &["This console holds it: 5 open"]
+        &["Held by this console; press 5 to open the run"]
     } else if is_alive {
-        &["In use: wait for that run, or ask its holder", "You cannot clear it here"]
+        &["In use; wait for the run or contact the holder", "An active lock cannot be cleared"]
     } else {
-        &["A adopt: your next drain or reboot takes it over", "C clear; what that run changed stays"]
+        &["A adopt the lock for your next drain or reboot", "C clear the lock; the run's changes remain"]
     };
     facts.extend(labeled_list(
         FactTone::Attention,
@@ -64,8 +64,8 @@ fn held_lock_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
     if model.lock_choice == LockChoice::Adopt {
         facts.push(Fact::with_tone(
             FactTone::Good,
-            "chosen",
-            "Your next drain or reboot adopts it; A cancel",
+            "selected",
+            "Your next drain or reboot adopts the lock; A cancel",
         ));
     }
     facts.extend(foreign_run_facts(model, lock));
@@ -79,7 +79,7 @@ fn foreign_run_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
     let line = |view: &StepView| {
         let status = match &view.state {
             StepState::Pending => return None,
-            StepState::Running(since) => format!("under way since {}", format_ago(model, *since)),
+            StepState::Running(since) => format!("in progress (started {})", format_ago(model, *since)),
             StepState::Ended(ended, _) => describe_outcome(ended),
         };
         let node = view.step.node.as_ref().filter(|_| run.nodes.len() > 1);
@@ -88,16 +88,16 @@ fn foreign_run_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
     };
     let pending = run.steps.iter().filter(|view| view.state == StepState::Pending).count();
     let mut facts = labeled_list(FactTone::Plain, "steps", run.steps.iter().filter_map(line));
-    facts.push(Fact::with_tone(FactTone::Dim, "", format!("{} to come", pluralize(pending, "step"))));
+    facts.push(Fact::with_tone(FactTone::Dim, "", format!("{} remaining", pluralize(pending, "step"))));
     facts.push(Fact::with_tone(
         FactTone::Dim,
-        "typed",
-        format!("{} asks for it", crate::cmd!("pitstop runs handover {}", run.id)),
+        "take over",
+        format!("{} requests a handover", crate::cmd!("pitstop runs handover {}", run.id)),
     ));
     facts.push(Fact::with_tone(
         FactTone::Dim,
         "",
-        format!("{} once it is silent", crate::cmd!("pitstop runs resume {}", run.id)),
+        format!("{} if the holder is gone", crate::cmd!("pitstop runs resume {}", run.id)),
     ));
     facts
 }

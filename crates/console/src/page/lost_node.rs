@@ -24,23 +24,24 @@ pub(super) fn facts(model: &Model, op: OpId, view: &StepView) -> Vec<Fact> {
             .heartbeat
             .map(|index| format!(", last heartbeat {}", format_ago(model, index)))
             .unwrap_or_default();
-        facts.push(Fact::plain("kubelet", format!("{:?}{heartbeat}, boot {}", row.readiness, row.boot_id)));
+        facts
+            .push(Fact::plain("kubelet", format!("{:?}{heartbeat}, boot ID {}", row.readiness, row.boot_id)));
     }
     facts.push(match (observed.unreachable.get(node), observed.hosts.get(node)) {
         (Some(unreachable), _) => Fact::with_tone(
             FactTone::Attention,
             "ssh",
             format!(
-                "no answer since {}: {}",
+                "unreachable (since {}): {}",
                 format_ago(model, unreachable.since),
                 unreachable.report.to_line()
             ),
         ),
         (None, Some(host)) => Fact::plain(
             "ssh",
-            format!("last answer {}, in boot {}", format_ago(model, host.at), host.boot_id),
+            format!("last response {}, boot ID {}", format_ago(model, host.at), host.boot_id),
         ),
-        (None, None) => Fact::with_tone(FactTone::Dim, "ssh", "never reached"),
+        (None, None) => Fact::with_tone(FactTone::Dim, "ssh", "never connected"),
     });
     let is_relevant =
         |line: &&pitstop_domain::log::LogLine| line.node.as_ref() == Some(node) || line.op == Some(op);
@@ -62,13 +63,13 @@ pub(super) fn facts(model: &Model, op: OpId, view: &StepView) -> Vec<Fact> {
                 Fact::with_tone(FactTone::Attention, "power", format!("unknown: {}", failure.to_line()))
             }
         },
-        None => Fact::with_tone(FactTone::Dim, "power", format!("not asked: type :power {node}")),
+        None => Fact::with_tone(FactTone::Dim, "power", format!("not queried; use :power {node}")),
     });
     let options = [
-        "T wait again; + five more minutes for a running step".to_owned(),
-        format!(":power-cycle {node} restart the machine"),
+        "T retry; + add 5m to a running step".to_owned(),
+        format!(":power-cycle {node} power-cycle the machine"),
         "X abort; the node stays cordoned".to_owned(),
-        format!(":replace {node} if the machine is lost for good (X first)"),
+        format!(":replace {node} if the machine is unrecoverable (X first)"),
     ];
     for (index, option) in options.into_iter().enumerate() {
         facts.push(Fact::plain(if index == 0 { "options" } else { "" }, option));

@@ -31,16 +31,16 @@ pub fn title(subject: &Subject) -> String {
         Subject::Node(node) => format!("node {node}"),
         Subject::Pod(pod) => format!("pod {pod}"),
         Subject::Member(id) => format!("etcd member {id:x}"),
-        Subject::Budget(key) => format!("budget {key}"),
+        Subject::Budget(key) => format!("PDB {key}"),
         Subject::Remedy(key, remedy) => format!("{key}: {remedy}"),
         Subject::Unfinished => "Interrupted runs".to_owned(),
-        Subject::Lock => "the maintenance lock".to_owned(),
-        Subject::Runs => "Past runs, the newest first".to_owned(),
+        Subject::Lock => "Maintenance lock".to_owned(),
+        Subject::Runs => "Run history (newest first)".to_owned(),
         Subject::Line(_) => "log line".to_owned(),
         Subject::Step(op, step) => format!("run {op}, step {}", step + 1),
-        Subject::NodeRun(node) => format!("the turn of {node}"),
-        Subject::Source(source) => format!("{source:?}: why nothing is shown"),
-        Subject::Timeline => "What happened in this roll, the newest first".to_owned(),
+        Subject::NodeRun(node) => format!("node run {node}"),
+        Subject::Source(source) => format!("{source:?} connection status"),
+        Subject::Timeline => "Rolling update timeline (newest first)".to_owned(),
     }
 }
 
@@ -61,16 +61,16 @@ pub fn facts(model: &Model, subject: &Subject) -> Vec<Fact> {
         Subject::Timeline => Some(timeline::facts(model)),
         Subject::Source(source) => Some(source::facts(model, *source)),
     };
-    facts.unwrap_or_else(|| vec![Fact::with_tone(FactTone::Attention, "", "It does not exist any more")])
+    facts.unwrap_or_else(|| vec![Fact::with_tone(FactTone::Attention, "", "No longer exists")])
 }
 
 /// Describes a remedy's preconditions, impact and undo action, and whether it must be applied manually.
 fn remedy_facts(model: &Model, key: &BudgetKey, remedy: Remedy) -> Option<Vec<Fact>> {
     let offer = model.analysis(key)?.offer(remedy)?;
-    let mut facts = vec![Fact::plain("way out", remedy.title())];
+    let mut facts = vec![Fact::plain("remedy", remedy.title())];
     if !remedy.is_automated() {
-        let text = "You have to do this yourself";
-        facts.push(Fact::with_tone(FactTone::Attention, "by you", text));
+        let text = "Apply this remedy manually";
+        facts.push(Fact::with_tone(FactTone::Attention, "manual", text));
     }
     facts.extend(offer_facts(offer));
     Some(facts)
@@ -95,11 +95,11 @@ fn run_history_facts(model: &Model) -> Vec<Fact> {
     });
     let mut facts: Vec<Fact> = current.chain(past.iter().map(line)).collect();
     facts.push(match &facts[..] {
-        [] => Fact::plain("", "no runs yet"),
+        [] => Fact::plain("", "no runs found"),
         _ => Fact::with_tone(
             FactTone::Dim,
             "",
-            format!("{}   the whole story of a run", crate::cmd!("pitstop runs report ID")),
+            format!("{}   show the full report", crate::cmd!("pitstop runs report ID")),
         ),
     });
     facts
@@ -112,17 +112,17 @@ fn unfinished_run_facts(model: &Model) -> Vec<Fact> {
     };
     let mut facts = leftover_facts(run);
     facts.push(Fact::plain("run", format!("{}: {}", run.run, run.description)));
-    facts.push(Fact::plain("began", format_ago(model, run.at)));
+    facts.push(Fact::plain("started", format_ago(model, run.at)));
     facts.push(Fact::plain("", ""));
     facts.extend(unfinished_run_actions(model, run));
     if all.len() > 1 {
-        let text = format!("the next one ({} of {})", model.unfinished_at + 1, all.len());
+        let text = format!("next run ({} of {})", model.unfinished_at + 1, all.len());
         facts.push(Fact::plain("Tab", text));
     }
     facts.push(Fact::plain("", ""));
     let id = &run.run;
     let _target = pitstop_domain::command::CommandTarget::current().for_context(&run.context).enter();
-    facts.push(Fact::with_tone(FactTone::Dim, "typed", crate::cmd!("pitstop runs resume {}", id)));
+    facts.push(Fact::with_tone(FactTone::Dim, "command", crate::cmd!("pitstop runs resume {}", id)));
     facts.push(Fact::with_tone(FactTone::Dim, "", crate::cmd!("pitstop runs abort {}", id)));
     facts.push(Fact::with_tone(FactTone::Dim, "", crate::cmd!("pitstop runs report {}", id)));
     facts
@@ -130,20 +130,20 @@ fn unfinished_run_facts(model: &Model) -> Vec<Fact> {
 
 fn unfinished_run_actions(model: &Model, run: &UnfinishedRun) -> Vec<Fact> {
     if run.context != model.setup.policy.context {
-        let text = format!("it belongs to context {}: :ctx {0} goes there", run.context);
-        return vec![Fact::with_tone(FactTone::Attention, "where", text)];
+        let text = format!("this run is in context {}; switch with :ctx {0}", run.context);
+        return vec![Fact::with_tone(FactTone::Attention, "context", text)];
     }
     let resumes = match &run.obstacle {
-        None => Fact::plain("N", "resume; nothing is done twice"),
-        Some(reason) => Fact::with_tone(FactTone::Dim, "N", format!("cannot be resumed: {reason}")),
+        None => Fact::plain("N", "resume; completed steps are not repeated"),
+        Some(reason) => Fact::with_tone(FactTone::Dim, "N", format!("cannot resume: {reason}")),
     };
-    vec![resumes, Fact::plain("X", "undo, step by step")]
+    vec![resumes, Fact::plain("X", "undo step by step")]
 }
 
 fn leftover_facts(run: &UnfinishedRun) -> Vec<Fact> {
     if run.now.is_empty() {
-        let mut facts = labeled_list(FactTone::Attention, "left", run.left.iter().cloned());
-        facts.push(Fact::with_tone(FactTone::Dim, "now", "not checked yet"));
+        let mut facts = labeled_list(FactTone::Attention, "changes", run.left.iter().cloned());
+        facts.push(Fact::with_tone(FactTone::Dim, "status", "not checked yet"));
         return facts;
     }
     let line = |(index, change): (usize, &LeftoverChange)| {
@@ -151,7 +151,7 @@ fn leftover_facts(run: &UnfinishedRun) -> Vec<Fact> {
             Some(LeftoverState::PutBack) | None => FactTone::Dim,
             Some(_) => FactTone::Attention,
         };
-        Fact::with_tone(tone, if index == 0 { "left" } else { "" }, change.line())
+        Fact::with_tone(tone, if index == 0 { "changes" } else { "" }, change.line())
     };
     run.now.iter().enumerate().map(line).collect()
 }
@@ -163,14 +163,14 @@ fn log_line_facts(model: &Model, line: &LogLine) -> Vec<Fact> {
         Level::Error => FactTone::Bad,
     };
     let origin = match line.origin {
-        Origin::Operation => "an operation of this console",
+        Origin::Operation => "a run in this console",
         Origin::Event => "a Kubernetes Event",
         Origin::System => "this console",
     };
-    let mut facts = vec![Fact::plain("when", format_ago(model, line.at)), Fact::plain("from", origin)];
+    let mut facts = vec![Fact::plain("time", format_ago(model, line.at)), Fact::plain("source", origin)];
     facts.extend(line.op.map(|op| Fact::plain("run", op.to_string())));
     facts.extend(line.node.as_ref().map(|node| Fact::plain("node", node.as_str())));
-    facts.push(Fact::with_tone(tone, "text", &*line.text));
+    facts.push(Fact::with_tone(tone, "message", &*line.text));
     facts
 }
 

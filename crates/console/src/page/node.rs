@@ -31,7 +31,7 @@ pub(super) fn facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     facts.extend(labeled_list(FactTone::Attention, "in use by", active.into_iter().map(ToString::to_string)));
     facts.extend(labeled_list(
         FactTone::Dim,
-        "marked by",
+        "annotated by",
         informational.into_iter().map(ToString::to_string),
     ));
     facts.push(Fact::plain("kubelet", &*row.version));
@@ -45,9 +45,9 @@ pub(super) fn facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     facts.push(ssh_fact(model, row));
     facts.push(reboot_needed_fact(model, row));
     facts.extend(power_fact(model, row));
-    facts.push(Fact::with_tone(FactTone::Dim, "boot id", &*row.boot_id));
-    facts.push(Fact::with_tone(FactTone::Dim, "machine id", &*row.machine_id));
-    facts.push(Fact::with_tone(FactTone::Dim, "uid", &*row.uid));
+    facts.push(Fact::with_tone(FactTone::Dim, "boot ID", &*row.boot_id));
+    facts.push(Fact::with_tone(FactTone::Dim, "machine ID", &*row.machine_id));
+    facts.push(Fact::with_tone(FactTone::Dim, "UID", &*row.uid));
     facts.extend(labeled_list(FactTone::Plain, "taints", row.taints.iter().cloned()));
     facts.extend(etcd_member_facts(model, row));
     facts.extend(requests_fact(model, row));
@@ -78,14 +78,19 @@ fn eviction_facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
         }
     }
     let stay = pods.len() - evictions.values().map(Vec::len).sum::<usize>();
-    let stay = (stay > 0).then(|| format!("{} until it is back or gone", pluralize(stay, "pod")));
+    let stay =
+        (stay > 0).then(|| format!("{} until the node recovers or is deleted", pluralize(stay, "pod")));
     let lines = evictions.iter().map(|(at, pods)| {
         let names = pods.iter().take(MAX_LISTED_PODS).map(String::as_str).collect::<Vec<_>>().join(", ");
         let more = pods.len().saturating_sub(MAX_LISTED_PODS);
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
         format!("{}Z {names}{more}", at.time_of_day())
     });
-    labeled_list(FactTone::Attention, "pods leave", lines.chain(stay.map(|lines| format!("stay: {lines}"))))
+    labeled_list(
+        FactTone::Attention,
+        "evictions",
+        lines.chain(stay.map(|lines| format!("not evicted: {lines}"))),
+    )
 }
 
 /// Returns the summary shown above a node's pods: its state, problems and resource requests.
@@ -124,7 +129,7 @@ fn state_fact(model: &Model, row: &NodeRow) -> Fact {
         NodePhase::Cordoned | NodePhase::Draining { .. } | NodePhase::Rebooting(_) => FactTone::Attention,
     };
     if let SourceState::Lost(Some(age)) = source_state(model, Source::Api) {
-        let text = format!("{} {} ago; the API server does not answer", phase.label(), format_rounded(age));
+        let text = format!("{} {} ago; API server unreachable", phase.label(), format_rounded(age));
         return Fact::with_tone(FactTone::Attention, "state", text);
     }
     let cordoned = if row.cordoned && phase != NodePhase::Cordoned { ", cordoned" } else { "" };
@@ -133,19 +138,19 @@ fn state_fact(model: &Model, row: &NodeRow) -> Fact {
 
 fn ssh_fact(model: &Model, row: &NodeRow) -> Fact {
     let last =
-        model.known.hosts.get(&row.name).map(|facts| format!("answered {}", format_ago(model, facts.at)));
+        model.known.hosts.get(&row.name).map(|facts| format!("responded {}", format_ago(model, facts.at)));
     match (model.known.unreachable.get(&row.name), last) {
         (Some(unreachable), last) => {
             let last = last.map(|last| format!("; {last}")).unwrap_or_default();
             let text = format!(
-                "no answer since {}: {}{last}",
+                "unreachable (since {}): {}{last}",
                 format_ago(model, unreachable.since),
                 unreachable.report.to_line()
             );
             Fact::with_tone(FactTone::Attention, "ssh", text)
         }
         (None, Some(last)) => Fact::plain("ssh", last),
-        (None, None) => Fact::with_tone(FactTone::Dim, "ssh", "the host was not asked"),
+        (None, None) => Fact::with_tone(FactTone::Dim, "ssh", "not checked"),
     }
 }
 
@@ -162,7 +167,7 @@ fn power_fact(model: &Model, row: &NodeRow) -> Option<Fact> {
 
 fn reboot_needed_fact(model: &Model, row: &NodeRow) -> Fact {
     let Some(check) = model.known.needs.get(&row.name) else {
-        return Fact::with_tone(FactTone::Dim, "needs reboot", "unknown; b ask the host");
+        return Fact::with_tone(FactTone::Dim, "needs reboot", "unknown; press b to check");
     };
     let at = format_ago(model, check.at);
     match &check.need {
@@ -201,7 +206,7 @@ fn etcd_member_facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
                 (_, true) => "learner",
                 _ => "follower",
             };
-            let health = if member.health.is_healthy() { "healthy" } else { "not healthy" };
+            let health = if member.health.is_healthy() { "healthy" } else { "unhealthy" };
             let cluster_name =
                 if cluster.name.is_empty() { String::new() } else { format!(" ({})", cluster.name) };
             Fact::plain("etcd", format!("{}{cluster_name}: {role}, {health}", member.name))
@@ -233,9 +238,9 @@ fn describe_pod(model: &Model, pod: &PodRow) -> String {
     if let Some(end) = pod.deleting {
         let remaining = end.since(model.now);
         text.push_str(&if remaining.is_zero() {
-            ", ending, grace over".to_owned()
+            ", terminating, grace period expired".to_owned()
         } else {
-            format!(", ending within {}", format_duration(remaining))
+            format!(", terminating within {}", format_duration(remaining))
         });
     }
     if let Some(owner) = &pod.owner {
@@ -247,7 +252,7 @@ fn describe_pod(model: &Model, pod: &PodRow) -> String {
         text.push_str(&format!(", {}", pluralize(usize::try_from(pod.restarts).unwrap_or(0), "restart")));
     }
     for budget in model.known.cluster.budgets_covering(pod) {
-        text.push_str(&format!(", budget {} allows {}", budget.key.name, budget.allowed));
+        text.push_str(&format!(", PDB {} allows {}", budget.key.name, budget.allowed));
     }
     text
 }

@@ -14,30 +14,30 @@ use pitstop_domain::time::format_duration;
 pub(super) fn facts(model: &Model, key: &PodKey) -> Option<Vec<Fact>> {
     let row = model.known.cluster.pods().rows().get(key)?;
     let mut facts = vec![state_fact(model, row)];
-    let node = row.node.as_ref().map_or("no node yet", |node| node.as_str());
+    let node = row.node.as_ref().map_or("not scheduled", |node| node.as_str());
     facts.push(Fact::plain("node", node));
     facts.push(match &row.owner {
         Some(owner) => Fact::plain("owner", format!("{} {}", owner.kind, owner.name)),
-        None if row.mirror => Fact::plain("owner", "the kubelet: a static pod"),
-        None => Fact::with_tone(FactTone::Attention, "owner", "no controller: it will not come back"),
+        None if row.mirror => Fact::plain("owner", "kubelet (static pod)"),
+        None => Fact::with_tone(FactTone::Attention, "owner", "no controller; will not be recreated"),
     });
     let budgets = model.known.cluster.budgets_covering(row).map(|budget| {
         let tone = if budget.allows_disruption() { FactTone::Plain } else { FactTone::Attention };
         let text = format!(
-            "{}: allows {} now",
+            "{}: {} allowed",
             budget.key.name,
             pluralize(usize::try_from(budget.allowed).unwrap_or(0), "eviction")
         );
-        Fact::with_tone(tone, "budget", text)
+        Fact::with_tone(tone, "PDB", text)
     });
     let before = facts.len();
     facts.extend(budgets);
     if facts.len() == before {
-        facts.push(Fact::with_tone(FactTone::Dim, "budget", "no budget"));
+        facts.push(Fact::with_tone(FactTone::Dim, "PDB", "none"));
     }
     let inspected = model.inspected.as_ref().filter(|inspected| inspected.pod == *key);
     match inspected.and_then(|inspected| inspected.found.as_ref()) {
-        None => facts.push(Fact::with_tone(FactTone::Dim, "containers", "asking the API server")),
+        None => facts.push(Fact::with_tone(FactTone::Dim, "containers", "loading")),
         Some(Err(failure)) => facts.push(Fact::with_tone(FactTone::Bad, "containers", failure.to_line())),
         Some(Ok(detail)) => facts.extend(detail_facts(model, detail)),
     }
@@ -50,11 +50,11 @@ pub(super) fn facts(model: &Model, key: &PodKey) -> Option<Vec<Fact>> {
         "local data",
         row.empty_dirs.iter().map(|name| format!("emptyDir {name}")),
     ));
-    facts.extend(labeled_list(FactTone::Plain, "claims", row.claims.iter().cloned()));
+    facts.extend(labeled_list(FactTone::Plain, "PVCs", row.claims.iter().cloned()));
     facts.extend(labeled_list(FactTone::Attention, "finalizers", row.finalizers.iter().cloned()));
     let labels = row.labels.iter().map(|(name, value)| format!("{name}={value}"));
     facts.extend(labeled_list(FactTone::Dim, "labels", labels));
-    facts.push(Fact::with_tone(FactTone::Dim, "uid", row.key.uid.to_string()));
+    facts.push(Fact::with_tone(FactTone::Dim, "UID", row.key.uid.to_string()));
     Some(facts)
 }
 
@@ -73,9 +73,9 @@ fn state_fact(model: &Model, row: &PodRow) -> Fact {
     if let Some(end) = row.deleting {
         let remaining = end.since(model.now);
         text.push_str(&if remaining.is_zero() {
-            ", overdue".to_owned()
+            ", grace period expired".to_owned()
         } else {
-            format!(", ends within {}", format_duration(remaining))
+            format!(", terminates within {}", format_duration(remaining))
         });
     }
     if row.restarts > 0 {
@@ -92,10 +92,10 @@ fn detail_facts(model: &Model, detail: &PodDetail) -> Vec<Fact> {
         facts.extend(
             item.last
                 .as_ref()
-                .map(|last| Fact::with_tone(FactTone::Attention, "", format!("  before: {last}"))),
+                .map(|last| Fact::with_tone(FactTone::Attention, "", format!("  last state: {last}"))),
         );
     }
-    facts.extend(labeled_list(FactTone::Attention, "not met", detail.unmet.iter().cloned()));
+    facts.extend(labeled_list(FactTone::Attention, "unmet", detail.unmet.iter().cloned()));
     match &detail.no_events {
         Some(reason) => {
             facts.push(Fact::with_tone(FactTone::Attention, "events", format!("unknown: {reason}")));

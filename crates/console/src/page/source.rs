@@ -12,21 +12,21 @@ pub(super) fn facts(model: &Model, source: Source) -> Vec<Fact> {
             vec![Fact::with_tone(FactTone::Attention, "state", "connecting")]
         }
         Some(Liveness::Absent(reason)) => {
-            vec![Fact::with_tone(FactTone::Attention, "not available", &**reason)]
+            vec![Fact::with_tone(FactTone::Attention, "unavailable", &**reason)]
         }
         Some(Liveness::Failing { last, report: failure }) => {
             let mut facts = vec![Fact::with_tone(FactTone::Bad, "failed", &*failure.message)];
-            facts.extend(labeled_list(FactTone::Plain, "because", failure.causes.iter().cloned()));
+            facts.extend(labeled_list(FactTone::Plain, "cause", failure.causes.iter().cloned()));
             facts.extend(
-                failure.hint.iter().map(|hint| Fact::with_tone(FactTone::Attention, "next", &**hint)),
+                failure.hint.iter().map(|hint| Fact::with_tone(FactTone::Attention, "hint", &**hint)),
             );
-            facts.extend(last.map(|at| Fact::plain("last answer", format_ago(model, at))));
+            facts.extend(last.map(|at| Fact::plain("last response", format_ago(model, at))));
             facts
         }
-        Some(Liveness::Live(at)) => vec![Fact::plain("answered", format_ago(model, *at))],
+        Some(Liveness::Live(at)) => vec![Fact::plain("last response", format_ago(model, *at))],
     };
     let access =
         model.known.cluster.etcd.as_ref().filter(|_| source == Source::Etcd).map(|view| view.access.as_str());
-    facts.extend(access.filter(|text| !text.is_empty()).map(|text| Fact::plain("reached", text)));
+    facts.extend(access.filter(|text| !text.is_empty()).map(|text| Fact::plain("access", text)));
     facts
 }

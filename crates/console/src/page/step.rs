@@ -15,15 +15,15 @@ pub(super) fn facts(model: &Model, op: OpId, step: usize) -> Option<Vec<Fact>> {
     let view = resolve_step(model.run(op)?, step)?;
     let step = &view.step;
     let mut facts = state_facts(model, view);
-    facts.extend([Fact::plain("step", step.kind.label()), Fact::plain("what", &*step.what)]);
+    facts.extend([Fact::plain("step", step.kind.label()), Fact::plain("action", &*step.what)]);
     facts.extend(
-        step.not_applicable.iter().map(|reason| Fact::with_tone(FactTone::Dim, "not needed", &**reason)),
+        step.not_applicable.iter().map(|reason| Fact::with_tone(FactTone::Dim, "not applicable", &**reason)),
     );
     facts.push(Fact::with_tone(FactTone::Dim, "command", &*step.command));
     facts.push(Fact::plain("undo", step.undo.as_deref().unwrap_or("nothing to undo")));
-    facts.push(Fact::plain("may skip", if step.may_skip { "yes" } else { "no" }));
+    facts.push(Fact::plain("skippable", if step.may_skip { "yes" } else { "no" }));
     if !step.timeout.is_zero() {
-        facts.push(Fact::plain("deadline", format_duration(step.timeout)));
+        facts.push(Fact::plain("timeout", format_duration(step.timeout)));
     }
     facts.extend(labeled_list(FactTone::Attention, "not checked", step.unchecked.iter().cloned()));
     facts.extend(progress_facts(model, view));
@@ -49,7 +49,7 @@ fn resolve_step(run: &RunView, index: usize) -> Option<&StepView> {
 fn state_facts(model: &Model, view: &StepView) -> Vec<Fact> {
     let attempt = if view.attempts > 1 { format!(", attempt {}", view.attempts) } else { String::new() };
     match &view.state {
-        StepState::Pending => vec![Fact::with_tone(FactTone::Dim, "state", "not reached")],
+        StepState::Pending => vec![Fact::with_tone(FactTone::Dim, "state", "not started")],
         StepState::Running(since) => {
             vec![Fact::plain(
                 "state",
@@ -67,7 +67,7 @@ fn state_facts(model: &Model, view: &StepView) -> Vec<Fact> {
                 }
                 Outcome::Skipped(reason) => vec![Fact::with_tone(FactTone::Dim, "skipped", reason.message())],
                 Outcome::Aborted => {
-                    vec![Fact::with_tone(FactTone::Attention, "state", format!("stopped by you ({took})"))]
+                    vec![Fact::with_tone(FactTone::Attention, "state", format!("stopped by user ({took})"))]
                 }
                 Outcome::Failed(failure) => {
                     let mut facts = vec![Fact::with_tone(
@@ -75,9 +75,9 @@ fn state_facts(model: &Model, view: &StepView) -> Vec<Fact> {
                         "failed",
                         format!("{} ({took}{attempt})", failure.message),
                     )];
-                    facts.extend(labeled_list(FactTone::Bad, "because", failure.causes.iter().cloned()));
+                    facts.extend(labeled_list(FactTone::Bad, "cause", failure.causes.iter().cloned()));
                     facts.extend(
-                        failure.hint.iter().map(|hint| Fact::with_tone(FactTone::Attention, "next", &**hint)),
+                        failure.hint.iter().map(|hint| Fact::with_tone(FactTone::Attention, "hint", &**hint)),
                     );
                     facts
                 }
@@ -95,10 +95,10 @@ fn progress_facts(model: &Model, view: &StepView) -> Vec<Fact> {
     let mut facts = vec![Fact::plain("progress", text)];
     let is_running = matches!(view.state, StepState::Running(_));
     if let Some(deadline) = progress.deadline.filter(|_| is_running) {
-        facts.push(Fact::plain("time limit", format!("in {}", format_duration(deadline.since(model.now)))));
+        facts.push(Fact::plain("times out", format!("in {}", format_duration(deadline.since(model.now)))));
     }
-    facts.extend(labeled_list(FactTone::Plain, "waits for", progress.items.iter().cloned()));
-    facts.extend(labeled_list(FactTone::Plain, "ended", progress.ended.iter().cloned()));
+    facts.extend(labeled_list(FactTone::Plain, "waiting for", progress.items.iter().cloned()));
+    facts.extend(labeled_list(FactTone::Plain, "finished", progress.ended.iter().cloned()));
     facts
 }
 
@@ -114,7 +114,7 @@ fn probe_facts(model: &Model, op: OpId, view: &StepView) -> Vec<Fact> {
             format!("{} ({}): {}", reading.name, reading.target, reading.message),
         ));
         let baseline = reading.baseline.iter().map(compare::describe_baseline);
-        facts.extend(baseline.map(|text| Fact::with_tone(FactTone::Dim, "", format!("baseline of {text}"))));
+        facts.extend(baseline.map(|text| Fact::with_tone(FactTone::Dim, "", format!("baseline: {text}"))));
     }
     if matches!(view.step.kind, StepKind::Preflight | StepKind::Settle) {
         for component in &run.watched.components {
@@ -130,12 +130,12 @@ fn check_facts(model: &Model, view: &StepView) -> Vec<Fact> {
     for gate in &view.gates {
         let (tone, verdict) = match &gate.verdict {
             Verdict::Passed => (FactTone::Good, "passed".to_owned()),
-            Verdict::Failed => (FactTone::Bad, "NOT PASSED".to_owned()),
-            Verdict::Unknown => (FactTone::Bad, "UNKNOWN, not passed".to_owned()),
-            Verdict::NotApplicable => (FactTone::Dim, "does not apply".to_owned()),
+            Verdict::Failed => (FactTone::Bad, "FAILED".to_owned()),
+            Verdict::Unknown => (FactTone::Bad, "UNKNOWN (counts as failed)".to_owned()),
+            Verdict::NotApplicable => (FactTone::Dim, "not applicable".to_owned()),
             Verdict::Accepted(reason) => (FactTone::Attention, format!("accepted: {reason}")),
         };
-        facts.push(Fact::with_tone(tone, "gate", format!("{}: {verdict}", gate.name)));
+        facts.push(Fact::with_tone(tone, "check", format!("{}: {verdict}", gate.name)));
         if gate.verdict.allows_progress() || gate.offenders.is_empty() {
             facts.push(Fact::plain(
                 "",
@@ -146,12 +146,12 @@ fn check_facts(model: &Model, view: &StepView) -> Vec<Fact> {
         facts.push(Fact::plain("", format!("{}? ({})", gate.condition, format_ago(model, gate.at))));
         facts.extend(labeled_list(
             FactTone::Bad,
-            "offender",
+            "affected",
             gate.offenders.iter().map(|offender| offender.line(model.now)),
         ));
     }
     let is_evaluated = |name: &GateId| view.gates.iter().any(|gate| gate.name == *name);
     let pending = view.step.gates.iter().filter(|name| !is_evaluated(name));
-    facts.extend(labeled_list(FactTone::Dim, "to be read", pending.map(GateId::to_string)));
+    facts.extend(labeled_list(FactTone::Dim, "pending checks", pending.map(GateId::to_string)));
     facts
 }

@@ -22,7 +22,7 @@ pub(super) fn facts(model: &Model) -> Vec<Fact> {
     });
     let mut facts: Vec<Fact> = lines.collect();
     if facts.is_empty() {
-        facts.push(Fact::plain("", "nothing has happened yet"));
+        facts.push(Fact::plain("", "no events yet"));
     }
     if timeline.dropped() > 0 {
         facts.push(Fact::with_tone(FactTone::Dim, "", format!("{} older lines dropped", timeline.dropped())));

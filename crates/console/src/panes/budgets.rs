@@ -14,12 +14,10 @@ type PdbColumn = Column<BudgetRow>;
 
 /// The columns of the PDB table.
 pub const COLUMNS: &[PdbColumn] = &[
-    PdbColumn::new("BUDGET", ColumnWidth::name(16, 48), |_, row| {
-        text_cell(Tone::Strong, row.key.to_string())
-    })
-    .filter_by(&["name"], |_, row| vec![row.key.name.to_string(), row.key.to_string()])
-    .sort_by(|_, _| (0, String::new())),
-    PdbColumn::new("ALLOWS", ColumnWidth::fit_content(0), |model, row| allowed_badge(model, row).cell())
+    PdbColumn::new("NAME", ColumnWidth::name(16, 48), |_, row| text_cell(Tone::Strong, row.key.to_string()))
+        .filter_by(&["name"], |_, row| vec![row.key.name.to_string(), row.key.to_string()])
+        .sort_by(|_, _| (0, String::new())),
+    PdbColumn::new("ALLOWED", ColumnWidth::fit_content(0), |model, row| allowed_badge(model, row).cell())
         .filter_by(&["state"], |_, row| match urgency(row) {
             0 => vec!["never".to_owned(), "blocked".to_owned()],
             1 => vec!["blocked".to_owned()],
@@ -34,12 +32,12 @@ pub const COLUMNS: &[PdbColumn] = &[
     })
     .filter_by(&["pods"], |_, _| Vec::new())
     .sort_by(|_, row| (-i64::from(row.expected), String::new())),
-    PdbColumn::new("NEEDS", ColumnWidth::right_aligned(4), |_, row| {
+    PdbColumn::new("DESIRED", ColumnWidth::right_aligned(4), |_, row| {
         text_cell(status_tone(row), row.desired.to_string())
     })
     .filter_by(&["allowed"], |_, _| Vec::new())
     .sort_by(|_, row| (row.allowed.into(), String::new())),
-    PdbColumn::new("ASKS", ColumnWidth::fit_content(6), |_, row| {
+    PdbColumn::new("POLICY", ColumnWidth::fit_content(6), |_, row| {
         text_cell(Tone::Muted, row.demand.to_string())
     })
     .filter_by(&["asks"], |_, row| vec![row.demand.to_string()]),
@@ -61,14 +59,14 @@ pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     let verb = |number: usize, singular, plural| if number == 1 { singular } else { plural };
     let counts = [
         (blocking, Tone::Warn, verb(blocking, "blocks a drain", "block a drain")),
-        (never, Tone::Text, verb(never, "never allows", "never allow")),
+        (never, Tone::Text, verb(never, "always blocks", "always block")),
     ];
     let counts = counts.into_iter().filter(|(number, ..)| *number > 0);
     PaneSummary {
         source: Source::Api,
         table: Some((TableKind::Budgets, pdbs.len())),
         counts: counts.map(|(number, tone, text)| (tone, format!("{number} {text}"))).collect(),
-        empty_message: "no disruption budgets",
+        empty_message: "no PodDisruptionBudgets found",
         footnote: None,
     }
 }
@@ -144,9 +142,9 @@ fn notes_cell(model: &Model, row: &BudgetRow) -> Cell {
     if let Some(note) = block_reason(model, row).or_else(|| row.permanent_block_reason()) {
         text_cell(tone, note)
     } else if !row.is_current() {
-        text_cell(Tone::Unknown, "its status is out of date")
+        text_cell(Tone::Unknown, "status is out of date")
     } else if !row.disrupted.is_empty() {
-        text_cell(Tone::Busy, format!("{} leaving", pluralize(row.disrupted.len(), "pod")))
+        text_cell(Tone::Busy, format!("evicting {}", pluralize(row.disrupted.len(), "pod")))
     } else {
         Cell::new()
     }

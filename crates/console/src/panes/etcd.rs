@@ -63,7 +63,7 @@ pub const COLUMNS: &[MemberColumn] = &[
             |status| if status.term == 0 { "?".to_owned() } else { status.term.to_string() },
         )
     }),
-    MemberColumn::new("ANSWERS", ColumnWidth::right_aligned(7), |model, row| {
+    MemberColumn::new("LATENCY", ColumnWidth::right_aligned(7), |model, row| {
         status_cell(model, row, |status| format_duration(status.latency))
     })
     .filter_by(&["latency"], |_, _| Vec::new())
@@ -135,12 +135,14 @@ pub(super) fn health_badge(model: &Model, row: &MemberRow) -> StatusBadge {
     let last_response =
         row.status.as_ref().map(|status| format!(" {}", format_duration(model.now.since(status.at))));
     match &row.health {
-        MemberHealth::Healthy if row.is_lagging() => StatusBadge::new(glyphs.warn, "behind", Tone::Warn),
+        MemberHealth::Healthy if row.is_lagging() => StatusBadge::new(glyphs.warn, "lagging", Tone::Warn),
         MemberHealth::Healthy => StatusBadge::new(glyphs.good, "healthy", Tone::Good),
         MemberHealth::Unhealthy(_) => StatusBadge::new(glyphs.bad, "unhealthy", Tone::Bad),
-        MemberHealth::Silent(_) => {
-            StatusBadge::new(glyphs.bad, format!("silent{}", last_response.unwrap_or_default()), Tone::Bad)
-        }
+        MemberHealth::Silent(_) => StatusBadge::new(
+            glyphs.bad,
+            format!("unreachable{}", last_response.unwrap_or_default()),
+            Tone::Bad,
+        ),
         MemberHealth::Unstarted => StatusBadge::new(glyphs.bad, "not started", Tone::Bad),
     }
 }

@@ -21,7 +21,7 @@ pub const COLUMNS: &[NodeColumn] = &[
     NodeColumn::new("NAME", ColumnWidth::name(14, 48), |_, row| text_cell(Tone::Strong, row.name.as_str()))
         .filter_by(&["name", "node"], |_, row| vec![row.name.to_string()])
         .sort_by(|_, _| (0, String::new())),
-    NodeColumn::new("STATE", ColumnWidth::fit_content(0), |model, row| state_badge(model, row).cell())
+    NodeColumn::new("STATUS", ColumnWidth::fit_content(0), |model, row| state_badge(model, row).cell())
         .filter_by(&["state"], |model, row| {
             let phase = node_phase(model, row);
             let also = [(row.cordoned, "cordoned"), (phase.is_down(), "down")];
@@ -96,7 +96,7 @@ pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
         source: Source::Api,
         table: Some((TableKind::Nodes, observed.cluster.nodes.len())),
         counts,
-        empty_message: "no nodes",
+        empty_message: "no nodes found",
         footnote: None,
     }
 }
@@ -172,7 +172,7 @@ fn etcd_cell(model: &Model, row: &NodeRow) -> Cell {
 fn reboot_needed_cell(model: &Model, row: &NodeRow) -> Cell {
     let (observed, glyphs) = (&model.known, model.glyphs());
     if observed.pending_reboot_checks.contains(&row.name) {
-        return text_cell(Tone::Unknown, "asking");
+        return text_cell(Tone::Unknown, "checking");
     }
     let Some(check) = observed.needs.get(&row.name) else {
         let was_requested = !observed.needs.is_empty() || !observed.pending_reboot_checks.is_empty();

@@ -12,7 +12,7 @@ pub const COLUMNS: &[PodColumn] = &[
     PodColumn::new("NAME", ColumnWidth::name(38, 70), |_, pod| text_cell(Tone::Text, pod.key.to_string()))
         .filter_by(&["name"], |_, pod| vec![pod.key.name.to_string(), pod.key.to_string()])
         .sort_by(|_, pod| (0, pod.key.to_string())),
-    PodColumn::new("STATE", ColumnWidth::flexible(1, 12, 24), |model, pod| status_badge(model, pod).cell())
+    PodColumn::new("STATUS", ColumnWidth::flexible(1, 12, 24), |model, pod| status_badge(model, pod).cell())
         .filter_by(&["state"], |_, pod| vec![pod_status(pod).1.to_owned()])
         .sort_by(|_, pod| (pod_status(pod).0.into(), String::new())),
     PodColumn::new("RESTARTS", ColumnWidth::right_aligned(3), |_, pod| {
@@ -25,7 +25,7 @@ pub const COLUMNS: &[PodColumn] = &[
     })
     .filter_by(&["age"], |_, _| Vec::new())
     .sort_by(|_, pod| (pod.created.map_or(i64::MAX, |at| -at.0), String::new())),
-    PodColumn::new("BUDGET", ColumnWidth::flexible(4, 20, 40), |model, pod| {
+    PodColumn::new("PDB", ColumnWidth::flexible(4, 20, 40), |model, pod| {
         let Some(budget) = model.known.cluster.budgets_covering(pod).next() else { return Cell::new() };
         let tone = if budget.allowed > 0 { Tone::Muted } else { Tone::Warn };
         text_cell(tone, format!("allows {}: {}", budget.allowed, budget.key.name))

@@ -18,17 +18,17 @@ pub const COLUMNS: &[TrackColumn] = &[
     TrackColumn::new("PHASE", ColumnWidth::fit_content(0), |model, track| phase_badge(model, track).cell())
         .filter_by(&["state", "phase"], |_, track| vec![track.phase.to_string()])
         .sort_by(|_, track| (urgency(track), String::new())),
-    TrackColumn::new("FOR", ColumnWidth::right_aligned(2), |model, track| {
+    TrackColumn::new("ELAPSED", ColumnWidth::right_aligned(2), |model, track| {
         let is_open = track.phase.is_unfinished();
         if is_open { text_cell(Tone::Text, format_age(track.time_in_phase(model.now))) } else { Cell::new() }
     }),
-    TrackColumn::new("TURN", ColumnWidth::right_aligned(4), |model, track| {
+    TrackColumn::new("DURATION", ColumnWidth::right_aligned(4), |model, track| {
         track
             .update_duration(model.now)
             .map(|span| text_cell(Tone::Text, format_age(span)))
             .unwrap_or_default()
     }),
-    TrackColumn::new("WAITS FOR", ColumnWidth::flexible(1, 34, 120), |model, track| {
+    TrackColumn::new("WAITING FOR", ColumnWidth::flexible(1, 34, 120), |model, track| {
         let tone = match track.phase {
             NodePhase::Failed => Tone::Bad,
             phase if phase.is_unfinished() && track.load.block.is_some() => Tone::Bad,

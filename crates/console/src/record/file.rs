@@ -65,19 +65,19 @@ impl Recording {
         let header: Header = lines
             .next()
             .and_then(|(_, line)| serde_json::from_str(line).ok())
-            .ok_or_else(|| invalid("it is no recording of a console".to_owned()))?;
+            .ok_or_else(|| invalid("not a pitstop recording".to_owned()))?;
         let program = env!("CARGO_PKG_VERSION");
         if header.pitstop_recording != VERSION {
             let message = format!(
-                "it was recorded by pitstop {} (format {}), and this is pitstop {program} (format {VERSION})",
+                "recorded by pitstop {} (format {}), but this is pitstop {program} (format {VERSION})",
                 redact(&header.program),
                 header.pitstop_recording
             );
-            return Err(invalid(message).with_hint("play it with the version that recorded it"));
+            return Err(invalid(message).with_hint("replay it with the version that recorded it"));
         }
         let malformed =
             |index: usize, error: &serde_json::Error| invalid(format!("line {}: {error}", index + 1));
-        let truncated = || invalid(format!("it is cut off: {} messages were recorded", header.messages));
+        let truncated = || invalid(format!("file is truncated (expected {} messages)", header.messages));
         let (index, start) = lines.next().ok_or_else(truncated)?;
         let start = migrate_actors_field(start).map_err(|error| malformed(index, &error))?;
         let start: StartLine<Model> =
@@ -109,7 +109,7 @@ fn migrate_actors_field(start: &str) -> serde_json::Result<Vec<u8>> {
 
 fn to_redacted_line(item: &impl Serialize, secrets: &BTreeSet<String>) -> Result<String, Failure> {
     let to_failure = |error: serde_json::Error| {
-        Failure::new(FailureKind::Unexpected, format!("the recording cannot be written as JSON: {error}"))
+        Failure::new(FailureKind::Unexpected, format!("could not encode the recording as JSON: {error}"))
     };
     // Avoid `to_value`, which would instantiate a second serializer for every type in the model.
     let text = serde_json::to_vec(item).map_err(to_failure)?;

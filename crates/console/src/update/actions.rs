@@ -41,7 +41,7 @@ pub(super) fn open_confirm(model: &mut Model, kind: Kind, on: Option<NodeName>) 
         Ok(confirm) if kind == Kind::Uncordon && !confirm.targets.iter().any(|target| target.cordoned) => {
             let nodes: Vec<&str> = confirm.targets.iter().map(|target| target.node.as_str()).collect();
             let verb = if nodes.len() == 1 { "is" } else { "are" };
-            flash(model, Level::Info, format!("{} {verb} schedulable already", nodes.join(", ")));
+            flash(model, Level::Info, format!("{} {verb} already schedulable", nodes.join(", ")));
         }
         Ok(confirm) => model.dialogs.push(Dialog::Confirm(Box::new(confirm))),
         Err(failure) => show_denial(model, &failure),
@@ -68,14 +68,14 @@ fn resolve_action(
 ) -> Result<(Kind, Vec<NodeName>, Option<RollAction>), String> {
     let rules = kind.rules();
     match nodes.len() {
-        0 => Err(format!("{kind}: no node is selected")),
+        0 => Err(format!("{kind}: no node selected")),
         1 => Ok((kind, nodes, None)),
         _ if rules.reboots => Ok((Kind::Roll, nodes, Some(RollAction::Reboot))),
         _ if rules.drains => Ok((Kind::Roll, nodes, Some(RollAction::DrainOnly))),
         _ if rules.nodes == NodeScope::Several => Ok((kind, nodes, None)),
-        count => Err(format!(
-            "{count} nodes are marked, and {kind} takes one: Esc clears the marks, Space marks one"
-        )),
+        count => {
+            Err(format!("{kind} requires one node but {count} are marked; Esc unmarks all, Space marks one"))
+        }
     }
 }
 
@@ -125,10 +125,10 @@ pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
         }
     };
     let changed = describe_target_change(&confirm.targets, &capture_targets(model, &confirm.request.nodes));
-    let changed =
-        changed.or_else(|| pods_changed.then(|| "the pods have changed: read the question again".to_owned()));
+    let changed = changed
+        .or_else(|| pods_changed.then(|| "the pods have changed; review and confirm again".to_owned()));
     let changed = changed.or_else(|| {
-        (fresh.level > confirm.level).then(|| "the risk is higher now: read the question again".to_owned())
+        (fresh.level > confirm.level).then(|| "the risk has increased; review and confirm again".to_owned())
     });
     let changed = changed.or_else(|| earlier.is_none().then(|| fresh.missing_options_hint()).flatten());
     if let Some(notice) = changed {
@@ -171,7 +171,7 @@ fn take_over(model: &mut Model, confirm: ConfirmDialog, takeover: ResumeAction) 
     model.next_op += 1;
     model.starting.insert(op, confirm.request);
     model.dialogs.retain(|dialog| !matches!(dialog, Dialog::Page(_)));
-    let message = if takeover.aborts { "The undo begins" } else { "Resumed" };
+    let message = if takeover.aborts { "Undo started" } else { "Resumed" };
     flash(model, Level::Info, message.to_owned());
     vec![Effect::TakeOver {
         op,

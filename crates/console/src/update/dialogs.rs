@@ -180,14 +180,14 @@ fn handle_lock_page_key(model: &mut Model, key: Key) -> Vec<Effect> {
     if model.setup.policy.read_only {
         flash(model, Level::Warn, "this console is read-only");
     } else if !is_abandoned {
-        flash(model, Level::Warn, "No lock was left behind: nothing to adopt or clear");
+        flash(model, Level::Warn, "No abandoned lock to adopt or clear");
     } else if key.is_same_key(Key::char('C')) {
         actions::open_confirm(model, Kind::Unlock, None);
     } else if model.lock_choice == LockChoice::Adopt {
         model.lock_choice = LockChoice::Take;
     } else {
         model.lock_choice = LockChoice::Adopt;
-        flash(model, Level::Info, "The next drain or reboot takes the lock over");
+        flash(model, Level::Info, "The next drain or reboot will adopt the lock");
     }
     Vec::new()
 }
@@ -264,7 +264,7 @@ pub(super) fn accept_confirm_key(
     }
     if !prompt.is_armed(now) {
         prompt.shown = now;
-        *notice = Some("Too fast. Read it, then press again".to_owned());
+        *notice = Some("Too fast. Review, then press again".to_owned());
         return false;
     }
     true
@@ -375,10 +375,10 @@ fn handle_confirm_enter(model: &mut Model) -> Vec<Effect> {
             model.dialogs.pop();
         }
         (true, Some(_), _) => {
-            *notice = Some("Press y to confirm; Space changes the option".to_owned());
+            *notice = Some("Press y to confirm, Space to toggle the option".to_owned());
         }
-        (false, _, true) => *notice = Some(format!("Type {name}; Esc cancels")),
-        (false, _, false) => *notice = Some(format!("Type exactly {name}; Esc cancels")),
+        (false, _, true) => *notice = Some(format!("Type {name}, or Esc to cancel")),
+        (false, _, false) => *notice = Some(format!("Type exactly {name}, or Esc to cancel")),
     }
     Vec::new()
 }
@@ -432,7 +432,7 @@ pub(super) fn quit_now(model: &mut Model) -> Vec<Effect> {
         return Vec::new();
     }
     if model.has_active_runs() {
-        flash(model, Level::Warn, "Quitting: stopping what is running");
+        flash(model, Level::Warn, "Stopping active runs and quitting");
     }
     vec![Effect::Quit]
 }

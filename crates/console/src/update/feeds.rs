@@ -37,7 +37,7 @@ pub(super) fn handle_connected(model: &mut Model, generation: Generation, contex
     for source in [Source::Api, Source::Etcd, Source::Ssh] {
         model.known.sources.insert(source, Liveness::Connecting);
     }
-    push_log(model, Level::Info, None, format!("context {context}"));
+    push_log(model, Level::Info, None, format!("using context {context}"));
     model.setup.policy.context.clone_from(&context);
     background_runs::reattach(model);
     sort_unfinished(model);
@@ -176,13 +176,13 @@ fn describe_node_changes(old: &NodeRow, row: &NodeRow) -> Vec<(Level, String)> {
         lines.push((Level::Info, text));
     }
     if !old.boot_id.is_empty() && old.boot_id != row.boot_id {
-        lines.push((Level::Info, format!("{name} rebooted: boot id {}", row.boot_id)));
+        lines.push((Level::Info, format!("{name} rebooted (boot ID {})", row.boot_id)));
     }
     if old.readiness != row.readiness {
         let (level, status) = match row.readiness {
             Readiness::Ready => (Level::Info, "is Ready"),
             Readiness::NotReady => (Level::Warn, "is NotReady"),
-            Readiness::Unknown => (Level::Warn, "stopped reporting"),
+            Readiness::Unknown => (Level::Warn, "stopped reporting status"),
         };
         lines.push((level, format!("{name} {status}")));
     }
@@ -206,7 +206,7 @@ pub(super) fn apply_etcd_status(model: &mut Model, view: EtcdView) -> Vec<Effect
         if let (Some(before), Some(current)) = (leader(old), view.leader())
             && before != current.id
         {
-            lines.push((Level::Info, format!("etcd: {} leads now", current.name)));
+            lines.push((Level::Info, format!("etcd: {} is the new leader", current.name)));
         }
         let (before, after) = (margin(old), margin(&view));
         if old.quorum().is_some()
@@ -233,7 +233,7 @@ pub(super) fn apply_permissions(model: &mut Model, reviews: Vec<AccessReview>) -
         reviews.iter().filter_map(|(_, missing_rule)| missing_rule.clone()).collect();
     missing.dedup();
     if !missing.is_empty() && reviews != model.known.access {
-        push_log(model, Level::Warn, None, format!("not allowed here: {}", missing.join("; ")));
+        push_log(model, Level::Warn, None, format!("missing RBAC permissions: {}", missing.join("; ")));
     }
     model.known.access = reviews;
     Vec::new()
@@ -260,10 +260,12 @@ pub(super) fn update_liveness(model: &mut Model, source: Source, liveness: Liven
             };
             let failure_text = failure.to_line();
             match &unreachable[..] {
-                [] => Some((Level::Info, "answers again".to_owned())),
+                [] => Some((Level::Info, "reachable again".to_owned())),
                 // The logged failure was about this host, so there is nothing new to report.
                 [host] if failure_text.contains(host) => None,
-                unreachable => Some((Level::Warn, format!("works, except to {}", unreachable.join(", ")))),
+                unreachable => {
+                    Some((Level::Warn, format!("reachable, except for {}", unreachable.join(", "))))
+                }
             }
         }
         (Some(Liveness::Absent(old)), Liveness::Absent(reason)) if old == reason => None,
@@ -277,7 +279,7 @@ pub(super) fn update_liveness(model: &mut Model, source: Source, liveness: Liven
     if !model.known.is_joined {
         // Without a cluster there are no etcd members or hosts to query.
         for other in [Source::Etcd, Source::Ssh] {
-            model.known.sources.insert(other, Liveness::Absent("no cluster yet".to_owned()));
+            model.known.sources.insert(other, Liveness::Absent("not connected to a cluster".to_owned()));
         }
     }
     Vec::new()
@@ -290,7 +292,12 @@ pub(super) fn add_unfinished_runs(model: &mut Model, mut unfinished: Vec<Unfinis
             model,
             Level::Warn,
             None,
-            format!("interrupted run: {}: {}; left: {}", entry.run, entry.description, entry.left.join("; ")),
+            format!(
+                "interrupted run {} ({}); remaining changes: {}",
+                entry.run,
+                entry.description,
+                entry.left.join("; ")
+            ),
         );
     }
     // Runs from other machines arrive after connecting, when the user may already be typing, so they raise no alert.
@@ -321,7 +328,7 @@ pub(super) fn apply_leftovers(model: &mut Model, run: &RunId, leftovers: Vec<Lef
     entry.now = leftovers;
     model.is_calling &= model.known.unfinished.iter().any(|entry| !entry.is_reverted());
     if !lines.is_empty() {
-        push_log(model, Level::Info, None, format!("what {run} left: {}", lines.join("; ")));
+        push_log(model, Level::Info, None, format!("changes left by {run}: {}", lines.join("; ")));
     }
     Vec::new()
 }
@@ -334,12 +341,9 @@ pub(super) fn handle_recording_saved(
     let (level, text) = match result {
         Ok((path, messages)) => (
             Level::Info,
-            format!(
-                "recorded {messages} messages; play them with: {}",
-                crate::cmd!("pitstop replay {}", path)
-            ),
+            format!("recorded {messages} messages; replay with: {}", crate::cmd!("pitstop replay {}", path)),
         ),
-        Err(failure) => (Level::Error, format!("no recording: {}", failure.to_line())),
+        Err(failure) => (Level::Error, format!("could not save the recording: {}", failure.to_line())),
     };
     super::flash(model, level, text.clone());
     push_log(model, level, None, text);

@@ -27,7 +27,7 @@ pub(super) fn handle_facts(model: &mut Model, node: NodeName, facts: HostFacts) 
             model,
             Level::Info,
             Some(node.clone()),
-            format!("{node} answers over SSH again, after {downtime}"),
+            format!("{node} is reachable over SSH again after {downtime}"),
         );
     }
     model.known.hosts.insert(node, facts);
@@ -44,7 +44,7 @@ pub(super) fn handle_unreachable(model: &mut Model, node: NodeName, failure: Fai
             model,
             Level::Warn,
             Some(node.clone()),
-            format!("{node} over SSH: {}", failure.to_line()),
+            format!("SSH to {node} failed: {}", failure.to_line()),
         );
     }
     model.known.unreachable.insert(node, UnreachableHost { since, report: failure });
@@ -77,7 +77,7 @@ pub(super) fn query_reboot_need(model: &mut Model, target: Option<NodeName>) -> 
     flash(
         model,
         Level::Info,
-        format!("asking {} whether they need a reboot", pitstop_domain::text::pluralize(nodes.len(), "host")),
+        format!("checking {} for pending reboots", pitstop_domain::text::pluralize(nodes.len(), "host")),
     );
     model.known.pending_reboot_checks.extend(nodes.iter().cloned());
     vec![Effect::CheckRebootNeeded(nodes)]
@@ -93,11 +93,11 @@ pub(super) fn extend_timeout(model: &mut Model) -> Vec<Effect> {
 pub(super) fn query_power(model: &mut Model, target: Option<NodeName>) -> Vec<Effect> {
     let nodes = target.map_or_else(|| lists::target_nodes(model), |node| vec![node]);
     if nodes.is_empty() {
-        flash(model, Level::Warn, "no node is selected");
+        flash(model, Level::Warn, "no node selected");
         return Vec::new();
     }
     let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
-    flash(model, Level::Info, format!("asking the management controller (BMC) of {}", names.join(", ")));
+    flash(model, Level::Info, format!("querying the BMC of {}", names.join(", ")));
     nodes.into_iter().map(Effect::FetchPowerState).collect()
 }
 
@@ -108,7 +108,7 @@ pub(super) fn open_shell(model: &mut Model, target: Option<NodeName>) -> Vec<Eff
         model.lists.nodes.current(&keys).cloned()
     });
     if node.is_none() {
-        flash(model, Level::Warn, "no node is selected");
+        flash(model, Level::Warn, "no node selected");
     }
     node.map(Effect::Shell).into_iter().collect()
 }
@@ -125,13 +125,13 @@ pub(super) fn handle_shell_exit(
     let commands: Vec<String> =
         pods.map(|pod| crate::cmd!("kubectl -n {} delete pod {}", pod.key.namespace, pod.key.name)).collect();
     for command in commands {
-        let message = format!("kubectl debug left its pod on {node}: {command}");
+        let message = format!("delete the kubectl debug pod left on {node}: {command}");
         feeds::push_log(model, Level::Warn, Some(node.clone()), message);
     }
     match result {
-        Ok(()) => flash(model, Level::Info, format!("the shell on {node} has ended")),
+        Ok(()) => flash(model, Level::Info, format!("shell on {node} exited")),
         Err(failure) => {
-            let message = format!("no shell on {node}: {}", failure.to_line());
+            let message = format!("could not open a shell on {node}: {}", failure.to_line());
             flash(model, Level::Warn, message.clone());
             feeds::push_log(model, Level::Warn, Some(node.clone()), message);
         }
@@ -142,8 +142,10 @@ pub(super) fn handle_shell_exit(
 /// Stores and reports the result of a power query.
 pub(super) fn handle_power_reading(model: &mut Model, node: NodeName, reading: PowerReading) -> Vec<Effect> {
     let (level, message) = match &reading.state {
-        Ok(state) => (Level::Info, format!("power of {node}: {state}")),
-        Err(failure) => (Level::Warn, format!("power of {node} unknown: {}", failure.to_line())),
+        Ok(state) => (Level::Info, format!("{node} power state: {state}")),
+        Err(failure) => {
+            (Level::Warn, format!("could not query the power state of {node}: {}", failure.to_line()))
+        }
     };
     flash(model, level, message.clone());
     feeds::push_log(model, level, Some(node.clone()), message);
@@ -155,7 +157,12 @@ pub(super) fn handle_power_reading(model: &mut Model, node: NodeName, reading: P
 pub(super) fn handle_prompts(model: &mut Model, prompts: Vec<SshPrompt>) -> Vec<Effect> {
     for prompt in &prompts {
         if !model.known.questions.contains(prompt) {
-            feeds::push_log(model, Level::Warn, None, format!("SSH asks: {} (a answers)", prompt.message()));
+            feeds::push_log(
+                model,
+                Level::Warn,
+                None,
+                format!("SSH prompt: {} (press a to respond)", prompt.message()),
+            );
         }
     }
     model.known.questions = prompts;
@@ -169,7 +176,7 @@ pub(super) fn open_prompt(model: &mut Model) {
             let dialog = build(model, &prompt);
             model.dialogs.push(dialog);
         }
-        None => flash(model, Level::Info, "SSH asks nothing"),
+        None => flash(model, Level::Info, "no pending SSH prompts"),
     }
 }
 
@@ -188,7 +195,9 @@ pub(super) fn handle_passphrase_key(model: &mut Model, key: Key) -> Vec<Effect> 
     match key.code {
         Code::Esc => drop(model.dialogs.pop()),
         Code::Enter if pending.is_opening || key.repeat => {}
-        Code::Enter if pending.dots == 0 => pending.notice = Some("Type it first; Esc cancels".to_owned()),
+        Code::Enter if pending.dots == 0 => {
+            pending.notice = Some("Type the passphrase, or Esc to cancel".to_owned())
+        }
         Code::Enter => {
             pending.is_opening = true;
             pending.dots = 0;
@@ -231,7 +240,7 @@ pub(super) fn handle_unlock_result(
 pub(super) fn handle_trust_result(model: &mut Model, name: &str, result: Result<(), Failure>) -> Vec<Effect> {
     match result {
         Ok(()) => {
-            feeds::push_log(model, Level::Warn, None, format!("the key of {name} is trusted now"));
+            feeds::push_log(model, Level::Warn, None, format!("host key for {name} is now trusted"));
             probes::retry_failed(model)
         }
         Err(failure) => {
@@ -266,7 +275,7 @@ pub(super) fn handle_trust_key(model: &mut Model, key: Key) -> Vec<Effect> {
                 accept_confirm_key(&mut pending.prompt, &mut pending.notice, key, now)
             }
             Code::Enter => {
-                pending.notice = Some(format!("type exactly {name}; Esc cancels"));
+                pending.notice = Some(format!("Type exactly {name}, or Esc to cancel"));
                 false
             }
             _ => {
@@ -283,7 +292,7 @@ pub(super) fn handle_trust_key(model: &mut Model, key: Key) -> Vec<Effect> {
     let host = pending.host.clone();
     model.dialogs.pop();
     if !model.known.questions.contains(&SshPrompt::HostKey(host.clone())) {
-        flash(model, Level::Warn, "the host has another key now: look again");
+        flash(model, Level::Warn, "the host key has changed; verify it again");
         return Vec::new();
     }
     vec![Effect::Trust(host)]

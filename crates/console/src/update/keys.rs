@@ -86,7 +86,7 @@ fn handle_other_pane_key(model: &mut Model, key: Key) -> Vec<Effect> {
         _ if targets_node || matches!(command, C::Mark | C::Needs | C::Power | C::Shell) => ("a node", 1),
         _ => ("a list", 1),
     };
-    flash(model, Level::Warn, format!("{key} works on {object}: press {pane}"));
+    flash(model, Level::Warn, format!("{key} applies to {object}; press {pane} first"));
     Vec::new()
 }
 
@@ -178,7 +178,7 @@ pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
         C::Answer => hosts::open_prompt(model),
         C::Needs => return hosts::query_reboot_need(model, target),
         C::Reconnect => {
-            flash(model, Level::Info, "reading the kubeconfig again");
+            flash(model, Level::Info, "reloading kubeconfig");
             return vec![Effect::Reconnect];
         }
         C::Record => return vec![Effect::Record],
@@ -328,6 +328,6 @@ fn open_page(model: &mut Model) {
     // In an empty pane, show the state of its source, which explains why it is empty.
     match subject.or(source.filter(|_| !is_filtered).map(Subject::Source)) {
         Some(subject) => model.dialogs.push(Dialog::Page(Page { subject, scroll: 0 })),
-        None => flash(model, Level::Info, "nothing is selected"),
+        None => flash(model, Level::Info, "nothing selected"),
     }
 }

@@ -175,7 +175,7 @@ pub(super) fn copy_selection(model: &mut Model) -> Vec<Effect> {
         }),
     };
     let Some(text) = text.filter(|text| !text.is_empty()) else {
-        flash(model, Level::Warn, "nothing to copy here");
+        flash(model, Level::Warn, "nothing to copy");
         return Vec::new();
     };
     flash(model, Level::Info, format!("copied {text}"));
@@ -185,7 +185,11 @@ pub(super) fn copy_selection(model: &mut Model) -> Vec<Effect> {
 /// Copies the open run's report to the clipboard.
 pub(super) fn copy_report(model: &mut Model) -> Vec<Effect> {
     let Some(run) = model.open_run().map(|run| run.id.clone()) else { return Vec::new() };
-    flash(model, Level::Info, format!("report copied; also: {}", crate::cmd!("pitstop runs report {}", run)));
+    flash(
+        model,
+        Level::Info,
+        format!("report copied; see also {}", crate::cmd!("pitstop runs report {}", run)),
+    );
     vec![Effect::CopyReport(run)]
 }
 

@@ -98,7 +98,7 @@ fn run_line(model: &mut Model, line: PaletteAction) -> Vec<Effect> {
         PaletteAction::Block(key) => return remedies::open(model, key),
         PaletteAction::Filter(text) => match lists::filter_mut(model, model.focus) {
             Some(filter) => *filter = text,
-            None => flash(model, Level::Warn, "this pane has no filter"),
+            None => flash(model, Level::Warn, "this pane cannot be filtered"),
         },
         PaletteAction::Sort(column) => {
             if !lists::sort_by(model, &column) {
@@ -120,7 +120,7 @@ fn run_line(model: &mut Model, line: PaletteAction) -> Vec<Effect> {
 /// Switches to another context. Active runs stay connected to their own cluster.
 fn switch_context(model: &mut Model, context: String) -> Vec<Effect> {
     if !model.starting.is_empty() {
-        flash(model, Level::Warn, "a run is just beginning: retry in a moment");
+        flash(model, Level::Warn, "a run is starting; retry in a moment");
         return Vec::new();
     }
     flash(model, Level::Info, format!("connecting to {context}"));
@@ -138,6 +138,6 @@ fn open_run(model: &mut Model, op: OpId) {
         model.lists.run.selected = None;
         focus(model, Pane::Run);
     } else {
-        flash(model, Level::Warn, format!("there is no run {op}"));
+        flash(model, Level::Warn, format!("run {op} not found"));
     }
 }

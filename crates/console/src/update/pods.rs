@@ -228,7 +228,7 @@ fn open_remedies(model: &mut Model, pod: &PodKey) -> Vec<Effect> {
     if let Some(budget) = budget {
         return remedies::open(model, budget);
     }
-    flash(model, Level::Info, format!("no budget covers {pod}"));
+    flash(model, Level::Info, format!("no PDB selects {pod}"));
     Vec::new()
 }
 
@@ -301,6 +301,6 @@ fn next_container(model: &mut Model) -> Vec<Effect> {
         viewer.container = Some(next);
         return start_stream(model);
     }
-    flash(model, Level::Info, "the pod has no other container");
+    flash(model, Level::Info, "the pod has no other containers");
     Vec::new()
 }

@@ -114,12 +114,15 @@ pub(super) fn confirm_all(model: &Model, skips: bool) -> Result<ConfirmDialog, F
             &node,
             Found { remedies: requests, skip_requests: skipped, skip_pods: skips, unresolved },
         ),
-        _ => Err(denied("no block has a safe way out".to_owned()).with_hint("look at each: Tab next")),
+        _ => {
+            Err(denied("no blocking PDB has a safe remedy".to_owned())
+                .with_hint("press Tab to review each PDB"))
+        }
     }
 }
 
 fn budget_count_phrase(budgets: usize) -> String {
-    if budgets == 1 { "1 budget is".to_owned() } else { format!("{budgets} budgets are") }
+    if budgets == 1 { "1 PDB is".to_owned() } else { format!("{budgets} PDBs are") }
 }
 
 /// Requests a new diagnosis for the open remedy page if the last one is stale.
@@ -197,7 +200,7 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         Code::Char(digit @ '0'..='9') if !key.repeat && !key.ctrl => {
             let offers = model.analysis(&budget).map_or(&[][..], |analysis| &analysis.offers);
             let Some(index) = offers.iter().position(|offer| remedy_key(offer.remedy) == Some(digit)) else {
-                flash(model, Level::Info, format!("no way out has the number {digit}"));
+                flash(model, Level::Info, format!("no remedy with number {digit}"));
                 return Vec::new();
             };
             if let Some(Dialog::Remedies(page)) = model.dialogs.last_mut() {
@@ -247,7 +250,7 @@ pub(super) fn choose(model: &mut Model, budget: &BudgetKey, remedy: Remedy) {
         return;
     }
     if remedy == Remedy::SkipPod && blocked_drain(model, budget).is_none() {
-        let message = "no drain of this console waits for the pod";
+        let message = "cannot skip the pod: no drain in this console is waiting for it";
         let failure =
             Failure::new(FailureKind::Denied, message).with_hint("drain the node with --pod-selector");
         return actions::show_denial(model, &failure);
@@ -295,11 +298,11 @@ pub(super) fn build_request(model: &Model, budget: &BudgetKey, remedy: Remedy) -
     let denied = |message: String| Failure::new(FailureKind::Denied, message);
     let analysis =
         model.analysis(budget).ok_or_else(|| denied(format!("{budget} is still being checked")))?;
-    let offer = analysis.offer(remedy).ok_or_else(|| {
-        denied(format!("{remedy} does not apply to {budget} any more: {}", analysis.summary))
-    })?;
+    let offer = analysis
+        .offer(remedy)
+        .ok_or_else(|| denied(format!("{remedy} no longer applies to {budget}: {}", analysis.summary)))?;
     if let Some(missing) = offer.first_unmet() {
-        return Err(denied(format!("{remedy} is not possible: {}: {}", missing.what, missing.why)));
+        return Err(denied(format!("cannot apply {remedy}: {} ({})", missing.what, missing.why)));
     }
     let request = Request::from_resolution(analysis.choose_all(remedy));
     // The options confirmed for the blocked drain also apply to the rest of the node.

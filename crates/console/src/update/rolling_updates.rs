@@ -120,7 +120,7 @@ fn log_timeline(model: &mut Model) {
             _ => continue,
         };
         let text = match line.event {
-            TimelineEvent::Ended => format!("the roll is over: {}", line.text),
+            TimelineEvent::Ended => format!("rolling update ended: {}", line.text),
             _ => line.text,
         };
         push_log(model, level, line.node, text);

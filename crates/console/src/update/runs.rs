@@ -156,7 +156,7 @@ pub(super) fn handle_lost(model: &mut Model, op: OpId, failure: &Failure) -> Vec
     } else if !was_starting {
         return Vec::new();
     }
-    let message = if was_starting { "did not start" } else { "stopped unexpectedly" };
+    let message = if was_starting { "failed to start" } else { "stopped unexpectedly" };
     let text = format!("{op} {message}: {}", failure.to_line());
     flash(model, Level::Error, text.clone());
     let at = model.now;
@@ -204,8 +204,8 @@ pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
     let has_advanced = model.run(op).is_none_or(|run| run.current() != step && command != Command::Abort);
     let refusal =
         if is_open { rejection_reason(model, command) } else { Some("another run is open".to_owned()) };
-    if let Some(reason) = refusal.or_else(|| has_advanced.then(|| "the run is further on".to_owned())) {
-        flash(model, Level::Warn, format!("not done: {reason}"));
+    if let Some(reason) = refusal.or_else(|| has_advanced.then(|| "the run has advanced".to_owned())) {
+        flash(model, Level::Warn, format!("command ignored: {reason}"));
         return Vec::new();
     }
     match (command, step) {

@@ -57,12 +57,12 @@ fn parse_command(entry: &InputDialog) -> Result<RunCommand, String> {
     match &entry.purpose {
         InputPurpose::Settle => match parse_duration(text) {
             Ok(quiet) if quiet <= MAX_SETTLE_TIME => Ok(RunCommand::Settle(quiet)),
-            Ok(_) => Err("one day at most".to_owned()),
+            Ok(_) => Err("must be at most 24h".to_owned()),
             Err(message) => Err(message),
         },
-        InputPurpose::Accept { .. } if text.is_empty() => Err("Type the reason; Esc cancels".to_owned()),
+        InputPurpose::Accept { .. } if text.is_empty() => Err("Type a reason, or Esc to cancel".to_owned()),
         InputPurpose::Accept { gates, at } => {
-            let gate = gates.get(*at).cloned().ok_or_else(|| "no gate is chosen".to_owned())?;
+            let gate = gates.get(*at).cloned().ok_or_else(|| "no check selected".to_owned())?;
             Ok(RunCommand::Accept { step: entry.step, gate, reason: text.to_owned() })
         }
     }
@@ -106,7 +106,7 @@ fn submit(model: &mut Model) -> Vec<Effect> {
         _ => !run.state.is_terminal(),
     });
     if !still_applies {
-        flash(model, Level::Warn, "not done: the run is further on");
+        flash(model, Level::Warn, "command ignored: the run has advanced");
         return Vec::new();
     }
     let accepted = match &command {
@@ -115,7 +115,7 @@ fn submit(model: &mut Model) -> Vec<Effect> {
     };
     if let RunCommand::Accept { gate, .. } = accepted {
         let hint = match model.run(op).map(|run| run.check_target().0.state) {
-            Some(RunState::Running) => "Checking again",
+            Some(RunState::Running) => "Rechecking",
             Some(RunState::Failed) => "T retry",
             _ => "N confirm",
         };

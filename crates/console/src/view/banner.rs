@@ -134,7 +134,7 @@ fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner> {
     let roll = &model.watch.rolling_update;
     if let RollPace::Stuck(stall) = roll.pace(model.now) {
         let text = format!("{} Roll stuck: {}", style.glyphs.warn, stall.why);
-        let resolve = stall.budget.is_some().then_some((Command::Block, "ways out"));
+        let resolve = stall.budget.is_some().then_some((Command::Block, "remedies"));
         let hints: Vec<_> = resolve.into_iter().chain([open, (Command::Back, "hide")]).collect();
         return Some(Banner::new(Tone::Warn, text, key_hints(model, &hints)));
     }
@@ -223,8 +223,8 @@ fn blocked_banner(style: &FrameStyle, model: &Model, run: &RunView, subject: &st
         held.map(StalledDrain::describe).unwrap_or_default()
     );
     let remedy = match held {
-        Some(held) if !held.budgets.is_empty() => (Command::Block, "ways out"),
-        _ => (Command::Details, "why"),
+        Some(held) if !held.budgets.is_empty() => (Command::Block, "remedies"),
+        _ => (Command::Details, "details"),
     };
     let mut keys = key_hints(model, &[remedy]);
     keys.push(deadline_label(model, run.current().and_then(|index| run.steps.get(index))));
@@ -242,9 +242,9 @@ fn finished_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Banner {
             let is_half_done =
                 run.current().and_then(|index| run.steps.get(index)).is_some_and(|step| step.attempts > 0);
             let detail = if is_half_done {
-                "check what its last step did"
+                "verify the result of the last step"
             } else {
-                "no step is half done: it can be resumed"
+                "no partial steps; can be resumed"
             };
             (
                 badge.tone,
@@ -330,13 +330,17 @@ pub fn deadline_label(model: &Model, step: Option<&StepView>) -> String {
         history::typical_duration_label(model, view).map(|label| format!("{label}, ")).unwrap_or_default();
     let remaining = format_timer(limit.since(model.now));
     let is_settling = view.step.kind == StepKind::Settle && view.progress.is_some();
-    if is_settling { format!("looks again in {remaining}") } else { format!("{typical}limit in {remaining}") }
+    if is_settling {
+        format!("rechecking in {remaining}")
+    } else {
+        format!("{typical}times out in {remaining}")
+    }
 }
 
 /// Returns the hint for the key that extends the timeout, or an empty string if it cannot be extended.
 pub fn extend_hint(model: &Model) -> String {
     let extend_key = crate::phase::extendable_step(model).and_then(|_| key_label(model, Command::Extend));
-    extend_key.map_or_else(String::new, |key| format!(", {key} gives 5 min more"))
+    extend_key.map_or_else(String::new, |key| format!(" ({key} adds 5m)"))
 }
 
 fn key_label(model: &Model, command: Command) -> Option<String> {

@@ -23,7 +23,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
             style.span(Tone::Accent, " /"),
             Span::raw(filter),
             Span::styled(" ", style.theme.style(Tone::Call)),
-            style.span(Tone::Muted, "  Enter keep   Esc clear"),
+            style.span(Tone::Muted, "  Enter apply   Esc clear"),
         ]);
         style.draw_line(buf, area, line);
         return;

@@ -136,8 +136,8 @@ fn lock_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
     }
     let holder = &lease.holder;
     let text = match (&lease.failure_note, lease.is_stale(model.now)) {
-        (Some(_), _) => format!("Lock left behind by {holder}"),
-        (None, true) => format!("Lock of {holder} has expired"),
+        (Some(_), _) => format!("Lock abandoned by {holder}"),
+        (None, true) => format!("Lock held by {holder} expired"),
         (None, false) => {
             // A run ID starts with the kind of run.
             let run = lease.run.as_ref().and_then(|run| run.as_str().split('-').next().map(str::to_owned));
@@ -150,7 +150,7 @@ fn lock_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
 
 fn ssh_prompt_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
     let count = model.known.questions.len();
-    (count > 0).then(|| style.line(Tone::Warn, format!("{} SSH asks: a", style.glyphs.warn)))
+    (count > 0).then(|| style.line(Tone::Warn, format!("{} SSH prompt: a", style.glyphs.warn)))
 }
 
 /// Renders the progress of a rolling update, such as `rolling 4/12, ends about 14:32`.

@@ -22,12 +22,12 @@ pub fn step_badge(style: &FrameStyle, run: &RunView, index: usize, view: &StepVi
     if let Some(child) = stuck.and_then(|node_run| node_run.child.as_deref()) {
         return match child.state {
             RunState::Failed => StatusBadge::new(glyphs.bad, "failed", Tone::Bad),
-            _ => StatusBadge::new(glyphs.waiting, "waits", Tone::Call),
+            _ => StatusBadge::new(glyphs.waiting, "waiting", Tone::Call),
         };
     }
     match (&view.state, run.state) {
         (StepState::Pending, RunState::Waiting) if is_current => {
-            StatusBadge::new(glyphs.waiting, "waits", Tone::Call)
+            StatusBadge::new(glyphs.waiting, "waiting", Tone::Call)
         }
         (StepState::Pending, RunState::Paused) if is_current => {
             StatusBadge::new(glyphs.waiting, "paused", Tone::Warn)
@@ -54,7 +54,7 @@ pub fn outcome_badge(style: &FrameStyle, outcome: &Outcome) -> StatusBadge {
     let glyphs = style.glyphs;
     match outcome {
         Outcome::Done(_) => StatusBadge::new(glyphs.good, "done", Tone::Good),
-        Outcome::Warned(_) => StatusBadge::new(glyphs.warn, "warned", Tone::Warn),
+        Outcome::Warned(_) => StatusBadge::new(glyphs.warn, "warning", Tone::Warn),
         Outcome::Skipped(_) => StatusBadge::new(glyphs.skipped, "skipped", Tone::Muted),
         Outcome::Failed(_) => StatusBadge::new(glyphs.bad, "failed", Tone::Bad),
         Outcome::Aborted => StatusBadge::new(glyphs.stopped, "stopped", Tone::Warn),
@@ -66,7 +66,7 @@ pub fn verdict_badge(style: &FrameStyle, verdict: &Verdict) -> StatusBadge {
     let glyphs = style.glyphs;
     match verdict {
         Verdict::Passed => StatusBadge::new(glyphs.good, "passed", Tone::Good),
-        Verdict::Failed => StatusBadge::new(glyphs.bad, "NOT passed", Tone::Bad),
+        Verdict::Failed => StatusBadge::new(glyphs.bad, "FAILED", Tone::Bad),
         Verdict::Unknown => StatusBadge::new(glyphs.unknown, "unknown", Tone::Unknown),
         Verdict::NotApplicable => StatusBadge::new(glyphs.skipped, "n/a", Tone::Muted),
         Verdict::Accepted(_) => StatusBadge::new(glyphs.warn, "accepted", Tone::Warn),
@@ -77,7 +77,7 @@ pub fn verdict_badge(style: &FrameStyle, verdict: &Verdict) -> StatusBadge {
 pub fn run_state_badge(style: &FrameStyle, state: RunState) -> StatusBadge {
     let glyphs = style.glyphs;
     match state {
-        RunState::Waiting => StatusBadge::new(glyphs.waiting, "waits for you", Tone::Warn),
+        RunState::Waiting => StatusBadge::new(glyphs.waiting, "awaiting confirmation", Tone::Warn),
         RunState::Running => StatusBadge::new(glyphs.running, "running", Tone::Busy),
         RunState::Paused => StatusBadge::new(glyphs.waiting, "paused", Tone::Warn),
         RunState::Failed => StatusBadge::new(glyphs.bad, "failed", Tone::Bad),

@@ -17,7 +17,7 @@ use ratatui::text::Span;
 use std::ops::Range;
 
 /// The message shown when a filter matches no rows.
-pub const NO_MATCH: &str = "No match. Esc clears the filter";
+pub const NO_MATCH: &str = "No matches. Press Esc to clear the filter";
 
 /// Draws the node, etcd or PDB pane.
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pane: Pane) {

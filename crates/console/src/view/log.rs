@@ -50,7 +50,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let range = visible_range(selected, lines.len(), height);
     let body = pane::draw_title(style, model, buf, area, title(style, model, lines.len(), total, selected));
     if lines.is_empty() {
-        let message = if filter.is_empty() { "nothing yet" } else { super::listing::NO_MATCH };
+        let message = if filter.is_empty() { "no entries yet" } else { super::listing::NO_MATCH };
         pane::draw_empty(style, buf, body, Tone::Muted, message);
         return;
     }
@@ -90,7 +90,7 @@ fn title<'a>(
         right.push(style.span(Tone::Warn, message));
     }
     right.extend(
-        selected.map(|index| style.span(Tone::Accent, format!("{} of {visible}, G follows", index + 1))),
+        selected.map(|index| style.span(Tone::Accent, format!("{} of {visible}, G follow", index + 1))),
     );
     Title { pane: Pane::Log, after, right }
 }

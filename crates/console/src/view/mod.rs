@@ -149,7 +149,7 @@ fn draw_tabs(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
 
 fn draw_too_small(style: &FrameStyle, buf: &mut Buffer, area: Rect) {
     let message = format!(
-        "pitstop needs {}x{} columns and lines, this terminal has {}x{}. Keys do nothing until it is larger.",
+        "Terminal too small (need {}x{}, have {}x{}). Input is disabled until you enlarge it.",
         MIN_SIZE.0, MIN_SIZE.1, area.width, area.height
     );
     let lines = text::wrap(&message, usize::from(area.width));

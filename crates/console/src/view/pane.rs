@@ -25,8 +25,8 @@ pub struct Title<'a> {
 fn name(pane: Pane) -> &'static str {
     match pane {
         Pane::Nodes => "Nodes",
-        Pane::Etcd => "Etcd",
-        Pane::Budgets => "Budgets",
+        Pane::Etcd => "etcd",
+        Pane::Budgets => "PDBs",
         Pane::Log => "Log",
         Pane::Run => "Run",
         Pane::RollingUpdate => "Rolling update",

@@ -36,7 +36,7 @@ pub fn summary<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width: 
         lines.extend(first_line_only(labeled_lines(
             style,
             Tone::Text,
-            "ends  ",
+            "ETA   ",
             &estimated_end(run, roll),
             max_width,
         )));
@@ -127,7 +127,7 @@ pub fn stuck_reason(child: &RunView) -> String {
             StepState::Ended(Outcome::Failed(report), _) => Some(report.message.clone()),
             _ => None,
         })
-        .unwrap_or_else(|| "waits for your decision".to_owned())
+        .unwrap_or_else(|| "awaiting input".to_owned())
 }
 
 /// Lists the nodes in progress. If there are none, describes what the next node is waiting for.
@@ -197,7 +197,7 @@ fn estimated_end(run: &RunView, roll: &RollView) -> String {
             continue;
         }
         let Some(per_node) = duration(Some(role)).or_else(|| duration(None)) else {
-            return "after the first node".to_owned();
+            return "available after the first node".to_owned();
         };
         let workers =
             roll.node_runs.iter().filter(|node_run| node_run.group != RollGroup::ControlPlane).count();

@@ -33,14 +33,14 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let rolling_update = &model.watch.rolling_update;
     if !model.known.cluster.was_listed(TableKind::Nodes) {
         let (tone, reason) = source::unavailable_message(model, Source::Api)
-            .unwrap_or_else(|| (Tone::Unknown, "nodes are not loaded yet".to_owned()));
+            .unwrap_or_else(|| (Tone::Unknown, "nodes not loaded yet".to_owned()));
         pane::draw_empty(style, buf, body, tone, &reason);
         return;
     }
     if rolling_update.stage == RollStage::Idle {
         let (first, below) = split_top(body, 2);
         pane::draw_empty(style, buf, first, Tone::Text, &rolling_update.describe_idle());
-        let text = "A rolling update shows here as soon as anybody starts one.";
+        let text = "Rolling updates appear here, whichever user or tool starts them.";
         pane::draw_empty(style, buf, below, Tone::Muted, text);
         return;
     }
@@ -74,12 +74,12 @@ fn title<'a>(style: &FrameStyle, model: &Model) -> Title<'a> {
     match rolling_update.stage {
         RollStage::Idle => {}
         RollStage::Rolling { .. } if !rolling_update.is_roll() => {
-            after.push(style.span(Tone::Text, "single nodes only"));
+            after.push(style.span(Tone::Text, "individual nodes only"));
         }
         RollStage::Rolling { .. } => after.push(style.span(Tone::Busy, format!("{done} of {total}"))),
         RollStage::Ended { how: RollEnd::Complete, .. } => after.push(style.span(Tone::Good, "complete")),
         RollStage::Ended { how: RollEnd::Failed, .. } => {
-            after.push(style.span(Tone::Bad, "over, with failures"));
+            after.push(style.span(Tone::Bad, "ended with failures"));
         }
         RollStage::Ended { how: RollEnd::Stopped, .. } => after.push(style.span(Tone::Warn, "stopped")),
     }
@@ -95,7 +95,7 @@ fn title<'a>(style: &FrameStyle, model: &Model) -> Title<'a> {
         right.push(style.span(Tone::Accent, format!("/{filter}")));
     }
     if model.watch.error.is_some() {
-        right.push(style.span(Tone::Unknown, "other tools cannot be read"));
+        right.push(style.span(Tone::Unknown, "cannot detect other tools"));
     }
     Title { pane: Pane::RollingUpdate, after, right }
 }
@@ -138,7 +138,7 @@ fn summary<'a>(style: &FrameStyle, model: &Model, with_pods: bool) -> Vec<Line<'
         push_line("next", Tone::Text, upcoming_nodes(model));
     }
     push_line(
-        "end",
+        "ETA",
         if rolling_update.is_rolling() { Tone::Text } else { Tone::Strong },
         rolling_update.describe_eta(now),
     );
@@ -157,18 +157,18 @@ fn summary<'a>(style: &FrameStyle, model: &Model, with_pods: bool) -> Vec<Line<'
 fn unobserved_reason(model: &Model, since: Stamp) -> String {
     let elapsed = format_age(model.now.since(since));
     if let Some(report) = model.known.cluster.failure(TableKind::Nodes) {
-        return format!("the nodes cannot be read for {elapsed}: {}", report.message);
+        return format!("unable to list nodes for {elapsed} ({})", report.message);
     }
     match source_state(model, Source::Api) {
-        SourceState::Live(_) => "the API answers again; reading the nodes".to_owned(),
-        _ => format!("the API has not answered for {elapsed}"),
+        SourceState::Live(_) => "API server reachable again; listing nodes".to_owned(),
+        _ => format!("API server unreachable for {elapsed}"),
     }
 }
 
 fn stall_summary(model: &Model, stall: &pitstop_domain::rolling_update::Stall) -> String {
     let more = model.watch.rolling_update.stalls(model.now).len().saturating_sub(1);
     let more = if more > 0 { format!(" (+{more} more)") } else { String::new() };
-    let hint = if stall.budget.is_some() { "  B resolves" } else { "" };
+    let hint = if stall.budget.is_some() { "  B remedies" } else { "" };
     let elapsed = format_age(model.now.since(stall.since));
     format!("for {elapsed}: {}{more}{hint}", stall.why)
 }

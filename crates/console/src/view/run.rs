@@ -37,7 +37,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
         let title = Title { pane: Pane::Run, after: Vec::new(), right: Vec::new() };
         let body = pane::draw_title(style, model, buf, area, title);
         let message = match model.open.and_then(|op| model.starting.get(&op)) {
-            Some(request) => format!("{} is being planned", request.kind),
+            Some(request) => format!("planning {}", request.kind),
             None => "no run is open".to_owned(),
         };
         pane::draw_empty(style, buf, body, Tone::Muted, &message);
@@ -65,7 +65,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
 /// Returns the title of the details section, which also names the step that `N` runs if that is a different one.
 fn detail_title(model: &Model, run: &RunView, selected: usize) -> String {
     if run.state.is_terminal() && model.lists.run.selected.is_none() {
-        return "how it ended".to_owned();
+        return "result".to_owned();
     }
     let name = |selected: usize| run.steps.get(selected).map_or("", |view| view.step.kind.label());
     let title = format!("{} {}", selected + 1, name(selected));
@@ -98,7 +98,7 @@ fn title<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Title<'a> {
     let mut right = vec![style.span(Tone::Text, format!("{} {elapsed}", labels::step_counter(run)))];
     let active_runs = model.live_runs().count();
     if active_runs > 1 {
-        right.push(style.span(Tone::Muted, format!("one of {active_runs} runs")));
+        right.push(style.span(Tone::Muted, format!("{active_runs} active runs")));
     }
     Title {
         pane: Pane::Run,

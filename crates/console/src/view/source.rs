@@ -38,7 +38,7 @@ pub fn badge<'a>(style: &FrameStyle, model: &Model, source: Source) -> [Span<'a>
 pub fn stale_label(model: &Model, source: Source) -> Option<String> {
     match source_state(model, source) {
         SourceState::Lost(Some(age)) => Some(format!("as of {} ago", format_duration(age))),
-        SourceState::Lost(None) => Some("no answer yet".to_owned()),
+        SourceState::Lost(None) => Some("no response yet".to_owned()),
         _ => None,
     }
 }
@@ -46,7 +46,7 @@ pub fn stale_label(model: &Model, source: Source) -> Option<String> {
 /// Explains why a source provides no data. Returns `None` if the source is live or has not reported yet.
 pub fn unavailable_message(model: &Model, source: Source) -> Option<(Tone, String)> {
     match model.known.sources.get(&source)? {
-        Liveness::Absent(reason) => Some((Tone::Muted, format!("not available: {reason}"))),
+        Liveness::Absent(reason) => Some((Tone::Muted, format!("unavailable: {reason}"))),
         Liveness::Connecting => Some((Tone::Unknown, "connecting".to_owned())),
         Liveness::Live(_) => None,
         Liveness::Failing { report, .. } => Some((Tone::Bad, report.to_line())),

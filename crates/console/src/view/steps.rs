@@ -50,10 +50,10 @@ pub fn details<'a>(
         StepState::Ended(Outcome::Failed(report), _) => {
             lines.extend(labeled_lines(style, Tone::Bad, "", &report.message, max_width));
             for cause in &report.causes {
-                lines.extend(labeled_lines(style, Tone::Text, "because ", cause, max_width));
+                lines.extend(labeled_lines(style, Tone::Text, "cause: ", cause, max_width));
             }
             if let Some(hint) = &report.hint {
-                lines.extend(labeled_lines(style, Tone::Accent, "next: ", hint, max_width));
+                lines.extend(labeled_lines(style, Tone::Accent, "hint: ", hint, max_width));
             }
         }
         StepState::Ended(Outcome::Done(text), _) => {
@@ -75,10 +75,10 @@ pub fn details<'a>(
         lines.extend(labeled_lines(style, Tone::Warn, "not checked: ", unchecked, max_width));
     }
     if let Some(rehearsed) = &view.step.rehearsed {
-        lines.extend(labeled_lines(style, Tone::Muted, "rehearsed: ", &rehearsed.describe(), max_width));
+        lines.extend(labeled_lines(style, Tone::Muted, "simulated: ", &rehearsed.describe(), max_width));
     }
     if !view.step.command.is_empty() {
-        lines.extend(labeled_lines(style, Tone::Muted, "same as: ", &view.step.command, max_width));
+        lines.extend(labeled_lines(style, Tone::Muted, "command: ", &view.step.command, max_width));
     }
     if let Some(undo) = &view.step.undo {
         lines.extend(labeled_lines(style, Tone::Muted, "undo: ", undo, max_width));
@@ -260,7 +260,7 @@ fn gate_lines<'a>(style: &FrameStyle, model: &Model, view: &StepView, max_width:
         let badge = labels::verdict_badge(style, &gate.verdict);
         let age = model.now.since(gate.at);
         let stale_note = if age > STALE_GATE_AGE && matches!(view.state, StepState::Running(_)) {
-            format!(" (read {} ago)", format_duration(age))
+            format!(" (checked {} ago)", format_duration(age))
         } else {
             String::new()
         };
@@ -296,7 +296,7 @@ fn gate_lines<'a>(style: &FrameStyle, model: &Model, view: &StepView, max_width:
     }
     if view.gates.is_empty() && matches!(view.state, StepState::Pending) && !view.step.gates.is_empty() {
         let names = GateId::join(&view.step.gates);
-        lines.extend(labeled_lines(style, Tone::Muted, "reads: ", &names, max_width));
+        lines.extend(labeled_lines(style, Tone::Muted, "checks: ", &names, max_width));
     }
     lines
 }

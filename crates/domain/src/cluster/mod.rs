@@ -100,7 +100,7 @@ impl ClusterState {
         match self.failure(table) {
             Some(failure) => Err(failure.clone()),
             None if self.was_listed(table) => Ok(self),
-            None => Err(Failure::new(FailureKind::Local, "not listed yet")),
+            None => Err(Failure::new(FailureKind::Local, "not loaded yet")),
         }
     }
 

@@ -48,18 +48,20 @@ impl Alarm {
         let kind = &self.kind;
         match kind {
             AlarmKind::Corrupt => format!(
-                "alarm {kind} on {member_name}: members hold different data; stop here, change nothing, and find out which of them are right"
+                "alarm {kind} on {member_name}: member data is inconsistent; make no changes until you have \
+                 identified which members have correct data"
             ),
             AlarmKind::NoSpace => format!(
-                "alarm {kind} on {member_name}: a database has reached its quota, so etcd refuses every write; {NO_SPACE_REMEDY}"
+                "alarm {kind} on {member_name} (database quota reached, etcd rejects all writes); {NO_SPACE_REMEDY}"
             ),
             AlarmKind::Other(_) => format!("alarm {kind} on {member_name}"),
         }
     }
 }
 
-const NO_SPACE_REMEDY: crate::command::LazyText =
-    crate::command::LazyText(|| format!("make room and end the alarm: {}", crate::cmd!("pitstop defrag")));
+const NO_SPACE_REMEDY: crate::command::LazyText = crate::command::LazyText(|| {
+    format!("reclaim space and disarm the alarm: {}", crate::cmd!("pitstop defrag"))
+});
 
 impl AlarmKind {
     /// Returns the fix for this type of alarm, if there is a standard one.

@@ -194,15 +194,13 @@ fn discover_from_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
     };
     if any(&|row| row.os_image.starts_with("Talos")) {
         return inaccessible(
-            "Talos keeps etcd's certificates to itself and has no SSH",
-            "use talosctl etcd status, talosctl etcd snapshot; or give certificates of your own in etcd.ca, cert and key with access = \"direct\"",
+            "Talos has no SSH and does not expose etcd certificates",
+            "use talosctl etcd status and talosctl etcd snapshot, or set etcd.ca, cert and key to your own \
+             certificates with access = \"direct\"",
         );
     }
     if has_label("microk8s.io/cluster") {
-        return other_store(
-            "MicroK8s keeps its state in dqlite, which is no etcd",
-            "use microk8s dbctl backup",
-        );
+        return other_store("MicroK8s uses dqlite instead of etcd", "use microk8s dbctl backup");
     }
     if has_version("+k3s") || has_version("+rke2") {
         let with_etcd = hosts(&NodeRow::has_etcd_role);
@@ -210,8 +208,11 @@ fn discover_from_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
             if has_version("+k3s") { (Distribution::K3s, "k3s") } else { (Distribution::Rke2, "RKE2") };
         if with_etcd.is_empty() {
             return other_store(
-                &format!("{name} keeps its state in SQLite or in another database here: no node has etcd"),
-                &format!("back up /var/lib/rancher/{}/server/db, or that database", name.to_lowercase()),
+                &format!("no node runs etcd; this {name} cluster uses SQLite or another database"),
+                &format!(
+                    "back up /var/lib/rancher/{}/server/db or the external database",
+                    name.to_lowercase()
+                ),
             );
         }
         return Some(Discovery::Found(EtcdLocation { nodes: with_etcd, ..default_location(distribution) }));
@@ -220,8 +221,9 @@ fn discover_from_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
         let controllers = hosts(&NodeRow::is_control_plane);
         if controllers.is_empty() {
             return inaccessible(
-                "k0s runs its controllers, and etcd with them, on hosts that are no nodes",
-                "name them in etcd.endpoints with certificates in etcd.ca, cert and key; or use k0s etcd member-list, k0s backup",
+                "k0s runs its controllers and etcd on hosts that are not nodes",
+                "list the members in etcd.endpoints and set etcd.ca, cert and key, or use k0s etcd member-list and \
+                 k0s backup",
             );
         }
         return Some(Discovery::Found(EtcdLocation {
@@ -234,14 +236,14 @@ fn discover_from_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
         managed.map(|(_, name)| name).or(has_label("kubernetes.azure.com/cluster").then_some("AKS"));
     if let Some(name) = managed.filter(|_| !any(&NodeRow::is_control_plane)) {
         return inaccessible(
-            &format!("{name} manages the control plane, and etcd with it"),
-            "its provider answers for it",
+            &format!("{name} manages the control plane, including etcd"),
+            "the provider is responsible for etcd",
         );
     }
     (!nodes.is_empty() && !any(&|row| row.hosts_control_plane_or_etcd())).then(|| Discovery::NotAvailable {
-        reason: "no node of the control plane is visible: it is managed, or on hosts that are no nodes"
+        reason: "no control-plane nodes found; the control plane is managed or runs outside the cluster"
             .into(),
-        hint: "name the members in etcd.endpoints if they can be reached".into(),
+        hint: "if the members are reachable, list them in etcd.endpoints".into(),
         is_other_store: false,
     })
 }

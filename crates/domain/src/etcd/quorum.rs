@@ -23,7 +23,7 @@ impl Quorum {
 
     /// Describes how many voters are serving and how many are needed.
     pub(super) fn describe_serving(self) -> String {
-        format!("{} of {} voters serve, {} are needed", self.healthy, self.voters, self.needed())
+        format!("{} of {} voters serving, {} required", self.healthy, self.voters, self.needed())
     }
 
     /// Returns the number of healthy voters other than `member`.
@@ -54,7 +54,7 @@ impl Quorum {
     pub fn describe_removal(self, member: &MemberRow) -> String {
         let after = self.after_removal(member);
         format!(
-            "{} of {} voters are healthy now, quorum is {}; after the removal {} of {}, quorum is {}",
+            "{} of {} voters healthy (quorum {}); after removal {} of {} (quorum {})",
             self.healthy,
             self.voters,
             self.needed(),

@@ -65,15 +65,15 @@ impl ScheduledBackup {
     pub fn status(&self, now: Stamp) -> String {
         let mut words = match self.succeeded {
             Some(time) => format!("succeeded {} ago", format_duration(now.since(time))),
-            None => "has not succeeded yet, as far as its status tells".to_owned(),
+            None => "has no successful run in its status".to_owned(),
         };
         if let Some(time) =
             self.failed.filter(|time| self.succeeded.is_none_or(|succeeded| succeeded < *time))
         {
-            words.push_str(&format!(", and failed {} ago", format_duration(now.since(time))));
+            words.push_str(&format!(", failed {} ago", format_duration(now.since(time))));
         }
         if self.is_suspended {
-            words.push_str(", and is suspended");
+            words.push_str(", suspended");
         }
         words
     }

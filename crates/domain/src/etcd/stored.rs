@@ -22,7 +22,7 @@ impl StoredMembers {
     pub fn differences(&self, listed: &[MemberRow]) -> Vec<String> {
         let is_listed = |id: &u64| listed.iter().any(|row| row.id == *id);
         let stale = self.members.iter().filter(|(id, _)| !is_listed(id) && !self.removed.contains(id));
-        let stale = stale.map(|(id, (name, _))| format!("{name} ({id:x}), which is no member any more"));
+        let stale = stale.map(|(id, (name, _))| format!("{name} ({id:x}), which is no longer a member"));
         let mismatched = listed.iter().filter_map(|row| {
             let stored_as = match self.members.get(&row.id) {
                 _ if self.removed.contains(&row.id) => "as removed",

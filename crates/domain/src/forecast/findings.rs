@@ -28,7 +28,8 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
         pods().filter(|pod| matches!(pod.class, PodClass::Refuse(_))).map(|pod| &pod.pod).collect();
     match &verdict {
         _ if !refused.is_empty() => {
-            found.push((GateId::PodsRefused, describe_pods(&refused, "cannot be moved with these options")));
+            found
+                .push((GateId::PodsRefused, describe_pods(&refused, "cannot be evicted with these options")));
         }
         DrainVerdict::Blocked { .. } => found.push((GateId::DrainBlocked, verdict.describe())),
         DrainVerdict::Unclear { .. } => found.push((GateId::DrainUnclear, verdict.describe())),
@@ -36,22 +37,22 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
     }
     let unschedulable = pods_where(|pod| matches!(pod, Replacement::Nowhere { returns: false, .. }));
     if !unschedulable.is_empty() {
-        found.push((GateId::NoNode, describe_pods(&unschedulable, "that no node would take again")));
+        found.push((GateId::NoNode, describe_pods(&unschedulable, "would be unschedulable")));
     }
     let jobs = pods_where(|pod| matches!(pod, Replacement::FailsJob { .. }));
     if !jobs.is_empty() {
-        found.push((GateId::JobFails, describe_pods(&jobs, "whose Job fails for good when it is stopped")));
+        found.push((GateId::JobFails, describe_pods(&jobs, "would cause a Job to fail permanently")));
     }
     let behind = pods_where(|pod| matches!(pod, Replacement::Behind { .. }));
     if !behind.is_empty() {
         found.push((
             GateId::BehindAnother,
-            describe_pods(&behind, "that may not start again before an earlier one is Ready"),
+            describe_pods(&behind, "may not restart until an earlier StatefulSet pod is Ready"),
         ));
     }
     let waiting = pods_where(|pod| matches!(pod, Replacement::Nowhere { returns: true, .. }));
     if !waiting.is_empty() {
-        found.push((GateId::WaitsForNode, describe_pods(&waiting, "down until the node is back")));
+        found.push((GateId::WaitsForNode, describe_pods(&waiting, "would be down until the node is back")));
     }
     found
 }

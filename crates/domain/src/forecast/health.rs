@@ -39,18 +39,18 @@ pub fn predict_health(pod: &PodRow, node: Option<&NodeRow>, now: Stamp) -> Healt
         return Health::Ready;
     }
     if pod.is_finished() {
-        return Health::Stuck("has ended".to_owned());
+        return Health::Stuck("terminated".to_owned());
     }
     if let Some(node) = node.filter(|node| !node.is_ready()) {
-        return Health::Stuck(format!("not Ready: its node {} is not Ready", node.name));
+        return Health::Stuck(format!("not Ready (node {} is not Ready)", node.name));
     }
     if let Some(reason) = &pod.waiting {
         let code = reason.split([':', ' ']).next().unwrap_or(reason);
         if code == "Unschedulable" {
-            return Health::Stuck("no node takes it: Pending".to_owned());
+            return Health::Stuck("Pending (unschedulable)".to_owned());
         }
         if STUCK_REASONS.contains(&code) {
-            return Health::Stuck(format!("not Ready: {code}"));
+            return Health::Stuck(format!("not Ready ({code})"));
         }
     }
     if pod.restarts >= STUCK_RESTARTS {

@@ -42,13 +42,13 @@ impl ForecastInput<'_> {
         let has = |table| self.cluster.was_listed(table);
         let is_job_pod = pod.owner.as_ref().is_some_and(|owner| owner.kind == "Job");
         if pod.claims.iter().any(|claim| !pod.is_ephemeral(claim)) && !has(TableKind::Volumes) {
-            Some("whether its volume ties it to this node is unknown")
+            Some("could not check if its volume is bound to this node")
         } else if needs_slots && !has(TableKind::Slots) {
-            Some("how many volumes the other nodes take is unknown")
+            Some("the volume limits of the other nodes are unknown")
         } else if pod.rules.as_ref().is_some_and(|rules| !rules.devices.is_empty()) {
-            Some("whether another node has a free device that it claims is unknown")
+            Some("could not check if another node has the device it claims")
         } else if is_job_pod && !has(TableKind::Jobs) {
-            Some("whether its Job tries again is unknown")
+            Some("could not check if its Job will retry")
         } else {
             None
         }
@@ -131,14 +131,14 @@ impl Replacement {
     pub fn warning(&self) -> Option<String> {
         Some(match self {
             Self::Nowhere { tied_to: Some(node), returns: true, .. } => {
-                format!("pinned to {node}: runs again when it is back")
+                format!("pinned to {node}; down until the node is back")
             }
-            Self::Nowhere { why, returns: true, .. } => format!("runs again when its node is back: {why}"),
-            Self::Nowhere { why, .. } => format!("no node can run it again, not even its own: {why}"),
-            Self::Unclear { why } => format!("may have to wait until its node is back: {why}"),
-            Self::FailsJob { why } => format!("{why}; let it end first"),
-            Self::Behind { why } => format!("may not start again: {why}"),
-            Self::Returns { why } => format!("may come back to this node and stay there: {why}"),
+            Self::Nowhere { why, returns: true, .. } => format!("down until its node is back: {why}"),
+            Self::Nowhere { why, .. } => format!("unschedulable on all nodes, including its own: {why}"),
+            Self::Unclear { why } => format!("may be down until its node is back: {why}"),
+            Self::FailsJob { why } => format!("{why}; wait for it to finish"),
+            Self::Behind { why } => format!("may not restart: {why}"),
+            Self::Returns { why } => format!("may be rescheduled to this node and stay there: {why}"),
             Self::None | Self::Elsewhere | Self::Lost => return None,
         })
     }

@@ -116,7 +116,7 @@ impl<'a> DrainSimulation<'a, '_> {
         if self.has_unready_predecessor(row) {
             self.is_uncertain = true;
             if !self.assumptions.recovers {
-                let why = "a pod of its StatefulSet with a lower number is not Ready".to_owned();
+                let why = "a StatefulSet pod with a lower ordinal is not Ready".to_owned();
                 return Err(Unscheduled::Retry(Some(why)));
             }
         }
@@ -124,7 +124,7 @@ impl<'a> DrainSimulation<'a, '_> {
         let target = self.space.select_node(row, self.assumptions.spreads, &self.targets);
         self.is_uncertain |= returns && target.is_some();
         if returns && (target.is_none() || !self.assumptions.recovers) {
-            let why = "it tolerates the cordon, and may be placed on this node again".to_owned();
+            let why = "it tolerates the cordon and may be rescheduled to this node".to_owned();
             self.replacement_outcomes.insert(pending.origin, Replacement::Returns { why });
             return Ok(());
         }
@@ -139,7 +139,7 @@ impl<'a> DrainSimulation<'a, '_> {
         let is_builtin = matches!(kind, "ReplicaSet" | "StatefulSet" | "ReplicationController" | "Job");
         let health = match predict_health(row, None, self.input.now) {
             _ if pending.was_ready && !is_builtin => {
-                Health::Uncertain(format!("whether its controller ({kind}) creates another is unknown"))
+                Health::Uncertain(format!("its controller ({kind}) may not recreate it"))
             }
             _ if pending.was_ready => Health::Ready,
             Health::Stuck(why) if self.has_ready_sibling(row) => Health::Uncertain(why),
@@ -173,7 +173,7 @@ impl<'a> DrainSimulation<'a, '_> {
                 return None;
             }
             match predict_health(other.row, self.space.node(other.node_index), self.input.now) {
-                Health::Stuck(why) => Some(format!("{} comes first, and is {why}", other.row.key.name)),
+                Health::Stuck(why) => Some(format!("earlier pod {} is {why}", other.row.key.name)),
                 _ => None,
             }
         })
@@ -233,5 +233,5 @@ fn describe_obstacles(obstacles: &BTreeMap<Obstacle, usize>) -> String {
     let total: usize = obstacles.values().sum();
     let parts: Vec<String> =
         obstacles.iter().map(|(obstacle, nodes)| format!("{nodes} {}", obstacle.describe())).collect();
-    format!("none of {} takes it: {}", pluralize(total, "node"), parts.join(", "))
+    format!("0/{} available: {}", pluralize(total, "node"), parts.join(", "))
 }

@@ -241,7 +241,7 @@ impl<'a> DrainSimulation<'a, '_> {
             None => Replacement::Lost,
             Some("DaemonSet") if row.is_daemon() => Replacement::Lost,
             Some("DaemonSet") => Replacement::Returns {
-                why: "its controller puts a pod on every node, cordoned or not".to_owned(),
+                why: "its controller runs a pod on every node, even if cordoned".to_owned(),
             },
             Some(_) => {
                 let Some(why) = self.record_job_disruption(row) else {
@@ -266,7 +266,7 @@ impl<'a> DrainSimulation<'a, '_> {
         let stopped = self.stopped.entry(&job.uid).or_default();
         *stopped += 1;
         let why = job.failure_reason(*stopped, !self.options.disable_eviction)?;
-        Some(format!("Job {} fails for good: {why}", owner.name))
+        Some(format!("Job {} will fail permanently: {why}", owner.name))
     }
 
     /// Simulates one round of controller and scheduler activity. Returns whether anything changed.
@@ -414,10 +414,10 @@ impl<'a> DrainSimulation<'a, '_> {
             awaited.push(format!("the replacement of {key} ({})", self.unschedulable_reason(origin)));
         }
         if let Some(count) = self.missing.get(key) {
-            awaited.push(format!("{count} that its size asks for (not created)"));
+            awaited.push(format!("{count} of the desired replicas (not created)"));
         }
         for row in self.lost.iter().filter(|row| budget.covers(row)) {
-            awaited.push(format!("{} (it will not come back)", row.key));
+            awaited.push(format!("{} (will not be recreated)", row.key));
         }
         awaited
     }

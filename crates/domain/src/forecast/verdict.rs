@@ -35,11 +35,11 @@ pub struct DrainBlock {
 impl DrainBlock {
     /// Describes the blocking PDB, the reason and whether waiting helps.
     fn describe(&self) -> String {
-        let prefix = self.budget.as_ref().map(|budget| format!("blocked by budget {budget}: "));
+        let prefix = self.budget.as_ref().map(|budget| format!("blocked by PDB {budget}: "));
         let prefix = prefix.unwrap_or_default();
         let wait = match &self.helps {
             _ if self.refused => String::new(),
-            None => "; waiting does not help".to_owned(),
+            None => "; waiting will not help".to_owned(),
             Some(when) => format!("; waiting helps only if {when}"),
         };
         format!("{prefix}{}{wait}", self.why)
@@ -84,7 +84,7 @@ impl DrainVerdict {
             Self::Finishes => "will finish".to_owned(),
             Self::Waits { on } => {
                 let names: Vec<String> = on.iter().map(ToString::to_string).collect();
-                format!("will finish, but waits for {}", names.join(", "))
+                format!("will finish after waiting for {}", names.join(", "))
             }
             Self::Blocked { by } => format!("will not finish: {}", summarize_blocks(by)),
             Self::Unclear { why } => format!("unknown: {}", why.join("; ")),
@@ -129,7 +129,8 @@ fn summarize_blocks(by: &[DrainBlock]) -> String {
         };
         *budgets.entry(cause).or_default() += 1;
     }
-    let refused = (refused > 0).then(|| format!("{} refused with these options", pluralize(refused, "pod")));
+    let refused =
+        (refused > 0).then(|| format!("{} not evictable with these options", pluralize(refused, "pod")));
     let blocked = budgets.iter().map(|(cause, pods)| format!("{} blocked {cause}", pluralize(*pods, "pod")));
     refused.into_iter().chain(blocked).collect::<Vec<_>>().join(", ")
 }
@@ -256,7 +257,7 @@ fn merge_expectations(input: &ForecastInput<'_>, scenarios: &[SimulatedPod<'_>])
             block.budget().cloned().map_or(Expectation::Moves, |budget| {
                 let why = match block {
                     BlockReason::Exhausted(_, desired, healthy) => {
-                        format!("needs {desired} healthy, has {healthy} until another is Ready")
+                        format!("requires {desired} healthy, has {healthy} until another is Ready")
                     }
                     other => describe_block(other, &[]),
                 };
@@ -286,20 +287,18 @@ fn describe_block(block: &BlockReason, awaited: &[String]) -> String {
     match block {
         BlockReason::MultipleBudgets(keys) => {
             let names: Vec<&str> = keys.iter().map(|key| key.name.as_str()).collect();
-            format!("more than one budget covers it ({}), so every eviction is refused", names.join(", "))
+            format!("covered by multiple PDBs ({}), so eviction always fails", names.join(", "))
         }
         BlockReason::Never(_, why) | BlockReason::Operator(_, why) => why.clone(),
-        BlockReason::Stale(_) => {
-            "its status is older than its spec: what it will allow is unknown".to_owned()
-        }
+        BlockReason::Stale(_) => "its status is out of date, so allowed disruptions are unknown".to_owned(),
         BlockReason::Exhausted(_, desired, healthy) if awaited.is_empty() && healthy > desired => {
-            format!("needs {desired} healthy pods and has {healthy}, but allows none yet")
+            format!("0 disruptions allowed yet ({healthy} healthy, {desired} required)")
         }
         BlockReason::Exhausted(_, desired, healthy) if awaited.is_empty() => {
-            format!("needs {desired} healthy, has {healthy}: no pod to spare")
+            format!("0 disruptions allowed ({healthy} healthy, {desired} required)")
         }
         BlockReason::Exhausted(_, desired, healthy) => {
-            format!("needs {desired} healthy, has {healthy}; missing: {}", abbreviate(awaited))
+            format!("{healthy} healthy, {desired} required; missing {}", abbreviate(awaited))
         }
     }
 }
@@ -353,10 +352,13 @@ fn termination_expectation(input: &ForecastInput<'_>, pod: &PodRow, class: &PodC
         let finalizers = finalizers.join(", ");
         return match overdue {
             Some(delay) => blocked(
-                format!("held by finalizer {finalizers}, {} after its grace", format_duration(delay)),
-                "the controller of the finalizer removes it",
+                format!(
+                    "blocked by finalizer {finalizers}, {} past its grace period",
+                    format_duration(delay)
+                ),
+                "the finalizer's controller removes it",
             ),
-            None => unclear(format!("goes only when finalizer {finalizers} is removed by its controller")),
+            None => unclear(format!("not deleted until its controller removes finalizer {finalizers}")),
         };
     }
     if pod.is_finished() {
@@ -367,17 +369,17 @@ fn termination_expectation(input: &ForecastInput<'_>, pod: &PodRow, class: &PodC
         Some(Readiness::Unknown) => {
             let name = pod.node.as_ref().map_or("", |node| node.as_str());
             let condition = format!(
-                "the node reports again. If its machine is off for good: {}, or {}",
+                "the node recovers. If it is permanently off, run {} or {}",
                 crate::cmd!("kubectl taint node {} {}=nodeshutdown:NoExecute", name, OUT_OF_SERVICE),
                 crate::cmd!("pitstop replace {}", name)
             );
-            blocked("its node is down, so nothing can stop the pod".to_owned(), &condition)
+            blocked("its node is down, so the pod cannot terminate".to_owned(), &condition)
         }
         Some(Readiness::NotReady) => {
-            unclear("its node is not Ready: whether it stops there is unknown".to_owned())
+            unclear("its node is not Ready, so the pod may not terminate".to_owned())
         }
         _ => overdue.and_then(|delay| {
-            unclear(format!("still there {} after its grace period ended", format_duration(delay)))
+            unclear(format!("still Terminating {} after its grace period", format_duration(delay)))
         }),
     }
 }
@@ -390,7 +392,7 @@ pub(super) fn node_verdict(
     scenarios: &[&SimulatedDrain<'_>],
 ) -> DrainVerdict {
     if !cluster.nodes.contains_key(node) {
-        return DrainVerdict::Unclear { why: vec![format!("the node {node} is unknown")] };
+        return DrainVerdict::Unclear { why: vec![format!("node {node} not found")] };
     }
     let (mut on, mut by, mut uncertainties) = (BTreeSet::new(), Vec::new(), Vec::new());
     for pod in pods {
@@ -423,7 +425,7 @@ fn blocked_replacements(scenarios: &[&SimulatedDrain<'_>]) -> BTreeSet<String> {
     let pods = scenarios.iter().flat_map(|scenario| &scenario.pods).filter(|pod| pod.is_replacement);
     pods.filter_map(|pod| match &pod.outcome {
         PodOutcome::Blocked(block, awaited) => Some(format!(
-            "the replacement of {}, if it comes here: {}",
+            "the replacement of {}, if scheduled here: {}",
             pod.row.key,
             describe_block(block, awaited)
         )),

@@ -39,28 +39,28 @@ pub(super) fn for_pod(
         && input.now > deadline
     {
         let delay = format_duration(input.now.since(deadline));
-        warnings.push(format!("its grace period ended {delay} ago; it may be stuck"));
+        warnings.push(format!("its grace period expired {delay} ago; it may be stuck"));
     }
     let finalizers = row.custom_finalizers();
     if matches!(pod.class, PodClass::Evict | PodClass::Terminating) && !finalizers.is_empty() {
-        warnings.push(format!("goes only when its finalizers are removed: {}", finalizers.join(", ")));
+        warnings.push(format!("not deleted until its finalizers are removed: {}", finalizers.join(", ")));
     }
     if pod.class != PodClass::Evict {
         return warnings;
     }
     if !row.empty_dirs.is_empty() {
-        warnings.push(format!("local data is lost: emptyDir {}", row.empty_dirs.join(", ")));
+        warnings.push(format!("local data will be lost: emptyDir {}", row.empty_dirs.join(", ")));
     }
     if let Some(rules) = row.rules.as_ref().filter(|rules| !rules.host_paths.is_empty()) {
         let paths = rules.host_paths.join(", ");
-        warnings.push(format!("its data in {paths} (hostPath) stays on this node, and is missing elsewhere"));
+        warnings.push(format!("hostPath data in {paths} stays on this node and is unavailable elsewhere"));
     }
     warnings.extend(grace_period_warning(options, row));
     warnings.extend(owner_warning(input, row, siblings));
     warnings.extend(pod.replacement.warning());
     if options.disable_eviction {
         let covering = input.cluster.budgets_covering(row);
-        warnings.extend(covering.map(|budget| format!("bypasses budget {} ({})", budget.key, budget.demand)));
+        warnings.extend(covering.map(|budget| format!("bypasses PDB {} ({})", budget.key, budget.demand)));
     }
     warnings
 }
@@ -71,7 +71,7 @@ fn grace_period_warning(options: &DrainOptions, row: &PodRow) -> Option<String> 
     let timeout = options.timeout;
     let message = || {
         format!(
-            "may take up to {} to stop, longer than the time limit of {} (--timeout)",
+            "may take up to {} to terminate, longer than --timeout ({})",
             format_duration(grace),
             format_duration(timeout)
         )
@@ -84,12 +84,13 @@ fn owner_warning(
     row: &PodRow,
     siblings: &BTreeMap<&str, usize>,
 ) -> Option<String> {
-    let Some(owner) = &row.owner else { return Some("it will not come back".to_owned()) };
+    let Some(owner) = &row.owner else { return Some("will not be recreated".to_owned()) };
     if !has_daemonset(input, row) {
-        return Some("its DaemonSet does not exist any more: it will not come back".to_owned());
+        return Some("will not be recreated; its DaemonSet no longer exists".to_owned());
     }
     let is_replicated = matches!(owner.kind.as_str(), "ReplicaSet" | "StatefulSet" | "ReplicationController");
     let is_only = siblings.get(owner.uid.as_str()).copied().unwrap_or(0) <= 1;
-    (is_replicated && is_only)
-        .then(|| format!("the only pod of {} {}: a gap until the next is Ready", owner.kind, owner.name))
+    (is_replicated && is_only).then(|| {
+        format!("single replica of {} {}: unavailable until its replacement is Ready", owner.kind, owner.name)
+    })
 }

@@ -26,8 +26,8 @@ pub fn required_batch_level(
         let remedy = request.resolve.as_ref().map(|resolution| resolution.remedy);
         let bypasses = matches!(remedy, None | Some(Remedy::DeleteHealthy | Remedy::DisableEviction));
         if bypasses || request.nodes != std::slice::from_ref(node) {
-            let message = "only ways out that keep to the budgets of one node are taken together";
-            return Err(Failure::new(FailureKind::Denied, message).with_hint("choose this one alone"));
+            let message = "only remedies that respect the PDBs of a single node can be applied together";
+            return Err(Failure::new(FailureKind::Denied, message).with_hint("apply this remedy separately"));
         }
         if let stricter @ ConfirmLevel::TypeContext(_) = required_level(policy, request, input)? {
             level = stricter;

@@ -13,7 +13,8 @@ impl Permit {
     pub fn for_node_run(&self, kind: Kind, node: &NodeName) -> Result<Self, Failure> {
         let is_node_run = kind.rules().drains && kind != Kind::Roll;
         if self.kind != Kind::Roll || !is_node_run || !self.nodes.contains(node) {
-            let message = format!("no permit for {kind} of {node}: it was given for {}", self.kind);
+            let message =
+                format!("not authorized for {kind} of {node}: the confirmation covers {}", self.kind);
             return Err(Failure::new(FailureKind::Denied, message));
         }
         Ok(Self {
@@ -30,13 +31,13 @@ impl Permit {
 pub fn check_node_run(node: &NodeName, input: GuardInput<'_>, outage: bool) -> Result<(), Failure> {
     deny_unsafe_reboot(node, input, outage)?;
     let Some(cluster) = input.listed_cluster() else {
-        return Err(Failure::new(FailureKind::Denied, "the nodes are unknown"));
+        return Err(Failure::new(FailureKind::Denied, "the node list is unavailable"));
     };
     match cluster.unready_control_plane(node) {
         None => Ok(()),
         Some(down) => {
             let message = format!(
-                "the turn of {node} does not begin: a control-plane node, {}, is away (not Ready)",
+                "cannot start the node run for {node}: control-plane node {} is not Ready",
                 down.name
             );
             Err(Failure::new(FailureKind::Denied, message).with_hint(recovery_hint(&down.name)))

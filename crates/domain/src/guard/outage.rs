@@ -13,7 +13,7 @@ pub const ACCEPT_OUTAGE_FLAG: &str = "--accept-outage";
 
 /// The user-facing description of what an outage means.
 pub const OUTAGE_IMPACT: &str =
-    "the API server is down, so that nothing is scheduled, healed or changed; running pods continue";
+    "the API server is down and nothing can be scheduled, recovered or changed; existing pods keep running";
 
 /// Returns `true` if all voters are healthy but there are too few to lose one.
 pub fn is_outage_unavoidable(quorum: Quorum) -> bool {

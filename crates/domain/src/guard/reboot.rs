@@ -18,9 +18,9 @@ pub(crate) fn deny_unsafe_reboot(
     outage: bool,
 ) -> Result<(), Failure> {
     if input.node(node).is_some_and(NodeRow::is_windows) {
-        let message = format!("{node} runs Windows: its reboot is unsupported here");
+        let message = format!("cannot reboot {node}: Windows nodes are not supported");
         return Err(Failure::new(FailureKind::Denied, message).with_hint(format!(
-            "{}, reboot it by its own means, then {}",
+            "run {}, reboot the node manually, then run {}",
             crate::cmd!("pitstop drain {}", node),
             crate::cmd!("pitstop uncordon {}", node)
         )));
@@ -48,10 +48,7 @@ pub(crate) fn deny_if_other_control_plane_down(
         None => Ok(()),
         Some(down) => Err(Failure::new(
             FailureKind::Denied,
-            format!(
-                "{action} {node} is denied: another control-plane node, {}, is away (not Ready)",
-                down.name
-            ),
+            format!("{action} {node} is denied: control-plane node {} is not Ready", down.name),
         )
         .with_hint(recovery_hint(&down.name))),
     }
@@ -60,7 +57,8 @@ pub(crate) fn deny_if_other_control_plane_down(
 /// Returns a hint on how to recover or replace a node that is down.
 pub(super) fn recovery_hint(node: &NodeName) -> String {
     format!(
-        "bring {node} back first: switch it on, then on it sudo systemctl restart kubelet; if it is lost for good: {}",
+        "recover {node} first (power it on, then run sudo systemctl restart kubelet on it); if it is permanently \
+         lost, run {}",
         crate::cmd!("pitstop replace {}", node)
     )
 }
@@ -92,7 +90,8 @@ fn deny_quorum_loss(node: &NodeName, etcd: &EtcdView) -> Result<(), Failure> {
     let failure = Failure::new(
         FailureKind::Denied,
         format!(
-            "rebooting {node} is denied: {} of {} {} voters {} healthy; without {node} {remaining} would be left, below the quorum of {}",
+            "rebooting {node} is denied: {} of {} {} voters {} healthy; without {node}, {remaining} would remain, \
+             below the quorum of {}",
             quorum.healthy,
             quorum.voters,
             etcd.label(),
@@ -105,7 +104,8 @@ fn deny_quorum_loss(node: &NodeName, etcd: &EtcdView) -> Result<(), Failure> {
         failure.with_hint(remedy)
     } else if is_outage_unavoidable(quorum) {
         failure.with_hint(format!(
-            "{} can spare none: until {node} is back {OUTAGE_IMPACT}. Accept it with {ACCEPT_OUTAGE_FLAG}",
+            "etcd with {} cannot lose a member. Until {node} is back, {OUTAGE_IMPACT}. Use {ACCEPT_OUTAGE_FLAG} to \
+             proceed",
             pluralize(quorum.voters, "voter")
         ))
     } else {
@@ -114,8 +114,8 @@ fn deny_quorum_loss(node: &NodeName, etcd: &EtcdView) -> Result<(), Failure> {
             unhealthy.map(|row| row.node.as_ref().map_or(row.name.as_str(), NodeName::as_str)).collect();
         match quorum.margin() {
             None => failure.with_hint(RESTORE_HINT),
-            Some(_) if names.is_empty() => failure.with_hint("bring the other members back first"),
-            Some(_) => failure.with_hint(format!("bring {} back first", names.join(" and "))),
+            Some(_) if names.is_empty() => failure.with_hint("recover the other members first"),
+            Some(_) => failure.with_hint(format!("recover {} first", names.join(" and "))),
         }
     })
 }

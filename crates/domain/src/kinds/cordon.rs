@@ -7,16 +7,15 @@ use crate::change::Change;
 /// The rules for `cordon`.
 pub(super) static RULES: KindRules = KindRules {
     name: "cordon",
-    about: "Make nodes unschedulable",
+    about: "Mark nodes as unschedulable",
     prompt: "Cordon",
     verb: "cordon",
     done: "cordoned",
-    consequence: "No new pods here; those that run stay",
+    consequence: "Blocks new pods; existing pods keep running",
     command: "kubectl cordon",
     result: |on| {
         let is_open = on.has_cordon_state(Some(false));
-        let state =
-            if is_open { "not cordoned any more" } else { "cordoned, so that no new pods are placed there" };
+        let state = if is_open { "no longer cordoned" } else { "cordoned (unschedulable)" };
         format!("{} {} {state}", on.nodes, on.is_or_are())
     },
     nodes: NodeScope::Several,

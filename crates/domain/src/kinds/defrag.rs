@@ -8,21 +8,21 @@ use crate::failure::{Failure, FailureKind};
 /// The rules for `defrag`.
 pub(super) static RULES: KindRules = KindRules {
     name: "defrag",
-    about: "Defragment etcd's databases: one member at a time",
+    about: "Defragment etcd, one member at a time",
     prompt: "Defragment etcd",
     verb: "start",
-    done: "the databases are smaller",
+    done: "defragmented",
     consequence: "each member, and any API server that uses only that member, pauses while its database is rewritten (about 1s per 100 MiB)",
     command: "pitstop defrag",
-    result: |_| "the defragmentation is complete".to_owned(),
+    result: |_| "defragmentation is complete".to_owned(),
     permits: |change| matches!(change, Change::Defragment(_) | Change::Around(_) | Change::File(_)),
     denies: |_, world, permit_for| {
         let clusters =
             world.etcd().filter(|_| permit_for.is_before_request()).into_iter().flat_map(EtcdView::clusters);
         clusters.filter_map(EtcdView::blocking_denial).try_for_each(|(why, missed)| {
-            let words = format!("defragmenting etcd is denied: {why}, and none may be busy until all serve");
+            let words = format!("defragmenting etcd is denied: {why}; all members must be serving");
             Err(Failure::new(FailureKind::Denied, words)
-                .with_hint(format!("bring {} back first", missed.join(" and "))))
+                .with_hint(format!("recover {} first", missed.join(" and "))))
         })
     },
     lock: LockUse::Takes,

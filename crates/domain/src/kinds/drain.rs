@@ -8,16 +8,16 @@ use crate::guard::{PermitPurpose, deny_if_other_control_plane_down};
 /// The rules for `drain`.
 pub(super) static RULES: KindRules = KindRules {
     name: "drain",
-    about: "Cordon nodes and move their pods away, one node after the other",
+    about: "Cordon nodes and evict their pods, one node at a time",
     prompt: "Drain",
     verb: "drain",
     done: "drained",
     command: "kubectl drain",
     result: |on| {
         let state = match (on.has_cordon_state(Some(false)), on.is_single) {
-            (true, _) => ", and not cordoned any more",
-            (false, true) => " and stays cordoned",
-            (false, false) => " and stay cordoned",
+            (true, _) => " and no longer cordoned",
+            (false, true) => " and remains cordoned",
+            (false, false) => " and remain cordoned",
         };
         format!("{} {} drained{state}", on.nodes, on.is_or_are())
     },

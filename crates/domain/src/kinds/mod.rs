@@ -132,7 +132,7 @@ const DEFAULT_RULES: KindRules = KindRules {
     done: "done",
     consequence: "",
     command: "",
-    result: |_| "all temporary changes were undone".to_owned(),
+    result: |_| "all temporary changes were reverted".to_owned(),
     nodes: NodeScope::None,
     access_rules: &[],
     permits: |_| false,
@@ -174,10 +174,10 @@ impl NodesOutcome {
     }
 
     fn ready_message(&self) -> String {
-        let takes = if self.is_single { "takes" } else { "take" };
+        let takes = if self.is_single { "is" } else { "are" };
         let state = match self.cordoned.iter().filter(|now| **now == Some(true)).count() {
             0 if self.has_cordon_state(None) => String::new(),
-            0 => format!(" and {takes} pods again"),
+            0 => format!(" and {takes} schedulable"),
             all if all == self.cordoned.len() => ", still cordoned as before".to_owned(),
             count => format!(", {count} of them still cordoned as before"),
         };
@@ -201,7 +201,7 @@ impl<'de> Deserialize<'de> for Kind {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let name = String::deserialize(deserializer)?;
         let found = Self::ALL.iter().find(|kind| kind.rules().name == name);
-        found.copied().ok_or_else(|| serde::de::Error::custom(format!("there is no kind of run {name:?}")))
+        found.copied().ok_or_else(|| serde::de::Error::custom(format!("unknown run kind {name:?}")))
     }
 }
 

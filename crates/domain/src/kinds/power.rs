@@ -11,16 +11,12 @@ use crate::ids::NodeName;
 /// The rules for `power-cycle`.
 pub(super) static CYCLE: KindRules = KindRules {
     name: "power-cycle",
-    about: "Switch a machine off and on, through its management controller (BMC)",
-    prompt: "Cut the power of",
-    done: "switched off and on",
+    about: "Power-cycle a machine through its management controller (BMC)",
+    prompt: "Power-cycle",
+    done: "power-cycled",
     command: "pitstop run power-cycle",
     result: |on| {
-        if on.has_cordon_state(None) {
-            format!("{} was switched off and on", on.nodes)
-        } else {
-            on.ready_message()
-        }
+        if on.has_cordon_state(None) { format!("{} was power-cycled", on.nodes) } else { on.ready_message() }
     },
     permits: |change| matches!(change, Change::PowerCycle(_)),
     ..OFF
@@ -29,14 +25,14 @@ pub(super) static CYCLE: KindRules = KindRules {
 /// The rules for `power-off`.
 pub(super) const OFF: KindRules = KindRules {
     name: "power-off",
-    about: "Switch a machine off, so that a lost node cannot come back",
-    prompt: "Switch off",
-    verb: "cut the power",
-    done: "its power is off",
-    consequence: "The machine stops without a shutdown; unwritten data is lost",
+    about: "Power off a machine so that a lost node cannot rejoin",
+    prompt: "Power off",
+    verb: "cut power",
+    done: "powered off",
+    consequence: "Cuts power without a clean shutdown; unwritten data is lost",
     command: "pitstop run power-off",
-    result: |on| format!("{} is off until its power is cycled", on.nodes),
-    nodes: NodeScope::One("start the next run when the first node is back"),
+    result: |on| format!("{} is powered off; power-cycle it to start it", on.nodes),
+    nodes: NodeScope::One("start the next run after the first node is back"),
     access_rules: &[access::NODE],
     permits: |change| matches!(change, Change::PowerOff(_)),
     denies: |request, world, _| request.nodes.iter().try_for_each(|node| deny_unsafe_power_cut(node, world)),

@@ -11,14 +11,14 @@ use crate::roll::{excluded_nodes, up_to_date};
 /// The rules for `reboot`.
 pub(super) static RULES: KindRules = KindRules {
     name: "reboot",
-    about: "The whole way: gates, lock, backup, drain, reboot, verification, uncordon",
+    about: "Reboot a node: check, lock, back up, drain, reboot, verify, uncordon",
     prompt: "Reboot",
     done: "rebooted",
-    consequence: "The host goes down, and everything on it stops. You confirm each step",
+    consequence: "Stops the host and everything running on it. You confirm each step",
     command: "pitstop run reboot",
     result: NodesOutcome::ready_message,
     nodes: NodeScope::One(
-        "start the next run when the first node is back, or reboot all of them with pitstop roll NODE...",
+        "start the next run after the first node is back, or reboot them all with pitstop roll NODE...",
     ),
     access_rules: &[access::CORDON, access::DRAIN, access::REBOOT],
     permits: |change| {

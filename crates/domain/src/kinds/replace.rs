@@ -11,12 +11,12 @@ use crate::node::NodeRow;
 /// The rules for `replace`.
 pub(super) static RULES: KindRules = KindRules {
     name: "replace",
-    about: "Replace a lost node with a new machine: its etcd member and its Node object are removed",
+    about: "Replace a lost node with a new machine, removing its etcd member and Node object",
     prompt: "Replace",
     done: "replaced",
     command: "pitstop run replace",
     result: NodesOutcome::ready_message,
-    nodes: NodeScope::One("start the next run when the first node is back"),
+    nodes: NodeScope::One("start the next run after the first node is back"),
     access_rules: &[&[
         ("get", "", "nodes"),
         ("delete", "", "nodes"),
@@ -51,7 +51,8 @@ pub(super) static RULES: KindRules = KindRules {
 fn deny_unsafe_replacement(node: &NodeName, input: GuardInput<'_>) -> Result<(), Failure> {
     let denied = |reason: &str| {
         Failure::new(FailureKind::Denied, format!("replacing {node} is denied: {reason}")).with_hint(format!(
-            "if it has just died, the cluster sees that within a minute: retry then. If it answers, reboot {node}, or drain it"
+            "if the node just failed, wait a minute for the cluster to detect it and retry. If {node} responds, \
+             reboot or drain it"
         ))
     };
     // Without quorum, no member can be removed and the node table is stale.
@@ -82,7 +83,7 @@ fn deny_lost_quorum(node: &NodeName, cluster: &EtcdView, member: &MemberRow) -> 
     let details = quorum.describe_removal(member);
     Err(Failure::new(
         FailureKind::Denied,
-        format!("replacing {node} is denied: {} would have no quorum: {details}", cluster.label()),
+        format!("replacing {node} is denied: {} would have no quorum ({details})", cluster.label()),
     )
     .with_hint(RESTORE_HINT))
 }

@@ -10,7 +10,7 @@ use crate::remedy::{Remedy, Resolution};
 /// The rules for `resolve`.
 pub(super) static RULES: KindRules = KindRules {
     name: "resolve",
-    about: "A way out of a disruption budget that blocks a drain",
+    about: "Apply a remedy for a PodDisruptionBudget that blocks a drain",
     verb: "apply",
     nodes: NodeScope::FromPods,
     access_rules: &[access::DRAIN],
@@ -45,9 +45,9 @@ impl Resolution {
 fn validate_remedy(request: &Request) -> Result<(), Failure> {
     let denied = |message: String| Err(Failure::new(FailureKind::Denied, message));
     match &request.resolve {
-        None => denied("resolve needs a budget and a remedy".to_owned()),
+        None => denied("resolve requires a PDB and a remedy".to_owned()),
         Some(resolution) if !resolution.remedy.is_automated() => {
-            denied(format!("pitstop does not run {}: decide and do it yourself", resolution.remedy))
+            denied(format!("pitstop does not run {}; review and apply it manually", resolution.remedy))
         }
         Some(_) => Ok(()),
     }

@@ -7,7 +7,7 @@ use crate::change::Change;
 /// The rules for `roll`.
 pub(super) static RULES: KindRules = KindRules {
     name: "roll",
-    about: "Nodes one after the other, each in a run of its own: the control plane first, then workers, several at a time",
+    about: "Update nodes in separate node runs: control-plane nodes one at a time, then workers, several at a time",
     done: "all nodes are done",
     result: NodesOutcome::ready_message,
     nodes: NodeScope::Several,

@@ -7,11 +7,11 @@ use crate::change::Change;
 /// The rules for `uncordon`.
 pub(super) static RULES: KindRules = KindRules {
     name: "uncordon",
-    about: "Make nodes schedulable",
+    about: "Mark nodes as schedulable",
     prompt: "Uncordon",
     verb: "uncordon",
     done: "uncordoned",
-    consequence: "New pods may start here immediately",
+    consequence: "New pods can be scheduled immediately",
     command: "kubectl uncordon",
     result: |on| {
         let state = if on.has_cordon_state(Some(true)) { "cordoned again" } else { "schedulable" };

@@ -6,9 +6,9 @@ use super::{DEFAULT_RULES, KindRules};
 pub(super) static RULES: KindRules = KindRules {
     name: "unlock",
     prompt: "Clear the maintenance lock",
-    verb: "clear it",
-    done: "the lock is cleared",
-    consequence: "Others may start maintenance now; what that run changed stays. A lock in use is not cleared",
+    verb: "clear",
+    done: "lock cleared",
+    consequence: "Lets others start maintenance. Does not revert that run's changes or clear an active lock",
     command: "pitstop runs unlock",
     result: |_| "the maintenance lock is cleared".to_owned(),
     access_rules: &[&[

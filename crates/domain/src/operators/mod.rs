@@ -164,7 +164,7 @@ pub fn find_budget_manager<'a>(
         let description = match allows {
             AllowsEviction::Never => {
                 let command = operator.commands(pod).pop().unwrap_or_default();
-                format!("{} never lets its only instance go: {command}", operator.name)
+                format!("{} never allows evicting its only instance: {command}", operator.name)
             }
             _ => operator.describe(),
         };

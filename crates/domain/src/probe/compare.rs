@@ -102,9 +102,10 @@ fn check_budgets(
     if bad >= MIN_SLOW && exceeds(bad, recent.total, bad_before, spec.budget.slow) {
         let limit = slow_limit(&spec.budget, baseline)
             .map_or_else(String::new, |us| format!("over {}, ", format_latency(us)));
-        let p95 = baseline
-            .p95_us
-            .map_or_else(|| "no good answer".to_owned(), |us| format!("p95 {}", format_latency(us)));
+        let p95 = baseline.p95_us.map_or_else(
+            || "had no successful responses".to_owned(),
+            |us| format!("p95 {}", format_latency(us)),
+        );
         let also = if recent.failed > 0 { format!(", {}", recent.failures()) } else { String::new() };
         let message = format!(
             "{} of {} were slow in the last {span} ({limit}baseline {p95}){also}",
@@ -116,7 +117,7 @@ fn check_budgets(
 }
 
 fn describe_failures(baseline: &Digest, recent: &Digest, span: &str) -> String {
-    let reason = recent.why.as_deref().unwrap_or("no answer");
+    let reason = recent.why.as_deref().unwrap_or("no response");
     let before = match baseline.failed {
         0 => String::new(),
         failed => format!("; {failed} of {} in the baseline", baseline.total),
@@ -131,7 +132,7 @@ pub fn evaluate_recent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest) -> 
         return result;
     }
     if recent.total < MIN_SAMPLES {
-        let answers = crate::text::pluralize(usize::try_from(recent.total).unwrap_or(usize::MAX), "answer");
+        let answers = crate::text::pluralize(usize::try_from(recent.total).unwrap_or(usize::MAX), "response");
         return (ProbeVerdict::Early, format!("{answers} so far, baseline {}", summarize_baseline(baseline)));
     }
     if is_unusable(baseline) && recent.failed > 0 {
@@ -148,7 +149,7 @@ pub fn evaluate_recent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest) -> 
 /// A small sample matches the baseline if all of it succeeded and none was slow. Otherwise it is inconclusive.
 pub fn evaluate_run(spec: &ProbeSpec, baseline: &Digest, whole: &Digest) -> (ProbeVerdict, String) {
     let details = format!(
-        "{} asked, {}, {}; baseline of {}: {}, {}",
+        "{} sent, {}, {}; baseline {} sent, {}, {}",
         whole.total,
         whole.failures(),
         whole.latencies(),
@@ -161,16 +162,16 @@ pub fn evaluate_run(spec: &ProbeSpec, baseline: &Digest, whole: &Digest) -> (Pro
         _ => false,
     };
     let (verdict, message) = match (is_unusable(baseline), whole.total) {
-        (false, 1..MIN_SAMPLES) if is_quick => (ProbeVerdict::AsBaseline, "as the baseline, by few answers"),
-        (_, ..MIN_SAMPLES) => (ProbeVerdict::Early, "too few to compare"),
-        (true, _) if whole.failed > 0 => (ProbeVerdict::FailedBefore, "it failed before already"),
+        (false, 1..MIN_SAMPLES) if is_quick => (ProbeVerdict::AsBaseline, "matches baseline (few samples)"),
+        (_, ..MIN_SAMPLES) => (ProbeVerdict::Early, "too few samples"),
+        (true, _) if whole.failed > 0 => (ProbeVerdict::FailedBefore, "already failing in baseline"),
         _ if whole.failed >= MIN_FAILED
             && exceeds(whole.failed, whole.total, (baseline.failed, baseline.total), 1) =>
         {
-            (ProbeVerdict::Failing, "worse than the baseline")
+            (ProbeVerdict::Failing, "worse than baseline")
         }
-        _ if is_slower(baseline, whole) => (ProbeVerdict::Slower, "slower than the baseline"),
-        _ => (ProbeVerdict::AsBaseline, "as the baseline"),
+        _ if is_slower(baseline, whole) => (ProbeVerdict::Slower, "slower than baseline"),
+        _ => (ProbeVerdict::AsBaseline, "matches baseline"),
     };
     (verdict, format!("{message}: {details}"))
 }
@@ -183,19 +184,21 @@ fn is_slower(baseline: &Digest, now: &Digest) -> bool {
 }
 
 fn compare_latency(baseline: &Digest, recent: &Digest) -> (ProbeVerdict, String) {
-    let Some(now) = recent.p95_us else { return (ProbeVerdict::Early, "no good answer yet".to_owned()) };
+    let Some(now) = recent.p95_us else {
+        return (ProbeVerdict::Early, "no successful responses yet".to_owned());
+    };
     let Some(before) = baseline.p95_us else {
         return (
             ProbeVerdict::Early,
-            format!("p95 {}, and no good answer in the baseline", format_latency(now)),
+            format!("p95 {}, no successful responses in baseline", format_latency(now)),
         );
     };
     let is_enough =
         [baseline, recent].iter().all(|digest| digest.total - digest.failed >= MIN_PERCENTILE_SAMPLES);
     let (verdict, message) = match (is_slower(baseline, recent), is_enough) {
-        (false, _) => (ProbeVerdict::AsBaseline, "as the baseline"),
-        (true, true) => (ProbeVerdict::Slower, "slower than the baseline"),
-        (true, false) => (ProbeVerdict::Early, "slower than the baseline, by too few answers to be sure"),
+        (false, _) => (ProbeVerdict::AsBaseline, "matches baseline"),
+        (true, true) => (ProbeVerdict::Slower, "slower than baseline"),
+        (true, false) => (ProbeVerdict::Early, "slower than baseline, but too few samples to confirm"),
     };
     (verdict, format!("p95 {}, baseline {}: {message}", format_latency(now), format_latency(before)))
 }
@@ -205,7 +208,7 @@ pub fn summarize_baseline(baseline: &Digest) -> String {
     match (baseline.p95_us, baseline.failed) {
         (Some(p95), 0) => format!("p95 {}", format_latency(p95)),
         (p95, failed) => {
-            let reason = baseline.why.as_deref().unwrap_or("no answer");
+            let reason = baseline.why.as_deref().unwrap_or("no response");
             let p95 = p95.map_or_else(String::new, |us| format!("p95 {}, ", format_latency(us)));
             format!("{p95}{failed} of {} failed: {reason}", baseline.total)
         }
@@ -214,7 +217,7 @@ pub fn summarize_baseline(baseline: &Digest) -> String {
 
 /// Describes a baseline in full, such as `100 answers at 52.1/s, 0 failed, p50 12 ms, p95 38 ms, p99 77 ms`.
 pub fn describe_baseline(digest: &Digest) -> String {
-    format!("{} answers at {}, {}, {}", digest.total, digest.rate(), digest.failures(), digest.latencies())
+    format!("{} samples at {}, {}, {}", digest.total, digest.rate(), digest.failures(), digest.latencies())
 }
 
 /// The shortest allowed interval between the requests of a probe.

@@ -165,7 +165,7 @@ impl Meter {
             compare::evaluate_recent(&self.spec, baseline, &recent)
         } else {
             let message =
-                format!("baseline: {} of {} answers", self.baseline_tally.total, self.spec.pace.count);
+                format!("baseline: {} of {} samples", self.baseline_tally.total, self.spec.pace.count);
             (ProbeVerdict::Measuring, message)
         };
         self.build_reading(recent, verdict, message)
@@ -175,7 +175,7 @@ impl Meter {
     pub fn report(&self, now: Stamp) -> ProbeReading {
         let (verdict, message) = match &self.baseline {
             Some(baseline) => compare::evaluate_run(&self.spec, baseline, &self.run_tally.digest()),
-            None => (ProbeVerdict::Measuring, "the baseline was not taken".to_owned()),
+            None => (ProbeVerdict::Measuring, "no baseline was recorded".to_owned()),
         };
         self.build_reading(self.recent(now), verdict, message)
     }

@@ -146,7 +146,7 @@ impl Digest {
             format_percentile("p99", self.p99_us),
         ];
         let formatted: Vec<String> = parts.into_iter().flatten().collect();
-        if formatted.is_empty() { "no good answer".to_owned() } else { formatted.join(", ") }
+        if formatted.is_empty() { "no successful responses".to_owned() } else { formatted.join(", ") }
     }
 
     /// Formats the failure count, such as `0 failed` or `3 failed (connection refused)`.
@@ -236,9 +236,9 @@ impl ReportTrigger {
     pub fn label(self) -> &'static str {
         match self {
             Self::Baseline => "baseline",
-            Self::Spent => "error budget spent",
+            Self::Spent => "error budget exhausted",
             Self::Recovered => "recovered",
-            Self::End => "at the end",
+            Self::End => "final",
         }
     }
 }

@@ -34,13 +34,13 @@ impl Suggestion {
 
     /// Describes the suggestion and its delay.
     pub fn describe(&self) -> String {
-        let cost = format!("the end comes {} later", format_duration(self.delay()));
+        let cost = format!("adds {} to the run", format_duration(self.delay()));
         let cost = match self.remaining_intervals {
             1 => cost,
             count => format!("{cost} ({count} intervals left)"),
         };
         format!(
-            "a longer interval may help: {} instead of {}; {cost}",
+            "consider an interval of {} instead of {}; {cost}",
             format_duration(self.to),
             format_duration(self.from)
         )

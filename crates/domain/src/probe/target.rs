@@ -36,8 +36,8 @@ impl ProbeTarget {
     ///
     /// Error messages never include the input.
     pub fn parse(text: &str) -> Result<Self, String> {
-        const FORMS: &str = "a probe is http://…, https://…, tcp://HOST:PORT, dns://NAME, dns://SERVER/NAME or \
-                             service://NAMESPACE/NAME:PORT/PATH";
+        const FORMS: &str = "a probe must be http://…, https://…, tcp://HOST:PORT, dns://NAME, dns://SERVER/NAME or \
+             service://NAMESPACE/NAME:PORT/PATH";
         let text = text.trim();
         let (scheme, rest) = text.split_once("://").ok_or(FORMS)?;
         if rest.is_empty() || rest.chars().any(|ch| ch.is_whitespace() || ch.is_control()) {
@@ -48,7 +48,7 @@ impl ProbeTarget {
                 let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
                 let host = authority.rsplit('@').next().unwrap_or_default();
                 if host.is_empty() || host.starts_with(':') {
-                    return Err(format!("{scheme}:// needs a host"));
+                    return Err(format!("{scheme}:// requires a host"));
                 }
                 let url = text.split('#').next().unwrap_or_default().to_owned();
                 Ok(Self::Http { url })
@@ -57,7 +57,7 @@ impl ProbeTarget {
                 Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0) => {
                     Ok(Self::Tcp { address: rest.to_owned() })
                 }
-                _ => Err("tcp:// needs a host and a port: tcp://db.example.org:5432".to_owned()),
+                _ => Err("tcp:// requires a host and port, such as tcp://db.example.org:5432".to_owned()),
             },
             "dns" => parse_dns(rest),
             "service" => parse_service(rest),
@@ -118,8 +118,9 @@ impl fmt::Debug for ProbeTarget {
 }
 
 fn parse_dns(rest: &str) -> Result<ProbeTarget, String> {
-    let usage_error =
-        || "dns:// needs a name: dns://NAME, or dns://SERVER/NAME to ask a server of your own".to_owned();
+    let usage_error = || {
+        "dns:// requires a name; use dns://NAME, or dns://SERVER/NAME to query a specific server".to_owned()
+    };
     let is_name = |name: &str| {
         let name = name.strip_suffix('.').unwrap_or(name);
         let is_label = |label: &str| !label.is_empty() && label.len() <= 63 && label.is_ascii();
@@ -149,7 +150,7 @@ fn with_default_port(host: &str, port: u16) -> String {
 
 fn parse_service(rest: &str) -> Result<ProbeTarget, String> {
     let usage_error =
-        || "service:// needs a namespace, a name and a port: service://shop/web:80/healthz".to_owned();
+        || "service:// requires a namespace, name and port, such as service://shop/web:80/healthz".to_owned();
     let (namespace, rest) = rest.split_once('/').ok_or_else(usage_error)?;
     let (object, path) =
         rest.split_once('/').map_or((rest, "/".to_owned()), |(object, path)| (object, format!("/{path}")));

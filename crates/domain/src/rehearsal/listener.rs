@@ -147,7 +147,9 @@ impl Listener {
     fn end_step(&mut self, step_key: &StepKey, outcome: &Outcome, at: Stamp) {
         let (well, message) = match outcome {
             Outcome::Done(message) | Outcome::Warned(message) => (true, message.clone()),
-            Outcome::Skipped(SkipReason::LeftOut) => (false, "skipped: somebody has to decide".to_owned()),
+            Outcome::Skipped(SkipReason::LeftOut) => {
+                (false, "skipped: requires a manual decision".to_owned())
+            }
             Outcome::Skipped(why) => (true, why.message().to_owned()),
             Outcome::Failed(failure) => (false, failure.to_line()),
             Outcome::Aborted => (false, "stopped".to_owned()),

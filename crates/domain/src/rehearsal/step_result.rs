@@ -80,7 +80,7 @@ impl Rehearsal {
 
     fn summarize(&self, span: &StepRecord) -> SimulatedResult {
         let blocks = blocks_during(&self.play, span)
-            .map(|block| format!("{} blocks for {}", block.budget, format_duration(block.lasted)));
+            .map(|block| format!("blocked by {} for {}", block.budget, format_duration(block.lasted)));
         SimulatedResult {
             taken: self.taken.clone(),
             took: span.took,

@@ -53,16 +53,16 @@ impl BlockClass {
     pub fn description(self) -> &'static str {
         match self {
             Self::Recovering => "pods are recovering",
-            Self::StructuralZero => "the budget needs all its pods",
-            Self::AppUnhealthy => "the application is not healthy",
-            Self::NoCapacity => "no node takes the pod",
-            Self::Overlap => "two budgets cover the pod",
-            Self::Uncomputed => "the budget is not computed",
-            Self::OperatorOwned => "an operator keeps it",
-            Self::UsedElsewhere => "another drain uses the free place",
-            Self::NotTheBudget => "something else than the budget holds the pod",
-            Self::WideSelector => "the selector is too wide",
-            Self::PinnedPod => "the pod fits on no other node",
+            Self::StructuralZero => "the PDB requires all its pods",
+            Self::AppUnhealthy => "the application is unhealthy",
+            Self::NoCapacity => "the replacement pod is unschedulable",
+            Self::Overlap => "multiple PDBs cover the pod",
+            Self::Uncomputed => "the PDB status is not computed",
+            Self::OperatorOwned => "managed by an operator",
+            Self::UsedElsewhere => "another drain used the allowed disruption",
+            Self::NotTheBudget => "the pod is not blocked by the PDB",
+            Self::WideSelector => "the selector is too broad",
+            Self::PinnedPod => "the pod is pinned to this node",
         }
     }
 }
@@ -81,9 +81,9 @@ pub enum Waiting {
 impl fmt::Display for Waiting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Helps => "waiting helps",
+            Self::Helps => "waiting will help",
             Self::MayHelp => "waiting may not help",
-            Self::Never => "waiting does not help",
+            Self::Never => "waiting will not help",
         })
     }
 }

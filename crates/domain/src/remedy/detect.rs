@@ -126,14 +126,14 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
         let desired = workload.replicas.unwrap_or(0);
         let is_progressing = rollout.progressing.as_ref().is_some_and(|(is_moving, _)| *is_moving);
         if is_progressing && rollout.updated < desired && !rollout.is_paused {
-            evidence.push(format!("{} rolls out: {} of {desired} updated", workload.key, rollout.updated));
+            evidence.push(format!("{} is rolling out ({}/{desired} updated)", workload.key, rollout.updated));
         }
     }
     let starting = facts.pods.iter().filter(|pod| pod.is_starting()).count();
     let brief = if starting > 0 {
         format!("{} not Ready yet", pluralize(starting, "pod"))
     } else {
-        "rolls out".into()
+        "rolling out".into()
     };
     finding(BlockClass::Recovering, Waiting::Helps, brief, evidence)
 }
@@ -146,17 +146,17 @@ fn detect_structural_zero(facts: &BudgetFacts) -> Option<BlockFinding> {
     let zero = match row.demand {
         BudgetConstraint::Nothing => Some("sets neither minAvailable nor maxUnavailable".to_owned()),
         BudgetConstraint::MaxUnavailable(Amount::Pods(..=0) | Amount::Percent(..=0)) => {
-            Some(format!("{}: no pod may be evicted", row.demand))
+            Some(format!("{} allows no evictions", row.demand))
         }
         BudgetConstraint::MinAvailable(Amount::Percent(100..)) => {
-            Some(format!("{} needs every pod", row.demand))
+            Some(format!("{} requires all pods", row.demand))
         }
         _ => None,
     };
     let arithmetic = (row.expected > 0 && row.desired >= row.expected).then(|| {
         let rounds_up = matches!(row.demand, BudgetConstraint::MinAvailable(Amount::Percent(..=99)));
-        let suffix = if rounds_up { " (shares round up)" } else { "" };
-        format!("{} needs {} of {}{suffix}", row.demand, row.desired, row.expected)
+        let suffix = if rounds_up { " (percentages round up)" } else { "" };
+        format!("{} requires {} of {}{suffix}", row.demand, row.desired, row.expected)
     });
     let evidence: Vec<String> = zero.or(arithmetic).into_iter().collect();
     finding(
@@ -188,10 +188,10 @@ fn detect_unhealthy(facts: &BudgetFacts) -> Option<BlockFinding> {
             let reason = pod.container_error().unwrap_or("not Ready");
             format!("{}: {reason}, {}", pod.row.key.name, pluralize(pod.row.restarts as usize, "restart"))
         })
-        .chain(stale.iter().map(|pod| format!("{} runs and is not Ready", pod.row.key.name)))
+        .chain(stale.iter().map(|pod| format!("{} is running but not Ready", pod.row.key.name)))
         .collect();
     if !evidence.is_empty() {
-        evidence.push(format!("{} of {} needed pods are healthy", facts.healthy(), facts.budget.desired));
+        evidence.push(format!("{} of {} required pods are healthy", facts.healthy(), facts.budget.desired));
     }
     let reason = failing.iter().find_map(|pod| pod.container_error()).unwrap_or("not Ready");
     let brief = format!("{} unhealthy: {reason}", pluralize(failing.len() + stale.len(), "pod"));
@@ -202,7 +202,7 @@ fn detect_no_capacity(facts: &BudgetFacts) -> Option<BlockFinding> {
     let pods = facts.pods.iter().filter_map(|pod| {
         let reason = pod.row.unschedulable_reason()?;
         let reason = reason.strip_prefix("Unschedulable: ").unwrap_or(reason);
-        Some(format!("{} has no node: {reason}", pod.row.key.name))
+        Some(format!("{} is unschedulable: {reason}", pod.row.key.name))
     });
     let failures = facts.workloads.iter().flatten().filter_map(|workload| {
         workload
@@ -212,7 +212,7 @@ fn detect_no_capacity(facts: &BudgetFacts) -> Option<BlockFinding> {
             .map(|reason| format!("{} cannot create a pod: {reason}", workload.key))
     });
     let evidence: Vec<String> = pods.chain(failures).collect();
-    let brief = format!("{} without a node", pluralize(evidence.len(), "pod"));
+    let brief = format!("{} unschedulable", pluralize(evidence.len(), "pod"));
     finding(BlockClass::NoCapacity, Waiting::MayHelp, brief, evidence)
 }
 
@@ -231,19 +231,18 @@ fn detect_overlap(facts: &BudgetFacts) -> Option<BlockFinding> {
     let names: Vec<&str> = names.into_iter().collect();
     let names = names.join(", ");
     let evidence = vec![
-        format!("{names} covers {first}{more} too"),
-        "the API server refuses every eviction of such a pod (500)".to_owned(),
+        format!("{first}{more} also covered by {names}"),
+        "the API server rejects evictions of pods with multiple PDBs (HTTP 500)".to_owned(),
     ];
-    finding(BlockClass::Overlap, Waiting::Never, format!("covered by {names} too"), evidence)
+    finding(BlockClass::Overlap, Waiting::Never, format!("also covered by {names}"), evidence)
 }
 
 fn detect_uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
     let row = &facts.budget;
     let lag = match &facts.controller_lease_age {
-        Ok(age) if *age > LEASE_STALE_AFTER => Some(format!(
-            "the kube-controller-manager has not renewed its lease for {}",
-            format_duration(*age)
-        )),
+        Ok(age) if *age > LEASE_STALE_AFTER => {
+            Some(format!("kube-controller-manager has not renewed its lease for {}", format_duration(*age)))
+        }
         _ => None,
     };
     let mut evidence = Vec::new();
@@ -251,8 +250,7 @@ fn detect_uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
     if let Some(error) = &row.sync_failed {
         evidence.push(format!("SyncFailed: {error}"));
     } else if !row.is_current() {
-        evidence
-            .push(format!("its status is of generation {}, its spec is {}", row.observed, row.generation));
+        evidence.push(format!("status is at generation {}, spec is at {}", row.observed, row.generation));
         waiting = Waiting::MayHelp;
     } else if row.expected == 0 && row.healthy > 0 && row.demand != BudgetConstraint::Nothing {
         evidence.push("its pods have no controller with a replica count".to_owned());
@@ -260,11 +258,12 @@ fn detect_uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
     let needs_scale = row.sync_failed.is_some() || row.expected == 0;
     if let (Some(pod), true) = (facts.unscalable_pods().next(), needs_scale && !evidence.is_empty()) {
         let (kind, owner) = pod.owner.as_ref().map_or(("", ""), |owner| (&owner.kind, &owner.name));
-        let ended = if pod.is_finished() { "has ended and " } else { "" };
-        evidence.push(format!("{} {ended}is of {kind} {owner}, which has no replica count", pod.key.name));
+        let ended = if pod.is_finished() { "has finished and " } else { "" };
+        evidence
+            .push(format!("{} {ended}belongs to {kind} {owner}, which has no replica count", pod.key.name));
     }
     if !evidence.is_empty() {
-        evidence.push(format!("by its pods {} of {} are healthy", facts.healthy(), facts.pods.len()));
+        evidence.push(format!("{} of {} matching pods are healthy", facts.healthy(), facts.pods.len()));
     }
     if let Some(lag) = lag {
         evidence.insert(0, lag);
@@ -272,7 +271,7 @@ fn detect_uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
     }
     let brief = match (&row.sync_failed, row.is_current()) {
         (Some(_), _) => "not computed: SyncFailed",
-        (None, false) => "its status is of an older spec",
+        (None, false) => "its status is out of date",
         (None, true) => "its pods have no controller",
     };
     finding(BlockClass::Uncomputed, waiting, brief, evidence)
@@ -287,25 +286,25 @@ fn detect_operator(facts: &BudgetFacts) -> Option<BlockFinding> {
     let known = known_operator(facts).map(|(operator, _)| operator);
     let mut evidence: Vec<String> = known.map(Operator::describe).into_iter().collect();
     if let Some(owner) = facts.ownership.operator() {
-        evidence.push(format!("the budget belongs to {} {}", owner.kind, owner.name));
+        evidence.push(format!("the PDB is owned by {} {}", owner.kind, owner.name));
     }
     for workload in facts.workloads.iter().flatten() {
         if let Some(owner) = workload.ownership.operator() {
-            evidence.push(format!("{} belongs to {} {}", workload.key, owner.kind, owner.name));
+            evidence.push(format!("{} is owned by {} {}", workload.key, owner.kind, owner.name));
         }
     }
     let custom_owner =
         facts.pods.iter().filter_map(|pod| pod.row.owner.as_ref()).find(|owner| !owner.is_builtin());
     if let Some(owner) = custom_owner {
-        evidence.push(format!("its pods belong to {} {}", owner.kind, owner.name));
+        evidence.push(format!("its pods are owned by {} {}", owner.kind, owner.name));
     }
     // A role label alone does not prove that an operator is involved.
     if !evidence.is_empty()
         && let Some(role) = primary_role(&facts.budget.selector.labels)
     {
-        evidence.push(format!("the budget is for the {role} alone"));
+        evidence.push(format!("the PDB covers only the {role}"));
     }
-    let brief = format!("kept by {}", known.map_or("an operator", |operator| operator.name));
+    let brief = format!("managed by {}", known.map_or("an operator", |operator| operator.name));
     let waiting = match known {
         Some(operator) if operator.release.is_automatic() => Waiting::Helps,
         _ => Waiting::MayHelp,
@@ -315,23 +314,23 @@ fn detect_operator(facts: &BudgetFacts) -> Option<BlockFinding> {
 
 fn detect_concurrent_eviction(facts: &BudgetFacts) -> Option<BlockFinding> {
     let mut evidence: Vec<String> =
-        facts.budget.disrupted.iter().map(|pod| format!("{pod} is being evicted already")).collect();
+        facts.budget.disrupted.iter().map(|pod| format!("{pod} is already being evicted")).collect();
     for pod in facts.pods.iter().filter(|pod| pod.row.deleting.is_some() && !pod.is_target) {
         if !facts.budget.disrupted.iter().any(|name| pod.row.key.name == *name) {
-            evidence.push(format!("{} is going", pod.row.key.name));
+            evidence.push(format!("{} is terminating", pod.row.key.name));
         }
     }
     let target_nodes: BTreeSet<_> = facts.targets().filter_map(|pod| pod.row.node.as_ref()).collect();
     // If the PDB never allows a disruption, no other drain can have used one.
     if target_nodes.len() > 1 && facts.budget.permanent_block_reason().is_none() {
         let nodes: Vec<&str> = target_nodes.iter().map(|node| node.as_str()).collect();
-        evidence.push(format!("several nodes with its pods are cordoned: {}", nodes.join(", ")));
+        evidence.push(format!("its pods are on multiple cordoned nodes: {}", nodes.join(", ")));
     }
     let evicting = facts.budget.disrupted.len().max(usize::from(!evidence.is_empty()));
     finding(
         BlockClass::UsedElsewhere,
         Waiting::Helps,
-        format!("{} going", pluralize(evicting, "pod")),
+        format!("{} terminating", pluralize(evicting, "pod")),
         evidence,
     )
 }
@@ -344,7 +343,7 @@ fn detect_non_pdb_block(facts: &BudgetFacts) -> Option<BlockFinding> {
             let dead = facts.dead_node_of(&pod.row);
             is_in_grace &= dead.is_none();
             evidence.extend(
-                dead.map(|node| format!("{name} is on {}, which is dead: nobody stops it", node.name)),
+                dead.map(|node| format!("{name} cannot terminate because node {} is down", node.name)),
             );
             continue;
         };
@@ -353,7 +352,7 @@ fn detect_non_pdb_block(facts: &BudgetFacts) -> Option<BlockFinding> {
             evidence.push(format!("{name} is Terminating, but its node {} is not Ready", node.name));
         } else if facts.now > deadline && !pod.row.finalizers.is_empty() {
             let finalizers = pod.row.finalizers.join(", ");
-            evidence.push(format!("{name} has ended and is held by finalizer {finalizers}"));
+            evidence.push(format!("{name} has finished but is blocked by finalizer {finalizers}"));
         } else if facts.now > deadline {
             let overdue = format_duration(facts.now.since(deadline));
             evidence.push(format!("{name} is still Terminating, {overdue} after its grace period"));
@@ -364,7 +363,7 @@ fn detect_non_pdb_block(facts: &BudgetFacts) -> Option<BlockFinding> {
     }
     if facts.is_namespace_terminating == Ok(true) {
         is_in_grace = false;
-        evidence.push("the namespace is being terminated: nothing can be created in it".to_owned());
+        evidence.push("the namespace is terminating, so no pods can be created in it".to_owned());
     }
     let waiting = if is_in_grace { Waiting::Helps } else { Waiting::MayHelp };
     let brief = if is_in_grace { "Terminating" } else { "stuck in Terminating" };
@@ -375,7 +374,7 @@ fn detect_wide_selector(facts: &BudgetFacts) -> Option<BlockFinding> {
     let evidence = match &facts.workloads {
         Ok(workloads) if workloads.len() > 1 => {
             let names: Vec<String> = workloads.iter().map(super::facts::Workload::kubectl_name).collect();
-            vec![format!("it covers pods of {} together: {}", names.len(), names.join(", "))]
+            vec![format!("covers pods of {} workloads: {}", names.len(), names.join(", "))]
         }
         Ok(_) => Vec::new(),
         Err(_) => {
@@ -386,10 +385,10 @@ fn detect_wide_selector(facts: &BudgetFacts) -> Option<BlockFinding> {
                 return None;
             }
             let list = names.join(", ");
-            vec![format!("it covers pods of {} together: {list}", names.len())]
+            vec![format!("covers pods of {} workloads: {list}", names.len())]
         }
     };
-    finding(BlockClass::WideSelector, Waiting::Never, "one budget over several workloads", evidence)
+    finding(BlockClass::WideSelector, Waiting::Never, "one PDB covers multiple workloads", evidence)
 }
 
 fn detect_pinned_pod(facts: &BudgetFacts) -> Option<BlockFinding> {
@@ -397,11 +396,11 @@ fn detect_pinned_pod(facts: &BudgetFacts) -> Option<BlockFinding> {
     for pod in relevant_pods(facts) {
         let name = &pod.row.key.name;
         if let Some(host) = pod.row.node_selector.get("kubernetes.io/hostname") {
-            evidence.push(format!("{name} may run on {host} only"));
+            evidence.push(format!("{name} can run only on {host}"));
         }
         evidence.extend(pod.pins.iter().map(|pin| format!("{name}: {pin}")));
     }
-    finding(BlockClass::PinnedPod, Waiting::Never, "fits on no other node", evidence)
+    finding(BlockClass::PinnedPod, Waiting::Never, "pinned to this node", evidence)
 }
 
 #[cfg(test)]

@@ -201,7 +201,7 @@ impl BudgetFacts {
     /// This is enough to classify a block. Offering remedies requires the remaining fields, which must be fetched
     /// separately.
     pub fn from_state(budget: &BudgetRow, cluster: &ClusterState, now: Stamp) -> Self {
-        let unread = || "not read".to_owned();
+        let unread = || "not loaded".to_owned();
         let covered: Vec<&Shared<PodRow>> = if budget.uid.is_empty() {
             cluster
                 .pods()

@@ -127,22 +127,22 @@ impl Remedy {
     /// Returns a one-line description for display.
     pub fn title(self) -> &'static str {
         match self {
-            Self::Wait => "wait until the budget has room",
-            Self::Capacity => "make room for the pods, or repair the application",
-            Self::HandOver => "let the operator hand over",
-            Self::Narrow => "narrow or remove the budget that covers too much",
-            Self::Surge => "add replicas, move the pods, take the replicas back",
-            Self::Restart => "restart the rollout, so that new pods start elsewhere",
-            Self::AllowUnhealthy => "allow evicting pods that are not Ready, then restore the policy",
+            Self::Wait => "wait until the PDB allows a disruption",
+            Self::Capacity => "add capacity or fix the application",
+            Self::HandOver => "let the operator handle the move",
+            Self::Narrow => "narrow or remove the overly broad PDB",
+            Self::Surge => "scale up, evict, then scale back down",
+            Self::Restart => "restart the rollout to reschedule the pods",
+            Self::AllowUnhealthy => "temporarily allow evicting pods that are not Ready",
             Self::DeleteUnready => "delete the pod that is not Ready",
-            Self::Relax => "relax the budget for one eviction, then restore it",
+            Self::Relax => "relax the PDB for one eviction, then restore it",
             Self::SkipPod => "skip this pod",
             Self::SkipNode => "skip this node for now",
-            Self::DeleteHealthy => "delete the healthy pod, bypassing its budget",
-            Self::DisableEviction => "delete the node's other pods, bypassing all budgets",
-            Self::OutOfService => "delete the pods of the dead node, so that they start elsewhere",
-            Self::ForceDelete => "delete without the kubelet (node proven off)",
-            Self::DeleteBudget => "delete the budget",
+            Self::DeleteHealthy => "delete the healthy pod, bypassing its PDB",
+            Self::DisableEviction => "delete the node's remaining pods, bypassing all PDBs",
+            Self::OutOfService => "delete the failed node's pods so they are rescheduled",
+            Self::ForceDelete => "force-delete the pod (node confirmed off)",
+            Self::DeleteBudget => "delete the PDB",
         }
     }
 
@@ -301,9 +301,9 @@ pub fn budgets_on_dead_nodes<'a>(
 pub fn summary(facts: &BudgetFacts, findings: &[BlockFinding]) -> String {
     let row = &facts.budget;
     match findings {
-        [] if facts.pods.is_empty() => "covers no pod: blocks nothing".to_owned(),
-        [] if row.allows_disruption() => format!("blocks nothing now: {} may go", row.allowed),
-        [] => format!("allows nothing now: needs {} and has {} healthy", row.desired, facts.healthy()),
+        [] if facts.pods.is_empty() => "not blocking: matches no pods".to_owned(),
+        [] if row.allows_disruption() => format!("not blocking: {} can be evicted", row.allowed),
+        [] => format!("0 disruptions allowed ({} required, {} healthy)", row.desired, facts.healthy()),
         [first, rest @ ..] => {
             let waiting = first.waiting;
             let also: Vec<&str> = rest.iter().map(|finding| finding.class.description()).collect();

@@ -29,11 +29,11 @@ impl Analysis {
             return;
         }
         let foreign =
-            node.map_or_else(|| Some("the node is unknown".to_owned()), |node| foreign_cordon(node, holder));
+            node.map_or_else(|| Some("node not found".to_owned()), |node| foreign_cordon(node, holder));
         for offer in &mut self.offers {
             let why = match (offer.remedy, &foreign) {
                 (Remedy::SkipNode | Remedy::SkipPod, Some(why)) => why.clone(),
-                (Remedy::SkipPod, None) => "only the console that drains the node can skip a pod".to_owned(),
+                (Remedy::SkipPod, None) => "only the console running the drain can skip a pod".to_owned(),
                 _ => continue,
             };
             let what = "the drain belongs to this session".to_owned();

@@ -19,6 +19,6 @@ pub fn pinning_volumes(pod: &PodRow, cluster: &ClusterState) -> Vec<String> {
     let other_nodes = || cluster.nodes.values().filter(|node| pod.node.as_ref() != Some(&node.name));
     volumes
         .filter(|volume| !other_nodes().any(|node| volume.is_accessible_from(node)))
-        .map(|volume| format!("volume {} is on this node only", volume.name))
+        .map(|volume| format!("volume {} is local to this node", volume.name))
         .collect()
 }

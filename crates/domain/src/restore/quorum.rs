@@ -25,12 +25,12 @@ pub fn quorum_guard(config: Option<&str>) -> String {
 /// Returns the warning for a recipe that is printed while etcd has quorum. `unreachable` is the node of a member that is down.
 pub fn quorum_warning(unreachable: Option<&str>, is_guarded: bool) -> String {
     if !is_guarded {
-        return "warning: etcd has quorum, and --despite-quorum removed the check that stops this recipe"
+        return "warning: etcd has quorum, and --despite-quorum removed the check that stops this procedure"
             .to_owned();
     }
     format!(
-        "warning: etcd has quorum, so restore nothing now. Until quorum is lost, the first command fails and ends the \
-         shell (--despite-quorum omits it). To replace a lost control-plane node: {}",
+        "warning: etcd has quorum; do not restore now. While it has quorum, the first command fails and exits the \
+         shell (--despite-quorum omits this check). To replace a lost control-plane node, run {}",
         cmd!("pitstop replace {}", unreachable.unwrap_or("NODE"))
     )
 }

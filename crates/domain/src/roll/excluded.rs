@@ -18,7 +18,7 @@ pub struct ExcludedNode {
 impl ExcludedNode {
     /// Formats the exclusion for the run log.
     pub fn describe(&self) -> String {
-        format!("{} is left alone: {}", self.node, self.why)
+        format!("skipping {}: {}", self.node, self.why)
     }
 }
 
@@ -56,13 +56,13 @@ fn machine_deployment_reason(action: &RollAction, row: &NodeRow) -> Option<Strin
             patch
         );
         format!(
-            "its MachineDeployment makes it, and new machines with the version that stands there: {command}"
+            "it is managed by a MachineDeployment, which sets the version of new machines; run {command}"
         )
     })
 }
 
 fn unsupported_os_reason(row: &NodeRow) -> Option<String> {
-    row.is_windows().then(|| "it runs Windows, which pitstop does not service".to_owned())
+    row.is_windows().then(|| "it runs Windows, which pitstop does not support".to_owned())
 }
 
 fn out_of_service_reason(row: &NodeRow) -> Option<String> {

@@ -65,7 +65,7 @@ impl FromStr for RollAction {
             Some((action @ ("upgrade" | "upgrade-reboot"), to)) => {
                 Ok(Self::Upgrade(Upgrade { to: to.parse()?, reboots: action == "upgrade-reboot" }))
             }
-            _ => Err("the actions are reboot, drain-only and command:NAME".to_owned()),
+            _ => Err("must be reboot, drain-only or command:NAME".to_owned()),
         }
     }
 }
@@ -108,7 +108,7 @@ impl FromStr for MaxUnavailable {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = || format!("{text:?} is neither a number from 1 nor a percentage from 1% to 100%");
+        let invalid = || format!("{text:?} must be a positive integer or a percentage from 1% to 100%");
         let (digits, is_percent) = text.strip_suffix('%').map_or((text, false), |digits| (digits, true));
         match digits.parse::<usize>().map_err(|_| invalid())? {
             0 => Err(invalid()),

@@ -80,8 +80,8 @@ pub fn next_worker(
     if unavailable.len() < limit {
         let zone_count = pluralize(zones.len(), "zone");
         return QuotaDecision::Full(format!(
-            "{list}{more} away: no more than {share} at a time in each of {zone_count}"
+            "{list}{more} unavailable (limit {share} per zone across {zone_count})"
         ));
     }
-    QuotaDecision::Full(format!("{list}{more} away: no more than {limit} at a time"))
+    QuotaDecision::Full(format!("{list}{more} unavailable (limit {limit} at a time)"))
 }

@@ -157,8 +157,10 @@ impl RollView {
                 all().filter(|node_run| is_done(node_run)).count(),
                 all().count()
             );
-            let parts =
-                [list_nodes(group, "not finished", &is_open), list_nodes(group, "untouched", &is_untouched)];
+            let parts = [
+                list_nodes(group, "not finished", &is_open),
+                list_nodes(group, "not started", &is_untouched),
+            ];
             let summary =
                 std::iter::once(counted).chain(parts.into_iter().flatten()).collect::<Vec<_>>().join(", ");
             all().next().map(|_| summary)

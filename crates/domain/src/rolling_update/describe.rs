@@ -33,10 +33,8 @@ impl RollingUpdate {
 
     /// Formats a suffix such as `, ends about 14:32`, or returns an empty string if there is no estimate.
     pub fn eta_suffix(&self, now: Stamp) -> String {
-        self.estimate(now).map_or_else(
-            |_| String::new(),
-            |estimate| format!(", ends about {}", format_hour_minute(estimate.ends)),
-        )
+        self.estimate(now)
+            .map_or_else(|_| String::new(), |estimate| format!(", ETA {}", format_hour_minute(estimate.ends)))
     }
 
     /// Describes recent crashes if more than one node was affected.
@@ -45,7 +43,7 @@ impl RollingUpdate {
         let is_recent = |track: &&NodeTracker| track.done_at.is_some_and(|at| now.since(at) < FORGET_AFTER);
         let crashed = self.tracks.values().filter(|track| track.updates > 0 && track.has_crashed());
         let number = crashed.filter(is_recent).count();
-        (number > 1).then(|| format!("{} rebooted by themselves lately", pluralize(number, "node")))
+        (number > 1).then(|| format!("{} recently rebooted unexpectedly", pluralize(number, "node")))
     }
 
     /// Describes the recent updates, such as `2 nodes were rebooted lately`.
@@ -56,9 +54,9 @@ impl RollingUpdate {
             UpdateTarget::Rebooted => "rebooted",
             UpdateTarget::Replaced => "replaced",
             UpdateTarget::Turned => "drained",
-            _ => "serviced",
+            _ => "updated",
         };
-        format!("{} {were} {verb} lately", pluralize(number, "node"))
+        format!("{} {were} recently {verb}", pluralize(number, "node"))
     }
 
     /// Formats the progress by role, such as `control plane 3/3, workers 1/9`.
@@ -76,7 +74,7 @@ impl RollingUpdate {
             return format!("{}: {}", format_hour_minute(at), self.describe_outcome());
         }
         if self.is_tentative() {
-            return "unknown; nothing says that more nodes follow".to_owned();
+            return "unknown; no more pending nodes detected".to_owned();
         }
         let blocked = matches!(self.pace(now), RollPace::Stuck(_));
         match self.estimate(now) {
@@ -96,7 +94,7 @@ impl RollingUpdate {
 
     /// Describes how the update ended, such as `complete: 12 of 12 nodes in 42m`.
     pub fn describe_outcome(&self) -> String {
-        let RollStage::Ended { began, at, how } = self.stage else { return "it is not over".to_owned() };
+        let RollStage::Ended { began, at, how } = self.stage else { return "not finished".to_owned() };
         let (done, total) = self.progress();
         let span = format_duration(at.since(began));
         let names = |phase: NodePhase| {
@@ -116,10 +114,10 @@ impl RollingUpdate {
         let progress = format!("{done} of {} in {span}", pluralize(total, "node"));
         match how {
             RollEnd::Complete => format!("complete: {progress}"),
-            RollEnd::Failed => format!("ended with failures: {progress}{failed}"),
+            RollEnd::Failed => format!("finished with failures: {progress}{failed}"),
             RollEnd::Stopped => {
                 let remaining = self.in_phase(NodePhase::Waiting).len();
-                let were = if self.knows_pending_nodes() { "are left" } else { "not done" };
+                let were = if self.knows_pending_nodes() { "remaining" } else { "not done" };
                 format!("stopped: {progress}; {} {were}{failed}", pluralize(remaining, "node"))
             }
         }
@@ -137,7 +135,7 @@ impl RollingUpdate {
             }
         }
         match versions.as_slice() {
-            [] => "no nodes are known yet".to_owned(),
+            [] => "no nodes found yet".to_owned(),
             [(version, _)] => {
                 let crashes = self.describe_crashes().map(|text| format!("; {text}")).unwrap_or_default();
                 format!("no rolling update: {nodes}, all at {version}{crashes}")
@@ -145,7 +143,7 @@ impl RollingUpdate {
             mixed => {
                 let mixed = mixed.iter().map(|(version, number)| format!("{number} at {version}"));
                 let mixed = mixed.collect::<Vec<_>>().join(", ");
-                format!("versions are mixed ({mixed}), and no node is being updated")
+                format!("mixed versions ({mixed}); no update in progress")
             }
         }
     }
@@ -163,7 +161,7 @@ impl RollingUpdate {
             }
             NodePhase::Ready => match &track.marks.at_work {
                 Some(mark) => mark.clone(),
-                None if track.holder.is_none() => "takes pods again; the last check runs".to_owned(),
+                None if track.holder.is_none() => "schedulable; running the final check".to_owned(),
                 None => "still cordoned".to_owned(),
             },
             NodePhase::Done => {
@@ -172,7 +170,7 @@ impl RollingUpdate {
                     text = format!("flapped {}; {text}", format_times(track.flaps));
                 }
                 if let Some(old) = &track.replaces {
-                    text = format!("for {old}: {text}");
+                    text = format!("replaced {old}: {text}");
                 }
                 text
             }
@@ -189,7 +187,7 @@ impl RollingUpdate {
             format!("not Ready: {}", track.baseline.describe_changes(&track.now))
         } else {
             let state = match track.readiness {
-                crate::node::Readiness::Unknown => "its kubelet is silent",
+                crate::node::Readiness::Unknown => "kubelet unreachable",
                 _ => "NotReady",
             };
             state.to_owned()
@@ -197,15 +195,15 @@ impl RollingUpdate {
         let prefix = match track.phase {
             NodePhase::Failed => {
                 let downtime = track.spent.get(&NodePhase::Down).copied().unwrap_or_default();
-                format!("did not come back for {}: ", format_duration(downtime + track.time_in_phase(now)))
+                format!("not recovered after {}: ", format_duration(downtime + track.time_in_phase(now)))
             }
             _ => String::new(),
         };
         let suffix = match self.phase_duration(NodePhase::Down) {
             Some((median, _)) if track.is_gone => {
-                format!("; the new node usually takes {}", format_duration(median))
+                format!("; replacement typically takes {}", format_duration(median))
             }
-            None if track.is_gone => "; a new node is to come".to_owned(),
+            None if track.is_gone => "; waiting for a replacement".to_owned(),
             _ => self.typical_duration_suffix(track),
         };
         format!("{prefix}{status}{suffix}")
@@ -215,7 +213,7 @@ impl RollingUpdate {
     fn typical_duration_suffix(&self, track: &NodeTracker) -> String {
         let phase = if track.phase == NodePhase::Failed { NodePhase::Down } else { track.phase };
         self.phase_duration(phase)
-            .map(|(median, _)| format!(", usually {}", format_duration(median)))
+            .map(|(median, _)| format!(", typically {}", format_duration(median)))
             .unwrap_or_default()
     }
 }
@@ -223,7 +221,7 @@ impl RollingUpdate {
 /// Describes how often the node lost readiness after returning.
 pub(super) fn describe_flapping(track: &NodeTracker) -> String {
     let prefix = if track.phase == NodePhase::Ready { "Ready now, but " } else { "" };
-    format!("{prefix}stopped being Ready {} since its return", format_times(track.lapses))
+    format!("{prefix}became NotReady {} since it came back", format_times(track.lapses))
 }
 
 fn describe_waiting(track: &NodeTracker) -> String {
@@ -246,7 +244,7 @@ fn describe_waiting(track: &NodeTracker) -> String {
 fn describe_drain(track: &NodeTracker, now: Stamp) -> String {
     let load = &track.load;
     if !load.is_known {
-        return "its pods are unknown".to_owned();
+        return "pod status unknown".to_owned();
     }
     let pods = |number: u64, verb: (&str, &str)| {
         let verb = if number == 1 { verb.0 } else { verb.1 };
@@ -262,20 +260,22 @@ fn describe_drain(track: &NodeTracker, now: Stamp) -> String {
         return match (is_fully_blocked, load.leaving) {
             (true, _) => format!("{text}{since}"),
             (false, 0) => text,
-            (false, terminating) => format!("{text}{since}; {}", pods(terminating, ("leaves", "leave"))),
+            (false, terminating) => {
+                format!("{text}{since}; {}", pods(terminating, ("terminating", "terminating")))
+            }
         };
     }
     if load.leaving > 0 {
         let grace = match load.grace_ends {
-            Some(end) if end > now => format!(", grace up to {}", format_duration(end.since(now))),
-            _ => ", grace over".to_owned(),
+            Some(end) if end > now => format!(", grace period ends in {}", format_duration(end.since(now))),
+            _ => ", grace period expired".to_owned(),
         };
-        return format!("{}{grace}", pods(load.leaving, ("leaves", "leave")));
+        return format!("{}{grace}", pods(load.leaving, ("terminating", "terminating")));
     }
     match (track.phase, load.left) {
-        (NodePhase::Draining, 0) => "drained, waits for its restart".to_owned(),
-        (_, 0) => "nothing has to move".to_owned(),
-        (_, remaining) => pods(remaining, ("has to move", "have to move")),
+        (NodePhase::Draining, 0) => "drained, waiting for restart".to_owned(),
+        (_, 0) => "no pods to evict".to_owned(),
+        (_, remaining) => pods(remaining, ("to evict", "to evict")),
     }
 }
 

@@ -43,7 +43,7 @@ impl BlockingBudget {
     pub(super) fn cause(&self) -> String {
         match &self.second {
             Some(second) => format!("{} and {second}, which cover the same pod", self.budget),
-            None => format!("{} (needs {}, has {})", self.budget, self.needs, self.has),
+            None => format!("{} (requires {}, has {})", self.budget, self.needs, self.has),
         }
     }
 }
@@ -140,7 +140,7 @@ fn main_block(
         Some(matches!(keeper.allows, AllowsEviction::Automatically | AllowsEviction::Conditionally))
     };
     let permanent_reason = |budget: &BudgetRow, second: Option<&BudgetRow>| match second {
-        Some(_) => Some("two budgets cover the same pod: its eviction is always refused".to_owned()),
+        Some(_) => Some("two PDBs cover the same pod, so eviction always fails".to_owned()),
         None => budget.permanent_block_reason().filter(|_| may_be_released(budget) != Some(true)),
     };
     let blocked_count = |key: &BudgetKey| blocked.iter().filter(|(_, budget, _)| budget.key == *key).count();

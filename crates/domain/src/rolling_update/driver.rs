@@ -46,7 +46,7 @@ impl RollingUpdate {
         if should_replace {
             // The user behind a tool may become known slightly later.
             let is_reported = self.driver.as_ref().is_some_and(|current| name.starts_with(current.as_str()));
-            let text = format!("driven by {name}");
+            let text = format!("run by {name}");
             let entry = TimelineEntry { at: now, event: TimelineEvent::Driver, node: None, text };
             entries.extend((!is_reported).then_some(entry));
             self.driver = Some(name);

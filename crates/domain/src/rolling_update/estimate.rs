@@ -112,12 +112,12 @@ impl RollingUpdate {
     /// Estimates the end of the update, or returns the reason why there is no estimate.
     pub fn estimate(&self, now: Stamp) -> Result<Estimate, String> {
         if !self.is_rolling() {
-            return Err("no rolling update is under way".to_owned());
+            return Err("no rolling update in progress".to_owned());
         }
         let measured = self.samples.len();
         if measured < MIN_SAMPLES {
             return self.estimate_from_timestamps(now).ok_or_else(|| match measured {
-                0 => "no estimate yet: no node measured".to_owned(),
+                0 => "no estimate yet: no nodes measured".to_owned(),
                 _ => format!("no estimate yet: {} measured", pluralize(measured, "node")),
             });
         }
@@ -154,8 +154,8 @@ impl RollingUpdate {
                 late = late.saturating_sub(idle.min(pause_p90));
             }
         }
-        let note = if uses_fallback { "; one role is not measured yet" } else { "" };
-        let basis = format!("{} measured{}{note}", pluralize(measured, "turn"), self.describe_pace());
+        let note = if uses_fallback { "; no data yet for one role" } else { "" };
+        let basis = format!("based on {}{}{note}", pluralize(measured, "node"), self.describe_pace());
         Ok(Estimate { ends: now.plus(likely), late: now.plus(late.max(likely)), measured, basis })
     }
 
@@ -166,10 +166,10 @@ impl RollingUpdate {
             .map(|(median, _)| format!(", {} each", format_duration(median)))
             .unwrap_or_default();
         let pause = self.interval(None).map(|(median, _)| median).filter(|pause| pause.as_secs() > 0);
-        let pause = pause.map(|pause| format!(" + {} between", format_duration(pause))).unwrap_or_default();
+        let pause = pause.map(|pause| format!(" + {} pause", format_duration(pause))).unwrap_or_default();
         let max_concurrency = Role::ALL.into_iter().map(|role| self.concurrency(role)).max().unwrap_or(1);
         let concurrency =
-            if max_concurrency > 1 { format!(", {max_concurrency} at once") } else { String::new() };
+            if max_concurrency > 1 { format!(", {max_concurrency} at a time") } else { String::new() };
         format!("{each}{pause}{concurrency}")
     }
 
@@ -197,7 +197,7 @@ impl RollingUpdate {
         let idle = now.since(last);
         let ends = now.plus((median * pending).saturating_sub(idle.min(median)));
         let late = now.plus((p90 * pending).saturating_sub(idle.min(p90)));
-        let basis = format!("from the last {measured} nodes: one every {}", format_duration(median));
+        let basis = format!("based on the last {measured} nodes, one every {}", format_duration(median));
         Some(Estimate { ends, late: late.max(ends), measured: 0, basis })
     }
 }

@@ -68,8 +68,8 @@ impl NodeIdentity {
             IdentityChange::Version => format!("{} → {}", self.version, later.version),
             IdentityChange::Image => format!("{} → {}", self.os_image, later.os_image),
             IdentityChange::Kernel => format!("kernel {} → {}", self.kernel, later.kernel),
-            IdentityChange::Node => "a new Node object".to_owned(),
-            IdentityChange::Boot => "a new boot".to_owned(),
+            IdentityChange::Node => "new Node object".to_owned(),
+            IdentityChange::Boot => "new boot ID".to_owned(),
         });
         descriptions.collect::<Vec<_>>().join(", ")
     }

@@ -26,7 +26,7 @@ impl UpdateMarkers {
             marks.iter().find(|mark| meanings.contains(&mark.meaning)).map(ToString::to_string)
         };
         let is_listed = taints.iter().any(|taint| taint.starts_with(SCHEDULED_TAINT));
-        let pitstop_marker = || is_listed.then(|| "pitstop: its turn is to come".to_owned());
+        let pitstop_marker = || is_listed.then(|| "pitstop: scheduled for update".to_owned());
         Self {
             to_come: first(&[Meaning::ToCome, Meaning::Wanted]).or_else(pitstop_marker),
             at_work: first(&[Meaning::AtWork]),

@@ -205,7 +205,7 @@ impl RollingUpdate {
         track.was_cordoned = row.cordoned;
         self.tracks.insert(row.name.clone(), track);
         if !self.match_replacement(row, now, true, entries) {
-            let text = format!("{} has come", row.name);
+            let text = format!("{} joined", row.name);
             entries.push(TimelineEntry {
                 at: now,
                 event: TimelineEvent::Added,
@@ -239,11 +239,7 @@ impl RollingUpdate {
         let Some(mut track) = self.tracks.remove(&old) else { return false };
         track.adopt_replacement(row);
         track.zone = zone;
-        entries.push(track.timeline_entry(
-            now,
-            TimelineEvent::Added,
-            format!("{} has come in {old}'s place", row.name),
-        ));
+        entries.push(track.timeline_entry(now, TimelineEvent::Added, format!("{} replaced {old}", row.name)));
         self.tracks.insert(row.name.clone(), track);
         true
     }
@@ -297,12 +293,12 @@ impl RollingUpdate {
         let text = match (is_first, is_updating) {
             (true, false) if is_explicit => {
                 format!(
-                    "{} watched, and none is being updated: those not at the target have to be replaced by hand",
+                    "watching {}, no update in progress; manually replace any that do not match the target",
                     pluralize(total, "node")
                 )
             }
-            (true, _) => format!("rolling update found: {}", pluralize(total, "node")),
-            (false, _) => format!("rolling update begins: {}", pluralize(total, "node")),
+            (true, _) => format!("rolling update detected: {}", pluralize(total, "node")),
+            (false, _) => format!("rolling update started: {}", pluralize(total, "node")),
         };
         self.timeline.push(TimelineEntry { at: began, event: TimelineEvent::Began, node: None, text });
     }
@@ -349,7 +345,7 @@ impl RollingUpdate {
         let members = self.tracks.values().filter(|track| !track.is_extra);
         let target = UpdateTarget::infer(&self.args, members, is_rolling);
         if target != self.aim && is_rolling && target != UpdateTarget::Unknown {
-            let text = format!("the roll: {}", target.describe());
+            let text = format!("roll target: {}", target.describe());
             entries.push(TimelineEntry { at: now, event: TimelineEvent::Target, node: None, text });
         }
         if is_rolling || self.stage == RollStage::Idle {
@@ -375,7 +371,7 @@ impl RollingUpdate {
                     }
                     (false, false) => {
                         let text = format!(
-                            "{} is back after {took} with {changes}, and not at the target yet",
+                            "{} is back after {took} ({changes}) but does not match the target yet",
                             track.name
                         );
                         (TimelineEvent::GivenUp, text)

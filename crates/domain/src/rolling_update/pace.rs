@@ -87,22 +87,22 @@ impl RollingUpdate {
         let activity = busy.first().map_or_else(
             || {
                 let typical = self.interval(None);
-                let typical = typical.map(|(median, _)| format!(" (usually {})", format_duration(median)));
-                format!("between two nodes{}{}", typical.unwrap_or_default(), self.delay_suffix())
+                let typical = typical.map(|(median, _)| format!(" (typically {})", format_duration(median)));
+                format!("between nodes{}{}", typical.unwrap_or_default(), self.delay_suffix())
             },
             |track| {
                 let typical = self.phase_duration(track.phase);
-                let typical = typical.map(|(median, _)| format!(" (usually {})", format_duration(median)));
+                let typical = typical.map(|(median, _)| format!(" (typically {})", format_duration(median)));
                 let span = format_duration(track.time_in_phase(now));
-                format!("{} is {} for {span}{}", track.name, track.phase, typical.unwrap_or_default())
+                format!("{} has been {} for {span}{}", track.name, track.phase, typical.unwrap_or_default())
             },
         );
         let is_delayed = busy.is_empty() && !self.unwell.is_empty();
         let quiet = format_duration(quiet);
         RollPace::Quiet(if is_delayed {
-            format!("nothing has moved for {quiet}: {activity}")
+            format!("no progress for {quiet}: {activity}")
         } else {
-            format!("no progress seen for {quiet}: {activity}")
+            format!("no progress observed for {quiet}: {activity}")
         })
     }
 
@@ -110,7 +110,7 @@ impl RollingUpdate {
     pub fn delay_suffix(&self) -> String {
         match self.unwell.as_slice() {
             [] => String::new(),
-            pods => format!("; the next may wait for {}", pods.join(", ")),
+            pods => format!("; the next node may be waiting for {}", pods.join(", ")),
         }
     }
 
@@ -128,7 +128,7 @@ impl RollingUpdate {
 
     fn node_stall(&self, track: &NodeTracker, now: Stamp) -> Option<Stall> {
         let verb = match track.phase {
-            NodePhase::Draining => "drains",
+            NodePhase::Draining => "is draining",
             NodePhase::Failed => "failed",
             phase if phase.is_active() => "is",
             _ => return None,
@@ -148,7 +148,7 @@ impl RollingUpdate {
         if let Some(block) = track.load.blocking().filter(|_| may_drain)
             && (block.never.is_some() || now.since(block.since) > BLOCK_STALL_AFTER)
         {
-            let verb = if track.phase == NodePhase::Draining { "drains" } else { "is cordoned" };
+            let verb = if track.phase == NodePhase::Draining { "is draining" } else { "is cordoned" };
             return Some(Stall {
                 budget: Some(block.budget.clone()),
                 never: block.never.clone(),
@@ -160,7 +160,7 @@ impl RollingUpdate {
             && now.since(*deadline) > TERMINATION_STALL_AFTER
         {
             let reason = format!(
-                "{name} drains, {pod} does not go: its grace ended {} ago",
+                "{name} is draining; {pod} is still Terminating {} after its grace period",
                 format_duration(now.since(*deadline))
             );
             return Some(stall(*deadline, reason));
@@ -174,7 +174,7 @@ impl RollingUpdate {
         }
         let activity = self.status_detail(track, now);
         let reason = match track.phase {
-            NodePhase::Draining => format!("{name} {verb}, and no pod has left since: {activity}"),
+            NodePhase::Draining => format!("{name} {verb} without progress: {activity}"),
             phase => format!("{name} {verb} {phase}: {activity}"),
         };
         Some(stall(since, reason))
@@ -211,7 +211,7 @@ impl RollingUpdate {
             return None;
         }
         let reason = format!(
-            "no node is being updated; {} to come{}",
+            "no node is being updated; {} pending{}",
             pluralize(pending, "node"),
             self.delay_suffix()
         );
@@ -231,7 +231,7 @@ impl RollingUpdate {
             }
             let permanent_reason =
                 block.never.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-            let pods = block.pods.first().map(|pod| format!(", {pod} waits")).unwrap_or_default();
+            let pods = block.pods.first().map(|pod| format!(", cannot evict {pod}")).unwrap_or_default();
             let text = format!("{} is {}{pods}{permanent_reason}", track.name, block.describe());
             let entry = track.timeline_entry(now, TimelineEvent::Blocked, text);
             track.is_block_reported = true;
@@ -256,7 +256,7 @@ impl RollingUpdate {
                 });
             }
             None if self.is_rolling() && !was_block => {
-                let text = "it moves again".to_owned();
+                let text = "progress resumed".to_owned();
                 self.timeline.push(TimelineEntry { at: now, event: TimelineEvent::Moving, node: None, text });
             }
             None => {}

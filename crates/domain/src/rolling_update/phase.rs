@@ -43,7 +43,7 @@ impl NodePhase {
             Self::Waiting => "waiting",
             Self::Cordoned => "cordoned",
             Self::Draining => "draining",
-            Self::Down => "away",
+            Self::Down => "down",
             Self::Back => "back",
             Self::Ready => "ready",
             Self::Done => "done",

@@ -61,7 +61,7 @@ impl PodCounts {
             ("Pending", self.pending, now.pending, true),
             ("failed", self.failed, now.failed, false),
             ("unknown", self.unknown, now.unknown, false),
-            ("leaving", self.leaving, now.leaving, false),
+            ("terminating", self.leaving, now.leaving, false),
             ("restarts", self.restarts, now.restarts, true),
         ];
         let shown = all.iter().filter(|(_, before, after, always)| *always || before != after);

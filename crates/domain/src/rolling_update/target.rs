@@ -35,12 +35,12 @@ impl UpdateTarget {
     /// Describes the target for display, such as `to v1.35.1`.
     pub fn describe(&self) -> String {
         match self {
-            Self::Unknown => "target still unknown".to_owned(),
+            Self::Unknown => "target unknown".to_owned(),
             Self::Version(to) | Self::Image(to) => format!("to {to}"),
             Self::Kernel(to) => format!("to kernel {to}"),
-            Self::Replaced => "new nodes".to_owned(),
-            Self::Rebooted => "a reboot each".to_owned(),
-            Self::Turned => "a drain each".to_owned(),
+            Self::Replaced => "node replacement".to_owned(),
+            Self::Rebooted => "node reboots".to_owned(),
+            Self::Turned => "node drains".to_owned(),
         }
     }
 

@@ -247,7 +247,7 @@ impl NodeTracker {
             if let Some((since, description)) = previous_block {
                 self.blocked += now.since(since);
                 let text = format!(
-                    "{}: no longer {description}, after {}",
+                    "{}: no longer {description} after {}",
                     self.name,
                     format_duration(now.since(since))
                 );
@@ -259,7 +259,7 @@ impl NodeTracker {
         if self.phase == NodePhase::Draining && is_drained && !self.has_drained {
             self.has_drained = true;
             let took = self.entered.map(|entered| format!(" in {}", format_duration(now.since(entered))));
-            let text = format!("{} is drained{}", self.name, took.unwrap_or_default());
+            let text = format!("{} drained{}", self.name, took.unwrap_or_default());
             entries.push(self.timeline_entry(now, TimelineEvent::Drained, text));
         }
     }
@@ -360,7 +360,7 @@ impl NodeTracker {
         let (event, text) = if is_lapse && row.is_some() {
             (
                 TimelineEvent::Flapped,
-                format!("{} stopped being Ready {} since its return", self.name, format_times(self.lapses)),
+                format!("{} became NotReady {} since it came back", self.name, format_times(self.lapses)),
             )
         } else {
             self.describe_transition(next, before, elapsed, row)
@@ -388,7 +388,7 @@ impl NodeTracker {
         if is_flap {
             self.flaps += 1;
             let downtime = self.spent.values().sum();
-            let text = format!("{} was not Ready for {}", self.name, format_duration(downtime));
+            let text = format!("{} was NotReady for {}", self.name, format_duration(downtime));
             entries.push(self.timeline_entry(at, TimelineEvent::Flapped, text));
             self.entered = None;
             return;
@@ -434,25 +434,25 @@ impl NodeTracker {
     ) -> (TimelineEvent, String) {
         let name = &self.name;
         let pods = match pluralize(usize::try_from(self.load.total).unwrap_or(0), "pod") {
-            pods if self.load.is_known => format!("{pods} to move"),
-            _ => "its pods are unknown".to_owned(),
+            pods if self.load.is_known => format!("{pods} to evict"),
+            _ => "pod count unknown".to_owned(),
         };
         match next {
             NodePhase::Cordoned => {
                 let by = self.holder.as_ref().map(|holder| format!(" by {holder}")).unwrap_or_default();
-                (TimelineEvent::Cordoned, format!("{name} is cordoned{by}; {pods}"))
+                (TimelineEvent::Cordoned, format!("{name} cordoned{by}; {pods}"))
             }
-            NodePhase::Draining => (TimelineEvent::Draining, format!("pods leave {name}: {pods}")),
+            NodePhase::Draining => (TimelineEvent::Draining, format!("draining {name}: {pods}")),
             NodePhase::Down if row.is_none() => {
-                (TimelineEvent::Down, format!("{name} is away: its Node object is removed"))
+                (TimelineEvent::Down, format!("{name} is down: Node object deleted"))
             }
             NodePhase::Down => {
-                let state = if self.readiness == Readiness::Unknown { "silent" } else { "NotReady" };
-                (TimelineEvent::Down, format!("{name} is away: {state}"))
+                let state = if self.readiness == Readiness::Unknown { "unreachable" } else { "NotReady" };
+                (TimelineEvent::Down, format!("{name} is down: {state}"))
             }
             NodePhase::Back => {
                 let changes = self.baseline.describe_changes(&self.now);
-                (TimelineEvent::Back, format!("{name} is back, not Ready yet: {changes}"))
+                (TimelineEvent::Back, format!("{name} is back but not Ready yet: {changes}"))
             }
             NodePhase::Ready => {
                 let after = if before == NodePhase::Down {
@@ -464,8 +464,7 @@ impl NodeTracker {
             }
             NodePhase::Failed => {
                 let reason = self.marks.failed.clone();
-                let reason =
-                    reason.unwrap_or_else(|| format!("it has not come back for {}", format_duration(span)));
+                let reason = reason.unwrap_or_else(|| format!("still down after {}", format_duration(span)));
                 (TimelineEvent::Failed, format!("{name} failed: {reason}"))
             }
             NodePhase::Waiting | NodePhase::Done => (TimelineEvent::Done, format!("{name} is done")),

@@ -52,7 +52,8 @@ pub fn uncordon_reminder(run: &RunView) -> Option<String> {
     let nodes = serviced_nodes(run);
     let nodes: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
     let leaves_cordoned = (run.kind.rules().leaves_cordoned || is_drain(run)) && !nodes.is_empty();
-    leaves_cordoned.then(|| format!("when you are done: {}", crate::cmd!("pitstop uncordon {}", ..&nodes)))
+    leaves_cordoned
+        .then(|| format!("when you are done, run {}", crate::cmd!("pitstop uncordon {}", ..&nodes)))
 }
 
 /// Summarizes a completed run from its own steps, without the current node state.

@@ -108,9 +108,9 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
             let attempt_suffix = if *attempt > 1 { format!(", attempt {attempt}") } else { String::new() };
             let simulated = run.steps.get(*step).and_then(|view| view.step.rehearsed.as_ref());
             let simulated = simulated
-                .map(|simulated| format!("; rehearsed: {}", simulated.describe()))
+                .map(|simulated| format!("; simulated: {}", simulated.describe()))
                 .unwrap_or_default();
-            LogEntry::for_step(*step, format!("begins{attempt_suffix}{simulated}"))
+            LogEntry::for_step(*step, format!("started{attempt_suffix}{simulated}"))
         }
         RunChange::Progressed { step, progress } => {
             LogEntry::for_step(*step, &progress.text).with_lines(progress.items.clone())
@@ -131,13 +131,15 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
         }
         RunChange::TemporaryChanges { changes } => temporary_changes_entry(changes),
         RunChange::Resumed { by, aborts: false, .. } => LogEntry::warn(format!("run {id} resumed by {by}")),
-        RunChange::Resumed { by, aborts: true, .. } => LogEntry::warn(format!("run {id} is undone by {by}")),
+        RunChange::Resumed { by, aborts: true, .. } => {
+            LogEntry::warn(format!("run {id} is being aborted by {by}"))
+        }
         RunChange::Compared { differences } => comparison_entry(differences),
         RunChange::Held { step, why: reason } => {
             let entry = LogEntry::for_step(*step, reason).warn_if(true);
             if is_already_reported(run, reason) { entry.into_detail() } else { entry }
         }
-        RunChange::NodeRunStarted { step, run } => LogEntry::for_step(*step, format!("run {run} begins")),
+        RunChange::NodeRunStarted { step, run } => LogEntry::for_step(*step, format!("run {run} started")),
         RunChange::Queued { why: reason, .. } if !reason.is_empty() => LogEntry::warn(reason),
         RunChange::Paced { text, .. } if !text.is_empty() => LogEntry::info(text),
         RunChange::Counted { step, components } => checklist_entry(*step, components),
@@ -182,7 +184,7 @@ fn is_already_reported(run: &RunView, reason: &str) -> bool {
 pub fn title(plan: &Plan) -> String {
     let nodes: Vec<&str> = plan.nodes.iter().map(NodeName::as_str).collect();
     let subject = match &plan.resolve {
-        Some(resolution) => format!(" of {} by {}", resolution.budget, resolution.remedy),
+        Some(resolution) => format!(" of {} with {}", resolution.budget, resolution.remedy),
         None if nodes.is_empty() => String::new(),
         None if nodes.len() > MAX_LISTED_NODES => format!(" of {} nodes", nodes.len()),
         None => format!(" of {}", nodes.join(", ")),
@@ -210,9 +212,9 @@ pub fn step_name(step: &Step) -> String {
 fn state_entry(run: &RunView, state: RunState) -> Option<LogEntry> {
     let step = run.current();
     match state {
-        RunState::Waiting => Some(LogEntry::new(Level::Info, step, "waits for your confirmation")),
-        RunState::Paused => Some(LogEntry::new(Level::Info, step, "paused before it")),
-        RunState::Failed => Some(LogEntry::new(Level::Error, step, "waits for your decision")),
+        RunState::Waiting => Some(LogEntry::new(Level::Info, step, "awaiting confirmation")),
+        RunState::Paused => Some(LogEntry::new(Level::Info, step, "paused before this step")),
+        RunState::Failed => Some(LogEntry::new(Level::Error, step, "awaiting your decision")),
         RunState::Running | RunState::Interrupted | RunState::Done | RunState::Aborted => None,
     }
 }
@@ -220,11 +222,11 @@ fn state_entry(run: &RunView, state: RunState) -> Option<LogEntry> {
 fn gate_entry(step: usize, gate: &Gate) -> LogEntry {
     let (name, evidence) = (&gate.name, &gate.evidence);
     let text = match &gate.verdict {
-        Verdict::Passed => format!("gate {name} passed: {evidence}"),
-        Verdict::Failed => format!("gate {name} is NOT passed: {evidence}"),
-        Verdict::Unknown => format!("gate {name} is unknown, which counts as not passed: {evidence}"),
-        Verdict::NotApplicable => format!("gate {name} does not apply: {evidence}"),
-        Verdict::Accepted(reason) => format!("gate {name} is accepted ({reason}): {evidence}"),
+        Verdict::Passed => format!("check {name} passed: {evidence}"),
+        Verdict::Failed => format!("check {name} FAILED: {evidence}"),
+        Verdict::Unknown => format!("check {name} is inconclusive (treated as failed): {evidence}"),
+        Verdict::NotApplicable => format!("check {name} is not applicable: {evidence}"),
+        Verdict::Accepted(reason) => format!("check {name} overridden ({reason}): {evidence}"),
     };
     let has_failed = !gate.verdict.allows_progress();
     let offenders =
@@ -261,7 +263,7 @@ fn step_ended_entry(step: usize, outcome: &Outcome, took_ms: u64) -> LogEntry {
             ..LogEntry::new(level, Some(step), format!("{} ({took})", describe_outcome(outcome)))
         };
     };
-    let causes = failure.causes.iter().map(|cause| format!("because: {cause}"));
+    let causes = failure.causes.iter().map(|cause| format!("cause: {cause}"));
     let hint = failure.hint.iter().map(|hint| format!("hint: {hint}"));
     let text = format!("{} ({took})", failure.message);
     let entry = LogEntry::new(level, Some(step), format!("FAILED: {text}"));
@@ -273,21 +275,21 @@ pub fn describe_command(command: &RunCommand) -> String {
     match command {
         RunCommand::Confirm(_) => "confirmed".to_owned(),
         RunCommand::Named { name, .. } => format!("confirmed by typing {name}"),
-        RunCommand::Automatic => "let the rest run automatically".to_owned(),
+        RunCommand::Automatic => "enabled automatic mode".to_owned(),
         RunCommand::Pause => "paused".to_owned(),
         RunCommand::Retry => "retried".to_owned(),
         RunCommand::Skip => "skipped".to_owned(),
         RunCommand::Abort => "aborted".to_owned(),
-        RunCommand::Accept { gate, reason, .. } => format!("accepted gate {gate}: {reason}"),
-        RunCommand::Settle(duration) => format!("set the waiting time to {}", format_duration(*duration)),
-        RunCommand::Extend { by, .. } => format!("gave it {} more", format_duration(*by)),
+        RunCommand::Accept { gate, reason, .. } => format!("overrode check {gate}: {reason}"),
+        RunCommand::Settle(duration) => format!("set the wait time to {}", format_duration(*duration)),
+        RunCommand::Extend { by, .. } => format!("extended the timeout by {}", format_duration(*by)),
         RunCommand::Interval { role, quiet: duration } => {
             format!("set the pause after each node ({role}) to {}", format_duration(*duration))
         }
-        RunCommand::Postpone(_) => "put it last".to_owned(),
-        RunCommand::HandOver => "handed the run over".to_owned(),
+        RunCommand::Postpone(_) => "postponed the node".to_owned(),
+        RunCommand::HandOver => "handed over the run".to_owned(),
         RunCommand::ForNode { command, .. } => {
-            format!("told the run of the node: {}", describe_command(command))
+            format!("in the node run, {}", describe_command(command))
         }
     }
 }
@@ -309,9 +311,9 @@ fn temporary_changes_entry(changes: &[TemporaryChange]) -> LogEntry {
     let reported = changes.iter().filter(|change| !matches!(change, TemporaryChange::NodesMarked { .. }));
     let descriptions: Vec<String> = reported.map(TemporaryChange::describe_with_command).collect();
     match descriptions.as_slice() {
-        [] if changes.is_empty() => LogEntry::info("all temporary changes are undone").into_detail(),
-        [] => LogEntry::info("nodes are marked temporarily").into_detail(),
-        descriptions => LogEntry::info(format!("temporarily changed: {}", descriptions.join("; "))),
+        [] if changes.is_empty() => LogEntry::info("all temporary changes reverted").into_detail(),
+        [] => LogEntry::info("temporary node markers applied").into_detail(),
+        descriptions => LogEntry::info(format!("temporary changes: {}", descriptions.join("; "))),
     }
 }
 
@@ -323,10 +325,11 @@ fn comparison_entry(differences: &[StateDiff]) -> LogEntry {
         .partition(|difference| difference.is_expected);
     let describe = |list: Vec<&StateDiff>| list.into_iter().map(StateDiff::describe).collect();
     match (expected.is_empty(), unexpected.is_empty()) {
-        (_, false) => LogEntry::warn("changed since the run started").with_lines(describe(unexpected)),
-        (true, true) => LogEntry::info("nodes and lock are as they were before the run"),
-        (false, true) => LogEntry::info("as it was before the run, except for what it changes")
-            .with_lines(describe(expected)),
+        (_, false) => {
+            LogEntry::warn("unexpected changes since the run started").with_lines(describe(unexpected))
+        }
+        (true, true) => LogEntry::info("nodes and lock are unchanged"),
+        (false, true) => LogEntry::info("no unexpected changes").with_lines(describe(expected)),
     }
 }
 
@@ -335,7 +338,7 @@ pub fn describe_probe(moment: ReportTrigger, reading: &ProbeReading) -> String {
     match (moment, &reading.baseline) {
         (ReportTrigger::Baseline, Some(digest)) => {
             format!(
-                "probe {} ({}): baseline of {}",
+                "probe {} ({}): baseline {}",
                 reading.name,
                 reading.target,
                 compare::describe_baseline(digest)
@@ -356,14 +359,15 @@ fn checklist_entry(step: usize, components: &[ExpectedComponent]) -> LogEntry {
     if degraded.is_empty() {
         return LogEntry::for_step(step, format!("checklist: {}", summary(components)));
     }
-    LogEntry::for_step(step, "checklist: fewer than before").with_lines(degraded).warn_if(true)
+    LogEntry::for_step(step, "checklist: degraded components").with_lines(degraded).warn_if(true)
 }
 
 fn finished_entry(run: &RunView, state: RunState, leftovers: &[String]) -> LogEntry {
-    let mut lines: Vec<String> = leftovers.iter().map(|leftovers| format!("left: {leftovers}")).collect();
+    let mut lines: Vec<String> =
+        leftovers.iter().map(|leftovers| format!("remaining: {leftovers}")).collect();
     match state {
         RunState::Done => lines.extend(uncordon_reminder(run)),
-        _ if lines.is_empty() => lines.push("nothing is left changed".to_owned()),
+        _ if lines.is_empty() => lines.push("no changes remain".to_owned()),
         _ => {}
     }
     let result =

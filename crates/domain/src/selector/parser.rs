@@ -19,7 +19,7 @@ pub fn parse(text: &str) -> Result<Selector, String> {
             "" => return Ok(selector),
             "," => {}
             other => {
-                return Err(format!("{} stands where a comma or the end is expected", describe_token(other)));
+                return Err(format!("expected a comma or end of input, found {}", describe_token(other)));
             }
         }
     }
@@ -76,7 +76,7 @@ fn parse_requirement(tokens: &mut SelectorTokens) -> Result<Requirement, String>
     }
     let key = tokens.next();
     if key.is_empty() || key.starts_with(is_symbol) {
-        return Err(format!("{} stands where a label's key is expected", describe_token(key)));
+        return Err(format!("expected a label key, found {}", describe_token(key)));
     }
     validate_key(key)?;
     let requirement = |operator, values| Requirement { key: key.to_owned(), operator, values };
@@ -95,7 +95,7 @@ fn parse_requirement(tokens: &mut SelectorTokens) -> Result<Requirement, String>
         "<" => (SelectorOperator::Lt, vec![parse_integer(tokens)?]),
         other => {
             return Err(format!(
-                "{} follows the key {key}, where one of =, !=, in, notin is expected",
+                "found {} after key {key}, expected =, !=, in or notin",
                 describe_token(other)
             ));
         }
@@ -110,7 +110,7 @@ fn parse_value(tokens: &mut SelectorTokens) -> Result<String, String> {
     }
     let token = tokens.next();
     if token.starts_with(is_symbol) {
-        return Err(format!("{} stands where a value is expected", describe_token(token)));
+        return Err(format!("expected a value, found {}", describe_token(token)));
     }
     validate_value(token)?;
     Ok(token.to_owned())
@@ -120,14 +120,14 @@ fn parse_integer(tokens: &mut SelectorTokens) -> Result<String, String> {
     let token = parse_value(tokens)?;
     match token.parse::<i64>() {
         Ok(_) => Ok(token),
-        Err(_) => Err(format!("{} stands where a whole number is expected", describe_token(&token))),
+        Err(_) => Err(format!("expected an integer, found {}", describe_token(&token))),
     }
 }
 
 /// Parses a set such as `(a, b)`. A missing element is the empty string.
 fn parse_value_set(tokens: &mut SelectorTokens) -> Result<Vec<String>, String> {
     if tokens.next() != "(" {
-        return Err("the values after in and notin stand in parentheses: zone in (a,b)".to_owned());
+        return Err("enclose the values of in and notin in parentheses, as in zone in (a,b)".to_owned());
     }
     let mut values = Vec::new();
     loop {
@@ -135,10 +135,10 @@ fn parse_value_set(tokens: &mut SelectorTokens) -> Result<Vec<String>, String> {
         match tokens.next() {
             "," => {}
             ")" => return Ok(values),
-            "" => return Err("a closing parenthesis is missing".to_owned()),
+            "" => return Err("missing closing parenthesis".to_owned()),
             other => {
                 return Err(format!(
-                    "{} stands where a comma or a closing parenthesis is expected",
+                    "expected a comma or closing parenthesis, found {}",
                     describe_token(other)
                 ));
             }
@@ -173,7 +173,7 @@ fn validate_key(key: &str) -> Result<(), String> {
     if is_valid {
         Ok(())
     } else {
-        Err(format!("{} cannot be the key of a label{}", describe_token(key), syntax_hint(key)))
+        Err(format!("{} is not a valid label key{}", describe_token(key), syntax_hint(key)))
     }
 }
 
@@ -181,23 +181,23 @@ fn validate_value(value: &str) -> Result<(), String> {
     if value.is_empty() || is_valid_name(value) {
         return Ok(());
     }
-    Err(format!("{} cannot be the value of a label{}", describe_token(value), syntax_hint(value)))
+    Err(format!("{} is not a valid label value{}", describe_token(value), syntax_hint(value)))
 }
 
 fn syntax_hint(token: &str) -> &'static str {
     if token.contains(['\'', '"', '`', '‘', '’', '“', '”']) {
-        ": leave out the quotes"
+        ": remove the quotes"
     } else if token.contains(['&', '|']) {
-        ": conditions are joined by a comma, and several values stand in a set, as zone in (a,b)"
+        ": separate requirements with commas; for multiple values, use a set such as zone in (a,b)"
     } else if token.contains(['*', '?']) {
-        ": there are no wildcards"
+        ": wildcards are not supported"
     } else {
-        ": it has at most 63 letters, digits, '-', '_' and '.', and a letter or digit at both ends"
+        ": use at most 63 letters, digits, '-', '_' or '.', and start and end with a letter or digit"
     }
 }
 
 fn describe_token(token: &str) -> String {
-    if token.is_empty() { "the end".to_owned() } else { format!("\"{token}\"") }
+    if token.is_empty() { "end of input".to_owned() } else { format!("\"{token}\"") }
 }
 
 #[cfg(test)]

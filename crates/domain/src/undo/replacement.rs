@@ -12,15 +12,15 @@ pub(super) fn describe_progress(history: &NodeHistory<'_>) -> Option<String> {
         Some(if step.state.is_done() { done.to_owned() } else { unconfirmed.to_owned() })
     };
     let removals = [
-        describe_step(StepKind::RemoveMember, "etcd member removed", "etcd member perhaps removed"),
-        describe_step(StepKind::DeleteNode, "Node deleted", "Node perhaps deleted"),
+        describe_step(StepKind::RemoveMember, "etcd member removed", "etcd member possibly removed"),
+        describe_step(StepKind::DeleteNode, "Node deleted", "Node possibly deleted"),
     ];
     let mut parts: Vec<String> = removals.into_iter().flatten().collect();
     if parts.is_empty() || history.has_completed(StepKind::Join) {
         return None;
     }
-    let requested = "a new machine was asked for and has not joined yet";
-    let provisioning = describe_step(StepKind::Provision, requested, "a new machine was perhaps asked for");
+    let requested = "a new machine was requested but has not joined yet";
+    let provisioning = describe_step(StepKind::Provision, requested, "a new machine may have been requested");
     parts.push(provisioning.unwrap_or_else(|| "no new machine yet".to_owned()));
     Some(format!("{}: {}", history.node, parts.join(", ")))
 }
@@ -29,15 +29,16 @@ pub(super) fn describe_progress(history: &NodeHistory<'_>) -> Option<String> {
 pub(super) fn describe_with_remedy(history: &NodeHistory<'_>, is_final: bool) -> Option<String> {
     let progress = describe_progress(history)?;
     let remedy = if history.steps(StepKind::Provision).any(may_have_acted) {
-        "let the machine that was asked for join by hand; make no second one before that one is found or ruled out"
+        "join the requested machine manually; do not create another until you have found it or confirmed it does \
+         not exist"
     } else {
-        "make the machine and let it join by hand"
+        "create the machine and join it manually"
     };
     Some(if is_final {
-        format!("{progress}; that cannot be undone: {remedy}")
+        format!("{progress}; this cannot be undone: {remedy}")
     } else {
         format!(
-            "{progress}; that cannot be undone, only finished: {}",
+            "{progress}; this cannot be undone, so finish it with {}",
             crate::cmd!("pitstop runs resume {}", history.view.id)
         )
     })

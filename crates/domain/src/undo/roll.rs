@@ -51,10 +51,10 @@ pub(super) fn plan_roll_undo(roll: &RollView, view: &RunView, plan: &mut UndoPla
         let names: Vec<&str> =
             roll.node_runs.iter().filter(is_upgraded).map(|node_run| node_run.node.as_str()).collect();
         if !names.is_empty() {
-            let (verb, to) = (if names.len() == 1 { "has" } else { "have" }, upgrade.to);
+            let (verb, to) = (if names.len() == 1 { "runs" } else { "run" }, upgrade.to);
             let names = names.join(", ");
             plan.remaining.push(format!(
-                "{names} {verb} {to}, and nothing is downgraded; to go on: {}",
+                "{names} {verb} {to} and will not be downgraded; to continue, run {}",
                 crate::cmd!("pitstop upgrade --to {}", to)
             ));
         }
@@ -68,11 +68,12 @@ pub(super) fn plan_roll_undo(roll: &RollView, view: &RunView, plan: &mut UndoPla
                 let again: Vec<&str> =
                     roll.node_runs.iter().filter(is_done).map(|node_run| node_run.node.as_str()).collect();
                 format!(
-                    "what the command {name} did to {nodes} stays; once it does the old way: {}",
+                    "changes made by command {name} on {nodes} remain; to revert them, edit the command to restore \
+                     the old state, then run {}",
                     crate::cmd!("pitstop run roll {} --action command:{}", ..again, name)
                 )
             }
-            _ => format!("{nodes} rebooted: there is no way back from a reboot"),
+            _ => format!("{nodes} rebooted; a reboot cannot be undone"),
         });
     }
 }
@@ -85,7 +86,7 @@ fn half_upgraded_nodes(roll: &RollView) -> Vec<String> {
         let history = NodeHistory { view: node_run.child.as_deref()?, node };
         let verb = if history.has_completed(StepKind::Kubeadm) { "is" } else { "may be" };
         let describe = format!(
-            "{node} {verb} half upgraded to {to}; to finish it: {}",
+            "{node} {verb} partially upgraded to {to}; to finish, run {}",
             crate::cmd!("pitstop upgrade --to {} {}", to, node)
         );
         history.is_half_upgraded().then_some(describe)
@@ -127,7 +128,7 @@ fn node_undo_step(node_run: &NodeRunView, child: &RunView, plan: &UndoPlan) -> S
         may_skip: true,
         ..Step::new(
             StepKind::NodeRun,
-            format!("undo what run {} left on {}: {}", child.id, node_run.node, titles.join("; ")),
+            format!("undo the changes of run {} on {}: {}", child.id, node_run.node, titles.join("; ")),
             commands.join("; "),
         )
     }

@@ -70,27 +70,28 @@ impl AvailableUpgrades {
         let line = |to: Version, label: &str| {
             format!("  {:<10} {label:<32} {}", to.to_string(), crate::cmd!("pitstop upgrade --to {}", to))
         };
-        let mut lines = vec![format!("the cluster runs {}", self.now)];
+        let mut lines = vec![format!("current cluster version: {}", self.now)];
         if !self.behind.is_empty() {
             lines.push(line(
                 self.now,
-                &format!("{} older: finish that", pluralize(self.behind.len(), "node")),
+                &format!("{} behind; finish upgrade", pluralize(self.behind.len(), "node")),
             ));
         }
         match self.patch {
-            Some(patch) => lines.push(line(patch, "the newest patch: take it first")),
-            None => lines.push(format!("  {:<10} is the newest patch of its minor", self.now.to_string())),
+            Some(patch) => lines.push(line(patch, "latest patch; apply it first")),
+            None => lines
+                .push(format!("  {:<10} is the latest patch of this minor version", self.now.to_string())),
         }
         if let Some(patch) = self.patch.filter(|_| !self.bundled_images.is_empty()) {
             lines.push(format!(
-                "  {:<10} {patch} comes with {}",
+                "  {:<10} {patch} includes {}",
                 "",
                 Image::describe_all(&self.bundled_images)
             ));
         }
         match self.next {
-            Some(next) => lines.push(line(next, "the next minor")),
-            None => lines.push("  no newer minor in its repositories yet".to_owned()),
+            Some(next) => lines.push(line(next, "next minor version")),
+            None => lines.push("  no newer minor version in the package repositories".to_owned()),
         }
         lines
     }

@@ -7,131 +7,137 @@
 type KnownFailure = (&'static str, &'static str, &'static str, &'static str);
 
 const UNTOUCHED: &str = "still runs the old version";
-const ROLLED_BACK: &str = "runs the old manifests again; if its etcd was already new, that stays";
-const FIX_AND_RETRY: &str = "fix that, then retry";
+const ROLLED_BACK: &str =
+    "was rolled back to the old manifests; if etcd was already upgraded, it remains upgraded";
+const FIX_AND_RETRY: &str = "fix the error, then retry";
 
 /// The first match wins, so specific errors precede kubeadm's generic phase errors, and causes precede their
 /// consequences.
 const KNOWN_FAILURES: &[KnownFailure] = &[
     (
         "backup of etcd database is stored here",
-        "etcd could not be upgraded, nor rolled back",
-        "has no running etcd member; the cluster works while the others have a quorum",
-        "replace the member (pitstop plan replace); that backup is never to be restored onto one member of several",
+        "etcd upgrade and rollback both failed",
+        "has no running etcd member; the cluster remains available while the other members have quorum",
+        "replace the member (pitstop plan replace); never restore that backup to one member of a multi-member cluster",
     ),
     (
         "failed to back up etcd data+No such file",
-        "etcd's data could not be copied",
+        "could not back up etcd data",
         UNTOUCHED,
-        "retry: etcd renamed a file while it was copied",
+        "retry; etcd renamed a file during the copy",
     ),
     (
         "failed to back up etcd data+No space left on device",
         "the disk is full",
         UNTOUCHED,
-        "free space for /etc/kubernetes/tmp (old kubeadm-backup-etcd-* in it can be deleted), then retry",
+        "free up space for /etc/kubernetes/tmp (you can delete old kubeadm-backup-etcd-* there), then retry",
     ),
-    ("failed to back up etcd data", "etcd's data could not be copied", UNTOUCHED, FIX_AND_RETRY),
+    ("failed to back up etcd data", "could not back up etcd data", UNTOUCHED, FIX_AND_RETRY),
     (
         "etcd cluster is not healthy",
-        "etcd is not healthy",
+        "etcd is unhealthy",
         UNTOUCHED,
-        "see what pitstop check says of etcd; then retry",
+        "run pitstop check to diagnose etcd, then retry",
     ),
     (
         "trying to upgrade the etcd cluster",
-        "the new etcd did not start",
-        "runs the old etcd again; the other components are unchanged",
-        "look at the log of etcd on the node (crictl logs), then retry",
+        "the new etcd version failed to start",
+        "was rolled back to the old etcd version; other components are unchanged",
+        "check the etcd logs on the node (crictl logs), then retry",
     ),
     (
         "did not change after",
         "the kubelet did not start the new control plane",
         ROLLED_BACK,
-        "look at journalctl -u kubelet and crictl ps -a on the node; when its old pods run, retry. Slow hosts \
-         take a longer timeouts.upgradeManifests in kubeadm's configuration",
+        "check journalctl -u kubelet and crictl ps -a on the node, and retry once the old pods are running. On slow \
+         hosts, increase timeouts.upgradeManifests in the kubeadm configuration",
     ),
     (
         "recover everything into the earlier state",
-        "the new control plane did not start",
+        "the new control plane failed to start",
         ROLLED_BACK,
         FIX_AND_RETRY,
     ),
     (
         "failed to pull image",
-        "an image could not be pulled",
+        "could not pull an image",
         UNTOUCHED,
-        "see whether the host reaches the registry (crictl pull); a registry of your own stands in \
-         imageRepository of ConfigMap kube-system/kubeadm-config. Then retry",
+        "check that the host can reach the registry (crictl pull), then retry. For a private registry, set \
+         imageRepository in ConfigMap kube-system/kubeadm-config",
     ),
     (
         "CreateJob",
-        "kubeadm's test Job did not run",
+        "the kubeadm health check Job did not run",
         UNTOUCHED,
-        "look at the Job in kube-system: it needs a node that takes pods. Then retry",
+        "check the Job in kube-system (it needs a schedulable node), then retry",
     ),
     (
         "[ERROR CoreDNS",
-        "the new CoreDNS does not know the Corefile",
+        "the new CoreDNS does not support the Corefile",
         UNTOUCHED,
-        "bring the Corefile into a form that the new CoreDNS knows, then retry",
+        "migrate the Corefile to the new CoreDNS version, then retry",
     ),
-    ("execution phase preflight", "kubeadm's own checks failed", UNTOUCHED, FIX_AND_RETRY),
+    ("execution phase preflight", "kubeadm preflight checks failed", UNTOUCHED, FIX_AND_RETRY),
     (
         "execution phase upload-config",
-        "kubeadm's ConfigMap could not be written",
-        "runs the new version, but kubeadm's ConfigMap still says the old one",
-        "retry here, before any other node",
+        "could not update the kubeadm ConfigMap",
+        "runs the new version, but the kubeadm ConfigMap still has the old one",
+        "retry this node before upgrading any other",
     ),
     (
         "execution phase kubelet-config",
-        "the kubelet's configuration could not be written",
+        "could not write the kubelet configuration",
         "runs the new control plane with the old kubelet configuration",
         FIX_AND_RETRY,
     ),
     (
         "execution phase addon",
-        "an addon could not be upgraded",
-        "runs the new control plane; an addon is still old",
+        "could not upgrade an addon",
+        "runs the new control plane; an addon is still at the old version",
         FIX_AND_RETRY,
     ),
     (
         "execution phase bootstrap-token|execution phase post-upgrade",
-        "kubeadm did not end",
+        "kubeadm did not complete",
         "runs the new control plane",
         FIX_AND_RETRY,
     ),
     (
         "Could not get lock",
-        "another package manager is at work",
+        "another package manager is running",
         UNTOUCHED,
-        "another package manager is at work there: retry when it has ended",
+        "wait for the other package manager to finish, then retry",
     ),
-    ("dpkg was interrupted", "dpkg was interrupted", UNTOUCHED, "run dpkg --configure -a there, then retry"),
+    (
+        "dpkg was interrupted",
+        "dpkg was interrupted",
+        UNTOUCHED,
+        "run dpkg --configure -a on the host, then retry",
+    ),
     (
         "No space left on device|enough free space",
         "the disk is full",
         UNTOUCHED,
-        "make room on the disk of the host (df -h), then retry",
+        "free up disk space on the host (df -h), then retry",
     ),
     // A repository whose index is unavailable offers no versions, so check for this first.
     (
         "EXPKEYSIG|NO_PUBKEY",
-        "the repository's key has expired, or is missing",
+        "the repository signing key is expired or missing",
         UNTOUCHED,
-        "fetch the new Release.key of the repository, then retry",
+        "download the repository's new Release.key, then retry",
     ),
     (
         "versionlock|exclude filtering",
-        "the version is locked",
+        "the package version is locked",
         UNTOUCHED,
-        "release the lock (dnf versionlock delete), then retry",
+        "remove the version lock (dnf versionlock delete), then retry",
     ),
     (
         "' was not found|No match for argument|find a match",
-        "the repository does not have that version",
+        "version not found in the repository",
         UNTOUCHED,
-        "the repository does not offer that version: see which one the host asks",
+        "check which package repository the host uses and that it provides this version",
     ),
 ];
 

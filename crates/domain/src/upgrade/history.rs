@@ -18,8 +18,8 @@ pub struct PastUpgrade {
 pub fn describe_previous_upgrade(history: &[PastUpgrade], context: &str, to: Version, now: Stamp) -> String {
     let matching = history.iter().filter(|past| past.to == to);
     let Some(past) = matching.min_by_key(|past| (!past.is_done, past.context == context)) else {
-        return format!("{to}: never done before from this machine");
+        return format!("{to}: no previous upgrade from this machine");
     };
-    let outcome = if past.is_done { "done" } else { "begun, and not ended well," };
+    let outcome = if past.is_done { "completed" } else { "started but not completed" };
     format!("{to}: {outcome} on {} {} ago", past.context, format_rounded(now.since(past.ended)))
 }

@@ -253,7 +253,7 @@ impl HostSoftware {
         let mut blockers = Vec::new();
         for name in ["kubeadm", "kubelet"] {
             if self.version(name).is_none() {
-                blockers.push(format!("{name} does not come from a package: upgrade that host by hand"));
+                blockers.push(format!("{name} was not installed from a package; upgrade this host manually"));
             }
         }
         // Packages are never downgraded, but a newer kubeadm patch works just as well.
@@ -262,7 +262,7 @@ impl HostSoftware {
         };
         blockers.extend(self.packages.iter().filter(is_newer).map(|package| {
             format!(
-                "its package {} {} is newer than {to}: upgrade to that version",
+                "package {} {} is newer than {to}; upgrade to that version instead",
                 package.name, package.version
             )
         }));
@@ -272,22 +272,25 @@ impl HostSoftware {
             && self.cgroup != "cgroup2fs"
         {
             blockers.push(format!(
-                "it runs with cgroup v1, and kubelets from 1.{CGROUP_V2_MIN_MINOR} on do not start there: boot it with cgroup v2, or allow v1 for a \
-                 while (failCgroupV1: false in ConfigMap kube-system/kubelet-config)"
+                "the host uses cgroup v1, which prevents kubelet 1.{CGROUP_V2_MIN_MINOR} or later from starting; \
+                 boot it with cgroup v2, or temporarily allow v1 (failCgroupV1: false in ConfigMap \
+                 kube-system/kubelet-config)"
             ));
         }
         // The backups of earlier runs are not deleted.
         let needed = MIN_FREE_KIB.max(2 * self.etcd.unwrap_or_default());
         if let Some(free) = self.free.filter(|free| *free < needed) {
             blockers.push(format!(
-                "{} are free for kubeadm's copies in /etc/kubernetes/tmp, and {} are needed: old kubeadm-backup-* in it can be deleted",
+                "{} free for kubeadm backups in /etc/kubernetes/tmp, {} required; you can delete old \
+                 kubeadm-backup-* there",
                 format_bytes(free * 1024),
                 format_bytes(needed * 1024)
             ));
         }
         if to.minor >= CGROUP_V2_MIN_MINOR {
             blockers.extend(self.old_flags.iter().map(|file| {
-                format!("{file} has --pod-infra-container-image, with which kubelets from 1.{CGROUP_V2_MIN_MINOR} on do not start")
+                format!("{file} sets --pod-infra-container-image, which prevents kubelet 1.{CGROUP_V2_MIN_MINOR} or \
+                     later from starting")
             }));
         }
         blockers

@@ -192,14 +192,14 @@ pub fn version_changes(versions: &Versions, to: Version, bundled: &[Image]) -> V
         let named = bundled.iter().find(|image| image.name == component.name);
         let planned = match (component.name.as_str(), component.kubernetes_version()) {
             ("etcd" | "coredns", _) => match named {
-                None => format!("as kubeadm {to} brings it"),
-                Some(image) if image.version == component.version => "stays".to_owned(),
+                None => format!("kubeadm {to} default"),
+                Some(image) if image.version == component.version => "unchanged".to_owned(),
                 Some(image) => image.version.clone(),
             },
             (name, _) if !KUBERNETES_COMPONENTS.contains(&name) => {
-                "stays: kubeadm does not upgrade it".to_owned()
+                "unchanged (not managed by kubeadm)".to_owned()
             }
-            (_, Some(now)) if now >= to => format!("{now}, skipped: it has it already"),
+            (_, Some(now)) if now >= to => format!("{now} (skipped, up to date)"),
             _ => to.to_string(),
         };
         VersionChange {

@@ -57,7 +57,7 @@ pub fn evaluate_version_skew(components: &[Component], at: Stamp) -> Gate {
     let versions = &Versions { components: components.to_vec(), ..Versions::default() };
     let servers = versions.version_range("kube-apiserver");
     let Some((oldest, newest)) = servers else {
-        return NAME.gate(Verdict::Unknown, "the version of the API servers is unknown", at);
+        return NAME.gate(Verdict::Unknown, "API server version is unknown", at);
     };
     let checker = UpgradeChecker { versions, servers, to: newest, at };
     let gates = [
@@ -85,7 +85,8 @@ impl UpgradeChecker<'_> {
         const HINT: crate::command::LazyText = crate::command::LazyText(|| {
             let roll = crate::cmd!("pitstop roll --all --action command:NAME");
             format!(
-                "other distributions have upgrades of their own: name theirs in [cluster.X.command.NAME] and run {roll}"
+                "other distributions have their own upgrade procedure; define it in [cluster.CONTEXT.command.NAME] \
+                 and run {roll}"
             )
         });
         // Other distributions add build metadata, as in `v1.34.2+k3s1` or `v1.34.2+rke2r1`.
@@ -96,7 +97,7 @@ impl UpgradeChecker<'_> {
             .filter(|component| component.name == "kubelet" && component.version.contains('+'));
         let others: Vec<Offender> = others
             .filter_map(|component| {
-                let message = format!("its kubelet is {}, of another distribution", component.version);
+                let message = format!("runs kubelet {} from another distribution", component.version);
                 Some(Offender::new("Node", component.node.as_ref()?.as_str(), message).hint(HINT))
             })
             .collect();
@@ -104,22 +105,23 @@ impl UpgradeChecker<'_> {
             return GateId::Kubeadm.failed(others, self.at);
         }
         if let Some(version) = &self.versions.configured {
-            let message = format!("ConfigMap kube-system/kubeadm-config says {version}");
+            let message = format!("ConfigMap kube-system/kubeadm-config specifies {version}");
             return GateId::Kubeadm.gate(Verdict::Passed, message, self.at);
         }
         let offender =
-            Offender::new("ConfigMap", "kubeadm-config", "is not there").in_namespace("kube-system");
+            Offender::new("ConfigMap", "kubeadm-config", "does not exist").in_namespace("kube-system");
         GateId::Kubeadm.failed(vec![offender.hint(HINT)], self.at)
     }
 
     /// K3: Checks that the target is not newer than the rules implemented here.
     fn check_known_minor(&self) -> Gate {
-        let newest = format!("1.{NEWEST_KNOWN_MINOR} is the newest that this pitstop knows");
+        let newest = format!("this pitstop release supports up to 1.{NEWEST_KNOWN_MINOR}");
         if self.to.minor <= NEWEST_KNOWN_MINOR {
             return GateId::KnownMinor.gate(Verdict::Passed, newest, self.at);
         }
-        let offender = Offender::new("Version", self.to.to_string(), format!("is newer: {newest}"));
-        let hint = "use a newer pitstop; or read its release notes, and accept this gate with the reason";
+        let offender = Offender::new("Version", self.to.to_string(), format!("is too new: {newest}"));
+        let hint =
+            "upgrade pitstop, or read the Kubernetes release notes and override this check with a reason";
         GateId::KnownMinor.failed(vec![offender.hint(hint)], self.at)
     }
 
@@ -134,10 +136,12 @@ impl UpgradeChecker<'_> {
             return GateId::OneMinor.gate(Verdict::Passed, format!("{oldest} to {}", self.to), self.at);
         }
         let steps: Vec<String> = minors.iter().map(|minor| format!("1.{minor}")).collect();
-        let message =
-            format!("skips a minor: from {oldest} the way is {}, each in a run of its own", steps.join(", "));
+        let message = format!(
+            "skips a minor version: the upgrade path from {oldest} is {}, one run each",
+            steps.join(", ")
+        );
         let hint = format!(
-            "first the latest patch of 1.{}, which {} names",
+            "first upgrade to the latest 1.{} patch; to find it, run {}",
             minors[0],
             crate::cmd!("pitstop plan upgrade")
         );
@@ -152,12 +156,15 @@ impl UpgradeChecker<'_> {
         let parts = ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet"];
         let newer = parts.iter().flat_map(|name| self.versions.named(name)).filter(is_newer);
         let hint = format!(
-            "there is no way back to an older version; {} names the newer ones",
+            "downgrades are not supported; to list newer versions, run {}",
             crate::cmd!("pitstop plan upgrade")
         );
         let offender = |component| {
-            component_offender(component, format!("has {}, newer than the target", component.version))
-                .hint(&hint)
+            component_offender(
+                component,
+                format!("runs {}, which is newer than the target", component.version),
+            )
+            .hint(&hint)
         };
         let offenders =
             newer.map(offender).chain(etcd_downgrade(&self.versions.components, &self.versions.images));
@@ -171,7 +178,9 @@ impl UpgradeChecker<'_> {
             Ok((oldest, newest)) => {
                 let message = format!("{oldest} to {newest}");
                 let is_apart = newest.minor > oldest.minor + 1;
-                let offender = || Offender::new("APIServer", "all", format!("are apart: {message}"));
+                let offender = || {
+                    Offender::new("APIServer", "all", format!("exceed the supported version skew: {message}"))
+                };
                 let offenders = is_apart.then(offender).into_iter().collect();
                 GateId::ApiServers.result(offenders, message.clone(), self.at)
             }
@@ -189,30 +198,31 @@ impl UpgradeChecker<'_> {
             let Some(version) = component.kubernetes_version() else {
                 return Some(component_offender(
                     component,
-                    format!("has a version that cannot be read: {}", component.version),
+                    format!("has an unrecognized version: {}", component.version),
                 ));
             };
             // This upgrade fixes a component that is ahead of the API servers, unless it is also ahead of the target.
             if version.minor > self.to.minor.max(newest.minor) {
-                let message = format!("has {version}, newer than the API server {newest}");
+                let message = format!("runs {version}, newer than API server {newest}");
                 return Some(
-                    component_offender(component, message).hint("upgrade the control plane to its minor"),
+                    component_offender(component, message)
+                        .hint("upgrade the control plane to that minor version"),
                 );
             }
             (version.minor + max_skew(version) < newest.minor).then(|| {
                 component_offender(
                     component,
-                    format!("has {version}, more than {} minors behind {newest}", max_skew(version)),
+                    format!("runs {version}, more than {} minor versions behind {newest}", max_skew(version)),
                 )
             })
         };
         let mut all = self.versions.named(name).peekable();
         if all.peek().is_none() {
-            return gate.gate(Verdict::NotApplicable, format!("there is no {name}"), self.at);
+            return gate.gate(Verdict::NotApplicable, format!("no {name} found"), self.at);
         }
         gate.result(
             all.filter_map(to_offender).collect(),
-            format!("none is newer than {}, or {MAX_SKEW} minors behind {newest}", self.to),
+            format!("none is newer than {} or more than {MAX_SKEW} minor versions behind {newest}", self.to),
             self.at,
         )
     }
@@ -228,35 +238,33 @@ impl UpgradeChecker<'_> {
             self.versions.named("kube-apiserver").any(|component| component.node.as_ref() == Some(node))
         };
         if nodes.iter().all(has_server) {
-            return NAME.gate(Verdict::NotApplicable, "no worker is upgraded", self.at);
+            return NAME.gate(Verdict::NotApplicable, "no workers are being upgraded", self.at);
         }
         let is_selected =
             |component: &&Component| component.node.as_ref().is_some_and(|node| nodes.contains(node));
         let outdated =
             self.versions.servers_before(self.to.minor).filter(|component| !is_selected(component));
         let hint = |component: &Component| match component.node {
-            Some(_) => "name its node too, or no node at all",
-            None => {
-                "it is no static pod, so kubeadm does not upgrade it: bring it to the version by its own way first"
-            }
+            Some(_) => "include its node, or omit the node names to upgrade all nodes",
+            None => "kubeadm upgrades only static pods; upgrade this API server separately first",
         };
         let offenders = outdated
             .map(|component| {
                 component_offender(
                     component,
-                    format!("has {}, and is not upgraded in this run", component.version),
+                    format!("runs {} and is not upgraded in this run", component.version),
                 )
                 .hint(hint(component))
             })
             .collect();
-        NAME.result(offenders, "none stays behind", self.at)
+        NAME.result(offenders, "no API server remains on an older minor version", self.at)
     }
 
     /// V4: Checks that kube-proxy is compatible with the kubelet on each node.
     fn check_proxy_kubelet_skew(&self) -> Gate {
         const NAME: GateId = GateId::ProxiesBesideKubelets;
         let Some((_, proxy)) = self.versions.version_range("kube-proxy") else {
-            return NAME.gate(Verdict::NotApplicable, "there is no kube-proxy", self.at);
+            return NAME.gate(Verdict::NotApplicable, "no kube-proxy found", self.at);
         };
         let is_apart = |component: &&Component| {
             component.kubernetes_version().is_none_or(|kubelet| {
@@ -265,7 +273,7 @@ impl UpgradeChecker<'_> {
         };
         let apart = self.versions.named("kubelet").filter(is_apart);
         let to_offender = |component: &Component| {
-            component_offender(component, format!("has {}, and kube-proxy {proxy}", component.version))
+            component_offender(component, format!("runs {}, but kube-proxy runs {proxy}", component.version))
         };
         NAME.result(apart.map(to_offender).collect(), format!("kube-proxy {proxy}"), self.at)
     }
@@ -284,9 +292,13 @@ impl UpgradeChecker<'_> {
         };
         let offending = parts.iter().flat_map(|name| self.versions.named(name)).filter(is_offending);
         let offenders = offending
-            .map(|component| component_offender(component, format!("has {}", component.version)))
+            .map(|component| component_offender(component, format!("runs {}", component.version)))
             .collect();
-        GateId::Controllers.result(offenders, format!("beside API servers {oldest} to {newest}"), self.at)
+        GateId::Controllers.result(
+            offenders,
+            format!("compatible with API servers {oldest} to {newest}"),
+            self.at,
+        )
     }
 
     /// V9, U7: Checks that no kubelet is too old for the target. Such kubelets must be upgraded before the control
@@ -298,10 +310,10 @@ impl UpgradeChecker<'_> {
                 .is_none_or(|version| version.minor + max_skew(version) < self.to.minor)
         };
         let old = self.versions.named("kubelet").filter(is_old);
-        let hint = "upgrade that node to the cluster's present minor first";
+        let hint = "first upgrade that node to the cluster's current minor version";
         let describe = |component: &Component| {
             format!(
-                "has {}: {} takes kubelets from 1.{} on",
+                "runs {}, but {} requires kubelet 1.{} or later",
                 component.version,
                 self.to,
                 self.to.minor.saturating_sub(MAX_SKEW)
@@ -311,7 +323,7 @@ impl UpgradeChecker<'_> {
             old.map(|component| component_offender(component, describe(component)).hint(hint)).collect();
         GateId::OldKubelets.result(
             offenders,
-            format!("all are from 1.{} on", self.to.minor.saturating_sub(MAX_SKEW)),
+            format!("all are 1.{} or later", self.to.minor.saturating_sub(MAX_SKEW)),
             self.at,
         )
     }
@@ -320,11 +332,11 @@ impl UpgradeChecker<'_> {
     /// if one is not running.
     fn check_control_plane_running(&self) -> Gate {
         let offending = self.versions.components.iter().filter(|component| !component.is_running);
-        let hint = "kubeadm waits for it at every node, and rolls back when it does not come";
+        let hint = "kubeadm waits for this component on every node and rolls back if it does not start";
         let offenders = offending
-            .map(|component| component_offender(component, "does not run".to_owned()).hint(hint))
+            .map(|component| component_offender(component, "is not running".to_owned()).hint(hint))
             .collect();
-        GateId::ControlPlanePods.result(offenders, "all of them", self.at)
+        GateId::ControlPlanePods.result(offenders, "all running", self.at)
     }
 
     /// V11: Lists the webhooks that use `matchPolicy: Exact`. This check always passes.
@@ -334,36 +346,32 @@ impl UpgradeChecker<'_> {
             "all match equivalent versions".to_owned()
         } else {
             // Nothing breaks, but these webhooks do not see writes that use a version that they do not list.
-            format!(
-                "not called for versions that they do not name (matchPolicy: Exact): {}",
-                exact.join(", ")
-            )
+            format!("not called for API versions they do not list (matchPolicy: Exact): {}", exact.join(", "))
         };
         GateId::Webhooks.gate(Verdict::Passed, evidence, self.at)
     }
 
     fn check_removed_apis(&self) -> Gate {
         let Some((requested, unreachable_servers)) = &self.versions.deprecated else {
-            let reason =
-                "the API server's /metrics cannot be read: nonResourceURLs: [\"/metrics\"], verbs: [\"get\"]";
+            let reason = "cannot read /metrics from the API server (requires nonResourceURLs: [\"/metrics\"], verbs: \
+                 [\"get\"])";
             return GateId::RemovedApis.gate(Verdict::Unknown, reason, self.at);
         };
         let removed =
             requested.iter().filter(|api| api.removed_in.is_some_and(|minor| minor <= self.to.minor));
-        let hint =
-            "the audit log names the client (k8s.io/removed-release); a restart of the API server forgets it";
+        let hint = "find the client in the audit log (k8s.io/removed-release); restarting the API server resets this metric";
         let offender = |api: &DeprecatedApi| {
-            Offender::new("API", &api.name, "was asked for, and the target does not have it").hint(hint)
+            Offender::new("API", &api.name, "was requested but is removed in the target version").hint(hint)
         };
         let offenders: Vec<Offender> = removed.map(offender).collect();
         if offenders.is_empty() && *unreachable_servers > 0 {
             let reason = format!(
-                "{} could not be asked, and each knows only what it was asked itself",
+                "could not query {}; each server reports only the requests it served",
                 pluralize(*unreachable_servers, "API server")
             );
             return GateId::RemovedApis.gate(Verdict::Unknown, reason, self.at);
         }
-        GateId::RemovedApis.result(offenders, "by the word of every API server, since its start", self.at)
+        GateId::RemovedApis.result(offenders, "none requested on any API server since it started", self.at)
     }
 
     /// E2: Checks that etcd is ready for the version that kubeadm installs: 3.6 from Kubernetes 1.34, and 3.7 from
@@ -373,14 +381,14 @@ impl UpgradeChecker<'_> {
         let (next, minimum) = match self.to.minor {
             34..=36 => ("3.6", MEMBERSHIP_FIX_VERSION),
             37.. => ("3.7", (3, 6, 11)),
-            _ => return NAME.gate(Verdict::NotApplicable, "the same minor of etcd", self.at),
+            _ => return NAME.gate(Verdict::NotApplicable, "etcd minor version is unchanged", self.at),
         };
         if self.versions.named("etcd").next().is_none() {
             let reason = "kubeadm does not upgrade this etcd: see its documentation";
             return NAME.gate(Verdict::NotApplicable, reason, self.at);
         }
         if self.versions.etcd.is_empty() {
-            return NAME.gate(Verdict::Unknown, "no member told its version", self.at);
+            return NAME.gate(Verdict::Unknown, "no member reported its version", self.at);
         }
         let required = format!("{}.{}.{}", minimum.0, minimum.1, minimum.2);
         let (mut inconsistent, mut unverified) = (BTreeMap::<String, Vec<&str>>::new(), Vec::new());
@@ -389,26 +397,27 @@ impl UpgradeChecker<'_> {
                 Ok(mismatches) if mismatches.is_empty() => {}
                 Ok(mismatches) => inconsistent.entry(mismatches.join(", ")).or_default().push(&member.name),
                 Err(_) if parse_version(&member.version).is_some_and(|version| version >= minimum) => {}
-                Err(reason) => unverified.push(format!("{} has {}{reason}", member.name, member.version)),
+                Err(reason) => unverified.push(format!("{} runs {}{reason}", member.name, member.version)),
             }
         }
         if !inconsistent.is_empty() {
             let offender = |(mismatches, names): (String, Vec<&str>)| {
-                let message =
-                    format!("would begin {next} with wrong members, and may lose the quorum: {mismatches}");
+                let message = format!(
+                    "would start {next} with an incorrect member list and may lose quorum: {mismatches}"
+                );
                 Offender::new("EtcdMember", names.join(", "), message).hint(self.repair_hint(&required))
             };
             return NAME.failed(inconsistent.into_iter().map(offender).collect(), self.at);
         }
         if !unverified.is_empty() {
-            let words = format!("{required} or newer is safe; {}", unverified.join("; "));
+            let words = format!("{required} or later is safe; {}", unverified.join("; "));
             return NAME.gate(Verdict::Unknown, words, self.at);
         }
         let is_read = self.versions.etcd.iter().all(|member| member.member_mismatches.is_ok());
-        let read = "the database of every member names the members that there are";
+        let read = "every member's database matches the current member list";
         NAME.gate(
             Verdict::Passed,
-            if is_read { read.to_owned() } else { format!("{required} or newer") },
+            if is_read { read.to_owned() } else { format!("{required} or later") },
             self.at,
         )
     }
@@ -421,11 +430,11 @@ impl UpgradeChecker<'_> {
             .filter_map(|component| Some(component.node.as_ref()?.as_str()))
             .collect();
         format!(
-            "etcd {required} repairs it: set etcd.local.imageTag to {required}-0 in ConfigMap kube-system/kubeadm-config, run {}, \
-             then take the tag out again and upgrade to {}",
+            "etcd {required} repairs this: set etcd.local.imageTag to {required}-0 in ConfigMap \
+             kube-system/kubeadm-config, run {}, then remove the tag and upgrade to {}",
             crate::cmd!(
                 "pitstop upgrade --to {} {}",
-                self.versions.configured.as_deref().unwrap_or("VERSION-OF-NOW"),
+                self.versions.configured.as_deref().unwrap_or("CURRENT-VERSION"),
                 ..nodes
             ),
             self.to

@@ -193,24 +193,20 @@ impl Ledger {
             return Some(wait);
         }
         if !never_allows && !budget.is_current() {
-            return Some(Wait::for_budget(
-                name,
-                format!("waiting for budget {name}: its status is older than its spec"),
-            ));
+            return Some(Wait::for_budget(name, format!("waiting for PDB {name}: status is out of date")));
         }
         match self.reserved.purpose(name) {
             None => {}
             Some(ReservationPurpose::Eviction) => {
-                return Some(Wait::for_budget(name, format!("next in turn at budget {name}")));
+                return Some(Wait::for_budget(name, format!("queued for PDB {name}")));
             }
             Some(ReservationPurpose::Resolution) => {
-                let reason = format!("waiting for budget {name}: held for a resolution");
+                let reason = format!("waiting for PDB {name}: reserved for a remedy");
                 return Some(Wait::for_budget(name, reason));
             }
         }
         if !never_allows && budget.allowed - usage.map_or(0, |usage| usage.unreflected_count(now)) <= 0 {
-            let reason =
-                format!("waiting for budget {name} (needs {}, has {})", budget.desired, budget.healthy);
+            let reason = format!("waiting for PDB {name} (needs {}, has {})", budget.desired, budget.healthy);
             return Some(Wait::for_budget(name, reason));
         }
         None
@@ -269,9 +265,9 @@ impl Ledger {
         let is_alone = keeper.is_some_and(|keeper| keeper.allows == operators::AllowsEviction::Never);
         Some(match operators::awaited_condition(pod).filter(|_| !is_alone) {
             Some(description) => {
-                Wait::for_budget(budget, format!("refused by budget {budget}: {description}")).uncertain()
+                Wait::for_budget(budget, format!("refused by PDB {budget}: {description}")).uncertain()
             }
-            None => Wait::for_budget(budget, format!("blocked by budget {budget}: {reason}")).blocked(),
+            None => Wait::for_budget(budget, format!("blocked by PDB {budget}: {reason}")).blocked(),
         })
     }
 
@@ -292,23 +288,23 @@ impl Ledger {
         let retry_after = error.retry_after.map(|wait| wait.min(MAX_RETRY_AFTER));
         let (delay, wait) = match &error.refusal {
             Some(RefusalClass::BudgetStale { .. }) => {
-                let reason = format!("budget {budget} is still being processed");
+                let reason = format!("PDB {budget} is still being processed");
                 (retry_after.unwrap_or_else(|| jittered(STALE_RETRY)), Wait::for_budget(budget, reason))
             }
             Some(RefusalClass::BudgetBroken { reason, .. }) => (
                 jittered(STALE_RETRY),
-                Wait::for_budget(budget, format!("blocked by budget {budget}: {reason}")).blocked(),
+                Wait::for_budget(budget, format!("blocked by PDB {budget}: {reason}")).blocked(),
             ),
             Some(RefusalClass::BudgetExhausted {
                 desired_healthy: Some(needs),
                 current_healthy: Some(has),
                 ..
             }) => {
-                let reason = format!("waiting for budget {budget} (needs {needs}, has {has})");
+                let reason = format!("waiting for PDB {budget} (needs {needs}, has {has})");
                 (jittered(REFUSED_RETRY), Wait::for_budget(budget, reason))
             }
             _ => {
-                let reason = format!("waiting for budget {budget}: {}", error.message);
+                let reason = format!("waiting for PDB {budget}: {}", error.message);
                 (retry_after.unwrap_or_else(|| jittered(REFUSED_RETRY)), Wait::for_budget(budget, reason))
             }
         };

@@ -29,17 +29,18 @@ pub(super) async fn save(ctx: &StepContext, key: &PodKey) {
     let create = crate::cmd!("kubectl create -f {}", file.display());
     match saved {
         Ok(missing) if missing.is_empty() => {
-            ctx.note(format!("{key} will not come back; to create it again: {create}")).await;
+            ctx.note(format!("{key} will not be recreated; to recreate it, run {create}")).await;
         }
         Ok(missing) => {
             let missing = missing.join(", ");
             let message = format!(
-                "nothing creates {key} again; its manifest is kept without what may be secret ({missing})"
+                "{key} will not be recreated; its manifest was saved without possible secrets ({missing})"
             );
-            ctx.warn(format!("{message}: put that in first, then {create}")).await;
+            ctx.warn(format!("{message}; restore those values, then run {create}")).await;
         }
         Err(error) => {
-            ctx.warn(format!("the manifest of {key} is not kept: {}", Failure::from(error).to_line())).await;
+            ctx.warn(format!("could not save the manifest of {key}: {}", Failure::from(error).to_line()))
+                .await;
         }
     }
 }

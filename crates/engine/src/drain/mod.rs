@@ -35,7 +35,7 @@ pub const MAX_IN_FLIGHT: usize = 16;
 /// The hint attached to a drain that did not finish, regardless of which PDB blocked it.
 pub const REMEDY_HINT: pitstop_domain::command::LazyText = pitstop_domain::command::LazyText(|| {
     format!(
-        "does a budget hold a pod: {} shows the ways out",
+        "if a PDB blocks a pod, list the remedies with {}",
         crate::cmd!("pitstop plan resolve NAMESPACE/BUDGET")
     )
 });

@@ -79,7 +79,7 @@ fn daemonset_exists(row: &PodRow, daemonsets: &Daemonsets) -> bool {
 }
 
 fn skipped_class() -> PodClass {
-    PodClass::Skip(vec!["skipped, as you chose".to_owned()])
+    PodClass::Skip(vec!["skipped by user".to_owned()])
 }
 
 impl NodeDrain {
@@ -172,7 +172,7 @@ impl NodeDrain {
                 self.late_arrivals.insert(row.key.clone(), (reason, is_expected));
                 return;
             }
-            self.log.push((format!("{} came to {} after the drain began", row.key, self.node), false));
+            self.log.push((format!("{} appeared on {} after the drain started", row.key, self.node), false));
         }
         if !matches!(class, PodClass::Skip(_)) {
             self.names.insert((row.key.namespace.clone(), row.key.name.clone()));
@@ -190,16 +190,16 @@ impl NodeDrain {
         let node = &self.node;
         if row.tolerates_cordon && row.owner.as_ref().is_some_and(|owner| self.owners.contains(&owner.uid)) {
             let reason =
-                format!("came back on {node}, as its owner's pods tolerate the cordon: it is not touched");
+                format!("was recreated on {node} because its owner's pods tolerate the cordon; ignoring it");
             return Some((reason, true));
         }
         if self.names.contains(&(row.key.namespace.clone(), row.key.name.clone())) {
-            let reason = format!("came back on {node} as another pod (new uid): it is not touched");
+            let reason = format!("was recreated on {node} with a new UID; ignoring it");
             return Some((reason, false));
         }
         let PodClass::Refuse(reason) = class else { return None };
         let reason =
-            format!("came to {node} after the drain began and is not touched: {}", reason.join("; "));
+            format!("appeared on {node} after the drain started; ignoring it: {}", reason.join("; "));
         Some((reason, false))
     }
 
@@ -231,7 +231,7 @@ impl NodeDrain {
     pub(super) fn skip_pod(&mut self, key: &PodKey) {
         if let Some(entry) = self.pods.get_mut(key) {
             entry.class = skipped_class();
-            self.log.push((format!("{key} is skipped, as you chose"), true));
+            self.log.push((format!("{key} skipped by user"), true));
         }
         self.skipped.insert(key.clone());
     }
@@ -273,14 +273,14 @@ impl NodeDrain {
                 _ => None,
             })
             .collect();
-        let verb = if refused.len() == 1 { "stands" } else { "stand" };
-        let message =
-            format!("{} {verb} in the way of the drain of {}", pluralize(refused.len(), "pod"), self.node);
+        let verb = if refused.len() == 1 { "blocks" } else { "block" };
+        let message = format!("{} {verb} the drain of {}", pluralize(refused.len(), "pod"), self.node);
         let failure = Failure::new(FailureKind::Denied, message);
         (!refused.is_empty()).then(|| {
-            refused.into_iter().fold(failure, Failure::with_cause).with_hint(
-                "nothing was sent; start again with the flags that are named, or move these pods yourself",
-            )
+            refused
+                .into_iter()
+                .fold(failure, Failure::with_cause)
+                .with_hint("nothing was evicted; rerun with the listed flags, or move these pods manually")
         })
     }
 
@@ -366,11 +366,11 @@ impl NodeDrain {
                 current_wave.filter(|current_wave| entry.wave > *current_wave && !is_redundant)
             {
                 entry.state =
-                    EvictionState::Waiting(Wait::new(format!("waits for {}", current_wave.describe())));
+                    EvictionState::Waiting(Wait::new(format!("waiting for {}", current_wave.describe())));
                 continue;
             }
             if ready.len() >= limit {
-                entry.state = EvictionState::Waiting(Wait::new("next in turn"));
+                entry.state = EvictionState::Waiting(Wait::new("queued"));
                 continue;
             }
             let budget = match decide_eviction(&self.options, ledger, &entry.row, now) {
@@ -382,7 +382,7 @@ impl NodeDrain {
             };
             if let Some(budget) = budget {
                 if !ledger.try_reserve(&budget, &key.name, now) {
-                    entry.state = EvictionState::Waiting(Wait::new("next in turn"));
+                    entry.state = EvictionState::Waiting(Wait::new("queued"));
                     continue;
                 }
                 self.in_flight.insert(key.clone(), budget);
@@ -445,7 +445,7 @@ impl NodeDrain {
             self.wave = next.map(|wave| (wave, now));
         }
         for description in bypassed {
-            self.log.push((format!("the pods after it do not wait for {description}"), true));
+            self.log.push((format!("evicting later pods without waiting for {description}"), true));
         }
     }
 

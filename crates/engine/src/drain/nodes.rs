@@ -131,7 +131,7 @@ impl<'a> Drain<'a> {
                 }
                 list = freshness.response() => freshness.apply(&mut self.drains, list),
                 Some(events) = feeds.budgets.next() => for event in events {
-                    if let Some(delta) = self.handle_event("budgets", event).await? {
+                    if let Some(delta) = self.handle_event("PDBs", event).await? {
                         self.ledger.apply(delta);
                     }
                 },
@@ -176,10 +176,10 @@ impl<'a> Drain<'a> {
             .flat_map(|drain| drain.in_flight_pods().map(|key| eviction_change(drain, key)));
         let sent: Vec<String> = sent.map(|change| change.describe()).collect();
         if !sent.is_empty() {
-            self.job.warn(format!("asked for, answer not seen: {}", sent.join(", "))).await;
+            self.job.warn(format!("eviction requested, no response received: {}", sent.join(", "))).await;
         }
         self.flush_events().await;
-        Err(Failure::new(FailureKind::Cancelled, "the drain was stopped; nothing more is evicted"))
+        Err(Failure::new(FailureKind::Cancelled, "drain stopped; no more pods will be evicted"))
     }
 
     /// Applies the user's requests to skip pods, saving each to the checkpoint before it takes effect.
@@ -260,7 +260,7 @@ impl<'a> Drain<'a> {
                     format_duration(self.options.timeout)
                 );
                 let failure = Failure::new(FailureKind::Timeout, message).with_hint(REMEDY_HINT);
-                self.fail(index, failure.with_cause(format!("left: {}", remaining.join(", "))));
+                self.fail(index, failure.with_cause(format!("remaining: {}", remaining.join(", "))));
             }
         }
         if self.states.iter().any(|state| matches!(state, NodeState::Failed(_))) {
@@ -465,20 +465,20 @@ impl<'a> Drain<'a> {
         let stay: usize = self.drains.iter().map(NodeDrain::staying_count).sum();
         let nodes: Vec<&str> = self.nodes.iter().map(NodeName::as_str).collect();
         let mut message =
-            format!("node/{} drained: {} moved away", nodes.join(", node/"), pluralize(moved, "pod"));
+            format!("node/{} drained: {} removed", nodes.join(", node/"), pluralize(moved, "pod"));
         if !deleted.is_empty() {
             message.push_str(&format!(", {}", describe_deleted_pods(&deleted)));
         }
         match stay {
             0 => {}
-            1 => message.push_str(", 1 pod stays on the node"),
-            many => message.push_str(&format!(", {many} pods stay on the node")),
+            1 => message.push_str(", 1 pod remains on the node"),
+            many => message.push_str(&format!(", {many} pods remain on the node")),
         }
         match pending_replacements(&self.drains, &self.ledger, &self.replacements).as_slice() {
             [] => {}
-            [only] => message.push_str(&format!("; without a Ready replacement yet: {only}")),
+            [only] => message.push_str(&format!("; no Ready replacement yet for {only}")),
             [first, others @ ..] => message.push_str(&format!(
-                "; {} without a Ready replacement yet: {first}, and {} more",
+                "; no Ready replacement yet for {} ({first} and {} more)",
                 pluralize(others.len() + 1, "pod"),
                 others.len()
             )),
@@ -491,7 +491,7 @@ impl<'a> Drain<'a> {
         let skipped: Vec<String> =
             self.drains.iter().flat_map(NodeDrain::skipped_pods).map(PodKey::to_string).collect();
         if !skipped.is_empty() {
-            warnings.push(format!("skipped, as you chose: {}", skipped.join(", ")));
+            warnings.push(format!("skipped by user: {}", skipped.join(", ")));
         }
         if warnings.is_empty() {
             return Outcome::Done(message);

@@ -118,7 +118,7 @@ impl PodDrain {
         let finalizers: Vec<&str> = if is_recent { self.row.custom_finalizers() } else { all_finalizers() };
         if !finalizers.is_empty() && is_stopped {
             return Some(format!(
-                "finalizer {} holds it; whoever set it has to remove it",
+                "blocked by finalizer {}, which its controller must remove",
                 finalizers.join(", ")
             ));
         }
@@ -127,13 +127,13 @@ impl PodDrain {
                 format!(" for {}", format_duration(truncate_to_secs(now.since(at))))
             });
             return Some(format!(
-                "{} does not answer{since}, so the pod stays until the node is back or deleted",
+                "{} has been unreachable{since}; the pod remains until the node recovers or is deleted",
                 host.name
             ));
         }
         (overdue > STUCK_AFTER).then(|| {
             format!(
-                "its grace period ended {} ago and {} has not removed it; it may be stuck",
+                "grace period expired {} ago and {} has not removed the pod; it may be stuck",
                 format_duration(truncate_to_secs(overdue)),
                 host.name
             )
@@ -146,7 +146,7 @@ impl PodDrain {
             return format!("stuck: {reason}");
         }
         if let Some(since) = host.unknown_since.filter(|_| self.is_terminating()) {
-            return format!("unknown since {}Z; it was terminating", since.time_of_day());
+            return format!("unknown since {}Z; last seen terminating", since.time_of_day());
         }
         match &self.state {
             EvictionState::Waiting(wait) if wait.reason.is_empty() => "waiting".to_owned(),
@@ -156,16 +156,16 @@ impl PodDrain {
             EvictionState::Terminating(_) => match self.row.deleting {
                 Some(grace_end) if grace_end >= wall && self.row.custom_finalizers().is_empty() => {
                     format!(
-                        "terminating, {} of grace left",
+                        "terminating, grace period ends in {}",
                         format_duration(truncate_to_secs(grace_end.since(wall)))
                     )
                 }
                 Some(grace_end) if grace_end >= wall => format!(
-                    "terminating, {} of grace left; then finalizer {} has to be removed",
+                    "terminating, grace period ends in {}; finalizer {} must then be removed",
                     format_duration(truncate_to_secs(grace_end.since(wall))),
                     self.row.custom_finalizers().join(", ")
                 ),
-                Some(_) => "terminating, its grace is over".to_owned(),
+                Some(_) => "terminating, grace period expired".to_owned(),
                 None => "terminating".to_owned(),
             },
         }
@@ -187,7 +187,7 @@ impl PodDrain {
 
 fn describe_wait(wait: &Wait, retry_at: Option<Instant>, now: Instant) -> String {
     match retry_at.map(|at| at.saturating_duration_since(now)).filter(|remaining| !remaining.is_zero()) {
-        Some(remaining) => format!("{}; asked again in {}s", wait.reason, remaining.as_secs() + 1),
+        Some(remaining) => format!("{}; retrying in {}s", wait.reason, remaining.as_secs() + 1),
         None => wait.reason.clone(),
     }
 }

@@ -56,23 +56,25 @@ pub(super) fn build_progress(
     }
     items.sort();
     let total = gone + terminating + waiting;
-    let mut text =
-        format!("{gone} of {} gone, {terminating} terminating, {waiting} waiting", pluralize(total, "pod"));
+    let mut text = format!(
+        "{gone} of {} removed, {terminating} terminating, {waiting} waiting",
+        pluralize(total, "pod")
+    );
     if total > gone {
         text.push_str(&time_left.describe());
     }
     if summary.is_listing {
-        "listing the pods and the budgets".clone_into(&mut text);
+        "listing pods and PDBs".clone_into(&mut text);
     }
     if let Some((ended, node_count)) = summary.nodes {
-        text = format!("{ended} of {} ended; {text}", pluralize(node_count, "node"));
+        text = format!("{ended} of {} finished; {text}", pluralize(node_count, "node"));
     }
     if let Some(until) = summary.paused_until.filter(|until| *until > now) {
         let wait = format_duration(truncate_to_secs(until - now) + std::time::Duration::from_secs(1));
-        text.push_str(&format!("; the API server is overloaded, pausing for {wait}"));
+        text.push_str(&format!("; API server overloaded, pausing for {wait}"));
     }
     if let Some(error) = summary.source_error {
-        text.push_str(&format!("; the API does not answer, going on when it does: {error}"));
+        text.push_str(&format!("; API server unreachable, waiting to resume: {error}"));
     }
     Progress {
         text,
@@ -104,7 +106,7 @@ fn format_removed_pods(lines: Vec<ReplacementLine>) -> Vec<String> {
     let mut texts: Vec<String> = pending.into_iter().map(|line| line.text).collect();
     texts.extend(settled.into_iter().rev().take(MAX_SETTLED_LINES).map(|line| line.text));
     if more > 0 {
-        texts.push(format!("and {more} more gone, their places taken"));
+        texts.push(format!("and {more} more removed and replaced"));
     }
     texts
 }

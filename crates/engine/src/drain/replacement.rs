@@ -89,11 +89,11 @@ impl Replacements {
 
     fn line(&self, removed: &RemovedPod, new_pods: &mut Vec<&PodRow>) -> ReplacementLine {
         let make_line = |detail: String, is_settled| ReplacementLine {
-            text: format!("{}: gone{detail}", removed.key),
+            text: format!("{}: removed{detail}", removed.key),
             is_settled,
         };
         let Some(owner) = &removed.owner else {
-            return make_line("; it will not come back".to_owned(), true);
+            return make_line("; will not be recreated".to_owned(), true);
         };
         if removed.is_permanent || self.initial_pods.is_none() {
             return make_line(String::new(), true);
@@ -104,7 +104,7 @@ impl Replacements {
                 && (!match_by_name || row.key.name == removed.key.name)
         });
         match position.map(|index| new_pods.remove(index)) {
-            None => make_line("; nothing has taken its place yet".to_owned(), false),
+            None => make_line("; no replacement yet".to_owned(), false),
             Some(row) => {
                 let (detail, is_ready) = describe_replacement(row);
                 make_line(format!("; {} {detail}", row.key.name), is_ready)
@@ -116,11 +116,11 @@ impl Replacements {
 fn describe_replacement(row: &PodRow) -> (String, bool) {
     let reason = row.waiting.as_ref().map_or_else(String::new, |reason| format!(": {reason}"));
     match &row.node {
-        _ if row.is_finished() => ("has ended".to_owned(), true),
+        _ if row.is_finished() => ("has finished".to_owned(), true),
         None => (format!("is Pending{reason}"), false),
-        Some(node) if row.ready => (format!("runs on {node}, Ready"), true),
-        Some(node) if row.phase == PodPhase::Pending => (format!("starts on {node}{reason}"), false),
-        Some(node) => (format!("runs on {node}, not Ready yet{reason}"), false),
+        Some(node) if row.ready => (format!("is Ready on {node}"), true),
+        Some(node) if row.phase == PodPhase::Pending => (format!("is starting on {node}{reason}"), false),
+        Some(node) => (format!("is running on {node}, not Ready yet{reason}"), false),
     }
 }
 

@@ -48,18 +48,18 @@ pub(super) fn refusal_action(error: &Error, tries: u32, now: Instant) -> Refusal
             | RefusalClass::MultipleBudgets,
         ) => RefusalAction::WaitForBudget,
         Some(RefusalClass::Replaced) => RefusalAction::AwaitRemoval,
-        Some(RefusalClass::NamespaceTerminating) => later(5, Wait::new("its namespace is being deleted")),
+        Some(RefusalClass::NamespaceTerminating) => later(5, Wait::new("namespace is terminating")),
         // An operator may have started to move the pod and denies evictions until it is done.
         Some(RefusalClass::Webhook { name, message }) => {
-            later(5, Wait::new(format!("webhook {name} says: {message}")).uncertain())
+            later(5, Wait::new(format!("refused by webhook {name}: {message}")).uncertain())
         }
         Some(RefusalClass::Policy { name, message }) => {
             later(BLOCKED_RETRY.as_secs(), Wait::new(format!("blocked by {name}: {message}")).blocked())
         }
         Some(RefusalClass::Throttled) => {
-            RefusalAction::PauseAll(retry_time(TICK), Wait::new("the API server is overloaded"))
+            RefusalAction::PauseAll(retry_time(TICK), Wait::new("API server overloaded"))
         }
-        Some(RefusalClass::Conflict) => later(0, Wait::new("somebody changed it at the same moment")),
+        Some(RefusalClass::Conflict) => later(0, Wait::new("conflict with a concurrent update")),
         _ => later(0, Wait::new(error.to_string())),
     }
 }
@@ -118,8 +118,8 @@ pub(super) fn handle_budget_refusal(
         let names: Vec<String> =
             ledger.cluster.budgets_covering(pod).map(|budget| budget.key.to_string()).collect();
         let subject = match &names[..] {
-            [] | [_] => "more than one budget covers the pod".to_owned(),
-            many => format!("budgets {} cover the same pod", many.join(" and ")),
+            [] | [_] => "multiple PDBs cover the pod".to_owned(),
+            many => format!("PDBs {} cover the same pod", many.join(" and ")),
         };
         let reason = format!("blocked: {subject}, which the API server does not support");
         return EvictionState::Waiting(ledger.back_off(&pod.key, Wait::new(reason).blocked(), now));

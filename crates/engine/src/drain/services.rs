@@ -68,8 +68,8 @@ pub(super) async fn warn_about_lost_endpoints(ctx: &StepContext, before: Result<
     };
     match compared.await {
         Ok(lost) if lost.is_empty() => {}
-        Ok(lost) => ctx.warn(format!("Service {} has no ready endpoint now", lost.join(", "))).await,
-        Err(error) => ctx.set_status(format!("Services may have lost their endpoints (unknown: {error})")),
+        Ok(lost) => ctx.warn(format!("Service {} has no ready endpoints", lost.join(", "))).await,
+        Err(error) => ctx.set_status(format!("could not verify Service endpoints: {error}")),
     }
 }
 

@@ -34,7 +34,7 @@ impl Driver {
     /// Runs step `index` once and records its start and end.
     pub(super) async fn attempt(&mut self, index: usize) -> Attempt {
         let Some(ctx) = self.step_context(index) else {
-            return Attempt::Ended(Outcome::Failed(Failure::new(FailureKind::Unexpected, "no such step")));
+            return Attempt::Ended(Outcome::Failed(Failure::new(FailureKind::Unexpected, "step not found")));
         };
         self.set_state(RunState::Running).await;
         let attempt = self.shared.events.view().map_or(0, |view| view.steps[index].attempts) + 1;
@@ -133,7 +133,7 @@ impl Driver {
     }
 
     fn timeout_failure(&self, ctx: &StepContext, timeout: Duration) -> Failure {
-        let message = format!("{} took longer than {}", ctx.step.kind.label(), format_duration(timeout));
+        let message = format!("{} timed out after {}", ctx.step.kind.label(), format_duration(timeout));
         // Checks that do not pass in time count as failed checks, not as a timeout.
         let is_gate = ctx.step.kind == StepKind::Verify;
         let kind = if is_gate { FailureKind::Denied } else { FailureKind::Timeout };

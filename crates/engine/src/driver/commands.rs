@@ -156,14 +156,17 @@ impl Driver {
         if let Some(day) = step.not_before.filter(|day| now < *day) {
             let (day, remaining) = (day.format_date(), format_rounded(day.since(now)));
             return Some(format!(
-                "not before {day}, {remaining} from now; then resume it: {}",
+                "cannot start before {day} (in {remaining}); resume it then with {}",
                 crate::cmd!("pitstop runs resume {}", id)
             ));
         }
         let name = step.typed?;
         let is_named = matches!(command, RunCommand::Named { name: typed, .. } if *typed == name);
         (!is_named).then(|| {
-            format!("type {name} to confirm it, in a terminal: {}", crate::cmd!("pitstop runs resume {}", id))
+            format!(
+                "to confirm, type {name} after running this in a terminal: {}",
+                crate::cmd!("pitstop runs resume {}", id)
+            )
         })
     }
 
@@ -187,15 +190,15 @@ impl Driver {
         let Some(view) = self.shared.events.view() else { return };
         let found = view.failed_checks().filter(|(_, gates)| gates.iter().any(|failed| failed.name == gate));
         let Some((step, _)) = found else {
-            return self.reject(index, format!("gate {gate} did not fail in this step")).await;
+            return self.reject(index, format!("check {gate} did not fail in this step")).await;
         };
         if reason.trim().is_empty() {
-            return self.reject(index, format!("gate {gate} is accepted only with a reason")).await;
+            return self.reject(index, format!("a reason is required to override check {gate}")).await;
         }
         match self.shared.accepted.add(&gate, view.steps[step].step.kind, &reason) {
             Ok(()) => self.record_decision(index, RunCommand::Accept { step, gate, reason }, ()).await,
             Err(error) => {
-                self.reject(index, format!("gate {gate} cannot be accepted: {}", error.message())).await;
+                self.reject(index, format!("check {gate} cannot be overridden: {}", error.message())).await;
             }
         }
     }

@@ -93,8 +93,8 @@ impl Driver {
                     tracing::error!(run = %self.shared.run, "{failure}");
                 }
             }
-            Ok(Err(error)) => tracing::warn!("the state before the run is unknown: {error}"),
-            Err(_) => tracing::warn!("the state before the run could not be read in time"),
+            Ok(Err(error)) => tracing::warn!("could not read the initial state: {error}"),
+            Err(_) => tracing::warn!("timed out reading the initial state"),
         }
     }
 
@@ -107,7 +107,7 @@ impl Driver {
         }
         let snapshots = checkpoint.snapshot.iter().chain(checkpoint.other_snapshots.values()).map(|path| {
             let restore = crate::cmd!("pitstop plan restore --from {}", path.display());
-            format!("etcd's snapshot of this run: {}; should etcd lose its quorum: {restore}", path.display())
+            format!("etcd snapshot saved to {}; if etcd loses quorum, run {restore}", path.display())
         });
         // Restoring old manifests would break a control plane that kubeadm has upgraded.
         let is_upgrade =
@@ -123,7 +123,7 @@ impl Driver {
                     control_plane_paths(self.shared.backends.etcd.as_ref().and_then(Etcd::distribution));
                 let extract =
                     crate::cmd!("{} | ssh {} sudo tar -C / -xf - {}", path.display(), node, ..files);
-                format!("the files of {node} of before; back with them: {read_command} {extract}")
+                format!("to restore the original files of {node}, run {read_command} {extract}")
             });
         for text in snapshots.chain(archive) {
             self.shared.events.emit(RunChange::Noted { step, text, warn: false }).await;
@@ -194,9 +194,9 @@ impl Driver {
             Ok(Ok(())) if failure_note.is_none() => return leftovers,
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::warn!("the maintenance lock could not be given back or marked: {error}");
+                tracing::warn!("could not release or mark the maintenance lock: {error}");
             }
-            Err(_) => tracing::warn!("the maintenance lock could not be given back or marked in time"),
+            Err(_) => tracing::warn!("timed out releasing or marking the maintenance lock"),
         }
         leftovers.into_iter().chain(marked_lock_leftover(&view)).collect()
     }
@@ -212,13 +212,14 @@ impl Driver {
                 let later_change = match self.fetch_change_state(&Change::Cordon(node.clone())).await {
                     LeftoverState::Still | LeftoverState::Unknown(_) => None,
                     _ if is_cordon_unconfirmed(view, &node) => continue,
-                    LeftoverState::PutBack => {
-                        Some("somebody uncordoned it; an abort removes our notes".to_owned())
-                    }
+                    LeftoverState::PutBack => Some(
+                        "another user or tool uncordoned it; abort the run to remove pitstop's annotations"
+                            .to_owned(),
+                    ),
                     LeftoverState::Changed(message) => Some(message),
                 };
                 if let Some(message) = later_change {
-                    leftover.description = format!("{node} was cordoned by this run; since then {message}");
+                    leftover.description = format!("{node} was cordoned by this run; later, {message}");
                 }
             }
             leftovers.push(leftover);

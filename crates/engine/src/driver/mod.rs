@@ -238,8 +238,10 @@ impl Driver {
         }
         if self.is_handed_over(end) {
             let id = &self.shared.run;
-            let text =
-                format!("handed over: your colleague types: {}", crate::cmd!("pitstop runs resume {}", id));
+            let text = format!(
+                "handed over; the next operator can resume with {}",
+                crate::cmd!("pitstop runs resume {}", id)
+            );
             self.shared.events.emit(RunChange::Noted { step, text, warn: false }).await;
         }
         let leftovers = self.finalize_leftovers(end).await;
@@ -365,7 +367,7 @@ impl Driver {
         }
         if self.confirms_each_step() && std::mem::replace(&mut self.is_automatic, false) {
             let name = self.shared.plan.steps.get(index).map_or("the step", |step| step.kind.label());
-            let reason = format!("{name} ended with a warning: {message}");
+            let reason = format!("{name} finished with a warning: {message}");
             self.shared.events.emit(RunChange::Held { step: index + 1, why: reason }).await;
         }
     }

@@ -35,7 +35,7 @@ impl Driver {
         }
         self.record_readings(ReportTrigger::Baseline).await;
         if let Some(reason) = probes.baseline_failures() {
-            self.alarm = Some(format!("{reason}; there is nothing to compare with"));
+            self.alarm = Some(format!("{reason}; no baseline is available"));
         }
     }
 
@@ -52,7 +52,7 @@ impl Driver {
             .collect();
         if !missing.is_empty() {
             let step = self.shared.events.with_view(RunView::current).flatten().unwrap_or(0);
-            let text = format!("not asked any more: probe {}; give --probe again", missing.join(", "));
+            let text = format!("probe {} is no longer running; specify --probe again", missing.join(", "));
             self.shared.events.emit(RunChange::Noted { step, text, warn: true }).await;
         }
     }
@@ -83,7 +83,7 @@ impl Driver {
             // Publish the change of automatic mode, although the state is unchanged.
             self.set_state(pitstop_domain::run::RunState::Running).await;
         } else {
-            let text = format!("{reason}; the automatic mode is off");
+            let text = format!("{reason}; automatic mode disabled");
             self.shared.events.emit(RunChange::Noted { step: index, text, warn: true }).await;
         }
         self.alarm = Some(reason);
@@ -132,7 +132,7 @@ impl Driver {
         let reason = self.slowdown_reason(index)?;
         let mut slow = self.probes.as_ref()?.probes().watch_slowdown();
         let step = self.shared.plan.steps.get(index).map_or("the next step", |step| step.kind.label());
-        let text = format!("{reason}. {step} waits until that is over");
+        let text = format!("{reason}; delaying {step} until latency recovers");
         self.shared.events.emit(RunChange::Noted { step: index, text, warn: true }).await;
         let command = tokio::select! {
             biased;

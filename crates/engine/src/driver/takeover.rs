@@ -83,9 +83,9 @@ fn reject_node_run(record: &Record, settings: &Settings) -> Result<(), Failure> 
     if !path.exists() {
         return Ok(());
     }
-    let message = format!("run {} is a part of {roll}", record.header.run);
+    let message = format!("run {} is part of {roll}", record.header.run);
     Err(Failure::new(FailureKind::Denied, message).with_hint(format!(
-        "{}, or {}",
+        "run {} or {}",
         crate::cmd!("pitstop runs resume {}", roll),
         crate::cmd!("pitstop runs abort {}", roll)
     )))
@@ -96,16 +96,17 @@ fn check_context_and_state(record: &Record, settings: &Settings, aborts: bool) -
     let header = record.last_header();
     let run = &header.run;
     if header.context != settings.context {
-        let message = format!("run {run} belongs to context {}, not to {}", header.context, settings.context);
+        let message = format!("run {run} belongs to context {}, not {}", header.context, settings.context);
         return Err(denied(message).with_hint(format!("add --context {}", header.context)));
     }
     let Some(view) = &record.view else {
-        return Err(denied(format!("run {run} was killed before it did anything: nothing to resume")));
+        return Err(denied(format!("run {run} was killed before it made any changes; nothing to resume")));
     };
     let reason = match (aborts, view.state) {
-        (true, RunState::Done | RunState::Aborted) if view.ended.is_some() => {
-            Some(format!("it is {}", if view.state == RunState::Done { "done" } else { "aborted already" }))
-        }
+        (true, RunState::Done | RunState::Aborted) if view.ended.is_some() => Some(format!(
+            "it is already {}",
+            if view.state == RunState::Done { "complete" } else { "aborted" }
+        )),
         (true, _) => None,
         (false, _) => resume_blocker(view),
     };
@@ -131,7 +132,8 @@ fn take_over(
     };
     let settings = &backends.settings;
     check_context_and_state(&record, settings, aborts)?;
-    let damaged = || Failure::new(FailureKind::Local, format!("{}: it holds no plan", record.path.display()));
+    let damaged =
+        || Failure::new(FailureKind::Local, format!("journal {} contains no plan", record.path.display()));
     let (plan, view) = verified_plan(&backends, &record)?.ok_or_else(damaged)?;
     let id = record.header.run.clone();
     let header = JournalHeader { approved, ..journal_header(&id, &plan, &backends, &permit) };
@@ -219,9 +221,9 @@ impl Driver {
         let acquire = tokio::time::timeout(API_TIMEOUT, reacquire_for_takeover(&ctx));
         tokio::select! {
             biased;
-            () = self.cancel.cancelled() => Err(Failure::new(FailureKind::Cancelled, "stopped before taking the lock")),
+            () = self.cancel.cancelled() => Err(Failure::new(FailureKind::Cancelled, "stopped before acquiring the lock")),
             result = acquire => result.unwrap_or_else(|_| {
-                Err(Failure::new(FailureKind::Timeout, "it is unknown who has the maintenance lock: the API does not answer"))
+                Err(Failure::new(FailureKind::Timeout, "cannot determine who holds the maintenance lock: the API server is unreachable"))
             }),
         }
     }
@@ -240,10 +242,10 @@ impl Driver {
                 return Err(Failure::new(
                     FailureKind::Identity,
                     format!(
-                        "{node} was replaced by another node of the same name: this run is about the old one"
+                        "{node} was replaced by a new node with the same name; this run applies to the old node"
                     ),
                 )
-                .with_hint("abort the run; the new node is not touched"));
+                .with_hint("abort the run; the new node is not affected"));
             }
         }
         Ok(())
@@ -274,9 +276,9 @@ fn node_lookup_failure(node: &NodeName, error: Error) -> Failure {
     if error.kind == FailureKind::NotFound {
         return Failure::new(
             FailureKind::NotFound,
-            format!("the node {node} is gone: its object was deleted while no process drove this run"),
+            format!("node {node} was deleted while this run was stopped"),
         )
-        .with_hint("abort the run; that releases the lock");
+        .with_hint("abort the run to release the lock");
     }
     error.into()
 }

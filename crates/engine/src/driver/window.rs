@@ -72,7 +72,8 @@ impl Driver {
         }
         let remaining = format_duration(closes.at.since(start));
         let reason = format!(
-            "{operation} would not end in the maintenance window: it takes {estimate}, and the window closes at {} in {remaining}",
+            "{operation} would not finish within the maintenance window: it takes {estimate}, and the window closes \
+             at {} (in {remaining})",
             closes.clock
         );
         self.is_automatic = false;

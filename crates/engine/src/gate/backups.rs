@@ -13,19 +13,19 @@ pub(super) fn check_backups(input: &GateInput) -> RuleResult {
         (Err(failure), Some(_)) => return Err(failure.clone()),
         (Err(failure), None) => {
             let reason =
-                format!("no maximum age is set; scheduled backups cannot be read: {}", failure.to_line());
+                format!("no maximum age is set; cannot read scheduled backups: {}", failure.to_line());
             return not_applicable(reason);
         }
     };
     let newest = newest(backups);
     let description = newest.map(|backup| backup.describe(input.clock));
     let Some(max_age) = max_age else {
-        let summary = description.unwrap_or_else(|| "no Job or CronJob is known that makes one".to_owned());
+        let summary = description.unwrap_or_else(|| "no backup Job or CronJob found".to_owned());
         return not_applicable(format!("no maximum age is set; {summary}"));
     };
     let Some((newest, description)) = newest.zip(description) else {
-        let missing = Offender::new("CronJob", "etcd", "is backed up by no Job or CronJob that is known")
-            .hint("[cluster.X.etcd.backup] max_age demands one");
+        let missing = Offender::new("CronJob", "etcd", "has no known backup Job or CronJob")
+            .hint("max_age in [cluster.CONTEXT.etcd.backup] requires a scheduled backup");
         return pass_if_empty(vec![missing], String::new());
     };
     let is_fresh = newest.succeeded.is_some_and(|at| input.clock.since(at) <= max_age);
@@ -38,7 +38,8 @@ pub(super) fn check_backups(input: &GateInput) -> RuleResult {
 }
 
 fn stale_backup_hint(backup: &ScheduledBackup) -> String {
-    const LOG_HINT: &str = "see its Job's log; [cluster.X.etcd.backup] max_age says what is demanded";
+    const LOG_HINT: &str =
+        "check the Job's logs; max_age in [cluster.CONTEXT.etcd.backup] sets the age limit";
     if backup.kind != "CronJob" {
         return LOG_HINT.to_owned();
     }
@@ -50,5 +51,5 @@ fn stale_backup_hint(backup: &ScheduledBackup) -> String {
         backup.name,
         job_name
     );
-    format!("{create} makes one now; {LOG_HINT}")
+    format!("to back up now, run {create}; {LOG_HINT}")
 }

@@ -22,7 +22,7 @@ pub(super) fn check_budgets(input: &GateInput) -> RuleResult {
         let names: Vec<&str> = overlap.budgets.iter().map(|key| key.name.as_str()).collect();
         let Some(first) = overlap.budgets.first() else { continue };
         let problem = format!(
-            "covers the same {} as {}: their eviction is always refused",
+            "covers the same {} as {}, so eviction is always refused",
             pluralize(overlap.pods.len(), "pod"),
             names[1..].join(", ")
         );
@@ -32,12 +32,12 @@ pub(super) fn check_budgets(input: &GateInput) -> RuleResult {
                 .in_namespace(&first.namespace)
                 .with_owner(owners)
                 .hint(format!(
-                    "narrow one of them: {}",
+                    "narrow one of the selectors: {}",
                     crate::cmd!("kubectl -n {} edit pdb {}", first.namespace, first.name)
                 )),
         );
     }
-    pass_if_empty(offenders, pluralize(budgets.len(), "budget"))
+    pass_if_empty(offenders, pluralize(budgets.len(), "PDB"))
 }
 
 fn owner_names<'a>(pods: impl Iterator<Item = &'a PodRow>) -> String {
@@ -67,12 +67,15 @@ fn budget_offender(budget: &BudgetRow, cluster: &ClusterState) -> Option<Offende
             format!("never allows a disruption: {}", stuck.map_or(reason, |operator| operator.description))
         }
         None if is_violated(budget) => {
-            format!("is broken: {} of {} needed pods are healthy", budget.healthy, budget.desired)
+            format!("is violated: {} of {} required pods are healthy", budget.healthy, budget.desired)
         }
-        None => format!("has no room: pod {} has no node", unschedulable_pod(budget, covered.clone())?),
+        None => format!(
+            "allows no disruptions: pod {} is unschedulable",
+            unschedulable_pod(budget, covered.clone())?
+        ),
     };
     let owners = owner_names(covered);
-    let hint = format!("the ways out: {}", crate::cmd!("pitstop plan resolve {}", budget.key));
+    let hint = format!("to list remedies, run {}", crate::cmd!("pitstop plan resolve {}", budget.key));
     Some(
         Offender::new("PodDisruptionBudget", &budget.key.name, problem)
             .in_namespace(&budget.key.namespace)

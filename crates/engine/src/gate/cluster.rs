@@ -30,7 +30,7 @@ pub(super) fn check_api_servers(input: &GateInput) -> RuleResult {
         }
     }
     if ready.is_empty() && offenders.is_empty() {
-        return Err(unavailable("no API server answers /readyz"));
+        return Err(unavailable("no API server responds to /readyz"));
     }
     let listed = input.service_addresses.as_ref().map(Vec::as_slice).unwrap_or_default();
     let is_unprobed = |address: &&String| !endpoints.iter().any(|(probed, _)| probed == *address);
@@ -40,7 +40,7 @@ pub(super) fn check_api_servers(input: &GateInput) -> RuleResult {
     let is_managed = input.control_planes().is_some_and(|rows| rows.is_empty());
     if is_managed && !unreachable.is_empty() {
         evidence.push_str(&format!(
-            "; managed by others, and not to be asked one by one: {}",
+            "; externally managed, cannot be probed individually: {}",
             unreachable.join(", ")
         ));
         unreachable.clear();
@@ -55,13 +55,15 @@ pub(super) fn check_api_servers(input: &GateInput) -> RuleResult {
         unreachable.into_iter().partition(|address| is_ready_per_kubelet(input, address));
     if !ready_per_kubelet.is_empty() {
         evidence.push_str(&format!(
-            "; not reachable from here, ready by their kubelets' probes: {}",
+            "; unreachable from here but Ready according to kubelet probes: {}",
             ready_per_kubelet.join(", ")
         ));
     }
     if offenders.is_empty() && !unreachable.is_empty() {
-        let reason =
-            format!("no answer from {}, and no kubelet vouches for it; {evidence}", unreachable.join(", "));
+        let reason = format!(
+            "API server {} is unreachable and not reported Ready by a kubelet; {evidence}",
+            unreachable.join(", ")
+        );
         return Err(unavailable(&reason));
     }
     pass_if_empty(offenders, evidence)
@@ -92,9 +94,9 @@ fn is_ready_per_kubelet(input: &GateInput, address: &str) -> bool {
 /// Checks that the `kubernetes` Service has exactly one address per control-plane node. A missing server receives no
 /// traffic, and a stale address drops it.
 pub(super) fn check_endpoints(input: &GateInput) -> RuleResult {
-    let control_planes = input.control_planes().ok_or_else(|| unavailable("the nodes are unknown"))?;
+    let control_planes = input.control_planes().ok_or_else(|| unavailable("node list is unavailable"))?;
     if control_planes.is_empty() {
-        return not_applicable("the control plane is managed by others");
+        return not_applicable("the control plane is externally managed");
     }
     let listed = input.service_addresses.as_ref().map_err(Clone::clone)?;
     let listed: Vec<&String> = listed.iter().filter(|address| !is_on_lost_node(input, address)).collect();
@@ -110,23 +112,23 @@ pub(super) fn check_endpoints(input: &GateInput) -> RuleResult {
     let stale = listed.iter().filter(|address| node_by_address(input, address).is_none());
     let mut offenders: Vec<Offender> = missing
         .map(|row| {
-            Offender::new(
-                "APIServer",
-                row.name.as_str(),
-                "is not among the addresses of the Service kubernetes",
-            )
-            .on_node(Some(&row.name))
+            Offender::new("APIServer", row.name.as_str(), "is not an endpoint of the kubernetes Service")
+                .on_node(Some(&row.name))
         })
         .collect();
     offenders.extend(stale.map(|address| {
-        Offender::new("APIServer", address.as_str(), "is an address of the Service kubernetes and of no node")
-            .hint("a server that was removed: its endpoint lease in etcd may be stale")
+        Offender::new(
+            "APIServer",
+            address.as_str(),
+            "is an endpoint of the kubernetes Service but matches no node",
+        )
+        .hint("a removed API server may have left a stale endpoint lease in etcd")
     }));
     if offenders.is_empty() {
         let problem = format!(
             "has {} for {}",
             pluralize(listed.len(), "address"),
-            pluralize(control_planes.len(), "control plane")
+            pluralize(control_planes.len(), "control-plane node")
         );
         offenders.push(Offender::new("Service", "kubernetes", problem).in_namespace("default"));
     }
@@ -138,13 +140,13 @@ pub(super) fn check_endpoints(input: &GateInput) -> RuleResult {
 /// A leader renews every 2s and gives up after 10s (`leader-elect-retry-period`, `leader-elect-renew-deadline`). A
 /// lease that is older than its own duration (15s) has no active holder.
 pub(super) fn check_leaders(input: &GateInput) -> RuleResult {
-    let control_planes = input.control_planes().ok_or_else(|| unavailable("the nodes are unknown"))?;
+    let control_planes = input.control_planes().ok_or_else(|| unavailable("node list is unavailable"))?;
     if control_planes.is_empty() {
-        return not_applicable("the control plane is managed by others");
+        return not_applicable("the control plane is externally managed");
     }
     let leaders = input.leaders.as_ref().map_err(Clone::clone)?;
     if leaders.is_empty() && control_planes.len() == 1 {
-        return not_applicable("one control plane, and no leader is elected");
+        return not_applicable("single control-plane node without leader election");
     }
     let missing: Vec<&str> = ["kube-controller-manager", "kube-scheduler"]
         .into_iter()
@@ -154,12 +156,12 @@ pub(super) fn check_leaders(input: &GateInput) -> RuleResult {
         leaders.iter().filter_map(|leader| stale_lease_offender(input, leader)).collect();
     let mut summaries: Vec<String> = leaders
         .iter()
-        .map(|leader| format!("{} by {}", leader.component, holder_node(&leader.holder)))
+        .map(|leader| format!("{} on {}", leader.component, holder_node(&leader.holder)))
         .collect();
     // A lease that never existed is not a lost leader. The distribution elects leaders differently or not at all.
     if !missing.is_empty() {
         summaries.push(format!(
-            "no namespace has a lease of {}: whether it works is told by its pods alone",
+            "no lease for {} in any namespace; health is based on pod status only",
             missing.join(" or ")
         ));
     }
@@ -174,10 +176,10 @@ fn holder_node(holder: &str) -> &str {
 fn stale_lease_offender(input: &GateInput, leader: &Leader) -> Option<Offender> {
     let age = leader.renewed.map(|renewed| input.clock.since(renewed));
     let problem = match age {
-        None => "was never renewed: nobody leads".to_owned(),
+        None => "was never renewed; there is no leader".to_owned(),
         Some(age) if age > leader.lasts => {
             format!(
-                "was not renewed for {} (it lasts {}): nobody leads",
+                "was not renewed for {} (lease duration {}); there is no leader",
                 format_duration(age),
                 format_duration(leader.lasts)
             )
@@ -198,7 +200,7 @@ pub(super) fn check_permissions(input: &GateInput) -> RuleResult {
         match &permission.result {
             Ok(None) => {}
             Ok(Some(reason)) => {
-                let hint = "bind the role pitstop-operator of the shipped rbac.yaml";
+                let hint = "bind the pitstop-operator role from the bundled rbac.yaml";
                 offenders.push(
                     Offender::new("Right", &permission.permission, format!("is missing: {reason}"))
                         .hint(hint),
@@ -208,8 +210,8 @@ pub(super) fn check_permissions(input: &GateInput) -> RuleResult {
         }
     }
     if input.permissions.is_empty() {
-        return Err(unavailable("was not asked"));
+        return Err(unavailable("not checked"));
     }
-    let evidence = pluralize(input.permissions.len(), "right") + " asked for and given";
+    let evidence = pluralize(input.permissions.len(), "RBAC permission") + " granted";
     pass_if_empty(offenders, evidence)
 }

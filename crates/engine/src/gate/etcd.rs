@@ -22,7 +22,7 @@ pub(super) fn latest_view(input: &GateInput) -> Result<&EtcdView, Failure> {
             return Err(unavailable(unseen));
         }
         if cluster.members.is_empty() {
-            return Err(unavailable(&format!("no {} member is known", cluster.label())));
+            return Err(unavailable(&format!("no {} members found", cluster.label())));
         }
     }
     Ok(view)
@@ -62,14 +62,14 @@ fn quorum_with_unmapped_members(input: &GateInput, view: &EtcdView) -> Option<(V
         view.members.iter().filter(|member| is_unmapped(input, member)).map(MemberRow::label).collect();
     let quorum = view.quorum().filter(|_| !unmapped.is_empty())?;
     let summary = format!(
-        "{}it is unknown whether the node hosts {}; {}",
+        "{}cannot determine whether the node hosts {}; {}",
         cluster_prefix(view),
         unmapped.join(", "),
         quorum.describe()
     );
     let may_lose_any = quorum.margin().is_some_and(|spare| spare > 0);
     let offenders = if may_lose_any { Vec::new() } else { quorum_offenders(view, &summary) };
-    let hint = "say where the members are in etcd.endpoints: by the name of a node, or by another name";
+    let hint = "list the members in etcd.endpoints, keyed by node name (or any other name if external)";
     Some((offenders.into_iter().map(|offender| offender.hint(hint)).collect(), summary))
 }
 
@@ -97,12 +97,12 @@ pub(super) fn check_quorum(input: &GateInput) -> RuleResult {
                 }
                 continue;
             }
-            let reason = format!("it is unknown which {} member this node hosts", cluster.label());
+            let reason = format!("cannot determine which {} member this node hosts", cluster.label());
             return Err(unavailable(&reason));
         };
         let remaining = quorum.healthy_without(member);
         let summary = format!(
-            "{}{} of {} voters are healthy; without {node} {remaining}, quorum is {}",
+            "{}{} of {} voters are healthy; {remaining} without {node}, quorum is {}",
             cluster_prefix(cluster),
             quorum.healthy,
             quorum.voters,
@@ -117,7 +117,7 @@ pub(super) fn check_quorum(input: &GateInput) -> RuleResult {
         summaries.push(summary);
     }
     if is_outage && offenders.is_empty() {
-        return Ok(RuleOutcome::Accepted(format!("a planned outage: {OUTAGE_IMPACT}"), summaries.join("; ")));
+        return Ok(RuleOutcome::Accepted(format!("planned outage: {OUTAGE_IMPACT}"), summaries.join("; ")));
     }
     pass_if_empty(offenders, summaries.join("; "))
 }
@@ -133,8 +133,8 @@ fn check_fault_tolerance(input: &GateInput, view: &EtcdView) -> RuleResult {
         match quorum.margin() {
             Some(0) if quorum.voters == 1 => {}
             Some(0) if is_outage_unavoidable(quorum) => {
-                let problem = format!("has {} members, and can lose none", quorum.voters);
-                let hint = "add a third control-plane node: with two, etcd stops when either is away";
+                let problem = format!("has {} members and cannot tolerate a failure", quorum.voters);
+                let hint = "add a third control-plane node; with two, etcd loses quorum if either is down";
                 let is_check = matches!(input.purpose, CheckPurpose::Check);
                 offenders.extend(is_check.then(|| cluster_offender(cluster, problem).hint(hint)));
             }
@@ -154,7 +154,7 @@ pub(super) fn cluster_prefix(view: &EtcdView) -> String {
 pub(super) fn quorum_offenders(view: &EtcdView, summary: &str) -> Vec<Offender> {
     let unhealthy = view.members.iter().filter(|member| !member.learner && !member.health.is_healthy());
     let missed = unhealthy.filter(|member| !member.has_only_nospace());
-    let missed = missed.map(|member| member_offender(member, format!("is not healthy: {summary}")));
+    let missed = missed.map(|member| member_offender(member, format!("is unhealthy: {summary}")));
     let offenders: Vec<Offender> = if view.has_lost_quorum() {
         missed.map(|offender| offender.hint(RESTORE_HINT)).collect()
     } else {
@@ -166,7 +166,7 @@ pub(super) fn quorum_offenders(view: &EtcdView, summary: &str) -> Vec<Offender> 
 
 const HASH_MISMATCH_HINT: pitstop_domain::command::LazyText = pitstop_domain::command::LazyText(|| {
     format!(
-        "stop writing and take a snapshot of each member; the one that differs from the others has to join again: {}",
+        "stop writes and take a snapshot of each member, then rejoin the member that differs: {}",
         crate::cmd!("pitstop replace NODE")
     )
 });
@@ -252,7 +252,8 @@ fn health_offenders(input: &GateInput, view: &EtcdView) -> Vec<Offender> {
             offenders.extend(strays.map(|(member, problem)| member_offender(member, problem)));
         }
         None if !view.is_unreachable() => {
-            let leaderless = cluster_offender(view, "has no leader that most voters agree on".to_owned());
+            let leaderless =
+                cluster_offender(view, "has no leader recognized by a majority of voters".to_owned());
             offenders.push(if view.has_lost_quorum() { leaderless.hint(RESTORE_HINT) } else { leaderless });
         }
         None => {}
@@ -267,11 +268,13 @@ fn health_summary(input: &GateInput, view: &EtcdView) -> String {
         view.members.iter().partition(|member| is_going_down(input, view, member));
     let lag = staying.iter().filter_map(|member| member.lag).max().unwrap_or(0);
     let summary =
-        format!("{}leader {leader}{term} on two samples, {lag} entries behind at most", cluster_prefix(view));
+        format!("{}leader {leader}{term} in both samples, max lag {lag} entries", cluster_prefix(view));
     leaving.into_iter().fold(summary, |summary, member| {
         let others = relevant_problems(input, view, member);
         let own = member.concerns().into_iter().filter(|concern| !others.contains(concern));
-        own.fold(summary, |summary, concern| format!("{summary}; {}, which goes, {concern}", member.label()))
+        own.fold(summary, |summary, concern| {
+            format!("{summary}; {} (under maintenance) {concern}", member.label())
+        })
     })
 }
 
@@ -281,7 +284,7 @@ fn orphaned_alarms(view: &EtcdView) -> Vec<Offender> {
     let is_listed = |alarm: &Alarm| view.members.iter().any(|row| alarm.applies_to(row.id));
     let orphans = view.alarms().into_iter().filter(|alarm| !is_listed(alarm));
     orphans
-        .map(|alarm| cluster_offender(view, format!("alarm {} of a member that is not listed", alarm.kind)))
+        .map(|alarm| cluster_offender(view, format!("has a {} alarm from an unlisted member", alarm.kind)))
         .collect()
 }
 
@@ -311,10 +314,10 @@ fn compare_samples(input: &GateInput, first: &EtcdView, second: &EtcdView) -> Ve
     let interval = format_duration(second.at.since(first.at));
     let mut offenders = Vec::new();
     if highest_term(first) != highest_term(second) {
-        let problem = format!("changed its raft term within {interval}: elections are going on");
+        let problem = format!("changed raft term within {interval}; leader elections are in progress");
         offenders.push(cluster_offender(second, problem));
     } else if first.leader().map(|leader| leader.id) != second.leader().map(|leader| leader.id) {
-        offenders.push(cluster_offender(second, format!("changed its leader within {interval}")));
+        offenders.push(cluster_offender(second, format!("changed leader within {interval}")));
     }
     for member in &second.members {
         let earlier =
@@ -326,7 +329,7 @@ fn compare_samples(input: &GateInput, first: &EtcdView, second: &EtcdView) -> Ve
         {
             offenders.push(member_offender(
                 member,
-                format!("falls further behind: {earlier_lag}, then {lag} entries"),
+                format!("is falling behind: lag grew from {earlier_lag} to {lag} entries"),
             ));
         }
     }
@@ -344,7 +347,7 @@ pub(super) fn check_quorum_read(input: &GateInput) -> RuleResult {
         return not_applicable("the node hosts no etcd member");
     }
     match &input.quorum_read {
-        Some(Ok(latency)) => pass_if_empty(Vec::new(), format!("answered in {}", format_duration(*latency))),
+        Some(Ok(latency)) => pass_if_empty(Vec::new(), format!("responded in {}", format_duration(*latency))),
         Some(Err(failure)) => pass_if_empty(
             vec![
                 Offender::new("EtcdCluster", "etcd", format!("read failed: {}", failure.to_line()))
@@ -359,7 +362,7 @@ pub(super) fn check_quorum_read(input: &GateInput) -> RuleResult {
 /// Checks that the node's member has returned with the same ID, is healthy and has caught up with the others.
 pub(super) fn check_member_returned(input: &GateInput) -> RuleResult {
     let Some(checkpoint) = input.checkpoint() else {
-        return Err(unavailable("the member before is unknown"));
+        return Err(unavailable("the original member was not recorded"));
     };
     if let Some(reason) = &input.other_store {
         return not_applicable(reason);
@@ -367,12 +370,12 @@ pub(super) fn check_member_returned(input: &GateInput) -> RuleResult {
     let view = latest_view(input)?;
     let all: Vec<&MemberBefore> = checkpoint.member_before.iter().chain(&checkpoint.other_members).collect();
     if all.is_empty() {
-        return not_applicable("the node hosted no etcd member before");
+        return not_applicable("the node did not host an etcd member");
     }
     let (mut offenders, mut summaries) = (Vec::new(), Vec::new());
     for before in all {
         let Some(cluster) = view.clusters().find(|cluster| cluster.name == before.cluster) else {
-            let reason = format!("etcd {} was there before, and is not looked at now", before.cluster);
+            let reason = format!("etcd {} was present earlier but is no longer monitored", before.cluster);
             return Err(unavailable(&reason));
         };
         let (found, evidence) = evaluate_returned_member(input, cluster, before);
@@ -390,7 +393,7 @@ fn evaluate_returned_member(
     let row = input.node.as_ref().and_then(|node| view.member_on(node));
     let Some(row) = row else {
         let name = input.node.as_ref().map_or("", |node| node.as_str());
-        let problem = "is not there: no member on this node answers";
+        let problem = "is missing: no member on this node responds";
         return (vec![Offender::new("EtcdMember", name, problem)], String::new());
     };
     let mut offenders = data_loss_signs(view, row, before);
@@ -399,12 +402,12 @@ fn evaluate_returned_member(
     let sample = input.etcd.as_ref().and_then(|samples| samples.first.as_ref().ok());
     let first = sample.and_then(|view| view.clusters().find(|cluster| cluster.name == before.cluster));
     if let Some(behind) = first.and_then(|view| member_lag(view, row.id)).filter(|lag| *lag >= LAG_LIMIT) {
-        offenders.push(format!("was {behind} entries behind at the sample before"));
+        offenders.push(format!("was {behind} entries behind in the previous sample"));
     }
     // It must have every entry from before the reboot and every entry that the others had in the first sample.
     let head = first.and_then(highest_index).map_or(before.index, |head| head.max(before.index));
     if applied < head {
-        offenders.push(format!("has applied {applied} of the {head} entries that there were"));
+        offenders.push(format!("has applied only {applied} of {head} entries"));
     }
     let offenders = offenders.into_iter().map(|problem| member_offender(row, problem)).collect();
     (offenders, format!("{}{:x}, applied {applied}", cluster_prefix(view), row.id))
@@ -415,18 +418,18 @@ fn data_loss_signs(view: &EtcdView, row: &MemberRow, before: &MemberBefore) -> V
     let mut signs = Vec::new();
     if row.id != before.id {
         signs.push(format!(
-            "is {:x} now and was {:x}: its data directory was lost or replaced. Stop here",
+            "changed ID to {:x} from {:x}: its data directory was lost or replaced; do not continue",
             row.id, before.id
         ));
     }
     if view.cluster_id.is_some() && before.cluster_id.is_some() && view.cluster_id != before.cluster_id {
-        signs.push("belongs to another etcd cluster now, stop here".to_owned());
+        signs.push("now belongs to a different etcd cluster; do not continue".to_owned());
     }
     // The member has applied every entry, yet its revision is lower than before.
     let status = row.status.as_ref().filter(|status| row.is_responsive() && status.applied >= before.index);
     if let Some(revision) = status.map(|status| status.revision).filter(|now| *now < before.revision) {
         signs.push(format!(
-            "its revision went back from {} to {revision}: its data was replaced, stop here",
+            "regressed from revision {} to {revision}: its data was replaced; do not continue",
             before.revision
         ));
     }
@@ -460,14 +463,14 @@ pub(super) fn check_hashes(input: &GateInput) -> RuleResult {
         return not_applicable(reason);
     }
     if latest_view(input).is_ok_and(|view| view.clusters().all(|cluster| cluster.members.len() == 1)) {
-        return not_applicable("there is only one member");
+        return not_applicable("only one member");
     }
     match &input.hash {
         Some(Ok(all)) => compare_hashes(all),
         Some(Err(failure)) => Err(failure.clone()),
-        None if input.etcd.is_some() => {
-            Err(unavailable("read when everything else is in order, as each member reads all its keys"))
-        }
+        None if input.etcd.is_some() => Err(unavailable(
+            "deferred until all other checks pass, because each member must read all its keys",
+        )),
         None => Err(unavailable("etcd is not configured")),
     }
 }
@@ -496,7 +499,7 @@ fn compare_hashes(all: &[KeyspaceHash]) -> RuleResult {
                 offenders.push(offender.hint(HASH_MISMATCH_HINT));
             }
             None if offenders.is_empty() => {
-                return Err(unavailable("the members cannot be compared now"));
+                return Err(unavailable("cannot compare the members right now"));
             }
             None => {}
         }

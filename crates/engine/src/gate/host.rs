@@ -20,23 +20,26 @@ pub(super) fn check_identity(input: &GateInput) -> RuleResult {
         None => return without_ssh(input),
     };
     let Some(row) = input.target() else {
-        return Err(unavailable("there is no such node"));
+        return Err(unavailable("node not found"));
     };
     if row.boot_id.is_empty() || facts.boot_id.is_empty() {
-        return Err(unavailable("a boot id is missing, so that the two cannot be compared"));
+        return Err(unavailable("cannot compare host and node because a boot ID is missing"));
     }
     let mut offenders = Vec::new();
     if facts.boot_id != row.boot_id {
         offenders.push(format!(
-            "the host says boot {}, the node says {}: another host, or a reboot that the kubelet has not reported",
+            "the host reports boot ID {}, but the node reports {}; either this is the wrong host or the kubelet has \
+             not reported a reboot",
             facts.boot_id, row.boot_id
         ));
     }
     if !facts.machine_id.is_empty() && !row.machine_id.is_empty() && facts.machine_id != row.machine_id {
-        offenders
-            .push(format!("the host says machine {}, the node says {}", facts.machine_id, row.machine_id));
+        offenders.push(format!(
+            "the host reports machine ID {}, but the node reports {}",
+            facts.machine_id, row.machine_id
+        ));
     }
-    pass_if_empty(host_offenders(input, offenders), format!("both say boot {}", facts.boot_id))
+    pass_if_empty(host_offenders(input, offenders), format!("host and node report boot ID {}", facts.boot_id))
 }
 
 /// Checks that pitstop can reboot the host and that nothing on it blocks a reboot.
@@ -44,7 +47,8 @@ pub(super) fn check_can_reboot(input: &GateInput) -> RuleResult {
     if let RebootMethod::Command(argv) = &input.settings.service.reboot_method
         && let Some(reason) = missing_program_error(argv)
     {
-        let offenders = host_offenders(input, vec![format!("{reason}: see [cluster.X.reboot] command")]);
+        let offenders =
+            host_offenders(input, vec![format!("{reason}; check command in [cluster.CONTEXT.reboot]")]);
         return pass_if_empty(offenders, String::new());
     }
     let readiness = match &input.readiness {
@@ -54,7 +58,7 @@ pub(super) fn check_can_reboot(input: &GateInput) -> RuleResult {
     };
     let offenders: Vec<String> = readiness.blocking().map(|finding| finding.text.clone()).collect();
     let mut evidence = match &readiness.privilege {
-        Privilege::Root => "the login is root".to_owned(),
+        Privilege::Root => "the SSH user is root".to_owned(),
         Privilege::Sudo | Privilege::RebootOnly => "sudo allows the reboot".to_owned(),
         // A known blocker is more informative than uncertain privileges.
         Privilege::Doubtful(reason) if offenders.is_empty() => {
@@ -74,25 +78,28 @@ pub(super) fn check_can_reboot(input: &GateInput) -> RuleResult {
 /// Checks that the node reports a new boot ID and that its host agrees.
 pub(super) fn check_rebooted(input: &GateInput) -> RuleResult {
     let Some(checkpoint) = input.checkpoint() else {
-        return Err(unavailable("the boot before is unknown"));
+        return Err(unavailable("the previous boot ID is unknown"));
     };
     if let (Some(name), None) = (&checkpoint.serviced, &checkpoint.boot_before) {
-        let reason = format!("{name} was run for it: whether it booted is not asked");
+        let reason = format!("command {name} was run instead, so no reboot is required");
         return not_applicable(reason);
     }
     if checkpoint.lost.is_some() {
-        return not_applicable("the machine is a new one: it has no boot before");
+        return not_applicable("a new machine has no previous boot ID");
     }
     let (Some(before), Some(row)) = (&checkpoint.boot_before, input.target()) else {
-        return Err(unavailable("the boot before is unknown"));
+        return Err(unavailable("the previous boot ID is unknown"));
     };
     let mut offenders = Vec::new();
     if row.boot_id == *before {
-        offenders.push(format!("the node still reports boot {before}"));
+        offenders.push(format!("the node still reports boot ID {before}"));
     }
     match &input.host {
         Some(Ok(facts)) if facts.boot_id != row.boot_id => {
-            offenders.push(format!("the host says boot {}, the node says {}", facts.boot_id, row.boot_id));
+            offenders.push(format!(
+                "the host reports boot ID {}, but the node reports {}",
+                facts.boot_id, row.boot_id
+            ));
         }
         Some(Err(failure)) => return Err(failure.clone()),
         None if input.settings.service.reboot_method == RebootMethod::Ssh => {
@@ -101,7 +108,10 @@ pub(super) fn check_rebooted(input: &GateInput) -> RuleResult {
         // Both report the same boot ID, or only the kubelet's is available.
         Some(Ok(_)) | None => {}
     }
-    pass_if_empty(host_offenders(input, offenders), format!("boot {} instead of {before}", row.boot_id))
+    pass_if_empty(
+        host_offenders(input, offenders),
+        format!("boot ID changed from {before} to {}", row.boot_id),
+    )
 }
 
 /// Returns the result of a host check when SSH is not configured. The check does not apply if the node is rebooted by
@@ -109,9 +119,7 @@ pub(super) fn check_rebooted(input: &GateInput) -> RuleResult {
 fn without_ssh(input: &GateInput) -> RuleResult {
     match &input.settings.service.reboot_method {
         RebootMethod::Ssh => Err(no_ssh()),
-        RebootMethod::Command(_) | RebootMethod::Manual => {
-            not_applicable("hosts are not reached here, and something else reboots them")
-        }
+        RebootMethod::Command(_) | RebootMethod::Manual => not_applicable("hosts are rebooted without SSH"),
     }
 }
 

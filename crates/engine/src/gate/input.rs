@@ -104,7 +104,7 @@ impl StabilitySnapshot {
     /// Returns a description if the node's Ready transition time has changed since the snapshot.
     pub fn describe_change(&self, row: &NodeRow) -> Option<String> {
         let previous = self.ready_since.get(&row.name)?;
-        (*previous != row.ready_since).then(|| "stopped being Ready between two readings".to_owned())
+        (*previous != row.ready_since).then(|| "became NotReady between two samples".to_owned())
     }
 }
 

@@ -62,10 +62,10 @@ pub(super) fn check_locks(input: &GateInput) -> RuleResult {
     }
     let evidence = match (lease, own.choice) {
         (Some(row), LockChoice::Adopt) if !own.is_locked => {
-            format!("the maintenance lock of {} will be taken over", row.describe(input.at))
+            format!("will take over the maintenance lock from {}", row.describe(input.at))
         }
-        (_, LockChoice::Without) => "the run goes on without the lock; nobody else is at work".to_owned(),
-        _ => "no lock, and nobody else is at work".to_owned(),
+        (_, LockChoice::Without) => "running without the lock; no other maintenance in progress".to_owned(),
+        _ => "no lock held; no other maintenance in progress".to_owned(),
     };
     let inactive = inactive.into_iter().map(|(row, mark)| {
         with_clear_command(&format!("{}: {mark}", row.name), mark.clear_command(row.name.as_str()))
@@ -73,7 +73,7 @@ pub(super) fn check_locks(input: &GateInput) -> RuleResult {
     let orphaned = orphaned.into_iter().map(|actor| {
         let node = actor.node.as_ref().map_or("", |node| node.as_str());
         let description = format!(
-            "{} {} was left behind by {}; there is no node {node}",
+            "{} {} was left behind by {}; node {node} does not exist",
             actor.kind, actor.name, actor.tool
         );
         with_clear_command(&description, actor.clear.clone())
@@ -91,7 +91,7 @@ fn marked_node_offender(row: &NodeRow, mark: &NodeMark) -> Offender {
         .with_owner(mark.tool.clone());
     match mark.clear_command(row.name.as_str()) {
         Some(command) => {
-            offender.hint(format!("wait until it has ended, or remove an old mark with {command}"))
+            offender.hint(format!("wait for it to finish, or remove a stale marker with {command}"))
         }
         None => offender,
     }
@@ -101,7 +101,7 @@ fn lease_offender(input: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>)
     let namespace = input.settings.lease_namespace.as_str();
     let offender_for = |problem: String| Offender::new("Lease", "pitstop", problem).in_namespace(namespace);
     let Some(row) = lease else {
-        let gone = "is gone, although this run took it";
+        let gone = "was acquired by this run but no longer exists";
         return own.is_locked.then(|| offender_for(gone.to_owned()));
     };
     if own.run.is_some() && row.run.as_ref() == own.run {
@@ -125,7 +125,7 @@ fn lease_offender(input: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>)
         ))
     } else {
         offender.hint(format!(
-            "wait for that run to end; if its process has stopped, use --adopt-lock or {}",
+            "wait for that run to finish; if its process has stopped, use --adopt-lock or {}",
             crate::cmd!("pitstop runs unlock")
         ))
     })
@@ -133,14 +133,14 @@ fn lease_offender(input: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>)
 
 fn actor_offender(actor: &Actor) -> Offender {
     let on = actor.node.as_ref().map_or_else(String::new, |node| format!(" on {node}"));
-    let problem = format!("({}) is at work{on}: {}", actor.tool, actor.what);
+    let problem = format!("({}) is active{on}: {}", actor.tool, actor.what);
     let offender = Offender::new(&actor.kind, actor.name.clone(), problem)
         .in_namespace(&actor.namespace)
         .with_owner(actor.tool.clone())
         .since(actor.since);
     match &actor.clear {
         Some(command) => {
-            offender.hint(format!("wait until it has ended, or remove an old one with {command}"))
+            offender.hint(format!("wait for it to finish, or remove it if stale with {command}"))
         }
         None => offender,
     }
@@ -157,9 +157,10 @@ pub(super) fn check_cordons(input: &GateInput) -> RuleResult {
 }
 
 fn cordon_offender(row: &NodeRow) -> Offender {
-    let hint = format!("{}, when it may take pods again", crate::cmd!("pitstop uncordon {}", row.name));
+    let hint = format!("when it is ready for pods, run {}", crate::cmd!("pitstop uncordon {}", row.name));
     let Some(note) = &row.cordon else {
-        return Offender::new("Node", row.name.as_str(), "is cordoned, unknown by whom").hint(hint);
+        return Offender::new("Node", row.name.as_str(), "was cordoned by an unknown user or tool")
+            .hint(hint);
     };
     let reason = note.reason.as_ref().map_or_else(String::new, |reason| format!(", reason: {reason}"));
     let run = note.run.as_ref().map_or_else(String::new, |run| format!(", run {run}"));

@@ -60,7 +60,7 @@ impl LossEvidence {
         };
         let power = match &self.power {
             Some(Ok(state)) if *state != PowerState::Off => Some(format!(
-                "its power is {state}: {} switches it off",
+                "its power is {state}; power it off with {}",
                 crate::cmd!("pitstop run power-off {}", node)
             )),
             _ => None,
@@ -92,9 +92,10 @@ pub async fn verify_still_lost(backends: &Backends, row: &NodeRow) -> Result<(),
     if alive.is_empty() {
         return evidence.inconclusive_reason().map_or(Ok(()), Err);
     }
-    let message = format!("{} is not lost any more: {}", row.name, alive.join("; "));
-    Err(Failure::new(FailureKind::Identity, message)
-        .with_hint("first switch the old machine off for good; two machines with one identity lose data"))
+    let message = format!("{} is no longer lost: {}", row.name, alive.join("; "));
+    Err(Failure::new(FailureKind::Identity, message).with_hint(
+        "permanently power off the old machine first; two machines with the same identity cause data loss",
+    ))
 }
 
 async fn fetch_power_state(backends: &Backends, row: &NodeRow) -> Option<Result<PowerState, Failure>> {
@@ -106,7 +107,7 @@ async fn fetch_power_state(backends: &Backends, row: &NodeRow) -> Option<Result<
 async fn probe_host(backends: &Backends, row: &NodeRow) -> Option<HostPresence> {
     let hosts = backends.hosts.as_ref()?;
     Some(match hosts.boot_id(row).await {
-        Ok(boot) => HostPresence::Reachable(format!("its host answers over SSH, in boot {boot}")),
+        Ok(boot) => HostPresence::Reachable(format!("its host is reachable over SSH (boot ID {boot})")),
         Err(error) => match error.kind {
             // An unreachable jump host implies nothing about the node behind it.
             FailureKind::Unreachable | FailureKind::Timeout
@@ -119,12 +120,12 @@ async fn probe_host(backends: &Backends, row: &NodeRow) -> Option<HostPresence> 
                     }
                     None => HostPresence::Unknown(inconclusive_failure(
                         row,
-                        "no other node answers over SSH either: the network may be the cause",
+                        "no other node is reachable over SSH either, so the network may be the cause",
                     )),
                 }
             }
             FailureKind::Identity | FailureKind::Unauthorized => HostPresence::Reachable(format!(
-                "a host answers at its address: {}",
+                "a host responds at its address: {}",
                 error.to_failure().to_line()
             )),
             _ => HostPresence::Unknown(error.to_failure()),
@@ -145,9 +146,9 @@ async fn can_reach_other_node(backends: &Backends, hosts: &Hosts, row: &NodeRow)
 
 /// Builds the failure for a host that may still be powered on. Only a BMC can prove that the machine is off.
 fn inconclusive_failure(row: &NodeRow, detail: &str) -> Failure {
-    let message = format!("{} refuses SSH logins, and {detail}", row.name);
+    let message = format!("{} refuses SSH connections, and {detail}", row.name);
     Failure::new(FailureKind::Unexpected, message)
-        .with_hint("switch it off for good; with [cluster.X.bmc.NODE] its power is asked")
+        .with_hint("power it off permanently; configure [cluster.CONTEXT.bmc.NODE] so pitstop can verify its power state")
 }
 
 async fn run_provisioner_check(
@@ -166,7 +167,7 @@ async fn run_provisioner_check(
 pub(super) fn check_node_lost(input: &GateInput) -> RuleResult {
     input.nodes()?;
     let (Some(row), Some(evidence)) = (input.target(), &input.loss) else {
-        return Err(unavailable("there is no such node"));
+        return Err(unavailable("node not found"));
     };
     let (mut problems, mut observations) = (Vec::new(), Vec::new());
     match kubelet_down_evidence(input, row) {
@@ -174,21 +175,21 @@ pub(super) fn check_node_lost(input: &GateInput) -> RuleResult {
         Err(alive) => problems.push(alive),
     }
     if let Some(HostPresence::Unreachable(detail)) = &evidence.host {
-        observations.push(format!("its host does not answer: {detail}"));
+        observations.push(format!("its host is unreachable: {detail}"));
     }
     if evidence.power == Some(Ok(PowerState::Off)) {
-        observations.push("its power is off".to_owned());
+        observations.push("it is powered off".to_owned());
     }
     problems.extend(evidence.signs_of_life(&row.name));
     let served =
         input.endpoints.iter().flatten().find(|(at, result)| result.is_ok() && is_on_lost_node(input, at));
-    problems.extend(served.map(|(address, _)| format!("its API server answers at {address}")));
+    problems.extend(served.map(|(address, _)| format!("its API server responds at {address}")));
     let inconclusive = input.heartbeat_failure().cloned().or_else(|| evidence.inconclusive_reason());
     if let Some(reason) = inconclusive.filter(|_| problems.is_empty()) {
         return Err(reason);
     }
     let hint = format!(
-        "a node that has just died is silent within a minute: retry then; one that answers is not lost: reboot {}, or drain it",
+        "if the node just failed, retry in a minute; if it still responds, it is not lost, so reboot or drain {}",
         row.name
     );
     let offenders = problems.into_iter().map(|detail| {
@@ -216,7 +217,7 @@ fn kubelet_down_evidence(input: &GateInput, row: &NodeRow) -> Result<String, Str
 /// Checks that the node's member is down and that the others keep quorum once it is removed.
 pub(super) fn check_quorum_after_removal(input: &GateInput) -> RuleResult {
     let view = latest_view(input)?;
-    let Some(node) = &input.node else { return Err(unavailable("no node")) };
+    let Some(node) = &input.node else { return Err(unavailable("no node specified")) };
     if hosts_no_member(input, view) {
         return not_applicable("the node hosts no etcd member");
     }
@@ -227,14 +228,14 @@ pub(super) fn check_quorum_after_removal(input: &GateInput) -> RuleResult {
             if cluster.members.iter().all(|member| member.node.is_some()) {
                 continue;
             }
-            let reason = format!("it is unknown which {} member this node hosts", cluster.label());
+            let reason = format!("cannot determine which {} member this node hosts", cluster.label());
             return Err(unavailable(&reason));
         };
         let summary = format!("{}{}", cluster_prefix(cluster), quorum.describe_removal(member));
         if member.is_responsive() {
-            offenders.push(member_offender(member, "answers, so it is not lost".to_owned()));
+            offenders.push(member_offender(member, "is responding, so it is not lost".to_owned()));
         } else if cluster.leader().is_some_and(|leader| leader.id == member.id) {
-            offenders.push(member_offender(member, "leads etcd, so it is not lost".to_owned()));
+            offenders.push(member_offender(member, "is the etcd leader, so it is not lost".to_owned()));
         } else if !quorum.can_remove(member) {
             offenders.extend(quorum_offenders(cluster, &summary));
         }
@@ -247,15 +248,16 @@ pub(super) fn check_quorum_after_removal(input: &GateInput) -> RuleResult {
 pub(super) fn check_provisioner(input: &GateInput) -> RuleResult {
     let check = input.loss.as_ref().and_then(|evidence| evidence.check.as_ref());
     match check {
-        None => not_applicable("no check is configured for it"),
+        None => not_applicable("no check command is configured"),
         Some(Err(failure)) => Err(failure.clone()),
         Some(Ok((0, lines))) => {
-            let evidence = std::iter::once("its check ended with 0".to_owned()).chain(lines.iter().cloned());
+            let evidence =
+                std::iter::once("check command exited with status 0".to_owned()).chain(lines.iter().cloned());
             let evidence = evidence.collect::<Vec<_>>().join(" | ");
             pass_if_empty(Vec::new(), evidence)
         }
         Some(Ok((status, lines))) => {
-            let detail = format!("ended with {status}: {}", lines.join(" | "));
+            let detail = format!("exited with status {status}: {}", lines.join(" | "));
             let offender = Offender::new("Check", "provisioner", detail);
             pass_if_empty(vec![offender], String::new())
         }

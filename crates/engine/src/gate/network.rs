@@ -60,7 +60,7 @@ pub(super) fn check_network(input: &GateInput) -> RuleResult {
         (input.daemons.as_ref().map_err(Clone::clone)?, input.pods()?, input.nodes()?);
     let networks = cni_daemonsets(daemons);
     if networks.is_empty() {
-        return not_applicable("no DaemonSet of a known pod network: it is built in, or another one");
+        return not_applicable("no known CNI DaemonSet found; the CNI is built in or unrecognized");
     }
     // A node that was already down, or that the same roll is working on, may lack its CNI pod.
     let is_excused = |row: &NodeRow| {
@@ -90,7 +90,7 @@ fn cni_offender(daemon: &DaemonRow, row: &NodeRow, pods: &Pods, nodes: usize) ->
         let all = pods.in_namespace(&daemon.namespace.as_str().into()).filter(is_owned);
         let other_nodes: std::collections::BTreeSet<&NodeName> =
             all.filter_map(|pod| pod.node.as_ref()).collect();
-        let problem = format!("has no pod on {}, and has one on every other node", row.name);
+        let problem = format!("has a pod on every node except {}", row.name);
         return (other_nodes.len() + 1 >= nodes && nodes > 1).then(|| {
             Offender::new("DaemonSet", &daemon.name, problem)
                 .in_namespace(&daemon.namespace)
@@ -104,7 +104,7 @@ fn cni_offender(daemon: &DaemonRow, row: &NodeRow, pods: &Pods, nodes: usize) ->
 pub(super) fn check_dns(input: &GateInput) -> RuleResult {
     let endpoints = input.dns.as_ref().map_err(Clone::clone)?;
     let Some((ready, total)) = endpoints else {
-        return not_applicable("no Service is labelled as the cluster's name service");
+        return not_applicable("no Service is labeled as cluster DNS");
     };
     let mut offenders = Vec::new();
     if *ready == 0 {
@@ -112,9 +112,9 @@ pub(super) fn check_dns(input: &GateInput) -> RuleResult {
             Offender::new(
                 "Service",
                 "kube-dns",
-                format!("(the cluster's name service) has no ready address of {total}"),
+                format!("(cluster DNS) has 0 of {total} endpoints ready"),
             )
-            .hint(format!("{} says why", crate::cmd!("kubectl -n kube-system rollout restart deployment coredns; kubectl -n kube-system logs -l k8s-app=kube-dns"))),
+            .hint(format!("restart CoreDNS and check its logs: {}", crate::cmd!("kubectl -n kube-system rollout restart deployment coredns; kubectl -n kube-system logs -l k8s-app=kube-dns"))),
         );
     }
     if let Some(node) = &input.node {
@@ -127,5 +127,5 @@ pub(super) fn check_dns(input: &GateInput) -> RuleResult {
             }),
         );
     }
-    pass_if_empty(offenders, format!("{ready} of {total} addresses are ready"))
+    pass_if_empty(offenders, format!("{ready} of {total} endpoints ready"))
 }

@@ -26,18 +26,19 @@ const STABLE_AFTER: Duration = Duration::from_mins(2);
 pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
     let name = &row.name;
     // If the machine is up, the kubelet's log explains the problem.
-    let kubelet_hint =
-        format!("on {name}: sudo systemctl restart kubelet; sudo journalctl -u kubelet -n 50 says why");
+    let kubelet_hint = format!(
+        "on {name}, run sudo systemctl restart kubelet; for the cause, see sudo journalctl -u kubelet -n 50"
+    );
     let offender_for = |problem: String| Offender::new("Node", name.as_str(), problem).hint(&kubelet_hint);
     match row.readiness {
         Readiness::Ready => {}
         Readiness::NotReady => return Some(offender_for("is not Ready".to_owned()).since(row.ready_since)),
         Readiness::Unknown => {
             let hint = format!(
-                "switch its machine on, or off for good and then: {}; {kubelet_hint}",
+                "power on the machine, or power it off permanently and run {}; {kubelet_hint}",
                 crate::cmd!("pitstop replace {}", name)
             );
-            let problem = "does not report (Ready is Unknown)".to_owned();
+            let problem = "is not reporting status (Ready is Unknown)".to_owned();
             return Some(offender_for(problem).since(row.ready_since).hint(hint));
         }
     }
@@ -53,9 +54,11 @@ pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offend
     let max_age = input.settings.timing.stale_after;
     let (age, ahead) = (input.clock.since(heartbeat), heartbeat.since(input.clock));
     if ahead > max_age {
-        let problem =
-            format!("has a clock that is {} ahead: its heartbeats cannot be dated", format_duration(ahead));
-        return Some(offender_for(problem).hint("correct its clock (NTP)"));
+        let problem = format!(
+            "has a clock that is {} ahead, so heartbeat age cannot be determined",
+            format_duration(ahead)
+        );
+        return Some(offender_for(problem).hint("synchronize its clock (NTP)"));
     }
     if age > max_age
         && let Some(alarm) = nospace::alarm(input)
@@ -75,7 +78,7 @@ pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offend
 fn require_heartbeats(input: &GateInput, offenders: Vec<Offender>, evidence: String) -> RuleResult {
     match input.heartbeat_failure() {
         Some(failure) if offenders.is_empty() => {
-            Err(Failure::new(failure.kind, format!("node leases cannot be read: {}", failure.to_line())))
+            Err(Failure::new(failure.kind, format!("cannot read node leases: {}", failure.to_line())))
         }
         _ => pass_if_empty(offenders, evidence),
     }
@@ -84,19 +87,19 @@ fn require_heartbeats(input: &GateInput, offenders: Vec<Offender>, evidence: Str
 /// Checks that the target node is healthy and has stayed Ready.
 pub(super) fn check_target(input: &GateInput) -> RuleResult {
     input.nodes()?;
-    let row = input.target().ok_or_else(|| unavailable("there is no such node"))?;
+    let row = input.target().ok_or_else(|| unavailable("node not found"))?;
     let mut offenders: Vec<Offender> =
         nospace::alarm(input).into_iter().chain(health_offender(row, input)).collect();
     offenders.extend(flap_offender(row, input));
     if let (super::CheckPurpose::Settle { checkpoint, .. }, true) = (&input.purpose, offenders.is_empty()) {
         let has_flapped = checkpoint.returned.is_some() && row.ready_since > checkpoint.returned;
-        let problem = "stopped being Ready after its return";
+        let problem = "became NotReady after it came back";
         offenders.extend(
             has_flapped.then(|| Offender::new("Node", row.name.as_str(), problem).since(row.ready_since)),
         );
     }
     let state = if row.cordoned { "Ready, cordoned" } else { "Ready" };
-    require_heartbeats(input, offenders, format!("{} is {state}, boot {}", row.name, row.boot_id))
+    require_heartbeats(input, offenders, format!("{} is {state}, boot ID {}", row.name, row.boot_id))
 }
 
 /// Detects a node that is Ready in both readings but was not in between.
@@ -123,7 +126,8 @@ fn concurrent_run_offenders(input: &GateInput) -> impl Iterator<Item = Offender>
     let is_before = matches!(input.purpose, super::CheckPurpose::Before { .. });
     let is_control_plane = |node: &&NodeName| input.cluster.hosts_control_plane_or_etcd(node);
     input.sibling_nodes.iter().filter(move |_| is_before).filter(is_control_plane).map(|node| {
-        Offender::new("Node", node.as_str(), "is in its turn of the same roll").hint("its turn ends first")
+        Offender::new("Node", node.as_str(), "has a node run in progress in the same roll")
+            .hint("wait for that node run to finish")
     })
 }
 
@@ -136,7 +140,7 @@ pub(super) fn check_control_planes(input: &GateInput) -> RuleResult {
         .collect();
     let concurrent: Vec<Offender> = concurrent_run_offenders(input).collect();
     if others.is_empty() && concurrent.is_empty() {
-        return not_applicable("there is no other control-plane node");
+        return not_applicable("no other control-plane nodes");
     }
     let offenders: Vec<Offender> =
         others.iter().filter_map(|row| other_node_offender(row, input)).chain(concurrent).collect();
@@ -153,7 +157,7 @@ pub(super) fn check_workers(input: &GateInput) -> RuleResult {
     let is_other = |row: &&NodeRow| !row.is_control_plane() && input.node.as_ref() != Some(&row.name);
     let workers: Vec<&NodeRow> = nodes.values().filter(is_other).collect();
     if workers.is_empty() {
-        return not_applicable("there is no other worker");
+        return not_applicable("no other workers");
     }
     let offenders: Vec<Offender> = workers.iter().filter_map(|row| other_node_offender(row, input)).collect();
     let ready = workers.iter().filter(|row| row.is_ready()).count();
@@ -166,7 +170,7 @@ pub(super) fn check_stability(input: &GateInput) -> RuleResult {
     let flaps = match &input.flaps {
         Some(Ok(flaps)) => flaps,
         Some(Err(failure)) => return Err(failure.clone()),
-        None => return Err(unavailable("events were not asked for")),
+        None => return Err(unavailable("events were not fetched")),
     };
     let period = format_duration(super::control_plane::FLAP_PERIOD);
     let mut offenders = Vec::new();
@@ -180,24 +184,26 @@ pub(super) fn check_stability(input: &GateInput) -> RuleResult {
         for kind in row.pressure.iter().filter(|kind| *kind != "Network") {
             let name = &row.name;
             let hint = match kind.as_str() {
-                "Disk" => format!("on {name}: sudo crictl rmi --prune removes the images that nobody uses"),
+                "Disk" => format!("on {name}, remove unused images with sudo crictl rmi --prune"),
                 "Memory" => {
                     format!(
-                        "{}; move the largest away from {name}",
+                        "run {} and move the largest pods off {name}",
                         crate::cmd!("kubectl top pods -A --sort-by=memory")
                     )
                 }
                 _ => {
-                    format!("on {name}: ps -e --sort=-nlwp -o nlwp,cmd | head shows who has started so many")
+                    format!(
+                        "on {name}, find the processes with the most threads: ps -e --sort=-nlwp -o nlwp,cmd | head"
+                    )
                 }
             };
-            let problem = format!("is short of {}", kind.to_lowercase());
+            let problem = format!("is under {} pressure", kind.to_lowercase());
             offenders.push(Offender::new("Node", name.as_str(), problem).hint(hint));
         }
     }
     pass_if_empty(
         offenders,
-        format!("{} steady for {period}", pluralize(nodes.values().filter(is_other).count(), "node")),
+        format!("{} stable for {period}", pluralize(nodes.values().filter(is_other).count(), "node")),
     )
 }
 
@@ -210,17 +216,17 @@ fn unstable_node_offender(
 ) -> Option<Offender> {
     let problem = match input.baseline() {
         None if transitions.recent > MAX_FLAPS => {
-            format!("is unstable: it was not Ready {} times within {period}", transitions.recent)
+            format!("is flapping: NotReady {} times within {period}", transitions.recent)
         }
         Some(baseline) if !baseline.unsteady.contains(&row.name) => {
             let times = baseline.flaps_since(&row.name, transitions.total);
             if times <= MAX_FLAPS || input.clock.since(transitions.last) >= STABLE_AFTER {
                 return None;
             }
-            format!("is unstable: it was not Ready {times} times since the beginning")
+            format!("is flapping: NotReady {times} times since the run started")
         }
         _ => return None,
     };
-    let hint = format!("on {}: sudo journalctl -u kubelet --since -1h says what stops it", row.name);
+    let hint = format!("on {}, check the kubelet logs: sudo journalctl -u kubelet --since -1h", row.name);
     Some(Offender::new("Node", row.name.as_str(), problem).since(Some(transitions.last)).hint(hint))
 }

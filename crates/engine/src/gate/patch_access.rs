@@ -19,7 +19,7 @@ pub(crate) async fn check(hosts: &Hosts, row: &NodeRow, patch: &[String], readin
         }
         SudoVerdict::Unknown => (
             false,
-            format!("not checked: whether sudo on {} allows the patch command without a password", row.name),
+            format!("could not verify that sudo on {} allows the patch command without a password", row.name),
         ),
     };
     readiness.findings.push(HostFinding { check: CHECK.to_owned(), blocks, text });

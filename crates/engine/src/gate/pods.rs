@@ -57,7 +57,7 @@ pub(super) fn status_suffix(pod: &PodRow) -> String {
 
 fn pod_offender(pod: &PodRow, problem: String) -> Offender {
     let owner = match &pod.node {
-        Some(node) if pod.mirror => format!("static on {node}"),
+        Some(node) if pod.mirror => format!("static pod on {node}"),
         _ => workload_label(pod),
     };
     Offender::new("Pod", &pod.key.name, problem)
@@ -75,7 +75,7 @@ fn pod_hint(pod: &PodRow) -> String {
         return logs_command;
     }
     format!(
-        "{logs_command}; to have it made again: {}",
+        "{logs_command}; to recreate the pod, run {}",
         crate::cmd!("kubectl -n {} delete pod {}", namespace, name)
     )
 }
@@ -94,12 +94,12 @@ pub(super) fn check_static_pods(input: &GateInput) -> RuleResult {
     let (pods, nodes) = (input.pods()?, input.nodes()?);
     let control_planes: Vec<&NodeRow> = nodes.values().filter(|row| row.is_control_plane()).collect();
     if control_planes.is_empty() {
-        return not_applicable("the control plane is managed by others");
+        return not_applicable("the control plane is externally managed");
     }
     let mirrors = |row: &NodeRow| pods.on_node(&row.name).iter().map(|pod| &**pod).filter(|pod| pod.mirror);
     let total: usize = control_planes.iter().map(|row| mirrors(row).count()).sum();
     if total == 0 {
-        return not_applicable("the control planes run no static pods");
+        return not_applicable("control-plane nodes run no static pods");
     }
     // The number of control-plane nodes that run each component.
     let mut node_counts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -133,10 +133,7 @@ pub(super) fn check_static_pods(input: &GateInput) -> RuleResult {
     let has_new_hash = |pod: &&PodRow| changed_hash(input, pod).is_some() && !is_hash_comparable(input, pod);
     let rehashed: Vec<&str> = pods.all().filter(has_new_hash).map(|pod| pod.key.name.as_str()).collect();
     if !rehashed.is_empty() {
-        evidence.push_str(&format!(
-            "; with another hash than before, as a new kubelet makes it: {}",
-            rehashed.join(", ")
-        ));
+        evidence.push_str(&format!("; hash changed by the kubelet upgrade: {}", rehashed.join(", ")));
     }
     pass_if_empty(offenders, evidence)
 }
@@ -146,8 +143,7 @@ fn static_pod_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
         return Some(pod_offender(pod, format!("is not Ready{}", status_suffix(pod))));
     }
     if let Some((before, current)) = changed_hash(input, pod).filter(|_| is_hash_comparable(input, pod)) {
-        let problem =
-            format!("runs another manifest than before (its hash was {before}, now it is {current})");
+        let problem = format!("has a changed manifest (hash was {before}, now {current})");
         return Some(pod_offender(pod, problem).hint("compare /etc/kubernetes/manifests with the backup"));
     }
     stale(input, pod).or_else(|| restart_offender(input, pod))
@@ -216,7 +212,7 @@ pub(super) fn check_critical_pods(input: &GateInput) -> RuleResult {
     offenders.extend(on_node.filter_map(|pod| stale(input, pod)));
     let mut evidence = pluralize(critical.len(), "critical pod");
     if !include_unscheduled && unscheduled > 0 {
-        evidence.push_str(&format!(", {unscheduled} not placed on any node"));
+        evidence.push_str(&format!(", {unscheduled} unscheduled"));
     }
     let is_unclassed =
         |pod: &&PodRow| pod.key.namespace == "kube-system" && !is_critical(pod) && is_unready(pod);
@@ -226,14 +222,11 @@ pub(super) fn check_critical_pods(input: &GateInput) -> RuleResult {
         .map(|pod| format!("{}{}", pod.key.name, status_suffix(pod)))
         .collect();
     if !unclassed.is_empty() {
-        evidence.push_str(&format!(
-            "; not Ready either, without a class of the system: {}",
-            unclassed.join(", ")
-        ));
+        evidence.push_str(&format!("; also not Ready (no system priority class): {}", unclassed.join(", ")));
     }
     let ignored = baseline.describe();
     if !ignored.is_empty() {
-        evidence.push_str(&format!("; ignored, as they were so before: {}", ignored.join(", ")));
+        evidence.push_str(&format!("; ignored as pre-existing failures: {}", ignored.join(", ")));
     }
     pass_if_empty(offenders, evidence)
 }
@@ -241,8 +234,11 @@ pub(super) fn check_critical_pods(input: &GateInput) -> RuleResult {
 /// Builds the offender for a pod that is unscheduled or not Ready.
 pub(super) fn unhealthy_pod_offender(pod: &PodRow) -> Offender {
     if is_unscheduled(pod) {
-        return pod_offender(pod, format!("is not placed on any node{}", status_suffix(pod)))
-            .hint(crate::cmd!("kubectl -n {} describe pod {}", pod.key.namespace, pod.key.name));
+        return pod_offender(pod, format!("is not scheduled{}", status_suffix(pod))).hint(crate::cmd!(
+            "kubectl -n {} describe pod {}",
+            pod.key.namespace,
+            pod.key.name
+        ));
     }
     pod_offender(pod, format!("is not Ready{}", status_suffix(pod)))
 }
@@ -251,6 +247,9 @@ pub(super) fn unhealthy_pod_offender(pod: &PodRow) -> Offender {
 fn restart_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
     let previous = input.stability_snapshot()?.restarts.get(&pod.key.to_string())?;
     (pod.restarts > *previous).then(|| {
-        pod_offender(pod, format!("restarted between two readings ({previous}, then {} times)", pod.restarts))
+        pod_offender(
+            pod,
+            format!("restarted between two samples (restart count {previous}, now {})", pod.restarts),
+        )
     })
 }

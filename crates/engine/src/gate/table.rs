@@ -83,8 +83,8 @@ const COMMON_GATES: &[GateRow] = gates! {
 /// Checks that run only for a control-plane or etcd node, or for the whole cluster.
 const ETCD_GATES: &[GateRow] = gates! {
     EtcdMember, &[Return], etcd::check_member_returned;
-    EtcdQuorum, &[Before], etcd::check_quorum: "etcd keeps its quorum without this node";
-    EtcdQuorum, &[Loss], loss::check_quorum_after_removal: "etcd keeps its quorum when the member of this node is removed";
+    EtcdQuorum, &[Before], etcd::check_quorum: "etcd keeps quorum without this node";
+    EtcdQuorum, &[Loss], loss::check_quorum_after_removal: "etcd keeps quorum after this node's member is removed";
     EtcdQuorum, &[Check, Between, End], etcd::check_quorum;
     EtcdHealthy, ALWAYS, etcd::check_health;
     EtcdRead, &[Before, Loss, Return], etcd::check_quorum_read;

@@ -146,7 +146,7 @@ impl JournalPacker {
                 return Ok(bytes);
             }
         }
-        Err(Failure::new(FailureKind::Local, "its journal is too large for the cluster"))
+        Err(Failure::new(FailureKind::Local, "the journal is too large to store in the cluster"))
     }
 
     fn refresh(&mut self) -> Result<(), Failure> {
@@ -256,8 +256,8 @@ impl JournalCopy {
     /// with `context`.
     pub fn unpack(bytes: &[u8], context: &str, origin: &str) -> Result<Arc<Self>, Failure> {
         let damaged = |reason: String| {
-            Failure::new(FailureKind::Unexpected, format!("{origin} cannot be read: {reason}"))
-                .with_hint("the run can be resumed on the machine where it was started")
+            Failure::new(FailureKind::Unexpected, format!("cannot read {origin}: {reason}"))
+                .with_hint("resume the run on the machine where it was started")
         };
         let mut text = String::new();
         let read = MultiGzDecoder::new(bytes).take(MAX_UNPACKED_BYTES + 1).read_to_string(&mut text);
@@ -275,7 +275,7 @@ impl JournalCopy {
                 parts.push((run, String::new()));
             }
             let Some((_, text)) = parts.last_mut() else {
-                return Err(damaged("this is not a journal of pitstop".to_owned()));
+                return Err(damaged("not a pitstop journal".to_owned()));
             };
             text.push_str(&line);
             text.push('\n');
@@ -321,7 +321,7 @@ impl JournalCopy {
                 }
                 let backup_path = path.with_extension(format!("{}.before", copy.last_header().at.0));
                 std::fs::rename(&path, backup_path)
-                    .map_err(|error| io_failure(&path, "put aside", &error))?;
+                    .map_err(|error| io_failure(&path, "backed up", &error))?;
             }
             write_atomic(&path, |out| out.write_all(text.as_bytes()))
                 .map_err(|error| io_failure(&path, "written", &error))?;

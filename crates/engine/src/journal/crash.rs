@@ -25,6 +25,6 @@ pub(super) fn kill_if_triggered(line: &[u8]) {
     }
     let killed = std::process::Command::new("kill").arg("-9").arg(std::process::id().to_string()).status();
     // SIGKILL cannot be caught, so this is reached only if `kill` could not be run.
-    tracing::error!("the process should be dead now: {killed:?}");
+    tracing::error!("process survived SIGKILL: {killed:?}");
     std::process::abort();
 }

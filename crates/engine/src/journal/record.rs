@@ -166,7 +166,8 @@ impl Record {
             _ => true,
         };
         if !self.is_alive {
-            let describe = |change: &Change| format!("asked for, answer not seen: {}", change.describe());
+            let describe =
+                |change: &Change| format!("requested, no response received: {}", change.describe());
             let to_leftover = |change| Leftover { description: describe(change), change: None };
             leftovers.extend(self.unanswered.iter().filter(is_relevant).map(to_leftover));
         }
@@ -262,10 +263,12 @@ pub(super) fn parse(
         None if is_torn => {
             return Err(malformed(
                 1,
-                "its first line was cut off: the run was killed before it did anything",
+                "the first line is truncated; the run was killed before it made any changes",
             ));
         }
-        None => return Err(malformed(1, "the journal is empty: the run was killed before it did anything")),
+        None => {
+            return Err(malformed(1, "the journal is empty; the run was killed before it made any changes"));
+        }
     };
     version_error(&header).map_or(Ok(()), |reason| Err(malformed(1, &reason)))?;
     let mut record = Record::new(path, header, complete_len);
@@ -298,7 +301,7 @@ pub(super) fn parse(
 fn version_error(header: &JournalHeader) -> Option<String> {
     (header.version > VERSION).then(|| {
         format!(
-            "written by a newer pitstop ({}, format {}; this one reads up to {VERSION}). Use that one",
+            "written by a newer pitstop ({}, format {}; this version supports up to {VERSION}); upgrade pitstop",
             header.program, header.version
         )
     })
@@ -312,10 +315,11 @@ fn invalid_header_reason(line: &[u8]) -> String {
     match version {
         Some(version) if version > u64::from(VERSION) => {
             format!(
-                "written by a newer pitstop (format {version}; this one reads up to {VERSION}): use that one"
+                "written by a newer pitstop (format {version}; this version supports up to {VERSION}); upgrade \
+                 pitstop"
             )
         }
-        _ => "this is not a journal of pitstop".to_owned(),
+        _ => "not a pitstop journal".to_owned(),
     }
 }
 
@@ -324,11 +328,11 @@ pub(super) fn active_elsewhere_failure(path: &Path) -> Failure {
     let record = read(path).ok();
     let holder = record.as_ref().map_or_else(String::new, |record| {
         let header = record.last_header();
-        format!(" ({}, process {})", header.holder, header.pid)
+        format!(" ({}, PID {})", header.holder, header.pid)
     });
     let run = path.file_stem().map_or_else(String::new, |stem| stem.to_string_lossy().into_owned());
     Failure::new(FailureKind::Denied, format!("run {run} is active in another process{holder}"))
-        .with_hint("go to that one. If it is stuck, end it first")
+        .with_hint("use that process, or stop it first if it is stuck")
 }
 
 fn apply_line(record: &mut Record, line: JournalLine) {
@@ -448,7 +452,7 @@ pub fn find(state_dir: &Path, id: Option<&str>) -> Result<Record, Failure> {
         let newest = list(state_dir).into_iter().flatten().next();
         return newest.ok_or_else(|| {
             let dir = directory(state_dir);
-            Failure::new(FailureKind::NotFound, format!("there is no run in {}", dir.display()))
+            Failure::new(FailureKind::NotFound, format!("no runs found in {}", dir.display()))
         });
     };
     let stem = |path: &Path| path.file_stem().map(|stem| stem.to_string_lossy().into_owned());
@@ -459,14 +463,14 @@ pub fn find(state_dir: &Path, id: Option<&str>) -> Result<Record, Failure> {
     }
     match found.as_slice() {
         [one] => read(one),
-        [] => Err(Failure::new(FailureKind::NotFound, format!("there is no run {id:?} on this machine"))
+        [] => Err(Failure::new(FailureKind::NotFound, format!("run {id:?} not found on this machine"))
             .with_hint(format!(
-                "{}; a run of another machine has its journal there",
+                "list runs with {}; journals are stored on the machine that started the run",
                 crate::cmd!("pitstop runs list")
             ))),
         many => Err(Failure::new(
             FailureKind::Local,
-            format!("{} runs begin with {id:?}: give more of the id", many.len()),
+            format!("{} runs match {id:?}; specify a longer ID prefix", many.len()),
         )),
     }
 }

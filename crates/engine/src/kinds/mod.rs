@@ -80,7 +80,7 @@ fn is_planned_outage(request: &Request, input: &PlanInput) -> bool {
 
 /// Marks `step` as not applicable unless the node hosts a control plane or etcd.
 fn control_plane_only(node: &NodeName, is_control_plane: bool, step: Step) -> Step {
-    let reason = format!("{node} hosts no control plane and no etcd");
+    let reason = format!("{node} is not a control-plane or etcd node");
     Step { not_applicable: (!is_control_plane).then_some(reason), ..step }
 }
 
@@ -88,9 +88,9 @@ fn control_plane_only(node: &NodeName, is_control_plane: bool, step: Step) -> St
 fn if_locking(choice: LockChoice, step: Step) -> Step {
     let reason = match choice {
         LockChoice::Without => {
-            "runs without the maintenance lock, so another console may start maintenance too"
+            "running without the maintenance lock; another console could start maintenance concurrently"
         }
-        LockChoice::Parent => "the roll that this run is a part of holds the maintenance lock",
+        LockChoice::Parent => "the parent roll holds the maintenance lock",
         LockChoice::Take | LockChoice::Adopt => "",
     };
     Step { not_applicable: (!reason.is_empty()).then(|| reason.to_owned()), ..step }

@@ -15,7 +15,7 @@ pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Ve
     let is_locked = input.cluster.hosts_control_plane_or_etcd(node) && request.lock != LockChoice::Without;
     let mut power_step = step::power::plan(node, request.kind, request.next_boot, is_locked);
     if input.cluster.nodes.get(node).is_some_and(NodeRow::is_ready) {
-        power_step.what.push_str(&format!("; {node} is Ready: a reboot would shut it down in good order"));
+        power_step.what.push_str(&format!("; {node} is Ready, so a reboot would shut it down gracefully"));
     }
     if !is_locked {
         return vec![power_step];

@@ -14,7 +14,7 @@ pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Ve
     let if_control_plane = |step: Step| control_plane_only(node, is_control_plane, step);
     let if_locked = |step: Step| if_locking(request.lock, step);
     let if_draining = |step: Step| {
-        let reason = drain.skip.then(|| "the pods stay on the node and stop with it (--no-drain)".to_owned());
+        let reason = drain.skip.then(|| "pods remain on the node and stop with it (--no-drain)".to_owned());
         Step { not_applicable: reason, ..step }
     };
     let mut steps = vec![
@@ -29,7 +29,7 @@ pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Ve
     ];
     let group = input.cluster.nodes.get(node).and_then(NodeRow::managed_group);
     steps[0].unchecked.extend(
-        group.map(|group| format!("whether its provider replaces {node} meanwhile, which is in {group}")),
+        group.map(|group| format!("whether the provider replaces {node} (in {group}) during the reboot")),
     );
     steps.extend(step::patch::plan(node, &input.settings));
     steps.extend([

@@ -17,7 +17,7 @@ pub(super) fn steps(resolution: &Resolution, options: &DrainOptions) -> Vec<Step
     let diagnose = new_step(
         StepKind::Diagnose,
         node.as_ref(),
-        format!("check why {budget} blocks, and whether {} is possible", resolution.remedy),
+        format!("diagnose PDB {budget} and check that {} is possible", resolution.remedy),
         crate::cmd!("pitstop plan resolve {}", budget),
         Duration::from_mins(2),
     );
@@ -29,7 +29,7 @@ pub(super) fn steps(resolution: &Resolution, options: &DrainOptions) -> Vec<Step
     remedy.undo = resolution
         .remedy
         .makes_temporary_change()
-        .then(|| "temporary changes are undone automatically".to_owned());
+        .then(|| "temporary changes are reverted automatically".to_owned());
     let mut steps = vec![diagnose];
     match resolution.remedy {
         Remedy::SkipNode => steps.push(uncordon_step(node.as_ref())),
@@ -38,7 +38,7 @@ pub(super) fn steps(resolution: &Resolution, options: &DrainOptions) -> Vec<Step
             let mut recovery = new_step(
                 StepKind::WorkloadRecovery,
                 node.as_ref(),
-                format!("wait until the pods of {budget} are Ready again"),
+                format!("wait for the pods of {budget} to become Ready"),
                 crate::cmd!("kubectl -n {} get pdb {} -w", budget.namespace, budget.name),
                 WAIT_TIMEOUT,
             );
@@ -66,7 +66,7 @@ fn uncordon_step(node: Option<&NodeName>) -> Step {
     new_step(
         StepKind::Uncordon,
         node,
-        format!("make {name} schedulable again"),
+        format!("uncordon {name}"),
         crate::cmd!("kubectl uncordon {}", name),
         Duration::from_mins(2),
     )
@@ -77,7 +77,7 @@ fn forced_drain_step(node: Option<&NodeName>, options: &DrainOptions) -> Step {
     new_step(
         StepKind::Drain,
         node,
-        format!("delete what is left on {name}, bypassing every budget, and wait until it is gone"),
+        format!("delete the remaining pods on {name}, bypassing all PDBs, and wait for them to terminate"),
         crate::cmd!("kubectl drain {} {}", name, *options),
         Duration::from_mins(30),
     )

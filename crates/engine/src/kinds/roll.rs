@@ -51,7 +51,8 @@ fn steps(request: &Request, input: &PlanInput, roll: &Roll, nodes: &[NodeName]) 
         node: None,
         ..step
     };
-    let unlocked = "runs without the maintenance lock, so another console may start maintenance too";
+    let unlocked =
+        "running without the maintenance lock; another console could start maintenance concurrently";
     let is_locked = request.lock != LockChoice::Without;
     let preflight =
         step::preflight::plan(first, input.cluster.hosts_control_plane_or_etcd(first), &settings.timing);
@@ -70,7 +71,7 @@ fn steps(request: &Request, input: &PlanInput, roll: &Roll, nodes: &[NodeName]) 
         shared_step(
             step::backup::plan_for_roll(input),
             control_plane_count > 0,
-            "none of the nodes hosts a control plane or etcd",
+            "no control-plane or etcd nodes are selected",
         ),
         step::predict::plan_for_roll(&pending, roll, &request.drain),
     ]);
@@ -106,10 +107,10 @@ fn node_run_step(
 ) -> Step {
     let node = &roll_node.node;
     let scheduling = match roll_node.group {
-        RollGroup::ControlPlane => "of the control plane, alone".to_owned(),
-        RollGroup::Canary => "as the canary, alone".to_owned(),
+        RollGroup::ControlPlane => "(control plane, one at a time)".to_owned(),
+        RollGroup::Canary => "(canary, on its own)".to_owned(),
         RollGroup::Workers => {
-            format!("with the workers, at most {} away at a time", options.max_unavailable)
+            format!("(worker, up to {} at a time)", options.max_unavailable)
         }
     };
     let (description, command, undo) = match &options.action {
@@ -120,23 +121,23 @@ fn node_run_step(
         ),
         RollAction::DrainOnly => (
             format!(
-                "drain {node} {scheduling}; it stays cordoned, and every gate of the others passes twice"
+                "drain {node} {scheduling} and leave it cordoned; the rest of the cluster must pass all checks twice"
             ),
             crate::cmd!("kubectl drain {} --ignore-daemonsets", node),
-            "the node is uncordoned; pods stay where they went",
+            "the node is uncordoned; evicted pods do not move back",
         ),
         RollAction::Command(name) => {
             let command = input.settings.service.commands.get(name);
             (
-                format!("cordon and drain {node}, run the command {name}, and uncordon it, {scheduling}"),
+                format!("cordon and drain {node} {scheduling}, run command {name}, then uncordon it"),
                 command.map(|command| input.format_command(&command.argv, node)).unwrap_or_default(),
-                "the node is uncordoned; what the command did stays",
+                "the node is uncordoned; the command's changes remain",
             )
         }
         RollAction::Upgrade(upgrade) => (
-            format!("upgrade {node} {scheduling}, to {}", upgrade.to),
+            format!("upgrade {node} to {} {scheduling}", upgrade.to),
             crate::cmd!("pitstop upgrade --to {} {}", upgrade.to, node),
-            "the node is uncordoned; there is no downgrade",
+            "the node is uncordoned but not downgraded",
         ),
     };
     let interval = options.interval(roll_node.group.role());
@@ -146,7 +147,7 @@ fn node_run_step(
         undo: Some(undo.to_owned()),
         ..Step::new(
             StepKind::NodeRun,
-            format!("{description} ({} of {total}; then {})", index + 1, format_duration(interval)),
+            format!("{description}; {} of {total}, then wait {}", index + 1, format_duration(interval)),
             command,
         )
     }

@@ -65,14 +65,14 @@ pub(super) async fn admit(
 fn check_destination(backends: &Backends, to: &str) -> Result<(), Failure> {
     let target = backends.cluster.command_target();
     let message = if to == backends.settings.context {
-        format!("cannot move from context {to} to itself")
+        format!("cannot migrate from context {to} to itself")
     } else if target.known_contexts.as_ref().is_some_and(|names| !names.iter().any(|name| name == to)) {
-        format!("there is no context named {to} in the kubeconfig")
+        format!("context {to} not found in the kubeconfig")
     } else {
         return Ok(());
     };
     let hint = format!(
-        "name the context of the new cluster; to list them: {}",
+        "specify the new cluster's context; to list contexts, run {}",
         crate::cmd!("kubectl config get-contexts")
     );
     Err(Failure::new(FailureKind::Denied, message).with_hint(hint))
@@ -86,12 +86,12 @@ fn check_window(backends: &Backends, kind: Kind) -> Result<(), Failure> {
     }
     let opens = match &opening {
         WindowState::Closed { opens: Some(opens), .. } => {
-            format!("it opens at {}, in {}; ", opens.clock, format_duration(opens.at.since(now())))
+            format!("it opens at {} (in {}); ", opens.clock, format_duration(opens.at.since(now())))
         }
         _ => String::new(),
     };
-    let failure = Failure::new(FailureKind::Denied, format!("{kind} is denied: {}", opening.describe()));
-    Err(failure.with_hint(format!("{opens}without --yes each step may be confirmed by hand")))
+    let failure = Failure::new(FailureKind::Denied, format!("{kind} is not allowed: {}", opening.describe()));
+    Err(failure.with_hint(format!("{opens}to run now, omit --yes and confirm each step manually")))
 }
 
 /// Reviews the RBAC permissions of the run. If the reviews fail, the run's `permissions` check reports that.
@@ -116,14 +116,13 @@ async fn check_permissions(
         return Ok(None);
     };
     if !caller.has_operator() {
-        let failure =
-            Failure::new(FailureKind::Forbidden, format!("{} is not allowed here: {why}", request.kind));
+        let failure = Failure::new(FailureKind::Forbidden, format!("{} is forbidden: {why}", request.kind));
         return Err(failure
             .with_hint("bind the Role pitstop-operator (rbac.yaml), or run without the lock (--unlocked)"));
     }
     request.lock = LockChoice::Without;
     Ok(Some(format!(
-        "the maintenance lock cannot be used here: {why}; another console may start maintenance too"
+        "cannot use the maintenance lock: {why}; another console could start maintenance concurrently"
     )))
 }
 

@@ -99,7 +99,8 @@ impl StepChecks<'_> {
     fn judge(&self, input: &GateInput) -> Vec<Gate> {
         let weigh = |mut gate: Gate| {
             if self.only_drains() && matches!(gate.name, GateId::HostIdentity | GateId::HostReady) {
-                gate = gate.name.gate(Verdict::NotApplicable, "a drain does not use the host", gate.at);
+                gate =
+                    gate.name.gate(Verdict::NotApplicable, "a drain does not require host access", gate.at);
             }
             self.accepted.apply(gate, self.step.kind)
         };
@@ -252,7 +253,7 @@ fn record_findings(prepared: &mut Prepared, forecast: &DrainForecast, accepted: 
         let gate = name.gate(Verdict::Failed, &evidence, now());
         let gate = accepted.apply(gate, StepKind::Predict);
         if !gate.verdict.allows_progress() {
-            let hint = format!("to continue anyway, add --accept {name}=\"the reason\"");
+            let hint = format!("to continue anyway, add --accept {name}=\"REASON\"");
             prepared.stops.push(Failure::new(FailureKind::Denied, evidence).with_hint(hint));
         }
         prepared.checks.push(gate);

@@ -208,7 +208,7 @@ impl ProbeRunner {
         let lines = state.meters.iter().filter_map(|meter| {
             let baseline = meter.baseline().filter(|baseline| compare::is_unusable(baseline))?;
             Some(format!(
-                "probe {} fails already: {}",
+                "probe {} is already failing: {}",
                 meter.spec().name,
                 compare::summarize_baseline(baseline)
             ))

@@ -34,12 +34,12 @@ pub fn render_markdown(report: &RunReport) -> String {
     write_components(&mut page, report);
     write_predictions(&mut page, report);
     write_changes(&mut page, report);
-    page.list("As found, as left", report.compared.iter().map(StateDiff::describe));
+    page.list("Before and after", report.compared.iter().map(StateDiff::describe));
     if report.left.is_empty() {
         let result = report.result.as_ref().map(|result| format!("nothing to undo: {result}"));
-        page.list("Left changed", [result.unwrap_or_else(|| "nothing".to_owned())]);
+        page.list("Remaining changes", [result.unwrap_or_else(|| "none".to_owned())]);
     } else {
-        page.list("Left changed", report.left.iter().cloned());
+        page.list("Remaining changes", report.left.iter().cloned());
     }
     page.list(
         "Timeline",
@@ -56,7 +56,7 @@ fn write_steps(page: &mut Markdown, report: &RunReport) {
         let attempts = step.attempts.len().to_string();
         vec![step.number.to_string(), name, result, format_millis(step.took_ms), attempts]
     });
-    page.table("Steps", &["#", "step", "how it ended", "took", "attempts"], rows);
+    page.table("Steps", &["#", "step", "result", "duration", "attempts"], rows);
 }
 
 fn write_simulation(page: &mut Markdown, report: &RunReport) {
@@ -76,7 +76,7 @@ fn write_simulation(page: &mut Markdown, report: &RunReport) {
         };
         Some(vec![format!("{}. {}{node}", step.number, step.label), simulated.describe(), actual])
     });
-    page.table("Rehearsed, and as it was", &["step", "rehearsed", "was"], rows);
+    page.table("Simulated and actual", &["step", "simulated", "actual"], rows);
 }
 
 fn write_node_runs(page: &mut Markdown, report: &RunReport) {
@@ -97,7 +97,7 @@ fn write_node_runs(page: &mut Markdown, report: &RunReport) {
             node_run.id.0.clone(),
         ]
     });
-    page.table("Nodes", &["node", "how its run ended", "took", "began", "run"], rows);
+    page.table("Nodes", &["node", "result", "duration", "started", "run"], rows);
 }
 
 fn write_decisions(page: &mut Markdown, report: &RunReport) {
@@ -105,7 +105,7 @@ fn write_decisions(page: &mut Markdown, report: &RunReport) {
         let step = format!("{}. {}", decision.step, decision.name);
         vec![format_timestamp(decision.at), decision.by.clone(), step, decision.description.clone()]
     });
-    page.table("Confirmations and decisions", &["when", "who", "step", "what"], rows);
+    page.table("Confirmations and decisions", &["time", "user", "step", "action"], rows);
 }
 
 fn write_checks(page: &mut Markdown, report: &RunReport) {
@@ -116,12 +116,12 @@ fn write_checks(page: &mut Markdown, report: &RunReport) {
                 check.gate.name.to_string(),
                 describe_verdict(&check.gate.verdict),
                 check.gate.evidence.clone(),
-                format!("{} times, {} not passed", check.readings, check.closed),
+                format!("{} total, {} failed", check.readings, check.closed),
                 check.age_ms.map_or_else(|| "-".to_owned(), format_millis),
             ]
         })
     });
-    page.table("Gates", &["step", "gate", "verdict", "evidence", "read", "age"], rows);
+    page.table("Checks", &["step", "check", "result", "details", "samples", "age"], rows);
 }
 
 fn write_probes(page: &mut Markdown, report: &RunReport) {
@@ -134,26 +134,25 @@ fn write_probes(page: &mut Markdown, report: &RunReport) {
             description,
         ]
     });
-    page.table("Probes", &["when", "", "asked", "what it said"], rows);
+    page.table("Probes", &["time", "", "target", "result"], rows);
 }
 
 fn write_components(page: &mut Markdown, report: &RunReport) {
     let format_count = |count: Count| format!("{} of {}", count.ready, count.expected);
     let rows = report.components.iter().map(|component| {
-        let verdict =
-            if component.is_acceptable() || component.is_unknown { "" } else { "fewer than before" };
+        let verdict = if component.is_acceptable() || component.is_unknown { "" } else { "degraded" };
         let before = component.before.map_or_else(|| "not counted".to_owned(), format_count);
         let now = if component.is_unknown { "not counted".to_owned() } else { format_count(component.now) };
         vec![component.name.clone(), before, now, verdict.to_owned()]
     });
-    page.table("Checklist", &["component", "before", "counted last", ""], rows);
+    page.table("Checklist", &["component", "before", "latest", ""], rows);
 }
 
 fn write_predictions(page: &mut Markdown, report: &RunReport) {
     let rows = report.predictions.iter().map(|prediction| {
         vec![prediction.pod.to_string(), prediction.predicted.clone(), prediction.happened.clone()]
     });
-    page.table("Predicted, and what happened", &["pod", "predicted", "what happened"], rows);
+    page.table("Predicted and actual", &["pod", "predicted", "actual"], rows);
 }
 
 fn write_changes(page: &mut Markdown, report: &RunReport) {
@@ -161,11 +160,11 @@ fn write_changes(page: &mut Markdown, report: &RunReport) {
         let response = match change.done {
             Some(true) => "done".to_owned(),
             Some(false) => format!("refused: {}", change.answer),
-            None => "not seen: the process ended first".to_owned(),
+            None => "unknown (the process exited first)".to_owned(),
         };
         vec![format_timestamp(change.at), change.step.to_string(), change.change.clone(), response]
     });
-    page.table("Changes", &["asked", "step", "change", "answer"], rows);
+    page.table("Changes", &["requested", "step", "change", "result"], rows);
 }
 
 fn write_header(page: &mut Markdown, report: &RunReport) {
@@ -179,15 +178,15 @@ fn write_header(page: &mut Markdown, report: &RunReport) {
     let (id, context) = (escape::code(report.id.as_str()), escape::code(&report.context));
     page.line(&format!("- run: {id} in context {context}"));
     if let Some(flags) = &report.missing_flags {
-        page.line(&format!("- recorded commands in this report need {}", escape::code(flags)));
+        page.line(&format!("- commands recorded in this report require {}", escape::code(flags)));
     }
-    let until = report.ended.map_or_else(|| "not ended".to_owned(), format_timestamp);
+    let until = report.ended.map_or_else(|| "(not finished)".to_owned(), format_timestamp);
     let took = format_millis(report.duration_ms());
     page.line(&format!("- from {} to {until}, {took}", format_timestamp(report.started)));
     for (index, session) in report.sessions.iter().enumerate() {
-        let verb = if index == 0 { "started" } else { "taken up again" };
+        let verb = if index == 0 { "started" } else { "resumed" };
         page.item(&format!(
-            "{verb} by {} at {} (confirmed: {}; pitstop {}, process {})",
+            "{verb} by {} at {} (confirmed: {}; pitstop {}, PID {})",
             session.by,
             format_timestamp(session.at),
             session.confirmed,
@@ -203,21 +202,21 @@ fn write_header(page: &mut Markdown, report: &RunReport) {
         page.item(&line);
     }
     if report.is_torn {
-        page.line("- the last line of the journal is cut off (a process was killed)");
+        page.line("- the last journal line is truncated (a process was killed)");
     }
 }
 
 fn write_overrides(page: &mut Markdown, report: &RunReport) {
     let list = report.decisions.iter().filter_map(|decision| match &decision.command {
         RunCommand::Accept { gate, reason, .. } => Some(format!(
-            "{}: gate {gate} at {}, by {}: {reason}",
+            "{}: check {gate} at {}, by {} ({reason})",
             format_timestamp(decision.at),
             decision.name,
             decision.by
         )),
         _ => None,
     });
-    page.list("Accepted although not passed", list);
+    page.list("Overridden checks", list);
 }
 
 #[derive(Default)]

@@ -234,14 +234,14 @@ fn prediction_report(record: &Record, pod: &PodKey, predicted: String) -> Predic
         _ => None,
     });
     let happened = match (accepted, requests.len(), refusal) {
-        (Some(_), 1, _) => "evicted at the first request".to_owned(),
+        (Some(_), 1, _) => "evicted on the first attempt".to_owned(),
         (Some(_), attempts, Some(reason)) => {
-            format!("evicted at request {attempts}; refused before: {reason}")
+            format!("evicted on attempt {attempts}; previously refused: {reason}")
         }
-        (Some(_), attempts, None) => format!("evicted at request {attempts}"),
-        (None, 0, _) => "was not asked".to_owned(),
-        (None, _, Some(reason)) => format!("did not go: {reason}"),
-        (None, _, None) => "was asked, and the answer was not seen".to_owned(),
+        (Some(_), attempts, None) => format!("evicted on attempt {attempts}"),
+        (None, 0, _) => "eviction not requested".to_owned(),
+        (None, _, Some(reason)) => format!("not evicted: {reason}"),
+        (None, _, None) => "eviction requested, no response received".to_owned(),
     };
     PredictionReport { pod: pod.clone(), predicted, requests: requests.len(), accepted, happened }
 }
@@ -252,12 +252,12 @@ fn build_timeline(record: &Record) -> Vec<ReportLine> {
         record.events.iter().flat_map(|event| self::timeline_entries(view, event)).collect();
     entries.extend(record.changes.iter().map(|change| ReportLine {
         at: change.at,
-        text: format!("{}: asks: {}", step_label(view, change.step), change.change.describe()),
+        text: format!("{}: requested to {}", step_label(view, change.step), change.change.describe()),
     }));
     for change in &record.changes {
         if let Some((at, false, message)) = &change.result {
             let text = format!(
-                "{}: refused: {}: {message}",
+                "{}: request to {} refused ({message})",
                 step_label(view, change.step),
                 change.change.describe()
             );

@@ -131,9 +131,9 @@ fn record_gate(step: &mut StepReport, gate: &Gate) {
 pub(super) fn describe_verdict(verdict: &Verdict) -> String {
     match verdict {
         Verdict::Passed => "passed".to_owned(),
-        Verdict::Failed => "NOT PASSED".to_owned(),
+        Verdict::Failed => "FAILED".to_owned(),
         Verdict::Unknown => "UNKNOWN".to_owned(),
-        Verdict::NotApplicable => "does not apply".to_owned(),
-        Verdict::Accepted(reason) => format!("not passed, accepted: {reason}"),
+        Verdict::NotApplicable => "not applicable".to_owned(),
+        Verdict::Accepted(reason) => format!("overridden: {reason}"),
     }
 }

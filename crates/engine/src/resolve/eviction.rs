@@ -35,7 +35,7 @@ pub(super) async fn evict(
         let request = cluster.evict(&target.pod, &target.node, None, ctx.permit());
         let error = match ctx.apply_change(&change, request).await {
             Ok(Eviction::Accepted) => return Ok(format!("{} was evicted", target.pod)),
-            Ok(Eviction::Gone) => return Ok(format!("{} was gone already", target.pod)),
+            Ok(Eviction::Gone) => return Ok(format!("{} was already deleted", target.pod)),
             Err(error) => error,
         };
         if !is_retryable(&error) || Instant::now() >= deadline {
@@ -45,11 +45,11 @@ pub(super) async fn evict(
         if let Ok(found) = cluster.fetch_pod_by_uid(&target.pod).await
             && found.is_none_or(|(row, _)| row.deleting.is_some())
         {
-            return Ok(format!("{} was evicted by somebody else", target.pod));
+            return Ok(format!("{} was evicted by another user or tool", target.pod));
         }
         let delay =
             error.retry_after.unwrap_or(RETRY_DELAY).min(deadline.saturating_duration_since(Instant::now()));
-        ctx.set_status(format!("{}: {error}; again in {}", target.pod, format_duration(delay)));
+        ctx.set_status(format!("{}: {error}; retrying in {}", target.pod, format_duration(delay)));
         tokio::select! {
             () = ctx.cancel.cancelled() => {
                 return Err(Failure::new(FailureKind::Cancelled, "stopped before the eviction"));
@@ -90,11 +90,11 @@ pub(super) async fn wait_for_deletion(
         let change = tokio::select! {
             biased;
             () = ctx.cancel.cancelled() => {
-                return Err(Failure::new(FailureKind::Cancelled, "stopped while the pod was going"));
+                return Err(Failure::new(FailureKind::Cancelled, "stopped while the pod was terminating"));
             }
             change = watch.next() => change,
             () = tokio::time::sleep_until(deadline) => {
-                let message = format!("{} was still there after {}", target.pod, format_duration(timeout));
+                let message = format!("{} still exists after {}", target.pod, format_duration(timeout));
                 return Err(Failure::new(FailureKind::Timeout, message).with_cause(delay_reason));
             }
         };
@@ -114,9 +114,9 @@ pub(super) async fn wait_for_deletion(
             delay_reason = if row.finalizers.is_empty() {
                 "its containers have not stopped yet".to_owned()
             } else {
-                format!("held by finalizer {}", row.finalizers.join(", "))
+                format!("blocked by finalizer {}", row.finalizers.join(", "))
             };
-            ctx.set_status(format!("{} is going: {delay_reason}", target.pod));
+            ctx.set_status(format!("{} is terminating: {delay_reason}", target.pod));
         }
     }
 }
@@ -138,21 +138,21 @@ fn delete_change(target: &PodToMove, reason: &str) -> Change {
 async fn delete_if_unready(ctx: &StepContext, target: &PodToMove) -> Result<String, Failure> {
     let cluster = &ctx.backends().cluster;
     let change = delete_change(target, ", which is not Ready");
-    let operation = "deleting the pod that is not Ready";
+    let operation = "deleting the unready pod";
     let message = ctx
         .retry(operation, || async {
             // Re-read before each attempt because the status of a crashing pod changes constantly.
             let Some((row, version)) = cluster.fetch_pod_by_uid(&target.pod).await? else {
-                return Ok(format!("{} was gone already", target.pod));
+                return Ok(format!("{} was already deleted", target.pod));
             };
             if row.ready {
                 return Err(Error::from(
                     Failure::new(
                         FailureKind::Refused,
-                        format!("{} is Ready now, so it was not deleted", target.pod),
+                        format!("{} is now Ready and was not deleted", target.pod),
                     )
                     .with_hint(format!(
-                        "{} tells how it is now",
+                        "to see the current status, run {}",
                         crate::cmd!("pitstop plan resolve {}", planned_resolution(ctx)?.budget)
                     )),
                 ));
@@ -162,7 +162,7 @@ async fn delete_if_unready(ctx: &StepContext, target: &PodToMove) -> Result<Stri
                     cluster.delete_pod_if_unchanged(&target.pod, &version, &target.node, ctx.permit());
                 ctx.apply_change(&change, request).await?;
             }
-            Ok(format!("{} was deleted, not Ready", target.pod))
+            Ok(format!("{} was not Ready and was deleted", target.pod))
         })
         .await?;
     wait_for_deletion(ctx, target, WAIT_TIMEOUT).await?;
@@ -175,9 +175,9 @@ pub(super) async fn delete_healthy(ctx: &StepContext) -> StepResult {
     let target = resolution
         .targets
         .first()
-        .ok_or_else(|| Failure::new(FailureKind::Denied, "no pod was named that is to be deleted"))?;
+        .ok_or_else(|| Failure::new(FailureKind::Denied, "no pod specified for deletion"))?;
     let cluster = &ctx.backends().cluster;
-    let change = delete_change(target, " past its budget");
+    let change = delete_change(target, ", bypassing its PDB");
     let started = Instant::now();
     let eviction = ctx
         .retry("deleting the pod", || async {
@@ -190,7 +190,7 @@ pub(super) async fn delete_healthy(ctx: &StepContext) -> StepResult {
             let budget = cluster.fetch_budget(&resolution.budget).await?.row;
             ensure_health_unchanged(resolution, count_healthy(ctx, &budget).await?)?;
             ctx.note(format!(
-                "{} has {} healthy and needs {} right before the deletion",
+                "PDB {} has {} healthy and requires {} just before the deletion",
                 resolution.budget,
                 count_healthy(ctx, &budget).await?,
                 budget.desired
@@ -203,9 +203,9 @@ pub(super) async fn delete_healthy(ctx: &StepContext) -> StepResult {
     wait_for_deletion(ctx, target, WAIT_TIMEOUT).await?;
     Ok(Outcome::Done(match eviction {
         Eviction::Accepted => {
-            format!("{} was deleted and is gone after {}", target.pod, format_duration(started.elapsed()))
+            format!("{} was deleted and terminated after {}", target.pod, format_duration(started.elapsed()))
         }
-        Eviction::Gone => format!("{} was gone already", target.pod),
+        Eviction::Gone => format!("{} was already deleted", target.pod),
     }))
 }
 
@@ -215,11 +215,12 @@ pub(super) fn ensure_health_unchanged(resolution: &Resolution, healthy_now: i32)
         Some(confirmed) if healthy_now < confirmed => Err(Failure::new(
             FailureKind::Refused,
             format!(
-                "{} has {healthy_now} healthy, and had {confirmed} when the deletion was confirmed, so nothing was deleted",
+                "PDB {} now has {healthy_now} healthy, down from {confirmed} when the deletion was confirmed; \
+                 nothing was deleted",
                 resolution.budget
             ),
         )
-        .with_hint(format!("{} tells how it is now", crate::cmd!("pitstop plan resolve {}", resolution.budget)))),
+        .with_hint(format!("to see the current status, run {}", crate::cmd!("pitstop plan resolve {}", resolution.budget)))),
         _ => Ok(()),
     }
 }
@@ -229,14 +230,14 @@ pub(super) async fn skip_pod(ctx: &StepContext) -> StepResult {
     let mut skipped = Vec::new();
     for target in &planned_resolution(ctx)?.targets {
         if ctx.backends().reserved.request_skip(&target.pod, SKIP_ACK_TIMEOUT).await {
-            skipped.push(format!("{} stays on {}", target.pod, target.node));
+            skipped.push(format!("{} remains on {}", target.pod, target.node));
         }
     }
     if skipped.is_empty() {
-        return Err(Failure::new(FailureKind::Denied, "no drain waits for this pod now")
-            .with_hint("retry while a drain waits for it"));
+        return Err(Failure::new(FailureKind::Denied, "no drain is waiting for this pod")
+            .with_hint("retry while a drain is waiting for it"));
     }
-    Ok(Outcome::Done(format!("{}; the drain goes on without", skipped.join(", "))))
+    Ok(Outcome::Done(format!("{}; the drain continues", skipped.join(", "))))
 }
 
 #[cfg(test)]

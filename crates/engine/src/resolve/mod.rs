@@ -84,7 +84,8 @@ pub async fn preview_diagnosis(
     let mut analysis = analyze(&facts);
     let key = analysis.targets.first().map_or_else(String::new, |target| target.pod.to_string());
     analysis.notes.push(format!(
-        "None of its pods has to move now. This is how it will be when {node} is drained. To start now, add --pod {key}"
+        "None of its pods needs to be evicted now. This is a preview for a drain of {node}. To start now, add --pod \
+         {key}"
     ));
     Ok(analysis)
 }
@@ -95,7 +96,7 @@ fn planned_resolution(ctx: &StepContext) -> Result<&Resolution, Failure> {
         .plan
         .resolve
         .as_ref()
-        .ok_or_else(|| Failure::new(FailureKind::Unexpected, "the plan names no remedy"))
+        .ok_or_else(|| Failure::new(FailureKind::Unexpected, "the plan specifies no remedy"))
 }
 
 /// Fetches the current state of the planned PDB, with the planned pods marked as targets.
@@ -105,7 +106,7 @@ async fn fetch_facts(ctx: &StepContext) -> Result<BudgetFacts, Failure> {
         resolution.targets.iter().map(|target| target.pod.name.clone().into()).collect();
     let cluster = &ctx.backends().cluster;
     let mut facts = ctx
-        .retry("reading the budget and its pods", || async {
+        .retry("reading the PDB and its pods", || async {
             match fetch_budget_facts(cluster, &resolution.budget, &pod_names).await {
                 // A pod that was deleted in the meantime needs no remedy.
                 Err(error) if error.kind == FailureKind::NotFound && !pod_names.is_empty() => {
@@ -126,7 +127,7 @@ async fn fetch_facts(ctx: &StepContext) -> Result<BudgetFacts, Failure> {
 pub(super) async fn diagnose(ctx: &StepContext) -> StepResult {
     let resolution = planned_resolution(ctx)?;
     let remedy = resolution.remedy;
-    ctx.set_status("reading the budget, its pods and their owners");
+    ctx.set_status("reading the PDB, its pods and their owners");
     let facts = fetch_facts(ctx).await?;
     let analysis = analyze(&facts);
     let items: Vec<String> =
@@ -138,8 +139,8 @@ pub(super) async fn diagnose(ctx: &StepContext) -> StepResult {
     let moves_pods = !matches!(remedy, Remedy::Wait);
     if moves_pods && !resolution.targets.is_empty() && facts.targets().next().is_none() {
         return Ok(Outcome::Done(format!(
-            "{} gone already: there is nothing left to move",
-            if resolution.targets.len() == 1 { "the pod is" } else { "the pods are" }
+            "{} already deleted; nothing to evict",
+            if resolution.targets.len() == 1 { "the pod was" } else { "the pods were" }
         )));
     }
     check_preconditions(&analysis, remedy)
@@ -152,16 +153,22 @@ fn check_preconditions(analysis: &Analysis, remedy: Remedy) -> StepResult {
             FailureKind::Denied,
             format!("{remedy} does not apply to {}: {}", analysis.budget, analysis.summary),
         )
-        .with_hint(format!("{} lists what does", crate::cmd!("pitstop plan resolve {}", analysis.budget))));
+        .with_hint(format!(
+            "to list applicable remedies, run {}",
+            crate::cmd!("pitstop plan resolve {}", analysis.budget)
+        )));
     };
     if let Some(missing) = offer.first_unmet() {
         let reason = if missing.why.is_empty() { String::new() } else { format!(" ({})", missing.why) };
         return Err(Failure::new(
             FailureKind::Denied,
-            format!("{remedy} is not possible now: {}{reason}", missing.what),
+            format!("{remedy} has an unmet precondition: {}{reason}", missing.what),
         )
         .with_cause(analysis.summary.clone())
-        .with_hint(format!("{} lists what is", crate::cmd!("pitstop plan resolve {}", analysis.budget))));
+        .with_hint(format!(
+            "to list available remedies, run {}",
+            crate::cmd!("pitstop plan resolve {}", analysis.budget)
+        )));
     }
     let unknown =
         offer.conditions.iter().filter(|condition| condition.met == pitstop_domain::remedy::Met::Unknown);
@@ -169,7 +176,7 @@ fn check_preconditions(analysis: &Analysis, remedy: Remedy) -> StepResult {
     if unknown.is_empty() {
         return Ok(Outcome::Done(analysis.summary.clone()));
     }
-    Ok(Outcome::Warned(format!("{}; unknown: {}", analysis.summary, unknown.join("; "))))
+    Ok(Outcome::Warned(format!("{}; not verified: {}", analysis.summary, unknown.join("; "))))
 }
 
 /// Runs the remedy step, then reverts its temporary changes whether or not it succeeded.
@@ -210,7 +217,7 @@ async fn apply_remedy(ctx: &StepContext, remedy: Remedy) -> StepResult {
         Remedy::SkipPod => eviction::skip_pod(ctx).boxed(),
         Remedy::OutOfService => out_of_service::mark_out_of_service(ctx).boxed(),
         other => {
-            let message = format!("{other} has to be done by hand");
+            let message = format!("{other} must be applied manually");
             return Err(Failure::new(FailureKind::Denied, message));
         }
     };
@@ -230,8 +237,7 @@ async fn with_remedy_timeout(ctx: &StepContext, mut work: BoxFuture<'_, StepResu
             () = tokio::time::sleep_until(deadline) => {}
         }
         if Instant::now() >= started + limit + ctx.extra_time() {
-            let message =
-                format!("the remedy took longer than {}", format_duration(limit + ctx.extra_time()));
+            let message = format!("the remedy timed out after {}", format_duration(limit + ctx.extra_time()));
             let last_progress = ctx.shared.events.last_progress(ctx.index).map(|progress| progress.text);
             let failure = Failure::new(FailureKind::Timeout, message);
             return Err(last_progress.into_iter().fold(failure, Failure::with_cause));
@@ -256,10 +262,11 @@ async fn finish_if_unblocked(ctx: &StepContext) -> Result<Option<Outcome>, Failu
         return Ok(None);
     }
     if !evicts || resolution.targets.is_empty() {
-        let message = format!("{} blocks nothing now; a drain evicts its pods as usual", resolution.budget);
+        let message =
+            format!("{} is no longer blocking; a drain can evict its pods normally", resolution.budget);
         return Ok(Some(Outcome::not_needed(message)));
     }
-    let mut messages = vec![format!("{} has room now", resolution.budget)];
+    let mut messages = vec![format!("{} now allows disruptions", resolution.budget)];
     for target in resolution.targets.iter().filter(|target| facts.pod(&target.pod).is_some()) {
         wait::watch_budget_until(
             ctx,
@@ -287,7 +294,7 @@ pub(super) async fn check_before_deletions(ctx: &StepContext) -> Result<Option<O
     let facts = fetch_facts(ctx).await?;
     if !is_blocking(&facts) {
         return Ok(Some(Outcome::not_needed(format!(
-            "{} blocks nothing now, so nothing was deleted; drain the node as usual",
+            "{} is no longer blocking, so nothing was deleted; drain the node normally",
             resolution.budget
         ))));
     }

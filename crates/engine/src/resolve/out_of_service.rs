@@ -20,11 +20,11 @@ use pitstop_domain::run::Outcome;
 pub(super) async fn mark_out_of_service(ctx: &StepContext) -> StepResult {
     let targets = &planned_resolution(ctx)?.targets;
     let node =
-        &targets.first().ok_or_else(|| Failure::new(FailureKind::Unexpected, "no pod was named"))?.node;
+        &targets.first().ok_or_else(|| Failure::new(FailureKind::Unexpected, "no pod specified"))?.node;
     let cluster = &ctx.backends().cluster;
     let node_row = ctx.retry("reading the node", || cluster.fetch_node(node)).await?;
     if node_row.readiness != Readiness::Unknown {
-        let message = format!("{node} reports again: its pods can be moved");
+        let message = format!("{node} is reporting status again, so its pods can be evicted");
         return Err(
             Failure::new(FailureKind::Denied, message).with_hint(crate::cmd!("pitstop drain {}", node))
         );
@@ -32,9 +32,9 @@ pub(super) async fn mark_out_of_service(ctx: &StepContext) -> StepResult {
     if let Err(failure) = verify_still_lost(ctx.backends(), &node_row).await {
         let is_typed = matches!(ctx.permit().confirmation(), Confirmation::Typed(_));
         if failure.kind == FailureKind::Identity || !is_typed {
-            return Err(failure.with_cause(format!("make sure that the machine of {node} is off")));
+            return Err(failure.with_cause(format!("make sure that {node} is powered off")));
         }
-        ctx.warn(format!("the machine of {node} is off by your word: {}", failure.to_line())).await;
+        ctx.warn(format!("assuming {node} is powered off, as you confirmed: {}", failure.to_line())).await;
     }
     let change = Change::OutOfService(node.clone());
     ctx.apply_change(&change, cluster.taint_out_of_service(node, ctx.permit())).await?;
@@ -42,7 +42,7 @@ pub(super) async fn mark_out_of_service(ctx: &StepContext) -> StepResult {
         wait_for_deletion(ctx, target, WAIT_TIMEOUT).await?;
     }
     Ok(Outcome::Done(format!(
-        "{node} is out of service, and its pods start elsewhere; once it is back: {}",
+        "{node} is marked out of service and its pods will be rescheduled; once it is back, run {}",
         crate::cmd!("kubectl taint node {} {}-", node, OUT_OF_SERVICE)
     )))
 }

@@ -146,8 +146,11 @@ fn ensure_unprotected_app(
     is_empty: bool,
 ) -> Result<(), Error> {
     let message = match covering {
-        Some(budget) => format!("there is no disruption budget {key}: its pods are under {}", budget.key),
-        None if is_empty => format!("there is no disruption budget {key}, and no application of that name"),
+        Some(budget) => format!(
+            "PodDisruptionBudget {key} not found; that application's pods are covered by {}",
+            budget.key
+        ),
+        None if is_empty => format!("no PodDisruptionBudget or application named {key} found"),
         None => return Ok(()),
     };
     Err(Error::new(FailureKind::NotFound, LOOKUP_OP, "", message))
@@ -159,7 +162,7 @@ fn ensure_pods_covered(key: &BudgetKey, pod_names: &[String], pods: &[CoveredPod
     match missing {
         None => Ok(()),
         Some(name) => {
-            let message = format!("{}/{name} is no pod that budget {key} covers", key.namespace);
+            let message = format!("{}/{name} is not a pod covered by PDB {key}", key.namespace);
             Err(Error::new(FailureKind::NotFound, LOOKUP_OP, "", message))
         }
     }
@@ -197,5 +200,5 @@ fn parse_minor_version(version: &str) -> Fetched<u32> {
         .split('.')
         .nth(1)
         .and_then(|text| text.trim_end_matches(|ch: char| !ch.is_ascii_digit()).parse().ok())
-        .ok_or_else(|| format!("the server's version {version} cannot be read"))
+        .ok_or_else(|| format!("cannot parse server version {version}"))
 }

@@ -35,7 +35,7 @@ async fn wait_until_created(ctx: &StepContext) -> StepResult {
             let (key, healthy) = (&facts.budget.key, facts.healthy());
             let (expected, spec) = (facts.budget.expected, facts.spec);
             return Ok(Outcome::Done(format!(
-                "{healthy} of {expected} pods of {key} are Ready; it asks for {spec}"
+                "{healthy} of {expected} pods of {key} are Ready; the PDB specifies {spec}"
             )));
         };
         if Instant::now() >= deadline {
@@ -50,7 +50,7 @@ async fn wait_until_created(ctx: &StepContext) -> StepResult {
 fn missing_pods(facts: &BudgetFacts) -> Option<String> {
     let live = || facts.pods.iter().filter(|pod| pod.row.deleting.is_none());
     if live().next().is_none() {
-        return Some(format!("no pod of {} exists", facts.budget.key));
+        return Some(format!("{} has no pods", facts.budget.key));
     }
     facts.workloads.iter().flatten().find_map(|workload| {
         let replicas = usize::try_from(workload.replicas?).ok()?;

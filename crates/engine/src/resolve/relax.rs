@@ -18,7 +18,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_mins(2);
 async fn fetch_budget(ctx: &StepContext) -> Result<BudgetDetail, Failure> {
     let key = &planned_resolution(ctx)?.budget;
     let cluster = &ctx.backends().cluster;
-    ctx.retry("reading the budget", || cluster.fetch_budget(key)).await
+    ctx.retry("reading the PDB", || cluster.fetch_budget(key)).await
 }
 
 /// Relaxes the PDB and evicts the targets one at a time, waiting for each replacement before the next.
@@ -27,7 +27,7 @@ async fn fetch_budget(ctx: &StepContext) -> Result<BudgetDetail, Failure> {
 pub(super) async fn relax_and_evict(ctx: &StepContext) -> StepResult {
     let targets = &planned_resolution(ctx)?.targets;
     if targets.is_empty() {
-        return Err(Failure::new(FailureKind::Denied, "no pod was named that is to move"));
+        return Err(Failure::new(FailureKind::Denied, "no pod specified for eviction"));
     }
     let mut messages: Vec<String> = Vec::new();
     for (index, target) in targets.iter().enumerate() {
@@ -35,7 +35,8 @@ pub(super) async fn relax_and_evict(ctx: &StepContext) -> StepResult {
             temporary::revert_all(ctx, Ok(Outcome::Done(String::new()))).await?;
             if let Outcome::Warned(message) = wait::wait_for_recovery(ctx).await? {
                 let remaining = pluralize(targets.len() - index, "pod");
-                let failure = Failure::new(FailureKind::Timeout, format!("{remaining} stayed: {message}"));
+                let failure =
+                    Failure::new(FailureKind::Timeout, format!("{remaining} not evicted: {message}"));
                 return Err(messages.into_iter().fold(failure, Failure::with_cause));
             }
         }
@@ -49,18 +50,18 @@ async fn evict_with_relaxed_budget(ctx: &StepContext, target: &PodToMove) -> Res
     let original = fetch_budget(ctx).await?;
     let facts = fetch_facts(ctx).await?;
     if facts.pod(&target.pod).is_none() {
-        return Ok(format!("{} was gone already", target.pod));
+        return Ok(format!("{} was already deleted", target.pod));
     }
     if original.row.allows_disruption() {
         return eviction::evict(ctx, target, EVICTION_TIMEOUT).await;
     }
     let relaxed = analyze(&facts).offer(Remedy::Relax).and_then(|offer| offer.relaxed).ok_or_else(|| {
-        Failure::new(FailureKind::Denied, "no change of the budget would let exactly one pod go")
+        Failure::new(FailureKind::Denied, "the PDB cannot be relaxed to allow exactly one eviction")
     })?;
     let relaxed_spec = BudgetSpec { demand: relaxed, ..original.spec };
-    temporary::change_budget(ctx, &original, relaxed_spec, &format!("one eviction, of {}", target.pod))
+    temporary::change_budget(ctx, &original, relaxed_spec, &format!("the eviction of {}", target.pod))
         .await?;
-    ctx.set_status(format!("{} has {relaxed} until {} is evicted", original.row.key, target.pod));
+    ctx.set_status(format!("{} is set to {relaxed} until {} is evicted", original.row.key, target.pod));
     let evaluate = |row: &BudgetRow| {
         if row.demand == relaxed && row.allows_disruption() {
             return wait::BudgetCheck::Satisfied;
@@ -87,7 +88,7 @@ pub(super) async fn allow_unhealthy(ctx: &StepContext) -> StepResult {
         .cloned()
         .collect();
     if unready.is_empty() {
-        return Ok(Outcome::Done("none of the pods is still there and not Ready".to_owned()));
+        return Ok(Outcome::Done("no unready pods remain".to_owned()));
     }
     let relaxed_spec = BudgetSpec { unhealthy: Some(UnhealthyPolicy::AlwaysAllow), ..original.spec };
     temporary::change_budget(ctx, &original, relaxed_spec, "pods that are not Ready").await?;
@@ -96,7 +97,7 @@ pub(super) async fn allow_unhealthy(ctx: &StepContext) -> StepResult {
         // Skip a pod that has become Ready: the policy no longer applies, so evicting it would count against the PDB.
         let current = ctx.backends().cluster.fetch_pod_by_uid(&target.pod).await.map_err(Failure::from)?;
         if current.is_some_and(|(row, _)| row.ready) {
-            messages.push(format!("{} is Ready now and stays", target.pod));
+            messages.push(format!("{} is now Ready and was not evicted", target.pod));
             continue;
         }
         messages.push(eviction::evict(ctx, target, EVICTION_TIMEOUT).await?);

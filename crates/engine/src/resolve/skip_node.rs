@@ -23,7 +23,7 @@ pub fn restrict_skips(analysis: &mut Analysis, cluster: &ClusterState, settings:
     let offer = analysis.offers.iter_mut().find(|offer| offer.remedy == Remedy::SkipNode);
     if let (Some(offer), Some(why)) = (offer, node.and_then(|node| active_run(node, settings))) {
         offer.conditions.push(Condition {
-            what: "no other process drains the node".to_owned(),
+            what: "no other process is draining the node".to_owned(),
             met: Met::No,
             why,
         });

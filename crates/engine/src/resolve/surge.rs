@@ -23,20 +23,20 @@ fn target_workload(facts: &BudgetFacts) -> Result<Workload, Failure> {
     of_target
         .or_else(|| facts.single_workload())
         .cloned()
-        .ok_or_else(|| Failure::new(FailureKind::Denied, "the pods have no workload that could be scaled"))
+        .ok_or_else(|| Failure::new(FailureKind::Denied, "the pods have no scalable workload"))
 }
 
 /// Scales up, evicts the targets and waits until their replacements are Ready. The caller scales back down.
 pub(super) async fn surge(ctx: &StepContext) -> StepResult {
     let facts = fetch_facts(ctx).await?;
     if facts.targets().next().is_none() {
-        return Ok(Outcome::Done("the pods are gone already".to_owned()));
+        return Ok(Outcome::Done("the pods were already deleted".to_owned()));
     }
     let workload = target_workload(&facts)?;
     let delta = analyze(&facts)
         .offer(Remedy::Surge)
         .and_then(|offer| offer.surge)
-        .ok_or_else(|| Failure::new(FailureKind::Denied, "more pods would not help any more"))?;
+        .ok_or_else(|| Failure::new(FailureKind::Denied, "scaling up would no longer help"))?;
     let temporary = match &workload.autoscaler {
         Ok(Some(autoscaler)) => raise_min_replicas(ctx, &workload, autoscaler, delta).await?,
         _ => scale_up(ctx, &workload, delta).await?,
@@ -74,20 +74,20 @@ async fn move_targets(ctx: &StepContext, facts: &BudgetFacts, temporary: &Tempor
             return BudgetCheck::Satisfied;
         }
         BudgetCheck::Pending(format!(
-            "{} of {} pods are Ready; scaling back when all are",
+            "{} of {} pods are Ready; waiting for all before scaling down",
             row.healthy, row.expected
         ))
     };
     wait::watch_budget_until(ctx, key, WAIT_TIMEOUT, evaluate, || ensure_surge_intact(ctx, temporary))
         .await?;
-    Ok(Outcome::Done(format!("{} moved, the new ones are Ready", super::format_pod_count(targets.len()))))
+    Ok(Outcome::Done(format!("{} evicted; replacements are Ready", super::format_pod_count(targets.len()))))
 }
 
 /// Adds `delta` replicas to the workload and journals this as a temporary change.
 async fn scale_up(ctx: &StepContext, workload: &Workload, delta: i32) -> Result<TemporaryChange, Failure> {
     let cluster = &ctx.backends().cluster;
     let owner = &workload.key;
-    let original = ctx.retry("reading the scale", || cluster.fetch_scale(owner)).await?;
+    let original = ctx.retry("reading the replica count", || cluster.fetch_scale(owner)).await?;
     let change = TemporaryChange::OwnerScaled {
         owner: owner.clone(),
         before: original.replicas,
@@ -108,7 +108,7 @@ async fn scale_up(ctx: &StepContext, workload: &Workload, delta: i32) -> Result<
         ctx.apply_change(&mutation, request).await.map(drop)
     })
     .await?;
-    ctx.set_status(format!("{owner} is scaled from {before} to {surged}"));
+    ctx.set_status(format!("{owner} scaled from {before} to {surged}"));
     Ok(change)
 }
 
@@ -121,13 +121,14 @@ async fn raise_min_replicas(
 ) -> Result<TemporaryChange, Failure> {
     let cluster = &ctx.backends().cluster;
     let key = &autoscaler.key;
-    let replicas = ctx.retry("reading the scale", || cluster.fetch_scale(&workload.key)).await?.replicas;
+    let replicas =
+        ctx.retry("reading the replica count", || cluster.fetch_scale(&workload.key)).await?.replicas;
     let original = ctx.retry("reading the autoscaler", || cluster.fetch_min_replicas(key)).await?;
     let surged = replicas + delta;
     let change = TemporaryChange::HpaRaised { autoscaler: key.clone(), before: original.min, ours: surged };
     ctx.record_temporary_change(change.clone()).await?;
     let mutation = Change::Borrow(change.clone());
-    ctx.retry("raising the autoscaler's minimum", || async {
+    ctx.retry("raising the autoscaler's minReplicas", || async {
         let current = cluster.fetch_min_replicas(key).await?;
         if current.min == Some(surged) {
             return Ok(());
@@ -139,13 +140,13 @@ async fn raise_min_replicas(
         ctx.apply_change(&mutation, request).await.map(drop)
     })
     .await?;
-    ctx.set_status(format!("{key} keeps at least {surged}"));
+    ctx.set_status(format!("{key} minReplicas set to {surged}"));
     Ok(change)
 }
 
 fn concurrent_change_failure(key: &ObjectKey, value: &str) -> Failure {
-    Failure::new(FailureKind::Refused, format!("somebody set {key} to {value} meanwhile"))
-        .with_hint("an autoscaler or a GitOps tool keeps it: suspend that first, or choose another remedy")
+    Failure::new(FailureKind::Refused, format!("another user or tool set {key} to {value}"))
+        .with_hint("suspend the autoscaler or GitOps tool that manages it, or choose another remedy")
 }
 
 /// Fails if another client has overwritten the surge. The remedy stops instead of reapplying it.
@@ -153,7 +154,7 @@ async fn ensure_surge_intact(ctx: &StepContext, change: &TemporaryChange) -> Res
     let cluster = &ctx.backends().cluster;
     match change {
         TemporaryChange::OwnerScaled { owner, ours: surged, .. } => {
-            let current = ctx.retry("reading the scale", || cluster.fetch_scale(owner)).await?;
+            let current = ctx.retry("reading the replica count", || cluster.fetch_scale(owner)).await?;
             if current.replicas == *surged {
                 Ok(())
             } else {
@@ -174,7 +175,7 @@ async fn ensure_surge_intact(ctx: &StepContext, change: &TemporaryChange) -> Res
 pub(super) async fn restart_rollout(ctx: &StepContext) -> StepResult {
     let initial = fetch_facts(ctx).await?;
     if initial.targets().next().is_none() && !planned_resolution(ctx)?.targets.is_empty() {
-        return Ok(Outcome::Done("the pods are gone already".to_owned()));
+        return Ok(Outcome::Done("the pods were already deleted".to_owned()));
     }
     let workload = target_workload(&initial)?;
     let key = workload.key.clone();
@@ -193,7 +194,7 @@ pub(super) async fn restart_rollout(ctx: &StepContext) -> StepResult {
     for target in &planned_resolution(ctx)?.targets {
         eviction::wait_for_deletion(ctx, target, WAIT_TIMEOUT).await?;
     }
-    Ok(Outcome::Done(format!("{key} was rolled out again; its pods have left the node")))
+    Ok(Outcome::Done(format!("{key} restarted; its pods have left the node")))
 }
 
 /// Returns whether the rollout is complete in the sense of `kubectl rollout status`: the status reflects the current
@@ -218,7 +219,7 @@ async fn wait_for_rollout(ctx: &StepContext, before: &Workload) -> Result<(), Fa
     let cluster = &ctx.backends().cluster;
     loop {
         let current = ctx
-            .retry("reading the rollout", || cluster.fetch_workload(&before.key.namespace, &owner))
+            .retry("reading the rollout status", || cluster.fetch_workload(&before.key.namespace, &owner))
             .await?;
         let rollout = &current.rollout;
         let is_new = rollout.generation > before.rollout.generation || !is_rollout_complete(before);
@@ -242,12 +243,14 @@ async fn wait_for_rollout(ctx: &StepContext, before: &Workload) -> Result<(), Fa
                 )));
         }
         if Instant::now() >= deadline {
-            return Err(Failure::new(FailureKind::Timeout, "the rollout did not end").with_cause(message));
+            return Err(
+                Failure::new(FailureKind::Timeout, "timed out waiting for the rollout").with_cause(message)
+            );
         }
         ctx.set_status(message);
         tokio::select! {
             () = ctx.cancel.cancelled() => {
-                return Err(Failure::new(FailureKind::Cancelled, "stopped while the rollout went on"));
+                return Err(Failure::new(FailureKind::Cancelled, "stopped during the rollout"));
             }
             () = tokio::time::sleep(ctx.backends().settings.timing.poll) => {}
         }

@@ -38,11 +38,11 @@ pub(super) async fn change_budget(
     ctx.record_temporary_change(temporary.clone()).await?;
     let change = Change::Borrow(temporary);
     let cluster = &ctx.backends().cluster;
-    ctx.retry("changing the budget", || async {
+    ctx.retry("updating the PDB", || async {
         let current = cluster.fetch_budget(&original.row.key).await?;
         if current.row.uid != original.row.uid {
             return Err(conflicting_change_error(&format!(
-                "budget {} was replaced by another of that name",
+                "PDB {} was deleted and recreated",
                 original.row.key
             )));
         }
@@ -51,7 +51,7 @@ pub(super) async fn change_budget(
         }
         if current.spec != before {
             return Err(conflicting_change_error(&format!(
-                "somebody changed budget {} to {}",
+                "another user or tool changed PDB {} to {}",
                 original.row.key, current.spec
             )));
         }
@@ -64,7 +64,8 @@ pub(super) async fn change_budget(
 /// Builds a permanent error for a conflicting change by someone else, which a retry cannot fix.
 fn conflicting_change_error(message: &str) -> Error {
     Error::from(
-        Failure::new(FailureKind::Refused, message).with_hint("find out who, then look at the block again"),
+        Failure::new(FailureKind::Refused, message)
+            .with_hint("find out who changed it, then diagnose the PDB again"),
     )
 }
 
@@ -75,7 +76,7 @@ pub(super) async fn revert_all(ctx: &StepContext, result: StepResult) -> StepRes
         match tokio::time::timeout(REVERT_TIMEOUT, revert(ctx, &change)).await {
             Ok(Ok(text)) => messages.push(text),
             Ok(Err(failure)) => return Err(revert_failure(result, &change, &failure.to_string())),
-            Err(_) => return Err(revert_failure(result, &change, "no answer within a minute")),
+            Err(_) => return Err(revert_failure(result, &change, "no response within 1m")),
         }
     }
     if messages.is_empty() {
@@ -93,16 +94,16 @@ pub(super) async fn revert_all(ctx: &StepContext, result: StepResult) -> StepRes
 fn revert_failure(result: StepResult, change: &TemporaryChange, reason: &str) -> Failure {
     let failure = match result {
         Err(failure) => failure,
-        Ok(_) => Failure::new(FailureKind::Refused, "the pods have moved"),
+        Ok(_) => Failure::new(FailureKind::Refused, "the pods were evicted"),
     };
     failure
-        .with_cause(format!("{}: not restored yet ({reason})", change.describe()))
+        .with_cause(format!("{}: not reverted yet ({reason})", change.describe()))
         .with_hint(change.revert_command())
 }
 
 /// Reverts one temporary change, retrying transient errors, and returns a description of what was done.
 pub async fn revert(ctx: &StepContext, change: &TemporaryChange) -> Result<String, Failure> {
-    let outcome = ctx.retry("putting back", || try_revert(ctx, change)).await;
+    let outcome = ctx.retry("reverting", || try_revert(ctx, change)).await;
     let message = match outcome {
         Ok(RevertOutcome::Reverted(message)) => message,
         Ok(RevertOutcome::Superseded(message)) => {
@@ -110,7 +111,7 @@ pub async fn revert(ctx: &StepContext, change: &TemporaryChange) -> Result<Strin
             message
         }
         Err(failure) if failure.kind == FailureKind::NotFound => {
-            format!("{}: it does not exist any more", change.summary())
+            format!("{}: no longer exists", change.summary())
         }
         Err(failure) => return Err(failure.with_hint(change.revert_command())),
     };
@@ -135,22 +136,20 @@ async fn revert_budget(ctx: &StepContext, change: &TemporaryChange) -> Result<Re
     let cluster = &ctx.backends().cluster;
     let current = cluster.fetch_budget(key).await?;
     if current.row.uid != *uid {
-        return Ok(RevertOutcome::Superseded(format!(
-            "budget {key} was replaced by another of that name: left alone"
-        )));
+        return Ok(RevertOutcome::Superseded(format!("PDB {key} was deleted and recreated; not reverted")));
     }
     if current.spec == *before {
-        return Ok(RevertOutcome::Reverted(format!("budget {key} asks for {before} as before")));
+        return Ok(RevertOutcome::Reverted(format!("PDB {key} is already at {before}")));
     }
     if current.spec != *ours {
         return Ok(RevertOutcome::Superseded(format!(
-            "budget {key} asks for {}, which is neither ours ({ours}) nor what was there ({before}); not touched",
+            "PDB {key} was changed externally to {} (pitstop set {ours}, originally {before}); not reverted",
             current.spec
         )));
     }
     let undo = Change::Return(change.clone());
     ctx.revert_change(&undo, cluster.patch_budget(&current, before, &undo, ctx.permit())).await?;
-    Ok(RevertOutcome::Reverted(format!("budget {key} asks for {before} again")))
+    Ok(RevertOutcome::Reverted(format!("PDB {key} reverted to {before}")))
 }
 
 async fn revert_scale(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
@@ -158,22 +157,20 @@ async fn revert_scale(ctx: &StepContext, change: &TemporaryChange) -> Result<Rev
     let cluster = &ctx.backends().cluster;
     let current = cluster.fetch_scale(owner).await?;
     if current.uid != owner.uid {
-        return Ok(RevertOutcome::Superseded(format!(
-            "{owner} was replaced by another of that name; not touched"
-        )));
+        return Ok(RevertOutcome::Superseded(format!("{owner} was deleted and recreated; not reverted")));
     }
     if current.replicas == *before {
-        return Ok(RevertOutcome::Reverted(format!("{owner} has {before} replicas as before")));
+        return Ok(RevertOutcome::Reverted(format!("{owner} already has {before} replicas")));
     }
     if current.replicas != *ours {
         return Ok(RevertOutcome::Superseded(format!(
-            "{owner} has {} replicas, which is neither ours ({ours}) nor what was there ({before}); not touched",
+            "{owner} was scaled externally to {} (pitstop set {ours}, originally {before}); not reverted",
             current.replicas
         )));
     }
     let undo = Change::Return(change.clone());
     ctx.revert_change(&undo, cluster.set_scale(owner, &current, *before, &undo, ctx.permit())).await?;
-    Ok(RevertOutcome::Reverted(format!("{owner} is scaled back to {before}")))
+    Ok(RevertOutcome::Reverted(format!("{owner} scaled back to {before}")))
 }
 
 async fn revert_autoscaler(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
@@ -182,24 +179,23 @@ async fn revert_autoscaler(ctx: &StepContext, change: &TemporaryChange) -> Resul
     };
     let cluster = &ctx.backends().cluster;
     let current = cluster.fetch_min_replicas(key).await?;
-    let original_min = before.map_or_else(|| "its default".to_owned(), |count| count.to_string());
+    let original_min = before.map_or_else(|| "the default".to_owned(), |count| count.to_string());
     if current.uid != key.uid {
-        return Ok(RevertOutcome::Superseded(format!(
-            "{key} was replaced by another of that name; not touched"
-        )));
+        return Ok(RevertOutcome::Superseded(format!("{key} was deleted and recreated; not reverted")));
     }
     if current.min == *before {
-        return Ok(RevertOutcome::Reverted(format!("{key} keeps at least {original_min} as before")));
+        return Ok(RevertOutcome::Reverted(format!("{key} minReplicas is already {original_min}")));
     }
     if current.min != Some(*ours) {
         return Ok(RevertOutcome::Superseded(format!(
-            "{key} keeps at least {}, which is neither ours ({ours}) nor what was there ({original_min}); not touched",
+            "{key} minReplicas was changed externally to {} (pitstop set {ours}, originally {original_min}); not \
+             reverted",
             current.min.unwrap_or(1)
         )));
     }
     let undo = Change::Return(change.clone());
     ctx.revert_change(&undo, cluster.set_min_replicas(key, &current, *before, &undo, ctx.permit())).await?;
-    Ok(RevertOutcome::Reverted(format!("{key} keeps at least {original_min} again")))
+    Ok(RevertOutcome::Reverted(format!("{key} minReplicas reverted to {original_min}")))
 }
 
 fn nothing_to_revert() -> RevertOutcome {

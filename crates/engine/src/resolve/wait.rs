@@ -68,14 +68,14 @@ where
                 None
             }
             () = tokio::time::sleep_until(deadline) => {
-                let message = format!("budget {key} had no room within {}", pitstop_domain::time::format_duration(timeout));
+                let message = format!("PDB {key} did not allow a disruption within {}", pitstop_domain::time::format_duration(timeout));
                 return Err(Failure::new(FailureKind::Timeout, message).with_cause(last_message));
             }
         };
         match row {
             None => {}
             Some(None) => {
-                return Err(Failure::new(FailureKind::NotFound, format!("budget {key} is gone")));
+                return Err(Failure::new(FailureKind::NotFound, format!("PDB {key} was deleted")));
             }
             Some(Some(row)) => match evaluate(&row) {
                 BudgetCheck::Satisfied => return Ok(row),
@@ -95,7 +95,7 @@ pub(super) fn check_disruption_allowed(row: &BudgetRow) -> BudgetCheck {
     if row.allows_disruption() {
         return BudgetCheck::Satisfied;
     }
-    BudgetCheck::Pending(format!("budget {} needs {} and has {} healthy", row.key, row.desired, row.healthy))
+    BudgetCheck::Pending(format!("PDB {} requires {} healthy and has {}", row.key, row.desired, row.healthy))
 }
 
 /// Runs the wait remedy, which ends once the PDB allows a disruption.
@@ -105,7 +105,7 @@ pub(super) async fn wait_for_disruption(ctx: &StepContext) -> StepResult {
     let timeout = WAIT_TIMEOUT.saturating_sub(Duration::from_secs(10));
     let row =
         watch_budget_until(ctx, key, timeout, check_disruption_allowed, || ensure_waiting_helps(ctx)).await?;
-    Ok(Outcome::Done(format!("{key} lets {} go now", row.allowed)))
+    Ok(Outcome::Done(format!("{key} is unblocked (allowed disruptions: {})", row.allowed)))
 }
 
 /// Repeats the diagnosis and reports it as progress. Fails if waiting can no longer unblock the PDB.
@@ -124,7 +124,7 @@ async fn ensure_waiting_helps(ctx: &StepContext) -> Result<(), Failure> {
     match permanent.filter(|_| analysis.is_blocked) {
         Some(finding) => Err(Failure::new(
             FailureKind::Denied,
-            format!("waiting will never resolve it: {}", finding.summary()),
+            format!("waiting will not unblock the PDB: {}", finding.summary()),
         )
         .with_hint(crate::cmd!("pitstop plan resolve {}", analysis.budget))),
         None => Ok(()),
@@ -147,7 +147,9 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
         let mut since = empty_since.lock();
         if row.is_current() && row.expected == 0 {
             since.get_or_insert_with(Instant::now);
-            return BudgetCheck::Pending(format!("{key} covers no pod: nothing has made another one yet"));
+            return BudgetCheck::Pending(format!(
+                "{key} covers no pods; no replacement has been created yet"
+            ));
         }
         *since = None;
         if row.is_current() && row.disrupted.is_empty() && row.healthy >= needed(resolution, row) {
@@ -163,7 +165,7 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
             if since.is_none_or(|since| since.elapsed() < NO_PODS_TIMEOUT) {
                 return Ok(());
             }
-            let message = format!("{key} covers no pod any more: nothing has made another one");
+            let message = format!("{key} no longer covers any pods; no replacement was created");
             Err(Failure::new(FailureKind::NotFound, message))
         };
         let row = match watch_budget_until(ctx, key, remaining, &evaluate, ensure_pods_exist).await {
@@ -182,7 +184,7 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
         };
         let message = format!("{ready} of {expected} pods of {key} are Ready");
         if ready >= required {
-            return Ok(Outcome::Done(format!("{message}; it asks for {}", row.demand)));
+            return Ok(Outcome::Done(format!("{message}; the PDB specifies {}", row.demand)));
         }
         if Instant::now() >= deadline {
             return Ok(Outcome::Warned(message));
@@ -236,8 +238,7 @@ pub(super) async fn count_healthy(ctx: &StepContext, budget: &BudgetRow) -> Resu
 /// Lists the PDB's pods and returns how many are Ready and how many have not finished.
 async fn count_ready_pods(ctx: &StepContext, budget: &BudgetRow) -> Result<(i32, i32), Failure> {
     let cluster = &ctx.backends().cluster;
-    let pods =
-        ctx.retry("reading the pods", || cluster.list_pods_in_namespace(&budget.key.namespace)).await?;
+    let pods = ctx.retry("listing pods", || cluster.list_pods_in_namespace(&budget.key.namespace)).await?;
     let count = |predicate: &dyn Fn(&PodRow) -> bool| {
         i32::try_from(pods.iter().filter(|pod| predicate(pod)).count()).unwrap_or(i32::MAX)
     };

@@ -132,10 +132,10 @@ impl Driver {
                 return;
             }
             self.record_decision(step, RunCommand::Postpone(step), ()).await;
-            child.undo(Disposition::Postpone("as you chose".to_owned())).await;
+            child.undo(Disposition::Postpone("requested by user".to_owned())).await;
         } else if queued == Some(true) {
             self.record_decision(step, RunCommand::Postpone(step), ()).await;
-            self.requeue_last(step, format!("{name} comes last, as you chose")).await;
+            self.requeue_last(step, format!("{name} postponed by user to the end of the queue")).await;
         }
     }
 }

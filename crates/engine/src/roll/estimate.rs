@@ -108,15 +108,15 @@ pub fn estimate_roll(settings: &Settings, roll: &Roll, now: Stamp) -> RollEstima
             describe_estimate(worker)
         ));
     }
-    let summary = format!("about {} with the pauses: {}", format_duration(total), parts.join(", "));
+    let summary = format!("about {} including pauses: {}", format_duration(total), parts.join(", "));
     let (fits, window) = check_window(&settings.timing.windows, now, total);
     RollEstimate { control_plane, worker, total, summary, window, fits }
 }
 
 fn describe_estimate(estimate: NodeEstimate) -> String {
     match estimate.measured {
-        0 => format!("{} (assumed: no such run is on record)", format_duration(estimate.each)),
-        1 => format!("{} (one run measured)", format_duration(estimate.each)),
+        0 => format!("{} (default, no previous runs)", format_duration(estimate.each)),
+        1 => format!("{} (based on 1 run)", format_duration(estimate.each)),
         samples => format!("{} (median of {samples} runs)", format_duration(estimate.each)),
     }
 }
@@ -182,7 +182,7 @@ fn check_window(windows: &Windows, now: Stamp, total: Duration) -> (bool, Option
         WindowState::Open(closes) => {
             let remaining = format_duration(closes.at.since(now));
             let message = format!(
-                "does not fit the maintenance window, which closes at {} in {remaining}: then it waits for a decision",
+                "exceeds the maintenance window, which closes at {} (in {remaining}); the roll will pause then",
                 closes.clock
             );
             (false, Some(message))

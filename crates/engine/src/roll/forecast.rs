@@ -70,12 +70,11 @@ pub(crate) async fn without_skipped(backends: &Backends, plan: &Plan, roll: &Rol
 /// Fails before any change is made if a pod cannot be moved with the given options. Pods blocked by a PDB are only
 /// reported.
 pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
-    ctx.set_status("reading nodes, pods and budgets");
+    ctx.set_status("reading nodes, pods and PDBs");
     let read = || forecast_roll(ctx.backends(), &ctx.shared.plan);
-    let Some(RollForecast { forecast, estimate }) =
-        ctx.retry("reading nodes, pods and budgets", read).await?
+    let Some(RollForecast { forecast, estimate }) = ctx.retry("reading nodes, pods and PDBs", read).await?
     else {
-        return Ok(Outcome::not_needed("this is not a roll"));
+        return Ok(Outcome::not_needed("not a roll"));
     };
     for text in &forecast.notes {
         ctx.warn(text.clone()).await;
@@ -123,7 +122,7 @@ async fn evaluate_forecast(
         let names: Vec<&str> = blocked.iter().take(MAX_LISTED).map(|node| node.as_str()).collect();
         let more = blocked.len().saturating_sub(names.len());
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        parts.insert(0, format!("blocked as it is now: {}{more}", names.join(", ")));
+        parts.insert(0, format!("currently blocked: {}{more}", names.join(", ")));
     }
     let mut all_accepted =
         estimate.fits || ctx.is_finding_accepted(&GateId::NoWindow, &estimate.summary).await;

@@ -89,14 +89,14 @@ impl Driver {
             && !input.cluster.nodes.contains_key(&node)
         {
             runs.remove(step);
-            let outcome = Outcome::not_needed(format!("{node} is not there any more"));
+            let outcome = Outcome::not_needed(format!("{node} no longer exists"));
             return self.end_step(step, outcome, Duration::ZERO).await;
         }
         if let Ok(input) = &input
             && let Some(version) = self.already_upgraded_to(&node, input).await
         {
             runs.remove(step);
-            let outcome = Outcome::not_needed(format!("{node} has {version} already"));
+            let outcome = Outcome::not_needed(format!("{node} already runs {version}"));
             return self.end_step(step, outcome, Duration::ZERO).await;
         }
         let launched = match input {
@@ -165,7 +165,7 @@ impl Driver {
         self.publish_active_nodes(runs);
         match child.disposition {
             Disposition::Postpone(reason) => {
-                self.requeue_last(step, format!("{} comes last: {reason}", child.node)).await;
+                self.requeue_last(step, format!("{} postponed: {reason}", child.node)).await;
             }
             Disposition::Exclude => {
                 self.end_step(step, Outcome::skipped_by_user(), Duration::ZERO).await;
@@ -186,7 +186,7 @@ impl Driver {
             (Some(RunState::Done), _) => self.handle_node_run_success(step, &child, elapsed).await,
             (Some(RunState::Aborted), Disposition::Postpone(reason)) => {
                 runs.postponed.record(step, &child);
-                let reason = format!("{} comes last: {reason}; what was started on it is undone", child.node);
+                let reason = format!("{} postponed: {reason}; its changes were reverted", child.node);
                 self.requeue_last(step, reason).await;
             }
             (Some(RunState::Aborted), Disposition::Exclude) => {
@@ -204,7 +204,7 @@ impl Driver {
                 self.fail_node_run(runs, step, child.to_failure(), elapsed).await;
             }
             _ => {
-                let message = format!("the run of {} ended without a result", child.node);
+                let message = format!("the node run for {} ended without a result", child.node);
                 self.fail_node_run(runs, step, Failure::new(FailureKind::Unexpected, message), elapsed).await;
             }
         }
@@ -233,7 +233,7 @@ impl Driver {
         if let Some(reason) =
             warning.filter(|_| !self.continues_after_failure() && self.first_queued().is_some())
         {
-            self.hold_roll(step, format!("{} ended with a warning: {reason}", child.node)).await;
+            self.hold_roll(step, format!("{} finished with a warning: {reason}", child.node)).await;
         }
     }
 
@@ -251,7 +251,7 @@ impl Driver {
         // The node is done, so the scheduler no longer needs to avoid it.
         let untaint_failure = self.untaint_node(step, node).await;
         if let Some(failure) = untaint_failure {
-            let text = format!("{node} keeps its taint for now: {}", failure.to_line());
+            let text = format!("{node} is still tainted: {}", failure.to_line());
             self.shared.events.emit(RunChange::Noted { step, text, warn: true }).await;
         }
         self.end_step(step, outcome, elapsed).await;

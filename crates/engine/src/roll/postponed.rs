@@ -76,11 +76,11 @@ impl Driver {
             .min_by_key(|(due, _)| *due)?;
         let node = &node_run.node;
         if runs.postponed.delayed.contains(&node_run.step) {
-            return Some(NextNode::Wait(format!("waiting to try {node} again"), Some(due), false));
+            return Some(NextNode::Wait(format!("waiting to retry {node}"), Some(due), false));
         }
         runs.recheck_at = Some(now.plus(RECHECK_INTERVAL));
         let text = format!(
-            "{node} is postponed until it can be drained or the time is up: {}",
+            "{node} is postponed until it can be drained or the timeout expires: {}",
             runs.postponed.block_reason
         );
         Some(NextNode::Wait(text, Some(due), false))

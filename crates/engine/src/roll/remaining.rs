@@ -50,8 +50,8 @@ impl Driver {
             Version::parse_lenient(&row.version).filter(|current| *current < upgrade.to)
         };
         let describe = |(node, reason): (NodeName, String)| match version(&node) {
-            Some(current) => format!("{node} still has {current}: {reason}"),
-            None => format!("{node} is not done: {reason}"),
+            Some(current) => format!("{node} still runs {current}: {reason}"),
+            None => format!("{node} was not completed: {reason}"),
         };
         reasons.into_iter().map(describe).collect()
     }
@@ -71,11 +71,11 @@ fn unfinished_nodes(view: &RunView) -> Vec<NodeName> {
 pub(super) fn describe_blocks(blocks: &[DrainBlock]) -> String {
     let budgets: BTreeSet<&BudgetKey> = blocks.iter().filter_map(|block| block.budget.as_ref()).collect();
     let pods: Vec<String> = blocks.iter().take(3).map(|block| block.pod.to_string()).collect();
-    let Some(first) = budgets.first() else { return format!("{} cannot be moved", pods.join(", ")) };
+    let Some(first) = budgets.first() else { return format!("{} cannot be evicted", pods.join(", ")) };
     let names: Vec<String> = budgets.iter().map(ToString::to_string).collect();
-    let noun = if names.len() == 1 { "budget" } else { "budgets" };
+    let noun = if names.len() == 1 { "PDB" } else { "PDBs" };
     format!(
-        "{noun} {} does not let {} go; the ways out: {}",
+        "blocked by {noun} {} ({}); for remedies, run {}",
         names.join(", "),
         pods.join(", "),
         crate::cmd!("pitstop plan resolve {}", first)

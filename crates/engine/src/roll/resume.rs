@@ -85,15 +85,15 @@ impl Driver {
         let run = &record.header.run;
         match record.state() {
             RunState::Done => {
-                return Ok(NodeRunStart::Finished(node_run_outcome(view, format!("done by run {run}"))));
+                return Ok(NodeRunStart::Finished(node_run_outcome(view, format!("completed by run {run}"))));
             }
             RunState::Aborted if is_excluded => {
                 return Ok(NodeRunStart::Finished(Outcome::skipped_by_user()));
             }
             RunState::Aborted if record.may_have_sent_request() => {
-                let message = format!("run {run} was aborted after {node} was asked to reboot");
+                let message = format!("run {run} was aborted after requesting a reboot of {node}");
                 return Err(Failure::new(FailureKind::Denied, message)
-                    .with_hint(format!("look at {node}; it is not serviced a second time in this roll")));
+                    .with_hint(format!("inspect {node}; this roll will not service it again")));
             }
             RunState::Aborted => return Ok(NodeRunStart::Fresh),
             _ => {}
@@ -107,7 +107,7 @@ impl Driver {
         let disposition = match (is_excluded, record.may_have_sent_request()) {
             (true, _) => Disposition::Exclude,
             (false, true) => Disposition::Complete,
-            (false, false) => Disposition::Postpone("it was being undone".to_owned()),
+            (false, false) => Disposition::Postpone("it was being reverted".to_owned()),
         };
         let run = take_over_node_run(backends, &record, permit, op, self.roll_context(runs), true)?;
         Ok(NodeRunStart::ResumeUndo(Box::new(run), disposition))

@@ -47,7 +47,7 @@ impl Driver {
                 return None;
             }
             if let Some((_, child)) = runs.first_stuck() {
-                let text = format!("{} failed. The others wait for your decision", child.node);
+                let text = format!("{} failed. The remaining nodes await your decision", child.node);
                 self.publish_wait_status(runs, text, None, None).await;
                 return None;
             }
@@ -72,7 +72,7 @@ impl Driver {
                     runs.idle_since = None;
                     if runs.confirmed.take_if(|confirmed| *confirmed == step).is_none() {
                         if let Some(reason) = self.slowdown_reason(step) {
-                            let text = format!("{reason}. No other node starts until that is over");
+                            let text = format!("{reason}. No other node starts until this clears");
                             self.publish_wait_status(runs, text, None, None).await;
                             return Some(now().plus(Duration::from_secs(1)));
                         }
@@ -106,7 +106,7 @@ impl Driver {
             Some((node_run.node.clone(), estimate_next_run(roll, view, node_run.group.role(), &historical)))
         });
         let Some((node, estimate)) = estimate.flatten() else { return false };
-        self.hold_if_window_too_short(step, &format!("the turn of {node}"), estimate).await
+        self.hold_if_window_too_short(step, &format!("the node run for {node}"), estimate).await
     }
 
     fn next_node_prompt(&self, step: usize) -> String {
@@ -189,7 +189,7 @@ impl Driver {
         let now = now();
         let pauses = active_pauses(roll, now);
         if let Some(until) = pauses.control_plane {
-            return NextNode::Wait("pause after the control-plane node".to_owned(), Some(until), false);
+            return NextNode::Wait("pausing after the control-plane node".to_owned(), Some(until), false);
         }
         if group == RollGroup::Workers
             && !runs.is_past_canary
@@ -200,7 +200,7 @@ impl Driver {
         let cluster = &self.shared.backends.cluster;
         let mut rows = match cluster.list_nodes().await {
             Ok(rows) => ClusterState::from_nodes(rows),
-            Err(error) => return NextNode::Wait(format!("the nodes cannot be read: {error}"), None, true),
+            Err(error) => return NextNode::Wait(format!("could not list nodes: {error}"), None, true),
         };
         // If nodes have no role labels, the API server addresses identify the control plane.
         rows.set_api_servers(cluster.discover_endpoints().await.unwrap_or_default());
@@ -224,7 +224,7 @@ impl Driver {
                 // A slot opens when the earliest pause ends.
                 let until = pauses.nodes.values().min().copied();
                 let text = match until {
-                    Some(_) if runs.active.is_empty() => "pause after the node".to_owned(),
+                    Some(_) if runs.active.is_empty() => "pausing between nodes".to_owned(),
                     _ => text,
                 };
                 NextNode::Wait(text, until, false)
@@ -249,13 +249,13 @@ impl Driver {
         let is_clean = is_clean || runs.recheck == ResumeCheck::Passed;
         let needs_review = !is_clean && !self.continues_after_failure();
         if needs_review || !matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. }) {
-            let warning_suffix = if is_clean { "" } else { ", but had a warning at its last check" };
-            let text = format!("the canary {node} is done{warning_suffix}. Check it before the others start");
+            let warning_suffix = if is_clean { "" } else { ", but its final check had a warning" };
+            let text = format!("canary {node} is done{warning_suffix}. Verify it before continuing");
             return Some(NextNode::ConfirmCanary(text, step));
         }
         let current_time = now();
         if until > current_time {
-            return Some(NextNode::Wait(format!("pause after the canary {node}"), Some(until), false));
+            return Some(NextNode::Wait(format!("pausing after canary {node}"), Some(until), false));
         }
         runs.is_past_canary = true;
         None
@@ -269,7 +269,7 @@ impl Driver {
             None => None,
             Some(etcd) => match etcd.fetch_status().await {
                 Ok(view) => Some(view),
-                Err(error) => return NextNode::Wait(format!("etcd cannot be read: {error}"), None, true),
+                Err(error) => return NextNode::Wait(format!("could not query etcd: {error}"), None, true),
             },
         };
         let leader = etcd.as_ref().and_then(|etcd| etcd.leader()).and_then(|member| member.node.clone());
@@ -325,7 +325,7 @@ impl Driver {
             .collect();
         if let (true, Some((node, reason))) = (waiting.is_empty(), foreign_cordons.first()) {
             return NextNode::Wait(
-                format!("{node} is left alone: {reason} during this run"),
+                format!("not starting {node}: {reason} during this run"),
                 None,
                 !has_active,
             );

@@ -109,19 +109,19 @@ impl NodeRun {
             });
         // A run with no failed step was held by a warning, which is classified like a failed check.
         let kind = failed.unwrap_or(FailureKind::Denied);
-        Failure::new(kind, format!("the run of {} did not end well: {}", self.node, self.stop_reason()))
+        Failure::new(kind, format!("the node run for {} failed: {}", self.node, self.stop_reason()))
     }
 
     /// Returns a one-line explanation of why the run has stopped.
     pub fn stop_reason(&self) -> String {
-        let Some(view) = &self.view else { return "it does not say why".to_owned() };
+        let Some(view) = &self.view else { return "no reason reported".to_owned() };
         let has_undo_steps = view.steps.iter().any(|step| step.is_undo);
         if let (Some(reason), false) = (&view.held, has_undo_steps) {
             return reason.clone();
         }
         let failed = view.steps.iter().rev().find_map(|step| match &step.state {
             StepState::Ended(Outcome::Failed(failure), _) => {
-                let undo = if step.is_undo { "it could not be undone: " } else { "" };
+                let undo = if step.is_undo { "could not undo " } else { "" };
                 Some(format!("{undo}{}: {}", step.step.kind.label(), failure.to_line()))
             }
             _ => None,
@@ -131,7 +131,7 @@ impl NodeRun {
         }
         let position =
             view.current().and_then(|position| view.steps.get(position)).map(|step| step.step.kind.label());
-        failed.unwrap_or_else(|| format!("it waits at {}", position.unwrap_or("its end")))
+        failed.unwrap_or_else(|| format!("waiting at {}", position.unwrap_or("the end")))
     }
 }
 
@@ -216,7 +216,7 @@ impl NodeRuns {
         let (sender, cancel) = (self.sender.clone(), child.cancel.clone());
         self.active.insert(step, child);
         tokio::spawn(async move {
-            let stopped = || Err(Failure::new(FailureKind::Cancelled, "stopped before the turn began"));
+            let stopped = || Err(Failure::new(FailureKind::Cancelled, "stopped before the node run started"));
             let input = cancel.run_until_cancelled_owned(input).await.unwrap_or_else(stopped);
             let _ = sender.send((step, NodeRunMessage::Prepared(Box::new(input)))).await;
         });

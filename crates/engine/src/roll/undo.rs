@@ -17,14 +17,14 @@ pub(crate) async fn undo_node_run(ctx: &StepContext) -> StepResult {
         Some((node_run.step, node_run.run.clone()?))
     });
     let Some((step, run)) = node_run.flatten() else {
-        return Ok(Outcome::not_needed(format!("no run of {node} left anything")));
+        return Ok(Outcome::not_needed(format!("nothing to undo on {node}")));
     };
     let state_dir = &ctx.backends().settings.state_dir;
     let record = journal::read_node_run(&journal::directory(state_dir), &run)?.filter(|record| {
         record.view.is_some() && !matches!(record.state(), RunState::Done | RunState::Aborted)
     });
     let Some(record) = record else {
-        return Ok(Outcome::not_needed(format!("run {run} left nothing")));
+        return Ok(Outcome::not_needed(format!("run {run} left nothing to undo")));
     };
     let roll_context = ctx.shared.roll_context(Arc::<RollState>::default());
     let permit = ctx.shared.node_run_permit(node)?;
@@ -40,10 +40,10 @@ pub(crate) async fn undo_node_run(ctx: &StepContext) -> StepResult {
     }
     match leftovers {
         Some((RunState::Aborted, leftovers)) if leftovers.is_empty() => {
-            Ok(Outcome::Done(format!("{node} is as it was found")))
+            Ok(Outcome::Done(format!("reverted the changes to {node}")))
         }
         Some((RunState::Aborted, leftovers)) => Ok(Outcome::Warned(leftovers.join("; "))),
-        _ => Err(Failure::new(FailureKind::Refused, format!("run {run} could not be undone"))
+        _ => Err(Failure::new(FailureKind::Refused, format!("could not undo run {run}"))
             .with_hint(crate::cmd!("pitstop runs show {}", run))),
     }
 }

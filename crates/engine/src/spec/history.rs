@@ -35,7 +35,7 @@ pub(super) fn verify(record: &Record, backends: &Backends) -> Result<(), Failure
             if header.parent.as_ref() != Some(&record.header.run)
                 || header.nodes != std::slice::from_ref(node)
             {
-                return Err(invalid(format!("run {run} is not its run for {node}")));
+                return Err(invalid(format!("run {run} is not its node run for {node}")));
             }
             if child.is_imported() && child.view.is_some() {
                 check_journal(child).map_err(invalid)?;

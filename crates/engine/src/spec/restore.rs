@@ -54,7 +54,7 @@ pub(crate) fn restore(
     mut trusted: BTreeSet<String>,
 ) -> Result<RestoredSettings, Failure> {
     let (Some(plan), Some(view)) = (record.plan(), &record.view) else {
-        return Err(Failure::new(FailureKind::Local, format!("{}: it holds no plan", record.path.display())));
+        return Err(Failure::new(FailureKind::Local, format!("{} contains no plan", record.path.display())));
     };
     if record.is_imported() {
         history::verify(record, backends)?;
@@ -221,7 +221,7 @@ impl SpecMerge<'_> {
             self.pending.contains(&StepKind::Power) || self.pending.contains(&StepKind::DeleteNode);
         for node in spec.bmc_nodes.iter().filter(|node| uses_bmc && !settings.service.bmc.contains_key(*node))
         {
-            self.missing.push(format!("management controller of {node}; set [cluster.X.bmc.{node}]"));
+            self.missing.push(format!("BMC of {node}; set [cluster.CONTEXT.bmc.{node}]"));
         }
         let directory = settings.snapshot_dir.display().to_string();
         if self.pending.contains(&StepKind::Backup) && directory != spec.snapshot_dir {
@@ -229,7 +229,7 @@ impl SpecMerge<'_> {
         }
         if self.record.header.spec.is_none() && !self.aborts {
             self.note(
-                "an older version started this run: settings that its journal does not show (such as kubeadm flags, \
+                "an older version started this run, so settings missing from its journal (such as kubeadm flags, \
                  checks and components) come from the local configuration"
                     .to_owned(),
             );
@@ -237,7 +237,8 @@ impl SpecMerge<'_> {
         let uses_lock = self.plan.steps.iter().any(|step| step.kind == StepKind::Lock);
         if uses_lock && spec.lease_namespace != self.out.settings.lease_namespace {
             let namespace = &spec.lease_namespace;
-            self.missing.push(format!("lock namespace: {namespace}; set [cluster.X] maintenance_namespace"));
+            self.missing
+                .push(format!("lock namespace: {namespace}; set [cluster.CONTEXT] maintenance_namespace"));
         }
     }
 

@@ -75,20 +75,24 @@ impl SpecSlot {
     pub(super) fn labels(self) -> (&'static str, &'static str) {
         match self {
             Self::Patch => {
-                ("patch command (runs on the node)", "--patch-command or [cluster.X.reboot] patch")
+                ("patch command (runs on the node)", "--patch-command or [cluster.CONTEXT.reboot] patch")
             }
-            Self::Reboot => ("reboot command (runs locally)", "[cluster.X.reboot] command"),
-            Self::Command => ("roll command (runs locally)", "[cluster.X.command.NAME] argv"),
-            Self::CommandBefore => ("roll precondition (runs locally)", "[cluster.X.command.NAME] before"),
-            Self::CommandCheck => ("roll check (runs locally)", "[cluster.X.command.NAME] check"),
-            Self::HookBefore => ("before hook (runs locally)", "[cluster.X.around] before"),
-            Self::HookAfter => ("after hook (runs locally)", "[cluster.X.around] after"),
-            Self::KubeadmFlags => ("kubeadm flags", "[cluster.X.upgrade] flags"),
-            Self::Images => ("image archive", "[cluster.X.upgrade] images"),
-            Self::Provision => ("replace command (runs locally)", "[cluster.X.replace] command"),
-            Self::ProvisionCheck => ("replace check (runs locally)", "[cluster.X.replace] check"),
-            Self::Upload => ("etcd snapshot upload destination", "[cluster.X.snapshot] upload"),
-            Self::Recipients => ("etcd snapshot encryption recipients", "[cluster.X.snapshot] recipients"),
+            Self::Reboot => ("reboot command (runs locally)", "[cluster.CONTEXT.reboot] command"),
+            Self::Command => ("roll command (runs locally)", "[cluster.CONTEXT.command.NAME] argv"),
+            Self::CommandBefore => {
+                ("roll precondition (runs locally)", "[cluster.CONTEXT.command.NAME] before")
+            }
+            Self::CommandCheck => ("roll check (runs locally)", "[cluster.CONTEXT.command.NAME] check"),
+            Self::HookBefore => ("before hook (runs locally)", "[cluster.CONTEXT.around] before"),
+            Self::HookAfter => ("after hook (runs locally)", "[cluster.CONTEXT.around] after"),
+            Self::KubeadmFlags => ("kubeadm flags", "[cluster.CONTEXT.upgrade] flags"),
+            Self::Images => ("image archive", "[cluster.CONTEXT.upgrade] images"),
+            Self::Provision => ("replace command (runs locally)", "[cluster.CONTEXT.replace] command"),
+            Self::ProvisionCheck => ("replace check (runs locally)", "[cluster.CONTEXT.replace] check"),
+            Self::Upload => ("etcd snapshot upload destination", "[cluster.CONTEXT.snapshot] upload"),
+            Self::Recipients => {
+                ("etcd snapshot encryption recipients", "[cluster.CONTEXT.snapshot] recipients")
+            }
         }
     }
 

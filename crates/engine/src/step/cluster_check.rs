@@ -34,7 +34,7 @@ pub(crate) fn plan(timing: &Timing, leaves_cordons: bool) -> Step {
         ..Step::new(
             StepKind::Components,
             format!(
-                "every gate of the whole cluster, twice, {} apart, against how it was before the first node",
+                "run all cluster checks twice, {} apart, against the baseline from before the roll",
                 format_duration(timing.verify_interval)
             ),
             crate::cmd!("pitstop check"),
@@ -52,7 +52,7 @@ pub(crate) fn plan_after_drain(node: &NodeName, timing: &Timing) -> Step {
             StepKind::Components,
             node,
             format!(
-                "check twice, {} apart, that the rest of the cluster is as well without {node} as before the first node",
+                "check twice, {} apart, that the cluster is as healthy without {node} as before the roll",
                 format_duration(timing.verify_interval)
             ),
             crate::cmd!("pitstop check"),
@@ -101,7 +101,7 @@ pub(super) async fn check_cluster(ctx: &StepContext) -> StepResult {
                 Some(_) => {}
                 None => first_pass = Some((Instant::now(), Box::new(StabilitySnapshot::capture(&input)))),
             }
-            ctx.set_status("all gates passed once; the second check follows");
+            ctx.set_status("all checks passed once; waiting for the second pass");
             tokio::time::sleep(timing.verify_interval).await;
             continue;
         }
@@ -158,5 +158,5 @@ async fn handle_timeout(ctx: &StepContext, failing: &[&Gate]) -> StepResult {
     }
     let failure = Failure::new(FailureKind::Denied, super::gates::summarize_failing(failing));
     let failure = items.into_iter().fold(failure, Failure::with_cause);
-    Err(failure.with_hint("Fix that, then retry. No other node starts meanwhile"))
+    Err(failure.with_hint("Fix the problem, then retry. No other node starts until then"))
 }

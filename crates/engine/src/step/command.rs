@@ -34,13 +34,13 @@ pub(crate) fn plan(node: &NodeName, name: &str, position: Option<&RollPosition>,
     let timeout = command.map_or(SHORT_TIMEOUT, |command| command.timeout);
     Step {
         timeout: timeout * 2 + settings.timing.ready_timeout + SHORT_TIMEOUT + CHECK_TIMEOUT,
-        undo: Some("cannot be undone: what the command did stays".to_owned()),
-        unchecked: vec!["whether the command may run twice; a retry runs it again".to_owned()],
+        undo: Some("cannot be undone; the command's changes remain".to_owned()),
+        unchecked: vec!["whether the command is idempotent; a retry reruns it".to_owned()],
         ..Step::for_node(
             StepKind::Command,
             node,
             format!(
-                "run the command {name} for {node} on this machine, within {}; then {node} is Ready",
+                "run command {name} locally for {node} (timeout {}), then wait for {node} to be Ready",
                 format_duration(timeout)
             ),
             argv,
@@ -48,17 +48,16 @@ pub(crate) fn plan(node: &NodeName, name: &str, position: Option<&RollPosition>,
     }
 }
 
-const NO_CHANGE_MESSAGE: &str =
-    "nothing visible changed: the same Node object, boot, kubelet, kernel and OS image";
+const NO_CHANGE_MESSAGE: &str = "no change detected in Node object, boot ID, kubelet, kernel or OS image";
 
 /// Runs the command, waits for the node to be Ready and then runs the command's check, if it has one.
 pub(super) async fn run(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     let Some((name, command)) = configured_command(ctx) else {
-        return Err(Failure::new(FailureKind::Local, "the command of this roll is not configured any more")
-            .with_hint("see [cluster.X.command.NAME] in the configuration"));
+        return Err(Failure::new(FailureKind::Local, "this roll's command is no longer configured")
+            .with_hint("set [cluster.CONTEXT.command.NAME] in the configuration"));
     };
-    ensure_no_interrupted_command(ctx, &format!("the command {name}"))?;
+    ensure_no_interrupted_command(ctx, &format!("command {name}"))?;
     super::recheck::recheck_if_stale(ctx).await?;
     super::node_check::recheck_node(ctx).await?;
     let row = ctx.retry("reading the node", || ctx.backends().cluster.fetch_node(node)).await?;
@@ -80,8 +79,8 @@ pub(super) async fn run(ctx: &StepContext) -> StepResult {
     let on_exit = |checkpoint: &mut Checkpoint, _| checkpoint.serviced = Some(name.clone());
     let status = run_journaled(ctx, &change, &argv, command.timeout, on_exit).await?;
     if status != 0 {
-        return Err(Failure::new(FailureKind::Refused, format!("{name} ended with exit code {status}"))
-            .with_hint("its output is in the log; a retry runs it again"));
+        return Err(Failure::new(FailureKind::Refused, format!("{name} exited with status {status}"))
+            .with_hint("see the log for its output; a retry reruns it"));
     }
     let elapsed = format_duration(started.elapsed());
     let row = wait_for_ready(ctx).await?;
@@ -89,7 +88,7 @@ pub(super) async fn run(ctx: &StepContext) -> StepResult {
     if let Some(argv) = check {
         run_post_check(ctx, &name, &argv).await?;
     }
-    Ok(Outcome::Done(format!("{name} ended well after {elapsed}; {node} is Ready; {changed}")))
+    Ok(Outcome::Done(format!("{name} succeeded after {elapsed}; {node} is Ready; {changed}")))
 }
 
 const CHECK_TIMEOUT: Duration = Duration::from_mins(5);
@@ -123,14 +122,14 @@ pub async fn run_guard(
         let (status, lines) = local::run_check(&argv, command.timeout).await?;
         let (command_line, lines) = (redact(&shell::join(&argv)), lines.join(" | "));
         if status != 0 {
-            let message =
-                format!("{name} must not run for {node}: {command_line} ended with exit code {status}");
-            return Err(Failure::new(FailureKind::Denied, message)
-                .with_cause(lines)
-                .with_hint(format!("it has to end with 0 first: see [cluster.X.command.{name}] before")));
+            let message = format!(
+                "precondition of {name} failed for {node}: {command_line} exited with status {status}"
+            );
+            return Err(Failure::new(FailureKind::Denied, message).with_cause(lines).with_hint(format!(
+                "it must exit with status 0; see [cluster.CONTEXT.command.{name}] before"
+            )));
         }
-        let message =
-            format!("{command_line} ended with 0{}{lines}", if lines.is_empty() { "" } else { ": " });
+        let message = format!("{command_line} succeeded{}{lines}", if lines.is_empty() { "" } else { ": " });
         outputs.insert(argv, message);
     }
     Ok(Some(outputs.into_values().collect::<Vec<_>>().join("; ")))
@@ -145,9 +144,9 @@ async fn run_post_check(ctx: &StepContext, name: &str, argv: &[String]) -> Resul
         0 => Ok(()),
         status => Err(Failure::new(
             FailureKind::Refused,
-            format!("{name} ended well, and its check with exit code {status}: {last_line}"),
+            format!("{name} succeeded, but its check exited with status {status}: {last_line}"),
         )
-        .with_hint("it would change more: its output is in the log; a retry runs the command again")),
+        .with_hint("the check reports pending changes (see the log); a retry reruns the command")),
     }
 }
 
@@ -165,12 +164,12 @@ pub(super) fn ensure_no_interrupted_command(ctx: &StepContext, description: &str
         checkpoint.lost.iter_mut().for_each(|lost| lost.is_requested = true);
     })?;
     let message = format!(
-        "{description} was started for {} {} ago by a process that ended; its result is unknown",
+        "{description} was started for {} {} ago by a process that has exited; its result is unknown",
         ctx.node()?,
         format_duration(now().since(started))
     );
     Err(Failure::new(FailureKind::Unexpected, message)
-        .with_hint("look whether it still runs, and what it has done; then skip this step (K), or retry, which runs it again"))
+        .with_hint("check whether it is still running and what it changed; then skip this step (K), or retry to rerun it"))
 }
 
 /// Runs a local program as a journaled change, logs its output and returns its exit status.
@@ -233,11 +232,13 @@ async fn wait_for_ready(ctx: &StepContext) -> Result<NodeRow, Failure> {
         let text = match ctx.backends().cluster.fetch_node(node).await {
             Ok(row) if row.is_ready() => return adopt_node(ctx, &row).map(|()| row),
             Ok(_) => format!("{node} is not Ready yet"),
-            Err(error) => format!("{node} cannot be read: {error}"),
+            Err(error) => format!("could not get node {node}: {error}"),
         };
         if Instant::now() >= deadline {
-            let message =
-                format!("{node} is not Ready {} after the command", format_duration(timing.ready_timeout));
+            let message = format!(
+                "{node} is still not Ready {} after the command",
+                format_duration(timing.ready_timeout)
+            );
             return Err(Failure::new(FailureKind::Timeout, message).with_cause(text));
         }
         ctx.set_status(text);

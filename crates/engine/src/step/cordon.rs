@@ -14,11 +14,11 @@ use pitstop_domain::run::{Outcome, RunView};
 /// Plans the step that cordons `node`.
 pub(crate) fn plan(node: &NodeName) -> Step {
     Step {
-        undo: Some(format!("uncordon {node}, if it was schedulable before")),
+        undo: Some(format!("uncordon {node} if it was schedulable before")),
         ..Step::for_node(
             StepKind::Cordon,
             node,
-            format!("cordon {node}, and note who did it"),
+            format!("cordon {node} and record who cordoned it"),
             crate::cmd!("kubectl cordon {}", node),
         )
     }
@@ -28,7 +28,7 @@ pub(crate) fn plan(node: &NodeName) -> Step {
 pub(crate) fn plan_for_service(node: &NodeName) -> Step {
     let guards: Vec<String> = AUTOSCALER_GUARDS.iter().map(|key| format!("{key}=true")).collect();
     Step {
-        what: format!("cordon {node}, note who did it, and tell autoscalers not to touch it"),
+        what: format!("cordon {node}, record who cordoned it, and protect it from autoscalers"),
         command: crate::cmd!("kubectl cordon {}; kubectl annotate node {} {}", node, node, ..guards),
         ..plan(node)
     }
@@ -42,7 +42,7 @@ pub(crate) fn plan_revert(node: &NodeName) -> Step {
         ..Step::for_node(
             StepKind::Uncordon,
             node,
-            format!("uncordon {node}, if this run cordoned it"),
+            format!("uncordon {node} if this run cordoned it"),
             crate::cmd!("kubectl uncordon {}", node),
         )
     }
@@ -56,7 +56,7 @@ pub(crate) fn plan_uncordon(node: &NodeName) -> Step {
         ..Step::for_node(
             StepKind::Uncordon,
             node,
-            format!("uncordon {node}, whoever cordoned it"),
+            format!("uncordon {node}, regardless of who cordoned it"),
             crate::cmd!("kubectl uncordon {}", node),
         )
     }
@@ -100,7 +100,7 @@ pub(super) fn describe_cordon_owner(row: &NodeRow) -> String {
             let reason = note.reason.as_deref().map_or_else(String::new, |why| format!(" ({why})"));
             format!("by {}{reason}", note.holder)
         }
-        None => "by somebody unknown".to_owned(),
+        None => "by an unknown user or tool".to_owned(),
     }
 }
 
@@ -112,19 +112,19 @@ pub(super) async fn cordon(ctx: &StepContext) -> StepResult {
     ensure_same_node(ctx, &row)?;
     if has_cordoned(ctx, &row) && !row.cordoned {
         // A conflict marks the cordon as unconfirmed, so a retry applies it again.
-        let message = format!("{node} is schedulable: somebody uncordoned it after this run had cordoned it");
+        let message = format!("{node} was uncordoned by another user or tool during this run");
         return Err(Failure::new(FailureKind::Conflict, message)
-            .with_hint("find out who; then abort, or retry, which cordons it again"));
+            .with_hint("find out who uncordoned it; then abort, or retry to cordon it again"));
     }
     if ctx.shared.plan.drain.skip {
         // With no drain there was no forecast to record the applications, and their pods will stop with the node.
-        let pods = ctx.retry("reading the pods", || ctx.backends().cluster.list_pods()).await?;
+        let pods = ctx.retry("listing pods", || ctx.backends().cluster.list_pods()).await?;
         super::workload_recovery::record_app_baseline(ctx, node, pods.all()).await?;
     }
     let is_inherited = is_inherited(ctx, &row);
     if row.cordoned && !owns_cordon(ctx, &row) && !is_inherited {
         return Ok(Outcome::not_needed(format!(
-            "{node} is cordoned already, {}; it stays so at the end",
+            "{node} is already cordoned {}; it will stay cordoned",
             describe_cordon_owner(&row)
         )));
     }
@@ -132,23 +132,19 @@ pub(super) async fn cordon(ctx: &StepContext) -> StepResult {
     let row = ctx.retry("cordoning", || try_cordon(ctx, &row, fresh.take())).await.map_err(add_rbac_hint)?;
     if row.cordoned && !owns_cordon(ctx, &row) {
         return Ok(Outcome::not_needed(format!(
-            "{node} was cordoned meanwhile, {}; it stays so at the end",
+            "{node} was just cordoned {}; it will stay cordoned",
             describe_cordon_owner(&row)
         )));
     }
     if !row.cordoned {
         return Err(Failure::new(
             FailureKind::Unexpected,
-            format!("{node} is still schedulable after the cordon"),
+            format!("{node} is still schedulable after cordoning"),
         ));
     }
-    let state = if is_inherited {
-        "stays unschedulable, taken over from the earlier run"
-    } else {
-        "is unschedulable"
-    };
+    let state = if is_inherited { "stays cordoned (inherited from the earlier run)" } else { "is cordoned" };
     let autoscaler_note =
-        if ctx.shared.plan.kind == Kind::Reboot { ", and autoscalers do not touch it" } else { "" };
+        if ctx.shared.plan.kind == Kind::Reboot { " and protected from autoscalers" } else { "" };
     Ok(Outcome::Done(format!("{node} {state}{autoscaler_note}; it was schedulable before")))
 }
 
@@ -188,19 +184,22 @@ fn ensure_same_node(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
 }
 
 fn node_replaced_failure(row: &NodeRow) -> Failure {
-    Failure::new(FailureKind::Identity, format!("{} was replaced by another node of the same name", row.name))
+    Failure::new(
+        FailureKind::Identity,
+        format!("{} was replaced by another node with the same name", row.name),
+    )
 }
 
 fn add_rbac_hint(failure: Failure) -> Failure {
     if failure.kind == FailureKind::Forbidden && failure.hint.is_none() {
-        return failure.with_hint("the role needs patch on nodes");
+        return failure.with_hint("grant the RBAC permission to patch nodes");
     }
     failure
 }
 
 fn foreign_cordon_outcome(row: &NodeRow) -> Outcome {
     let owner = describe_cordon_owner(row);
-    Outcome::not_needed(format!("{} stays cordoned: it is cordoned {owner}, not by this run", row.name))
+    Outcome::not_needed(format!("{} stays cordoned: it was cordoned {owner}, not by this run", row.name))
 }
 
 /// Uncordons the node. A standalone uncordon removes any cordon, while other runs remove only their own.
@@ -209,7 +208,7 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
     let is_standalone = ctx.shared.plan.kind.rules().lifts_any_cordon;
     let row = match ctx.retry("reading the node", || ctx.backends().cluster.fetch_node_object(node)).await {
         Err(failure) if failure.kind == FailureKind::NotFound && !is_standalone => {
-            return Ok(Outcome::not_needed(format!("{node} is gone: its object was deleted")));
+            return Ok(Outcome::not_needed(format!("Node {node} was deleted")));
         }
         row => row?,
     };
@@ -228,10 +227,10 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
                     row => ctx.apply_change(&change, cluster.uncordon(&row, ctx.permit(), &ctx.cancel)).await,
                 }
             };
-            ctx.retry("taking our notes away", remove_annotations).await.map_err(add_rbac_hint)?;
+            ctx.retry("removing annotations", remove_annotations).await.map_err(add_rbac_hint)?;
         }
         let already = if row.blocking_taints().next().is_none() { " already" } else { "" };
-        return Ok(Outcome::not_needed(format!("{node} is {}{already}", row.describe_scheduling())));
+        return Ok(Outcome::not_needed(format!("{node} is{already} {}", row.describe_scheduling())));
     }
     if !is_standalone {
         ensure_same_node(ctx, &row)?;
@@ -257,7 +256,7 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
     if row.cordoned {
         return Err(Failure::new(
             FailureKind::Unexpected,
-            format!("{node} is still cordoned after the uncordon"),
+            format!("{node} is still unschedulable after uncordoning"),
         ));
     }
     let owner_note =

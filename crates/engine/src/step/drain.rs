@@ -9,16 +9,15 @@ use pitstop_domain::run::Outcome;
 
 /// Plans the drain of `node`.
 pub(crate) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
-    let action = if drain.disable_eviction { "delete the pods of" } else { "evict the pods of" };
-    let bypass =
-        if drain.disable_eviction { ", bypassing their budgets" } else { ", as fast as budgets allow" };
+    let action = if drain.disable_eviction { "delete the pods on" } else { "evict the pods on" };
+    let bypass = if drain.disable_eviction { ", bypassing PDBs" } else { ", respecting PDBs" };
     Step {
         timeout: drain.timeout,
-        undo: Some("cannot be undone; the pods stay where they went".to_owned()),
+        undo: Some("cannot be undone; pods do not move back".to_owned()),
         ..Step::for_node(
             StepKind::Drain,
             node,
-            format!("{action} {node}{bypass}, and wait until they are gone"),
+            format!("{action} {node}{bypass}, and wait for them to terminate"),
             crate::cmd!("kubectl drain {} {}", node, *drain),
         )
     }
@@ -30,22 +29,19 @@ pub(crate) fn plan_for_nodes(nodes: &[NodeName], options: &DrainOptions) -> Step
     let first = nodes.first().cloned().unwrap_or_else(|| NodeName::from(""));
     let single = plan(&first, options);
     let rounds = nodes.len().div_ceil(options.parallel.max(1));
-    let action = if options.disable_eviction { "delete the pods of" } else { "evict the pods of" };
-    let bypass = if options.disable_eviction {
-        ", bypassing their budgets"
-    } else {
-        ", one eviction per budget at a time"
-    };
+    let action = if options.disable_eviction { "delete the pods on" } else { "evict the pods on" };
+    let bypass =
+        if options.disable_eviction { ", bypassing PDBs" } else { ", one eviction per PDB at a time" };
     Step {
         node: None,
         timeout: options.timeout * u32::try_from(rounds).unwrap_or(u32::MAX),
         what: format!(
-            "{action} {}, up to {} nodes at the same time{bypass}, and wait until they are gone",
+            "{action} {}, up to {} nodes in parallel{bypass}, and wait for them to terminate",
             names.join(", "),
             options.parallel
         ),
         command: crate::cmd!("kubectl drain {} {}", ..nodes, *options),
-        undo: Some("cannot be undone; the pods stay where they went".to_owned()),
+        undo: Some("cannot be undone; pods do not move back".to_owned()),
         ..single
     }
 }

@@ -56,7 +56,7 @@ pub(super) fn summarize_passed(gates: &[Gate], qualifier: &str) -> String {
     let passed = gates.iter().filter(|gate| gate.verdict == Verdict::Passed).count();
     let accepted = gates.iter().filter(|gate| matches!(gate.verdict, Verdict::Accepted(_))).count();
     let accepted = if accepted == 0 { String::new() } else { format!(", {accepted} accepted") };
-    format!("{} passed{qualifier}{accepted}", pluralize(passed, "gate"))
+    format!("{} passed{qualifier}{accepted}", pluralize(passed, "check"))
 }
 
 /// Returns the step's failure if any check did not pass.
@@ -76,7 +76,7 @@ pub(crate) fn checks_failure(gates: &[Gate]) -> Option<Failure> {
     let hint = nospace_alarm(gates).into_iter().chain(offenders).find_map(|offender| offender.hint.clone());
     // A check with an unknown result already includes its own hint.
     let has_definite_failure = failing.iter().any(|gate| gate.verdict != Verdict::Unknown);
-    let hint = hint.or_else(|| has_definite_failure.then(|| "fix that, then retry".to_owned()));
+    let hint = hint.or_else(|| has_definite_failure.then(|| "fix the problem, then retry".to_owned()));
     Some(match hint {
         Some(hint) => failure.with_hint(hint),
         None => failure,
@@ -149,8 +149,8 @@ pub(super) fn ensure_plan_still_valid(ctx: &StepContext, input: &GateInput) -> R
         return Ok(());
     }
     let message =
-        format!("{} hosts a control plane or an etcd member, but this plan has no backup of it", ctx.node()?);
-    Err(Failure::new(FailureKind::Denied, message).with_hint("abort, then start again with a new plan"))
+        format!("{} hosts a control plane or an etcd member, but this plan does not back it up", ctx.node()?);
+    Err(Failure::new(FailureKind::Denied, message).with_hint("abort, then start a new run"))
 }
 
 /// Returns the purpose for checks that run before the node is serviced or replaced.
@@ -162,16 +162,14 @@ pub(super) fn pre_service_purpose(ctx: &StepContext) -> CheckPurpose {
 /// compared.
 pub(super) async fn recount_components(ctx: &StepContext) -> Result<String, String> {
     let Some(before) = ctx.checkpoint().components else {
-        return Err(
-            "the applications were not counted before, so there is nothing to compare with".to_owned()
-        );
+        return Err("no application baseline was recorded to compare against".to_owned());
     };
     let counted = checklist::recount(ctx.backends(), &before).await;
     let components =
-        counted.map_err(|failure| format!("the applications could not be counted: {}", failure.to_line()))?;
+        counted.map_err(|failure| format!("could not count application pods: {}", failure.to_line()))?;
     let (worse, overview) = (regressions(&components), summary(&components));
     ctx.shared.events.emit(RunChange::Counted { step: ctx.index, components }).await;
-    if worse.is_empty() { Ok(overview) } else { Err(format!("fewer than before: {}", worse.join("; "))) }
+    if worse.is_empty() { Ok(overview) } else { Err(format!("fewer pods than before: {}", worse.join("; "))) }
 }
 
 /// Fails if the nodes were listed successfully and the step's node is not among them.
@@ -187,7 +185,7 @@ pub(super) fn ensure_node_exists(ctx: &StepContext, input: &GateInput) -> Result
 /// Reports the failing checks as progress.
 pub(super) fn report_failing(ctx: &StepContext, failing: &[&Gate]) {
     let names: Vec<&str> = failing.iter().map(|gate| gate.name.as_str()).collect();
-    let text = format!("{} not passed yet: {}", pluralize(failing.len(), "gate"), names.join(", "));
+    let text = format!("waiting for {}: {}", pluralize(failing.len(), "check"), names.join(", "));
     ctx.set_status(text);
 }
 

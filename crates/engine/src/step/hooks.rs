@@ -37,17 +37,17 @@ fn configured_hook(service: &ServiceOptions, kind: StepKind) -> Option<&CommandS
 
 fn plan_hook(kind: StepKind, command: &CommandSpec, nodes: &[NodeName]) -> Step {
     let (when, undo) = if kind == StepKind::Before {
-        ("before any node is touched", "the command after the run is run, where there is one")
+        ("before changing any node", "run the after hook, if configured")
     } else {
-        ("now that the nodes are back", "nothing: the run is over")
+        ("after the nodes are back", "nothing to undo; the run is complete")
     };
     let argv = expand_args(command, nodes).unwrap_or_else(|_| command.argv.clone());
     Step {
         timeout: command.timeout + SHORT_TIMEOUT,
         may_skip: true,
         undo: Some(undo.to_owned()),
-        unchecked: vec!["whether the command may run twice; a retry runs it again".to_owned()],
-        ..Step::new(kind, format!("run your command on this machine, {when}"), redact(&shell::join(&argv)))
+        unchecked: vec!["whether the command is idempotent; a retry reruns it".to_owned()],
+        ..Step::new(kind, format!("run the hook locally {when}"), redact(&shell::join(&argv)))
     }
 }
 
@@ -61,7 +61,7 @@ fn expand_args(command: &CommandSpec, nodes: &[NodeName]) -> Result<Vec<String>,
 pub(super) async fn run(ctx: &StepContext) -> StepResult {
     let Some(command) = configured_hook(&ctx.backends().settings.service, ctx.step.kind).cloned() else {
         return Err(Failure::new(FailureKind::Local, "this hook is not configured on this machine")
-            .with_hint("run it manually, or set it in [cluster.X.around]"));
+            .with_hint("run it manually, or set it in [cluster.CONTEXT.around]"));
     };
     let argv = expand_args(&command, &ctx.shared.plan.nodes)?;
     let change = Change::Around(redact(&shell::join(&argv)));
@@ -75,10 +75,8 @@ pub(super) async fn run(ctx: &StepContext) -> StepResult {
     };
     let (result, _) = futures::join!(execution, log_output(ctx, receiver));
     match result? {
-        0 => Ok(Outcome::Done("ended well".to_owned())),
-        status => {
-            Err(Failure::new(FailureKind::Refused, format!("the command ended with exit code {status}"))
-                .with_hint("its output is in the log; retry, or do it by hand and skip the step (K)"))
-        }
+        0 => Ok(Outcome::Done("succeeded".to_owned())),
+        status => Err(Failure::new(FailureKind::Refused, format!("the hook exited with status {status}"))
+            .with_hint("see the log for its output; retry, or run it manually and skip the step (K)")),
     }
 }

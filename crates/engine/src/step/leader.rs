@@ -14,18 +14,18 @@ pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
     let leader_node =
         input.cluster.etcd.as_ref().and_then(|etcd| etcd.leader()).map(|leader| leader.node.as_ref());
     let leader_note = match leader_node {
-        Some(Some(current)) if current == node => format!(" ({node} leads now)"),
-        Some(Some(current)) => format!(" ({current} leads now)"),
+        Some(Some(current)) if current == node => format!(" (current leader: {node})"),
+        Some(Some(current)) => format!(" (current leader: {current})"),
         _ => String::new(),
     };
     Step {
         may_skip: true,
-        undo: Some("not undone: the leadership stays where it goes".to_owned()),
+        undo: Some("not undone; leadership is not moved back".to_owned()),
         ..Step::for_node(
             StepKind::MoveLeader,
             node,
-            format!("move the etcd leadership away from {node}, if it leads{leader_note}"),
-            "etcdctl move-leader MEMBER-ID  # asked of the leader".to_owned(),
+            format!("transfer etcd leadership if {node} is the leader{leader_note}"),
+            "etcdctl move-leader MEMBER-ID  # on the leader".to_owned(),
         )
     }
 }
@@ -52,9 +52,9 @@ pub(super) async fn ensure_not_leader(
     let is_leader = leaders.any(|leader| leader.node.as_ref() == Some(node));
     match (is_leader, ctx.checkpoint().leads_elsewhere) {
         (false, _) => Ok(None),
-        (true, false) => Ok(Some(format!("{node} leads etcd: its leadership was not moved away"))),
+        (true, false) => Ok(Some(format!("{node} is the etcd leader; leadership was not transferred"))),
         (true, true) => {
-            ctx.note(format!("the etcd leadership came back to {node}: moving it away once more")).await;
+            ctx.note(format!("{node} is the etcd leader again; transferring leadership")).await;
             match transfer_if_leader(ctx).await? {
                 Outcome::Done(message) => Ok(Some(message)),
                 _ => Ok(None),
@@ -73,17 +73,15 @@ async fn transfer_if_leader(ctx: &StepContext) -> StepResult {
     if let Some((reason, _)) = etcd.other_datastore() {
         return Ok(Outcome::not_needed(reason));
     }
-    let view = ctx.retry("looking at etcd", || etcd.fetch_status()).await?;
+    let view = ctx.retry("querying etcd", || etcd.fetch_status()).await?;
     let clusters: Vec<&EtcdView> =
         view.clusters().filter(|cluster| cluster.member_on(node).is_some()).collect();
     if clusters.is_empty() {
-        return Ok(Outcome::not_needed(format!("{node} hosts no etcd member that is known")));
+        return Ok(Outcome::not_needed(format!("{node} hosts no known etcd member")));
     }
     let voters = |cluster: &EtcdView| cluster.quorum().map_or(0, |quorum| quorum.voters);
     if clusters.iter().all(|cluster| voters(cluster) == 1) {
-        return Ok(Outcome::not_needed(format!(
-            "{node} hosts the only etcd member: there is no other to lead"
-        )));
+        return Ok(Outcome::not_needed(format!("{node} hosts the only etcd member")));
     }
     let mut other_leaders = Vec::new();
     for cluster in &clusters {
@@ -91,7 +89,7 @@ async fn transfer_if_leader(ctx: &StepContext) -> StepResult {
             Some(leader) if leader.node.as_ref() != Some(node) => other_leaders.push(leader.label()),
             Some(_) => {}
             None => {
-                let reason = || format!("{} has no leader that most voters agree on", cluster.label());
+                let reason = || format!("{} has no leader recognized by a majority", cluster.label());
                 let reason = cluster.unseen.clone().unwrap_or_else(reason);
                 return Err(Failure::new(FailureKind::Denied, reason)
                     .with_hint("wait until etcd is healthy, then retry"));
@@ -100,11 +98,11 @@ async fn transfer_if_leader(ctx: &StepContext) -> StepResult {
     }
     if other_leaders.len() == clusters.len() {
         other_leaders.dedup();
-        return Ok(Outcome::not_needed(format!("{} leads, not {node}", other_leaders.join(", "))));
+        return Ok(Outcome::not_needed(format!("the leader is {}, not {node}", other_leaders.join(", "))));
     }
     let change = Change::MoveLeader(node.clone());
     let leader = ctx
-        .retry("moving the leadership", || ctx.apply_change(&change, etcd.move_leader(node, ctx.permit())))
+        .retry("transferring leadership", || ctx.apply_change(&change, etcd.move_leader(node, ctx.permit())))
         .await?;
-    Ok(Outcome::Done(format!("{leader} leads now")))
+    Ok(Outcome::Done(format!("{leader} is now the leader")))
 }

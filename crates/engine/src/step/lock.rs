@@ -23,7 +23,7 @@ pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {
         ..Step::for_node(
             StepKind::Lock,
             node,
-            format!("take the maintenance lock (Lease {namespace}/pitstop) as {}", settings.holder),
+            format!("acquire the maintenance lock (Lease {namespace}/pitstop) as {}", settings.holder),
             crate::cmd!(
                 "kubectl create -f -  # Lease {}/pitstop with holderIdentity {}",
                 namespace,
@@ -38,7 +38,7 @@ pub(crate) fn plan_release(node: &NodeName, settings: &Settings) -> Step {
     Step::for_node(
         StepKind::Unlock,
         node,
-        "give the maintenance lock back".to_owned(),
+        "release the maintenance lock".to_owned(),
         crate::cmd!("kubectl -n {} delete lease pitstop", settings.lease_namespace),
     )
 }
@@ -53,7 +53,7 @@ pub(crate) fn plan_clear(node: Option<&NodeName>, settings: &Settings) -> Step {
         ..Step::new(
             StepKind::Clear,
             format!(
-                "clear the maintenance lock (Lease {namespace}/pitstop) if a run left it behind, or nobody renews it any more"
+                "clear the maintenance lock (Lease {namespace}/pitstop) if it is abandoned or no longer renewed"
             ),
             crate::cmd!("kubectl -n {} delete lease pitstop", namespace),
         )
@@ -77,7 +77,7 @@ pub(crate) async fn reacquire_for_takeover(ctx: &StepContext) -> Result<(), Fail
 /// Acquires the maintenance lock and starts renewing it.
 pub(super) async fn acquire(ctx: &StepContext) -> StepResult {
     if ctx.shared.renewer().is_some_and(|renewer| renewer.permanent_loss_reason().is_none()) {
-        return Ok(Outcome::Done(format!("held as {}", ctx.backends().settings.holder)));
+        return Ok(Outcome::Done(format!("acquired as {}", ctx.backends().settings.holder)));
     }
     if let Some(message) = check_shared_lock(ctx).await? {
         return Ok(Outcome::not_needed(message));
@@ -99,15 +99,15 @@ async fn acquire_and_renew(ctx: &StepContext) -> Result<(Arc<LeaseRenewer>, Stri
         adopt: false,
         observed: None,
     };
-    let held = ctx.retry("taking the maintenance lock", || try_acquire(ctx, claim.clone())).await;
+    let held = ctx.retry("acquiring the maintenance lock", || try_acquire(ctx, claim.clone())).await;
     let held = held.map_err(|failure| add_acquire_hint(failure, &claim.namespace))?;
     let previous_run =
         held.adopted.as_ref().and_then(|lease| lease.run.clone()).filter(|run| *run != claim.run);
     let message = match &held.adopted {
         Some(lease) if lease.run.as_ref() != Some(&claim.run) || lease.holder != claim.holder => {
-            format!("held as {}; taken over from {}", claim.holder, lease.describe(now()))
+            format!("acquired as {}; taken over from {}", claim.holder, lease.describe(now()))
         }
-        _ => format!("held as {}", claim.holder),
+        _ => format!("acquired as {}", claim.holder),
     };
     let renewer = LeaseRenewer::start(ctx.backends().cluster.clone(), held, ctx.permit().clone());
     renewer.cancel_on_takeover(ctx.shared.stop.clone(), ctx.shared.copier());
@@ -134,7 +134,7 @@ async fn check_shared_lock(ctx: &StepContext) -> Result<Option<String>, Failure>
         lease.run.as_ref() != Some(&ctx.shared.run)
             && lease.is_held_for(&settings.holder, ctx.step.node.as_ref())
     });
-    Ok(existing.map(|lease| format!("the lock is held for that node already, by {}", lease.describe(now()))))
+    Ok(existing.map(|lease| format!("the lock for this node is already held by {}", lease.describe(now()))))
 }
 
 /// Makes one attempt to acquire the lease, adopting an existing one if that is allowed.
@@ -176,7 +176,7 @@ async fn confirm_abandoned(
 ) -> Result<Option<LeaseRow>, Error> {
     let duration = format_duration(watch_duration(lease));
     ctx.set_status(format!(
-        "the lock of {} looks abandoned: watching for {duration} that nobody renews it",
+        "the lock held by {} appears abandoned; watching {duration} for a renewal",
         lease.holder
     ));
     let poll = ctx.backends().settings.timing.poll;
@@ -185,9 +185,11 @@ async fn confirm_abandoned(
 
 fn add_acquire_hint(failure: Failure, namespace: &str) -> Failure {
     match failure.kind {
-        FailureKind::Denied => failure.with_hint(format!("wait for that run to end; when it is dead: run with --adopt-lock, or clear it with {} (Lease {namespace}/pitstop)", crate::cmd!("pitstop runs unlock"))),
+        FailureKind::Denied => failure.with_hint(format!("wait for that run to finish; if its process has died, use --adopt-lock or clear the lock with {} \
+             (Lease {namespace}/pitstop)", crate::cmd!("pitstop runs unlock"))),
         FailureKind::Forbidden if failure.hint.is_none() => failure.with_hint(format!(
-            "the role needs get, create, update and patch on leases.coordination.k8s.io in namespace {namespace}; or run without the lock (--unlocked)"
+            "grant RBAC permissions to get, create, update and patch leases.coordination.k8s.io in namespace \
+             {namespace}, or run without the lock (--unlocked)"
         )),
         _ => failure,
     }
@@ -207,7 +209,7 @@ async fn release_held(ctx: &StepContext, renewer: &LeaseRenewer) -> StepResult {
     }
     if let Some(message) = renewer.permanent_loss_reason() {
         ctx.shared.replace_renewer(None);
-        return Ok(Outcome::Warned(format!("the lock was lost before: {message}")));
+        return Ok(Outcome::Warned(format!("the lock was already lost: {message}")));
     }
     let released = ctx
         .retry("releasing the maintenance lock", || {
@@ -216,7 +218,7 @@ async fn release_held(ctx: &StepContext, renewer: &LeaseRenewer) -> StepResult {
         .await;
     released?;
     ctx.shared.replace_renewer(None);
-    Ok(Outcome::Done("given back".to_owned()))
+    Ok(Outcome::Done("released".to_owned()))
 }
 
 /// Clears a lease that another run left behind, without changing anything else.
@@ -225,7 +227,7 @@ pub(super) async fn clear(ctx: &StepContext) -> StepResult {
     let cluster = &ctx.backends().cluster;
     let read = || cluster.fetch_lease(namespace);
     let Some(lease) = ctx.retry("reading the maintenance lock", read).await? else {
-        return Ok(Outcome::not_needed("nobody holds the maintenance lock"));
+        return Ok(Outcome::not_needed("the maintenance lock is not held"));
     };
     let holder = lease.describe(now());
     let attempt = || async {
@@ -243,14 +245,16 @@ pub(super) async fn clear(ctx: &StepContext) -> StepResult {
     ctx.retry("clearing the maintenance lock", attempt).await.map_err(add_active_holder_hint)?;
     let leftover = leftover_cordon_warning(ctx, &lease).await;
     Ok(match leftover {
-        None => Outcome::Done(format!("cleared; it was held by {holder}")),
-        Some(leftover) => Outcome::Warned(format!("cleared; it was held by {holder}; {leftover}")),
+        None => Outcome::Done(format!("cleared (was held by {holder})")),
+        Some(leftover) => Outcome::Warned(format!("cleared (was held by {holder}); {leftover}")),
     })
 }
 
 fn add_active_holder_hint(failure: Failure) -> Failure {
     match failure.kind {
-        FailureKind::Denied => failure.with_hint("it is kept alive: only its holder can end that run"),
+        FailureKind::Denied => {
+            failure.with_hint("the lock is still being renewed; only its holder can stop that run")
+        }
         _ => failure,
     }
 }
@@ -261,7 +265,7 @@ async fn leftover_cordon_warning(ctx: &StepContext, lease: &LeaseRow) -> Option<
     let node_row = ctx.backends().cluster.fetch_node(node).await.ok()?;
     let note = node_row.cordon.filter(|note| note.run.as_ref() == Some(run))?;
     Some(format!(
-        "{node} is still cordoned by {} for that run: look at it, then {}",
+        "{node} is still cordoned by {} for that run; inspect it, then run {}",
         note.holder,
         crate::cmd!("pitstop uncordon {}", node)
     ))
@@ -274,10 +278,10 @@ async fn release_from_earlier_process(ctx: &StepContext) -> StepResult {
     let operation = "reading the maintenance lock";
     let lease = ctx.retry(operation, || cluster.fetch_lease(&namespace)).await?;
     match lease {
-        None => Ok(Outcome::not_needed("nobody holds the maintenance lock")),
+        None => Ok(Outcome::not_needed("the maintenance lock is not held")),
         Some(lease) if lease.run.as_ref() != Some(&ctx.shared.run) => {
             let message = lease.describe(now());
-            Ok(Outcome::not_needed(format!("this run does not hold the maintenance lock, but {message}")))
+            Ok(Outcome::not_needed(format!("the maintenance lock is not held by this run, but by {message}")))
         }
         Some(_) => {
             let (renewer, _) = acquire_and_renew(ctx).await?;

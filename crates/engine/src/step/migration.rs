@@ -24,52 +24,52 @@ pub(crate) fn plan(from: &str, request: &Request) -> Vec<Step> {
         undo: Some(undo),
         ..step(StepKind::ByHand, what, command.to_owned())
     };
-    let no_undo_needed = || "nothing has changed for anybody yet".to_owned();
+    let no_undo_needed = || "nothing to undo; users are not affected yet".to_owned();
     let until =
         request.keep_until.map(|timestamp| format!(" until {}", timestamp.format_date())).unwrap_or_default();
     vec![
         step(
             StepKind::Inspect,
-            format!("{to} is up: every node is Ready, and nothing hinders its maintenance"),
+            format!("verify that every node in {to} is Ready and nothing blocks maintenance"),
             crate::cmd!("pitstop check --context {}", to),
         ),
         step(
             StepKind::Inspect,
-            format!("what runs on {from} runs on {to}: the same applications, images, budgets and classes"),
+            format!("verify that {to} has the same applications, images, PDBs and classes as {from}"),
             crate::cmd!("pitstop compare --context {} --with {}", from, to),
         ),
         manual_step(
-            format!("the data is on {to}, and nothing writes to that of {from} any more"),
-            "# your own: volumes, databases, buckets",
+            format!("migrate the data to {to} and stop all writes on {from}"),
+            "# manual: volumes, databases, buckets",
             no_undo_needed(),
         ),
         step(
             StepKind::Measure,
-            format!("the applications answer while the traffic still goes to {from}"),
-            "# the probes of this run: --probe URL, or [[probe]]".to_owned(),
+            format!("probe the applications while {from} still serves traffic"),
+            "# this run's probes: --probe URL or [[probe]]".to_owned(),
         ),
         manual_step(
-            format!("the traffic goes to {to}"),
-            "# your own: load balancer, or DNS with a short time to live set beforehand",
-            format!("let the traffic go to {from} again"),
+            format!("switch traffic to {to}"),
+            "# manual: load balancer or DNS (lower the TTL in advance)",
+            format!("switch traffic back to {from}"),
         ),
         step(
             StepKind::Measure,
-            format!("the applications answer from {to} as they did from {from}"),
-            "# the same probes, against how they were when this run began".to_owned(),
+            format!("verify that the applications respond on {to} as they did on {from}"),
+            "# the same probes, compared with the start of this run".to_owned(),
         ),
         manual_step(
-            format!("nothing reaches {from} any more; it stays as the way back{until}"),
+            format!("verify that {from} receives no traffic, and keep it for rollback{until}"),
             &crate::cmd!("pitstop watch --context {} --probe URL", from),
-            format!("let the traffic go to {from} again"),
+            format!("switch traffic back to {from}"),
         ),
         Step {
             typed: Some(from.to_owned()),
             not_before: request.keep_until,
             ..manual_step(
-                format!("{from} is removed"),
-                "# your own provisioner",
-                format!("cannot be undone: {from} is gone"),
+                format!("decommission {from}"),
+                "# manual: use your provisioner",
+                format!("cannot be undone; {from} no longer exists"),
             )
         },
     ]
@@ -78,7 +78,7 @@ pub(crate) fn plan(from: &str, request: &Request) -> Vec<Step> {
 /// Records that the user has confirmed a manual step.
 pub(super) async fn record_manual_step(ctx: &StepContext) -> StepResult {
     ctx.mark_request_sent().await;
-    Ok(Outcome::Done(format!("{}: by the word of {}", ctx.step.what, ctx.backends().settings.holder)))
+    Ok(Outcome::Done(format!("{}: confirmed by {}", ctx.step.what, ctx.backends().settings.holder)))
 }
 
 const INSPECT_TIMEOUT: Duration = Duration::from_mins(10);
@@ -96,13 +96,12 @@ pub(super) async fn inspect(ctx: &StepContext) -> StepResult {
         futures::join!(local::run(&argv, || INSPECT_TIMEOUT, sender), log_output(ctx, receiver));
     match status? {
         0 => Ok(Outcome::Done(format!("{}: {last_line}", ctx.step.what))),
-        2 => Ok(Outcome::Warned(format!(
-            "not so yet: {}; what was found stands in the log: {last_line}",
-            ctx.step.what
-        ))),
+        2 => {
+            Ok(Outcome::Warned(format!("could not {}; see the log for details: {last_line}", ctx.step.what)))
+        }
         status => Err(Failure::new(
             FailureKind::Refused,
-            format!("{} ended with exit code {status}", ctx.step.command),
+            format!("{} exited with status {status}", ctx.step.command),
         )
         .with_cause(last_line)),
     }
@@ -115,9 +114,9 @@ const PROBE_DURATION: Duration = Duration::from_secs(15);
 pub(super) async fn measure_probes(ctx: &StepContext) -> StepResult {
     let probes = &ctx.backends().probes;
     if probes.is_empty() {
-        return Ok(Outcome::not_needed("no probe is given (--probe URL): look at the applications yourself"));
+        return Ok(Outcome::not_needed("no probe configured (--probe URL); check the applications manually"));
     }
-    ctx.set_status("asking the applications");
+    ctx.set_status("probing applications");
     tokio::time::sleep(PROBE_DURATION).await;
     let readings = probes.readings();
     let message = readings.iter().map(ProbeReading::line).collect::<Vec<_>>().join("; ");

@@ -8,9 +8,9 @@ use pitstop_domain::node::NodeRow;
 
 /// Returns the failure for a Node object that was deleted during the run.
 pub(super) fn deleted_failure(node: &NodeName) -> Failure {
-    Failure::new(FailureKind::NotFound, format!("the Node object of {node} was deleted by somebody")).with_hint(
-        "find out who. This run stops here. A kubelet that starts registers its node again, schedulable and \
-         without our notes; an abort gives the lock back",
+    Failure::new(FailureKind::NotFound, format!("Node {node} was deleted by another user or tool")).with_hint(
+        "find out who deleted it. This run cannot continue; abort it to release the lock. When the kubelet \
+         restarts, it registers the node as schedulable, without pitstop's annotations",
     )
 }
 
@@ -25,19 +25,19 @@ pub(super) fn ensure_same_node(ctx: &StepContext, row: &NodeRow) -> Result<(), F
         Some(uid) if uid != row.uid => Err(Failure::new(
             FailureKind::Identity,
             format!(
-                "{} was replaced by another node of the same name: its Node object was deleted and registered again",
+                "{} was replaced: its Node object was deleted and registered again under the same name",
                 row.name
             ),
         )
-        .with_hint("its cordon and our notes went with the old object: look at the node, then abort")),
+        .with_hint("the cordon and pitstop's annotations were lost; inspect the node, then abort")),
         _ => Ok(()),
     }
 }
 
 /// Returns the failure for a node that was uncordoned during the run.
 pub(super) fn uncordoned_failure(node: &NodeName) -> Failure {
-    Failure::new(FailureKind::Conflict, format!("{node} is schedulable: somebody uncordoned it"))
-        .with_hint("find out who; then abort, or cordon it again and drain what came back, then retry")
+    Failure::new(FailureKind::Conflict, format!("{node} was uncordoned by another user or tool"))
+        .with_hint("find out who uncordoned it; then abort, or cordon and drain it again and retry")
 }
 
 /// Checks before the reboot that this is still the same node and that it is cordoned.
@@ -68,7 +68,7 @@ pub(super) fn cordon_takeover_warning(ctx: &StepContext, row: &NodeRow) -> Optio
         super::cordon::has_cordoned(ctx, row) && row.cordoned && !super::cordon::owns_cordon(ctx, row);
     is_lost.then(|| {
         format!(
-            "the cordon of {} is not this run's any more: it is cordoned {}, and stays so at the end",
+            "this run no longer owns the cordon on {}: it is cordoned {} and will stay cordoned",
             row.name,
             super::cordon::describe_cordon_owner(row)
         )
@@ -81,6 +81,9 @@ pub(super) fn describe_external_change(ctx: &StepContext, row: &NodeRow) -> Opti
         return cordon_takeover_warning(ctx, row);
     }
     super::cordon::has_cordoned(ctx, row).then(|| {
-        format!("somebody uncordoned {}: pods may be placed on it before its gates have passed", row.name)
+        format!(
+            "another user or tool uncordoned {}; pods may be scheduled on it before its checks pass",
+            row.name
+        )
     })
 }

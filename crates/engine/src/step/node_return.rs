@@ -29,7 +29,7 @@ pub(crate) fn plan(node: &NodeName, timing: &Timing) -> Step {
             StepKind::Back,
             node,
             format!(
-                "{node} is back with a new boot id within {}, and Ready within another {}",
+                "wait up to {} for {node} to report a new boot ID, then up to {} for Ready",
                 format_duration(timing.boot_timeout),
                 format_duration(timing.ready_timeout)
             ),
@@ -44,18 +44,20 @@ pub(super) async fn wait_for_return(ctx: &StepContext) -> StepResult {
     let before = checkpoint
         .boot_before
         .clone()
-        .ok_or_else(|| Failure::new(FailureKind::Unexpected, "the boot id before the reboot is unknown"))?;
+        .ok_or_else(|| Failure::new(FailureKind::Unexpected, "the previous boot ID is unknown"))?;
     let row = last_known_node(ctx).await?;
     let started = now();
     let boot = wait_for_new_boot(ctx, &row, &before, started).await?;
-    ctx.note(format!("{} answers with boot {boot} after {}", row.name, format_timer(now().since(started))))
-        .await;
+    ctx.note(format!(
+        "{} responded with boot ID {boot} after {}",
+        row.name,
+        format_timer(now().since(started))
+    ))
+    .await;
     let current = wait_for_ready(ctx, &row, &boot, &checkpoint).await?;
     ctx.save(|checkpoint| checkpoint.returned = current.ready_since)?;
-    let message = format!(
-        "Ready again after {}, with boot {boot} instead of {before}",
-        format_timer(now().since(started))
-    );
+    let message =
+        format!("Ready after {} with boot ID {boot} (was {before})", format_timer(now().since(started)));
     Ok(match super::node_check::describe_external_change(ctx, &current) {
         None => Outcome::Done(message),
         Some(external_change) => {
@@ -77,11 +79,13 @@ async fn wait_for_new_boot(
         let result = fetch_boot_id(ctx, row).await;
         let elapsed = format_timer(now().since(started));
         let text = match &result {
-            Ok(boot) if boot.is_empty() => format!("{} answers without a boot id yet, {elapsed}", row.name),
+            Ok(boot) if boot.is_empty() => {
+                format!("{} is up but reports no boot ID yet, {elapsed}", row.name)
+            }
             Ok(boot) if boot != before => return Ok(boot.clone()),
             Ok(_) => format!("{} has not rebooted yet, {elapsed}", row.name),
             Err(error) if error.kind.is_transient() => {
-                format!("waiting for {} to answer over SSH, {elapsed}", row.name)
+                format!("waiting for SSH on {}, {elapsed}", row.name)
             }
             // sshd may refuse connections just after boot, and until then another machine may respond at one of the
             // host's addresses. A host key mismatch that persists is fatal.
@@ -92,7 +96,7 @@ async fn wait_for_new_boot(
         };
         if now() >= deadline {
             let message = format!(
-                "{} did not come back with a new boot within {}",
+                "{} did not report a new boot ID within {}",
                 row.name,
                 format_timer(timing.boot_timeout + ctx.extra_time())
             );
@@ -114,37 +118,33 @@ async fn add_diagnostics(ctx: &StepContext, row: &NodeRow, failure: Failure) -> 
     let current = match ctx.backends().cluster.fetch_node(node).await {
         Ok(current) => {
             let heartbeat = current.heartbeat.map(|timestamp| {
-                format!(", its kubelet's last heartbeat was {} ago", format_duration(now().since(timestamp)))
+                format!("; last kubelet heartbeat {} ago", format_duration(now().since(timestamp)))
             });
-            let which_boot = if current.boot_id == row.boot_id { "the old boot" } else { "another boot" };
+            let which_boot = if current.boot_id == row.boot_id { "the old boot ID" } else { "a new boot ID" };
             format!(
-                "the API server reports it {:?}, {which_boot}{}",
+                "the API server reports the node as {:?} with {which_boot}{}",
                 current.readiness,
                 heartbeat.unwrap_or_default()
             )
         }
-        Err(error) => format!("the API was asked: {error}"),
+        Err(error) => format!("the API request failed: {error}"),
     };
     let mut failure = failure.with_cause(current);
     failure = match power::describe_power_state(ctx).await {
         Some(message) => failure.with_cause(message),
-        None => {
-            failure.with_cause("no management controller (BMC) is configured for it: its power is unknown")
-        }
+        None => failure.with_cause("power state unknown: no BMC is configured for the node"),
     };
     let service = &ctx.backends().settings.service;
-    let mut options = vec![
-        "Look at the machine's own console (BMC); the node stays cordoned. A retry waits once more"
-            .to_owned(),
-    ];
+    let mut options =
+        vec!["Check the machine's console (BMC); the node stays cordoned. Retry to keep waiting".to_owned()];
     if service.bmc.contains_key(node) {
         options.push(format!(
-            "Cycle its power: {} (:power-cycle {node} in the console), then retry",
+            "Power-cycle it with {} (:power-cycle {node} in the console), then retry",
             crate::cmd!("pitstop run power-cycle {}", node)
         ));
     }
     options.push(format!(
-        "Or abort, and when it is lost for good replace it: {} (:replace {node} in the console)",
+        "If it is permanently lost, abort and replace it with {} (:replace {node} in the console)",
         crate::cmd!("pitstop run replace {}", node)
     ));
     failure.with_hint(options.join(". "))
@@ -156,19 +156,19 @@ async fn describe_units(ctx: &StepContext, row: &NodeRow) -> String {
     hosts
         .describe_unit_states(row)
         .await
-        .map_or_else(|_| String::new(), |states| format!(": on its host {states}"))
+        .map_or_else(|_| String::new(), |states| format!("; on the host, {states}"))
 }
 
 /// Adds the last lines of the kubelet log to `failure`, or the reason that they cannot be read.
 async fn add_kubelet_log(ctx: &StepContext, row: &NodeRow, failure: Failure) -> Failure {
     let Some(hosts) = &ctx.backends().hosts else { return failure };
     match hosts.kubelet_log(row).await {
-        Ok(lines) if lines.is_empty() => failure.with_cause("its kubelet has logged nothing that is kept"),
+        Ok(lines) if lines.is_empty() => failure.with_cause("the kubelet log is empty"),
         Ok(lines) => lines
             .into_iter()
-            .fold(failure, |failure, line| failure.with_cause(format!("its kubelet logged: {line}"))),
+            .fold(failure, |failure, line| failure.with_cause(format!("kubelet log: {line}"))),
         Err(error) => {
-            failure.with_cause(format!("its kubelet's log cannot be read: {}", error.to_failure().to_line()))
+            failure.with_cause(format!("could not read the kubelet log: {}", error.to_failure().to_line()))
         }
     }
 }
@@ -194,16 +194,17 @@ async fn wait_for_ready(
                 }
             }
             Err(error) if error.kind.is_transient() => {
-                format!("the host is back; the API does not answer: {error}")
+                format!("the host is up, but the API request failed: {error}")
             }
             Err(error) => return Err(super::node_check::explain_not_found(error.into(), &row.name)),
         };
         if now() >= deadline {
             let timeout = format_timer(timing.ready_timeout + ctx.extra_time());
-            let message = format!("{} was not Ready within {timeout} after its host answered", row.name);
+            let message =
+                format!("{} did not become Ready within {timeout} of its host responding", row.name);
             let failure = Failure::new(FailureKind::Timeout, message).with_cause(text);
             return Err(add_kubelet_log(ctx, row, failure).await.with_hint(format!(
-                "{}; the node stays cordoned",
+                "run {}; the node stays cordoned",
                 crate::cmd!("ssh {} sudo journalctl -u kubelet -n 50", row.name)
             )));
         }
@@ -216,14 +217,14 @@ async fn wait_for_ready(
 fn pending_reason(current: &NodeRow, boot: &str, checkpoint: &Checkpoint) -> Option<String> {
     let name = &current.name;
     if current.boot_id != boot {
-        return Some(format!("{name}: the kubelet has not reported boot {boot} yet"));
+        return Some(format!("{name}: the kubelet has not reported boot ID {boot} yet"));
     }
     if !current.is_ready() {
-        return Some(format!("{name} reports the new boot and is not Ready yet"));
+        return Some(format!("{name} reports the new boot ID but is not Ready yet"));
     }
     match (checkpoint.heartbeat_before, current.heartbeat) {
         (Some(before), Some(heartbeat)) if heartbeat <= before => {
-            Some(format!("{name} is Ready, but sent no heartbeat since the reboot"))
+            Some(format!("{name} is Ready but has sent no heartbeat since the reboot"))
         }
         _ => None,
     }

@@ -27,14 +27,12 @@ pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Option<Step> {
         // Let the command's own timeout expire first so that the failure is reported as such.
         timeout: patch.timeout + SHORT_TIMEOUT,
         may_skip: true,
-        undo: Some("cannot be undone: what it changed on the host stays".to_owned()),
-        unchecked: vec![
-            "whether the command may run twice; a retry after a failure runs it again".to_owned(),
-        ],
+        undo: Some("cannot be undone; changes to the host remain".to_owned()),
+        unchecked: vec!["whether the command is idempotent; a retry after a failure reruns it".to_owned()],
         ..Step::for_node(
             StepKind::Patch,
             node,
-            format!("run the patch command on the host of {node}, within {}", format_duration(patch.timeout)),
+            format!("run the patch command on {node} (timeout {})", format_duration(patch.timeout)),
             format!("{} {}", crate::cmd!("ssh {}", node), redact(&shell::join_for_ssh(&patch.argv))),
         )
     })
@@ -79,7 +77,7 @@ pub(super) async fn run_patch(ctx: &StepContext) -> StepResult {
         )
     };
     // A reboot that happened before the command finished must not count as this run's reboot.
-    let boot = ctx.retry("reading the boot id", || fetch_boot_id(ctx, &row)).await?;
+    let boot = ctx.retry("reading the boot ID", || fetch_boot_id(ctx, &row)).await?;
     ctx.save(|checkpoint| checkpoint.boot_at_start = Some(boot))?;
     Ok(Outcome::Done(summary))
 }
@@ -93,7 +91,7 @@ fn is_undo(ctx: &StepContext) -> bool {
 async fn wait_before_abort(ctx: &StepContext) -> StepResult {
     let row = fetch_node(ctx).await?;
     let end = PatchExecution::current(ctx, &row)?.follow().await.map_err(|report| {
-        report.with_hint(format!("{} stays cordoned; uncordon it once the patch command has ended", row.name))
+        report.with_hint(format!("{} stays cordoned; uncordon it after the patch command exits", row.name))
     })?;
     Ok(match end.failure {
         None => Outcome::Done(end.state.describe(&row.name)),
@@ -108,5 +106,5 @@ pub(super) fn deny_uncordon_while_running(ctx: &StepContext) -> Result<(), Failu
         return Ok(());
     }
     let message = format!("{} stays cordoned because the patch command may still be running", ctx.node()?);
-    Err(Failure::new(FailureKind::Denied, message).with_hint("uncordon the node once the command has ended"))
+    Err(Failure::new(FailureKind::Denied, message).with_hint("uncordon the node after the command exits"))
 }

@@ -18,7 +18,7 @@ pub(crate) fn plan(node: &NodeName, kind: Kind, next_boot: Option<NextBoot>, is_
     let step = base_step(node, kind, is_locked);
     let Some(next_boot) = next_boot.map(NextBoot::as_str) else { return step };
     Step {
-        what: format!("{}; its next boot is from {next_boot}", step.what),
+        what: format!("{}; set the next boot device to {next_boot}", step.what),
         command: format!("{} bootdev {next_boot}; {}", chassis_command(node), step.command),
         ..step
     }
@@ -29,22 +29,24 @@ fn chassis_command(node: &NodeName) -> String {
 }
 
 fn base_step(node: &NodeName, kind: Kind, is_locked: bool) -> Step {
-    let lock_caveat = "whether somebody else works on the node: the maintenance lock is not taken".to_owned();
+    let lock_caveat =
+        "whether another user or tool is working on the node (the maintenance lock is not acquired)"
+            .to_owned();
     let lock_caveat = (!is_locked).then_some(lock_caveat);
     if kind == Kind::PowerOff {
         return Step {
             timeout: Duration::from_mins(3),
-            undo: Some(format!("{} switches it on again", crate::cmd!("pitstop run power-cycle {}", node))),
+            undo: Some(format!("power it on with {}", crate::cmd!("pitstop run power-cycle {}", node))),
             unchecked: lock_caveat.into_iter().collect(),
             ..Step::for_node(
                 StepKind::Power,
                 node,
-                format!("switch the machine of {node} off, immediately and without a shutdown; it stays off"),
+                format!("power off {node} immediately, without a graceful shutdown; it stays off"),
                 format!("{} power off", chassis_command(node)),
             )
         };
     }
-    let boot_caveat = "whether the node boots: its boot id tells, in the reboot run that waits for it";
+    let boot_caveat = "whether the node boots (a reboot run waiting for it verifies the boot ID)";
     Step {
         timeout: Duration::from_mins(4),
         undo: Some("cannot be undone".to_owned()),
@@ -52,7 +54,7 @@ fn base_step(node: &NodeName, kind: Kind, is_locked: bool) -> Step {
         ..Step::for_node(
             StepKind::Power,
             node,
-            format!("switch the machine of {node} off and on, immediately and without a shutdown"),
+            format!("power-cycle {node} immediately, without a graceful shutdown"),
             format!("{} power cycle", chassis_command(node)),
         )
     }
@@ -68,15 +70,15 @@ fn require_bmc(ctx: &StepContext) -> Result<&Bmc, Failure> {
 /// Returns the management controller of `node`, or an error that names the missing configuration.
 fn configured_bmc<'a>(service: &'a ServiceOptions, node: &NodeName) -> Result<&'a Bmc, Failure> {
     service.bmc.get(node).ok_or_else(|| {
-        Failure::new(FailureKind::Local, format!("no management controller (BMC) is configured for {node}"))
-            .with_hint(format!("see [cluster.X.bmc.{node}] in the configuration"))
+        Failure::new(FailureKind::Local, format!("no BMC is configured for {node}"))
+            .with_hint(format!("set [cluster.CONTEXT.bmc.{node}] in the configuration"))
     })
 }
 
 /// Verifies that this machine has the configuration, the password file and the programs for the BMC of `node`.
 pub(crate) fn check_setup(service: &ServiceOptions, node: &NodeName) -> Result<(), Failure> {
     let bmc = configured_bmc(service, node)?;
-    let hint = format!("correct [cluster.CONTEXT.bmc.{node}] in the configuration");
+    let hint = format!("fix [cluster.CONTEXT.bmc.{node}] in the configuration");
     bmc.check_password_file(node).map_err(|error| Failure::from(error).with_hint(hint.clone()))?;
     let missing = match &bmc.protocol {
         Protocol::Ipmi { program, .. } => missing_program_error(&[program.display().to_string()]),
@@ -98,7 +100,7 @@ pub(super) async fn run_power_action(ctx: &StepContext) -> StepResult {
 
 async fn power_off(ctx: &StepContext) -> StepResult {
     let (node, bmc) = (ctx.node()?, require_bmc(ctx)?);
-    ctx.set_status("asking the management controller");
+    ctx.set_status("contacting the BMC");
     let change = Change::PowerOff(node.clone());
     let before_send = ctx.begin_irreversible(&change, |_| {});
     let result = bmc.power_off(node, ctx.permit(), ctx.shared.plan.next_boot, before_send).await;
@@ -107,11 +109,11 @@ async fn power_off(ctx: &StepContext) -> StepResult {
         .shared
         .plan
         .next_boot
-        .map(|next_boot| format!("; it boots from {} next", next_boot.as_str()))
+        .map(|next_boot| format!("; next boot device is {}", next_boot.as_str()))
         .unwrap_or_default();
     Ok(Outcome::Done(match result? {
-        PowerState::Off => format!("the machine of {node} was off already{next_boot}"),
-        before => format!("the power was {before}, and is off{next_boot}"),
+        PowerState::Off => format!("{node} was already powered off{next_boot}"),
+        before => format!("powered off (was {before}){next_boot}"),
     }))
 }
 
@@ -119,7 +121,7 @@ async fn power_off(ctx: &StepContext) -> StepResult {
 async fn power_cycle(ctx: &StepContext) -> StepResult {
     super::command::ensure_no_interrupted_command(ctx, "a power cycle").map_err(|failure| {
         failure.with_hint(
-            "check whether the node has booted; then abort the run, or resume it to cycle the power again",
+            "check whether the node has booted; then abort the run, or resume it to power-cycle again",
         )
     })?;
     let result = cycle_and_wait(ctx).await;
@@ -129,7 +131,7 @@ async fn power_cycle(ctx: &StepContext) -> StepResult {
 
 async fn cycle_and_wait(ctx: &StepContext) -> StepResult {
     let (node, bmc) = (ctx.node()?, require_bmc(ctx)?);
-    ctx.set_status("asking the management controller");
+    ctx.set_status("contacting the BMC");
     let change = Change::PowerCycle(node.clone());
     let before_send = ctx.begin_irreversible(&change, |checkpoint| checkpoint.command_started = Some(now()));
     let result = bmc.power_cycle(node, ctx.permit(), ctx.shared.plan.next_boot, before_send).await;
@@ -141,12 +143,12 @@ async fn cycle_and_wait(ctx: &StepContext) -> StepResult {
         let state = bmc.fetch_power_state(node).await;
         let text = match &state {
             Ok(PowerState::On) => break,
-            Ok(state) => format!("the power is {state}, {}", format_timer(now().since(started))),
-            Err(error) => format!("the power is unknown: {error}"),
+            Ok(state) => format!("power is {state}, {}", format_timer(now().since(started))),
+            Err(error) => format!("power state unknown: {error}"),
         };
         if now() >= deadline {
             let message = format!(
-                "the power of {node} was cycled, and is not on after {}",
+                "{node} did not power on within {} of the power cycle",
                 format_duration(POWER_ON_TIMEOUT)
             );
             return Err(Failure::new(FailureKind::Timeout, message).with_cause(text));
@@ -155,7 +157,7 @@ async fn cycle_and_wait(ctx: &StepContext) -> StepResult {
         tokio::time::sleep(ctx.backends().settings.timing.poll).await;
     }
     Ok(Outcome::Done(format!(
-        "the power was {before}, was cycled, and is on; whether {node} booted, only its boot id tells"
+        "power-cycled (was {before}, now on); check the boot ID to confirm that {node} booted"
     )))
 }
 
@@ -164,9 +166,9 @@ pub(super) async fn describe_power_state(ctx: &StepContext) -> Option<String> {
     let node = ctx.node().ok()?;
     let bmc = ctx.backends().settings.service.bmc.get(node)?;
     Some(match bmc.fetch_power_state(node).await {
-        Ok(state) => format!("its management controller says: power {state}"),
+        Ok(state) => format!("the BMC reports power {state}"),
         Err(error) => {
-            format!("its management controller was asked for the power: {}", error.to_failure().to_line())
+            format!("the BMC power query failed: {}", error.to_failure().to_line())
         }
     })
 }

@@ -18,11 +18,11 @@ use tokio::time::Instant;
 /// Plans the drain forecast for `node`.
 pub(crate) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
     Step {
-        unchecked: vec!["room that preemption or an autoscaler would create".to_owned()],
+        unchecked: vec!["capacity that preemption or an autoscaler would add".to_owned()],
         ..Step::for_node(
             StepKind::Predict,
             node,
-            format!("predict for each pod of {node} whether it moves, stays or is blocked"),
+            format!("forecast whether each pod on {node} is evicted, stays or is blocked"),
             crate::cmd!("kubectl drain {} {} --dry-run=server; kubectl get pdb -A", node, *drain),
         )
     }
@@ -33,10 +33,10 @@ pub(crate) fn plan_for_roll(nodes: &[NodeName], roll: &Roll, drain: &DrainOption
     let node_count = roll.describe_node_counts();
     Step {
         timeout: SHORT_TIMEOUT * 5,
-        unchecked: vec!["what others change before a node's turn".to_owned()],
+        unchecked: vec!["external changes made before a node run starts".to_owned()],
         ..Step::new(
             StepKind::Predict,
-            format!("forecast the drains of {node_count} in their order, and how long the roll takes"),
+            format!("forecast the drains of {node_count} in order, and estimate the roll's duration"),
             crate::cmd!("kubectl drain {} {} --dry-run=server; kubectl get pdb -A", ..nodes, *drain),
         )
     }
@@ -52,7 +52,7 @@ const BUDGET_RECOVERY_GRACE: Duration = Duration::from_secs(45);
 /// Fails if a pod cannot be moved with the given options. Everything else is handled by the policy for its finding.
 pub(super) async fn predict(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
-    ctx.set_status("reading nodes, pods and budgets");
+    ctx.set_status("reading nodes, pods and PDBs");
     let cluster = &ctx.backends().cluster;
     let options = &ctx.shared.plan.drain;
     // The run's other nodes consume the same PDBs and are unschedulable too.
@@ -62,7 +62,7 @@ pub(super) async fn predict(ctx: &StepContext) -> StepResult {
     let deadline = Instant::now() + BUDGET_RECOVERY_GRACE;
     let prediction = loop {
         let read = || forecast(cluster, targets, options);
-        let mut prediction = ctx.retry("reading nodes, pods and budgets", read).await?;
+        let mut prediction = ctx.retry("reading nodes, pods and PDBs", read).await?;
         prediction.nodes.retain(|entry| entry.node == *node);
         // Other nodes of the roll use up allowed disruptions only temporarily.
         let waiting_helps = match prediction.verdict() {
@@ -74,7 +74,7 @@ pub(super) async fn predict(ctx: &StepContext) -> StepResult {
             break prediction;
         }
         ctx.set_status(format!(
-            "{}; looking again, as other nodes of the roll were just emptied",
+            "{}; rechecking because other nodes were just drained",
             prediction.verdict().describe()
         ));
         tokio::time::sleep(ctx.backends().settings.timing.poll.max(Duration::from_secs(1))).await;
@@ -110,11 +110,9 @@ async fn evaluate_forecast(ctx: &StepContext, prediction: &DrainForecast) -> Ste
     if let DrainVerdict::Blocked { by: blocks } = &prediction.verdict() {
         let first = blocks.iter().find_map(|block| block.budget.as_ref());
         let advice = prediction.single_node_hint().filter(|_| ctx.shared.plan.kind == Kind::Reboot);
-        parts.extend(
-            advice.or_else(|| {
-                Some(format!("the ways out: {}", crate::cmd!("pitstop plan resolve {}", first?)))
-            }),
-        );
+        parts.extend(advice.or_else(|| {
+            Some(format!("for remedies, run {}", crate::cmd!("pitstop plan resolve {}", first?)))
+        }));
         parts.extend(pitstop_domain::forecast::DrainBlock::lines(blocks));
     }
     let waiting = pods.iter().filter(|pod| matches!(pod.expectation, Expectation::Waits { .. }));
@@ -137,11 +135,11 @@ pub(crate) fn ensure_pods_movable(pods: &[Forecast]) -> Result<(), Failure> {
     if refused.is_empty() {
         return Ok(());
     }
-    let message = format!("{} cannot be moved with these options", pluralize(refused.len(), "pod"));
+    let message = format!("{} cannot be evicted with these options", pluralize(refused.len(), "pod"));
     let failure = Failure::new(FailureKind::Denied, message);
     let failure = refused
         .iter()
         .take(MAX_LISTED)
         .fold(failure, |failure, pod| failure.with_cause(format_pod_line(pod)));
-    Err(failure.with_hint("start again with the flags that are named, or move these pods yourself"))
+    Err(failure.with_hint("rerun with the listed flags, or move these pods manually"))
 }

@@ -26,7 +26,7 @@ pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> 
         ..Step::for_node(
             StepKind::Preflight,
             node,
-            format!("check every gate before {node} is touched"),
+            format!("run all checks before changing {node}"),
             format!(
                 "{}{etcd}; {}",
                 crate::cmd!("kubectl get --raw '/readyz?verbose'; kubectl get nodes"),
@@ -38,7 +38,7 @@ pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> 
 
 /// Runs the checks and the command guard, and saves the baseline.
 pub(super) async fn run_preflight(ctx: &StepContext) -> StepResult {
-    ctx.set_status("reading every gate");
+    ctx.set_status("running checks");
     let (_, input, mut gates) = wait_until_passing(ctx).await?;
     // a resumed roll may have a node that is down for its reboot
     if ctx.checkpoint().node_uid.is_none()
@@ -62,7 +62,7 @@ pub(super) async fn run_preflight(ctx: &StepContext) -> StepResult {
         return Ok(Outcome::Done(passed));
     }
     Ok(ctx
-        .finding_outcome(&GateId::NodesAway, format!("{passed}; not Ready already: {}", unready.join(", ")))
+        .finding_outcome(&GateId::NodesAway, format!("{passed}; already NotReady: {}", unready.join(", ")))
         .await)
 }
 
@@ -71,18 +71,18 @@ async fn report_existing_problems(ctx: &StepContext, input: &GateInput) {
     let mut gates = preexisting_problems(input);
     DetailCache::default().annotate(&ctx.backends().cluster, &mut gates).await;
     for finding in collect_findings(&gates, input.clock) {
-        ctx.warn(format!("already so, and ignored from here on: {}", finding.line(input.clock))).await;
+        ctx.warn(format!("ignoring pre-existing problem: {}", finding.line(input.clock))).await;
     }
 }
 
 /// Counts the components and returns a summary. A resumed run keeps the original counts.
 async fn count_components(ctx: &StepContext, input: &GateInput) -> Result<String, Failure> {
     if let Some(saved) = ctx.checkpoint().components {
-        return Ok(format!("before: {}", summary(&saved)));
+        return Ok(format!("baseline: {}", summary(&saved)));
     }
     let components = match checklist::count_from_input(input) {
         Ok(components) => components,
-        Err(failure) => return Ok(format!("the checklist could not be gone through: {}", failure.to_line())),
+        Err(failure) => return Ok(format!("could not count the components: {}", failure.to_line())),
     };
     ctx.save(|checkpoint| checkpoint.components = Some(components.clone()))?;
     let message = summary(&components);

@@ -29,17 +29,17 @@ const FORCED_REBOOT_TIMEOUT: Duration = Duration::from_mins(32);
 pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
     let (settings, service) = (&input.settings, &input.settings.service);
     let outage = if causes_outage(node, &input.cluster) {
-        format!(". Until it is back {OUTAGE_IMPACT}")
+        format!(". Until it is back, {OUTAGE_IMPACT}")
     } else {
         String::new()
     };
     let what = match &service.reboot_method {
-        RebootMethod::Ssh => format!("ask the host of {node} to reboot, once"),
+        RebootMethod::Ssh => format!("reboot {node}"),
         RebootMethod::Command(argv) => {
-            format!("have {node} rebooted by {}, once", argv.first().map_or("", String::as_str))
+            format!("reboot {node} using {}", argv.first().map_or("", String::as_str))
         }
         RebootMethod::Manual => {
-            format!("reboot {node} by hand, now or after the confirmation; its boot id proves it")
+            format!("reboot {node} manually, before or after confirming; pitstop verifies the boot ID")
         }
     };
     // Allow time to wait out an earlier request with an unknown result before sending another.
@@ -71,10 +71,7 @@ pub(crate) fn plan_shutdown(node: &NodeName, settings: &Settings) -> Step {
         ..Step::for_node(
             StepKind::Down,
             node,
-            format!(
-                "{node} stops answering within {} (or has a new boot id already)",
-                format_duration(timeout)
-            ),
+            format!("wait up to {} for {node} to go down or report a new boot ID", format_duration(timeout)),
             crate::cmd!("ssh {} cat /proc/sys/kernel/random/boot_id", node),
         )
     }
@@ -83,8 +80,8 @@ pub(crate) fn plan_shutdown(node: &NodeName, settings: &Settings) -> Step {
 /// Returns the SSH backend, or fails if SSH is not configured.
 pub(super) fn require_hosts(ctx: &StepContext) -> Result<&Hosts, Failure> {
     ctx.backends().hosts.as_ref().ok_or_else(|| {
-        Failure::new(FailureKind::Local, "the host cannot be reached: SSH is not configured")
-            .with_hint("see [cluster.X.ssh] in the configuration")
+        Failure::new(FailureKind::Local, "cannot connect to the host: SSH is not configured")
+            .with_hint("set [cluster.CONTEXT.ssh] in the configuration")
     })
 }
 
@@ -102,7 +99,7 @@ pub(super) async fn request_reboot(ctx: &StepContext) -> StepResult {
         return Ok(Outcome::Done(message));
     }
     let row = fetch_node(ctx).await?;
-    let boot = ctx.retry("reading the boot id", || fetch_boot_id(ctx, &row)).await?;
+    let boot = ctx.retry("reading the boot ID", || fetch_boot_id(ctx, &row)).await?;
     if let Some(outcome) = reboot_check::detect_completed_reboot(ctx, &row, &boot).await? {
         return Ok(outcome);
     }
@@ -110,7 +107,7 @@ pub(super) async fn request_reboot(ctx: &StepContext) -> StepResult {
         return Err(Failure::new(
             FailureKind::Identity,
             format!(
-                "the host says boot {boot}, the node {} says {}: not the same machine",
+                "not the same machine: the host reports boot ID {boot}, but Node {} reports {}",
                 row.name, row.boot_id
             ),
         ));
@@ -141,23 +138,24 @@ async fn handle_reboot_response(
 ) -> StepResult {
     match response {
         Ok(_) if *method == RebootMethod::Manual => {
-            let message = format!("reboot {} now, by hand (it was in boot {boot})", row.name);
+            let message = format!("reboot {} manually now (previous boot ID {boot})", row.name);
             ctx.warn(message.clone()).await;
             Ok(Outcome::Done(message))
         }
         Ok(RebootResponse::Requested { status: Some(_) }) => {
-            Ok(Outcome::Done(format!("{} accepted the reboot (boot {boot})", row.name)))
+            Ok(Outcome::Done(format!("{} accepted the reboot request (boot ID {boot})", row.name)))
         }
-        Ok(RebootResponse::Requested { status: None }) => {
-            Ok(Outcome::Done(format!("{} cut the connection after the request (boot {boot})", row.name)))
-        }
+        Ok(RebootResponse::Requested { status: None }) => Ok(Outcome::Done(format!(
+            "{} closed the connection after the request (boot ID {boot})",
+            row.name
+        ))),
         // failed before the request was sent
         Err(error) if ctx.checkpoint().reboot_requested.is_none() => Err(error.into()),
         Err(error) if error.kind.is_transient() => Err(request_failure(error)),
         // A failed command may still have sent the request, for example if the connection dropped afterwards.
         Err(error) if matches!(method, RebootMethod::Command(_)) && error.kind == FailureKind::Refused => {
             Err(Failure::from(error)
-                .with_hint("the request may have arrived. A retry checks the boot id first"))
+                .with_hint("the host may have received the request; a retry checks the boot ID first"))
         }
         Err(error) => {
             // The request was definitely rejected, so no reboot is pending.
@@ -196,7 +194,7 @@ async fn send_reboot_request(
                     FailureKind::Refused,
                     "reboot",
                     row.name.as_str(),
-                    format!("{} ended with status {status}", argv[0]),
+                    format!("{} exited with status {status}", argv[0]),
                 )
                 .because(last_line)),
             }
@@ -214,7 +212,7 @@ pub(super) async fn fetch_node(ctx: &StepContext) -> Result<NodeRow, Failure> {
 fn request_failure(error: Error) -> Failure {
     if error.kind.is_transient() {
         return Failure::from(error)
-            .with_hint("the request may have arrived. A retry checks the boot id first");
+            .with_hint("the host may have received the request; a retry checks the boot ID first");
     }
     error.into()
 }
@@ -231,13 +229,13 @@ pub(super) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
         }
         match fetch_boot_id(ctx, &row).await {
             Ok(boot) if boot != before => {
-                return Ok(Outcome::Done(format!("{} runs boot {boot} already", row.name)));
+                return Ok(Outcome::Done(format!("{} already has new boot ID {boot}", row.name)));
             }
             Ok(_) => report_pending_shutdown(ctx, &row, now().since(started)).await,
             // Without SSH, this error comes from the API server and does not show that the node is down.
             Err(error) if error.kind.is_transient() && has_ssh(ctx) => {
                 return Ok(Outcome::Done(format!(
-                    "{} stopped answering after {}",
+                    "{} stopped responding after {}",
                     row.name,
                     format_duration(now().since(started))
                 )));
@@ -249,7 +247,7 @@ pub(super) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
                 let elapsed = format_timer(now().since(started));
                 let text = match error.kind {
                     FailureKind::Unauthorized | FailureKind::Forbidden => {
-                        format!("{} refuses logins: going down, {elapsed}", row.name)
+                        format!("{} is shutting down (SSH login refused), {elapsed}", row.name)
                     }
                     _ => format!("{}: {error}, {elapsed}", row.name),
                 };
@@ -273,8 +271,8 @@ async fn report_pending_shutdown(ctx: &StepContext, row: &NodeRow, elapsed: Dura
     };
     let elapsed_text = format_timer(elapsed);
     ctx.set_status(match &blocker {
-        Some(blocker) => format!("{name} is going down, {elapsed_text}: {blocker}"),
-        None if is_manual => format!("reboot {name} now, by hand: it has not rebooted yet, {elapsed_text}"),
+        Some(blocker) => format!("{name} is shutting down, {elapsed_text}: {blocker}"),
+        None if is_manual => format!("reboot {name} manually now; no reboot detected yet, {elapsed_text}"),
         None => format!("{name} has not rebooted yet, {elapsed_text}"),
     });
     if !is_manual {
@@ -292,14 +290,12 @@ async fn detect_shutdown_via_api(ctx: &StepContext, row: &NodeRow, started: Stam
     }
     let (elapsed, timing) = (now().since(started), &ctx.backends().settings.timing);
     match ctx.backends().cluster.fetch_node(&row.name).await {
-        Ok(node) if !node.is_ready() => Some(Outcome::Done(format!(
-            "{} is not Ready any more, after {}",
-            row.name,
-            format_duration(elapsed)
-        ))),
+        Ok(node) if !node.is_ready() => {
+            Some(Outcome::Done(format!("{} became NotReady after {}", row.name, format_duration(elapsed))))
+        }
         _ if elapsed + timing.poll * 3 >= ctx.step.timeout => {
             let message = format!(
-                "{} was not seen going down, as there is no SSH: the next step waits for its return",
+                "cannot detect the shutdown of {} without SSH; the next step waits for it to return",
                 row.name
             );
             Some(Outcome::not_needed(message))

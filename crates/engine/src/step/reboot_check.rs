@@ -35,7 +35,7 @@ pub(super) async fn detect_completed_reboot(
         checkpoint.boot_before = Some(start_boot);
     })?;
     let message = format!(
-        "{} was rebooted since this run started (boot {boot} instead of {start}); it is not asked again",
+        "{} has rebooted since this run started (boot ID {boot}, was {start}); not rebooting it again",
         row.name
     );
     if ctx.backends().settings.service.reboot_method != RebootMethod::Manual {
@@ -45,7 +45,7 @@ pub(super) async fn detect_completed_reboot(
 }
 
 fn already_rebooted_message(row: &NodeRow, boot: &str, before: &str) -> String {
-    format!("{} has rebooted already: boot {boot} instead of {before}", row.name)
+    format!("{} has already rebooted (boot ID {boot}, was {before})", row.name)
 }
 
 /// Determines the result of an earlier reboot request whose response was lost, for example because the process was
@@ -76,7 +76,8 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
             // A single lost response does not indicate a reboot.
             Err(error) if error.kind.is_transient() && missed < 2 => missed += 1,
             Err(error) if error.kind.is_transient() && has_ssh(ctx) => {
-                let message = format!("{} was asked before, in boot {before}, and does not answer", row.name);
+                let message =
+                    format!("{} is unreachable after an earlier reboot request (boot ID {before})", row.name);
                 return Ok(Some(message));
             }
             // A host that is shutting down refuses logins.
@@ -86,13 +87,16 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
             return Err(unknown_state_failure(&row, requested));
         }
         if now() >= deadline {
-            let message =
-                format!("{} kept its boot for {}", row.name, format_duration(timing.shutdown_timeout));
-            ctx.warn(format!("{message}: the request did not reach it, and is sent again")).await;
+            let message = format!(
+                "the boot ID of {} has not changed for {}",
+                row.name,
+                format_duration(timing.shutdown_timeout)
+            );
+            ctx.warn(format!("{message}; resending the lost reboot request")).await;
             return Ok(None);
         }
         ctx.set_status(format!(
-            "{} may have been asked to reboot {} ago and still answers; waiting before asking again",
+            "{} may have received a reboot request {} ago but is still up; waiting before resending",
             row.name,
             format_duration(now().since(requested))
         ));
@@ -102,11 +106,11 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
 
 fn unknown_state_failure(row: &NodeRow, requested: Stamp) -> Failure {
     let message = format!(
-        "{} was asked to reboot {} ago, and its state is unknown: it refuses logins, or its kubelet is silent",
+        "the state of {} is unknown {} after the reboot request: it refuses SSH logins or its kubelet is not \
+         reporting",
         row.name,
         format_duration(now().since(requested))
     );
-    Failure::new(FailureKind::Timeout, message).with_hint(
-        "look at the machine; retrying asks it for its boot id first, and never for a reboot before that",
-    )
+    Failure::new(FailureKind::Timeout, message)
+        .with_hint("inspect the machine; a retry always checks the boot ID before requesting a reboot")
 }

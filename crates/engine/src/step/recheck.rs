@@ -18,11 +18,7 @@ use tokio::time::Instant;
 /// Plans the recheck step for `node`.
 pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
     let preflight = super::preflight::plan(node, is_control_plane, timing);
-    Step {
-        kind: StepKind::Recheck,
-        what: format!("check every gate again before {node} reboots"),
-        ..preflight
-    }
+    Step { kind: StepKind::Recheck, what: format!("rerun all checks before rebooting {node}"), ..preflight }
 }
 
 /// How long check results remain valid.
@@ -34,7 +30,7 @@ const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 /// Reruns the checks, verifies the node's cordon, the snapshot's age and etcd leadership, and records when the checks
 /// ran.
 pub(super) async fn run_recheck(ctx: &StepContext) -> StepResult {
-    ctx.set_status("reading every gate again");
+    ctx.set_status("rerunning checks");
     let deadline = Instant::now() + POST_CHANGE_GRACE;
     let (started, input, gates) = loop {
         let results = wait_until_passing(ctx).await?;
@@ -84,11 +80,12 @@ fn ensure_within_quota(ctx: &StepContext, input: &GateInput) -> Result<(), Failu
         return Ok(());
     };
     let message = format!(
-        "{} has gone since the run began: with {node} more than {max_unavailable} at a time would be away",
+        "{} became NotReady during the run; servicing {node} would exceed the maximum of {max_unavailable} \
+         unavailable",
         first_unready.name
     );
     Err(Failure::new(FailureKind::Denied, message)
-        .with_hint(format!("bring {} back, then retry", first_unready.name)))
+        .with_hint(format!("recover {}, then retry", first_unready.name)))
 }
 
 fn is_fresh(checked_at: Option<Stamp>, now: Stamp) -> bool {
@@ -105,12 +102,12 @@ pub(super) async fn recheck_if_stale(ctx: &StepContext) -> Result<(), Failure> {
     }
     let age = match checked_at {
         Some(timestamp) if timestamp <= now => {
-            format!("were read {} ago", format_duration(now.since(timestamp)))
+            format!("last ran {} ago", format_duration(now.since(timestamp)))
         }
-        Some(_) => "were read before the clock was set back".to_owned(),
-        None => "were not read".to_owned(),
+        Some(_) => "last ran before the clock was set back".to_owned(),
+        None => "have not run".to_owned(),
     };
-    ctx.note(format!("the gates {age}: reading them once more")).await;
+    ctx.note(format!("the checks {age}; running them now")).await;
     Box::pin(run_recheck(ctx)).await.map(|_| ())
 }
 

@@ -23,7 +23,9 @@ pub(crate) fn plan(node: &NodeName) -> Step {
         ..Step::for_node(
             StepKind::Residual,
             node,
-            format!("only DaemonSet and mirror pods are left on {node}, and its volumes are detached"),
+            format!(
+                "verify that only DaemonSet and mirror pods remain on {node} and its volumes are detached"
+            ),
             crate::cmd!(
                 "kubectl get pods -A --field-selector spec.nodeName={}; kubectl get volumeattachments",
                 node
@@ -38,8 +40,8 @@ pub(super) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
     let cluster = &ctx.backends().cluster;
     super::node_check::recheck_node(ctx).await?;
     loop {
-        let pods = ctx.retry("reading the node's pods", || cluster.list_pods_on_node(node)).await?;
-        let attached = ctx.retry("reading the volume attachments", || cluster.list_attachments(node)).await?;
+        let pods = ctx.retry("listing the node's pods", || cluster.list_pods_on_node(node)).await?;
+        let attached = ctx.retry("listing volume attachments", || cluster.list_attachments(node)).await?;
         let (staying, others): (Vec<PodRow>, Vec<PodRow>) =
             pods.into_iter().partition(|pod| pod.mirror || pod.is_daemon());
         let skipped = ctx.checkpoint().excused;
@@ -63,11 +65,14 @@ pub(super) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
         }
         let items = leaving
             .iter()
-            .map(|pod| format!("{} is still here", pod.key))
+            .map(|pod| format!("{} is still on the node", pod.key))
             .chain(volumes.iter().map(|volume| format!("{volume} is still attached")))
             .collect();
-        let text =
-            format!("{} and {} left", pluralize(leaving.len(), "pod"), pluralize(volumes.len(), "volume"));
+        let text = format!(
+            "{} and {} remaining",
+            pluralize(leaving.len(), "pod"),
+            pluralize(volumes.len(), "volume")
+        );
         ctx.progress(Progress { text, items, ..Progress::default() });
         tokio::time::sleep(ctx.backends().settings.timing.poll).await;
     }
@@ -87,9 +92,9 @@ enum StayReason {
 impl StayReason {
     fn label(self) -> &'static str {
         match self {
-            Self::Skipped => "skipped, as you chose",
-            Self::Unselected => "left by the pod selector",
-            Self::ToleratesCordon => "back again, as it tolerates the cordon",
+            Self::Skipped => "skipped by user",
+            Self::Unselected => "excluded by the pod selector",
+            Self::ToleratesCordon => "recreated (tolerates the cordon)",
         }
     }
 }
@@ -121,7 +126,7 @@ async fn retained_volumes<'a>(
     if attached.is_empty() || claims.is_empty() {
         return Ok(BTreeSet::new());
     }
-    let volumes = ctx.retry("reading the volumes", || cluster.list_volumes()).await?;
+    let volumes = ctx.retry("listing volumes", || cluster.list_volumes()).await?;
     let is_retained_claim =
         |claim: &Option<(String, String)>| claim.as_ref().is_some_and(|key| claims.contains(key));
     let names =
@@ -136,11 +141,10 @@ fn summarize_remaining<'a>(
     retained: usize,
 ) -> (String, bool) {
     let volumes = match retained {
-        0 => "no volume attached".to_owned(),
-        _ => format!("{} attached for pods that stay", pluralize(retained, "volume")),
+        0 => "no volumes attached".to_owned(),
+        _ => format!("{} attached to remaining pods", pluralize(retained, "volume")),
     };
-    let summary =
-        format!("{} of DaemonSets and static pods left, {volumes}", pluralize(staying.len(), "pod"));
+    let summary = format!("{} remaining (DaemonSet or static), {volumes}", pluralize(staying.len(), "pod"));
     let mut reasons: BTreeMap<StayReason, Vec<String>> = BTreeMap::new();
     for (reason, pod) in leftover {
         reasons.entry(reason).or_default().push(pod.key.to_string());

@@ -17,14 +17,14 @@ pub(super) async fn revert_changes(ctx: &StepContext) -> StepResult {
         messages.push(revert_change(ctx, change).await?);
     }
     if messages.is_empty() {
-        return Ok(Outcome::not_needed("nothing to restore"));
+        return Ok(Outcome::not_needed("nothing to revert"));
     }
     Ok(Outcome::Done(messages.join("; ")))
 }
 
 async fn revert_change(ctx: &StepContext, change: &TemporaryChange) -> Result<String, Failure> {
     let TemporaryChange::NodesMarked { nodes } = change else { return resolve::revert(ctx, change).await };
-    let message = ctx.retry("taking marks away", || super::taint::untaint_nodes(ctx, nodes)).await?;
+    let message = ctx.retry("removing taints", || super::taint::untaint_nodes(ctx, nodes)).await?;
     ctx.mark_reverted(change).await?;
     Ok(message)
 }

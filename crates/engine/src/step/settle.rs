@@ -23,7 +23,7 @@ pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> 
         ..Step::for_node(
             StepKind::Settle,
             node,
-            format!("wait {}, then check {node} and the control plane again", format_duration(period)),
+            format!("wait {}, then recheck {node} and the control plane", format_duration(period)),
             crate::cmd!("kubectl get nodes; kubectl get pods -A"),
         )
     }
@@ -74,7 +74,7 @@ async fn wait_settle_period(ctx: &StepContext) {
     let mut period = ctx.shared.settle.subscribe();
     loop {
         let duration = *period.borrow_and_update();
-        let text = format!("waiting {} before the last check", format_duration(duration));
+        let text = format!("waiting {} before the final check", format_duration(duration));
         let remaining = duration.saturating_sub(started.elapsed());
         ctx.progress(Progress { text, deadline: Some(now().plus(remaining)), ..Progress::default() });
         tokio::select! {
@@ -86,7 +86,5 @@ async fn wait_settle_period(ctx: &StepContext) {
 }
 
 fn describe_scheduling(input: &GateInput) -> String {
-    input
-        .target()
-        .map_or_else(|| "in a state that could not be read".to_owned(), NodeRow::describe_scheduling)
+    input.target().map_or_else(|| "in an unknown state".to_owned(), NodeRow::describe_scheduling)
 }

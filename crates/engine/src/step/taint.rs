@@ -16,11 +16,12 @@ pub(crate) fn plan(nodes: &[NodeName]) -> Step {
     Step {
         timeout: SHORT_TIMEOUT * 5,
         may_skip: true,
-        undo: Some("the taints are removed".to_owned()),
+        undo: Some("remove the taints".to_owned()),
         ..Step::new(
             StepKind::Taint,
             format!(
-                "taint {} with {SCHEDULED_TAINT}, so that pods prefer nodes that are done; each node loses it when it is done",
+                "taint {} with {SCHEDULED_TAINT} so that pods prefer completed nodes; untaint each node as it \
+                 completes",
                 pluralize(nodes.len(), "node")
             ),
             crate::cmd!("kubectl taint nodes {} {}:PreferNoSchedule", ..nodes, SCHEDULED_TAINT),
@@ -35,7 +36,7 @@ pub(crate) fn plan_untaint(nodes: &[NodeName]) -> Step {
         may_skip: true,
         ..Step::new(
             StepKind::Untaint,
-            format!("remove the taint {SCHEDULED_TAINT} from every node that still has it"),
+            format!("remove any remaining {SCHEDULED_TAINT} taints"),
             crate::cmd!("kubectl taint nodes {} {}:PreferNoSchedule-", ..nodes, SCHEDULED_TAINT),
         )
     }
@@ -44,7 +45,7 @@ pub(crate) fn plan_untaint(nodes: &[NodeName]) -> Step {
 /// Taints every node of the roll whose step has not ended.
 pub(super) async fn taint_pending(ctx: &StepContext) -> StepResult {
     let pending = || super::upgrade::pending_nodes(ctx.backends(), &ctx.shared.plan);
-    let pending: BTreeSet<NodeName> = ctx.retry("reading the nodes", pending).await?.into_iter().collect();
+    let pending: BTreeSet<NodeName> = ctx.retry("listing nodes", pending).await?.into_iter().collect();
     let open: Vec<NodeName> = ctx
         .shared
         .events
@@ -71,7 +72,8 @@ pub(super) async fn taint_pending(ctx: &StepContext) -> StepResult {
             Err(failure) if failure.kind == FailureKind::NotFound => {}
             Err(failure) => {
                 return Err(failure.with_hint(
-                    "the role needs patch on nodes; without the taints (K skips them) pods may move twice",
+                    "grant the RBAC permission to patch nodes, or skip the taints (K); without them, pods may be \
+                     evicted twice",
                 ));
             }
         }
@@ -91,13 +93,13 @@ pub(super) async fn untaint_remaining(ctx: &StepContext) -> StepResult {
         })
         .collect();
     if tainted.is_empty() {
-        return Ok(Outcome::not_needed("no node has the taint any more"));
+        return Ok(Outcome::not_needed("no taints to remove"));
     }
     for node in &tainted {
         ctx.retry("removing taints", || remove_taint(ctx, node)).await?;
         record_untainted(ctx, node).await?;
     }
-    Ok(Outcome::Done(format!("the taints of {} are removed", pluralize(tainted.len(), "node"))))
+    Ok(Outcome::Done(format!("{} untainted", pluralize(tainted.len(), "node"))))
 }
 
 /// Removes the taint from `node` and updates the checkpoint.
@@ -111,7 +113,7 @@ pub(crate) async fn untaint_nodes(ctx: &StepContext, nodes: &[NodeName]) -> Resu
     for node in nodes {
         remove_taint(ctx, node).await?;
     }
-    Ok(format!("the taints of {} are removed", pluralize(nodes.len(), "node")))
+    Ok(format!("{} untainted", pluralize(nodes.len(), "node")))
 }
 
 async fn remove_taint(ctx: &StepContext, node: &NodeName) -> Result<(), Error> {

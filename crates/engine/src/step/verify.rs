@@ -22,11 +22,11 @@ pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> 
     Step {
         gates: gate_names(GatePhase::Return, is_control_plane),
         timeout: timing.verify_timeout + timing.verify_interval,
-        unchecked: vec!["traffic through the node's own load balancer entry".to_owned()],
+        unchecked: vec!["traffic through the node's load balancer backend".to_owned()],
         ..Step::for_node(
             StepKind::Verify,
             node,
-            format!("all gates pass twice, {} apart", format_duration(timing.verify_interval)),
+            format!("verify that all checks pass twice, {} apart", format_duration(timing.verify_interval)),
             crate::cmd!("kubectl get pods -n kube-system --field-selector spec.nodeName={}", node),
         )
     }
@@ -92,7 +92,7 @@ pub(super) async fn verify(ctx: &StepContext) -> StepResult {
             let (delay, reason) = unproven.unwrap_or_default();
             let delay = delay.saturating_sub(began.elapsed()).max(interval);
             ctx.set_status(format!(
-                "all gates passed once; the second check follows within {}{reason}",
+                "all checks passed once; second pass within {}{reason}",
                 format_duration(delay)
             ));
             tokio::time::sleep(delay).await;
@@ -134,7 +134,7 @@ impl ReadyTimer {
 fn ensure_member_has_data(input: &GateInput) -> Result<(), Failure> {
     let Some(evidence) = detect_data_loss(input) else { return Ok(()) };
     Err(Failure::new(FailureKind::Identity, evidence).with_hint(
-        "leave the node cordoned; remove the old member and add this one as a learner before anything else",
+        "leave the node cordoned; first remove the old etcd member, then add this one as a learner",
     ))
 }
 
@@ -152,9 +152,9 @@ fn remaining_stability_wait(
     let has_flapped =
         row.ready_since.zip(checkpoint.returned).is_some_and(|(since, returned)| since > returned);
     let (required, reason) = match (has_flapped, checkpoint.baseline.unsteady.contains(&row.name)) {
-        (true, _) => (interval * 12, "it was not Ready again after its return"),
-        (_, true) => (interval * 12, "it was unstable before"),
-        _ => (interval * 3, "it is back only now"),
+        (true, _) => (interval * 12, "it became NotReady again after returning"),
+        (_, true) => (interval * 12, "it was unstable before the run"),
+        _ => (interval * 3, "it has only just returned"),
     };
     // A node that reboots quickly keeps the transition time of its Ready condition, so that time proves nothing then.
     let boot_before = checkpoint.boot_before.or(checkpoint.boot_at_start);
@@ -165,7 +165,7 @@ fn remaining_stability_wait(
     Some((
         remaining,
         format!(
-            ": {} has been Ready for {}, and {} are needed: {reason}",
+            "; {} has been Ready for {} of the required {} ({reason})",
             row.name,
             format_duration(ready_for),
             format_duration(required)

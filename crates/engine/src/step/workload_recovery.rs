@@ -35,7 +35,7 @@ pub(crate) fn plan(node: &NodeName) -> Step {
         ..Step::for_node(
             StepKind::WorkloadRecovery,
             node,
-            format!("wait until the applications that had pods on {node} have as many Ready pods as before"),
+            format!("wait for the applications that ran on {node} to regain their Ready pod count"),
             crate::cmd!("kubectl get deployments,statefulsets,daemonsets -A; kubectl get endpointslices -A"),
         )
     }
@@ -84,7 +84,8 @@ pub(crate) async fn record_app_baseline<'a>(
         })
         .collect();
     if !degraded.is_empty() {
-        ctx.note(format!("short of pods already, which does not count later: {}", degraded.join(", "))).await;
+        ctx.note(format!("ignoring applications that are already under-replicated: {}", degraded.join(", ")))
+            .await;
     }
     ctx.save(|checkpoint| checkpoint.apps = baseline)
 }
@@ -109,7 +110,7 @@ async fn finding(ctx: &StepContext, offenders: Vec<Offender>, details: &mut Deta
 pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
     let before = ctx.checkpoint().apps;
     if before.is_empty() {
-        return Ok(Outcome::not_needed("no application had pods there"));
+        return Ok(Outcome::not_needed("no applications were affected"));
     }
     let (started, mut details) = (Instant::now(), DetailCache::default());
     let has_failed = |view: &RunView| view.steps.get(ctx.index).is_some_and(|step| !step.gates.is_empty());
@@ -121,16 +122,15 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
             ctx.emit_gate(finding(ctx, Vec::new(), &mut details).await).await;
         }
         if offenders.is_empty() && unschedulable.is_empty() {
-            let message =
-                format!("{} have as many Ready pods as before", pluralize(before.len(), "application"));
+            let message = format!("Ready pod count restored for {}", pluralize(before.len(), "application"));
             return Ok(Outcome::Done(message));
         }
         if offenders.is_empty() {
             let when = match ctx.node() {
-                Ok(node) => format!("{node} takes pods ({})", crate::cmd!("pitstop uncordon {}", node)),
-                Err(_) => "a drained node takes pods".to_owned(),
+                Ok(node) => format!("{node} is schedulable ({})", crate::cmd!("pitstop uncordon {}", node)),
+                Err(_) => "a drained node is schedulable".to_owned(),
             };
-            let message = format!("run again in full when {when}: {}", unschedulable.join(", "));
+            let message = format!("under-replicated until {when}: {}", unschedulable.join(", "));
             return Ok(Outcome::Done(message));
         }
         let lagging = before.iter().filter(|entry| is_offender(entry, &offenders));
@@ -143,7 +143,7 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
             return handle_timeout(ctx, gate).await;
         }
         ctx.progress(Progress {
-            text: format!("{} short of pods", pluralize(gate.offenders.len(), "application")),
+            text: format!("{} under-replicated", pluralize(gate.offenders.len(), "application")),
             items: gate.offenders.iter().map(|entry| entry.line(now())).collect(),
             deadline: Some(now().plus(timeout.saturating_sub(started.elapsed()))),
             ..Progress::default()
@@ -197,7 +197,7 @@ async fn find_shortfalls(
     let rebooted = containers_before.filter(|before| boot_before.as_ref() == Some(&before.boot_id));
     let mut offenders = Vec::new();
     for namespace in namespaces {
-        let mut rows = ctx.retry("reading the pods", || cluster.list_pods_in_namespace(namespace)).await?;
+        let mut rows = ctx.retry("listing pods", || cluster.list_pods_in_namespace(namespace)).await?;
         for pod in &mut rows {
             pod.ready &= !rebooted.as_ref().is_some_and(|before| before.is_unchanged(pod));
         }
@@ -270,7 +270,7 @@ async fn find_degraded_services(ctx: &StepContext, namespace: &Text) -> Vec<Offe
         }
         let problem = format!("has {} of {previous} ready endpoints", current(&name));
         let hint = format!(
-            "let its selector match Ready pods: {}",
+            "make sure that its selector matches Ready pods: {}",
             crate::cmd!("kubectl -n {} describe service {}", namespace, name)
         );
         Offender::new("Service", name, problem).in_namespace(namespace).hint(hint)

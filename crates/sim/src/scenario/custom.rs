@@ -34,7 +34,10 @@ impl CustomObject {
     /// Returns an error message if the name is empty or the kind is malformed.
     pub fn validate(&self) -> Result<(), String> {
         if self.name.is_empty() || build_crd(&self.kind, None, true, false).is_none() {
-            return Err(format!("the object {:?} needs a name, and a kind as GROUP/VERSION KIND", self.name));
+            return Err(format!(
+                "object {:?} requires a name and a kind in the form GROUP/VERSION KIND",
+                self.name
+            ));
         }
         Ok(())
     }

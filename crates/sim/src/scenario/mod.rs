@@ -54,16 +54,16 @@ pub const BUILT_IN: &[(&str, &str)] = &[
 #[derive(Debug, thiserror::Error)]
 pub enum ScenarioError {
     /// The name matches neither a built-in scenario nor a file.
-    #[error("there is no scenario {name:?}: built in are {known}; a file is given by its path")]
+    #[error("unknown scenario {name:?}; use a file path or one of {known}")]
     Unknown { name: String, known: String },
     /// The file could not be read.
-    #[error("cannot read the scenario {path:?}")]
+    #[error("could not read the scenario {path:?}")]
     Unreadable {
         path: String,
         #[source]
         source: std::io::Error,
     },
-    #[error("the scenario {name:?} is not valid: {message}")]
+    #[error("the scenario {name:?} is invalid: {message}")]
     Invalid {
         name: String,
         /// A description of the problem, with the line and column if known.
@@ -148,7 +148,10 @@ impl Scenario {
     pub fn from_file_content(reference: &str, text: &str) -> Result<Scenario, ScenarioError> {
         let (name, parameters) = params::split(reference);
         if text.trim().is_empty() {
-            return Err(ScenarioError::Invalid { name: name.to_owned(), message: "it is empty".to_owned() });
+            return Err(ScenarioError::Invalid {
+                name: name.to_owned(),
+                message: "the file is empty".to_owned(),
+            });
         }
         Self::parse_with_parameters(name, text, parameters)
     }
@@ -172,7 +175,7 @@ impl Scenario {
         let invalid = |message: String| ScenarioError::Invalid { name: name.to_owned(), message };
         if captured::is_capture(text) {
             if !parameters.is_empty() {
-                return Err(invalid("a captured cluster has the size that it has".to_owned()));
+                return Err(invalid("a captured cluster cannot be resized".to_owned()));
             }
             return Capture::parse(text).map(Capture::into_scenario).map_err(invalid);
         }
@@ -211,32 +214,29 @@ impl Scenario {
     /// Checks the constraints that the types cannot express.
     fn validate(&self) -> Result<(), String> {
         if self.size.pods > MAX_PODS {
-            return Err(format!("{} pods are more than memory holds: at most {MAX_PODS}", self.size.pods));
+            return Err(format!("too many pods ({}); the maximum is {MAX_PODS}", self.size.pods));
         }
         let nodes = self.node_specs();
         if !nodes.iter().any(|node| node.control_plane) {
-            return Err("a cluster needs at least one control plane".to_owned());
+            return Err("at least one control-plane node is required".to_owned());
         }
         for event in &self.events {
             if let Some(node) = event.action.node()
                 && !nodes.iter().any(|spec| spec.name == node)
             {
-                return Err(format!("an event names the node {node:?}, which does not exist"));
+                return Err(format!("an event refers to unknown node {node:?}"));
             }
         }
         self.validate_actors(&nodes)?;
         self.objects.iter().try_for_each(CustomObject::validate)?;
         for workload in &self.workloads {
             if workload.name.is_empty() || workload.namespace.is_empty() {
-                return Err("a workload needs a name and a namespace".to_owned());
+                return Err("a workload requires a name and a namespace".to_owned());
             }
         }
         for budget in self.budgets.iter().chain(self.workloads.iter().filter_map(|w| w.budget.as_ref())) {
             if budget.min_available.is_some() && budget.max_unavailable.is_some() {
-                return Err(format!(
-                    "the budget {:?} sets both min_available and max_unavailable",
-                    budget.name
-                ));
+                return Err(format!("PDB {:?} sets both min_available and max_unavailable", budget.name));
             }
         }
         Ok(())
@@ -249,12 +249,12 @@ impl Scenario {
             if let Some(name) =
                 actor.nodes.iter().map(String::as_str).chain(relief_node).find(|name| !exists(name))
             {
-                return Err(format!("an actor names the node {name:?}, which does not exist"));
+                return Err(format!("an actor refers to unknown node {name:?}"));
             }
         }
         let replacing = self.actors.iter().filter(|actor| actor.kind.replaces_machines()).count();
         if replacing > 1 {
-            return Err("only one actor can put new machines in the place of old ones".to_owned());
+            return Err("only one actor can replace machines".to_owned());
         }
         Ok(())
     }

@@ -23,7 +23,7 @@ pub fn apply(size: &mut Size, parameters: &str) -> Result<(), String> {
             "zones" => size.zones = number,
             other => {
                 return Err(format!(
-                    "there is no parameter {other:?}: there are control-planes, workers, pods, zones"
+                    "unknown parameter {other:?}; use control-planes, workers, pods or zones"
                 ));
             }
         }

@@ -121,8 +121,7 @@ impl From<Span> for Duration {
 impl<'de> Deserialize<'de> for Span {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        Span::parse(&text)
-            .ok_or_else(|| serde::de::Error::custom(format!("{text:?} is not a length of time")))
+        Span::parse(&text).ok_or_else(|| serde::de::Error::custom(format!("{text:?} is not a duration")))
     }
 }
 

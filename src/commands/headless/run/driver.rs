@@ -80,9 +80,9 @@ impl RunDriver {
     pub(super) fn report_unfinished(&self) {
         let Some(view) = self.view.as_ref().filter(|view| view.ended.is_none()) else { return };
         let leftovers = descriptions(unfinished_run_leftovers(view, RunState::Interrupted));
-        print_notice(&format!("run {} is not finished", view.id));
+        print_notice(&format!("run {} did not finish", view.id));
         for leftover in &leftovers {
-            print_notice(&format!("left: {leftover}"));
+            print_notice(&format!("not reverted: {leftover}"));
         }
         if !leftovers.is_empty() {
             let id = &view.id;
@@ -137,17 +137,17 @@ impl RunDriver {
     /// Prints why the run stopped and how to continue.
     fn explain_warning(&self) {
         if let Some(reason) = self.hold_reason.as_ref().filter(|_| !self.is_in_window()) {
-            print_notice(&format!("{reason}: --yes changes nothing outside of the maintenance window"));
+            print_notice(&format!("{reason}; --yes makes no changes outside the maintenance window"));
         }
         // Prefer the warning: the hold reason derives from it and refers to console keys.
         let warning =
-            self.warning.as_ref().map(|(step, message)| format!("{step} ended with a warning: {message}"));
+            self.warning.as_ref().map(|(step, message)| format!("{step} finished with a warning: {message}"));
         let held = self.hold_reason.clone().filter(|_| self.is_in_window());
         let Some(reason) = warning.or(held) else { return };
         print_notice(&reason);
         let is_held = self.hold_reason.is_some() && self.final_state != Some(RunState::Failed);
         if is_held || self.final_state == Some(RunState::Interrupted) {
-            print_notice("--yes stops at the first warning. Without it you confirm each step");
+            print_notice("--yes stops at the first warning; omit it to confirm each step");
             self.explain_findings();
         }
     }
@@ -163,7 +163,7 @@ impl RunDriver {
         let acceptable = failed.filter(|gate| gate.name.weight() == Severity::StopsYes);
         let acceptable: BTreeSet<&str> = acceptable.map(|gate| gate.name.as_str()).collect();
         let flags: Vec<String> =
-            acceptable.iter().map(|name| format!("--accept {name}=\"the reason\"")).collect();
+            acceptable.iter().map(|name| format!("--accept {name}=\"REASON\"")).collect();
         if flags.is_empty() {
             return;
         }
@@ -210,7 +210,7 @@ impl RunDriver {
         if let Some(view) = &self.view {
             print_notice(&format!("run {} {}", view.id, view.state.verb_phrase()));
             for leftover in &view.left {
-                print_notice(&format!("left: {leftover}"));
+                print_notice(&format!("not reverted: {leftover}"));
             }
         }
         error
@@ -281,7 +281,7 @@ impl RunDriver {
     }
 
     fn postpone_hint(&self, index: usize) -> &'static str {
-        if self.is_node_run(index) { "l last, " } else { "" }
+        if self.is_node_run(index) { "l postpone, " } else { "" }
     }
 
     fn is_node_run(&self, index: usize) -> bool {
@@ -299,7 +299,7 @@ impl RunDriver {
         let question = format!(
             "{}\n  {}, {}{}x abort, q quit:",
             self.describe_step(index),
-            name.map_or("y run, a run all".to_owned(), |name| format!("{name} (typed) go on")),
+            name.map_or("y run, a run all".to_owned(), |name| format!("type {name} to continue")),
             self.skip_hint(index),
             self.postpone_hint(index)
         );

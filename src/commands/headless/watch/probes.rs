@@ -31,7 +31,7 @@ fn read_baselines(path: &Path) -> Result<Baselines, Failure> {
         |reason: String| Failure::new(FailureKind::Local, format!("--baseline {}: {reason}", path.display()));
     let text = std::fs::read_to_string(path).map_err(|error| fail(error.to_string()))?;
     serde_json::from_str(&text).map_err(|error| {
-        fail(format!("{error}")).with_hint("name a file that pitstop watch --baseline wrote")
+        fail(format!("{error}")).with_hint("specify a file written by pitstop watch --baseline")
     })
 }
 
@@ -50,8 +50,8 @@ impl Probes {
         baseline_path: Option<PathBuf>,
     ) -> Result<Option<Self>, Failure> {
         if probes.is_empty() {
-            let no_probe = || Failure::new(FailureKind::Local, "--baseline: there is no probe");
-            return baseline_path.map_or(Ok(None), |_| Err(no_probe().with_hint("name one: --probe URL")));
+            let no_probe = || Failure::new(FailureKind::Local, "--baseline requires a probe");
+            return baseline_path.map_or(Ok(None), |_| Err(no_probe().with_hint("add one with --probe URL")));
         }
         let baselines =
             baseline_path.as_deref().filter(|path| path.exists()).map(read_baselines).transpose()?;

@@ -45,7 +45,7 @@ fn find_duplicate_name(config: &Kubeconfig) -> Option<String> {
     let mut seen = BTreeSet::new();
     let mut entries = contexts.chain(clusters).chain(users).filter(|(_, name)| !name.is_empty());
     let (section, name) = entries.find(|entry| !seen.insert(*entry))?;
-    Some(format!("two {section} are named \"{name}\": rename or remove one"))
+    Some(format!("two {section} are named \"{name}\"; rename or remove one"))
 }
 
 fn yaml_options(duplicate_keys: DuplicateKeyPolicy) -> serde_saphyr::Options {
@@ -62,15 +62,15 @@ fn parse_lenient(text: &str) -> Result<Vec<Kubeconfig>, String> {
             Some(location) => {
                 describe_syntax_error(text, usize::try_from(location.line()).unwrap_or(usize::MAX))
             }
-            None => "it is not valid YAML".to_owned(),
+            None => "invalid YAML".to_owned(),
         })?;
     let deserialize = |mut document: Value| {
         fill_defaults(&mut document);
         serde_path_to_error::deserialize(document).map_err(|error| {
             // The parser's own message could quote a secret.
             match error.path().to_string().as_str() {
-                "." => "it is not a kubeconfig".to_owned(),
-                path => format!("{path} is of the wrong kind"),
+                "." => "not a kubeconfig".to_owned(),
+                path => format!("{path} has the wrong type"),
             }
         })
     };
@@ -82,7 +82,7 @@ fn describe_syntax_error(text: &str, line_number: usize) -> String {
     let cause = |line: &str| {
         let indent = &line[..line.len() - line.trim_start().len()];
         if indent.contains('\t') {
-            Some("a tab indents it, and YAML needs spaces".to_owned())
+            Some("indent with spaces, not tabs".to_owned())
         } else {
             diagnose_paste_artifact(line)
         }
@@ -91,8 +91,8 @@ fn describe_syntax_error(text: &str, line_number: usize) -> String {
     let found =
         lines.map(|(index, line)| (index + 1, line)).find_map(|(index, line)| Some((index, cause(line)?)));
     match found {
-        Some((index, cause)) => format!("it is not valid YAML: line {index}: {cause}"),
-        None => format!("it is not valid YAML, at line {line_number}"),
+        Some((index, cause)) => format!("invalid YAML at line {index}: {cause}"),
+        None => format!("invalid YAML at line {line_number}"),
     }
 }
 

@@ -54,13 +54,8 @@ pub(super) fn find_in(
     if is_pod {
         return Ok(KubeconfigSource::InCluster);
     }
-    Err(Error::new(
-        FailureKind::Local,
-        OP,
-        "",
-        "there is none: $KUBECONFIG is not set and ~/.kube/config does not exist",
-    )
-    .hint("give --kubeconfig FILE, or try `pitstop demo`"))
+    Err(Error::new(FailureKind::Local, OP, "", "$KUBECONFIG is not set and ~/.kube/config does not exist")
+        .hint("use --kubeconfig FILE, or try `pitstop demo`"))
 }
 
 fn is_running_in_pod() -> bool {
@@ -78,7 +73,7 @@ fn load_merged(files: &[PathBuf], must_exist: bool) -> Result<KubeconfigSource, 
         let unreadable = |reason: String| Error::new(FailureKind::Local, OP, &name, reason);
         let Some(config) = document::load(file).map_err(unreadable)? else {
             if must_exist {
-                return Err(unreadable("no such file".to_owned()).hint("correct --kubeconfig or $KUBECONFIG"));
+                return Err(unreadable("no such file".to_owned()).hint("check --kubeconfig or $KUBECONFIG"));
             }
             continue;
         };
@@ -94,7 +89,7 @@ fn load_merged(files: &[PathBuf], must_exist: bool) -> Result<KubeconfigSource, 
     let Some(config) = merged else {
         let list: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
         return Err(Error::new(FailureKind::Local, OP, list.join(", "), "no such file")
-            .hint("correct $KUBECONFIG, or give --kubeconfig FILE"));
+            .hint("check $KUBECONFIG, or use --kubeconfig FILE"));
     };
     Ok(KubeconfigSource::Files { config: Box::new(config), source: names.join(", ") })
 }
@@ -150,13 +145,13 @@ pub(super) fn select_context(
         }
         None if options.cluster.is_some() => None,
         None if contexts.is_empty() => {
-            let hint = "name another file with --kubeconfig or $KUBECONFIG, or try `pitstop demo`";
-            return Err(("it holds no contexts".to_owned(), hint.to_owned()));
+            let hint = "specify another file with --kubeconfig or $KUBECONFIG, or try `pitstop demo`";
+            return Err(("no contexts are defined".to_owned(), hint.to_owned()));
         }
         None => {
             return Err((
                 "no current context is set".to_owned(),
-                format!("give --context: {}", describe_choices("", &contexts)),
+                format!("use --context; {}", describe_choices("", &contexts)),
             ));
         }
     };
@@ -167,8 +162,8 @@ pub(super) fn select_context(
         .unwrap_or_default();
     if cluster_name.is_empty() {
         let name = requested.unwrap_or_default();
-        let hint = format!("give --cluster: {}", describe_choices("", &clusters));
-        return Err((format!("context \"{name}\" names no cluster"), hint));
+        let hint = format!("use --cluster; {}", describe_choices("", &clusters));
+        return Err((format!("context \"{name}\" has no cluster"), hint));
     }
     let cluster = config
         .clusters
@@ -195,11 +190,11 @@ fn not_found(kind: &str, name: &str, available: &[&str]) -> (String, String) {
 /// Lists the available names. A long list is reduced to its length plus a suggestion or a sample.
 fn describe_choices(typed: &str, available: &[&str]) -> String {
     match did_you_mean(typed, available.iter().copied()) {
-        _ if available.is_empty() => "there are none".to_owned(),
-        _ if available.len() <= MAX_LISTED_NAMES => format!("there are: {}", available.join(", ")),
-        Some(suggestion) => format!("{suggestion} There are {}", available.len()),
+        _ if available.is_empty() => "none are defined".to_owned(),
+        _ if available.len() <= MAX_LISTED_NAMES => format!("available: {}", available.join(", ")),
+        Some(suggestion) => format!("{suggestion} {} are available", available.len()),
         None => {
-            format!("there are {}, among them {}", available.len(), available[..MAX_LISTED_NAMES].join(", "))
+            format!("{} available, including {}", available.len(), available[..MAX_LISTED_NAMES].join(", "))
         }
     }
 }

@@ -13,12 +13,12 @@ fn read_field(field: &str, data: Option<&str>, file: Option<&str>) -> Result<Opt
     match (data.filter(|data| !data.trim().is_empty()), file.filter(|file| !file.is_empty())) {
         (Some(data), _) => {
             let data: String = data.split_whitespace().collect();
-            let bytes = STANDARD.decode(data).map_err(|_| format!("{field}-data is not base64"))?;
+            let bytes = STANDARD.decode(data).map_err(|_| format!("{field}-data is not valid base64"))?;
             Ok(Some(bytes))
         }
         (None, Some(file)) => {
             let bytes =
-                std::fs::read(file).map_err(|error| format!("{field} {file} cannot be read: {error}"))?;
+                std::fs::read(file).map_err(|error| format!("could not read {field} {file}: {error}"))?;
             Ok(Some(bytes))
         }
         (None, None) => Ok(None),
@@ -32,14 +32,14 @@ pub(super) fn load_ca_certificates(cluster: &Cluster) -> Result<Option<Vec<Vec<u
         (cluster.certificate_authority_data.as_deref(), cluster.certificate_authority.as_deref());
     let Some(pem) = read_field(field, data, file)? else { return Ok(None) };
     if cluster.insecure_skip_tls_verify == Some(true) {
-        return Err(format!("{field} and insecure-skip-tls-verify exclude each other: remove one of them"));
+        return Err(format!("{field} and insecure-skip-tls-verify are mutually exclusive; remove one"));
     }
     let mut certificates = Vec::new();
     for certificate in CertificateDer::pem_slice_iter(&pem) {
-        certificates.push(certificate.map_err(|_| format!("{field} is not PEM"))?.to_vec());
+        certificates.push(certificate.map_err(|_| format!("{field} is not valid PEM"))?.to_vec());
     }
     if certificates.is_empty() {
-        return Err(format!("{field} holds no certificate"));
+        return Err(format!("{field} contains no certificates"));
     }
     Ok(Some(certificates))
 }
@@ -54,7 +54,7 @@ pub(super) fn inline_client_certificate(user: &mut AuthInfo) -> Result<(), Strin
     let secret = user.client_key_data.as_ref().map(ExposeSecret::expose_secret);
     let key = read_field("client-key", secret, user.client_key.as_deref())?;
     if let (Some(_), None) = (&certificate, &key) {
-        return Err("client-certificate has no client-key beside it".to_owned());
+        return Err("client-certificate requires client-key".to_owned());
     }
     // A key is useless without a certificate.
     let key = key.filter(|_| certificate.is_some());

@@ -113,8 +113,9 @@ pub(super) async fn build_client(
     if let Some(token) = &config.auth_info.token {
         let text = token.expose_secret().trim().to_owned();
         if http::HeaderValue::from_str(&text).is_err() {
-            return Err(local_error("the token has a character that is not allowed")
-                .hint("copy it again, as one line"));
+            return Err(
+                local_error("the token contains an invalid character").hint("copy it again as a single line")
+            );
         }
         config.auth_info.token = Some(text.into());
     }
@@ -125,10 +126,8 @@ pub(super) async fn build_client(
     match build.await {
         Ok(Ok(client)) => Ok(AuthenticatedClient { client, factory, expires_at, created_at: Instant::now() }),
         Ok(Err(::kube::Error::Auth(error))) => Err(api_error::from_auth("connect", &error)),
-        Ok(Err(error)) => {
-            Err(local_error("the kubeconfig cannot be used").because(root_cause(&error).to_string()))
-        }
-        Err(_) => Err(local_error("making a client failed")),
+        Ok(Err(error)) => Err(local_error("invalid kubeconfig").because(root_cause(&error).to_string())),
+        Err(_) => Err(local_error("client creation failed")),
     }
 }
 
@@ -147,7 +146,7 @@ fn prefer_token_file(user: &mut AuthInfo) {
 
 fn load_in_cluster(options: &KubeOptions) -> Result<(Config, ClientIdentity), Error> {
     let mut config = Config::incluster().map_err(|error| {
-        Error::new(FailureKind::Local, OP, "", "the pod's service account cannot be used")
+        Error::new(FailureKind::Local, OP, "", "could not load the pod's service account")
             .because(error.to_string())
     })?;
     apply_impersonation(&mut config.auth_info, options);
@@ -171,7 +170,7 @@ fn resolve_config(
     options.overrides.apply(&mut selection);
     let server = selection.cluster.server.clone().unwrap_or_default();
     if server.is_empty() {
-        return Err(invalid(format!("cluster \"{}\" names no server", selection.cluster_name)));
+        return Err(invalid(format!("cluster \"{}\" has no server", selection.cluster_name)));
     }
     let is_plain = selection.cluster.certificate_authority.is_none()
         && selection.cluster.certificate_authority_data.is_none()
@@ -186,7 +185,7 @@ fn resolve_config(
         .ok()
         .filter(|uri: &http::Uri| uri.host().is_some() && matches!(uri.scheme_str(), Some("http" | "https")))
         .ok_or_else(|| {
-            invalid(format!("\"{server}\" of cluster \"{}\" is not a server's URL", selection.cluster_name))
+            invalid(format!("invalid server URL \"{server}\" for cluster \"{}\"", selection.cluster_name))
         })?;
     let mut config = Config::new(uri);
     config.default_namespace = selection.namespace.unwrap_or_else(|| "default".into());
@@ -196,9 +195,8 @@ fn resolve_config(
         .map_err(|reason| invalid(format!("cluster \"{}\": {reason}", selection.cluster_name)))?;
     let configured = selection.cluster.proxy_url.clone().filter(|proxy| !proxy.is_empty());
     if let Some(proxy) = configured.or_else(|| proxy::ProxyEnv::from_env().proxy_for(&config.cluster_url)) {
-        let uri = proxy::normalize_proxy_url(&proxy)
-            .parse()
-            .map_err(|_| invalid("the proxy's URL cannot be read".into()))?;
+        let uri =
+            proxy::normalize_proxy_url(&proxy).parse().map_err(|_| invalid("invalid proxy URL".into()))?;
         config.proxy_url = Some(uri);
     }
     let mut user = selection.user;
@@ -207,7 +205,7 @@ fn resolve_config(
     if let Some(exec) = user.exec.as_mut().filter(|exec| exec.provide_cluster_info) {
         exec.cluster =
             Some((&selection.cluster).try_into().map_err(|error: ::kube::config::KubeconfigError| {
-                invalid("the cluster cannot be described to the credential plugin".into())
+                invalid("could not pass the cluster info to the credential plugin".into())
                     .because(error.to_string())
             })?);
     }

@@ -46,8 +46,8 @@ struct Claims {
 }
 
 fn login_error(issuer: &str, message: impl AsRef<str>) -> Error {
-    Error::new(FailureKind::Unauthorized, OP, format!("at {issuer}"), message)
-        .hint("log in again as you do for kubectl, then retry")
+    Error::new(FailureKind::Unauthorized, OP, format!("to {issuer}"), message)
+        .hint("log in again as you would for kubectl, then retry")
 }
 
 fn setting<'a>(settings: &'a OidcSettings, key: &str) -> &'a str {
@@ -71,10 +71,7 @@ pub(super) async fn authenticate(
     }
     let old_refresh_token = refresh_token.unwrap_or_else(|| setting(settings, "refresh-token").to_owned());
     if old_refresh_token.is_empty() {
-        return Err(login_error(
-            issuer,
-            "the login has ended, and the kubeconfig has no refresh-token for a new one",
-        ));
+        return Err(login_error(issuer, "the session has expired and the kubeconfig has no refresh-token"));
     }
     let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
     let (_, body) = send_request(settings, &url, None).await?;
@@ -83,7 +80,7 @@ pub(super) async fn authenticate(
     if tokens.id_token.is_empty() {
         return Err(login_error(
             issuer,
-            "the provider gave no id-token: was the scope openid asked for at the login?",
+            "the provider returned no id-token; check that the login requested the openid scope",
         ));
     }
     persist_tokens(
@@ -135,7 +132,7 @@ async fn refresh_tokens(
         }
         code = status;
     }
-    Err(login_error(url, format!("the provider refused the refresh-token ({})", code.as_u16())))
+    Err(login_error(url, format!("the provider rejected the refresh-token ({})", code.as_u16())))
 }
 
 /// Sends a request to the provider: a POST if `form` has a body and optional `Authorization` header, otherwise a GET.
@@ -149,7 +146,7 @@ async fn send_request(
         .parse()
         .ok()
         .filter(|uri: &Uri| uri.host().is_some())
-        .ok_or_else(|| failed("that is no address".into()))?;
+        .ok_or_else(|| failed("invalid URL".into()))?;
     let mut config = Config::new(uri.clone());
     let authority = |key: &str| Some(setting(settings, key).to_owned()).filter(|value| !value.is_empty());
     let trusted = Cluster {
@@ -165,7 +162,7 @@ async fn send_request(
     config.cluster_url =
         format!("{}://{}", uri.scheme_str().unwrap_or("https"), uri.authority().map_or("", |a| a.as_str()))
             .parse()
-            .map_err(|_| failed("that is no address".into()))?;
+            .map_err(|_| failed("invalid URL".into()))?;
     let mut request = Request::builder().uri(uri.path_and_query().map_or("/", |path| path.as_str()));
     let mut body = Body::empty();
     if let Some((form, authorization)) = form {
@@ -183,8 +180,8 @@ async fn send_request(
     };
     let result = tokio::time::timeout(REQUEST_TIMEOUT, exchange)
         .await
-        .map_err(|_| failed("it does not answer".into()))?;
-    result.map_err(|error| failed("it cannot be reached".into()).because(root_cause(&error).to_string()))
+        .map_err(|_| failed("request timed out".into()))?;
+    result.map_err(|error| failed("provider unreachable".into()).because(root_cause(&error).to_string()))
 }
 
 /// Replaces tokens in the kubeconfig, leaving the rest of the file untouched. Each entry is a key, its old value and
@@ -205,7 +202,7 @@ fn persist_tokens(settings: &OidcSettings, tokens: [(&str, &str, &str); 2]) {
         Ok::<_, std::io::Error>(())
     };
     if let Err(error) = write() {
-        tracing::warn!("the new login could not be kept in the kubeconfig: {error}");
+        tracing::warn!("could not save the refreshed tokens to the kubeconfig: {error}");
     }
 }
 

@@ -95,10 +95,9 @@ pub(super) async fn obtain_credential(
         && !provider.config.contains_key("cmd-path")
         && user.token.is_none()
     {
-        let message =
-            "the kubeconfig has its old login (auth-provider gcp), which kubectl does not know any more";
-        return Err(Error::new(FailureKind::Unauthorized, OP, "at Google Cloud", message).hint(
-            "install gke-gcloud-auth-plugin, then: gcloud container clusters get-credentials CLUSTER",
+        let message = "the kubeconfig uses auth-provider gcp, which kubectl no longer supports";
+        return Err(Error::new(FailureKind::Unauthorized, OP, "to Google Cloud", message).hint(
+            "install gke-gcloud-auth-plugin, then run gcloud container clusters get-credentials CLUSTER",
         ));
     }
     let provider = user.auth_provider.as_ref().filter(|provider| provider.name == "oidc");
@@ -147,14 +146,14 @@ struct ExecCredentialStatus {
 
 async fn run_plugin(exec: &ExecConfig, sender: Option<mpsc::Sender<String>>) -> Result<Credential, Error> {
     let name = exec.command.as_deref().filter(|name| !name.is_empty()).ok_or_else(|| {
-        Error::new(FailureKind::Local, OP, "", "the kubeconfig's user has exec without a command")
+        Error::new(FailureKind::Local, OP, "", "exec.command is not set for the kubeconfig user")
     })?;
     let failure = |message: &str| Error::new(FailureKind::Unauthorized, OP, format!("with {name}"), message);
     let mode = exec.interactive_mode.as_ref();
     let is_interactive =
         sender.is_none() && mode != Some(&ExecInteractiveMode::Never) && std::io::stdin().is_terminal();
     if mode == Some(&ExecInteractiveMode::Always) && !is_interactive {
-        return Err(failure("this credential plugin asks questions, and nobody can answer them here")
+        return Err(failure("the credential plugin requires an interactive terminal")
             .hint("log in with kubectl in a terminal first, then retry"));
     }
     let mut command = build_command(exec, name, is_interactive);
@@ -176,14 +175,15 @@ async fn run_plugin(exec: &ExecConfig, sender: Option<mpsc::Sender<String>>) -> 
             tokio::select! {
                 output = finished => output,
                 () = deadline => {
-                    let timed_out = collected().iter().fold(failure("the credential plugin does not end"), Error::because);
+                    let timed_out = collected().iter().fold(failure("the credential plugin timed out"), Error::because);
                     return Err(timed_out.hint("log in with kubectl first, then retry"));
                 }
             }
         }
         _ => child.wait_with_output().await,
     };
-    let output = output.map_err(|error| failure("its output cannot be read").because(error.to_string()))?;
+    let output =
+        output.map_err(|error| failure("could not read the plugin's output").because(error.to_string()))?;
     if !output.status.success() {
         let failed = failure(&format!("the credential plugin failed ({})", output.status));
         let failed = collected().iter().fold(failed, Error::because);
@@ -191,7 +191,7 @@ async fn run_plugin(exec: &ExecConfig, sender: Option<mpsc::Sender<String>>) -> 
     }
     parse_credential(&output.stdout).map_err(|reason| match extract_message(&output.stdout) {
         None => failure(reason),
-        Some(collected) => failure("the credential plugin gave no credential").because(collected),
+        Some(collected) => failure("the credential plugin returned no credentials").because(collected),
     })
 }
 
@@ -216,14 +216,12 @@ fn build_command(exec: &ExecConfig, name: &str, is_interactive: bool) -> Command
 
 fn spawn_error(failure: impl Fn(&str) -> Error, exec: &ExecConfig, error: &std::io::Error) -> Error {
     let failed = match error.kind() {
-        std::io::ErrorKind::NotFound => {
-            failure("this credential plugin of the kubeconfig is not installed, or not on PATH")
-        }
-        _ => failure("this credential plugin of the kubeconfig cannot be started").because(error.to_string()),
+        std::io::ErrorKind::NotFound => failure("the credential plugin is not installed or not on PATH"),
+        _ => failure("could not start the credential plugin").because(error.to_string()),
     };
     match exec.install_hint.as_deref().map(sanitize).filter(|hint| !hint.trim().is_empty()) {
         Some(hint) => failed.hint(hint.trim()),
-        None => failed.hint("install the command that the kubeconfig's user names under exec"),
+        None => failed.hint("install the program set in the kubeconfig user's exec.command"),
     }
 }
 
@@ -257,12 +255,12 @@ fn extract_message(output: &[u8]) -> Option<String> {
 
 fn parse_credential(output: &[u8]) -> Result<Credential, &'static str> {
     let response: ExecCredential =
-        serde_saphyr::from_slice(output).map_err(|_| "the credential plugin's answer cannot be read")?;
-    let status = response.status.ok_or("the credential plugin's answer has no status")?;
+        serde_saphyr::from_slice(output).map_err(|_| "invalid response from the credential plugin")?;
+    let status = response.status.ok_or("the credential plugin's response has no status")?;
     let expires_at = match status.expiration_timestamp.as_deref().filter(|text| !text.is_empty()) {
-        Some(text) => Some(
-            text.parse().map_err(|_| "the credential plugin's answer ends at no time that can be read")?,
-        ),
+        Some(text) => {
+            Some(text.parse().map_err(|_| "the credential plugin returned an invalid expirationTimestamp")?)
+        }
         None => None,
     };
     let mut user = AuthInfo {
@@ -274,7 +272,7 @@ fn parse_credential(output: &[u8]) -> Result<Credential, &'static str> {
         user.client_key_data = Some(STANDARD.encode(key).into());
     }
     if user.token.is_none() && user.client_certificate_data.is_none() {
-        return Err("the credential plugin gave neither a token nor a client certificate with its key");
+        return Err("the credential plugin returned neither a token nor a client certificate and key");
     }
     Ok(Credential { user, expires_at, refresh_token: None, created_at: Instant::now() })
 }

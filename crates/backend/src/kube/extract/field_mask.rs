@@ -70,7 +70,7 @@ impl<'de> Visitor<'de> for &FieldMask {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object of the Kubernetes API")
+        f.write_str("a Kubernetes API object")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {

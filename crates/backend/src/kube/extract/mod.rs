@@ -61,7 +61,7 @@ pub const POD_SOURCE: ListSource = list_source(
 
 /// The source for the `Killing` Events of pods.
 pub const EVENT_SOURCE: ListSource = list_source(
-    "list events of pods",
+    "list pod events",
     "v1",
     "Event",
     "events?fieldSelector=reason%3DKilling",
@@ -71,7 +71,7 @@ pub const EVENT_SOURCE: ListSource = list_source(
 /// The sources for all other kinds, in the order they are written.
 pub const SOURCES: &[ListSource] = &[
     list_source(
-        "list custom resource definitions",
+        "list CustomResourceDefinitions",
         "apiextensions.k8s.io/v1",
         "CustomResourceDefinition",
         "customresourcedefinitions",
@@ -96,21 +96,21 @@ pub const SOURCES: &[ListSource] = &[
     ),
     list_source("list namespaces", "v1", "Namespace", "namespaces", "status(phase)"),
     list_source(
-        "list priority classes",
+        "list PriorityClasses",
         "scheduling.k8s.io/v1",
         "PriorityClass",
         "priorityclasses",
         "value globalDefault preemptionPolicy",
     ),
     list_source(
-        "list storage classes",
+        "list StorageClasses",
         "storage.k8s.io/v1",
         "StorageClass",
         "storageclasses",
         "provisioner reclaimPolicy volumeBindingMode allowVolumeExpansion allowedTopologies",
     ),
     list_source(
-        "list volumes",
+        "list PersistentVolumes",
         "v1",
         "PersistentVolume",
         "persistentvolumes",
@@ -119,35 +119,35 @@ pub const SOURCES: &[ListSource] = &[
          vsphereVolume(none)) status(phase)",
     ),
     list_source(
-        "list volume claims",
+        "list PersistentVolumeClaims",
         "v1",
         "PersistentVolumeClaim",
         "persistentvolumeclaims",
         "spec(accessModes storageClassName volumeName resources(requests)) status(phase capacity accessModes)",
     ),
     list_source(
-        "list services",
+        "list Services",
         "v1",
         "Service",
         "services",
         "spec(type selector ports(name port protocol targetPort))",
     ),
     list_source(
-        "list deployments",
+        "list Deployments",
         "apps/v1",
         "Deployment",
         "deployments",
         "spec(replicas selector strategy minReadySeconds paused revisionHistoryLimit template(metadata(labels annotations) PODS))",
     ),
     list_source(
-        "list replica sets",
+        "list ReplicaSets",
         "apps/v1",
         "ReplicaSet",
         "replicasets",
         "spec(replicas selector minReadySeconds template(metadata(labels annotations) PODS)) status(replicas)",
     ),
     list_source(
-        "list stateful sets",
+        "list StatefulSets",
         "apps/v1",
         "StatefulSet",
         "statefulsets",
@@ -156,14 +156,14 @@ pub const SOURCES: &[ListSource] = &[
          template(metadata(labels annotations) PODS)) status(updateRevision)",
     ),
     list_source(
-        "list daemon sets",
+        "list DaemonSets",
         "apps/v1",
         "DaemonSet",
         "daemonsets",
         "spec(selector updateStrategy minReadySeconds template(metadata(labels annotations) PODS))",
     ),
     list_source(
-        "list jobs",
+        "list Jobs",
         "batch/v1",
         "Job",
         "jobs",
@@ -172,7 +172,7 @@ pub const SOURCES: &[ListSource] = &[
          conditions(type status reason lastTransitionTime))",
     ),
     list_source(
-        "list cron jobs",
+        "list CronJobs",
         "batch/v1",
         "CronJob",
         "cronjobs",
@@ -180,21 +180,21 @@ pub const SOURCES: &[ListSource] = &[
          status(lastScheduleTime lastSuccessfulTime)",
     ),
     list_source(
-        "list budgets",
+        "list PodDisruptionBudgets",
         "policy/v1",
         "PodDisruptionBudget",
         "poddisruptionbudgets",
         "spec(minAvailable maxUnavailable selector unhealthyPodEvictionPolicy)",
     ),
     list_source(
-        "list autoscalers",
+        "list HorizontalPodAutoscalers",
         "autoscaling/v2",
         "HorizontalPodAutoscaler",
         "horizontalpodautoscalers",
         "spec(minReplicas maxReplicas scaleTargetRef)",
     ),
     list_source(
-        "list leases",
+        "list Leases",
         "coordination.k8s.io/v1",
         "Lease",
         "namespaces/kube-system/leases",
@@ -310,7 +310,7 @@ impl Cluster {
             };
             let page = mask.deserialize(&mut serde_json::Deserializer::from_slice(&response.body));
             let mut page = page.map_err(|error| {
-                Error::new(FailureKind::Unexpected, source.op, "", "the answer cannot be read")
+                Error::new(FailureKind::Unexpected, source.op, "", "invalid response")
                     .because(error.to_string())
             })?;
             if let Value::Array(items) = page["items"].take() {

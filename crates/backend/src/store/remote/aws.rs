@@ -115,7 +115,7 @@ fn with_role(builder: AmazonS3Builder) -> Result<AmazonS3Builder, &'static str> 
     match metadata {
         Some(endpoint) if is_metadata_enabled => Ok(builder.with_metadata_endpoint(endpoint)),
         None if is_metadata_enabled && machine::runs_in_cloud(Scheme::S3) => Ok(builder),
-        _ => Err("there are none, and this machine has no role at Amazon"),
+        _ => Err("none found, and this machine has no AWS IAM role"),
     }
 }
 

@@ -191,8 +191,7 @@ impl Transfer<'_> {
         let (mut hash, mut size) = (Context::new(&SHA256), 0);
         loop {
             let Ok(next) = timeout(READ_IDLE_TIMEOUT, stream.next()).await else {
-                let reason =
-                    format!("while it was read back, nothing came for {} s", READ_IDLE_TIMEOUT.as_secs());
+                let reason = format!("read-back stalled for {}s", READ_IDLE_TIMEOUT.as_secs());
                 return Err(Error::new(FailureKind::Timeout, OP, self.bucket.to_string(), reason));
             };
             let Some(bytes) = next else { break };
@@ -206,7 +205,7 @@ impl Transfer<'_> {
             return Ok(());
         }
         let reason = format!(
-            "what came back is not what was sent: {size} bytes with SHA-256 {sha256}, not {} with {}",
+            "read-back mismatch: got {size} bytes with SHA-256 {sha256}, expected {} with {}",
             expected.size, expected.sha256
         );
         Err(Error::new(FailureKind::Unexpected, OP, self.bucket.to_string(), reason))

@@ -44,7 +44,7 @@ impl HttpService for PooledClient {
             Ok(Ok(response)) => Ok(convert_response(response)),
             Ok(Err(error)) => Err(HttpError::new(classify_error(&error), error)),
             Err(_) => {
-                let reason = format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs());
+                let reason = format!("no response within {}s", RESPONSE_TIMEOUT.as_secs());
                 Err(HttpError::new(HttpErrorKind::Timeout, io::Error::new(io::ErrorKind::TimedOut, reason)))
             }
         }

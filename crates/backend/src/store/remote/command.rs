@@ -65,18 +65,18 @@ impl<C> CommandProvider<C> {
         command.args(&self.argv[1..]).envs(self.environment.iter().map(|(name, value)| (name, value)));
         let output = process::output(&mut command, COMMAND_TIMEOUT).await.map_err(|error| match error {
             ProcessError::Timeout => {
-                CredentialsError(format!("{command_line} took longer than {} s", COMMAND_TIMEOUT.as_secs()))
+                CredentialsError(format!("{command_line} timed out after {}s", COMMAND_TIMEOUT.as_secs()))
             }
-            ProcessError::Io(error) => CredentialsError(format!("{program} cannot be run: {error}")),
+            ProcessError::Io(error) => CredentialsError(format!("could not run {program}: {error}")),
         })?;
         let text = Zeroizing::new(String::from_utf8_lossy(&output.stdout).into_owned());
         if !output.status.success() {
             let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
             let line =
-                stderr.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("it failed without a word");
+                stderr.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("failed with no error output");
             return Err(CredentialsError(format!("{command_line}: {}", sanitize(&redact(line.trim())))));
         }
-        (self.parse)(&text).ok_or_else(|| CredentialsError(format!("{command_line} printed no credentials")))
+        (self.parse)(&text).ok_or_else(|| CredentialsError(format!("{command_line} returned no credentials")))
     }
 }
 

@@ -8,7 +8,7 @@ use super::location::Scheme;
 use crate::error::{Error, error_chain, root_cause};
 use pitstop_domain::failure::FailureKind;
 
-const NO_BUCKET: &str = "there is no such bucket";
+const NO_BUCKET: &str = "bucket not found";
 
 /// Returns whether `error` reports that the bucket does not exist.
 pub(super) fn is_missing_bucket(error: &Error) -> bool {
@@ -25,7 +25,7 @@ pub(super) fn from_store_error(op: &'static str, bucket: &Bucket, error: &object
         code.as_ref().map_or_else(|| message.to_owned(), |code| format!("{message} ({code})"))
     };
     let refused = || {
-        fail(FailureKind::Unauthorized, &with_code("the store refused the credentials"))
+        fail(FailureKind::Unauthorized, &with_code("object storage rejected the credentials"))
             .hint(credentials_hint(bucket))
     };
     match error {
@@ -34,19 +34,19 @@ pub(super) fn from_store_error(op: &'static str, bucket: &Bucket, error: &object
         // Azure returns this code for a bad key, a firewall rule and a missing permission alike.
         E::PermissionDenied { .. } if code.as_deref() == Some("AuthorizationFailure") => fail(
             FailureKind::Unauthorized,
-            "the store refused the credentials, or does not take requests from here (AuthorizationFailure)",
+            "object storage rejected the credentials or this source address (AuthorizationFailure)",
         )
         .hint(credentials_hint(bucket)),
         E::PermissionDenied { .. } => {
-            fail(FailureKind::Forbidden, &with_code("the credentials are known, but may not do this"))
-                .hint("putting, reading and deleting objects under the prefix must be allowed")
+            fail(FailureKind::Forbidden, &with_code("authenticated, but access was denied"))
+                .hint("grant permission to write, read and delete objects under the prefix")
         }
         E::NotFound { .. } if matches!(code.as_deref(), Some("NoSuchBucket" | "ContainerNotFound")) => {
             fail(FailureKind::NotFound, NO_BUCKET)
         }
         E::NotFound { .. } => fail(FailureKind::NotFound, &with_code("not found")),
         E::AlreadyExists { .. } | E::Precondition { .. } => {
-            fail(FailureKind::Conflict, "an object of that name exists already; it is not overwritten")
+            fail(FailureKind::Conflict, "object already exists; not overwriting")
         }
         // These errors come from the token endpoint.
         _ if is_credentials_error(code.as_deref())
@@ -66,7 +66,7 @@ fn classify_other_error(
 ) -> Error {
     let fail = |kind, message: String| Error::new(kind, op, bucket.to_string(), message);
     if let Some(code) = code {
-        return fail(FailureKind::Unexpected, format!("the store answered {code}"));
+        return fail(FailureKind::Unexpected, format!("object storage returned {code}"));
     }
     if op == "open" {
         // Quoted text may be part of a key.
@@ -76,29 +76,29 @@ fn classify_other_error(
     }
     let root = root_cause(error);
     if let Some(reason) = root.downcast_ref::<CredentialsError>() {
-        return fail(FailureKind::Unauthorized, format!("there are no credentials: {reason}"))
+        return fail(FailureKind::Unauthorized, format!("no credentials: {reason}"))
             .hint(credentials_hint(bucket));
     }
     let message = root.to_string();
     if message.contains("invalid peer certificate") {
-        return fail(FailureKind::Identity, format!("its certificate is not trusted: {message}"))
-            .hint("name its authority in [cluster.X.snapshot.s3] ca, or in AWS_CA_BUNDLE");
+        return fail(FailureKind::Identity, format!("untrusted certificate: {message}"))
+            .hint("set ca in [cluster.CONTEXT.snapshot.s3], or AWS_CA_BUNDLE");
     }
     let is_transport =
         root.downcast_ref::<std::io::Error>().is_some() || root.downcast_ref::<hyper::Error>().is_some();
-    if is_transport || message.contains("no answer within") || message.contains("dns error") {
+    if is_transport || message.contains("no response within") || message.contains("dns error") {
         return fail(
             FailureKind::Unreachable,
-            format!("the store cannot be reached, or the connection was lost: {message}"),
+            format!("object storage unreachable or connection lost: {message}"),
         )
-        .hint("nothing of this upload counts; check the network, then retry");
+        .hint("the upload did not complete; check the network, then retry");
     }
     fail(FailureKind::Unexpected, strip_body(&message))
 }
 
 /// Returns the error for missing or incomplete credentials.
 pub(super) fn missing_credentials(bucket: &Bucket, reason: &str) -> Error {
-    let message = format!("the credentials are not complete: {reason}");
+    let message = format!("incomplete credentials: {reason}");
     Error::new(FailureKind::Local, "open", bucket.to_string(), message).hint(credentials_hint(bucket))
 }
 
@@ -152,14 +152,13 @@ fn is_credentials_error(code: Option<&str>) -> bool {
 fn credentials_hint(bucket: &Bucket) -> &'static str {
     match bucket.scheme {
         Scheme::S3 => {
-            "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the profile in ~/.aws/credentials, and this machine's clock"
+            "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or the profile in ~/.aws/credentials, and the system \
+             clock"
         }
         Scheme::Gs => {
-            "check GOOGLE_APPLICATION_CREDENTIALS, or log in: gcloud auth application-default login; and this machine's clock"
+            "check GOOGLE_APPLICATION_CREDENTIALS and the system clock, or run gcloud auth application-default login"
         }
-        Scheme::Az => {
-            "check AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY, and this machine's clock"
-        }
+        Scheme::Az => "check AZURE_STORAGE_ACCOUNT_NAME, AZURE_STORAGE_ACCOUNT_KEY and the system clock",
     }
 }
 

@@ -29,7 +29,7 @@ pub(super) fn builder(bucket: &str) -> Result<GoogleCloudStorageBuilder, &'stati
         return if has_metadata_host || machine::runs_in_cloud(Scheme::Gs) {
             Ok(builder)
         } else {
-            Err("there are none, and this machine has no account at Google")
+            Err("none found, and this machine has no Google service account")
         };
     };
     if is_federated(&text) {

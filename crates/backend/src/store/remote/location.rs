@@ -76,10 +76,10 @@ impl FromStr for Location {
             let is_store = text.split_once(':').is_some_and(|(before, _)| !before.contains(['/', '.']))
                 || matches!(scheme.as_deref(), Some("s3" | "gs" | "az"));
             return match text {
-                "" => Err("a place is needed".into()),
+                "" => Err("a location is required".into()),
                 // The input may contain a key, so do not echo it.
                 _ if is_store => {
-                    Err("a store is s3://bucket/prefix, with a colon and two slashes; a directory of that name is ./NAME"
+                    Err("use s3://bucket/prefix (note the ://) for object storage, or ./NAME for a directory"
                         .into())
                 }
                 _ => Ok(Self::Directory(text.into())),
@@ -87,26 +87,27 @@ impl FromStr for Location {
         };
         let scheme = match scheme {
             "file" if rest.starts_with('/') => return Ok(Self::Directory(rest.into())),
-            "file" => return Err(format!("{text:?} names no directory: file:///path is needed")),
+            "file" => return Err(format!("{text:?} has no directory; use file:///path")),
             "s3" => Scheme::S3,
             "gs" => Scheme::Gs,
             "az" => Scheme::Az,
             _ => {
                 return Err(format!(
-                    "{text:?} is not a place that is known: s3://, gs://, az://, file:// or a directory"
+                    "unsupported location {text:?}; use s3://, gs://, az://, file:// or a directory"
                 ));
             }
         };
         if rest.contains(['@', '?', '#']) {
             // A mistyped URL may contain a key, so do not echo it.
             return Err(format!(
-                "a {scheme}:// address is {scheme}://bucket/prefix; credentials come from the environment or a file"
+                "invalid {scheme}:// URL; use {scheme}://bucket/prefix and set credentials in the environment or a \
+                 file"
             ));
         }
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let prefix = prefix.trim_matches('/');
         if name.is_empty() || prefix.split('/').any(|part| part == ".." || part == ".") {
-            return Err(format!("{text:?} names no bucket: {scheme}://bucket/prefix is needed"));
+            return Err(format!("{text:?} has no bucket; use {scheme}://bucket/prefix"));
         }
         Ok(Self::Bucket(Bucket { scheme, name: name.to_owned(), prefix: prefix.to_owned() }))
     }

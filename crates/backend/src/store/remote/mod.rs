@@ -77,11 +77,14 @@ const OP: &str = "copy";
 impl<'a> SourceFile<'a> {
     fn read(path: &'a Path) -> Result<Self, Error> {
         let fail = |reason: String| Error::new(FailureKind::Local, OP, path.display().to_string(), reason);
-        let name = path.file_name().and_then(|name| name.to_str()).ok_or_else(|| fail("no name".into()))?;
+        let name = path
+            .file_name()
+            .and_then(|name| name.to_str())
+            .ok_or_else(|| fail("invalid file name".into()))?;
         let sidecar =
-            std::fs::read(sidecar_path(path)).map_err(|error| fail(format!("its sidecar: {error}")))?;
+            std::fs::read(sidecar_path(path)).map_err(|error| fail(format!("metadata file: {error}")))?;
         let expected =
-            serde_json::from_slice(&sidecar).map_err(|error| fail(format!("its sidecar: {error}")))?;
+            serde_json::from_slice(&sidecar).map_err(|error| fail(format!("metadata file: {error}")))?;
         Ok(Self { path, name: name.to_owned(), sidecar, expected })
     }
 
@@ -103,7 +106,7 @@ impl Upload {
         cancel: &CancellationToken,
         permit: &Permit,
     ) -> Result<VerifiedCopy, Error> {
-        permit.check(&Change::File(format!("copy {} elsewhere", file.display())))?;
+        permit.check(&Change::File(format!("copy {} to another location", file.display())))?;
         let source = SourceFile::read(file)?;
         match &self.destination {
             Location::Directory(dir) => directory::copy(&source, dir, &progress, cancel).await,

@@ -40,8 +40,7 @@ fn reboot_obstacle(model: &Model, confirm: &ConfirmDialog) -> Option<String> {
     }
     let unreachable =
         request.nodes.iter().find(|node| request.kind == Kind::Reboot && is_unreachable(model, node));
-    let unreachable =
-        unreachable.map(|node| format!("{node} does not answer, so it cannot be asked to reboot"));
+    let unreachable = unreachable.map(|node| format!("cannot reboot {node} because it is unreachable"));
     unreachable.or_else(|| request.nodes.iter().find_map(|node| preflight_warning(model, node)))
 }
 
@@ -67,16 +66,16 @@ pub fn draw_confirm(
     let cancel_focused = confirm.at.is_none();
     let action = confirm.request.kind.rules().verb;
     let input_label = match &confirm.level {
-        ConfirmLevel::TypeContext(_) => "context's name",
+        ConfirmLevel::TypeContext(_) => "context name",
         ConfirmLevel::TypeName(text) if confirm.is_bulk_resolve() && text.parse::<usize>().is_ok() => {
-            "number of blocks"
+            "number of PDBs"
         }
         _ if confirm.request.resolve.is_some() => "name",
         _ if confirm.request.nodes.is_empty() => "word",
         _ => match confirm.request.roll.as_ref().map(|roll| &roll.action) {
             Some(RollAction::Upgrade(_)) => "version",
             Some(_) if confirm.request.nodes.len() > 1 => "number of nodes",
-            _ => "node's name",
+            _ => "node name",
         },
     };
     let requires_name = confirm.level != ConfirmLevel::Key;
@@ -164,22 +163,21 @@ pub fn draw_quit(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect
         facts.push(Fact::plain(&labels::run_title(run), text));
         let changed = summarize_changes(run);
         facts.push(if changed.is_empty() {
-            Fact::plain("changed now", "nothing")
+            Fact::plain("changes", "none")
         } else {
-            Fact::with_tone(Attention, "changed now", changed)
+            Fact::with_tone(Attention, "changes", changed)
         });
     }
-    facts
-        .extend(model.starting.values().map(|request| Fact::plain(&request.kind.to_string(), "is starting")));
+    facts.extend(model.starting.values().map(|request| Fact::plain(&request.kind.to_string(), "starting")));
     let text = if model.setup.demo.is_some() {
-        "The simulated cluster ends with the console"
+        "The simulated cluster is deleted"
     } else {
-        "What is changed stays. Resume later, or abort first to undo"
+        "Changes remain. Resume later, or abort first to undo them"
     };
-    facts.push(Fact::plain("quitting", text));
+    facts.push(Fact::plain("on quit", text));
     let mut bottom = notice_lines(style, quit.notice.as_deref(), max_width);
     bottom.push(button_line(style, quit.prompt.is_armed(model.now), true, "y", "quit"));
-    let pinned = draw_prompt(style, buf, area, "Quit while work is under way?", &facts, bottom, 0);
+    let pinned = draw_prompt(style, buf, area, "Quit with work in progress?", &facts, bottom, 0);
     register_buttons(style, pinned, true);
 }
 
@@ -239,8 +237,11 @@ fn option_lines<'a>(style: &FrameStyle, confirm: &ConfirmDialog, max_width: usiz
     let mut lines: Vec<Line<'a>> = confirm.choices.iter().enumerate().map(line).collect();
     if !lines.is_empty() {
         let is_needed = confirm.at.is_none() && confirm.choices.iter().any(|choice| choice.is_needed);
-        let text =
-            if is_needed { "Options: Space turns on what is needed" } else { "Options: arrows, Space" };
+        let text = if is_needed {
+            "Options (Space enables the required option)"
+        } else {
+            "Options (arrows select, Space toggles)"
+        };
         lines.insert(0, style.line(Tone::Muted, text));
         lines.push(Line::default());
     }
@@ -317,7 +318,7 @@ pub(super) fn button_line<'a>(
         spans.push(style.span(Tone::Accent, key.to_owned()));
         spans.push(style.span(Tone::Text, format!(" {action}")));
     } else {
-        spans.push(style.span(Tone::Faint, format!("{key} {action}, in a moment")));
+        spans.push(style.span(Tone::Faint, format!("{key} {action} (wait)")));
     }
     Line::from(spans)
 }

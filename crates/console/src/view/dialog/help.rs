@@ -36,7 +36,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, scr
         }
     }
     if body.is_empty() {
-        body.push(style.line(Tone::Muted, "no key does that"));
+        body.push(style.line(Tone::Muted, "no matching keys"));
     }
     let bottom = vec![match &model.searching {
         None => style.line(Tone::Muted, "/ search   j k scroll   Esc close"),

@@ -17,7 +17,7 @@ pub fn draw_page(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect
     let max_width = content_width(area, 100);
     let body = facts::render(style, &page::facts(model, &dialog.subject), max_width);
     let keys = match &dialog.subject {
-        Subject::Pod(_) => "l log   B budget   j k scroll   y copy   Esc close",
+        Subject::Pod(_) => "l logs   B PDB   j k scroll   y copy   Esc close",
         _ => "j k scroll   y copy   Esc close",
     };
     let bottom = vec![style.line(Tone::Muted, keys)];
@@ -44,7 +44,7 @@ pub fn draw_message(style: &FrameStyle, buf: &mut Buffer, area: Rect, message: &
     };
     let lines = message.lines.iter().flat_map(|line| wrap(line, max_width));
     let body = lines.map(|line| style.line(Tone::Text, line)).collect();
-    let bottom = vec![style.line(Tone::Muted, "Esc or Enter closes")];
+    let bottom = vec![style.line(Tone::Muted, "Esc or Enter close")];
     let title = format!("{glyph} {}", message.title);
     Sheet { title, tone, body, is_prompt: false, scroll: None, bottom, max_width }.draw(style, buf, area);
 }

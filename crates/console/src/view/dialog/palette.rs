@@ -48,7 +48,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pal
         style.span(Tone::Accent, ":"),
         Span::raw(palette.text.clone()),
         Span::styled(" ", style.theme.style(Tone::Call)),
-        style.span(Tone::Muted, "   Tab completes, Enter runs, Esc closes"),
+        style.span(Tone::Muted, "   Tab complete, Enter run, Esc close"),
     ]));
     for (row, line) in rows(inset(inner, 2)).zip(lines) {
         style.draw_line(buf, row, line);

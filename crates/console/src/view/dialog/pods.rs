@@ -49,7 +49,7 @@ fn title(model: &Model, browse: &PodBrowser) -> String {
         BrowseScope::Node(node) => format!("{node}: "),
         BrowseScope::Run(op) => match model.run(*op) {
             Some(run) => {
-                format!("{}: moved pods and those in their place: ", pitstop_domain::notice::headline(run))
+                format!("{}: evicted pods and replacements: ", pitstop_domain::notice::headline(run))
             }
             None => String::new(),
         },
@@ -61,8 +61,7 @@ fn title(model: &Model, browse: &PodBrowser) -> String {
     } else {
         format!("{} of {} pods", browse.keys.len(), browse.all)
     };
-    let truncated =
-        if browse.is_cut { format!(", only the first {MAX_PODS} were looked at") } else { String::new() };
+    let truncated = if browse.is_cut { format!(", limited to the first {MAX_PODS}") } else { String::new() };
     format!("{scope}{number}{truncated}")
 }
 
@@ -73,7 +72,7 @@ fn draw_footer(style: &FrameStyle, buf: &mut Buffer, rect: Rect, browse: &PodBro
             style.span(Tone::Accent, "/"),
             Span::raw(filter.as_str()),
             Span::styled(" ", style.theme.style(Tone::Call)),
-            style.span(Tone::Muted, "  Enter keep   Esc clear"),
+            style.span(Tone::Muted, "  Enter apply   Esc clear"),
         ]);
         return style.draw_line(buf, rect, line);
     }
@@ -82,7 +81,7 @@ fn draw_footer(style: &FrameStyle, buf: &mut Buffer, rect: Rect, browse: &PodBro
         spans.push(style.span(Tone::Accent, format!("/{filter}  ")));
     }
     let node = if matches!(browse.scope, BrowseScope::Node(_)) { "  d node" } else { "" };
-    let keys = format!("Enter opens  l log{node}  B budget  / filter  s sort  y copies  Esc closes");
+    let keys = format!("Enter open  l logs{node}  B PDB  / filter  s sort  y copy  Esc close");
     spans.push(style.span(Tone::Muted, keys));
     style.draw_line(buf, rect, Line::from(spans));
 }
@@ -92,7 +91,7 @@ fn draw_table(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, b
         let message = match () {
             () if !model.known.cluster.was_listed(TableKind::Pods) => "not loaded yet",
             () if !browse.list.query.filter.is_empty() => listing::NO_MATCH,
-            () => "no pods",
+            () => "no pods found",
         };
         return style.draw_line(buf, inset(area, 2), style.line(Tone::Muted, message));
     }
@@ -110,7 +109,7 @@ fn draw_table(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, b
                 Some(pod) => {
                     columns.iter().map(|column| style.cell_line((column.cell)(model, pod))).collect()
                 }
-                None => vec![style.line(Tone::Text, key.to_string()), style.line(Tone::Muted, "gone")],
+                None => vec![style.line(Tone::Text, key.to_string()), style.line(Tone::Muted, "deleted")],
             };
             cells.resize(columns.len(), Line::default());
             if let (BrowseScope::Namespace(_), Some(first)) = (&browse.scope, cells.first_mut()) {

@@ -28,7 +28,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
             let known = model.known.cluster.budgets().get(&page.budget);
             let note = known.and_then(|row| block_reason(model, row)).unwrap_or_default();
             body.extend(wrapped_lines(style, Tone::Text, &note, max_width));
-            body.push(style.line(Tone::Busy, "checking its pods, their owners and the nodes"));
+            body.push(style.line(Tone::Busy, "checking pods, owners and nodes"));
         }
         Some(Err(report)) => body.extend(wrapped_lines(style, Tone::Bad, &report.to_line(), max_width)),
         Some(Ok(analysis)) => {
@@ -48,15 +48,15 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
         }
     }
     let keys = if max_width >= 70 {
-        "1-9 or Enter choose   Tab next block   a solve all   Esc close"
+        "1-9 or Enter select   Tab next PDB   a resolve all   Esc close"
     } else {
-        "1-9 choose   a solve all   Esc close"
+        "1-9 select   a resolve all   Esc close"
     };
     let bottom = vec![style.line(Tone::Muted, keys)];
     // Keep the selected remedy visible.
     let height = usize::from(area.height).saturating_sub(6).max(1);
     let scroll = page.scroll.max((selected_line + 2).saturating_sub(height));
-    let title = format!("{} blocks: ways out", page.budget);
+    let title = format!("Eviction blocked by PDB {}", page.budget);
     let sheet =
         Sheet { title, tone: Tone::Accent, body, is_prompt: false, scroll: Some(scroll), bottom, max_width };
     let layout = sheet.draw(style, buf, area);
@@ -81,7 +81,7 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
         let tone = if finding.waiting == Waiting::Never { Tone::Bad } else { Tone::Warn };
         let cause = match finding.class {
             BlockClass::StructuralZero => format!(
-                "The budget needs {}",
+                "The PDB requires {}",
                 if analysis.healthy == 1 {
                     "its only pod".to_owned()
                 } else {
@@ -91,9 +91,9 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
             class => class.description().to_owned(),
         };
         let waiting = match finding.waiting {
-            Waiting::Helps => "Waiting helps",
+            Waiting::Helps => "Waiting will help",
             Waiting::MayHelp => "Waiting may not help",
-            Waiting::Never => "Waiting does not help",
+            Waiting::Never => "Waiting will not help",
         };
         let head = if index == 0 { format!("{cause}. {waiting}") } else { cause };
         lines.push(style.line(tone, truncate(&head, max_width, style.glyphs.ellipsis).into_owned()));
@@ -109,7 +109,7 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
             1 => String::new(),
             total => format!(" and {} more", total - 1),
         };
-        let text = format!("to move: {} on {}{more}", first.pod, first.node);
+        let text = format!("to evict: {} on {}{more}", first.pod, first.node);
         lines.push(style.line(Tone::Muted, truncate(&text, max_width, style.glyphs.ellipsis).into_owned()));
     }
     lines
@@ -122,8 +122,8 @@ fn remedy_line<'a>(style: &FrameStyle, offer: &Offer, is_selected: bool, max_wid
     let size = offer.surge.map(|delta| format!(" +{delta}")).unwrap_or_default();
     let name = format!("{}{size}", offer.remedy);
     let (tone, text) = match (offer.remedy.is_automated(), offer.first_unmet()) {
-        (false, _) => (Tone::Muted, format!("by hand: {}", offer.title)),
-        (true, Some(missing)) => (Tone::Muted, format!("not now: {}", missing.unmet_reason())),
+        (false, _) => (Tone::Muted, format!("manual: {}", offer.title)),
+        (true, Some(missing)) => (Tone::Muted, format!("unavailable: {}", missing.unmet_reason())),
         (true, None) if offer.downtime => (Tone::Bad, offer.effect.clone()),
         (true, None) => (Tone::Text, offer.effect.clone()),
     };
@@ -155,11 +155,16 @@ fn remedy_details<'a>(style: &FrameStyle, offer: Option<&Offer>, max_width: usiz
         ));
     }
     if offer.restores != "nothing" {
-        lines.extend(wrapped_lines(style, Tone::Muted, &format!("Afterwards {}", offer.restores), max_width));
+        lines.extend(wrapped_lines(
+            style,
+            Tone::Muted,
+            &format!("Afterwards, {}", offer.restores),
+            max_width,
+        ));
     }
     let unknown = offer.conditions.iter().filter(|one| one.met == pitstop_domain::remedy::Met::Unknown);
     for condition in unknown {
-        let text = format!("Unsure whether {} ({})", condition.what, condition.why);
+        let text = format!("Could not verify that {} ({})", condition.what, condition.why);
         lines.extend(wrapped_lines(style, Tone::Warn, &text, max_width));
     }
     lines

@@ -115,9 +115,9 @@ fn draw_body(
     clear_area(buf, last);
     let hidden = total.saturating_sub((first_line + height).saturating_sub(1));
     let indicator = match (is_prompt, hidden) {
-        (true, 0) => "the end   PgUp back".to_owned(),
+        (true, 0) => "end   PgUp back".to_owned(),
         (true, _) => format!("{} {hidden} more: PgDn", style.glyphs.down),
-        (false, _) => format!("{} {hidden} more: enlarge the terminal", style.glyphs.down),
+        (false, _) => format!("{} {hidden} more (enlarge the terminal)", style.glyphs.down),
     };
     style.draw_line(buf, last, style.line(Tone::Warn, indicator));
     first_line

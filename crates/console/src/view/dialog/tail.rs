@@ -17,8 +17,8 @@ use std::collections::VecDeque;
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, viewer: &LogViewer) {
     style.add_click_target(area, MouseTarget::Dialog);
     let container = viewer.container.as_deref().map(|name| format!(", container {name}")).unwrap_or_default();
-    let previous = if viewer.previous { ", before its last restart" } else { "" };
-    draw_frame(style, buf, area, &format!("log of {}{container}{previous}", viewer.pod), Tone::Accent);
+    let previous = if viewer.previous { " (previous)" } else { "" };
+    draw_frame(style, buf, area, &format!("logs for {}{container}{previous}", viewer.pod), Tone::Accent);
     let inner = Rect {
         x: area.x + 1,
         y: area.y + 1,
@@ -71,14 +71,14 @@ fn visible_lines(lines: &[(u64, &str)], end: usize, max_width: usize, height: us
 
 fn stream_status(model: &Model, viewer: &LogViewer, is_empty: bool) -> (Tone, String) {
     let (tone, status) = match &model.tail.state {
-        TailState::Opening => (Tone::Busy, "asking for the log"),
-        TailState::Failed(_) if is_empty => (Tone::Bad, "no log"),
-        TailState::Failed(_) => (Tone::Bad, "stopped. r read again"),
+        TailState::Opening => (Tone::Busy, "loading logs"),
+        TailState::Failed(_) if is_empty => (Tone::Bad, "logs unavailable"),
+        TailState::Failed(_) => (Tone::Bad, "stopped; r reload"),
         _ if is_empty && !viewer.filter.is_empty() => (Tone::Muted, crate::view::listing::NO_MATCH),
         _ if is_empty => (Tone::Muted, "empty"),
-        TailState::Ended if viewer.last.is_none() => (Tone::Muted, "the end"),
-        TailState::Open if viewer.last.is_none() => (Tone::Good, "follows"),
-        _ => (Tone::Muted, "f follows"),
+        TailState::Ended if viewer.last.is_none() => (Tone::Muted, "end of log"),
+        TailState::Open if viewer.last.is_none() => (Tone::Good, "following"),
+        _ => (Tone::Muted, "f follow"),
     };
     (tone, status.to_owned())
 }
@@ -89,7 +89,7 @@ fn draw_footer(style: &FrameStyle, buf: &mut Buffer, area: Rect, viewer: &LogVie
             style.span(Tone::Accent, "/"),
             Span::raw(viewer.filter.as_str()),
             Span::styled(" ", style.theme.style(Tone::Call)),
-            style.span(Tone::Muted, "  Enter keep   Esc clear"),
+            style.span(Tone::Muted, "  Enter apply   Esc clear"),
         ]);
         return style.draw_line(buf, area, line);
     }
@@ -97,7 +97,7 @@ fn draw_footer(style: &FrameStyle, buf: &mut Buffer, area: Rect, viewer: &LogVie
     if !viewer.filter.is_empty() {
         spans.push(style.span(Tone::Accent, format!("/{}  ", viewer.filter)));
     }
-    let previous = if viewer.previous { "p now" } else { "p previous" };
+    let previous = if viewer.previous { "p current" } else { "p previous" };
     let keys = format!("j k scroll  f follow  c container  {previous}  / filter  y copy  Esc close");
     spans.push(style.span(Tone::Muted, keys));
     style.draw_line(buf, area, Line::from(spans));

@@ -17,7 +17,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, ent
     let armed = entry.prompt.is_armed(model.now);
     let mut bottom = notice_lines(style, entry.notice.as_deref(), max_width);
     let (label, action) = match &entry.purpose {
-        InputPurpose::Settle => ("Waiting time: ", "set"),
+        InputPurpose::Settle => ("Wait time: ", "set"),
         InputPurpose::Accept { gates, at: selected } => {
             for (index, gate) in gates.iter().enumerate() {
                 let cursor = if index == *selected { style.glyphs.selected } else { " " };

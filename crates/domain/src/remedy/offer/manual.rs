@@ -42,8 +42,8 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
     let Some((operator, pod)) = known_operator(diagnosis.facts) else {
         let owners = diagnosis.facts.pods.iter().filter_map(|pod| pod.row.owner.as_deref());
         let owner = owners.chain(diagnosis.facts.ownership.operator()).find(|owner| !owner.is_builtin());
-        let offer = Offer::new(Remedy::HandOver, "what its operator does")
-            .with_warning("see the operator's manual for a maintenance mode")
+        let offer = Offer::new(Remedy::HandOver, "Depends on the operator")
+            .with_warning("check the operator's documentation for a maintenance mode")
             .with_undo("nothing");
         return match owner {
             Some(owner) => offer.with_command(crate::cmd!(
@@ -56,16 +56,18 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
         };
     };
     let effect = match operator.release {
-        Release::AfterCordon | Release::ToReplica => "Short; another pod takes the role",
+        Release::AfterCordon | Release::ToReplica => "Brief interruption; another pod takes over",
         other if other.is_automatic() => "No downtime; the operator waits until it is safe",
-        _ => "one member is missing until it is back",
+        _ => "One member is down until it restarts",
     };
     let is_alone = release(diagnosis.facts) == Some(AllowsEviction::Never);
     let offer = Offer::new(Remedy::HandOver, effect)
         .downtime_if(is_alone, "until the only instance is back")
         .with_warning(operator.describe());
     let offer = operator.commands(&pod.row).into_iter().fold(offer, Offer::with_command);
-    offer.with_warning("if several nodes are cordoned first, it may have nowhere to go").with_undo("nothing")
+    offer
+        .with_warning("if several nodes are cordoned first, there may be no node to move to")
+        .with_undo("nothing")
 }
 
 /// `cluster.postgresql.cnpg.io`, as kubectl takes it.
@@ -77,7 +79,7 @@ fn resource_args(owner: &Owner) -> String {
 fn offer_capacity(diagnosis: &Diagnosis<'_>) -> Offer {
     let facts = diagnosis.facts;
     let namespace = &facts.budget.key.namespace;
-    let mut offer = Offer::new(Remedy::Capacity, "Make room for the pods, or repair the application");
+    let mut offer = Offer::new(Remedy::Capacity, "Add capacity or fix the application");
     let cordoned = facts.nodes.iter().flat_map(Table::values).filter(|node| {
         node.cordoned
             && node.is_ready()
@@ -98,7 +100,7 @@ fn offer_capacity(diagnosis: &Diagnosis<'_>) -> Offer {
             workload.kubectl_name()
         ));
     }
-    offer.with_warning("do not uncordon a node that another run is servicing").with_undo("nothing")
+    offer.with_warning("do not uncordon a node that another run is using").with_undo("nothing")
 }
 
 /// Returns whether the PDB is not computed because it selects pods whose owner has no replica count.
@@ -112,7 +114,7 @@ fn has_unscalable_pods(diagnosis: &Diagnosis<'_>) -> bool {
 fn offer_exclusion(diagnosis: &Diagnosis<'_>) -> Offer {
     let facts = diagnosis.facts;
     let key = &facts.budget.key;
-    let mut offer = Offer::new(Remedy::Narrow, "No downtime; the budget works again");
+    let mut offer = Offer::new(Remedy::Narrow, "No downtime; the PDB works again");
     let owners: BTreeMap<(&str, &str), bool> =
         facts.unscalable_pods().fold(BTreeMap::new(), |mut owners, pod| {
             if let Some(owner) = &pod.owner {
@@ -122,7 +124,7 @@ fn offer_exclusion(diagnosis: &Diagnosis<'_>) -> Offer {
         });
     for ((kind, name), is_finished) in &owners {
         offer = offer.with_condition(Condition::check(
-            "pods without a size are covered",
+            "the PDB covers pods with no replica count",
             true,
             format!("{kind} {name}"),
         ));
@@ -147,9 +149,7 @@ fn offer_exclusion(diagnosis: &Diagnosis<'_>) -> Offer {
         offer = offer.with_command(crate::cmd!("kubectl -n {} edit pdb {}", key.namespace, key.name));
     }
     offer
-        .with_warning(
-            "the source of the manifests has to change too, or the next such pod stops the budget again",
-        )
+        .with_warning("also update the source manifests, or the next such pod will break the PDB again")
         .with_undo("nothing")
 }
 
@@ -180,19 +180,19 @@ fn offer_narrow(diagnosis: &Diagnosis<'_>) -> Offer {
         .map(|other| other.key.name.as_str())
         .collect();
     let condition = if others.is_empty() {
-        Condition::check("the budget covers several workloads", true, "one budget for each")
+        Condition::check("the PDB covers multiple workloads", true, "use one PDB per workload")
     } else {
-        Condition::check("another budget covers the same pods", true, others.join(", "))
+        Condition::check("another PDB covers the same pods", true, others.join(", "))
     };
-    let mut offer = Offer::new(Remedy::Narrow, "No downtime; the other budget still protects the pods")
+    let mut offer = Offer::new(Remedy::Narrow, "No downtime; the other PDB still protects the pods")
         .with_condition(condition)
         .with_command(crate::cmd!("kubectl -n {} edit pdb {}", key.namespace, key.name));
     for other in others {
         offer = offer.with_command(crate::cmd!("kubectl -n {} edit pdb {}", key.namespace, other));
     }
     offer
-        .with_warning("to remove the stricter one weakens the protection: compare both first")
-        .with_warning("the source of the manifests has to change too, or the overlap comes back")
+        .with_warning("compare both PDBs first; removing the stricter one weakens protection")
+        .with_warning("also update the source manifests, or the overlap will return")
         .with_undo("nothing")
 }
 
@@ -205,7 +205,7 @@ pub(super) fn last_resort_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
             let (namespace, name) = (&pod.row.key.namespace, &pod.row.key.name);
             let offer = Offer::new(
                 Remedy::ForceDelete,
-                "two copies of the pod may run at the same time, and data may be lost",
+                "Two copies of the pod may run at once; data may be lost",
             )
             .with_command(crate::cmd!(
                 "kubectl -n {} delete pod {} --grace-period=0 --force",
@@ -213,20 +213,22 @@ pub(super) fn last_resort_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
                 name
             ))
             .with_warning(
-                "only with the node proven off (power, cloud console), never because it is NotReady",
+                "confirm that the node is off (power state, cloud console); NotReady is not sufficient",
             )
-            .with_undo("the taint node.kubernetes.io/out-of-service, where it was set, after the return");
+            .with_undo("remove the node.kubernetes.io/out-of-service taint, if set, once the node is back");
             let finalizers = pod.row.finalizers.join(", ");
             offers.push(if finalizers.is_empty() {
                 offer
             } else {
-                offer.with_warning(format!("a finalizer holds it: {finalizers}: find who has to remove it"))
+                offer.with_warning(format!(
+                    "blocked by finalizer {finalizers}; find the controller that must remove it"
+                ))
             });
         }
         return offers;
     }
     offers.push(
-        Offer::new(Remedy::DeleteBudget, "the protection is gone, for every node that is drained later too")
+        Offer::new(Remedy::DeleteBudget, "Removes the protection, including for all later drains")
             .with_command(crate::cmd!(
                 "kubectl -n {} get pdb {} -o yaml > {}.yaml",
                 key.namespace,
@@ -235,8 +237,8 @@ pub(super) fn last_resort_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
             ))
             .with_command(crate::cmd!("kubectl -n {} delete pdb {}", key.namespace, key.name))
             .with_command(crate::cmd!("kubectl create -f {}.yaml", key.name))
-            .with_warning("only its owner may decide that; pitstop does not do it")
-            .with_undo("by hand, from the saved manifest"),
+            .with_warning("pitstop does not delete PDBs; this is the PDB owner's decision")
+            .with_undo("restore it manually from the saved manifest"),
     );
     offers
 }

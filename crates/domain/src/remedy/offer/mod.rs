@@ -193,15 +193,15 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
     }
     for offer in &mut offers {
         if let Some(reason) = data_risk(facts, offer.remedy) {
-            offer.conditions.insert(0, Condition::new("the PDB does not guard data", Met::No, reason));
+            offer.conditions.insert(0, Condition::new("the PDB does not protect data", Met::No, reason));
         }
     }
     offers.sort_by_key(|offer| offer.remedy);
     for fetch_error in [
-        facts.workloads.as_ref().err().map(|reason| format!("the owners of its pods: {reason}")),
-        facts.nodes.as_ref().err().map(|reason| format!("the nodes: {reason}")),
+        facts.workloads.as_ref().err().map(|reason| format!("pod owners ({reason})")),
+        facts.nodes.as_ref().err().map(|reason| format!("nodes ({reason})")),
     ] {
-        notes.extend(fetch_error.map(|message| format!("unknown: {message}")));
+        notes.extend(fetch_error.map(|message| format!("could not load {message}")));
     }
     (offers, notes)
 }
@@ -252,19 +252,19 @@ impl<'a> Diagnosis<'a> {
     fn target_condition(&self) -> Condition {
         let names: Vec<&str> = self.targets().map(|pod| pod.row.key.name.as_str()).collect();
         let reason = match names.as_slice() {
-            [] => "none of its pods is on a cordoned node. Cordon the node, or name the pod".to_owned(),
+            [] => "none of its pods is on a cordoned node; cordon the node or specify a pod".to_owned(),
             [name] => (*name).to_owned(),
             [first, rest @ ..] => format!("{first} and {} more", rest.len()),
         };
-        Condition::check("a pod that is to move", !names.is_empty(), reason)
+        Condition::check("a pod needs to be evicted", !names.is_empty(), reason)
     }
 
     fn capacity_condition(&self) -> Condition {
         Condition::from_fetched(
-            "another node has room for the new pod",
+            "another node has capacity for the new pod",
             &self.facts.candidate_nodes,
             |nodes| match nodes.as_slice() {
-                [] => (false, "no schedulable node has room for one more pod".to_owned()),
+                [] => (false, "no schedulable node has capacity for another pod".to_owned()),
                 [node] => (true, node.to_string()),
                 [node, rest @ ..] => (true, format!("{node} and {} more", rest.len())),
             },
@@ -285,27 +285,27 @@ fn check_field_managers(
     fields: &[&str],
     namespace: &str,
 ) -> (Condition, Option<String>) {
-    let description = format!("no other tool resets {}", fields.join(" or "));
+    let description = format!("no other tool reverts {}", fields.join(" or "));
     match ownership.manager_of(fields) {
         None => {
             let others: Vec<&str> =
                 ownership.other_trackers(fields).into_iter().map(super::managers::DeployTool::name).collect();
             let reason = match others.as_slice() {
                 [] => "no such manager in managedFields".to_owned(),
-                names => format!("{} tracks it and does not manage that field", names.join(", ")),
+                names => format!("tracked by {}, which does not manage this field", names.join(", ")),
             };
             (Condition::new(&description, Met::Yes, reason), None)
         }
         Some(FieldManager { tool, evidence, .. }) if !tool.reverts_changes() => {
-            let warning = format!("{} writes it again at the next release", tool.name());
+            let warning = format!("{} overwrites it on the next release", tool.name());
             (
-                Condition::new(&description, Met::Yes, format!("{evidence}: only a release writes it")),
+                Condition::new(&description, Met::Yes, format!("{evidence}; only a release overwrites it")),
                 Some(warning),
             )
         }
         Some(manager) => {
             let message = format!(
-                "{}: {} resets it within minutes unless it is suspended",
+                "{}; {} reverts it within minutes unless suspended",
                 manager.evidence,
                 manager.tool.name()
             );
@@ -334,13 +334,13 @@ fn surge_size(facts: &BudgetFacts, notes: &mut Vec<String>) -> Option<i32> {
         Some(delta) if delta <= size::MAX_SURGE => Some(delta),
         Some(delta) => {
             notes.push(format!(
-                "{} of {pods} would need {delta} more pods: too many to offer",
+                "surge is not offered: {} of {pods} would require {delta} more pods",
                 facts.spec.demand
             ));
             None
         }
         None => {
-            notes.push(format!("more pods do not help, {} needs all of them", facts.spec.demand));
+            notes.push(format!("scaling up will not help: {} requires all pods", facts.spec.demand));
             None
         }
     }

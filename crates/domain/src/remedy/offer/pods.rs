@@ -15,8 +15,8 @@ fn check_has_controller(pod: &CoveredPod) -> Condition {
         .row
         .owner
         .as_ref()
-        .map_or_else(|| "nothing owns it".to_owned(), |owner| format!("{} {}", owner.kind, owner.name));
-    Condition::check("a controller creates the pod again", pod.row.owner.is_some(), reason)
+        .map_or_else(|| "it has no owner".to_owned(), |owner| format!("{} {}", owner.kind, owner.name));
+    Condition::check("a controller will recreate the pod", pod.row.owner.is_some(), reason)
 }
 
 /// Checks that the pod is failing rather than starting. A starting pod may be Ready soon, and deleting it discards its
@@ -30,11 +30,11 @@ fn check_wont_recover(diagnosis: &Diagnosis<'_>, pod: &CoveredPod) -> Condition 
             Condition::check(description, true, pluralize(pod.row.restarts as usize, "restart"))
         }
         (None, Some(age)) if age >= STARTUP_GRACE => {
-            Condition::check(description, true, format!("not Ready, and {} old", format_duration(age)))
+            Condition::check(description, true, format!("not Ready, age {}", format_duration(age)))
         }
         (None, Some(age)) => {
             let reason = format!(
-                "it is {} old: it may be starting (reading a log, copying data)",
+                "only {} old; it may still be starting (replaying a log, copying data)",
                 format_duration(age)
             );
             Condition::new(description, Met::Unknown, reason)
@@ -46,11 +46,11 @@ fn check_wont_recover(diagnosis: &Diagnosis<'_>, pod: &CoveredPod) -> Condition 
 fn check_reschedulable(diagnosis: &Diagnosis<'_>) -> Condition {
     let bound = known_operator(diagnosis.facts).filter(|(operator, _)| operator.is_node_bound);
     let reason = match bound {
-        Some((operator, _)) => format!("{} creates it on this node only", operator.name),
-        None if diagnosis.has(BlockClass::PinnedPod) => "it fits on this node only".to_owned(),
+        Some((operator, _)) => format!("{} recreates it only on this node", operator.name),
+        None if diagnosis.has(BlockClass::PinnedPod) => "it is pinned to this node".to_owned(),
         None => String::new(),
     };
-    Condition::check("the pod may run on another node", reason.is_empty(), reason)
+    Condition::check("the pod can run on another node", reason.is_empty(), reason)
 }
 
 /// Offers to delete an unready pod. This bypasses the PDB but affects no pod that is serving.
@@ -66,13 +66,13 @@ pub(super) fn offer_delete_unready(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         .with_condition(check_has_controller(pod))
         .with_condition(check_reschedulable(diagnosis))
         .with_command(kubectl::delete(&pod.row.key, Some(&pod.resource_version)))
-        .with_warning(
-            "it bypasses the budget; it holds only for the pod as it was seen (uid and resourceVersion)",
-        )
+        .with_warning("bypasses the PDB; applies only if the pod is unchanged (UID and resourceVersion)")
         .with_undo("nothing");
     let is_quorum = diagnosis.has(BlockClass::OperatorOwned);
     Some(if is_quorum {
-        offer.with_warning("in a quorum application a member that is not Ready may hold the newest data")
+        offer.with_warning(
+            "in a quorum-based application, a member that is not Ready may have the latest data",
+        )
     } else {
         offer
     })
@@ -84,17 +84,17 @@ pub(super) fn offer_delete_healthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         return None;
     }
     let pod = diagnosis.first_target(true)?;
-    let offer = Offer::new(Remedy::DeleteHealthy, "One pod fewer until the next one is Ready")
+    let offer = Offer::new(Remedy::DeleteHealthy, "One fewer pod until its replacement is Ready")
         .downtime_if(
             diagnosis.is_down_without(|other| other.key == pod.row.key),
-            "until the next one is Ready",
+            "until the replacement is Ready",
         )
         .with_condition(diagnosis.target_condition())
         .with_condition(check_has_controller(pod))
         .with_condition(check_reschedulable(diagnosis))
         .with_condition(diagnosis.capacity_condition())
         .with_command(kubectl::delete(&pod.row.key, None))
-        .with_warning("it ignores the budget; other replicas may be down at the same moment")
+        .with_warning("bypasses the PDB; other replicas may be down at the same time")
         .with_undo("nothing");
     Some(add_operator_risk(diagnosis, offer))
 }
@@ -105,12 +105,13 @@ pub(super) fn offer_out_of_service(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let node = &facts.targets().find_map(|pod| facts.dead_node_of(&pod.row))?.name;
     let untaint = crate::cmd!("kubectl taint node {} {}-", node, OUT_OF_SERVICE);
     Some(
-        Offer::new(Remedy::OutOfService, "Gives up every pod of the node; they start elsewhere")
+        Offer::new(Remedy::OutOfService, "Deletes all pods on the node; they are rescheduled")
             .with_command(crate::cmd!("kubectl taint node {} {}=nodeshutdown:NoExecute", node, OUT_OF_SERVICE))
             .with_warning(format!(
-                "make sure first that the machine of {node} is off: what still runs there would run twice, on the same volumes"
+                "confirm that {node} is powered off first, or pods still running there will run twice on the same \
+                 volumes"
             ))
-            .with_undo(format!("{untaint} once {node} is back; or replace it: {}", crate::cmd!("pitstop replace {}", node))),
+            .with_undo(format!("run {untaint} once {node} is back, or replace the node with {}", crate::cmd!("pitstop replace {}", node))),
     )
 }
 
@@ -123,11 +124,11 @@ pub(super) fn offer_disable_eviction(diagnosis: &Diagnosis<'_>) -> Option<Offer>
     let others = diagnosis.facts.node_impact.iter().flat_map(|impact| &impact.down);
     let down: BTreeSet<String> = own.into_iter().chain(others).map(ToString::to_string).collect();
     let down = Vec::from_iter(down).join(", ");
-    let offer = Offer::new(Remedy::DisableEviction, "Deletes the node's pods and ignores all budgets")
-        .downtime_if(!down.is_empty(), &format!("for {down}: deletes the node's pods and ignores all PDBs"))
+    let offer = Offer::new(Remedy::DisableEviction, "Deletes the node's pods, bypassing all PDBs")
+        .downtime_if(!down.is_empty(), &format!("for {down}: deletes the node's pods, bypassing all PDBs"))
         .with_condition(diagnosis.target_condition())
         .with_command(crate::cmd!("kubectl drain {} --ignore-daemonsets --disable-eviction", node))
-        .with_warning("it bypasses all budgets of the node, not only this one")
+        .with_warning("bypasses all PDBs for pods on the node, not only this one")
         .with_undo("nothing");
     Some(add_operator_risk(diagnosis, offer))
 }

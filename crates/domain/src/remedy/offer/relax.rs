@@ -11,8 +11,8 @@ const UNHEALTHY_POLICY_MIN_MINOR: u32 = 27;
 
 fn operator_condition(diagnosis: &Diagnosis<'_>) -> Option<Condition> {
     let owner = diagnosis.facts.ownership.operator()?;
-    let reason = format!("{} {} owns it and writes it again", owner.kind, owner.name);
-    Some(Condition::check("no operator keeps the budget", false, reason))
+    let reason = format!("{} {} owns it and will overwrite changes", owner.kind, owner.name);
+    Some(Condition::check("no operator manages the PDB", false, reason))
 }
 
 /// Offers to allow the eviction of unready pods regardless of the PDB.
@@ -35,12 +35,12 @@ pub(super) fn offer_allow_unhealthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> 
     let mut offer = Offer::new(Remedy::AllowUnhealthy, "Evicts pods that are not Ready; no extra downtime")
         .with_condition(diagnosis.target_condition())
         .with_condition(Condition::check(
-            "a pod that is to move is not Ready",
+            "a pod to be evicted is not Ready",
             !unready.is_empty(),
-            unready.first().map_or("all of them are Ready", |pod| &pod.row.key.name),
+            unready.first().map_or("all are Ready", |pod| &pod.row.key.name),
         ))
         .with_condition(Condition::from_fetched(
-            "the server knows the policy (1.27)",
+            "the API server supports the policy (1.27+)",
             &facts.server_minor,
             |minor| (*minor >= UNHEALTHY_POLICY_MIN_MINOR, format!("1.{minor}")),
         ))
@@ -52,14 +52,15 @@ pub(super) fn offer_allow_unhealthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> 
     offer.conditions.extend(operator_condition(diagnosis));
     offer.traps.extend(warning);
     if diagnosis.has(BlockClass::OperatorOwned) {
-        offer =
-            offer.with_warning("in a quorum application a member that is not Ready may hold the newest data");
+        offer = offer.with_warning(
+            "in a quorum-based application, a member that is not Ready may have the latest data",
+        );
     }
     Some(
         offer
             .with_command(revert)
-            .with_warning("pods that are only starting may be let go too while it lasts")
-            .with_undo("the policy goes back right after the evictions"),
+            .with_warning("pods that are still starting can also be evicted while the policy applies")
+            .with_undo("the policy is restored immediately after the evictions"),
     )
 }
 
@@ -84,22 +85,22 @@ pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let is_down = target
         .map_or(facts.healthy() == 1, |pod| diagnosis.is_down_without(|other| other.key == pod.row.key));
     let left = facts.healthy() - i32::from(target.is_none_or(|pod| pod.row.ready));
-    let mut offer = Offer::new(
-        Remedy::Relax,
-        &format!("One pod fewer for a moment: {left} of {} healthy", facts.healthy()),
-    )
-    .downtime_if(is_down, "until the next one is Ready")
-    .with_condition(diagnosis.target_condition())
-    .with_condition(Condition::from_fetched(
-        "the controller of budgets is at work",
-        &facts.controller_lease_age,
-        |age| (is_computed, format!("its lease was renewed {} ago", crate::time::format_duration(*age))),
-    ))
-    .with_condition(check_no_concurrent_eviction(diagnosis))
-    .with_condition(diagnosis.capacity_condition())
-    .with_condition(manager_condition)
-    .with_command(apply)
-    .with_command(kubectl::watch(facts));
+    let mut offer =
+        Offer::new(Remedy::Relax, &format!("Briefly one fewer pod: {left} of {} healthy", facts.healthy()))
+            .downtime_if(is_down, "until the replacement is Ready")
+            .with_condition(diagnosis.target_condition())
+            .with_condition(Condition::from_fetched(
+                "the disruption controller is running",
+                &facts.controller_lease_age,
+                |age| {
+                    (is_computed, format!("its lease was renewed {} ago", crate::time::format_duration(*age)))
+                },
+            ))
+            .with_condition(check_no_concurrent_eviction(diagnosis))
+            .with_condition(diagnosis.capacity_condition())
+            .with_condition(manager_condition)
+            .with_command(apply)
+            .with_command(kubectl::watch(facts));
     if let Some(pod) = target {
         offer = offer.with_command(kubectl::evict(&pod.row.key));
     }
@@ -107,12 +108,12 @@ pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     offer.traps.extend(warning);
     offer.relaxed = Some(relaxed);
     if is_down {
-        offer = offer.with_warning("no pod serves until the new one is Ready");
+        offer = offer.with_warning("no pod serves traffic until the replacement is Ready");
     }
     let offer = offer
         .with_command(revert)
-        .with_warning("until then another drain may use the free place")
-        .with_undo("the budget is restored right after the eviction");
+        .with_warning("a concurrent drain could use the extra disruption")
+        .with_undo("the PDB is restored immediately after the eviction");
     Some(add_operator_risk(diagnosis, offer))
 }
 
@@ -131,10 +132,10 @@ fn relaxed_demand(diagnosis: &Diagnosis<'_>) -> Option<BudgetConstraint> {
 
 /// Checks that no other eviction can consume the extra disruption.
 fn check_no_concurrent_eviction(diagnosis: &Diagnosis<'_>) -> Condition {
-    let description = "nothing else is being drained under this budget";
+    let description = "no other drain is using this PDB";
     let disrupted = &diagnosis.facts.budget.disrupted;
     if !disrupted.is_empty() {
-        return Condition::check(description, false, format!("{} is going", disrupted.join(", ")));
+        return Condition::check(description, false, format!("already evicting {}", disrupted.join(", ")));
     }
     let mut nodes: Vec<&str> =
         diagnosis.facts.targets().filter_map(|pod| pod.row.node.as_ref().map(|node| node.as_str())).collect();
@@ -144,8 +145,8 @@ fn check_no_concurrent_eviction(diagnosis: &Diagnosis<'_>) -> Condition {
         return Condition::new(
             description,
             Met::Unknown,
-            format!("its pods are on cordoned {}", nodes.join(", ")),
+            format!("its pods are on cordoned nodes {}", nodes.join(", ")),
         );
     }
-    Condition::new(description, Met::Yes, "no other eviction is under way")
+    Condition::new(description, Met::Yes, "no other eviction is in progress")
 }

@@ -21,12 +21,12 @@ pub(super) fn skip_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
             node,
             selector
         ))
-        .with_warning("the node is not empty afterwards: a reboot ends the pod without asking its budget")
+        .with_warning("the pod stays on the node; a reboot stops it regardless of its PDB")
         .with_undo("nothing");
-    let node_offer = Offer::new(Remedy::SkipNode, "Ends the drain and uncordons the node")
+    let node_offer = Offer::new(Remedy::SkipNode, "Stops the drain and uncordons the node")
         .with_condition(diagnosis.target_condition())
         .with_command(crate::cmd!("kubectl uncordon {}", node))
-        .with_warning("the node keeps its old version and kernel, and has to be serviced later")
+        .with_warning("the node keeps its old version and kernel, and still needs maintenance")
         .with_undo("the node is uncordoned");
     vec![pod_offer, node_offer]
 }

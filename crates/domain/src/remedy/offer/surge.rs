@@ -14,7 +14,7 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
     }
     let delta = surge_size(diagnosis.facts, notes)?;
     let extra = if delta == 1 { "a pod".to_owned() } else { format!("{delta} pods") };
-    let mut offer = Offer::new(Remedy::Surge, &format!("Adds {extra} for the move; no downtime"))
+    let mut offer = Offer::new(Remedy::Surge, &format!("Temporarily adds {extra}; no downtime"))
         .with_condition(diagnosis.target_condition())
         .with_condition(check_single_workload(diagnosis));
     offer.surge = Some(delta);
@@ -30,7 +30,7 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
         .with_condition(diagnosis.capacity_condition())
         .with_condition(check_readiness_probe(workload))
         .with_warning(format!(
-            "the application must tolerate {} at the same time (no singleton lock)",
+            "the application must support running {} at once (no singleton lock)",
             format_replicas(replicas + delta)
         ));
     offer = match &workload.autoscaler {
@@ -45,7 +45,7 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
                 .with_condition(Condition::new(
                     "no autoscaler removes the extra pods",
                     Met::Yes,
-                    "none targets it",
+                    "no autoscaler targets it",
                 ))
                 .with_condition(condition)
                 .with_command(kubectl::scale(workload, replicas, replicas + delta))
@@ -59,12 +59,12 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
     offer = match &workload.autoscaler {
         Ok(Some(autoscaler)) => offer
             .with_command(min_replicas_command(autoscaler, autoscaler.min))
-            .with_undo("minReplicas goes back when the new pod is Ready"),
+            .with_undo("minReplicas is restored when the new pod is Ready"),
         _ => offer
             .with_command(kubectl::scale(workload, replicas + delta, replicas))
-            .with_undo("the replicas go back when the new pod is Ready"),
+            .with_undo("the replica count is restored when the new pod is Ready"),
     };
-    Some(offer.with_warning("on scaling back the controller picks which pod goes"))
+    Some(offer.with_warning("the controller chooses which pod to remove on scale-down"))
 }
 
 fn format_replicas(replicas: i32) -> String {
@@ -95,38 +95,43 @@ fn raise_autoscaler_minimum(
         check_field_managers(&autoscaler.ownership, &["spec.minReplicas"], &autoscaler.key.namespace);
     offer.traps.extend(warning);
     if let Some(owner) = autoscaler.ownership.operator() {
-        let message = format!("{} {} keeps the autoscaler", owner.kind, owner.name);
-        offer = offer.with_condition(Condition::new("no operator resets minReplicas", Met::Unknown, message));
-        offer.traps.push("with KEDA, raise minReplicaCount of the ScaledObject instead".to_owned());
+        let message = format!("{} {} manages the autoscaler", owner.kind, owner.name);
+        offer =
+            offer.with_condition(Condition::new("no operator reverts minReplicas", Met::Unknown, message));
+        offer.traps.push("with KEDA, raise minReplicaCount on the ScaledObject instead".to_owned());
     }
     offer
-        .with_condition(Condition::check(&format!("the autoscaler has room for {desired}"), fits, reason))
+        .with_condition(Condition::check(
+            &format!("the autoscaler allows scaling to {desired}"),
+            fits,
+            reason,
+        ))
         .with_condition(condition)
         .with_command(min_replicas_command(autoscaler, Some(desired)))
         .with_command(kubectl::rollout_status(workload))
         .with_warning(
-            "an autoscaler undoes a manual scale, so its minimum is raised instead, and restored later",
+            "the autoscaler would undo manual scaling, so minReplicas is raised temporarily instead",
         )
 }
 
 fn check_single_workload(diagnosis: &Diagnosis<'_>) -> Condition {
-    let description = "its pods are of one Deployment or ReplicaSet";
+    let description = "its pods belong to one Deployment or ReplicaSet";
     Condition::from_fetched(description, &diagnosis.workload(), |workload| match workload {
-        None => (false, "they are of none, or of several".to_owned()),
+        None => (false, "they belong to none or several".to_owned()),
         Some(workload) if workload.key.kind == "StatefulSet" => {
             let reason = "a StatefulSet gets a new member instead, and scaling back takes the highest one";
             (false, format!("{}: {reason}", workload.key))
         }
         Some(workload) if workload.ownership.operator().is_some() => {
-            (false, format!("an operator keeps {}", workload.key))
+            (false, format!("an operator manages {}", workload.key))
         }
         Some(workload) => (workload.is_scalable, workload.key.to_string()),
     })
 }
 
 fn check_stateless(workload: &Workload) -> Condition {
-    let reason = if workload.mounts_claims { "its pods mount claims" } else { "its pods mount no claim" };
-    Condition::check("its pods keep no volume of their own", !workload.mounts_claims, reason)
+    let reason = if workload.mounts_claims { "its pods mount PVCs" } else { "its pods mount no PVCs" };
+    Condition::check("its pods have no persistent volumes", !workload.mounts_claims, reason)
 }
 
 fn check_not_recreate(workload: &Workload) -> Condition {
@@ -142,9 +147,9 @@ fn check_rollout_complete(workload: &Workload) -> Condition {
         && rollout.available >= desired
         && (!is_deployment || rollout.updated == desired);
     let reason = if is_complete {
-        format!("{desired} of {desired} updated and available")
+        format!("{desired}/{desired} updated and available")
     } else {
-        format!("{} updated, {} available of {desired}", rollout.updated, rollout.available)
+        format!("{} updated, {} available, {desired} desired", rollout.updated, rollout.available)
     };
     Condition::check("its last rollout is complete", is_complete, reason)
 }
@@ -159,9 +164,9 @@ fn check_readiness_probe(workload: &Workload) -> Condition {
     let (met, reason) = if workload.has_probe {
         (Met::Yes, "")
     } else {
-        (Met::Unknown, "not on every container: Ready means no more than started")
+        (Met::Unknown, "missing on some containers, so Ready only means started")
     };
-    Condition::new("a readiness probe tells when the new pod serves", met, reason)
+    Condition::new("a readiness probe shows when the new pod is serving", met, reason)
 }
 
 /// Offers a rollout restart, which replaces every pod without consulting the PDB. Availability is unaffected if the
@@ -180,9 +185,9 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let (manager_condition, warning) =
         check_field_managers(&workload.ownership, &["spec.template"], &workload.key.namespace);
     let namespace = &workload.key.namespace;
-    let mut offer = Offer::new(Remedy::Restart, "Restarts it; no downtime if its readiness probe works")
+    let mut offer = Offer::new(Remedy::Restart, "Rolling restart; no downtime if readiness probes work")
         .with_condition(diagnosis.target_condition())
-        .with_condition(Condition::check("it adds a pod before it takes one away", strategy, reason))
+        .with_condition(Condition::check("the rollout adds a pod before removing one", strategy, reason))
         .with_condition(check_rollout_complete(workload))
         .with_condition(Condition::check("its rollout is not paused", !workload.rollout.is_paused, ""))
         .with_condition(diagnosis.capacity_condition())
@@ -191,17 +196,19 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         .with_command(crate::cmd!("kubectl -n {} rollout restart {}", namespace, workload.kubectl_name()))
         .with_command(kubectl::rollout_status(workload))
         .with_warning("all replicas are replaced, not only the one on this node")
-        .with_warning("changed ConfigMaps and moving image tags are picked up by the new pods")
+        .with_warning("new pods pick up changed ConfigMaps and mutable image tags")
         .with_undo("nothing");
     offer.traps.extend(warning);
     if let Some(operator) = workload.ownership.operator() {
         let message = format!("{} {}", operator.kind, operator.name);
-        offer =
-            offer.with_condition(Condition::new("no operator keeps the pod template", Met::Unknown, message));
+        offer = offer.with_condition(Condition::new(
+            "no operator manages the pod template",
+            Met::Unknown,
+            message,
+        ));
     }
     if workload.has_anti_affinity {
-        offer = offer
-            .with_warning("its pods may not share a node: without a free one the rollout stops half-way");
+        offer = offer.with_warning("its pods cannot share a node, so the rollout stalls if no node is free");
     }
     Some(offer)
 }

@@ -13,8 +13,8 @@ pub(super) fn offer_wait(diagnosis: &Diagnosis<'_>) -> Offer {
         Waiting::MayHelp => (Met::Unknown, cause),
         Waiting::Never => (Met::No, Waiting::Never.to_string()),
     };
-    Offer::new(Remedy::Wait, "Waits until the budget has room; changes nothing")
+    Offer::new(Remedy::Wait, "Waits for an allowed disruption; changes nothing")
         .with_condition(Condition::new("waiting can help", met, reason))
         .with_command(kubectl::watch(diagnosis.facts))
-        .with_warning("it ends after 10 minutes, or when waiting can't help any more")
+        .with_warning("stops after 10m, or when waiting can no longer help")
 }

@@ -13,12 +13,11 @@ impl Drain<'_> {
     /// forbidden.
     pub(super) async fn load_admission_webhooks(&mut self) -> Result<(), Failure> {
         let cluster = &self.job.backends().cluster;
-        let result = self.job.retry("reading the admission webhooks", || cluster.fetch_admission()).await;
+        let result = self.job.retry("listing admission webhooks", || cluster.fetch_admission()).await;
         match result {
             Ok(admission) => self.drains.iter_mut().for_each(|drain| drain.admission.clone_from(&admission)),
             Err(failure) if failure.kind == FailureKind::Forbidden => {
-                let message =
-                    format!("pods behind admission webhooks are not kept for last: {}", failure.to_line());
+                let message = format!("cannot evict admission webhook pods last: {}", failure.to_line());
                 self.job.warn(message).await;
             }
             Err(failure) => return Err(failure),
@@ -44,8 +43,9 @@ impl Drain<'_> {
             FailureKind::Forbidden if error.is_polling => {
                 if self.polled_sources.insert(source) {
                     let hint = error.hint.as_deref().unwrap_or_default();
-                    let message =
-                        format!("no right to watch {source}, so they are listed every few seconds ({hint})");
+                    let message = format!(
+                        "no RBAC permission to watch {source}; polling every few seconds instead ({hint})"
+                    );
                     self.job.warn(message).await;
                 }
                 Ok(None)
@@ -116,7 +116,7 @@ impl Drain<'_> {
         events: Vec<TaggedEvent<NodeRow>>,
     ) -> Result<(), Failure> {
         for (node_index, event) in events {
-            let Some(delta) = self.handle_event("the nodes", event).await? else { continue };
+            let Some(delta) = self.handle_event("nodes", event).await? else { continue };
             let Some(index) = node_index else { continue };
             let row = match delta {
                 Delta::Upsert(row) => Some(row),
@@ -134,7 +134,7 @@ impl Drain<'_> {
     pub(super) fn update_node(&mut self, index: usize, row: Option<NodeRow>) -> Result<(), Failure> {
         let name = &self.nodes[index];
         let Some(row) = row else {
-            return Err(Failure::new(FailureKind::NotFound, format!("the node {name} is gone")));
+            return Err(Failure::new(FailureKind::NotFound, format!("node {name} was deleted")));
         };
         let host = &mut self.drains[index].host;
         host.is_not_ready = !row.is_ready();
@@ -142,18 +142,18 @@ impl Drain<'_> {
         match &self.cordoned_uids[index] {
             Some(uid) if *uid != row.uid => Err(Failure::new(
                 FailureKind::Identity,
-                format!("{name} was replaced by another node of the same name"),
+                format!("{name} was replaced by a new node with the same name"),
             )),
             Some(_) if !row.cordoned => Err(Failure::new(
                 FailureKind::Conflict,
-                format!("somebody uncordoned {name} during the drain"),
+                format!("another user or tool uncordoned {name} during the drain"),
             )
-            .with_hint("find out who; then abort, or cordon it and retry")),
+            .with_hint("find out who uncordoned it, then abort, or cordon it and retry")),
             None if !row.cordoned => Err(Failure::new(
                 FailureKind::Conflict,
-                format!("somebody uncordoned {name} before the drain; nothing was evicted"),
+                format!("another user or tool uncordoned {name} before the drain; nothing was evicted"),
             )
-            .with_hint("find out who; then abort, or cordon it and retry")),
+            .with_hint("find out who uncordoned it, then abort, or cordon it and retry")),
             _ => {
                 self.cordoned_uids[index] = Some(row.uid);
                 Ok(())

@@ -14,11 +14,11 @@ use std::path::{Path, PathBuf};
 pub(super) async fn upload_file(ctx: &StepContext, upload: &Upload, file: &Path) -> Result<String, Failure> {
     let destination = &upload.destination;
     let name = file.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-    let reporter = StreamProgress::new(ctx, format!("to {destination}, and read back: "));
+    let reporter = StreamProgress::new(ctx, format!("uploading to {destination} and verifying: "));
     let progress = |done, total| reporter.update(done, Some(total));
     let request = upload.copy(file, progress, &ctx.cancel, ctx.permit()).boxed();
-    let copied = ctx.apply_change(&Change::File(format!("copy {name} to {destination}")), request).await?;
-    Ok(format!("copied to {}, read back and equal", copied.location))
+    let copied = ctx.apply_change(&Change::File(format!("upload {name} to {destination}")), request).await?;
+    Ok(format!("uploaded to {} and verified", copied.location))
 }
 
 /// Removes the backups beyond the retention count and returns a summary if any were removed. Errors are only logged.
@@ -38,19 +38,19 @@ pub(super) async fn prune_old_backups(
         Ok::<Vec<PathBuf>, Error>(surplus)
     });
     let expired = listing.await.unwrap_or_else(|error| {
-        Err(Error::new(FailureKind::Unexpected, "clear up", "old snapshots", error.to_string()))
+        Err(Error::new(FailureKind::Unexpected, "prune", "old snapshots", error.to_string()))
     });
     let expired = match expired {
         Ok(expired) if expired.is_empty() => return None,
         Ok(expired) => expired,
         Err(error) => {
-            ctx.warn(format!("nothing old was removed: {error}")).await;
+            ctx.warn(format!("old backups were not pruned: {error}")).await;
             return None;
         }
     };
     let mut removed = 0;
     for path in &expired {
-        let change = Change::File(format!("remove {}, beyond the newest {keep}", path.display()));
+        let change = Change::File(format!("remove {} (keeping the newest {keep})", path.display()));
         match ctx.apply_change(&change, async { retention::remove(path, ctx.permit()) }).await {
             Ok(()) => removed += 1,
             Err(error) => ctx.warn(error.to_string()).await,

@@ -43,7 +43,7 @@ pub(super) async fn archive_hosts(
         (node, _) => node.iter().cloned().collect(),
     };
     if let Some(path) = ctx.checkpoint().archive.filter(|path| is_recent(path)) {
-        summary.add(format!("the archive that this run made is there: {}", path.display()));
+        summary.add(format!("reusing this run's archive: {}", path.display()));
         return Ok(vec![path]);
     }
     let object = fetch_kubeadm_config(ctx, summary).await;
@@ -58,9 +58,11 @@ pub(super) async fn archive_hosts(
                 summary.add(if nodes.len() == 1 { message } else { format!("{node}: {message}") });
                 stored.push(path);
             }
-            Ok(None) => summary.warn(format!("{path_list} of {node} was not saved, as there is no SSH")),
+            Ok(None) => {
+                summary.warn(format!("{path_list} on {node} was not backed up: SSH is not configured"))
+            }
             Err(failure) if failure.kind == FailureKind::Cancelled => return Err(failure),
-            Err(failure) => summary.warn(format!("{path_list} of {node} was not saved: {failure}")),
+            Err(failure) => summary.warn(format!("{path_list} on {node} was not backed up: {failure}")),
         }
     }
     if let (Some((_, text)), Some(node), []) = (&object, nodes.first(), stored.as_slice()) {
@@ -83,7 +85,7 @@ async fn fetch_kubeadm_config(ctx: &StepContext, summary: &mut BackupReport) -> 
         Ok(data) => data
             .map(|data| (object::archive_path(namespace, name), object::to_manifest(namespace, name, &data))),
         Err(error) => {
-            summary.warn(format!("the ConfigMap {name} was not saved: {error}"));
+            summary.warn(format!("ConfigMap {name} was not backed up: {error}"));
             None
         }
     }
@@ -98,11 +100,11 @@ async fn archive_host(
     let Some(hosts) = &ctx.backends().hosts else { return Ok(None) };
     let row = ctx.retry("reading the node", || ctx.backends().cluster.fetch_node(node)).await?;
     let dir = &ctx.backends().settings.snapshot_dir;
-    let reporter = StreamProgress::new(ctx, "archiving the host's files: ");
+    let reporter = StreamProgress::new(ctx, "archiving host files: ");
     let progress = |done: u64| reporter.update(done, None);
     let request = hosts.archive(&row, contents, dir, progress, &ctx.cancel, ctx.permit()).boxed();
     let path_list = contents.paths.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
-    let file = ctx.apply_change(&Change::File(format!("archive {path_list} of {node}")), request).await?;
+    let file = ctx.apply_change(&Change::File(format!("archive {path_list} on {node}")), request).await?;
     // The archives of a roll are not checkpointed, so a retry recreates them.
     if ctx.step.node.is_some() {
         let path = file.path.clone();
@@ -112,12 +114,12 @@ async fn archive_host(
         file.meta.paths.iter().partition(|path| contents.objects.iter().any(|(name, _)| name == *path));
     let mut message = host_files.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
     if !objects.is_empty() {
-        message.push_str(&format!(" and the ConfigMap {}", KUBEADM_CONFIG.1));
+        message.push_str(&format!(" and ConfigMap {}", KUBEADM_CONFIG.1));
     }
     message.push_str(&format!(", {}: {}", format_bytes(file.meta.size), file.path.display()));
     if let Some(size) = hosts.kubeadm_backups_size(&row).await.filter(|size| *size >= OLD_BACKUPS_THRESHOLD) {
         message.push_str(&format!(
-            "; without kubeadm's old copies, which take {} of {node} and may go: /etc/kubernetes/tmp",
+            "; excluded old kubeadm backups in /etc/kubernetes/tmp ({} on {node}), which can be deleted",
             format_bytes(size)
         ));
     }
@@ -134,7 +136,7 @@ async fn store_kubeadm_config(
     let name = KUBEADM_CONFIG.1;
     let dir = &ctx.backends().settings.snapshot_dir;
     let storing = object::store(dir, node, KUBEADM_CONFIG, text, ctx.permit());
-    let file = ctx.apply_change(&Change::File(format!("store the ConfigMap {name}")), storing).await?;
+    let file = ctx.apply_change(&Change::File(format!("save ConfigMap {name}")), storing).await?;
     summary.add(format!("ConfigMap {name}: {}", file.path.display()));
     Ok(file.path)
 }

@@ -33,7 +33,7 @@ use std::time::Duration;
 /// Plans the backup step. With `with_files`, it also archives the control-plane files of `node`.
 pub(crate) fn plan(node: Option<&NodeName>, input: &PlanInput, with_files: bool) -> Step {
     let dir = input.settings.snapshot_dir.display();
-    let source_note = node.map_or_else(String::new, |node| format!(" from a member that is not on {node}"));
+    let source_note = node.map_or_else(String::new, |node| format!(" from a member not on {node}"));
     let mut what = format!("take an etcd snapshot{source_note}, verify it, and store it in {dir}");
     // Use a directory that the member's pod shares with its host.
     let data_dir =
@@ -44,12 +44,12 @@ pub(crate) fn plan(node: Option<&NodeName>, input: &PlanInput, with_files: bool)
         let files = pitstop_domain::etcd::discovery::control_plane_paths(input.distribution);
         let path_list = files.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
         if input.has_ssh {
-            what.push_str(&format!("; archive {path_list} of {node} beside it"));
+            what.push_str(&format!("; also archive {path_list} on {node}"));
             let archive = crate::cmd!("ssh {} sudo tar -C / -cf - {} > {}/{}.tar", node, ..files, dir, node);
             command.push_str(&format!("; {archive}"));
         } else {
             let what = "certificates, keys, configuration";
-            unchecked.push(format!("{path_list} of {node} ({what}): not saved, no SSH"));
+            unchecked.push(format!("{path_list} on {node} ({what}): not backed up without SSH"));
         }
     }
     Step {
@@ -69,7 +69,7 @@ pub(crate) fn plan_for_roll(input: &PlanInput) -> Step {
     }
     let files = pitstop_domain::etcd::discovery::control_plane_paths(input.distribution);
     let path_list = files.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
-    Step { what: format!("{}; archive {path_list} of every control plane beside it", step.what), ..step }
+    Step { what: format!("{}; also archive {path_list} on every control-plane node", step.what), ..step }
 }
 
 /// The messages that the backup step has collected, and whether any is a warning.
@@ -116,7 +116,7 @@ pub(super) async fn run_backup(ctx: &StepContext) -> StepResult {
     let files = encrypt_all(ctx, stored, &mut summary).await?;
     upload_all(ctx, &files, on_node.is_some(), &mut summary).await?;
     if let Some(node) = on_node.filter(|_| ctx.backends().settings.backup.upload.is_none()) {
-        summary.warn(format!("it is stored on {node} itself. Copy it elsewhere"));
+        summary.warn(format!("the backup is stored on {node} itself; copy it elsewhere"));
     }
     if doubt.is_none() {
         summary.messages.extend(describe_scheduled_backup(ctx).await);
@@ -135,10 +135,10 @@ pub(super) async fn run_backup(ctx: &StepContext) -> StepResult {
 /// Lists the nodes. A standalone snapshot must work during an API outage, so it can fall back to the last known nodes.
 async fn fetch_nodes(ctx: &StepContext) -> Result<NodeListing, Failure> {
     if ctx.shared.plan.kind == Kind::Snapshot {
-        ctx.set_status("reading the nodes");
+        ctx.set_status("listing nodes");
         return node_cache::list_nodes(ctx.backends()).await;
     }
-    let nodes = ctx.retry("reading the nodes", || ctx.backends().cluster.list_nodes()).await?;
+    let nodes = ctx.retry("listing nodes", || ctx.backends().cluster.list_nodes()).await?;
     Ok(NodeListing { nodes, warning: None })
 }
 
@@ -163,12 +163,13 @@ fn check_storage_node<'a>(
     let Some(row) = rows.filter(is_local).min_by_key(|row| !row.is_control_plane()) else { return Ok(None) };
     if target.is_some() && !uploads_off_machine(settings, &row.boot_id) {
         let reason = format!(
-            "{} is stored on {} itself, which will reboot: that is not a backup",
+            "cannot store the backup in {}: it is on {}, which will be rebooted",
             settings.snapshot_dir.display(),
             row.name
         );
         return Err(Failure::new(FailureKind::Denied, reason).with_hint(
-            "run pitstop elsewhere, or set [cluster.X.snapshot] dir to a network file system or upload to a bucket",
+            "run pitstop on another machine, set [cluster.CONTEXT.snapshot] dir to a network file system, or upload \
+             to a bucket",
         ));
     }
     Ok(Some(row.name.0.clone().into()))
@@ -190,7 +191,7 @@ pub(crate) fn check_destination(
                 Failure::new(FailureKind::Local, format!("cannot store a snapshot in {}", dir.display()));
             Err(failure
                 .with_cause(format!("{} is not a writable directory", path.display()))
-                .with_hint("correct its permissions, or set dir in [cluster.CONTEXT.snapshot]"))
+                .with_hint("fix its permissions, or set dir in [cluster.CONTEXT.snapshot]"))
         }
     }
 }
@@ -226,14 +227,12 @@ pub(super) fn ensure_snapshot_recent(ctx: &StepContext) -> Result<(), Failure> {
         return Ok(());
     }
     let reason = format!(
-        "the etcd snapshot of this run is {} old; the limit is {}",
+        "this run's etcd snapshot is {} old (maximum {})",
         format_duration(age),
         format_duration(MAX_SNAPSHOT_AGE)
     );
-    Err(Failure::new(FailureKind::Denied, reason).with_hint(format!(
-        "take another with {}, then try this step again",
-        crate::cmd!("pitstop snapshot")
-    )))
+    Err(Failure::new(FailureKind::Denied, reason)
+        .with_hint(format!("take a new one with {}, then retry this step", crate::cmd!("pitstop snapshot"))))
 }
 
 /// Returns the snapshot at `path` if it is valid and recent enough to reuse.
@@ -250,12 +249,12 @@ async fn snapshot_main_cluster(
     summary: &mut BackupReport,
 ) -> Result<SnapshotFile, Failure> {
     if let Some(file) = reusable_snapshot(ctx.checkpoint().snapshot).await {
-        summary.add(format!("the snapshot that this run took is there, verified: {}", file.path.display()));
+        summary.add(format!("reusing this run's verified snapshot: {}", file.path.display()));
         return Ok(file);
     }
     let etcd = ctx.backends().etcd.as_ref().ok_or_else(|| {
-        Failure::new(FailureKind::Local, "no snapshot can be taken: etcd is not configured")
-            .with_hint("see [cluster.X.etcd] in the configuration")
+        Failure::new(FailureKind::Local, "cannot take a snapshot: etcd is not configured")
+            .with_hint("set [cluster.CONTEXT.etcd] in the configuration")
     })?;
     if !rows.is_empty() {
         crate::locate_etcd(ctx.backends(), rows).await;
@@ -277,7 +276,7 @@ async fn snapshot_extra_cluster(
     summary: &mut BackupReport,
 ) -> Result<SnapshotFile, Failure> {
     if let Some(file) = reusable_snapshot(ctx.checkpoint().other_snapshots.remove(name)).await {
-        summary.add(format!("that of {name} is there, verified: {}", file.path.display()));
+        summary.add(format!("reusing the verified snapshot of etcd {name}: {}", file.path.display()));
         return Ok(file);
     }
     let file = take_snapshot(ctx, etcd, &format!("store a snapshot of etcd {name}"), summary).await?;
@@ -314,7 +313,7 @@ async fn take_snapshot(
     ));
     if !file.meta.has_quorum {
         summary.warn(format!(
-            "etcd has no quorum: this is from one member, {}, and may miss the last writes",
+            "etcd has no quorum, so this snapshot from {} may lack the latest writes",
             file.meta.member
         ));
     }
@@ -338,13 +337,13 @@ async fn encrypt_all(
             continue;
         }
         let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let recipient_count = pluralize(recipients.len(), "reader");
+        let recipient_count = pluralize(recipients.len(), "recipient");
         let encryption = encryption::encrypt_file(&file, recipients, ctx.permit()).boxed();
         let path = ctx
-            .apply_change(&Change::File(format!("seal {name} for {recipient_count}")), encryption)
+            .apply_change(&Change::File(format!("encrypt {name} for {recipient_count}")), encryption)
             .await
             .map_err(|error| {
-                Failure::from(error).with_cause(format!("the plain file stays: {}", file.display()))
+                Failure::from(error).with_cause(format!("the unencrypted file remains at {}", file.display()))
             })?;
         ctx.save(|checkpoint| {
             let recorded = [&mut checkpoint.snapshot, &mut checkpoint.archive].into_iter().flatten();
@@ -355,7 +354,7 @@ async fn encrypt_all(
                 recorded_path.clone_from(&path);
             }
         })?;
-        summary.add(format!("sealed for {recipient_count}: {}", path.display()));
+        summary.add(format!("encrypted for {recipient_count}: {}", path.display()));
         encrypted.push(path);
     }
     Ok(encrypted)
@@ -381,9 +380,9 @@ async fn upload_all(
                     || failure.kind == FailureKind::Cancelled =>
             {
                 let message = summary.messages.join("; ");
-                return Err(failure.with_cause(format!("what stays here: {message}")));
+                return Err(failure.with_cause(format!("kept locally: {message}")));
             }
-            Err(failure) => summary.warn(format!("NOT copied to {}: {failure}", upload.destination)),
+            Err(failure) => summary.warn(format!("NOT uploaded to {}: {failure}", upload.destination)),
         }
     }
     Ok(())

@@ -37,7 +37,7 @@ pub(in crate::step) async fn disarm(ctx: &StepContext) -> StepResult {
     let is_retry = steps.get(ctx.index).is_some_and(|step| step.attempts > 1);
     let mut clusters = refresh(ctx).await?;
     if !has_compacted && !is_retry && !clusters.iter().any(|cluster| cluster.view.is_full()) {
-        return Ok(Outcome::not_needed("there is no alarm"));
+        return Ok(Outcome::not_needed("no active alarm"));
     }
     let is_allowed = |step: &&StepView| {
         step.step.kind == StepKind::Defragment
@@ -91,7 +91,7 @@ fn below_quota(clusters: &[EtcdCluster], nodes: &[NodeName]) -> Gate {
             None if cluster.view.is_full() => {
                 let what = "is unreachable, so its size is unknown and the alarm was not disarmed";
                 let hint =
-                    "bring the member back and retry; if it is permanently lost, run etcdctl alarm disarm";
+                    "recover the member and retry; if it is permanently lost, run etcdctl alarm disarm";
                 offenders.push(Offender::new("EtcdMember", name, what).hint(hint));
             }
             None => {}

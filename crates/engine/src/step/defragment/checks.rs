@@ -15,7 +15,7 @@ use std::time::Duration;
 pub(super) const NAMES: [GateId; 4] =
     [GateId::EtcdQuorum, GateId::EtcdQuota, GateId::EtcdDisk, GateId::EtcdPause];
 
-const QUORUM_CONDITION: &str = "etcd keeps its quorum while each member is blocked";
+const QUORUM_CONDITION: &str = "etcd keeps quorum while each member is blocked";
 /// Half the time after which kubeadm's liveness probe kills an unresponsive etcd.
 const LONG_PAUSE: Duration = Duration::from_mins(1);
 
@@ -53,7 +53,7 @@ impl<'a> DefragTarget<'a> {
             _ if is_named => None,
             None if view.leader().is_some() => Some(format!("{} is unreachable", self.name())),
             Some(status) if view.has_little_to_gain(self.member) => {
-                Some(format!("{} has little to gain ({})", self.name(), status.sizes()))
+                Some(format!("{} has little space to reclaim ({})", self.name(), status.sizes()))
             }
             _ => None,
         }
@@ -115,19 +115,18 @@ pub(crate) async fn checks(backends: &Backends, nodes: &[NodeName]) -> Vec<Gate>
     let clusters = match super::read(backends).await.map_err(Failure::from) {
         Ok(clusters) => clusters,
         Err(mut failure) => {
-            let hint = failure
-                .hint
-                .take()
-                .unwrap_or_else(|| format!("run {} to see how etcd is reached", crate::cmd!("pitstop info")));
+            let hint = failure.hint.take().unwrap_or_else(|| {
+                format!("run {} to see how pitstop connects to etcd", crate::cmd!("pitstop info"))
+            });
             let offender =
-                Offender::new("EtcdCluster", "etcd", format!("cannot be read: {}", failure.to_line()));
+                Offender::new("EtcdCluster", "etcd", format!("cannot be queried: {}", failure.to_line()));
             return vec![gate(GateId::EtcdQuorum, [CheckResult::Failed(Box::new(offender.hint(hint)))])];
         }
     };
     let mut targets = DefragTarget::on(&clusters, nodes);
     let hosts_none =
         |node: &&NodeName| !targets.iter().any(|target| target.member.node.as_ref() == Some(node));
-    let hint = "name only nodes that host etcd, or none to defragment all members";
+    let hint = "specify only nodes that host etcd, or none to defragment all members";
     let mut strangers: Vec<CheckResult> = nodes
         .iter()
         .filter(hosts_none)
@@ -251,7 +250,7 @@ async fn disk(target: DefragTarget<'_>, is_compacted: bool) -> CheckResult {
         Err(error) => {
             let why = error.message;
             return CheckResult::Unchecked(format!(
-                "free disk space on {name} is unchecked ({why}); it needs {}",
+                "could not check free disk space on {name} ({why}); it needs {}",
                 format_bytes(needed)
             ));
         }
@@ -264,7 +263,7 @@ async fn disk(target: DefragTarget<'_>, is_compacted: bool) -> CheckResult {
         } else if live.bytes < free && !is_compacted {
             let free = format_bytes(free);
             return CheckResult::Unchecked(format!(
-                "{name} has only {free} free, which is checked again after compaction"
+                "{name} has only {free} free; pitstop will recheck after compaction"
             ));
         }
     }

@@ -100,7 +100,9 @@ fn gates(missing: &[&ControlPlanePart], is_full: bool) -> [Gate; 2] {
             ControlPlanePart::Server(address) => {
                 (&mut servers, Offender::new("APIServer", address, "is not ready"))
             }
-            ControlPlanePart::Leader(name) => (&mut leases, Offender::new("Lease", name, "is not renewed")),
+            ControlPlanePart::Leader(name) => {
+                (&mut leases, Offender::new("Lease", name, "is not being renewed"))
+            }
         };
         list.push(offender.hint(format!(
             "it was healthy before this run; run {}, fix it, then resume",
@@ -114,7 +116,7 @@ fn gates(missing: &[&ControlPlanePart], is_full: bool) -> [Gate; 2] {
             Gate::failed(name, asks, offenders, now())
         }
     };
-    let asks = "the leader leases that were fresh before this run are fresh";
+    let asks = "leader leases that were current before this run are still renewed";
     let leaders = if is_full {
         Gate::new(
             GateId::Leaders,
@@ -126,5 +128,5 @@ fn gates(missing: &[&ControlPlanePart], is_full: bool) -> [Gate; 2] {
     } else {
         gate(GateId::Leaders, asks, leases)
     };
-    [gate(GateId::Api, "the API servers that were ready before this run are ready", servers), leaders]
+    [gate(GateId::Api, "API servers that were ready before this run are still ready", servers), leaders]
 }

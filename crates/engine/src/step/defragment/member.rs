@@ -77,7 +77,7 @@ async fn diagnose(ctx: &StepContext, target: DefragTarget<'_>, failure: Failure)
         Ok(files) if files.is_empty() => {
             let hint =
                 failure.hint.clone().unwrap_or_else(|| format!("check etcd's log on {name}, then retry"));
-            return failure.with_cause("no temporary file is left").with_hint(hint);
+            return failure.with_cause("no temporary file remains").with_hint(hint);
         }
         Ok(files) => ("left", files.join(", ")),
         Err(_) => ("may have left", format!("{}/db.tmp.*", cluster.database_dir())),

@@ -47,12 +47,12 @@ pub(crate) fn plan_steps(request: &Request, input: &PlanInput) -> Vec<Step> {
         timeout: SHORT_TIMEOUT,
         ..Step::new(
             StepKind::Preflight,
-            "check the quorum, and each member's quota and free disk space",
+            "check quorum, and each member's quota and free disk space",
             "etcdctl endpoint status --cluster -w table",
         )
     };
     let Some(first) = nodes.first() else { return vec![preflight] };
-    let without_lock = (request.lock == LockChoice::Without).then(|| "runs without it".to_owned());
+    let without_lock = (request.lock == LockChoice::Without).then(|| "running without the lock".to_owned());
     let lock = |step: Step| Step { not_applicable: without_lock.clone(), ..step };
     let compact = Step {
         timeout: MEMBER_TIMEOUT,
@@ -128,8 +128,8 @@ async fn require(ctx: &StepContext, gates: &[Gate]) -> Result<(), Failure> {
 
 async fn read(backends: &Backends) -> Result<Vec<EtcdCluster>, Error> {
     let etcd: &Etcd = backends.etcd.as_ref().ok_or_else(|| {
-        Error::new(FailureKind::Local, "reach", "etcd", "it is not configured")
-            .hint("see [cluster.X.etcd] in the configuration")
+        Error::new(FailureKind::Local, "connect to", "etcd", "not configured")
+            .hint("set [cluster.CONTEXT.etcd] in the configuration")
     })?;
     etcd.clusters().boxed().await
 }
@@ -139,12 +139,12 @@ async fn read(backends: &Backends) -> Result<Vec<EtcdCluster>, Error> {
 /// If etcd filled up after the run took the lock, this stops renewing the lock, because failed renewals would block
 /// the changes that clear the alarm. No other run can take the lock meanwhile, and the last step still releases it.
 async fn refresh(ctx: &StepContext) -> Result<Vec<EtcdCluster>, Failure> {
-    let clusters = ctx.retry("reading the status of etcd", || read(ctx.backends())).await?;
+    let clusters = ctx.retry("querying etcd status", || read(ctx.backends())).await?;
     if blocks_api_writes(&clusters)
         && ctx.shared.renewer().is_some_and(|renewer| renewer.permanent_loss_reason().is_none())
     {
         ctx.shared.replace_renewer(None);
-        ctx.warn("etcd became full during this run; the maintenance lock cannot be renewed until the alarm is cleared")
+        ctx.warn("etcd became full during this run; the maintenance lock cannot be renewed until the alarm is disarmed")
             .await;
     }
     Ok(clusters)

@@ -75,14 +75,14 @@ impl<'a> PatchExecution<'a> {
         }
         ctx.mark_request_sent().await;
         self.record(PatchState::Running).await;
-        ctx.note(format!("the patch command was already started on {node}; following it")).await;
+        ctx.note(format!("the patch command was already started on {node}; reattaching")).await;
         Ok(())
     }
 
     async fn start(&self) -> Result<(), Failure> {
         let (ctx, node) = (self.job, &self.row.name);
         let Some(patch) = &ctx.backends().settings.service.patch else {
-            return Err(Failure::new(FailureKind::Local, "no patch command is configured any more")
+            return Err(Failure::new(FailureKind::Local, "the patch command is no longer configured")
                 .with_hint("stop the run and resume it to approve its patch command, or skip this step"));
         };
         let argv: Vec<&str> = patch.argv.iter().map(String::as_str).collect();
@@ -95,7 +95,7 @@ impl<'a> PatchExecution<'a> {
                 // only the response was lost
                 status if status.is_own => None,
                 _ if error.kind == FailureKind::Refused => {
-                    let failure = Failure::from(error).with_hint("fix that on the host, then retry");
+                    let failure = Failure::from(error).with_hint("fix the problem on the host, then retry");
                     self.finish(PatchState::NotStarted, Some(&failure)).await;
                     return Err(failure);
                 }
@@ -170,18 +170,18 @@ impl<'a> PatchExecution<'a> {
         let (state, kind, message) = match process {
             PatchProcess::Exited(0) => return (PatchState::Succeeded, None),
             PatchProcess::Exited(code) => {
-                (PatchState::Failed, FailureKind::Refused, format!("failed on {node} with exit code {code}"))
+                (PatchState::Failed, FailureKind::Refused, format!("exited with status {code} on {node}"))
             }
             PatchProcess::Absent if is_unconfirmed => {
                 (PatchState::NotStarted, FailureKind::Unexpected, format!("did not start on {node}"))
             }
             PatchProcess::Absent | PatchProcess::Lost | PatchProcess::Running => {
-                let message = format!("left no exit code on {node}, so its outcome is unknown");
+                let message = format!("recorded no exit status on {node}, so its result is unknown");
                 (PatchState::Unknown, FailureKind::Unexpected, message)
             }
         };
         let failure = Failure::new(kind, format!("the patch command {message}"));
-        (state, Some(failure.with_hint("check the host's packages; a retry runs the command again")))
+        (state, Some(failure.with_hint("check the host's packages; a retry reruns the command")))
     }
 
     fn timed_out(&self, began: Instant) -> Failure {

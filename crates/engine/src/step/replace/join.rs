@@ -21,13 +21,16 @@ pub(crate) fn plan(node: &NodeName, has_member: bool, settings: &Settings) -> St
     let (timing, replace) = (&settings.timing, &settings.service.replace);
     let manual_timeout = if replace.command.is_none() { replace.manual_timeout } else { Duration::ZERO };
     let timeout = timing.boot_timeout + timing.ready_timeout + manual_timeout;
-    let member = if has_member { ", and its new etcd member votes and answers" } else { "" };
+    let member = if has_member { ", with a responsive voting etcd member" } else { "" };
     Step {
         timeout: timeout + Duration::from_mins(1),
         ..Step::for_node(
             StepKind::Join,
             node,
-            format!("another Node {node} is there and Ready within {}{member}", format_duration(timeout)),
+            format!(
+                "wait up to {} for the new {node} to join and become Ready{member}",
+                format_duration(timeout)
+            ),
             crate::cmd!("kubectl get node {} -w", node),
         )
     }
@@ -48,9 +51,10 @@ pub(in crate::step) async fn wait_for_join(ctx: &StepContext) -> StepResult {
         };
         if now() >= deadline {
             let message =
-                format!("the new {node} has not joined within {}", format_timer(timeout + ctx.extra_time()));
+                format!("the new {node} did not join within {}", format_timer(timeout + ctx.extra_time()));
             return Err(Failure::new(FailureKind::Timeout, message).with_cause(text).with_hint(
-                "Look at the machine's own console (BMC) and its kubelet; if nobody has made it yet, make it now. A retry waits once more",
+                "Check the machine's console (BMC) and kubelet, or provision it if it does not exist yet. Retry to \
+                 keep waiting",
             ));
         }
         let text = format!("{text}, {}", format_timer(now().since(started)));
@@ -67,18 +71,18 @@ type JoinedNode = (NodeRow, Vec<MemberBefore>);
 async fn check_joined(ctx: &StepContext, lost: &LostNode) -> Result<Result<JoinedNode, String>, Failure> {
     let node = ctx.node()?;
     let Some(row) = current_node(ctx).await?.filter(|row| row.uid != lost.row.uid) else {
-        return Ok(Err(format!("waiting for a new Node {node}")));
+        return Ok(Err(format!("waiting for the new {node} to register")));
     };
     if !row.boot_id.is_empty() && row.boot_id == lost.row.boot_id {
         let message =
-            format!("the old machine has registered {node} again: it runs, in boot {}", row.boot_id);
+            format!("the old machine is running and has re-registered {node} (boot ID {})", row.boot_id);
         return Err(Failure::new(FailureKind::Identity, message).with_hint(format!(
-            "switch it off for good, {}, and make the new machine; then retry",
+            "power it off permanently, run {}, provision the new machine, then retry",
             crate::cmd!("kubectl delete node {}", node)
         )));
     }
     if !row.is_ready() {
-        return Ok(Err(format!("{node} has registered and is not Ready yet")));
+        return Ok(Err(format!("{node} has registered but is not Ready yet")));
     }
     Ok(new_members(ctx, lost).await.map(|members| (row, members)))
 }
@@ -111,13 +115,13 @@ fn expects_member(cluster: &EtcdView, lost: &LostNode, rows: &[NodeRow]) -> bool
 fn new_member(name: &NodeName, cluster: &EtcdView, lost: &LostNode) -> Result<MemberBefore, String> {
     let is_removed = |id| lost.members.iter().any(|member| member.id == id);
     let Some(row) = cluster.member_on(name).filter(|row| !is_removed(row.id)) else {
-        return Err(format!("{name} is Ready; its new {} member is not there yet", cluster.label()));
+        return Err(format!("{name} is Ready; its new {} member has not joined yet", cluster.label()));
     };
     if row.learner || !row.health.is_healthy() {
         let concerns = row.concerns().join("; ");
         return Err(format!("the new {} member {:x} is not ready yet: {concerns}", cluster.label(), row.id));
     }
-    member_baseline(cluster, name).ok_or_else(|| format!("{name} has no member"))
+    member_baseline(cluster, name).ok_or_else(|| format!("{name} has no etcd member"))
 }
 
 /// Records the new node in the checkpoint. Warns if it has the old machine ID, which indicates the same hardware,
@@ -131,7 +135,7 @@ fn adopt_node(ctx: &StepContext, lost: &LostNode, row: &NodeRow, members: Vec<Me
         checkpoint.other_members = members.collect();
         checkpoint.returned = row.ready_since;
     })?;
-    let mut message = format!("{} is another Node now, uid {}, Ready", row.name, row.uid);
+    let mut message = format!("the new {} is Ready (UID {})", row.name, row.uid);
     if !ids.is_empty() {
         message.push_str(&format!("; its new etcd member is {}", ids.join(", ")));
     }
@@ -139,6 +143,7 @@ fn adopt_node(ctx: &StepContext, lost: &LostNode, row: &NodeRow, members: Vec<Me
         return Ok(Outcome::Done(message));
     }
     Ok(Outcome::Warned(format!(
-        "{message}; it has the machine id of the lost one: make sure that it was set up again, and that no second one runs"
+        "{message}; it has the same machine ID as the lost node, so verify that it was reinstalled and that no \
+         duplicate is running"
     )))
 }

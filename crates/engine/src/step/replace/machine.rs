@@ -21,7 +21,7 @@ use tokio::time::Instant;
 pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
     let undo = Some("cannot be undone by pitstop".to_owned());
     let Some(command) = &input.settings.service.replace.command else {
-        let description = format!("make a new machine named {node} by hand: it has to join the cluster");
+        let description = format!("manually provision a new machine named {node} and join it to the cluster");
         return Step {
             undo,
             ..Step::for_node(StepKind::Provision, node, description, manual_join_command(node, input))
@@ -36,7 +36,7 @@ pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
             StepKind::Provision,
             node,
             format!(
-                "have a new machine named {node} made by {program}, within {}",
+                "provision a new machine named {node} using {program} (timeout {})",
                 format_duration(command.timeout)
             ),
             input.format_command(&command.argv, node),
@@ -59,7 +59,7 @@ fn manual_join_command(node: &NodeName, input: &PlanInput) -> String {
                 .join("; ")
         }
         _ => format!(
-            "ssh-keygen -R {node}  # its SSH host key is new; let it join as your distribution does it"
+            "ssh-keygen -R {node}  # new SSH host key; then follow your distribution's join procedure"
         ),
     }
 }
@@ -70,33 +70,33 @@ pub(in crate::step) async fn provision(ctx: &StepContext) -> StepResult {
     let (node, lost) = (ctx.node()?, lost_node(ctx)?);
     if let Some(row) = current_node(ctx).await? {
         if row.uid == lost.row.uid {
-            let message = format!("the Node object of the lost {node} is still there");
-            return Err(Failure::new(FailureKind::Conflict, message).with_hint("abort, then start again"));
+            let message = format!("the old Node object for {node} still exists");
+            return Err(Failure::new(FailureKind::Conflict, message).with_hint("abort, then start a new run"));
         }
         let is_same_id = |current: &str, previous: &str| !current.is_empty() && current == previous;
         if !lost.is_requested
             && (is_same_id(&row.machine_id, &lost.row.machine_id)
                 || is_same_id(&row.boot_id, &lost.row.boot_id))
         {
-            let message = format!("the old machine runs again, and has registered {node} again");
+            let message = format!("the old machine is running and has re-registered {node}");
             return Err(Failure::new(FailureKind::Identity, message).with_hint(format!(
-                "switch it off for good, {}, then retry",
+                "power it off permanently, run {}, then retry",
                 crate::cmd!("kubectl delete node {}", node)
             )));
         }
-        return Ok(Outcome::Done(format!("a new Node {node} is there already, with uid {}", row.uid)));
+        return Ok(Outcome::Done(format!("a new Node {node} already exists (UID {})", row.uid)));
     }
     if lost.is_made {
-        return Ok(Outcome::Done("the new machine was made before, and has to join yet".to_owned()));
+        return Ok(Outcome::Done("the new machine is already provisioned but has not joined yet".to_owned()));
     }
     let Some(command) = ctx.backends().settings.service.replace.command.clone() else {
         ctx.mark_request_sent().await;
         let message = manual_instructions(node, !lost.members.is_empty());
         ctx.warn(message.clone()).await;
-        ctx.note(format!("to let it join: {}", ctx.step.command)).await;
+        ctx.note(format!("to join it, run: {}", ctx.step.command)).await;
         return Ok(Outcome::Done(message));
     };
-    ensure_no_interrupted_command(ctx, "the command that makes a new machine")?;
+    ensure_no_interrupted_command(ctx, "the provisioning command")?;
     if !lost.is_requested {
         // Once a command may have created the new machine, a response could come from that machine.
         verify_still_lost(ctx.backends(), &lost.row).await?;
@@ -112,17 +112,16 @@ pub(in crate::step) async fn provision(ctx: &StepContext) -> StepResult {
     let status = run_journaled(ctx, &change, &argv, command.timeout, on_exit).await?;
     if status != 0 {
         ctx.save(|checkpoint| checkpoint.lost.iter_mut().for_each(|lost| lost.is_requested = true))?;
-        return Err(Failure::new(FailureKind::Refused, format!("{program} ended with exit code {status}"))
-            .with_hint(
-                "its output is in the log; a retry runs it again, unless the new node is there then",
-            ));
+        return Err(Failure::new(FailureKind::Refused, format!("{program} exited with status {status}"))
+            .with_hint("see the log for its output; a retry reruns it unless the new node has registered"));
     }
-    Ok(Outcome::Done(format!("{program} ended well after {}", format_duration(started.elapsed()))))
+    Ok(Outcome::Done(format!("{program} succeeded after {}", format_duration(started.elapsed()))))
 }
 
 fn manual_instructions(node: &NodeName, had_member: bool) -> String {
-    let join = if had_member { "as a control-plane node, with a new etcd member" } else { "as a worker" };
+    let join = if had_member { "as a control-plane node with a new etcd member" } else { "as a worker" };
     format!(
-        "make a new machine now, with an empty disk and the name {node}, and let it join the cluster {join}; the old one stays off"
+        "provision a new machine named {node} with an empty disk, and join it to the cluster {join}; keep the old \
+         one powered off"
     )
 }

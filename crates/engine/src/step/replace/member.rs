@@ -19,8 +19,8 @@ pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {
         ..Step::for_node(
             StepKind::RemoveMember,
             node,
-            format!("remove the etcd member of {node} for good, through another member"),
-            "etcdctl member remove MEMBER-ID  # of the lost node".to_owned(),
+            format!("permanently remove the etcd member on {node}, via another member"),
+            "etcdctl member remove MEMBER-ID  # the lost node's member".to_owned(),
         )
     }
 }
@@ -30,11 +30,11 @@ pub(in crate::step) async fn remove_members(ctx: &StepContext) -> StepResult {
     let (node, lost) = (ctx.node()?, lost_node(ctx)?);
     let etcd = ctx.backends().etcd.as_ref().ok_or_else(|| {
         Failure::new(FailureKind::Local, "etcd is not configured")
-            .with_hint("see [cluster.X.etcd] in the configuration")
+            .with_hint("set [cluster.CONTEXT.etcd] in the configuration")
     })?;
-    let rows = ctx.retry("reading the nodes", || ctx.backends().cluster.list_node_objects()).await?;
+    let rows = ctx.retry("listing nodes", || ctx.backends().cluster.list_node_objects()).await?;
     crate::locate_etcd(ctx.backends(), &rows).await;
-    let view = ctx.retry("looking at etcd", || etcd.fetch_status()).await?;
+    let view = ctx.retry("querying etcd", || etcd.fetch_status()).await?;
     let is_known = |cluster: &EtcdView| {
         let id = cluster.member_on(node).map(|member| member.id);
         id.is_none_or(|id| {
@@ -42,10 +42,10 @@ pub(in crate::step) async fn remove_members(ctx: &StepContext) -> StepResult {
         })
     };
     if let Some(cluster) = view.clusters().find(|cluster| !is_known(cluster)) {
-        let messages =
-            format!("the {} member on {node} is another one than at the beginning", cluster.label());
-        return Err(Failure::new(FailureKind::Identity, messages)
-            .with_hint("somebody works on it already: look at etcdctl member list, then abort"));
+        let messages = format!("the {} member on {node} has changed since this run started", cluster.label());
+        return Err(Failure::new(FailureKind::Identity, messages).with_hint(
+            "another user or tool is already working on it; check etcdctl member list, then abort",
+        ));
     }
     if lost.members.is_empty() {
         return Ok(Outcome::not_needed(format!("{node} had no etcd member")));
@@ -62,10 +62,10 @@ async fn remove_one_member(ctx: &StepContext, member: &MemberBefore) -> Result<S
     let (node, id) = (ctx.node()?, member.id);
     let client = ctx.backends().etcd.as_ref().and_then(|etcd| etcd.cluster_by_name(&member.cluster));
     let etcd = client.ok_or_else(|| {
-        Failure::new(FailureKind::NotFound, format!("etcd {} is not looked at any more", member.cluster))
+        Failure::new(FailureKind::NotFound, format!("etcd {} is no longer monitored", member.cluster))
     })?;
-    let already_removed = format!("member {id:x} is on no list any more");
-    let view = ctx.retry("looking at etcd", || etcd.fetch_status()).await?;
+    let already_removed = format!("member {id:x} was already removed");
+    let view = ctx.retry("querying etcd", || etcd.fetch_status()).await?;
     if view.unseen.is_none() && !view.members.iter().any(|row| row.id == id) {
         return Ok(already_removed);
     }
@@ -76,7 +76,7 @@ async fn remove_one_member(ctx: &StepContext, member: &MemberBefore) -> Result<S
     let result = etcd.remove_member(node, id, ctx.permit(), before_send).await;
     ctx.record_result(&change, &result);
     Ok(match result? {
-        Some(witness) => format!("member {id:x} removed: {witness} does not list it any more"),
+        Some(witness) => format!("member {id:x} removed (confirmed by {witness})"),
         None => already_removed,
     })
 }

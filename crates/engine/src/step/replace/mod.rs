@@ -29,7 +29,7 @@ pub(crate) fn plan_preflight(node: &NodeName, is_control_plane: bool, settings: 
     let mut unchecked = Vec::new();
     if !settings.service.bmc.contains_key(node) {
         unchecked.push(format!(
-            "whether the machine of {node} has power: no management controller (BMC) is configured. Make sure that it stays off"
+            "whether {node} is powered off (no BMC is configured); make sure that it stays off"
         ));
     }
     Step {
@@ -39,7 +39,7 @@ pub(crate) fn plan_preflight(node: &NodeName, is_control_plane: bool, settings: 
         ..Step::for_node(
             StepKind::Preflight,
             node,
-            format!("read every gate: {node} is lost, and the others can do without it"),
+            format!("verify that {node} is lost and that the cluster can tolerate its removal"),
             crate::cmd!(
                 "kubectl get node {}; ssh {} true; etcdctl endpoint status --cluster -w table",
                 node,
@@ -53,13 +53,13 @@ pub(crate) fn plan_preflight(node: &NodeName, is_control_plane: bool, settings: 
 pub(crate) fn plan_recheck(node: &NodeName, is_control_plane: bool, settings: &Settings) -> Step {
     Step {
         kind: StepKind::Recheck,
-        what: format!("check every gate again before anything of {node} is removed"),
+        what: format!("rerun all checks before removing {node}"),
         unchecked: Vec::new(),
         ..plan_preflight(node, is_control_plane, settings)
     }
 }
 
-const NO_UNDO: &str = "cannot be undone: only a new machine takes its place";
+const NO_UNDO: &str = "cannot be undone; a new machine must replace it";
 
 /// Returns the time allowed for the node loss checks, including the provisioner's check command.
 fn loss_checks_timeout(settings: &Settings) -> Duration {
@@ -70,8 +70,11 @@ fn loss_checks_timeout(settings: &Settings) -> Duration {
 /// Returns the lost node as recorded by the preflight step.
 fn lost_node(ctx: &StepContext) -> Result<LostNode, Failure> {
     ctx.checkpoint().lost.ok_or_else(|| {
-        Failure::new(FailureKind::Unexpected, "the gates were not read: what is to be removed is unknown")
-            .with_hint("abort, then start again")
+        Failure::new(
+            FailureKind::Unexpected,
+            "cannot determine what to remove: the preflight checks did not run",
+        )
+        .with_hint("abort, then start a new run")
     })
 }
 

@@ -16,13 +16,11 @@ pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {
     Step {
         timeout: SHORT_TIMEOUT + loss_checks_timeout(settings),
         undo: Some(NO_UNDO.to_owned()),
-        unchecked: vec!["data on its local volumes: it is lost with the machine".to_owned()],
+        unchecked: vec!["data on its local volumes, which is lost with the machine".to_owned()],
         ..Step::for_node(
             StepKind::DeleteNode,
             node,
-            format!(
-                "delete the Node object of {node}: its pods are cleared, and start elsewhere where they can"
-            ),
+            format!("delete Node {node}; its pods are deleted and recreated elsewhere if possible"),
             crate::cmd!("kubectl delete node {}", node),
         )
     }
@@ -34,12 +32,12 @@ pub(in crate::step) async fn delete_node_object(ctx: &StepContext) -> StepResult
     let is_lost_uid = |uid: &str| uid == lost.uid;
     let current = current_node(ctx).await?;
     let Some(row) = current.filter(|row| is_lost_uid(&row.uid)) else {
-        return Ok(Outcome::Done(format!("the Node object {node} with uid {} is gone already", lost.uid)));
+        return Ok(Outcome::Done(format!("Node {node} (UID {}) was already deleted", lost.uid)));
     };
     if row.is_ready() {
-        let message = format!("{node} is Ready again: it is not lost");
+        let message = format!("{node} is Ready again, so it is not lost");
         return Err(Failure::new(FailureKind::Identity, message)
-            .with_hint("abort; its etcd member may have to join again"));
+            .with_hint("abort; its etcd member may need to rejoin"));
     }
     crate::step::recheck::recheck_if_stale(ctx).await?;
     verify_still_lost(ctx.backends(), &lost).await?;
@@ -60,10 +58,8 @@ pub(in crate::step) async fn delete_node_object(ctx: &StepContext) -> StepResult
     };
     ctx.retry("deleting the Node object", attempt).await?;
     while current_node(ctx).await?.is_some_and(|row| is_lost_uid(&row.uid)) {
-        ctx.set_status(format!(
-            "{node} is marked as deleted: whoever put finalizers on it has to clear them"
-        ));
+        ctx.set_status(format!("{node} is terminating; waiting for its finalizers to be removed"));
         tokio::time::sleep(ctx.backends().settings.timing.poll).await;
     }
-    Ok(Outcome::Done(format!("the Node object {node} with uid {} is deleted; its pods follow", lost.uid)))
+    Ok(Outcome::Done(format!("deleted Node {node} (UID {}); its pods will be garbage-collected", lost.uid)))
 }

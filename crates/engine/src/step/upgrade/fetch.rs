@@ -24,12 +24,12 @@ const LOCK_RETRY_DELAY: Duration = Duration::from_secs(10);
 pub(crate) fn plan(nodes: &[NodeName], target: Version) -> Step {
     Step {
         timeout: FETCH_TIMEOUT,
-        undo: Some("stays; nothing runs a new version yet".to_owned()),
-        unchecked: vec!["images with their own registry or tag in kubeadm's configuration".to_owned()],
+        undo: Some("not undone; nothing runs the new version yet".to_owned()),
+        unchecked: vec!["images with a custom registry or tag in the kubeadm configuration".to_owned()],
         ..Step::new(
             StepKind::Fetch,
             format!(
-                "kubeadm {target} and the images of the version on {}, from the repository of its minor",
+                "install kubeadm {target} from its minor version's repository and pull its images on {}",
                 pluralize(nodes.len(), "host")
             ),
             format!(
@@ -48,7 +48,7 @@ pub(super) async fn install_kubeadm(
     target: Version,
 ) -> Result<HostSoftware, Failure> {
     let hosts = super::super::reboot::require_hosts(ctx)?;
-    let software = ctx.retry("asking the host what it has", || hosts.fetch_software(row)).await?;
+    let software = ctx.retry("querying installed software", || hosts.fetch_software(row)).await?;
     let mut output = Vec::new();
     for task in software.kubeadm_tasks(target) {
         run_with_lock_retry(ctx, row, &task, &mut output).await?;
@@ -82,17 +82,18 @@ async fn run_with_lock_retry(
 pub(crate) async fn prefetch(ctx: &StepContext) -> StepResult {
     let target = super::planned_upgrade(ctx)?.to;
     let cluster = &ctx.backends().cluster;
-    let rows = ctx.retry("reading the nodes", || cluster.list_node_objects()).await?;
+    let rows = ctx.retry("listing nodes", || cluster.list_node_objects()).await?;
     let control_planes =
-        ctx.retry("reading the control planes", || cluster.list_control_plane_components()).await?;
-    let configured = ctx.retry("reading kubeadm's configuration", || cluster.fetch_kubeadm_config()).await?;
-    let components = ctx.retry("reading the versions", || cluster.list_components(&rows)).await?;
+        ctx.retry("listing control-plane components", || cluster.list_control_plane_components()).await?;
+    let configured =
+        ctx.retry("reading the kubeadm configuration", || cluster.fetch_kubeadm_config()).await?;
+    let components = ctx.retry("reading component versions", || cluster.list_components(&rows)).await?;
     let has_proxy = components.iter().any(|component| component.name == "kube-proxy");
     let archive = ctx.backends().settings.service.images.as_deref();
     let control_plane_nodes: Vec<NodeRow> =
         rows.iter().filter(|row| row.is_control_plane()).cloned().collect();
     let pending = || super::pending_nodes(ctx.backends(), &ctx.shared.plan);
-    let pending = ctx.retry("reading the nodes", pending).await?;
+    let pending = ctx.retry("listing nodes", pending).await?;
     let rows = rows.into_iter().filter(|row| pending.contains(&row.name));
     let runs_control_plane =
         |row: &NodeRow| control_planes.iter().any(|component| component.node.as_ref() == Some(&row.name));
@@ -109,7 +110,7 @@ pub(crate) async fn prefetch(ctx: &StepContext) -> StepResult {
     while let Some(result) = work.next().await {
         done += usize::from(result.is_ok());
         failed.extend(result.err());
-        let text = format!("{done} of {} have it", pluralize(total, "host"));
+        let text = format!("{done} of {} prepared", pluralize(total, "host"));
         ctx.progress(Progress { text, ..Progress::default() });
     }
     // Each failure names its host. The step uses the hint of the first one.
@@ -117,7 +118,7 @@ pub(crate) async fn prefetch(ctx: &StepContext) -> StepResult {
     if let Some(first) = failed.next() {
         return Err(failed.fold(first, |first, more| first.with_cause(more.to_line())));
     }
-    let done = format!("kubeadm {target} is on {}", pluralize(total, "host"));
+    let done = format!("kubeadm {target} is installed on {}", pluralize(total, "host"));
     let bundled = super::versions::fetch_bundled_images(ctx.backends(), &control_plane_nodes, target).await;
     // for the next minor, the images are known only now that the new kubeadm is installed
     if let Some(etcd) = etcd_downgrade(&components, &bundled) {
@@ -127,7 +128,7 @@ pub(crate) async fn prefetch(ctx: &StepContext) -> StepResult {
     let bundled = if bundled.is_empty() {
         String::new()
     } else {
-        format!("; it brings {}", Image::describe_all(&bundled))
+        format!("; it includes {}", Image::describe_all(&bundled))
     };
     Ok(Outcome::Done(format!("{done}{bundled}")))
 }

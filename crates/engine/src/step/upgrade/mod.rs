@@ -34,6 +34,6 @@ pub(super) fn has_kubeadm_started(ctx: &StepContext) -> bool {
 fn planned_upgrade(ctx: &StepContext) -> Result<Upgrade, Failure> {
     match ctx.shared.plan.roll.as_ref().map(|roll| &roll.options.action) {
         Some(RollAction::Upgrade(upgrade)) => Ok(*upgrade),
-        _ => Err(Failure::new(FailureKind::Unexpected, "this plan names no version to upgrade to")),
+        _ => Err(Failure::new(FailureKind::Unexpected, "this plan has no target version")),
     }
 }

@@ -21,18 +21,18 @@ const KUBEADM_TIMEOUT: Duration = Duration::from_hours(1);
 const KUBEADM: &str = "kubeadm";
 /// How long to wait for a new kubelet to recreate its static pods.
 const STATIC_POD_RESTART_TIMEOUT: Duration = Duration::from_secs(100);
-const NO_ROLLBACK: &str = "no rollback; the same version can be applied again";
+const NO_ROLLBACK: &str = "no rollback; the same version can be reapplied";
 
 /// Plans the `kubeadm upgrade` step for `node`.
 pub(crate) fn plan_kubeadm(node: &NodeName, is_control_plane: bool, target: Version) -> Step {
     let (description, command) = if is_control_plane {
         (
-            format!("kubeadm upgrades the control plane of {node} to {target}"),
+            format!("upgrade the control plane on {node} to {target} with kubeadm"),
             format!("kubeadm upgrade apply {target} --yes, or kubeadm upgrade node"),
         )
     } else {
         (
-            format!("kubeadm upgrades the configuration of {node} to {target}"),
+            format!("upgrade the configuration of {node} to {target} with kubeadm"),
             "kubeadm upgrade node".to_owned(),
         )
     };
@@ -52,7 +52,7 @@ pub(crate) fn plan_kubelet(node: &NodeName, target: Version, ready_timeout: Dura
         ..Step::for_node(
             StepKind::Kubelet,
             node,
-            format!("kubelet and kubectl {target} on {node}; the node is Ready with it"),
+            format!("install kubelet and kubectl {target} on {node}, then wait for Ready"),
             format!(
                 "apt-get install kubelet={0}-* kubectl={0}-*; systemctl restart kubelet",
                 target.without_prefix()
@@ -87,13 +87,14 @@ pub(crate) async fn run_kubeadm(ctx: &StepContext) -> StepResult {
     }
     let cluster = &ctx.backends().cluster;
     let node_components = check_upgrade_order(ctx, &row, target).await?;
-    let configured = ctx.retry("reading kubeadm's configuration", || cluster.fetch_kubeadm_config()).await?;
+    let configured =
+        ctx.retry("reading the kubeadm configuration", || cluster.fetch_kubeadm_config()).await?;
     let configured = configured.map(|config| config.version).unwrap_or_default();
     let is_first = Version::parse_lenient(&configured) != Some(target);
     if is_first && node_components.is_empty() {
-        let message = format!("kubeadm would bring {} to {configured}, not to {target}", row.name);
+        let message = format!("kubeadm would upgrade {} to {configured}, not {target}", row.name);
         return Err(Failure::new(FailureKind::Denied, message)
-            .with_hint("upgrade the control plane first: it says the version for all others"));
+            .with_hint("upgrade the control plane first; it determines the version for all other nodes"));
     }
     let version = target.to_string();
     let argv: &[&str] = if is_first {
@@ -106,15 +107,17 @@ pub(crate) async fn run_kubeadm(ctx: &StepContext) -> StepResult {
     let task = Task::new(KUBEADM, argv.iter().copied().chain(flags));
     // The impact of a failure depends on which node this is.
     let impact = match (is_first, node_components.is_empty()) {
-        (true, _) => "the cluster runs the old version; no other node was touched",
-        (false, false) => "the cluster runs the new version with one control plane less; no worker starts",
+        (true, _) => "the cluster runs the old version; no other node was changed",
+        (false, false) => {
+            "the cluster runs the new version with one fewer control-plane node; no worker will be upgraded"
+        }
         (false, true) => "the control plane runs the new version; the other workers are unchanged",
     };
     unit::run(ctx, &row, &task).await.map_err(|failure| failure.with_cause(impact))?;
     let elapsed = format_duration(started.elapsed());
     // It is not known which of the two subcommands the earlier process started.
     let command = if is_running { "kubeadm upgrade" } else { &argv[..3].join(" ") };
-    let message = format!("{command} ended well after {elapsed}");
+    let message = format!("{command} succeeded after {elapsed}");
     if node_components.is_empty() {
         return Ok(Outcome::Done(message));
     }
@@ -125,10 +128,10 @@ pub(crate) async fn run_kubeadm(ctx: &StepContext) -> StepResult {
 /// Waits during an abort for a running kubeadm to finish, since it must not be interrupted.
 async fn await_running_kubeadm(ctx: &StepContext, row: &NodeRow) -> StepResult {
     if !unit::exists(ctx, row, KUBEADM).await? {
-        return Ok(Outcome::not_needed(format!("kubeadm is not at work on {}", row.name)));
+        return Ok(Outcome::not_needed(format!("kubeadm is not running on {}", row.name)));
     }
     unit::run(ctx, row, &Task::new(KUBEADM, ["kubeadm", "upgrade"])).await?;
-    Ok(Outcome::Done(format!("kubeadm has ended on {}", row.name)))
+    Ok(Outcome::Done(format!("kubeadm has exited on {}", row.name)))
 }
 
 /// Requires the checks to pass just before kubeadm runs. On a retry, waits for the node's own pods to recover.
@@ -161,9 +164,10 @@ async fn check_upgrade_order(
     match versions.servers_before(target.minor).next() {
         Some(old) if on_node.is_empty() => {
             let location = old.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
-            let message = format!("{} waits: {}{location} has {}", row.name, old.name, old.version);
+            let message =
+                format!("cannot upgrade {} yet: {}{location} runs {}", row.name, old.name, old.version);
             Err(Failure::new(FailureKind::Denied, message)
-                .with_hint("a kubelet is never newer than an API server: upgrade that node first"))
+                .with_hint("a kubelet must not be newer than any API server; upgrade that node first"))
         }
         _ => Ok(on_node),
     }
@@ -171,7 +175,7 @@ async fn check_upgrade_order(
 
 async fn fetch_control_planes(ctx: &StepContext) -> Result<Vec<Component>, Failure> {
     let cluster = &ctx.backends().cluster;
-    ctx.retry("reading the control plane", || cluster.list_control_plane_components()).await
+    ctx.retry("listing control-plane components", || cluster.list_control_plane_components()).await
 }
 
 fn components_on_node(components: &[Component], row: &NodeRow) -> Vec<Component> {
@@ -193,12 +197,11 @@ async fn wait_for_control_plane(ctx: &StepContext, row: &NodeRow, target: Versio
         let text = if old.kubernetes_version() == Some(target) {
             format!("{} {target} on {} is not Ready yet", old.name, row.name)
         } else {
-            format!("{} on {} does not run {target} yet: its pod is of {}", old.name, row.name, old.version)
+            format!("{} on {} is not running {target} yet (currently {})", old.name, row.name, old.version)
         };
         if Instant::now() >= deadline {
-            return Err(Failure::new(FailureKind::Timeout, text).with_hint(
-                "look at its pod in kube-system; retrying runs kubeadm once more, which is safe",
-            ));
+            return Err(Failure::new(FailureKind::Timeout, text)
+                .with_hint("inspect its pod in kube-system; a retry safely reruns kubeadm"));
         }
         ctx.set_status(text);
         tokio::time::sleep(timing.poll).await;
@@ -211,12 +214,12 @@ pub(crate) async fn upgrade_kubelet(ctx: &StepContext) -> StepResult {
     let hosts = reboot::require_hosts(ctx)?;
     let row = reboot::fetch_node(ctx).await?;
     check_upgrade_order(ctx, &row, target).await?;
-    let software = ctx.retry("asking the host what it has", || hosts.fetch_software(&row)).await?;
+    let software = ctx.retry("querying installed software", || hosts.fetch_software(&row)).await?;
     let mut since = None;
     for task in software.kubelet_tasks(target) {
         // Use the API server's clock, since this is compared with the node's heartbeat.
         let cluster = &ctx.backends().cluster;
-        since = Some(ctx.retry("reading the time", || cluster.server_time()).await?);
+        since = Some(ctx.retry("reading the server time", || cluster.server_time()).await?);
         unit::run(ctx, &row, &task).await?;
     }
     ctx.save(|checkpoint| checkpoint.serviced = Some(format!("an upgrade to {target}")))?;
@@ -238,13 +241,13 @@ pub(crate) async fn upgrade_kubelet(ctx: &StepContext) -> StepResult {
 async fn wait_for_static_pods(ctx: &StepContext, row: &NodeRow, since: Option<Stamp>) -> Result<(), Failure> {
     let (cluster, deadline) = (&ctx.backends().cluster, Instant::now() + STATIC_POD_RESTART_TIMEOUT);
     loop {
-        let pods = ctx.retry("reading the static pods", || cluster.list_pods_on_node(&row.name)).await?;
+        let pods = ctx.retry("listing static pods", || cluster.list_pods_on_node(&row.name)).await?;
         let old = pods.iter().filter(|pod| pod.mirror && pod.created < since).count();
         if old == 0 || Instant::now() >= deadline {
             return Ok(());
         }
         ctx.set_status(format!(
-            "the new kubelet of {} begins {} again",
+            "the new kubelet on {} is restarting {}",
             row.name,
             pluralize(old, "static pod")
         ));
@@ -266,18 +269,18 @@ async fn wait_for_kubelet(
         if Version::parse_lenient(&row.version) == Some(target) && row.is_ready() && has_reported {
             return Ok(row);
         }
-        let state = if row.is_ready() { "Ready" } else { "not Ready" };
+        let state = if row.is_ready() { "Ready" } else { "NotReady" };
         let text = format!(
-            "kubelet {target} does not run on {} yet: the node is {state}, of {}",
+            "kubelet {target} is not running on {} yet: the node is {state} and reports {}",
             row.name, row.version
         );
         if Instant::now() >= deadline {
             let failure = Failure::new(FailureKind::Timeout, text)
-                .with_hint("see why the kubelet does not run, then retry");
+                .with_hint("find out why the kubelet is not running, then retry");
             let log_lines = reboot::require_hosts(ctx)?.kubelet_log(&row).await.unwrap_or_default();
             return Err(log_lines
                 .iter()
-                .fold(failure, |failure, line| failure.with_cause(format!("the kubelet says: {line}"))));
+                .fold(failure, |failure, line| failure.with_cause(format!("kubelet log: {line}"))));
         }
         ctx.set_status(text);
         tokio::time::sleep(timing.poll).await;

@@ -7,7 +7,7 @@ use pitstop_domain::upgrade::{AvailableUpgrades, Image};
 use pitstop_domain::version::Version;
 
 const EXPLICIT_VERSION_HINT: pitstop_domain::command::LazyText = pitstop_domain::command::LazyText(|| {
-    format!("name the version yourself: {}", crate::cmd!("pitstop upgrade --to v1.36.3"))
+    format!("specify the version, for example {}", crate::cmd!("pitstop upgrade --to v1.36.3"))
 });
 
 /// Returns the versions that the cluster can be upgraded to, and the nodes that are behind its current version.
@@ -17,13 +17,13 @@ pub async fn fetch_available_upgrades(backends: &Backends) -> Result<AvailableUp
     let denied = |message: &str| Failure::new(FailureKind::Denied, message);
     let config = backends.cluster.fetch_kubeadm_config().await?;
     let current = config.and_then(|config| Version::parse_lenient(&config.version)).ok_or_else(|| {
-        denied("kubeadm does not manage this cluster")
-            .with_hint("docs/upgrading.md has the way of other clusters")
+        denied("this cluster is not managed by kubeadm")
+            .with_hint("see docs/upgrading.md for other distributions")
     })?;
     let rows = backends.cluster.list_node_objects().await?;
     let row = rows.iter().find(|row| row.is_control_plane() && row.is_ready());
     let (Some(hosts), Some(row)) = (&backends.hosts, row) else {
-        return Err(denied("no host of the control plane can be asked which versions there are")
+        return Err(denied("cannot query any control-plane host for available versions")
             .with_hint(EXPLICIT_VERSION_HINT));
     };
     let offered = hosts
@@ -31,7 +31,7 @@ pub async fn fetch_available_upgrades(backends: &Backends) -> Result<AvailableUp
         .await
         .map_err(|error| error.to_failure().with_hint(EXPLICIT_VERSION_HINT))?;
     if offered.is_empty() {
-        return Err(denied(&format!("the repositories of {} name no version of kubeadm", row.name))
+        return Err(denied(&format!("no kubeadm version found in the package repositories of {}", row.name))
             .with_hint(EXPLICIT_VERSION_HINT));
     }
     let offers = AvailableUpgrades::new(current, &offered, Vec::new());

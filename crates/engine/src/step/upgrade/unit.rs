@@ -21,7 +21,7 @@ fn task_unit_name(ctx: &StepContext, task: &str) -> String {
 /// Returns whether this run's unit for `task` exists on the host.
 pub(super) async fn exists(ctx: &StepContext, row: &NodeRow, task: &str) -> Result<bool, Failure> {
     let (hosts, name) = (require_hosts(ctx)?, task_unit_name(ctx, task));
-    Ok(ctx.retry("asking the host", || hosts.fetch_unit(row, &name)).await?.is_some())
+    Ok(ctx.retry("querying the host", || hosts.fetch_unit(row, &name)).await?.is_some())
 }
 
 /// Runs `task` as root until it exits. Reattaches if an earlier process of this run already started it.
@@ -42,8 +42,8 @@ pub(super) async fn run_with_output(
     let command = redact(&task.argv.join(" "));
     let change = Change::Patch { node: row.name.clone(), command: command.clone() };
     let fetch_unit = || hosts.fetch_unit(row, &name);
-    if ctx.retry("asking the host", fetch_unit).await?.is_some() {
-        let text = format!("{}: {} was begun before, and is followed to its end", row.name, task.name);
+    if ctx.retry("querying the host", fetch_unit).await?.is_some() {
+        let text = format!("{}: {} was already started; waiting for it to finish", row.name, task.name);
         ctx.note(text).await;
     } else {
         ctx.note(format!("on {}: {command}", row.name)).await;
@@ -53,8 +53,9 @@ pub(super) async fn run_with_output(
     let prefix = if ctx.step.node.is_none() { format!("{}: ", row.name) } else { String::new() };
     let mut logged = 0;
     loop {
-        let unit = ctx.retry("asking the host", fetch_unit).await?.ok_or_else(|| Unit::missing_error(row))?;
-        let lines = ctx.retry("reading what it says", || hosts.fetch_unit_log(row, &unit)).await?;
+        let unit =
+            ctx.retry("querying the host", fetch_unit).await?.ok_or_else(|| Unit::missing_error(row))?;
+        let lines = ctx.retry("reading command output", || hosts.fetch_unit_log(row, &unit)).await?;
         for line in lines.iter().skip(logged) {
             ctx.note(format!("{prefix}{line}")).await;
         }
@@ -63,7 +64,7 @@ pub(super) async fn run_with_output(
         }
         logged = logged.max(lines.len());
         if let Some(status) = unit.exit_code {
-            ctx.retry("clearing up", || hosts.remove_unit(row, &unit, &name)).await?;
+            ctx.retry("cleaning up", || hosts.remove_unit(row, &unit, &name)).await?;
             output.extend(lines);
             return check_exit_status(row, task, status, output);
         }
@@ -79,10 +80,10 @@ fn check_exit_status(row: &NodeRow, task: &Task, status: i32, lines: &[String]) 
     let is_script = task.argv.first().is_some_and(|arg| arg == "sh");
     let command_line = task.argv[if is_script { 2 } else { 0 }..].join(" ");
     let program = match task.name {
-        "images" => "pulling images".to_owned(),
+        "images" => "image pull".to_owned(),
         _ => command_line.split_whitespace().take(3).collect::<Vec<_>>().join(" "),
     };
-    let exit = if status < 0 { "was killed".to_owned() } else { format!("ended with exit code {status}") };
+    let exit = if status < 0 { "was killed".to_owned() } else { format!("exited with status {status}") };
     let diagnosis = diagnose_failure(lines);
     let cause = diagnosis.map(|(cause, ..)| format!("{cause}: ")).unwrap_or_default();
     let failure = Failure::new(FailureKind::Refused, format!("{cause}{program} {exit} on {}", row.name));
@@ -96,11 +97,11 @@ fn check_exit_status(row: &NodeRow, task: &Task, status: i32, lines: &[String]) 
     let start = relevant.len().saturating_sub(MAX_ERROR_LINES);
     let failure = relevant[start..]
         .iter()
-        .fold(failure, |failure, line| failure.with_cause(format!("it said: {}", line.trim())));
+        .fold(failure, |failure, line| failure.with_cause(format!("output: {}", line.trim())));
     Err(match diagnosis {
         Some((_, state, hint)) => failure.with_cause(format!("{} {state}", row.name)).with_hint(hint),
         None => failure.with_cause(format!("the state of {} is unknown", row.name)).with_hint(format!(
-            "look at it there, then retry: {}",
+            "inspect the host with {}, then retry",
             crate::cmd!("ssh {} sudo journalctl -e", row.name)
         )),
     })

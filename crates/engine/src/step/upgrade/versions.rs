@@ -103,7 +103,7 @@ pub async fn check_version_skew(backends: &Backends) -> [Gate; 2] {
                 Err(error) => CONSISTENCY_CHECK.gate(Verdict::Unknown, Failure::from(error).to_line(), now()),
                 Ok(pods) => CONSISTENCY_CHECK.result(
                     differences(&pods, &components, &rows.into_iter().collect()),
-                    "no difference",
+                    "no differences",
                     now(),
                 ),
             };
@@ -146,11 +146,11 @@ async fn etcd_members(etcd: &Etcd, view: &EtcdView, target: Version) -> Vec<Etcd
     let mut stored = stored.into_iter();
     let member = |row: &MemberRow| EtcdMember {
         name: row.label(),
-        version: version(row).unwrap_or_else(|| "no known version".to_owned()),
+        version: version(row).unwrap_or_else(|| "an unknown version".to_owned()),
         member_mismatches: match stored.next() {
             Some(Ok(stored)) => Ok(stored.differences(&view.members)),
             Some(Err(error)) => {
-                Err(format!(", and its database was not read: {}", Failure::from(error).to_line()))
+                Err(format!(", and its database could not be read: {}", Failure::from(error).to_line()))
             }
             None => Err(String::new()),
         },
@@ -164,13 +164,13 @@ pub(crate) fn plan(nodes: &[NodeName], target: Version) -> Step {
         gates: GateId::all_in(GateGroup::Upgrade).chain([GateId::UpgradeHosts]).collect(),
         timeout: SHORT_TIMEOUT * 3,
         unchecked: vec![
-            "old API versions in manifests that were not applied lately".to_owned(),
+            "deprecated API versions in manifests that were not applied recently".to_owned(),
             "the network plugin and other add-ons".to_owned(),
         ],
         ..Step::new(
             StepKind::Versions,
             format!(
-                "every component can be upgraded to {target}, and {} too",
+                "verify that all components and {} can be upgraded to {target}",
                 pluralize(nodes.len(), "host")
             ),
             format!("kubeadm upgrade plan {target}"),
@@ -181,9 +181,9 @@ pub(crate) fn plan(nodes: &[NodeName], target: Version) -> Step {
 /// Runs the version and host checks, failing unless all of them pass.
 pub(crate) async fn check_versions(ctx: &StepContext) -> StepResult {
     let target = super::planned_upgrade(ctx)?.to;
-    ctx.set_status("checking component versions, etcd's databases and the hosts");
+    ctx.set_status("checking component versions, etcd databases and hosts");
     let check = || check_upgrade(ctx.backends(), &ctx.shared.plan, target);
-    let UpgradePlan { versions, gates } = ctx.retry("reading the versions", check).await?;
+    let UpgradePlan { versions, gates } = ctx.retry("reading component versions", check).await?;
     for line in summarize_changes(&versions) {
         ctx.note(line).await;
     }
@@ -194,7 +194,7 @@ pub(crate) async fn check_versions(ctx: &StepContext) -> StepResult {
     }
     match checks_failure(&gates) {
         Some(failure) => Err(failure),
-        None => Ok(Outcome::Done(format!("{} passed", pluralize(gates.len(), "rule")))),
+        None => Ok(Outcome::Done(format!("{} passed", pluralize(gates.len(), "check")))),
     }
 }
 
@@ -217,7 +217,7 @@ async fn check_hosts(backends: &Backends, nodes: &[NodeName], target: Version) -
         futures::stream::iter(queries).buffered(HOST_CONCURRENCY).collect().await;
     Ok(GateId::UpgradeHosts.result(
         per_host.concat(),
-        format!("{} asked", pluralize(nodes.len(), "host")),
+        format!("{} checked", pluralize(nodes.len(), "host")),
         now(),
     ))
 }

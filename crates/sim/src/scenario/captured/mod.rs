@@ -129,28 +129,30 @@ impl Capture {
         for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
             if line.trim() == "{" {
                 return Err(format!(
-                    "line {number} is no whole object: each line has to be one, and an editor has spread them"
+                    "line {number} is not a complete JSON object; each object must be on one line (was the file \
+                     reformatted?)"
                 ));
             }
             line_count += 1;
             let line: Line = serde_json::from_str(line)
-                .map_err(|error| format!("line {number} is not one of a captured cluster: {error}"))?;
+                .map_err(|error| format!("line {number} is not a valid capture record: {error}"))?;
             capture.add_line(line).map_err(|message| format!("line {number}: {message}"))?;
         }
         if capture.header.format == 0 {
-            return Err("it does not begin with a line about the capture".to_owned());
+            return Err("missing capture header".to_owned());
         }
         let lines = capture.header.lines;
         if lines > 0 && line_count != lines + 1 {
-            let problem = if line_count > lines { "something was added" } else { "it was cut" };
+            let problem =
+                if line_count > lines { "the file has extra lines" } else { "the file is truncated" };
             return Err(format!(
-                "{problem}: {lines} lines should follow the first, and {} do",
+                "{problem}: expected {lines} lines after the header, found {}",
                 line_count - 1
             ));
         }
         // Pods come last and every cluster has some, so a file without pods is truncated.
         if lines == 0 && capture.pods.is_empty() && capture.of_kind("Pod").next().is_none() {
-            return Err("it was cut: it has no pods".to_owned());
+            return Err("the file is truncated: no pods found".to_owned());
         }
         Ok(capture)
     }
@@ -159,19 +161,19 @@ impl Capture {
         match line {
             Line::Capture(header) if header.format > FORMAT_VERSION || header.format == 0 => {
                 return Err(format!(
-                    "it has format {}, and this program reads up to {FORMAT_VERSION}: a newer pitstop wrote it",
+                    "capture format {} requires a newer pitstop; this version supports up to {FORMAT_VERSION}",
                     header.format
                 ));
             }
             Line::Capture(_) if self.header.format > 0 => {
-                return Err("a second captured file begins here: give one at a time".to_owned());
+                return Err("found a second capture header; use one capture per file".to_owned());
             }
             Line::Capture(header) => self.header = header,
             Line::Spec(spec) if spec.number == self.specs.len() => self.specs.push(Arc::new(spec.is)),
             Line::Spec(spec) => return Err(format!("spec {} is out of order", spec.number)),
             Line::Object(mut object) => {
                 if let Some(number) = self.resolve_specs(&mut object) {
-                    return Err(format!("there is no spec {number} before it"));
+                    return Err(format!("spec {number} is used before it is defined"));
                 }
                 self.objects.push(object);
             }
@@ -197,7 +199,7 @@ impl Capture {
     }
 
     fn spec(&self, number: usize) -> Result<&Arc<Value>, String> {
-        self.specs.get(number).ok_or_else(|| format!("there is no spec {number} before it"))
+        self.specs.get(number).ok_or_else(|| format!("spec {number} is used before it is defined"))
     }
 
     /// Returns the objects of the given kind.
@@ -226,7 +228,7 @@ impl Capture {
             runtime: info("containerRuntimeVersion").unwrap_or(defaults.runtime),
             age: Span(defaults.age.0),
         };
-        let description = format!("a copy of {}, taken {}", self.header.context, self.header.taken);
+        let description = format!("capture of {}, taken {}", self.header.context, self.header.taken);
         Scenario {
             description,
             size: Size { control_planes: 0, workers: 0, pods: 0, zones: 0 },
