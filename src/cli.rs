@@ -3,8 +3,8 @@
 use crate::backend::kube::KubeconfigOverrides;
 use crate::backend::store::Location;
 use crate::config::{KeyPreset, ThemeName};
-use crate::domain::probe::ProbeTarget;
-use crate::domain::time::{Stamp, parse_duration};
+use crate::domain::time::parse_duration;
+use crate::domain::{ProbeTarget, Stamp};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;

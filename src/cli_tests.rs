@@ -1,7 +1,7 @@
 //! Tests for command-line parsing.
 
 use super::*;
-use crate::domain::config::DrainOptions;
+use crate::domain::DrainOptions;
 use clap::CommandFactory;
 use clap::error::ErrorKind;
 use std::ffi::OsString;

@@ -19,7 +19,7 @@ pub use service::{BmcConfig, BmcKind, CommandConfig, RebootConfig, RebootExecuto
 pub use ssh::SshConfig;
 
 use crate::domain::decode::decode;
-use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::{Failure, FailureKind};
 use std::path::{Path, PathBuf};
 
 /// Loads the configuration file.

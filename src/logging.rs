@@ -2,7 +2,7 @@
 //!
 //! Nothing is logged to the terminal, where a stray line would corrupt the console's screen.
 
-use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::{Failure, FailureKind};
 use std::path::Path;
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 use tracing_appender::rolling::{RollingFileAppender, Rotation};

@@ -2,9 +2,7 @@
 
 use crate::console::record::Recording;
 use crate::console::update::update;
-use crate::domain::plan::Kind;
-use crate::domain::run::RunState;
-use crate::domain::time::Stamp;
+use crate::domain::{Kind, RunState, Stamp};
 use crate::engine::{journal, rolling_updates};
 use std::path::Path;
 

@@ -1,22 +1,18 @@
 //! Builds the backends from the configuration and flags, for both the console and the command line.
 
-use crate::backend::dial::Dialer;
-use crate::backend::etcd::Etcd;
-use crate::backend::host::Hosts;
-use crate::backend::kube::{Cluster, KubeOptions, command_target};
+use crate::backend::kube::command_target;
 use crate::backend::notifier::Notifier;
 use crate::backend::store::{Location, Upload};
+use crate::backend::{Cluster, Dialer, Etcd, Hosts, KubeOptions};
 use crate::cli::{GlobalFlags, Intervals, PatchFlags};
 use crate::config::{ClusterConfig, Config, holder_identity};
-use crate::domain::config::Policy;
-use crate::domain::failure::Failure;
-use crate::domain::probe::{ProbeSpec, ProbeTarget, deduplicate_names};
+use crate::domain::probe::deduplicate_names;
 use crate::domain::window::Windows;
+use crate::domain::{Failure, Policy, ProbeSpec, ProbeTarget};
 use crate::engine::probe::ProbeRunner;
-use crate::engine::reservations::Reservations;
-use crate::engine::service::{CommandSpec, RebootMethod, ServiceOptions};
+use crate::engine::service::ServiceOptions;
 use crate::engine::settings::BackupOptions;
-use crate::engine::{Backends, Settings, Timing};
+use crate::engine::{Backends, CommandSpec, RebootMethod, Reservations, Settings, Timing};
 use std::path::{Path, PathBuf};
 
 /// The connection and policy settings, resolved from the configuration and flags before any network access.

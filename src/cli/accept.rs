@@ -1,7 +1,7 @@
 //! Flags that accept a failing check or finding by name, with a reason.
 
-use crate::domain::finding::{Severity, acceptable_names};
-use crate::domain::gate::GateId;
+use crate::domain::finding::acceptable_names;
+use crate::domain::{GateId, Severity};
 use clap::Args;
 
 /// Failures to accept in advance

@@ -4,9 +4,9 @@
 //! and exits. A slow cluster yields no candidates rather than blocking the shell.
 
 use super::Cli;
-use crate::backend::kube::{Cluster, KubeOptions, kubeconfig_names};
-use crate::domain::failure::{Failure, FailureKind};
-use crate::domain::remedy::Remedy;
+use crate::backend::kube::kubeconfig_names;
+use crate::backend::{Cluster, KubeOptions};
+use crate::domain::{Failure, FailureKind, Remedy};
 use crate::engine::journal;
 use crate::sim::scenario::BUILT_IN;
 use clap::ValueEnum;

@@ -1,8 +1,7 @@
 //! Drain flags, named after those of `kubectl drain`, and their validation.
 
-use crate::domain::config::DrainOptions;
-use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::selector;
+use crate::domain::{DrainOptions, Failure, FailureKind};
 use clap::{ArgAction, Args, ValueEnum};
 use std::time::Duration;
 

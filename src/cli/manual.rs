@@ -1,7 +1,7 @@
 //! Generates man pages for the program and each subcommand.
 
 use super::Cli;
-use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::{Failure, FailureKind};
 use clap::CommandFactory;
 use std::path::Path;
 

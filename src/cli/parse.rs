@@ -2,7 +2,7 @@
 
 use super::{Action, Cli};
 use crate::commands::headless::print_notice;
-use crate::domain::version::Version;
+use crate::domain::Version;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgAction, Command, CommandFactory, FromArgMatches, ValueEnum};
 use std::collections::BTreeSet;

@@ -1,10 +1,8 @@
 //! Flags for rolls and upgrades, and the intervals they share with single-node runs.
 
 use super::Action;
-use crate::domain::failure::{Failure, FailureKind};
-use crate::domain::roll::{MaxUnavailable, RollAction, RollOptions};
-use crate::domain::upgrade::Upgrade;
-use crate::domain::version::Version;
+use crate::domain::roll::MaxUnavailable;
+use crate::domain::{Failure, FailureKind, RollAction, RollOptions, Upgrade, Version};
 use clap::Args;
 use std::time::Duration;
 

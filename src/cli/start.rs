@@ -7,10 +7,8 @@ use super::{
     AcceptFlags, CliCommand, DrainFlags, DryRun, Intervals, Output, PatchFlags, RollFlags, UpgradeFlags,
     complete,
 };
-use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::kinds::Kind;
-use crate::domain::power::NextBoot;
-use crate::domain::remedy::Remedy;
+use crate::domain::{Failure, FailureKind, NextBoot, Remedy};
 use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;

@@ -10,8 +10,9 @@ mod start;
 
 pub use start::RunFlags;
 
+use crate::backend::KubeOptions;
 use crate::backend::clock;
-use crate::backend::kube::{KubeOptions, KubeconfigOverrides, kubeconfig_names};
+use crate::backend::kube::{KubeconfigOverrides, kubeconfig_names};
 use crate::backend::store::Location;
 use crate::cli::{
     Cli, CliCommand, DemoOptions, ExecutionFlags, GlobalFlags, Intervals, Output, RehearseArgs, StartTime,
@@ -21,15 +22,12 @@ use crate::commands::compare::Side;
 use crate::commands::headless::run::{self, RunOptions};
 use crate::commands::headless::{Exit, Format, check, info, print_line, print_notice, watch};
 use crate::config;
-use crate::domain::config::DrainOptions;
-use crate::domain::failure::{Failure, FailureKind};
-use crate::domain::lock::LockChoice;
-use crate::domain::plan::Kind;
-use crate::domain::probe::ProbeSpec;
 use crate::domain::text::sanitize;
 use crate::domain::typo::{did_you_mean, is_equivalent};
+use crate::domain::{DrainOptions, Failure, FailureKind, Kind, LockChoice, ProbeSpec};
+use crate::engine::Backends;
+use crate::engine::node_cache;
 use crate::engine::simulations::median_reboot_time;
-use crate::engine::{Backends, node_cache};
 use crate::logging::{self, LogFile};
 use crate::setup::{Environment, build_backends, set_command_target};
 use crate::tui::launch::run_console;

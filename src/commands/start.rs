@@ -8,19 +8,15 @@ use crate::cli::{
 };
 use crate::commands::headless::resolve::{self, ResolveArgs};
 use crate::commands::headless::{Exit, plan, print_notice, restore, run};
-use crate::domain::config::DrainOptions;
-use crate::domain::failure::{Failure, FailureKind};
-use crate::domain::guard::{Request, check_node_count};
-use crate::domain::ids::NodeName;
-use crate::domain::kinds::NodeScope;
-use crate::domain::lock::LockChoice;
-use crate::domain::plan::Kind;
-use crate::domain::roll::RollAction;
+use crate::domain::guard::check_node_count;
 use crate::domain::selector;
-use crate::domain::table::Table;
 use crate::domain::typo::unknown_node;
+use crate::domain::{
+    DrainOptions, Failure, FailureKind, Kind, LockChoice, NodeName, NodeScope, Request, RollAction, Table,
+};
+use crate::engine::Backends;
+use crate::engine::fetch_available_upgrades;
 use crate::engine::service::missing_program_error;
-use crate::engine::{Backends, fetch_available_upgrades};
 use crate::setup::Environment;
 use std::collections::BTreeSet;
 

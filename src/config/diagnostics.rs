@@ -1,8 +1,8 @@
 //! Turns TOML parse errors into actionable messages.
 
 use crate::domain::decode::diagnose_paste_artifact;
-use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::typo::did_you_mean;
+use crate::domain::{Failure, FailureKind};
 use std::path::Path;
 
 /// The names of the tables under `[cluster.X]`.

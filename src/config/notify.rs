@@ -2,9 +2,9 @@
 
 use crate::backend::webhook::Webhook;
 use crate::domain::decode::decode;
-use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::notice::{Cause, Desktop};
 use crate::domain::window::Window;
+use crate::domain::{Failure, FailureKind};
 use serde::Deserialize;
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -2,9 +2,10 @@
 
 use super::Span;
 use crate::domain::checklist::{ComponentSpec, ExpectedCount};
-use crate::domain::probe::{Budget, ProbePace, ProbeSpec, ProbeTarget, compare};
+use crate::domain::probe::{Budget, ProbePace, compare};
 use crate::domain::selector;
 use crate::domain::text::matches_glob;
+use crate::domain::{ProbeSpec, ProbeTarget};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 

@@ -3,8 +3,10 @@
 //! Covers the `reboot`, `replace`, `upgrade`, `around`, `command.NAME` and `bmc.NODE` tables under `[cluster.X]`.
 
 use super::file::{ClusterConfig, Span};
-use crate::backend::power::{Bmc, PasswordSource, Protocol};
-use crate::engine::service::{CommandSpec, RebootMethod, ReplaceOptions, ServiceOptions};
+use crate::backend::Bmc;
+use crate::backend::power::{PasswordSource, Protocol};
+use crate::engine::service::{ReplaceOptions, ServiceOptions};
+use crate::engine::{CommandSpec, RebootMethod};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
 //! SSH connection settings.
 
 use crate::backend::host::{OpenSsh, SshOptions};
-use crate::domain::ids::NodeName;
+use crate::domain::NodeName;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

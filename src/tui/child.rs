@@ -1,12 +1,8 @@
 //! Starts the console's child processes: node shells and simulations. Runs continue while they execute.
 
-use crate::backend::host::Hosts;
-use crate::domain::config::Policy;
-use crate::domain::failure::{Failure, FailureKind};
-use crate::domain::ids::NodeName;
-use crate::domain::node::NodeRow;
-use crate::domain::rehearsal::Rehearsal;
+use crate::backend::Hosts;
 use crate::domain::text::sanitize;
+use crate::domain::{Failure, FailureKind, NodeName, NodeRow, Policy, Rehearsal};
 use std::path::Path;
 use std::process::Stdio;
 use tokio::process::{Child, Command};

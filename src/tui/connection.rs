@@ -1,19 +1,19 @@
 //! Runs the background tasks of one cluster connection: watches, etcd polling and host probes.
 
 use super::probe;
+use crate::backend::Cluster;
 use crate::backend::etcd::observe_etcd;
-use crate::backend::kube::{Cluster, observe};
-use crate::console::msg::{Msg, UnfinishedRun};
+use crate::backend::kube::observe;
+use crate::console::{Msg, UnfinishedRun};
 use crate::domain::access;
 use crate::domain::etcd::EtcdUpdate;
-use crate::domain::feed::{Liveness, Observation, Source};
-use crate::domain::ids::{Generation, NodeName, RunId};
-use crate::domain::leftover::LeftoverState;
-use crate::domain::node::NodeRow;
-use crate::domain::table::Table;
+use crate::domain::{
+    Generation, LeftoverState, Liveness, NodeName, NodeRow, Observation, RunId, Source, Table,
+};
+use crate::engine::Backends;
 use crate::engine::leftovers::verify;
 use crate::engine::node_cache::restore;
-use crate::engine::{Backends, journal, locate_etcd};
+use crate::engine::{journal, locate_etcd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

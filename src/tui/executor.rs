@@ -4,20 +4,17 @@ use super::connection::ClusterConnection;
 use super::pods::PodReader;
 use super::timeline_store::TimelineStore;
 use super::{ConnectBackends, ConsoleOptions};
+use crate::backend::Hosts;
 use crate::backend::clock::now;
-use crate::backend::host::Hosts;
-use crate::console::model::Model;
-use crate::console::msg::{Effect, Msg};
 use crate::console::preflight::PreflightResult;
-use crate::domain::command::CommandTarget;
-use crate::domain::failure::{Failure, FailureKind};
-use crate::domain::feed::{Liveness, Source};
-use crate::domain::guard::{Permit, Request};
-use crate::domain::ids::{BudgetKey, Generation, OpId, RunId};
-use crate::domain::log::{Level, LogLine, Origin};
-use crate::domain::run::{RunChange, RunCommand};
+use crate::console::{Effect, Model, Msg};
+use crate::domain::{
+    BudgetKey, CommandTarget, Failure, FailureKind, Generation, Level, Liveness, LogLine, OpId, Origin,
+    Permit, Request, RunChange, RunCommand, RunId, Source,
+};
 use crate::engine::report::{RunReport, render_markdown};
-use crate::engine::{self, Backends, PlanInput, Run, journal, remote_runs};
+use crate::engine::{self, journal, remote_runs};
+use crate::engine::{Backends, PlanInput, Run};
 use futures::FutureExt as _;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;

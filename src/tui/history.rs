@@ -1,17 +1,16 @@
 //! Loads the run history and unfinished runs from the journals.
 
 use crate::console::history::{PastRun, RunHistory};
-use crate::console::msg::{Msg, UnfinishedRun};
 use crate::console::view::run_title;
-use crate::domain::failure::{Failure, FailureKind};
-use crate::domain::plan::StepKind;
+use crate::console::{Msg, UnfinishedRun};
 use crate::domain::resume::resume_blocker;
 use crate::domain::review::{TakeoverReview, TakeoverReviews};
-use crate::domain::run::{Outcome, StepState};
 use crate::domain::undo::{plan_undo, summarize_changes};
-use crate::engine::journal::{self, Record};
+use crate::domain::{Failure, FailureKind, Outcome, StepKind, StepState};
+use crate::engine::journal;
 use crate::engine::simulations::past_upgrades;
-use crate::engine::{Backends, remote_runs, spec};
+use crate::engine::{Backends, Record};
+use crate::engine::{remote_runs, spec};
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::mpsc;

@@ -1,14 +1,11 @@
 //! Background tasks for host effects: unlocking SSH keys, trusting host keys, and querying power state and pending
 //! reboots.
 
-use crate::backend::host::Hosts;
-use crate::backend::power::Bmc;
-use crate::console::msg::Msg;
-use crate::domain::failure::{Failure, FailureKind};
-use crate::domain::host::{RebootNeed, RebootRequirement, SshPrompt, UnknownHost};
-use crate::domain::ids::{Generation, NodeName};
-use crate::domain::node::NodeRow;
+use crate::backend::{Bmc, Hosts};
+use crate::console::Msg;
+use crate::domain::host::{RebootNeed, RebootRequirement};
 use crate::domain::power::PowerReading;
+use crate::domain::{Failure, FailureKind, Generation, NodeName, NodeRow, SshPrompt, UnknownHost};
 use futures::{StreamExt, stream};
 use std::path::PathBuf;
 use tokio::sync::{mpsc, watch};

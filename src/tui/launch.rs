@@ -1,17 +1,16 @@
 //! Launches the console with options built from the flags, configuration and environment.
 
-use crate::backend::kube::{KubeOptions, KubeconfigOverrides, kubeconfig_names};
+use crate::backend::KubeOptions;
+use crate::backend::kube::{KubeconfigOverrides, kubeconfig_names};
 use crate::cli::GlobalFlags;
 use crate::commands::headless::{Exit, print_line};
 use crate::config::{KeyPreset, ThemeName};
+use crate::console::UnfinishedRun;
 use crate::console::keymap;
 use crate::console::model::{Appearance, Setup, Theme};
-use crate::console::msg::UnfinishedRun;
-use crate::domain::config::DrainOptions;
-use crate::domain::failure::Failure;
-use crate::engine::Backends;
-use crate::engine::journal::{Record, list};
-use crate::engine::reservations::Reservations;
+use crate::domain::{DrainOptions, Failure};
+use crate::engine::journal::list;
+use crate::engine::{Backends, Record, Reservations};
 use crate::setup::{Environment, build_backends};
 use crate::tui::{ConnectBackends, ConsoleOptions, unfinished_run};
 use std::path::Path;

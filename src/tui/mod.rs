@@ -27,10 +27,9 @@ pub use history::unfinished_run;
 
 use crate::backend::clock::now;
 use crate::backend::notifier::Notifier;
-use crate::console::model::{Model, Setup};
-use crate::console::msg::UnfinishedRun;
-use crate::domain::command::CommandTarget;
-use crate::domain::failure::{Failure, FailureKind};
+use crate::console::model::Setup;
+use crate::console::{Model, UnfinishedRun};
+use crate::domain::{CommandTarget, Failure, FailureKind};
 use crate::engine::Backends;
 use futures::future::BoxFuture;
 use ratatui::Terminal;

@@ -1,8 +1,8 @@
 //! Shows the output of credential plugins, such as device login instructions, in the console's log.
 
 use crate::backend::clock::now;
-use crate::console::msg::Msg;
-use crate::domain::log::{Level, LogLine, Origin};
+use crate::console::Msg;
+use crate::domain::{Level, LogLine, Origin};
 use tokio::sync::mpsc::{Receiver, Sender};
 
 /// Spawns a task that logs each line of plugin output as a warning.

@@ -2,10 +2,9 @@
 
 use super::connection::ClusterConnection;
 use crate::backend::kube::LogRequest;
-use crate::console::msg::{Effect, Msg};
 use crate::console::tail::LogUpdate;
-use crate::domain::failure::{Failure, FailureKind};
-use crate::domain::ids::Generation;
+use crate::console::{Effect, Msg};
+use crate::domain::{Failure, FailureKind, Generation};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 

@@ -1,11 +1,9 @@
 //! Runs the engine's preflight for the confirmation dialog.
 
 use crate::console::preflight::PreflightResult;
-use crate::domain::cluster::ClusterState;
-use crate::domain::config::Policy;
-use crate::domain::gate::Verdict;
-use crate::domain::guard::Request;
-use crate::engine::{Backends, Caller, prepare};
+use crate::domain::{ClusterState, Policy, Request, Verdict};
+use crate::engine::prepare;
+use crate::engine::{Backends, Caller};
 
 /// Prepares `request` and reduces the result to what the dialog shows.
 pub(super) async fn run(

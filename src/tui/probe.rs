@@ -7,14 +7,9 @@
 //! skipped, which avoids a flood of failed logins.
 
 use crate::backend::clock::now;
-use crate::backend::error::Error;
-use crate::backend::host::Hosts;
-use crate::console::msg::Msg;
-use crate::domain::feed::{Liveness, Source};
-use crate::domain::host::HostFacts;
-use crate::domain::ids::{Generation, NodeName};
-use crate::domain::node::NodeRow;
-use crate::domain::time::Stamp;
+use crate::backend::{Error, Hosts};
+use crate::console::Msg;
+use crate::domain::{Generation, HostFacts, Liveness, NodeName, NodeRow, Source, Stamp};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::sync::mpsc;

@@ -1,8 +1,7 @@
 //! Saves recordings in the state directory, readable only by their owner.
 
 use crate::console::record::Recording;
-use crate::domain::failure::{Failure, FailureKind};
-use crate::domain::time::Stamp;
+use crate::domain::{Failure, FailureKind, Stamp};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;

@@ -3,12 +3,13 @@
 //! Effects are discarded, so a replay contacts no cluster or host.
 
 use super::{input, terminal};
-use crate::console::model::{Model, Setup};
+use crate::console::Model;
+use crate::console::model::Setup;
 use crate::console::record::{Recorded, Recording};
 use crate::console::update::update;
 use crate::console::view::view;
-use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::time::format_timer;
+use crate::domain::{Failure, FailureKind};
 use crossterm::event::{Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 use futures::{Stream, StreamExt};
 use ratatui::Terminal;

@@ -2,11 +2,8 @@
 //!
 //! The text never enters the model, a message or a recording. They only get the number of dots to draw.
 
-use crate::console::dialog::Dialog;
 use crate::console::dialog::host::MAX_MASK_LEN;
-use crate::console::keymap::{Code, Key};
-use crate::console::model::Model;
-use crate::console::msg::Msg;
+use crate::console::{Code, Dialog, Key, Model, Msg};
 use zeroize::{Zeroize, Zeroizing};
 
 /// Input beyond this length is ignored.

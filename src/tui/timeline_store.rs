@@ -1,7 +1,6 @@
 //! Persists the timeline of a rolling update in the state directory, so that it survives a restart.
 
-use crate::console::model::Model;
-use crate::console::msg::Msg;
+use crate::console::{Model, Msg};
 use crate::engine::rolling_updates::{self, UpdateWriter};
 use parking_lot::Mutex;
 use std::path::PathBuf;

@@ -1,6 +1,6 @@
 //! A wall clock that also follows tokio's clock when a test pauses and advances it.
 
-use pitstop_domain::time::Stamp;
+use pitstop_domain::Stamp;
 use std::sync::OnceLock;
 use tokio::time::Instant;
 

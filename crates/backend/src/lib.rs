@@ -20,4 +20,11 @@ pub mod store;
 pub mod user;
 pub mod webhook;
 
+pub use dial::{Dialer, Stream};
+pub use error::Error;
+pub use etcd::{Etcd, MemberSlot};
+pub use host::{CommandOutput, HostTarget, Hosts};
+pub use kube::{Cluster, ClusterInner, KubeOptions};
+pub use power::Bmc;
+
 use pitstop_domain::cmd;

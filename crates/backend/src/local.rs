@@ -1,10 +1,10 @@
 //! Runs local commands without a shell, streaming their output line by line and enforcing a timeout.
 
-use super::error::Error;
 use super::process;
+use crate::Error;
 use futures::FutureExt;
 use futures::future::FusedFuture;
-use pitstop_domain::failure::FailureKind;
+use pitstop_domain::FailureKind;
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
 use rustix::process::{Pid, Signal, kill_process_group};

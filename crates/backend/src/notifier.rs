@@ -1,8 +1,8 @@
 //! Sends notifications to the terminal and to a webhook, for both the console and the command line.
 
 use super::webhook::Webhook;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::notice::{Cause, Desktop, Notice, notification_sequence, title_sequence};
+use pitstop_domain::notice::{Cause, Desktop, notification_sequence, title_sequence};
+use pitstop_domain::{Failure, Notice};
 use std::time::Duration;
 
 /// Notification settings. The default disables all notifications.

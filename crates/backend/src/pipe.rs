@@ -1,12 +1,11 @@
 //! Streams carried by another transport, such as a subprocess's stdin and stdout, that report why they closed.
 
-use super::dial::Stream;
-use super::error::Error;
 use super::process;
+use crate::{Error, Stream};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use pitstop_domain::failure::FailureKind;
+use pitstop_domain::FailureKind;
 use pitstop_domain::text::sanitize;
 use std::io;
 use std::pin::Pin;

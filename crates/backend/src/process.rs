@@ -3,8 +3,8 @@
 //! Arguments go to the program unchanged, without a shell. Other users can read them, so pass secrets in the environment or on
 //! standard input. Output is returned raw: the caller must sanitize it and remove secrets before showing it.
 
-use super::error::Error;
-use pitstop_domain::failure::FailureKind;
+use crate::Error;
+use pitstop_domain::FailureKind;
 use std::ffi::OsStr;
 use std::io;
 use std::process::{Output, Stdio};

@@ -5,7 +5,7 @@
 use crate::http::tls::{NO_SYSTEM_ROOTS, client_config};
 use crate::http::{PooledClient, USER_AGENT};
 use http::{Method, Request, Uri, header};
-use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::{Failure, FailureKind};
 use std::fmt;
 use std::time::Duration;
 

@@ -3,15 +3,13 @@
 //! This is the first finding that `pitstop check` lists, ignoring findings that only block maintenance, which the panes
 //! already count.
 
-use super::model::{Model, Pane};
 use super::phase::{SourceState, source_state};
+use crate::{Model, Pane};
+use pitstop_domain::etcd::Quorum;
 use pitstop_domain::etcd::space::ALARM_KIND;
-use pitstop_domain::etcd::{EtcdView, Quorum};
-use pitstop_domain::feed::Source;
 use pitstop_domain::finding::Finding;
-use pitstop_domain::gate::GateId;
-use pitstop_domain::ids::NodeName;
 use pitstop_domain::time::format_rounded;
+use pitstop_domain::{EtcdView, GateId, NodeName, Source};
 use std::time::Duration;
 
 const NEW_NODE_GRACE_PERIOD: Duration = Duration::from_mins(3);

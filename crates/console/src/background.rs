@@ -3,7 +3,7 @@
 //! A run's checks depend on the state of its own cluster, so its steps can be confirmed only there. The header shows
 //! its status, and `:ctx` switches back to it.
 
-use pitstop_domain::run::{RunState, RunView};
+use pitstop_domain::{RunState, RunView};
 use serde::{Deserialize, Serialize};
 
 /// A run in a context other than the current one.

@@ -1,10 +1,9 @@
 //! Finds the PDBs that currently block a run of this console or, failing that, any rolling update.
 
-use super::model::{Model, Pane};
 use super::panes;
-use pitstop_domain::budget::BudgetRow;
-use pitstop_domain::ids::{BudgetKey, NodeName};
+use crate::{Model, Pane};
 use pitstop_domain::remedy::budgets_on_dead_nodes;
+use pitstop_domain::{BudgetKey, BudgetRow, NodeName};
 use std::collections::BTreeMap;
 
 /// Returns the PDBs that block this console's run or, if there are none, a rolling update.

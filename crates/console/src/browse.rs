@@ -5,11 +5,10 @@
 
 use super::filter::Filter;
 use super::list::ListState;
-use super::model::Model;
 use super::panes::{filter_and_sort, pods::COLUMNS, sortable_names};
-use pitstop_domain::ids::{NodeName, OpId, PodKey, Text};
-use pitstop_domain::pod::PodRow;
+use crate::Model;
 use pitstop_domain::text::natural_cmp;
+use pitstop_domain::{NodeName, OpId, PodKey, PodRow, Text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -1,7 +1,8 @@
 //! Table cells as text spans with semantic tones. The view maps each tone to a style.
 
 use super::glyph::Glyphs;
-use pitstop_domain::time::{Stamp, format_age};
+use pitstop_domain::Stamp;
+use pitstop_domain::time::format_age;
 use serde::{Deserialize, Serialize};
 
 /// The semantic style of a span of text.

@@ -1,11 +1,8 @@
 //! Tracks the pods that this console's drains evict, and whether they have been replaced.
 
-use super::model::Model;
-use pitstop_domain::cluster::ClusterState;
-use pitstop_domain::drain::{PodClass, classify};
-use pitstop_domain::ids::{NodeName, PodKey, Text};
-use pitstop_domain::pod::PodRow;
-use pitstop_domain::run::RunView;
+use crate::Model;
+use pitstop_domain::drain::classify;
+use pitstop_domain::{ClusterState, NodeName, PodClass, PodKey, PodRow, RunView, Text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -3,18 +3,14 @@
 //!
 //! It uses the console's cached rows. The run's own forecast step fetches fresh and more detailed data.
 
-use super::dialog::{Fact, FactTone, Toggle, VERDICT};
-use super::model::Model;
-use pitstop_domain::config::DrainOptions;
-use pitstop_domain::drain::PodClass;
-use pitstop_domain::feed::TableKind;
-use pitstop_domain::forecast::{
-    DrainVerdict, Expectation, Forecast, ForecastInput, Replacement, blocking_findings, forecast,
-};
-use pitstop_domain::ids::{BudgetKey, NodeName, PodKey};
-use pitstop_domain::pod::PodRow;
+use super::dialog::{Toggle, VERDICT};
+use crate::{Fact, FactTone, Model};
+use pitstop_domain::forecast::{ForecastInput, blocking_findings, forecast};
 use pitstop_domain::text::pluralize;
-use pitstop_domain::wave::WebhookBackends;
+use pitstop_domain::{
+    BudgetKey, DrainOptions, DrainVerdict, Expectation, Forecast, NodeName, PodClass, PodKey, PodRow,
+    Replacement, TableKind, WebhookBackends,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_LISTED_ITEMS: usize = 4;

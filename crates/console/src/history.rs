@@ -1,11 +1,9 @@
 //! Run history read from the journals, and the typical step durations derived from it.
 
-use super::model::Model;
-use pitstop_domain::ids::RunId;
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::run::{RunState, StepState, StepView};
-use pitstop_domain::time::{Stamp, format_rounded};
+use crate::Model;
+use pitstop_domain::time::format_rounded;
 use pitstop_domain::upgrade::PastUpgrade;
+use pitstop_domain::{RunId, RunState, Stamp, StepKind, StepState, StepView};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -11,7 +11,7 @@
 //! Layout is part of the core because key handling depends on it: nothing can be confirmed unless it is drawn, and
 //! paging moves by the visible rows.
 
-use super::model::{Model, Pane};
+use crate::{Model, Pane};
 use ratatui::layout::Rect;
 
 /// The smallest terminal size, in columns and rows, at which the console is drawn.

@@ -37,4 +37,12 @@ pub mod title;
 pub mod update;
 pub mod view;
 
+pub use cell::{Cell, StatusBadge, Tone};
+pub use dialog::{ConfirmDialog, Dialog, Fact, FactTone, Prompt, Subject};
+pub use keymap::{Code, Command, Key};
+pub use model::{Model, Pane};
+pub use mouse::MouseTarget;
+pub use msg::{Effect, Msg, UnfinishedRun};
+pub use panes::{Column, ColumnWidth};
+
 use pitstop_domain::cmd;

@@ -1,37 +1,28 @@
 //! The console's state. Only `update` changes it, and the view reads it.
 
 use super::background::BackgroundRun;
-use super::dialog::Dialog;
 use super::evicted::EvictedPods;
 use super::glyph::{self, Glyphs};
 use super::history::RunHistory;
-use super::keymap::{Command, Preset};
+use super::keymap::Preset;
 use super::list::{ListState, Query};
-use super::mouse::MouseTarget;
-use super::msg::UnfinishedRun;
 use super::rolling_update::RollWatch;
 use super::stalled::StalledDrain;
 use super::tail::LogTail;
+use crate::{Command, Dialog, MouseTarget, UnfinishedRun};
 use pitstop_domain::access::AccessReview;
-use pitstop_domain::cluster::ClusterState;
-use pitstop_domain::config::{DrainOptions, Policy};
 use pitstop_domain::detail::PodDetail;
 use pitstop_domain::etcd::Quorum;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::feed::{Liveness, Source};
 use pitstop_domain::finding::Finding;
-use pitstop_domain::guard::Request;
-use pitstop_domain::host::{HostFacts, RebootNeed, SshPrompt};
-use pitstop_domain::ids::{BudgetKey, Generation, NodeName, OpId, PodKey};
-use pitstop_domain::lock::LockChoice;
-use pitstop_domain::log::{Level, LogLine};
-use pitstop_domain::notice::{Cause, Notice};
+use pitstop_domain::host::RebootNeed;
+use pitstop_domain::notice::Cause;
 use pitstop_domain::power::PowerReading;
-use pitstop_domain::rehearsal::Rehearsal;
-use pitstop_domain::remedy::Analysis;
 use pitstop_domain::rollout::Rollouts;
-use pitstop_domain::run::RunView;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{
+    Analysis, BudgetKey, ClusterState, DrainOptions, Failure, Generation, HostFacts, Level, Liveness,
+    LockChoice, LogLine, NodeName, Notice, OpId, PodKey, Policy, Rehearsal, Request, RunView, Source,
+    SshPrompt, Stamp,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

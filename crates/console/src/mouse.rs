@@ -1,7 +1,6 @@
 //! Mouse events, described by the element under the pointer so that the core needs no screen coordinates.
 
-use super::keymap::Key;
-use super::model::Pane;
+use crate::{Key, Pane};
 use serde::{Deserialize, Serialize};
 
 /// The element drawn at a screen position.

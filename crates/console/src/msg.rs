@@ -1,30 +1,21 @@
 //! The messages that the console core receives and the effects that it returns, as plain data.
 
 use super::history::RunHistory;
-use super::keymap::Key;
-use super::mouse::{Gesture, MouseTarget};
+use super::mouse::Gesture;
 use super::preflight::PreflightResult;
 use super::tail::LogUpdate;
+use crate::{Key, MouseTarget};
 use pitstop_domain::access::AccessReview;
-use pitstop_domain::actor::Actor;
 use pitstop_domain::detail::PodDetail;
-use pitstop_domain::etcd::EtcdView;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::feed::{Liveness, Observation, Source};
 use pitstop_domain::finding::Finding;
-use pitstop_domain::guard::{Permit, Request};
-use pitstop_domain::host::{HostFacts, RebootNeed, SshPrompt, UnknownHost};
-use pitstop_domain::ids::{BudgetKey, Generation, NodeName, OpId, PodKey, RunId};
-use pitstop_domain::leftover::{LeftoverChange, LeftoverState};
-use pitstop_domain::log::LogLine;
-use pitstop_domain::notice::Notice;
+use pitstop_domain::host::RebootNeed;
 use pitstop_domain::power::PowerReading;
-use pitstop_domain::rehearsal::Rehearsal;
-use pitstop_domain::remedy::Analysis;
 use pitstop_domain::review::TakeoverReviews;
-use pitstop_domain::rolling_update::RollingUpdate;
-use pitstop_domain::run::{RunCommand, RunEvent, RunView};
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{
+    Actor, Analysis, BudgetKey, EtcdView, Failure, Generation, HostFacts, LeftoverChange, LeftoverState,
+    Liveness, LogLine, NodeName, Notice, Observation, OpId, Permit, PodKey, Rehearsal, Request,
+    RollingUpdate, RunCommand, RunEvent, RunId, RunView, Source, SshPrompt, Stamp, UnknownHost,
+};
 use serde::{Deserialize, Serialize};
 
 /// A run that a previous process left unfinished.

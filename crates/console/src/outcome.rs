@@ -1,14 +1,13 @@
 //! Summarizes a finished run from the current cluster state: whether its nodes are healthy and which problems remain.
 
-use super::model::Model;
+use crate::Model;
 use pitstop_domain::checklist::regressions;
-use pitstop_domain::feed::TableKind;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::kinds::{Kind, NodeScope};
-use pitstop_domain::node::Readiness;
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::run::{Outcome, RunState, RunView, StepState, summarize_result};
+use pitstop_domain::kinds::Kind;
+use pitstop_domain::run::summarize_result;
 use pitstop_domain::text::pluralize;
+use pitstop_domain::{
+    NodeName, NodeScope, Outcome, Readiness, RunState, RunView, StepKind, StepState, TableKind,
+};
 
 const MAX_LISTED_PODS: usize = 3;
 

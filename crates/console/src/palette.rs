@@ -1,12 +1,11 @@
 //! Parses and completes input in the command palette.
 
 use super::browse::BrowseScope;
-use super::keymap::Command;
-use super::model::{Model, Pane, Theme};
+use super::model::Theme;
 use super::panes;
-use pitstop_domain::ids::{BudgetKey, NodeName, OpId};
+use crate::{Command, Model, Pane};
 use pitstop_domain::kinds::Kind;
-use pitstop_domain::version::Version;
+use pitstop_domain::{BudgetKey, NodeName, OpId, Version};
 
 /// A parsed line of palette input.
 #[derive(Debug, Clone, PartialEq, Eq)]

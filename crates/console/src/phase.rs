@@ -2,15 +2,14 @@
 //!
 //! The table, header, sorting and filtering all share these states.
 
-use super::cell::Tone;
-use super::model::Model;
-use pitstop_domain::etcd::{EtcdView, Quorum};
-use pitstop_domain::feed::{DELAYED_AFTER, LOST_AFTER, Liveness, Source};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::{NodeRow, Readiness};
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::run::{RunState, RunView, StepState, StepView};
-use pitstop_domain::time::{Stamp, format_duration};
+use crate::{Model, Tone};
+use pitstop_domain::etcd::Quorum;
+use pitstop_domain::feed::{DELAYED_AFTER, LOST_AFTER};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{
+    EtcdView, Liveness, NodeName, NodeRow, Readiness, RunState, RunView, Source, Stamp, StepKind, StepState,
+    StepView,
+};
 use std::time::Duration;
 
 /// The age at which a node's heartbeat is shown as overdue.

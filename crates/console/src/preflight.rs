@@ -1,12 +1,9 @@
 //! The preflight result that the confirmation dialog shows.
 
-use super::dialog::{ConfirmDialog, Dialog, Fact, FactTone, VERDICT};
-use super::model::Model;
-use super::msg::Effect;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::guard::Request;
+use super::dialog::VERDICT;
+use crate::{ConfirmDialog, Dialog, Effect, Fact, FactTone, Model};
 use pitstop_domain::text::pluralize;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{Failure, Request, Stamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
 //! Tracks the console's view of a rolling update, including what has been announced and persisted.
 
-use pitstop_domain::failure::Failure;
-use pitstop_domain::rolling_update::{RollPace, RollStage, RollingUpdate, UpdateTarget};
-use pitstop_domain::time::Stamp;
+use pitstop_domain::rolling_update::UpdateTarget;
+use pitstop_domain::{Failure, RollPace, RollStage, RollingUpdate, Stamp};
 use serde::{Deserialize, Serialize};
 
 /// The console's state for the rolling update it is watching.

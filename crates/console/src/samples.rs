@@ -1,17 +1,14 @@
 //! Sample rows and models for the console's tests.
 
-use super::model::{Model, Setup};
-use super::msg::Msg;
+use super::model::Setup;
 use super::update::update;
-use pitstop_domain::budget::{self, Amount, BudgetConstraint, BudgetRow};
-use pitstop_domain::etcd::{EtcdView, MemberHealth, MemberRow, MemberStatus};
-use pitstop_domain::feed::{Delta, Observation};
-use pitstop_domain::ids::{Generation, NodeName};
-use pitstop_domain::log::{Level, LogLine, Origin};
-use pitstop_domain::node::{NodeRow, Readiness};
-use pitstop_domain::pod::{PodRow, sample_of};
-use pitstop_domain::shared::Shared;
-use pitstop_domain::time::Stamp;
+use crate::{Model, Msg};
+use pitstop_domain::budget;
+use pitstop_domain::pod::sample_of;
+use pitstop_domain::{
+    Amount, BudgetConstraint, BudgetRow, Delta, EtcdView, Generation, Level, LogLine, MemberHealth,
+    MemberRow, MemberStatus, NodeName, NodeRow, Observation, Origin, PodRow, Readiness, Shared, Stamp,
+};
 use std::time::Duration;
 
 /// The current time in all samples: 2025-11-20 09:00:00 UTC.

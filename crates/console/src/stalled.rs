@@ -1,15 +1,14 @@
 //! Detects runs that need user intervention while a step is still running: none of the drain's remaining pods can be
 //! evicted, and waiting will not unblock all of them.
 
-use super::model::Model;
 use super::panes;
-use pitstop_domain::drain::{PodClass, classify};
-use pitstop_domain::ids::{BudgetKey, NodeName, OpId};
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::pod::PodRow;
-use pitstop_domain::remedy::{PodToMove, Remedy, Waiting};
-use pitstop_domain::run::{RunState, RunView, StepState};
-use pitstop_domain::time::Stamp;
+use crate::Model;
+use pitstop_domain::drain::classify;
+use pitstop_domain::remedy::PodToMove;
+use pitstop_domain::{
+    BudgetKey, NodeName, OpId, PodClass, PodRow, Remedy, RunState, RunView, Stamp, StepKind, StepState,
+    Waiting,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,7 @@
 //! A bounded buffer for a container's log, and the state of the viewer that shows it.
 
 use super::filter::Filter;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::ids::PodKey;
+use pitstop_domain::{Failure, PodKey};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 

@@ -1,8 +1,8 @@
 //! Builds the terminal's window title.
 
-use super::model::Model;
+use crate::Model;
 use pitstop_domain::notice::headline;
-use pitstop_domain::run::{RunState, RunView};
+use pitstop_domain::{RunState, RunView};
 
 /// Returns a title with the status of the most urgent run, or else of the rolling update, followed by the context.
 pub fn window_title(model: &Model) -> String {

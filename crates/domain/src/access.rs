@@ -1,8 +1,7 @@
 //! RBAC permissions that each kind of run requires, and detection of missing ones.
 
-use super::failure::{Failure, FailureKind};
-use super::kinds::{Kind, LockUse};
-use super::lock::LockChoice;
+use super::kinds::Kind;
+use crate::{Failure, FailureKind, LockChoice, LockUse};
 use serde::{Deserialize, Serialize};
 
 /// Permission to perform one verb on one API resource.

@@ -1,7 +1,6 @@
 //! Other tools and components that act on the cluster, as seen through their API objects.
 
-use super::ids::NodeName;
-use super::time::Stamp;
+use crate::{NodeName, Stamp};
 use serde::{Deserialize, Serialize};
 
 /// An operation that another node maintenance tool has in progress.

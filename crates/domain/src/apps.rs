@@ -1,9 +1,6 @@
 //! Groups pods by workload, counts the Ready ones and explains why the others are not Ready.
 
-use super::gate::Offender;
-use super::ids::Text;
-use super::pod::{PodPhase, PodRow};
-use super::time::Stamp;
+use crate::{Offender, PodPhase, PodRow, Stamp, Text};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,7 +1,7 @@
 //! Problems that existed before a run started. They are reported up front and not attributed to the run.
 
-use super::ids::NodeName;
 use super::text::pluralize;
+use crate::NodeName;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,9 +3,7 @@
 //! A kubelet reports its new boot ID before it updates its pods, so they can still look Ready. Start times are only compared
 //! with each other for equality, which makes the result independent of clock skew and of a clock that is reset at boot.
 
-use super::node::NodeRow;
-use super::pod::PodRow;
-use super::time::Stamp;
+use crate::{NodeRow, PodRow, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -1,10 +1,7 @@
 //! PodDisruptionBudgets (PDBs): their status arithmetic, overlaps, and detection of PDBs that never allow an eviction.
 
-use super::feed::Row;
-use super::ids::{BudgetKey, PodKey};
-use super::pod::PodRow;
 use super::selector::Selector;
-use super::shared::Shared;
+use crate::{BudgetKey, PodKey, PodRow, Row, Shared};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -13,7 +13,7 @@ pub use temporary::{BudgetSpec, ObjectKey, SCHEDULED_TAINT, TemporaryChange};
 /// The key of the taint that marks a node as out of service.
 pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
-use super::ids::{NodeName, PodKey};
+use crate::{NodeName, PodKey};
 use serde::{Deserialize, Serialize};
 
 /// A single change, which is written to the journal before it is requested.

@@ -4,10 +4,8 @@
 //! class, CNI plugins, `kube-proxy` and DNS. The configuration can add more.
 
 use super::actor::DaemonRow;
-use super::node::NodeRow;
-use super::pod::PodRow;
 use super::selector::Selector;
-use super::table::Table;
+use crate::{NodeRow, PodRow, Table};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

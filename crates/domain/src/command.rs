@@ -11,7 +11,7 @@ mod tests;
 pub use quote::quote;
 pub use target::{CommandTarget, TargetGuard};
 
-use crate::config::DrainOptions;
+use crate::DrainOptions;
 use std::fmt::{self, Display};
 
 /// Builds a command line for the user to paste, as a `String`.

@@ -1,6 +1,6 @@
 //! Pod details that are fetched on demand and not kept in the cluster tables.
 
-use super::time::Stamp;
+use crate::Stamp;
 use serde::{Deserialize, Serialize};
 
 /// The status of one container.

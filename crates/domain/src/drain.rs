@@ -1,9 +1,8 @@
 //! Classifies pods for a drain using kubectl's filter chain, keeping every reason.
 
-use super::config::DrainOptions;
-use super::pod::PodRow;
 use super::selector;
-use super::time::{Stamp, format_duration};
+use super::time::format_duration;
+use crate::{DrainOptions, PodRow, Stamp};
 use serde::{Deserialize, Serialize};
 
 /// How a drain treats a pod on the node.

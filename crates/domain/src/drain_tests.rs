@@ -1,7 +1,8 @@
 //! Tests for the drain filter chain, by example and against a table of kubectl's documented rules.
 
 use super::*;
-use crate::pod::{Owner, PodPhase, sample};
+use crate::PodPhase;
+use crate::pod::{Owner, sample};
 use proptest::prelude::*;
 use std::time::Duration;
 

@@ -2,11 +2,9 @@
 //! differently.
 
 use super::etcd::discovery::ControlPod;
-use super::gate::Offender;
-use super::node::NodeRow;
 use super::secret::redact;
-use super::table::Table;
 use super::upgrade::Component;
+use crate::{NodeRow, Offender, Table};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// API server flags that are expected to differ between nodes.

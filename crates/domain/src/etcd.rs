@@ -12,10 +12,7 @@ pub use alarm::{Alarm, AlarmKind};
 pub use hash::{HashReading, KeyspaceHash};
 pub use quorum::Quorum;
 
-use super::failure::Failure;
-use super::feed::Liveness;
-use super::ids::NodeName;
-use super::time::Stamp;
+use crate::{Failure, Liveness, NodeName, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -2,8 +2,7 @@
 //!
 //! Follows `registry/core/pod/storage/eviction.go` and `pkg/controller/disruption/disruption.go`.
 
-use super::budget::{BudgetRow, UnhealthyPolicy};
-use super::pod::{PodPhase, PodRow};
+use crate::{BudgetRow, PodPhase, PodRow, UnhealthyPolicy};
 
 /// The reason why an eviction is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

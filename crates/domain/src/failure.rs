@@ -1,6 +1,6 @@
 //! A serializable error type for the console, journals and JSON output.
 
-use super::host::LoginFailure;
+use crate::LoginFailure;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

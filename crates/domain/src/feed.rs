@@ -1,17 +1,10 @@
 //! Updates that watches deliver to the cluster tables, and the liveness of each data source.
 
-use super::budget::BudgetRow;
-use super::failure::Failure;
-use super::ids::NodeName;
 use super::job::JobRow;
-use super::lock::LeaseRow;
-use super::log::LogLine;
-use super::node::NodeRow;
-use super::placement::{SlotRow, VolumeRow};
-use super::pod::PodRow;
-use super::shared::Shared;
-use super::table::Table;
-use super::time::Stamp;
+use super::placement::SlotRow;
+use crate::{
+    BudgetRow, Failure, LeaseRow, LogLine, NodeName, NodeRow, PodRow, Shared, Stamp, Table, VolumeRow,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -1,8 +1,9 @@
 //! Defines how each finding affects a run, and groups failed checks by object for `pitstop check`.
 
 use super::etcd::space::{ALARM_KIND, nospace_alarm};
-use super::gate::{Gate, GateGroup, GateId, Offender, Verdict};
-use super::time::{Stamp, format_duration};
+use super::gate::GateGroup;
+use super::time::format_duration;
+use crate::{Gate, GateId, Offender, Stamp, Verdict};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,8 +4,8 @@ mod id;
 
 pub use id::{GateGroup, GateId, Persistence};
 
-use super::ids::NodeName;
-use super::time::{Stamp, format_duration};
+use super::time::format_duration;
+use crate::{NodeName, Stamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

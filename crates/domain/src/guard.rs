@@ -17,19 +17,12 @@ pub(crate) use reboot::{deny_if_other_control_plane_down, deny_unsafe_reboot};
 pub use request::Request;
 use unlocked::without_lock;
 
-use super::change::Change;
-use super::cluster::ClusterState;
-use super::config::Policy;
-use super::etcd::EtcdView;
-use super::failure::{Failure, FailureKind};
-use super::feed::TableKind;
-use super::ids::NodeName;
-use super::kinds::{Kind, LockUse, NodeScope};
-use super::lock::LockChoice;
-use super::node::NodeRow;
-use super::remedy::{Remedy, Resolution};
-use super::roll::RollAction;
+use super::kinds::Kind;
 use super::typo::unknown_node;
+use crate::{
+    Change, ClusterState, EtcdView, Failure, FailureKind, LockChoice, LockUse, NodeName, NodeRow, NodeScope,
+    Policy, Remedy, Resolution, RollAction, TableKind,
+};
 use serde::{Deserialize, Serialize};
 
 /// The confirmation that a request needs, ordered from weakest to strongest.

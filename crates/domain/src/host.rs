@@ -1,7 +1,6 @@
 //! Facts about a host gathered over SSH: its identity, its uptime and anything that would prevent a reboot.
 
-use super::ids::NodeName;
-use super::time::Stamp;
+use crate::{NodeName, Stamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -4,8 +4,7 @@
 //! counts as failed, regardless of who stopped it and of `podReplacementPolicy`. Only a `podFailurePolicy` can change
 //! that.
 
-use super::feed::Row;
-use super::ids::Text;
+use crate::{Row, Text};
 use serde::{Deserialize, Serialize};
 
 /// The action that the first `podFailurePolicy` rule for `DisruptionTarget` takes on an evicted pod.

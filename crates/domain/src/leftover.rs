@@ -1,7 +1,7 @@
 //! The current state of changes that a run left behind, as read from the cluster instead of the journal.
 
-use super::change::{BudgetSpec, SCHEDULED_TAINT, TemporaryChange};
-use super::ids::NodeName;
+use super::change::SCHEDULED_TAINT;
+use crate::{BudgetSpec, NodeName, TemporaryChange};
 use serde::{Deserialize, Serialize};
 
 /// Whether a leftover change is still in effect.

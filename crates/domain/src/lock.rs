@@ -1,7 +1,7 @@
 //! The maintenance lock: its holder, its run and whether it is still being renewed.
 
-use super::ids::{NodeName, RunId};
-use super::time::{Stamp, format_age};
+use super::time::format_age;
+use crate::{NodeName, RunId, Stamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! Entries of the log pane: operations, events and errors.
 
-use super::ids::{NodeName, OpId};
-use super::time::Stamp;
+use crate::{NodeName, OpId, Stamp};
 use serde::{Deserialize, Serialize};
 
 /// The severity of a log line.

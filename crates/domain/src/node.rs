@@ -1,10 +1,8 @@
 //! The compact representation of a node that tables display and rules evaluate.
 
-use super::feed::Row;
-use super::ids::{NodeName, RunId};
 use super::mark::NodeMark;
 use super::placement::ResourceAmounts;
-use super::time::Stamp;
+use crate::{NodeName, Row, RunId, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

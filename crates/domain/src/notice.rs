@@ -2,9 +2,10 @@
 //!
 //! All text is sanitized so that it cannot inject control sequences.
 
-use super::run::{RunChange, RunState, RunView, StepState, summarize_recorded_result};
+use super::run::summarize_recorded_result;
 use super::secret::redact;
 use super::text::sanitize;
+use crate::{RunChange, RunState, RunView, StepState};
 use serde::{Deserialize, Serialize};
 
 /// The reason for a notification.

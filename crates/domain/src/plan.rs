@@ -1,15 +1,10 @@
 //! Plans, which list the steps of a run before anything is changed.
 
-use super::change::{Change, TemporaryChange};
-use super::config::DrainOptions;
-use super::ids::{NodeName, RunId};
-use super::lock::LockChoice;
-use super::power::NextBoot;
 use super::rehearsal::SimulatedResult;
-use super::remedy::Resolution;
-use super::roll::Roll;
-use super::time::Stamp;
-use crate::gate::GateId;
+use crate::{
+    Change, DrainOptions, GateId, LockChoice, NextBoot, NodeName, Resolution, Roll, RunId, Stamp,
+    TemporaryChange,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;

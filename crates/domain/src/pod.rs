@@ -1,10 +1,7 @@
 //! The compact representation of a pod used for counting, classification and forecasts.
 
-use super::feed::Row;
-use super::ids::{NodeName, PodKey, Text};
 use super::placement::{ResourceAmounts, SchedulingRules, UnreachableToleration};
-use super::shared::Shared;
-use super::time::Stamp;
+use crate::{NodeName, PodKey, Row, Shared, Stamp, Text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,6 @@
 //! The power state and boot device of a machine, as exposed by its management controller (BMC).
 
-use super::failure::Failure;
-use super::time::Stamp;
+use crate::{Failure, Stamp};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;

@@ -8,12 +8,8 @@ mod step_result;
 pub use listener::Listener;
 pub use step_result::{RehearsedStep, SimulatedResult, inherit_results};
 
-use super::ids::{BudgetKey, NodeName};
-use super::plan::{Kind, StepKind};
-use super::remedy::Waiting;
-use super::roll::RollAction;
-use super::run::RunState;
 use super::time::seconds;
+use crate::{BudgetKey, Kind, NodeName, RollAction, RunState, StepKind, Waiting};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

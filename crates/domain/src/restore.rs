@@ -9,8 +9,8 @@ pub use quorum::{quorum_guard, quorum_warning};
 use super::command::{quote, ssh_script};
 use super::etcd::discovery::{Distribution, EtcdLocation};
 use super::etcd::parse_version;
-use super::ids::NodeName;
 use super::text::{pluralize, sanitize};
+use crate::NodeName;
 use crate::cmd;
 use serde::Serialize;
 

@@ -4,8 +4,7 @@
 //! because each step reads the current state and changes only what is missing. After that, the steps before the reboot
 //! are not repeated, and the reboot is requested again only if the boot ID proves that it did not happen.
 
-use super::plan::{Kind, StepKind};
-use super::run::{Outcome, RunState, RunView, SkipReason, StepState, StepView};
+use crate::{Kind, Outcome, RunState, RunView, SkipReason, StepKind, StepState, StepView};
 
 /// The action to take for a step when its run is resumed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

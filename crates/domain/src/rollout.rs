@@ -2,11 +2,8 @@
 //!
 //! Rollouts are inferred from the pods alone, so it does not matter who changed the pod template.
 
-use super::cluster::Pods;
-use super::feed::{Delta, Observation};
-use super::pod::PodRow;
 use super::text::pluralize;
-use super::time::Stamp;
+use crate::{Delta, Observation, PodRow, Pods, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

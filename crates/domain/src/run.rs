@@ -11,18 +11,12 @@ pub use result::{summarize_recorded_result, summarize_result, uncordon_reminder}
 pub(crate) use view::sample;
 pub use view::{RunView, StepState, StepView};
 
-use super::change::{Change, TemporaryChange};
-use super::checklist::ExpectedComponent;
-use super::failure::Failure;
-use super::gate::{Gate, GateId};
-use super::ids::{BudgetKey, NodeName, OpId, PodKey, RunId};
-use super::plan::{Plan, Step};
-use super::probe::{ProbeReading, ReportTrigger};
-use super::remedy::Waiting;
 use super::roll::PauseRole;
 use super::state_diff::StateDiff;
-use super::time::Stamp;
-use super::window::WindowState;
+use crate::{
+    BudgetKey, Change, ExpectedComponent, Failure, Gate, GateId, NodeName, OpId, Plan, PodKey, ProbeReading,
+    ReportTrigger, RunId, Stamp, Step, TemporaryChange, Waiting, WindowState,
+};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

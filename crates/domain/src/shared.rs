@@ -1,6 +1,6 @@
 //! A reference-counted value with copy-on-write semantics.
 
-use super::feed::Row;
+use crate::Row;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::hash::{Hash, Hasher};

@@ -1,9 +1,7 @@
 //! Compares the state before a run with the state after it. Both are read from the cluster.
 
-use super::change::TemporaryChange;
-use super::ids::NodeName;
 use super::leftover::ObjectReading;
-use super::time::Stamp;
+use crate::{NodeName, Stamp, TemporaryChange};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -3,8 +3,7 @@
 //! A clone shares its rows with the original, and only the parts that are modified later get copied. This lets a
 //! forecast work on a cheap snapshot of the cluster.
 
-use super::feed::Row;
-use super::shared::Shared;
+use crate::{Row, Shared};
 use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;

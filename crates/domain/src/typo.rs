@@ -1,9 +1,6 @@
 //! Suggests corrections for mistyped names.
 
-use super::failure::{Failure, FailureKind};
-use super::ids::NodeName;
-use super::node::NodeRow;
-use super::table::Table;
+use crate::{Failure, FailureKind, NodeName, NodeRow, Table};
 
 const MAX_SUGGESTIONS: usize = 3;
 

@@ -11,11 +11,11 @@ mod roll;
 
 pub use patch::{patch_blocks_uncordon, patch_outcomes};
 
-use super::change::{Change, TemporaryChange};
-use super::ids::{NodeName, PodKey};
-use super::plan::{Kind, Step, StepKind};
-use super::run::{Outcome, RunState, RunView, SkipReason, StepState, StepView};
 use super::text::pluralize;
+use crate::{
+    Change, Kind, NodeName, Outcome, PodKey, RunState, RunView, SkipReason, Step, StepKind, StepState,
+    StepView, TemporaryChange,
+};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -2,10 +2,8 @@
 
 use super::*;
 use crate::change::ObjectKey;
-use crate::failure::{Failure, FailureKind};
-use crate::ids::{OpId, RunId};
-use crate::run::{Progress, RunChange, RunEvent, sample as run};
-use crate::time::Stamp;
+use crate::run::sample as run;
+use crate::{Failure, FailureKind, OpId, Progress, RunChange, RunEvent, RunId, Stamp};
 
 fn step(kind: StepKind) -> Step {
     Step { kind, ..uncordon_step(&NodeName::from("cp-1")) }

@@ -3,7 +3,7 @@
 //! Ordinary pods go first, followed by pods of increasing priority. Admission webhook backends come next, because pod
 //! creation can fail while they are down. Cluster DNS goes last because terminating pods still need it.
 
-use super::pod::PodRow;
+use crate::PodRow;
 use std::collections::BTreeMap;
 
 /// Identifies the pods that serve admission webhooks, by the Services that the webhooks call.

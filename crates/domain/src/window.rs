@@ -4,7 +4,7 @@
 //! midnight. A boundary that is skipped when daylight saving time begins moves forward by the missing hour. Of a
 //! repeated time, the earlier is used so that the window does not close late.
 
-use super::time::Stamp;
+use crate::Stamp;
 use jiff::civil::{Date, Time, Weekday};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan, Zoned};

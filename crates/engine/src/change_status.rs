@@ -1,17 +1,15 @@
 //! Compares the leftover changes in a run's journal with the current state of the cluster, without changing anything.
 
-use super::journal::Record;
+use crate::Record;
 use futures::future::join_all;
 use pitstop_backend::clock::now;
-use pitstop_backend::error::Error;
-use pitstop_backend::kube::Cluster;
-use pitstop_domain::change::{Change, SCHEDULED_TAINT, TemporaryChange};
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::ids::{NodeName, RunId};
-use pitstop_domain::leftover::{LeftoverChange, LeftoverState, ObjectReading};
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::run::RunView;
-use pitstop_domain::undo::Leftover;
+use pitstop_backend::{Cluster, Error};
+use pitstop_domain::change::SCHEDULED_TAINT;
+use pitstop_domain::leftover::ObjectReading;
+use pitstop_domain::{
+    Change, FailureKind, Leftover, LeftoverChange, LeftoverState, NodeName, NodeRow, RunId, RunView,
+    TemporaryChange,
+};
 use std::time::Duration;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(5);

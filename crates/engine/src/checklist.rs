@@ -1,12 +1,9 @@
 //! Counts the expected cluster components, either from data already fetched or by querying the API server.
 
-use super::gate::GateInput;
-use super::settings::Backends;
 use super::system_pods;
-use pitstop_domain::checklist::{self, ExpectedComponent, compare, regressions};
-use pitstop_domain::cluster::ClusterState;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::pod::PodRow;
+use crate::{Backends, GateInput};
+use pitstop_domain::checklist::{self, compare, regressions};
+use pitstop_domain::{ClusterState, ExpectedComponent, Failure, PodRow};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -2,13 +2,11 @@
 
 use super::step::defragment::ControlPlanePart;
 use pitstop_domain::apps::AppBefore;
-use pitstop_domain::baseline::Baseline;
-use pitstop_domain::change::{Change, RecordedChanges, TemporaryChange};
-use pitstop_domain::checklist::ExpectedComponent;
-use pitstop_domain::ids::{NodeName, PodKey, RunId};
-use pitstop_domain::node::NodeRow;
+use pitstop_domain::change::RecordedChanges;
 use pitstop_domain::state_diff::StateSnapshot;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{
+    Baseline, Change, ExpectedComponent, NodeName, NodeRow, PodKey, RunId, Stamp, TemporaryChange,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

@@ -1,28 +1,23 @@
 //! The context that a step runs in: back ends, checkpoint and event log. All of a step's changes go through it.
 
-use super::checkpoint::Checkpoint;
 use super::copier::Copier;
 use super::event_log::EventLog;
 use super::journal::JournalLine;
 use super::lock::{self, LeaseRenewer};
 use super::overrides::Overrides;
 use super::roll_context::{RollContext, RollState};
-use super::settings::Backends;
+use crate::{Backends, Checkpoint};
 use futures::FutureExt as _;
 use parking_lot::Mutex;
+use pitstop_backend::Error;
 use pitstop_backend::backoff::Backoff;
 use pitstop_backend::clock::now;
-use pitstop_backend::error::Error;
-use pitstop_domain::change::{Change, RecordedChanges, TemporaryChange};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::finding::Severity;
-use pitstop_domain::gate::{Gate, GateId, Verdict};
-use pitstop_domain::guard::Permit;
-use pitstop_domain::ids::{NodeName, RunId};
-use pitstop_domain::lock::LeaseRow;
-use pitstop_domain::plan::{Plan, Step};
-use pitstop_domain::run::{Outcome, Progress, RunChange, RunView};
-use pitstop_domain::time::{Stamp, format_duration};
+use pitstop_domain::change::RecordedChanges;
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{
+    Change, Failure, FailureKind, Gate, GateId, LeaseRow, NodeName, Outcome, Permit, Plan, Progress,
+    RunChange, RunId, RunView, Severity, Stamp, Step, TemporaryChange, Verdict,
+};
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -5,13 +5,11 @@
 
 use super::journal::{self, JournalCopy, JournalPacker, directory};
 use super::lock::LeaseRenewer;
-use super::settings::Backends;
+use crate::Backends;
 use pitstop_backend::clock::now;
-use pitstop_backend::error::Error;
-use pitstop_backend::kube::{Cluster, JournalCopies};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::guard::Permit;
-use pitstop_domain::ids::RunId;
+use pitstop_backend::kube::JournalCopies;
+use pitstop_backend::{Cluster, Error};
+use pitstop_domain::{Failure, FailureKind, Permit, RunId};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -3,9 +3,7 @@
 use super::journal::{Journal, JournalLine};
 use parking_lot::Mutex;
 use pitstop_backend::clock::now;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::ids::{OpId, RunId};
-use pitstop_domain::run::{Progress, RunChange, RunEvent, RunView};
+use pitstop_domain::{Failure, OpId, Progress, RunChange, RunEvent, RunId, RunView};
 use tokio::sync::mpsc;
 
 /// The sink for all events of one run.

@@ -2,21 +2,13 @@
 
 use futures::StreamExt;
 use pitstop_backend::clock::now;
-use pitstop_backend::error::Error;
-use pitstop_backend::kube::Cluster;
-use pitstop_domain::budget::BudgetRow;
-use pitstop_domain::cluster::ClusterState;
-use pitstop_domain::config::DrainOptions;
-use pitstop_domain::drain::PodClass;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::feed::{Delta, Observation, apply};
-use pitstop_domain::forecast::{
-    DrainVerdict, Expectation, Forecast, ForecastInput, NodeForecast, blocking_findings,
+use pitstop_backend::{Cluster, Error};
+use pitstop_domain::feed::apply;
+use pitstop_domain::forecast::{ForecastInput, NodeForecast, blocking_findings};
+use pitstop_domain::{
+    BudgetRow, ClusterState, Delta, DrainOptions, DrainVerdict, Expectation, FailureKind, Forecast, NodeName,
+    Observation, PodClass, PodRow, Table, WebhookBackends,
 };
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::pod::PodRow;
-use pitstop_domain::table::Table;
-use pitstop_domain::wave::WebhookBackends;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};

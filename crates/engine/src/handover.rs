@@ -1,15 +1,12 @@
 //! Stops a run after its current step, and confirms that another machine can resume it.
 
 use super::copier::Copier;
-use super::journal::Record;
 use super::lock::{refusal_to_error, watch_duration};
 use super::remote_runs::{self, is_held};
-use super::settings::Backends;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::guard::Permit;
-use pitstop_domain::lock::LeaseRow;
+use crate::{Backends, Record};
 use pitstop_domain::resume::resume_blocker;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{Failure, FailureKind, LeaseRow, Permit};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

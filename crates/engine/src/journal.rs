@@ -21,16 +21,10 @@ pub use copy::{JournalCopy, JournalPacker};
 pub use node_runs::{read_node_run, read_node_runs};
 pub use record::{AnnouncedChange, Record, find, list, list_all, read};
 
-use crate::checkpoint::Checkpoint;
-use crate::spec::RunSpec;
+use crate::{Checkpoint, RunSpec};
 use parking_lot::Mutex;
 use pitstop_backend::state_file::create_private_dir;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::{NodeName, RunId};
-use pitstop_domain::plan::Kind;
-use pitstop_domain::run::{RunChange, RunEvent};
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{Change, Failure, FailureKind, Kind, NodeName, RunChange, RunEvent, RunId, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{File, OpenOptions, TryLockError};

@@ -1,13 +1,10 @@
 //! Checks what an earlier run left behind against both the Kubernetes API and etcd.
 
-use super::journal::Record;
-use super::settings::Backends;
 use super::{change_status, locate_etcd};
+use crate::{Backends, Record};
 use futures::FutureExt as _;
-use pitstop_domain::etcd::EtcdView;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::leftover::{LeftoverChange, LeftoverState};
 use pitstop_domain::undo::defrag::disarm;
+use pitstop_domain::{EtcdView, Failure, FailureKind, LeftoverChange, LeftoverState};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(7);

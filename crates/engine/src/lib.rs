@@ -44,12 +44,21 @@ mod system_pods;
 #[cfg(test)]
 mod testing;
 
+pub use checkpoint::Checkpoint;
+pub use context::{StepContext, StepResult};
+pub(crate) use driver::Driver;
 pub use driver::{Run, check_takeover, resume, start, undo_run, verified_plan};
+pub use forecast::DrainForecast;
+pub use gate::{CheckPurpose, DetailCache, GateInput, RuleResult};
+pub use journal::Record;
 pub use kinds::plan;
 pub use locate::locate_etcd;
 pub use plan_input::PlanInput;
 pub use prepare::{Caller, Prepared, prepare};
+pub use reservations::Reservations;
+pub use service::{CommandSpec, RebootMethod};
 pub use settings::{Backends, Settings, Timing};
+pub use spec::RunSpec;
 pub use step::upgrade::{UpgradePlan, check_version_skew, fetch_available_upgrades, plan_upgrade};
 
 use pitstop_domain::cmd;

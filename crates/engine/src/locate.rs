@@ -1,10 +1,9 @@
 //! Passes the node list to the etcd back end, and discovers etcd's location from the control-plane pods.
 
 use super::node_cache;
-use super::settings::Backends;
+use crate::Backends;
 use pitstop_domain::etcd::discovery::{Discovery, discover};
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::node::NodeRow;
+use pitstop_domain::{FailureKind, NodeRow};
 
 /// Updates the etcd back end's nodes and, if still unknown, etcd's location.
 ///

@@ -5,12 +5,10 @@
 
 use crate::copier::Copier;
 use pitstop_backend::clock::now;
-use pitstop_backend::error::Error;
-use pitstop_backend::kube::{Cluster, HeldLease, LeaseError};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::guard::Permit;
-use pitstop_domain::lock::LeaseRow;
-use pitstop_domain::time::{Stamp, format_duration};
+use pitstop_backend::kube::{HeldLease, LeaseError};
+use pitstop_backend::{Cluster, Error};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{Failure, FailureKind, LeaseRow, Permit, Stamp};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, watch};

@@ -5,9 +5,8 @@ use axum::body::Body;
 use axum::response::Response;
 use pitstop_backend::clock;
 use pitstop_backend::kube::LeaseClaim;
-use pitstop_domain::config::Policy;
-use pitstop_domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop_domain::plan::Kind;
+use pitstop_domain::guard::grant;
+use pitstop_domain::{Confirmation, GuardInput, Kind, Policy, Request};
 use serde_json::{Value, json};
 
 /// A fake API server that stores one lease.

@@ -4,14 +4,12 @@
 //! contains no secrets. Certificates are read again from the configured files or from a host.
 
 use super::rolling_updates::write_atomically;
-use super::settings::Backends;
+use crate::Backends;
 use pitstop_backend::clock::now;
 use pitstop_domain::etcd::RESTORE_HINT;
 use pitstop_domain::etcd::discovery::{Discovery, EtcdLocation};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::time::{Stamp, format_duration};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Stamp};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::time::Duration;

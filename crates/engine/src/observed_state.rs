@@ -1,11 +1,10 @@
 //! Captures the state of nodes, so that it can be compared before and after a run.
 
-use super::settings::Backends;
+use crate::Backends;
+use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_backend::error::Error;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::ids::NodeName;
 use pitstop_domain::state_diff::{LockSnapshot, NodeSnapshot, StateSnapshot};
+use pitstop_domain::{FailureKind, NodeName};
 
 /// Fetches the current state of `nodes`, omitting any that do not exist. If `is_full` is set, also fetches the
 /// maintenance lock and the pod counts.

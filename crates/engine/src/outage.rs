@@ -1,12 +1,10 @@
 //! Estimates the duration of a planned outage from earlier reboots.
 
 use super::journal;
-use super::settings::Settings;
+use crate::Settings;
 use pitstop_domain::guard::OUTAGE_IMPACT;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::{Kind, StepKind};
-use pitstop_domain::run::{RunView, StepState};
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{Kind, NodeName, RunView, StepKind, StepState};
 use std::time::Duration;
 
 /// Describes the outage caused by rebooting a node that the control plane depends on, including how long the last one

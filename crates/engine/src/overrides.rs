@@ -3,8 +3,8 @@
 //! An override applies to one check either before or after the reboot, not both.
 
 use parking_lot::Mutex;
-use pitstop_domain::gate::{Gate, GateId, Unacceptable, Verdict};
-use pitstop_domain::plan::StepKind;
+use pitstop_domain::gate::Unacceptable;
+use pitstop_domain::{Gate, GateId, StepKind, Verdict};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

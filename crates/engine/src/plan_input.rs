@@ -3,14 +3,10 @@
 use super::context::backoff_delay;
 use super::node_cache;
 use super::service::format_command_line;
-use super::settings::{Backends, Settings};
-use pitstop_backend::etcd::Etcd;
-use pitstop_domain::cluster::ClusterState;
+use crate::{Backends, Settings};
+use pitstop_backend::Etcd;
 use pitstop_domain::etcd::discovery::{Distribution, EtcdLocation};
-use pitstop_domain::failure::Failure;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::table::Table;
+use pitstop_domain::{ClusterState, Failure, NodeName, NodeRow, Table};
 use tokio::time::Instant;
 
 /// The cluster state and settings that a plan is built from.

@@ -2,14 +2,12 @@
 
 use super::change_status::is_same_cluster;
 use super::copier::decode_copy;
-use super::journal::Record;
 use super::lock::{watch_duration, watch_idle};
-use super::settings::Backends;
+use crate::{Backends, Record};
+use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_backend::error::Error;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::lock::LeaseRow;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{Failure, FailureKind, LeaseRow};
 use tokio_util::sync::CancellationToken;
 
 /// Lists the runs that have a journal copy in the cluster, including this machine's. An unreadable copy yields an error

@@ -4,7 +4,7 @@
 //! module also passes on the user's requests to skip a pod. All drains and resolutions of a process share one
 //! `Reservations`.
 
-use pitstop_domain::ids::{BudgetKey, PodKey};
+use pitstop_domain::{BudgetKey, PodKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,12 +1,11 @@
 //! State shared between a roll and its node runs.
 
-use crate::checkpoint::Checkpoint;
+use crate::Checkpoint;
 use crate::copier::Copier;
 use crate::lock::LeaseRenewer;
 use parking_lot::{Mutex, MutexGuard};
 use pitstop_domain::apps::{AppBefore, Application};
-use pitstop_domain::baseline::Baseline;
-use pitstop_domain::ids::NodeName;
+use pitstop_domain::{Baseline, NodeName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;

@@ -3,9 +3,7 @@
 //! Each update is one file under `rollouts/CONTEXT/` in the state directory, replaced atomically on every write.
 
 use pitstop_backend::state_file::write_atomic;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::rolling_update::RollingUpdate;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{Failure, FailureKind, RollingUpdate, Stamp};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;

@@ -1,7 +1,7 @@
 //! Options for servicing nodes: the reboot method, user-defined commands and BMC access.
 
-use pitstop_backend::power::Bmc;
-use pitstop_domain::ids::NodeName;
+use pitstop_backend::Bmc;
+use pitstop_domain::NodeName;
 use pitstop_domain::secret::redact;
 use pitstop_domain::shell;
 use std::collections::BTreeMap;

@@ -1,15 +1,13 @@
 //! The backends and settings that the engine runs with.
 
+use crate::Reservations;
 use crate::probe::ProbeRunner;
-use crate::reservations::Reservations;
 use crate::service::ServiceOptions;
-use pitstop_backend::etcd::Etcd;
-use pitstop_backend::host::Hosts;
-use pitstop_backend::kube::Cluster;
 use pitstop_backend::store::{Recipient, Upload};
+use pitstop_backend::{Cluster, Etcd, Hosts};
 use pitstop_domain::checklist::ComponentSpec;
-use pitstop_domain::plan::{Plan, StepKind};
 use pitstop_domain::window::Windows;
+use pitstop_domain::{Plan, StepKind};
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -1,13 +1,11 @@
 //! Stores simulation results, so that a real run can be compared with the last simulation of the same operation on the
 //! same nodes.
 
-use super::journal::{self, Record};
+use super::journal;
+use crate::Record;
 use pitstop_backend::state_file::{create_private_dir, write_atomic};
-use pitstop_domain::plan::{Kind, Plan, StepKind};
-use pitstop_domain::rehearsal::Rehearsal;
-use pitstop_domain::roll::RollAction;
-use pitstop_domain::run::{Outcome, RunState, RunView, StepState};
 use pitstop_domain::upgrade::PastUpgrade;
+use pitstop_domain::{Kind, Outcome, Plan, Rehearsal, RollAction, RunState, RunView, StepKind, StepState};
 use sha2::{Digest, Sha256};
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -2,10 +2,9 @@
 //!
 //! On a large cluster they are a small fraction of all pods, so this avoids listing the other namespaces repeatedly.
 
-use super::settings::Backends;
-use pitstop_backend::error::Error;
-use pitstop_domain::cluster::Pods;
-use pitstop_domain::pod::PodRow;
+use crate::Backends;
+use pitstop_backend::Error;
+use pitstop_domain::{PodRow, Pods};
 use std::collections::BTreeSet;
 
 fn is_system_pod(pod: &PodRow) -> bool {

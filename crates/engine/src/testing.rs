@@ -1,9 +1,8 @@
 //! Fixtures shared by the engine's unit tests.
 
-use crate::settings::{BackupOptions, Settings, Timing};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::{Step, StepKind};
+use crate::settings::BackupOptions;
+use crate::{Settings, Timing};
+use pitstop_domain::{NodeName, NodeRow, Step, StepKind};
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -25,11 +25,9 @@ use tower::ServiceExt;
 
 use super::api::faults::{Connection, Dropped};
 use super::api::{ConnectionGuard, Faults, Server, UserInfo};
-use super::etcd::Ensemble;
-use super::machine::Machine;
-use super::pace::Pace;
 use super::subject;
 use super::wire::{ResettableStream, connection_refused};
+use crate::{Ensemble, Machine, Pace};
 
 /// The time from the start of the local etcd member until the API server responds, at speed 1.
 const STARTUP_DELAY: Duration = Duration::from_secs(3);

@@ -14,23 +14,22 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::actors::{self, Infrastructure};
 use super::api::faults::Connection;
-use super::api::{Api, Endpoint, Faults, Network, Options, Provisioner};
+use super::api::{Endpoint, Faults, Network, Options, Provisioner};
 use super::apiserver::{ApiListener, ApiProcess, BalancedConnection, ProcessState};
-use super::credentials::Credentials;
-use super::error::Error;
-use super::etcd::{Ensemble, EtcdListener, MemberFaults, http};
+use super::etcd::{EtcdListener, http};
 use super::fault_injector::{FaultInjector, SharedFaults};
-use super::host::{Files, Host};
+use super::host::Files;
 use super::hosts::{HostContents, Hosts};
-use super::machine::{Machine, MachineSpec};
-use super::pace::Pace;
+use super::machine::MachineSpec;
 use super::pki::ControlPlanePki;
-use super::scenario::{self, Action, NodeSpec, Scenario};
-use super::store::Store;
+use super::scenario;
 use super::store::resources::SERVICES;
 use super::tls::{ClientAuth, server_config};
 use super::wire::{self, Dial, connection_refused};
 use super::world::{self, World};
+use crate::{
+    Action, Api, Credentials, Ensemble, Error, Host, Machine, MemberFaults, NodeSpec, Pace, Scenario, Store,
+};
 
 /// The TLS port of each API server.
 pub const API_PORT: u16 = 6443;

@@ -8,8 +8,8 @@ use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::Error;
 use super::tls::{Authority, Pair, Subject};
+use crate::Error;
 
 /// The SSH user on the simulated hosts.
 pub const SSH_USER: &str = "ops";

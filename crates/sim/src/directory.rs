@@ -15,9 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::SSH_PORT;
 use super::credentials::SSH_USER;
-use super::error::Error;
 use super::serve::CONTEXT;
-use super::{Cluster, Credentials, Pace};
+use crate::{Cluster, Credentials, Error, Pace};
 
 /// Ports by service name: `api`, `api/NODE`, `etcd/NODE` or `ssh/NODE`.
 pub type Ports = BTreeMap<String, u16>;

@@ -8,10 +8,9 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::etcd::Ensemble;
 use super::host::HostFaults;
-use super::pace::Pace;
-use super::scenario::{Action, Event};
+use super::scenario::Event;
+use crate::{Action, Ensemble, Pace};
 
 /// A host's faults, shared between the host and the code that changes them.
 pub type SharedFaults = Arc<Mutex<HostFaults>>;

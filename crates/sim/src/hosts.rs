@@ -7,14 +7,10 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use super::actors::Infrastructure;
-use super::credentials::Credentials;
-use super::error::Error;
-use super::etcd::Ensemble;
-use super::host::{Facts, Files, Host, HostParts};
-use super::machine::Machine;
-use super::pace::Pace;
-use super::scenario::{ClusterSpec, NodeSpec};
+use super::host::{Facts, Files, HostParts};
+use super::scenario::ClusterSpec;
 use super::wire::Dial;
+use crate::{Credentials, Ensemble, Error, Host, Machine, NodeSpec, Pace};
 
 /// A registry of lazily created hosts. Clones share the same registry.
 #[derive(Clone)]

@@ -25,9 +25,16 @@ pub mod tls;
 pub mod wire;
 pub mod world;
 
+pub use api::Api;
 pub use cluster::Cluster;
 pub use credentials::Credentials;
 pub use error::Error;
+pub use etcd::{Ensemble, MemberFaults};
+pub use host::Host;
+pub use machine::Machine;
 pub use pace::Pace;
 pub use scenario::Scenario;
+pub use scenario::{Action, NodeSpec, Span};
 pub use serve::{ServedCluster, serve};
+pub use store::{ChangeKind, FieldError, Object, Resource, Status, Store};
+pub use world::{Change, Controller};

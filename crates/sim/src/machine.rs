@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::pace::Pace;
+use crate::Pace;
 
 /// The time from a reboot request until the machine is off, at speed 1.
 pub const SHUTDOWN_DURATION: Duration = Duration::from_secs(6);

@@ -1,7 +1,7 @@
 //! Issues the certificates that kubeadm creates on a control-plane node.
 
 use super::tls::{Pair, Subject};
-use super::{Credentials, Error};
+use crate::{Credentials, Error};
 
 /// The certificates and keys of one node's control-plane components.
 #[derive(Clone, Debug)]

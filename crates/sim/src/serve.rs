@@ -10,13 +10,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::Cluster;
 use super::apiserver::ApiListener;
 use super::cluster::{API_PORT, ETCD_PORT, SSH_PORT};
 use super::directory::{Addresses, Directory, Ports, SavedState};
-use super::error::Error;
-use super::host::Host;
-use super::machine::Machine;
+use crate::{Cluster, Error, Host, Machine};
 
 /// The name of the context in the generated kubeconfig.
 pub const CONTEXT: &str = "pitstop-sim";

@@ -14,7 +14,8 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 use tower::ServiceExt as _;
 
 use super::host::Sudo;
-use super::{Cluster, Pace, Scenario, serve};
+use super::serve;
+use crate::{Cluster, Pace, Scenario};
 use pitstop_etcd_api::StatusRequest;
 use pitstop_etcd_api::maintenance_client::MaintenanceClient;
 

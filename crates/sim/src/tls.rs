@@ -13,7 +13,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use serde::{Deserialize, Serialize};
 
-use super::Error;
+use crate::Error;
 
 /// The validity of a leaf certificate in years, matching kubeadm.
 const LEAF_YEARS: i16 = 1;

@@ -6,13 +6,13 @@
 mod pack;
 mod timing;
 
+use crate::backend::Cluster;
 use crate::backend::clock;
-use crate::backend::kube::Cluster;
 use crate::backend::kube::extract::{EVENT_SOURCE, Extracted, ListSource, POD_SOURCE, SOURCES};
 use crate::backend::state_file::write_atomic;
 use crate::commands::headless::{Exit, print_line, print_notice};
-use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::text::pluralize;
+use crate::domain::{Failure, FailureKind};
 use crate::sim::scenario::captured::{FORMAT_VERSION, Header, Unknown};
 use pack::Packer;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! Estimates how long pods take to start, become Ready and terminate, from their status and events.
 
-use crate::domain::time::Stamp;
+use crate::domain::Stamp;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::time::Duration;

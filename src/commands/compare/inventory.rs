@@ -3,8 +3,8 @@
 //! Values that always differ between clusters are omitted: node and pod names, ages and addresses.
 
 use crate::backend::kube::{node_row, pod_row};
+use crate::domain::Readiness;
 use crate::domain::comparison::{Area, Fields, Inventory};
-use crate::domain::node::Readiness;
 use crate::domain::text::sanitize;
 use crate::sim::scenario::captured::Capture;
 use crate::sim::world::read::{items, name, namespace, text};

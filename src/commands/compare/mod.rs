@@ -2,16 +2,14 @@
 
 mod inventory;
 
-use crate::backend::dial::Dialer;
-use crate::backend::kube::Cluster;
 use crate::backend::probe::Prober;
+use crate::backend::{Cluster, Dialer};
 use crate::commands::capture;
 use crate::commands::headless::{Exit, Format, print_json, print_line, print_notice};
 use crate::domain::comparison::{Area, Difference, Fields, Inventory, compare};
 use crate::domain::decode::decode;
-use crate::domain::failure::{Failure, FailureKind};
-use crate::domain::probe::{ProbeSpec, ProbeTarget};
 use crate::domain::text::{pluralize, sanitize};
+use crate::domain::{Failure, FailureKind, ProbeSpec, ProbeTarget};
 use crate::sim::scenario::captured::{Capture, is_capture};
 use inventory::build_inventory;
 use serde::Serialize;

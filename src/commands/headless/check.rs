@@ -9,14 +9,13 @@
 //! system-critical pods, networking, DNS or etcd.
 
 use super::{Exit, Format, print_json, print_line, print_notice};
-use crate::domain::failure::Failure;
 use crate::domain::finding::{Finding, collect_findings};
-use crate::domain::gate::{Gate, GateId, Verdict};
 use crate::domain::text::pluralize;
-use crate::domain::time::Stamp;
-use crate::engine::gate::{CheckPurpose, DetailCache, GateInput, evaluate_checks, host_access};
+use crate::domain::{Failure, Gate, GateId, Stamp, Verdict};
+use crate::engine::check_version_skew;
+use crate::engine::gate::{evaluate_checks, host_access};
 use crate::engine::node_cache::diagnose_api_failure;
-use crate::engine::{Backends, check_version_skew};
+use crate::engine::{Backends, CheckPurpose, DetailCache, GateInput};
 use serde::Serialize;
 use std::time::Duration;
 

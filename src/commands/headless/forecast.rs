@@ -1,10 +1,10 @@
 //! Formats a drain forecast as text, or as JSON with stable field names.
 
 use super::text::wrap_labeled;
-use crate::domain::drain::PodClass;
-use crate::domain::forecast::{DrainBlock, DrainVerdict, Expectation, Forecast, NodeForecast, Replacement};
-use crate::domain::ids::PodKey;
-use crate::engine::forecast::{DrainForecast, describe_pod, summarize_pods};
+use crate::domain::forecast::{DrainBlock, NodeForecast};
+use crate::domain::{DrainVerdict, Expectation, Forecast, PodClass, PodKey, Replacement};
+use crate::engine::DrainForecast;
+use crate::engine::forecast::{describe_pod, summarize_pods};
 use serde::Serialize;
 use std::collections::BTreeMap;
 

@@ -1,12 +1,10 @@
 //! `pitstop runs handover`: stops a run after its current step so that a colleague can resume it.
 
 use super::{Exit, Format, print_json, print_line, print_notice};
-use crate::domain::config::Policy;
-use crate::domain::failure::Failure;
-use crate::domain::guard::{Confirmation, GuardInput, Permit, PermitPurpose, Request, grant_for};
-use crate::domain::plan::Kind;
-use crate::engine::journal::Record;
-use crate::engine::{Backends, handover};
+use crate::domain::guard::grant_for;
+use crate::domain::{Confirmation, Failure, GuardInput, Kind, Permit, PermitPurpose, Policy, Request};
+use crate::engine::handover;
+use crate::engine::{Backends, Record};
 
 /// Requests a handover, waits for the run to stop and prints the command that resumes it.
 pub async fn hand_over(

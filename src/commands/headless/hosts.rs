@@ -3,11 +3,8 @@
 //! Without a terminal this is skipped, and the checks report what is missing.
 
 use super::prompt::{self, LinePrompt};
-use crate::backend::host::Hosts;
-use crate::domain::failure::Failure;
-use crate::domain::host::{SshPrompt, UnknownHost};
-use crate::domain::ids::NodeName;
-use crate::domain::node::NodeRow;
+use crate::backend::Hosts;
+use crate::domain::{Failure, NodeName, NodeRow, SshPrompt, UnknownHost};
 use std::path::PathBuf;
 
 const MAX_PASSPHRASE_ATTEMPTS: usize = 3;

@@ -1,10 +1,11 @@
 //! `pitstop info`: prints versions and paths, for bug reports and troubleshooting.
 
 use super::{Exit, Format, print_json, print_line};
+use crate::domain::Failure;
 use crate::domain::etcd::discovery::Discovery;
-use crate::domain::failure::Failure;
+use crate::engine::Backends;
+use crate::engine::locate_etcd;
 use crate::engine::node_cache::restore;
-use crate::engine::{Backends, locate_etcd};
 use serde::Serialize;
 
 /// Information that is available without a cluster connection.

@@ -26,8 +26,8 @@ pub mod text;
 mod timeline;
 pub mod watch;
 
-use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::text::is_unprintable;
+use crate::domain::{Failure, FailureKind};
 use std::io::{ErrorKind, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,9 +1,7 @@
 //! Describes the impact of a reboot without a drain (`--no-drain`).
 
-use crate::domain::failure::Failure;
-use crate::domain::guard::Request;
-use crate::domain::pod::PodRow;
 use crate::domain::text::pluralize;
+use crate::domain::{Failure, PodRow, Request};
 use crate::engine::Backends;
 use std::collections::BTreeSet;
 

@@ -3,21 +3,18 @@
 use super::forecast::{self, ForecastJson};
 use super::text::wrap_labeled;
 use super::{Exit, Format, no_drain, print_json, print_line, text};
-use crate::domain::checklist::{ExpectedComponent, summary};
-use crate::domain::config::Policy;
-use crate::domain::failure::Failure;
-use crate::domain::gate::{Gate, GateId, Verdict};
-use crate::domain::guard::{ConfirmLevel, Request};
-use crate::domain::ids::NodeName;
-use crate::domain::plan::{Kind, Plan};
+use crate::domain::checklist::summary;
 use crate::domain::text::pluralize;
 use crate::domain::upgrade::AvailableUpgrades;
+use crate::domain::{
+    ConfirmLevel, ExpectedComponent, Failure, Gate, GateId, Kind, NodeName, Plan, Policy, Request, Verdict,
+};
 use crate::engine::checklist;
-use crate::engine::forecast::DrainForecast;
+use crate::engine::prepare;
 use crate::engine::prepare::Readiness;
 use crate::engine::roll::RollEstimate;
 use crate::engine::simulations::annotate_plan;
-use crate::engine::{Backends, Caller, Prepared, UpgradePlan, prepare};
+use crate::engine::{Backends, Caller, DrainForecast, Prepared, UpgradePlan};
 use serde::Serialize;
 
 const WIDTH: usize = 80;

@@ -1,8 +1,8 @@
 //! Formats probe readings as lines whenever their verdict changes.
 
 use super::text::format_time;
-use crate::domain::probe::{ProbeReading, ProbeVerdict};
-use crate::domain::time::Stamp;
+use crate::domain::probe::ProbeVerdict;
+use crate::domain::{ProbeReading, Stamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Interactive prompts on the terminal. An empty line never counts as an answer.
 
-use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::{Failure, FailureKind};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use std::io::{IsTerminal, Write};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines, Stdin};

@@ -6,14 +6,16 @@
 use super::plan::{reason_lines, result_label};
 use super::run::RunOptions;
 use super::{Exit, Format, print_json, print_line};
-use crate::domain::config::{DrainOptions, Policy};
-use crate::domain::failure::{Failure, FailureKind};
-use crate::domain::guard::{ConfirmLevel, GuardInput, Request, required_level};
-use crate::domain::ids::BudgetKey;
-use crate::domain::remedy::{Analysis, Met, Offer, PodToMove, Remedy};
+use crate::domain::guard::required_level;
+use crate::domain::remedy::{Met, Offer, PodToMove};
+use crate::domain::{
+    Analysis, BudgetKey, ConfirmLevel, DrainOptions, Failure, FailureKind, GuardInput, Policy, Remedy,
+    Request,
+};
+use crate::engine::prepare;
 use crate::engine::prepare::Readiness;
 use crate::engine::resolve::{diagnose_budget, preview_diagnosis, restrict_skips};
-use crate::engine::{Backends, Caller, PlanInput, prepare};
+use crate::engine::{Backends, Caller, PlanInput};
 use serde::Serialize;
 
 /// The arguments of `plan resolve` and `run resolve`.

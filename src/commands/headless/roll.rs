@@ -2,18 +2,14 @@
 
 use super::text::wrap_labeled;
 use crate::backend::clock::now;
-use crate::domain::drain::PodClass;
 use crate::domain::etcd::discovery::Distribution;
-use crate::domain::forecast::{Expectation, Replacement};
-use crate::domain::ids::NodeName;
-use crate::domain::plan::Plan;
-use crate::domain::roll::{RollAction, RollGroup, RollNode};
 use crate::domain::text::pluralize;
 use crate::domain::upgrade::{describe_previous_upgrade, summarize_changes};
-use crate::engine::forecast::{DrainForecast, format_pod_line};
+use crate::domain::{Expectation, NodeName, Plan, PodClass, Replacement, RollAction, RollGroup, RollNode};
+use crate::engine::forecast::format_pod_line;
 use crate::engine::roll::RollEstimate;
 use crate::engine::simulations::past_upgrades;
-use crate::engine::{Backends, Prepared, UpgradePlan};
+use crate::engine::{Backends, DrainForecast, Prepared, UpgradePlan};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_LISTED_PODS: usize = 20;

@@ -8,18 +8,14 @@ use super::timeline::PROGRESS_INTERVAL;
 use super::{Exit, Format, plan};
 use crate::backend::clock::now;
 use crate::backend::notifier::Notifier;
-use crate::domain::config::Policy;
-use crate::domain::failure::{Failure, FailureKind};
-use crate::domain::forecast::{DrainBlock, DrainVerdict};
-use crate::domain::guard::{
-    ConfirmLevel, Confirmation, GuardInput, Permit, PermitPurpose, Request, causes_outage, grant_for,
-    required_level_for,
+use crate::domain::forecast::DrainBlock;
+use crate::domain::guard::{causes_outage, grant_for, required_level_for};
+use crate::domain::{
+    ConfirmLevel, Confirmation, DrainVerdict, Failure, FailureKind, GuardInput, Kind, NodeRow, OpId, Permit,
+    PermitPurpose, Policy, Request,
 };
-use crate::domain::ids::OpId;
-use crate::domain::node::NodeRow;
-use crate::domain::plan::Kind;
-use crate::engine::forecast::DrainForecast;
-use crate::engine::{Backends, Caller, Prepared, Run, node_cache, prepare, start};
+use crate::engine::{Backends, Caller, DrainForecast, Prepared, Run};
+use crate::engine::{node_cache, prepare, start};
 use driver::{Reply, RunDriver};
 
 /// Options that control how a run is confirmed and reported.

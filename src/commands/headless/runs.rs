@@ -2,18 +2,17 @@
 
 use super::{Exit, Format, print_error, print_json, print_line, text};
 use crate::backend::clock::now;
-use crate::domain::failure::Failure;
-use crate::domain::leftover::{LeftoverChange, LeftoverState};
-use crate::domain::plan::StepKind;
 use crate::domain::resume::resume_blocker;
 use crate::domain::run::text::operation_name;
-use crate::domain::run::{
-    Outcome, RunState, RunView, StepState, summarize_recorded_result, uncordon_reminder,
-};
+use crate::domain::run::{summarize_recorded_result, uncordon_reminder};
 use crate::domain::text::pluralize;
-use crate::domain::time::{Stamp, format_duration};
+use crate::domain::time::format_duration;
 use crate::domain::undo::patch_outcomes;
-use crate::engine::journal::{self, Record};
+use crate::domain::{
+    Failure, LeftoverChange, LeftoverState, Outcome, RunState, RunView, Stamp, StepKind, StepState,
+};
+use crate::engine::Record;
+use crate::engine::journal;
 use crate::engine::report::{RunReport, render_markdown};
 use futures::future::BoxFuture;
 use serde::Serialize;

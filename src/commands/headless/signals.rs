@@ -1,6 +1,6 @@
 //! Handles the signals that stop a run gracefully: SIGINT, SIGTERM and SIGHUP.
 
-use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::{Failure, FailureKind};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Listeners for SIGINT, SIGTERM and SIGHUP. They are registered once so that no signal is lost between polls.

@@ -4,19 +4,14 @@
 use super::prompt::{self, LinePrompt};
 use super::run::{ConfirmationInput, RunOptions, confirm, follow};
 use super::{Exit, Format, print_line, print_notice};
-use crate::domain::command::CommandTarget;
-use crate::domain::config::Policy;
-use crate::domain::failure::{Failure, FailureKind};
-use crate::domain::guard::{GuardInput, PermitPurpose};
-use crate::domain::ids::OpId;
-use crate::domain::plan::Kind;
-use crate::domain::run::{RunState, RunView};
 use crate::domain::undo::{UndoPlan, plan_undo};
-use crate::engine::journal::{self, Record};
-use crate::engine::prepare::lock_holder;
-use crate::engine::{
-    Backends, PlanInput, check_takeover, resume as resume_run, spec, undo_run, verified_plan,
+use crate::domain::{
+    CommandTarget, Failure, FailureKind, GuardInput, Kind, OpId, PermitPurpose, Policy, RunState, RunView,
 };
+use crate::engine::journal;
+use crate::engine::prepare::lock_holder;
+use crate::engine::{Backends, PlanInput, Record};
+use crate::engine::{check_takeover, resume as resume_run, spec, undo_run, verified_plan};
 
 fn ensure_inactive(record: &Record) -> Result<(), Failure> {
     if !record.is_alive {

@@ -1,9 +1,7 @@
 //! Human-readable formatting of errors, times, checks and plan steps.
 
-use crate::domain::failure::Failure;
-use crate::domain::gate::{Gate, GateId, Verdict};
-use crate::domain::plan::{Step, StepKind};
-use crate::domain::time::{Stamp, format_duration};
+use crate::domain::time::format_duration;
+use crate::domain::{Failure, Gate, GateId, Stamp, Step, StepKind, Verdict};
 use std::fmt::Write;
 
 /// Formats a failure with its message, causes and hint on separate lines.

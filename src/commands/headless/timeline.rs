@@ -2,12 +2,8 @@
 
 use super::probe_output::ProbeFormatter;
 use super::text::format_time;
-use crate::domain::gate::{GateId, Verdict};
-use crate::domain::ids::RunId;
-use crate::domain::log::Level;
 use crate::domain::run::text::{self, LogEntry};
-use crate::domain::run::{Progress, RunChange, RunEvent, RunState, RunView};
-use crate::domain::time::Stamp;
+use crate::domain::{GateId, Level, Progress, RunChange, RunEvent, RunId, RunState, RunView, Stamp, Verdict};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

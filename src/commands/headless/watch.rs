@@ -17,23 +17,22 @@ mod probes;
 use super::signals::Signals;
 use super::text::format_time;
 use super::{Exit, Format, is_stdout_closed, print_json, print_line, print_notice};
+use crate::backend::Cluster;
 use crate::backend::clock::now;
-use crate::backend::kube::{Cluster, observe};
-use crate::domain::actor::Actor;
-use crate::domain::checklist::{self, ComponentSpec, ExpectedComponent};
-use crate::domain::cluster::ClusterState;
-use crate::domain::failure::Failure;
-use crate::domain::feed::{Liveness, Observation, TableKind};
-use crate::domain::ids::Generation;
-use crate::domain::pod::PodRow;
+use crate::backend::kube::observe;
+use crate::domain::checklist::{self, ComponentSpec};
 use crate::domain::probe::suggest_longer_interval;
 use crate::domain::rolling_update::{
-    NodePhase, RollPace, RollStage, RollingReport, RollingStatus, RollingUpdate, TimelineEntry,
-    TimelineEvent, WatchArgs, format_hour_minute,
+    NodePhase, RollingReport, RollingStatus, TimelineEntry, TimelineEvent, WatchArgs, format_hour_minute,
 };
 use crate::domain::rollout::Rollouts;
-use crate::domain::time::{Stamp, format_duration};
-use crate::engine::{Backends, rolling_updates};
+use crate::domain::time::format_duration;
+use crate::domain::{
+    Actor, ClusterState, ExpectedComponent, Failure, Generation, Liveness, Observation, PodRow, RollPace,
+    RollStage, RollingUpdate, Stamp, TableKind,
+};
+use crate::engine::Backends;
+use crate::engine::rolling_updates;
 use probes::Probes;
 use serde::Serialize;
 use std::path::PathBuf;

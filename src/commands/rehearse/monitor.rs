@@ -1,13 +1,13 @@
 //! Monitors the simulated cluster during a run, recording unschedulable pods and each PDB's lowest healthy count.
 
 use crate::backend::clock;
-use crate::domain::ids::BudgetKey;
 use crate::domain::rehearsal::{BudgetLow, UnschedulablePod};
 use crate::domain::text::sanitize;
-use crate::domain::time::Stamp;
+use crate::domain::{BudgetKey, Stamp};
+use crate::sim::store::Change;
 use crate::sim::store::resources::{POD_DISRUPTION_BUDGETS, PODS};
-use crate::sim::store::{Change, ChangeKind, Store};
 use crate::sim::world::read::{condition, int, name, namespace, node_of, text};
+use crate::sim::{ChangeKind, Store};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

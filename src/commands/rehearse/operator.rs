@@ -4,16 +4,16 @@
 use super::monitor::ClusterMonitor;
 use super::sandbox::RehearsalCluster;
 use crate::backend::clock;
-use crate::domain::config::Policy;
-use crate::domain::failure::{Failure, FailureKind};
-use crate::domain::guard::{Confirmation, GuardInput, Request, grant};
-use crate::domain::ids::{BudgetKey, OpId};
-use crate::domain::plan::Kind;
+use crate::domain::guard::grant;
 use crate::domain::rehearsal::{Listener, RehearsedBlock, SimulatedRun};
-use crate::domain::remedy::{Met, Remedy};
-use crate::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState};
+use crate::domain::remedy::Met;
 use crate::domain::time::format_duration;
-use crate::engine::{Backends, PlanInput, Run, plan, resolve, start};
+use crate::domain::{
+    BudgetKey, Confirmation, Failure, FailureKind, GuardInput, Kind, OpId, Outcome, Policy, Remedy, Request,
+    RunChange, RunCommand, RunEvent, RunState, RunView, StepState,
+};
+use crate::engine::{Backends, PlanInput, Run};
+use crate::engine::{plan, resolve, start};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::oneshot;

@@ -1,15 +1,14 @@
 //! An in-memory simulated cluster, with backends that can reach nothing else.
 
-use crate::backend::dial::{Dialer, Stream};
-use crate::backend::etcd::{Access, Etcd, EtcdOptions};
-use crate::backend::host::{Hosts, SshOptions};
-use crate::backend::kube::Cluster;
+use crate::backend::etcd::{Access, EtcdOptions};
+use crate::backend::host::SshOptions;
 use crate::backend::state_file::create_private_dir;
-use crate::domain::failure::{Failure, FailureKind};
+use crate::backend::{Cluster, Dialer, Etcd, Hosts, Stream};
+use crate::domain::{Failure, FailureKind};
 use crate::engine::probe::ProbeRunner;
-use crate::engine::reservations::Reservations;
-use crate::engine::{Backends, Settings};
-use crate::sim::{self, Pace, Scenario};
+use crate::engine::{Backends, Reservations, Settings};
+use crate::sim;
+use crate::sim::{Pace, Scenario};
 use std::fs;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};

@@ -1,10 +1,9 @@
 //! Formats a simulation result as text.
 
-use crate::domain::plan::StepKind;
-use crate::domain::rehearsal::{BudgetLow, Rehearsal, RehearsedBlock, SimulatedRun, StepRecord};
-use crate::domain::run::RunState;
+use crate::domain::rehearsal::{BudgetLow, RehearsedBlock, SimulatedRun, StepRecord};
 use crate::domain::text::pluralize;
 use crate::domain::time::{format_duration, format_timer};
+use crate::domain::{Rehearsal, RunState, StepKind};
 use std::time::Duration;
 
 /// Delays that resolve sooner than this are not listed.

@@ -3,9 +3,8 @@
 use super::super::child::{self, NodeShell};
 use super::super::control::TerminalControl;
 use super::App;
-use crate::console::msg::Msg;
-use crate::domain::failure::{Failure, FailureKind};
-use crate::domain::ids::NodeName;
+use crate::console::Msg;
+use crate::domain::{Failure, FailureKind, NodeName};
 use ratatui::backend::Backend;
 use std::io;
 

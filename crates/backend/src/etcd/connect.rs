@@ -5,15 +5,14 @@
 use super::options::EtcdRoute;
 use super::slots::MemberEndpoint;
 use super::{Etcd, MemberSlot, fault};
-use crate::dial::Stream;
-use crate::error::Error;
 use crate::host::split_address;
+use crate::{Error, Stream};
 use crate::{local, pipe};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use hyper_util::rt::TokioIo;
-use pitstop_domain::failure::FailureKind;
+use pitstop_domain::FailureKind;
 use pitstop_etcd_api::cluster_client::ClusterClient;
 use pitstop_etcd_api::kv_client::KvClient;
 use pitstop_etcd_api::lease_client::LeaseClient;

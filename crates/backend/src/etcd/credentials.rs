@@ -1,13 +1,10 @@
 //! Loads etcd client credentials from local files or from a control-plane host. They are kept only in memory.
 
 use super::options::CertFiles;
-use crate::error::Error;
-use crate::host::Hosts;
 use crate::http::tls::config_builder;
+use crate::{Error, Hosts};
 use pitstop_domain::etcd::discovery::EtcdLocation;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
+use pitstop_domain::{FailureKind, NodeName, NodeRow};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};

@@ -1,7 +1,8 @@
 //! Converts TLS, connection and gRPC errors from etcd members into backend errors.
 
-use crate::error::{Error, root_cause};
-use pitstop_domain::failure::FailureKind;
+use crate::Error;
+use crate::error::root_cause;
+use pitstop_domain::FailureKind;
 use rustls::{AlertDescription, CertificateError};
 use std::error::Error as _;
 use std::io;

@@ -4,10 +4,8 @@
 use super::metrics::MemberMetrics;
 use super::options::EtcdRoute;
 use super::view::{MemberCache, MemberReply};
-use crate::error::Error;
-use pitstop_domain::etcd::{EtcdView, MemberHealth, MemberRow};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::time::Stamp;
+use crate::Error;
+use pitstop_domain::{EtcdView, Failure, FailureKind, MemberHealth, MemberRow, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

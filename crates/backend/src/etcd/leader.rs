@@ -2,12 +2,9 @@
 
 use super::status::REQUEST_TIMEOUT;
 use super::{Etcd, MemberSlot};
-use crate::error::Error;
-use pitstop_domain::change::Change;
-use pitstop_domain::etcd::{EtcdView, HashReading, KeyspaceHash, MemberRow};
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
-use pitstop_domain::ids::NodeName;
+use crate::Error;
+use pitstop_domain::etcd::{HashReading, KeyspaceHash};
+use pitstop_domain::{Change, EtcdView, FailureKind, MemberRow, NodeName, Permit};
 use pitstop_etcd_api::{HashKvRequest, MoveLeaderRequest, RangeRequest};
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,13 +2,10 @@
 
 use super::leader::successors;
 use super::{Etcd, MemberSlot};
-use crate::error::Error;
-use pitstop_domain::change::Change;
-use pitstop_domain::etcd::{AlarmKind, EtcdView, MemberRow};
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
-use pitstop_domain::ids::NodeName;
+use crate::Error;
+use pitstop_domain::etcd::AlarmKind;
 use pitstop_domain::undo::defrag::disarm;
+use pitstop_domain::{Change, EtcdView, FailureKind, MemberRow, NodeName, Permit};
 use pitstop_etcd_api::alarm_request::AlarmAction;
 use pitstop_etcd_api::{AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest, LeaseGrantRequest};
 use std::sync::Arc;

@@ -3,9 +3,8 @@
 //! The names come from etcd's `server/etcdserver/metrics.go`, `server/storage/mvcc/metrics.go` and
 //! `etcdhttp/health.go`.
 
-use pitstop_domain::etcd::MemberStatus;
 use pitstop_domain::text::sanitize;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{MemberStatus, Stamp};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
 //! Options for reaching etcd: the available routes, their order and the certificates.
 
-use crate::error::Error;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::ids::NodeName;
+use crate::Error;
+use pitstop_domain::{FailureKind, NodeName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,12 +1,8 @@
 //! Removes a lost member by ID, through a healthy member.
 
 use super::{Etcd, MemberSlot};
-use crate::error::Error;
-use pitstop_domain::change::Change;
-use pitstop_domain::etcd::MemberRow;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
-use pitstop_domain::ids::NodeName;
+use crate::Error;
+use pitstop_domain::{Change, FailureKind, MemberRow, NodeName, Permit};
 use pitstop_etcd_api::{MemberListRequest, MemberRemoveRequest};
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,8 +4,7 @@ use super::options::{EtcdOptions, EtcdRoute};
 use crate::dial::joined;
 use crate::host::split_address;
 use pitstop_domain::etcd::discovery::EtcdLocation;
-use pitstop_domain::ids::{NodeName, PodKey};
-use pitstop_domain::node::NodeRow;
+use pitstop_domain::{NodeName, NodeRow, PodKey};
 use std::collections::BTreeMap;
 
 /// A route to a member and the address to connect to over it.

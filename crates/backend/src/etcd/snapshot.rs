@@ -3,16 +3,12 @@
 
 use super::connect::MemberConnection;
 use super::{Etcd, MemberSlot, fault};
+use crate::Error;
 use crate::clock;
-use crate::error::Error;
 use crate::store::part::PartFile;
 use crate::store::verify::{SnapshotVerifier, TRAILER_LEN};
 use crate::store::{MemberMeta, SnapshotFile, SnapshotMeta, format_file_timestamp};
-use pitstop_domain::change::Change;
-use pitstop_domain::etcd::{EtcdView, MemberHealth, MemberRow};
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
-use pitstop_domain::ids::NodeName;
+use pitstop_domain::{Change, EtcdView, FailureKind, MemberHealth, MemberRow, NodeName, Permit};
 use pitstop_etcd_api::{SnapshotRequest, SnapshotResponse};
 use std::path::Path;
 use std::time::Duration;

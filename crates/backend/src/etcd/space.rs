@@ -1,12 +1,9 @@
 //! Read-only measurements for a defragmentation: quotas, live data and disk space.
 
 use super::Etcd;
-use crate::error::Error;
-use crate::host::Hosts;
+use crate::{Error, Hosts};
 use futures::future::join_all;
-use pitstop_domain::etcd::{EtcdView, MemberRow};
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::node::NodeRow;
+use pitstop_domain::{EtcdView, FailureKind, MemberRow, NodeRow};
 use pitstop_etcd_api::RangeRequest;
 use std::time::Duration;
 use tokio::time::timeout;

@@ -3,12 +3,11 @@
 
 use super::snapshot::with_idle_timeout;
 use super::{Etcd, MemberSlot};
-use crate::error::Error;
+use crate::Error;
 use crate::store::pages::MemberScanner;
 use futures::future::join_all;
-use pitstop_domain::etcd::EtcdView;
 use pitstop_domain::etcd::stored::StoredMembers;
-use pitstop_domain::failure::FailureKind;
+use pitstop_domain::{EtcdView, FailureKind};
 use pitstop_etcd_api::SnapshotRequest;
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,11 +4,9 @@
 use super::Etcd;
 use super::connect::STAGGER;
 use super::credentials::Credentials;
-use crate::error::Error;
-use crate::host::Hosts;
+use crate::{Error, Hosts};
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::node::NodeRow;
+use pitstop_domain::{FailureKind, NodeRow};
 use rustls::ClientConfig;
 use std::sync::Arc;
 use std::time::Duration;

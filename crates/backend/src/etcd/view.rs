@@ -1,13 +1,12 @@
 //! Merges the responses of individual members into one view of the cluster, without I/O.
 
-use crate::error::Error;
+use crate::Error;
 use crate::host::split_address;
-use pitstop_domain::etcd::{Alarm, EtcdView, MemberHealth, MemberRow, MemberStatus};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
+use pitstop_domain::etcd::Alarm;
 use pitstop_domain::text::sanitize;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{
+    EtcdView, Failure, FailureKind, MemberHealth, MemberRow, MemberStatus, NodeName, NodeRow, Stamp,
+};
 use pitstop_etcd_api::Member;
 use std::collections::{BTreeMap, BTreeSet};
 

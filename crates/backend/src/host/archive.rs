@@ -4,14 +4,11 @@
 use super::exec::OutputChunk;
 use super::tar::{self, TarValidator};
 use super::{CommandOutput, HostTarget, Hosts};
+use crate::Error;
 use crate::clock;
-use crate::error::Error;
 use crate::store::part::{PartFile, hex};
 use crate::store::{ArchiveFile, ArchiveMeta, format_file_timestamp, sanitize_file_name};
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
-use pitstop_domain::node::NodeRow;
+use pitstop_domain::{Change, FailureKind, NodeRow, Permit};
 use ring::digest::{Context, SHA256};
 use std::path::Path;
 use std::time::Duration;

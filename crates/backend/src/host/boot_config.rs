@@ -6,10 +6,9 @@
 
 use super::readiness::finding;
 use super::{HostTarget, Hosts};
-use crate::error::Error;
-use pitstop_domain::host::HostFinding;
-use pitstop_domain::node::NodeRow;
+use crate::Error;
 use pitstop_domain::text::sanitize;
+use pitstop_domain::{HostFinding, NodeRow};
 
 /// The standalone kubelet's unit. Swap is only checked for this unit, because the distributions that bundle a kubelet
 /// allow swap.

@@ -4,8 +4,8 @@
 //! into 128 MB.
 
 use super::{CommandOutput, HostTarget, Hosts};
-use crate::error::Error;
-use pitstop_domain::host::HostFinding;
+use crate::Error;
+use pitstop_domain::HostFinding;
 use pitstop_domain::text::format_bytes;
 
 /// Free space in bytes below which a reboot is blocked.

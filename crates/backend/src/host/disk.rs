@@ -1,10 +1,9 @@
 //! Read-only queries about a host's file systems.
 
 use super::Hosts;
-use crate::error::Error;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::node::NodeRow;
+use crate::Error;
 use pitstop_domain::text::sanitize;
+use pitstop_domain::{FailureKind, NodeRow};
 
 impl Hosts {
     /// Returns the free bytes on the file system of the absolute `path`. Uses sudo only if the SSH user lacks access.

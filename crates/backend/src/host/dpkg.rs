@@ -5,10 +5,9 @@
 
 use super::readiness::finding;
 use super::{HostTarget, Hosts};
-use crate::error::Error;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::host::HostFinding;
+use crate::Error;
 use pitstop_domain::text::sanitize;
+use pitstop_domain::{FailureKind, HostFinding};
 
 const CHECK: &str = "package-state";
 const QUERY: [&str; 4] = ["dpkg-query", "-W", "-f", r"${Package} ${Version} ${db:Status-Abbrev}\n"];

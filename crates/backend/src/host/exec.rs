@@ -2,13 +2,11 @@
 
 use super::session::{HostSession, map_ssh_error};
 use super::{CommandOutput, HostTarget, Hosts, quote};
-use crate::error::Error;
+use crate::Error;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::host::LoginFailure;
-use pitstop_domain::node::NodeRow;
 use pitstop_domain::text::sanitize;
+use pitstop_domain::{FailureKind, LoginFailure, NodeRow};
 use russh::client::Msg;
 use russh::{Channel, ChannelMsg};
 use std::sync::Arc;

@@ -7,11 +7,10 @@
 //! k0s `pkg/certificate/manager.go`, MicroK8s `refresh-certs`.
 
 use super::{HostTarget, Hosts};
-use crate::error::Error;
-use pitstop_domain::host::HostFinding;
-use pitstop_domain::node::NodeRow;
+use crate::Error;
 use pitstop_domain::text::sanitize;
-use pitstop_domain::time::{Stamp, format_duration};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{HostFinding, NodeRow, Stamp};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::time::Duration;

@@ -1,12 +1,10 @@
 //! Reads a host's boot ID, machine ID, uptime, kernel version and operating system.
 
 use super::{HostTarget, Hosts};
+use crate::Error;
 use crate::clock;
-use crate::error::Error;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::host::HostFacts;
-use pitstop_domain::node::NodeRow;
 use pitstop_domain::text::sanitize;
+use pitstop_domain::{FailureKind, HostFacts, NodeRow};
 use std::time::Duration;
 
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";

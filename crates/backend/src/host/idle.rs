@@ -2,7 +2,7 @@
 
 use super::Hosts;
 use super::session::HostSession;
-use pitstop_domain::ids::NodeName;
+use pitstop_domain::NodeName;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -4,8 +4,8 @@
 
 use super::CommandOutput;
 use super::readiness::{finding, successful_stdout};
-use crate::error::Error;
-use pitstop_domain::host::HostFinding;
+use crate::Error;
+use pitstop_domain::HostFinding;
 use pitstop_domain::text::sanitize;
 
 /// The operations that can be inhibited (`systemd-inhibit --what`).

@@ -1,8 +1,8 @@
 //! Reads the tail of a host's kubelet log, to diagnose a node that does not become Ready.
 
 use super::Hosts;
-use crate::error::Error;
-use pitstop_domain::node::NodeRow;
+use crate::Error;
+use pitstop_domain::NodeRow;
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
 

@@ -1,9 +1,8 @@
 //! Builds an `ssh` command line that connects to a host with pitstop's SSH settings.
 
 use super::{Hosts, is_host_name};
-use crate::error::Error;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::node::NodeRow;
+use crate::Error;
+use pitstop_domain::{FailureKind, NodeRow};
 use std::path::Path;
 
 impl Hosts {

@@ -49,14 +49,11 @@ pub use ssh_config::OpenSsh;
 pub(crate) use ssh_config::is_host_name;
 pub use unit::{Unit, unit_name};
 
-use super::dial::{Dialer, Stream, joined, split_port};
-use super::error::Error;
+use super::dial::{joined, split_port};
+use crate::{Dialer, Error, Stream};
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::host::SshPrompt;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
+use pitstop_domain::{FailureKind, NodeName, NodeRow, SshPrompt};
 use route::HostRoute;
 use session::HostSession;
 use std::collections::{BTreeMap, VecDeque};

@@ -9,11 +9,10 @@
 
 use super::readiness::{finding, successful_stdout};
 use super::{CommandOutput, HostTarget, Hosts};
-use crate::error::Error;
-use pitstop_domain::host::HostFinding;
-use pitstop_domain::node::NodeRow;
+use crate::Error;
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
+use pitstop_domain::{HostFinding, NodeRow};
 
 /// Programs that modify packages, excluding daemons. Names are truncated to the kernel's limit of 15 characters.
 const PACKAGE_MANAGERS: &str = "apt|apt-get|aptitude|dpkg|unattended-upgr|do-release-upgr|dnf|dnf-3|dnf5|dnf-automatic|microdnf|tdnf|yum|\

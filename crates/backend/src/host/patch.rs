@@ -14,11 +14,8 @@
 //! The scripts are single lines so that any login shell can pass them on.
 
 use super::{CommandOutput, HostTarget, Hosts, quote, unit};
-use crate::error::Error;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
-use pitstop_domain::node::NodeRow;
+use crate::Error;
+use pitstop_domain::{Change, FailureKind, NodeRow, Permit};
 
 /// Arguments: the directory, [`RUN`], the command line, and the `systemd-run` command if there is one.
 const START: &str = "d=$1; run=$2; command=$3; shift 3; \

@@ -2,9 +2,8 @@
 
 use super::route::{self, HostRoute};
 use super::{HostTarget, Hosts};
-use crate::error::Error;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::node::NodeRow;
+use crate::Error;
+use pitstop_domain::{FailureKind, NodeRow};
 use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::time::Duration;

@@ -4,9 +4,9 @@
 
 use super::readiness::REBOOT_COMMAND;
 use super::{CommandOutput, HostTarget, Hosts};
-use crate::error::Error;
+use crate::Error;
+use pitstop_domain::NodeRow;
 use pitstop_domain::host::Privilege;
-use pitstop_domain::node::NodeRow;
 use pitstop_domain::text::{matches_glob, sanitize};
 
 /// The prefixes that start an entry in the output of `sudo -l -l`.

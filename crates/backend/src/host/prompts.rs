@@ -6,11 +6,10 @@
 use super::Hosts;
 use super::keys;
 use super::known_hosts::{HostKey, KeyVerdict, KnownHosts};
-use crate::error::Error;
+use crate::Error;
 use crate::state_file::create_private_dir;
 use parking_lot::Mutex;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::host::{SshPrompt, UnknownHost};
+use pitstop_domain::{FailureKind, SshPrompt, UnknownHost};
 use russh::keys::{PrivateKey, PublicKey};
 use std::collections::BTreeMap;
 use std::io::Write as _;

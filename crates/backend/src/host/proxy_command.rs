@@ -1,7 +1,7 @@
 //! Support for `ProxyCommand`, which carries the connection over the stdin and stdout of a program such as a cloud
 //! provider's tunnel.
 
-use crate::dial::Stream;
+use crate::Stream;
 use crate::process;
 use std::io;
 use std::time::Duration;

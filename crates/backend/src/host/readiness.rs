@@ -4,12 +4,11 @@
 //! systemd-logind's `/run/systemd/shutdown/scheduled`.
 
 use super::{CommandOutput, HostTarget, Hosts, inhibitors};
+use crate::Error;
 use crate::clock;
-use crate::error::Error;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::host::{HostFinding, HostReadiness, Privilege};
-use pitstop_domain::node::NodeRow;
+use pitstop_domain::host::{HostReadiness, Privilege};
 use pitstop_domain::text::sanitize;
+use pitstop_domain::{FailureKind, HostFinding, NodeRow};
 use std::time::Duration;
 use tokio::net::lookup_host;
 use tokio::time::timeout;

@@ -2,11 +2,8 @@
 
 use super::readiness::REBOOT_COMMAND;
 use super::{CommandOutput, HostTarget, Hosts};
-use crate::error::Error;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
-use pitstop_domain::node::NodeRow;
+use crate::Error;
+use pitstop_domain::{Change, FailureKind, NodeRow, Permit};
 
 /// A host's response to a reboot request. A rejected request is reported as an error instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

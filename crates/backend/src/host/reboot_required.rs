@@ -6,12 +6,11 @@
 //! of the exit status.
 
 use super::{CommandOutput, Hosts};
+use crate::Error;
 use crate::clock;
-use crate::error::Error;
-use pitstop_domain::failure::FailureKind;
 use pitstop_domain::host::{RebootNeed, RebootRequirement};
-use pitstop_domain::node::NodeRow;
 use pitstop_domain::text::{pluralize, sanitize};
+use pitstop_domain::{FailureKind, NodeRow};
 use std::cmp::Ordering;
 
 impl Hosts {

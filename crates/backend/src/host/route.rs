@@ -8,12 +8,10 @@ use super::prompts::PromptState;
 use super::ssh_config::{HostConfig, IdentityAgent, is_host_name, is_user_name};
 use super::tokens::SshTokens;
 use super::{HostTarget, SshOptions, split_address};
-use crate::error::Error;
+use crate::Error;
 use crate::state_file::with_suffix;
 use crate::user::current_username;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::host::{LoginFailure, SshPrompt};
-use pitstop_domain::ids::NodeName;
+use pitstop_domain::{FailureKind, LoginFailure, NodeName, SshPrompt};
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -1,12 +1,10 @@
 //! Read-only inspection of a host's Kubernetes packages and package repositories.
 
 use super::{CommandOutput, HostTarget, Hosts};
-use crate::error::Error;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::node::NodeRow;
+use crate::Error;
 use pitstop_domain::text::sanitize;
 use pitstop_domain::upgrade::{HostSoftware, Image, PACKAGE_MANAGERS, PackageManager, RepositoryFile};
-use pitstop_domain::version::Version;
+use pitstop_domain::{FailureKind, NodeRow, Version};
 
 const REPOSITORY_PATHS: [&str; 4] =
     ["/etc/apt/sources.list", "/etc/apt/sources.list.d", "/etc/yum.repos.d", "/etc/zypp/repos.d"];

@@ -4,9 +4,9 @@
 //! shell, and names that are invalid or could be mistaken for an option are rejected beforehand.
 
 use super::tokens::{Connection, SshTokens};
-use crate::error::Error;
+use crate::Error;
 use crate::process::{self, ProcessError};
-use pitstop_domain::failure::FailureKind;
+use pitstop_domain::FailureKind;
 use std::path::PathBuf;
 use std::time::Duration;
 

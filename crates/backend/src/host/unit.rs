@@ -4,14 +4,10 @@
 
 use super::output::display_line;
 use super::{CommandOutput, Hosts};
-use crate::error::Error;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
-use pitstop_domain::ids::RunId;
-use pitstop_domain::node::NodeRow;
+use crate::Error;
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
+use pitstop_domain::{Change, FailureKind, NodeRow, Permit, RunId};
 
 /// The state of a transient systemd unit.
 #[derive(Debug, Clone, PartialEq, Eq)]

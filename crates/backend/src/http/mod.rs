@@ -6,8 +6,8 @@
 
 pub(super) mod tls;
 
-use super::dial::Stream;
 use super::proxy::ProxyConnector;
+use crate::Stream;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full, Limited};

@@ -3,7 +3,7 @@
 use super::Cluster;
 use super::request::ApiRequest;
 use super::shapes::KubeObject;
-use crate::error::Error;
+use crate::Error;
 use pitstop_domain::access::{AccessReview, Permission};
 use pitstop_domain::text::sanitize;
 use serde::Deserialize;

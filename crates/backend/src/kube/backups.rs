@@ -4,9 +4,9 @@ use super::Cluster;
 use super::request::{ApiRequest, path};
 use super::rows::{Meta, nullable, sanitize_owned};
 use super::shapes::{Items, KubeObject, ObjectStatus, WorkloadObject, WorkloadSpec};
-use crate::error::Error;
+use crate::Error;
+use pitstop_domain::Stamp;
 use pitstop_domain::etcd::scheduled::{BackupJobSummary, ScheduledBackup};
-use pitstop_domain::time::Stamp;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 

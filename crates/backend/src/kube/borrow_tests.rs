@@ -2,11 +2,7 @@
 
 use super::*;
 use crate::kube::testing::{error_response, json_response, mock_cluster, permit, pod_key};
-use pitstop_domain::budget::{Amount, BudgetConstraint};
-use pitstop_domain::change::TemporaryChange;
-use pitstop_domain::ids::BudgetKey;
-use pitstop_domain::plan::Kind;
-use pitstop_domain::remedy::Remedy;
+use pitstop_domain::{Amount, BudgetConstraint, BudgetKey, Kind, Remedy, TemporaryChange};
 
 fn budget_json(min: &Value) -> Value {
     json!({

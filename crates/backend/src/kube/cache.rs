@@ -6,16 +6,9 @@
 //!
 //! Predictions are snapshots anyway, and share the cached nodes and admission webhooks.
 
-use crate::error::Error;
+use crate::Error;
 use parking_lot::Mutex;
-use pitstop_domain::budget::BudgetRow;
-use pitstop_domain::cluster::Pods;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::pod::PodRow;
-use pitstop_domain::shared::Shared;
-use pitstop_domain::table::Table;
-use pitstop_domain::wave::WebhookBackends;
+use pitstop_domain::{BudgetRow, NodeName, NodeRow, PodRow, Pods, Shared, Table, WebhookBackends};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -3,9 +3,10 @@
 use super::Cluster;
 use super::request::{ApiRequest, path};
 use super::shapes::{ConfigMapWire, Items, PodObject};
-use crate::error::{Error, ignore_not_found};
+use crate::Error;
+use crate::error::ignore_not_found;
+use pitstop_domain::NodeName;
 use pitstop_domain::etcd::discovery::ControlPod;
-use pitstop_domain::ids::NodeName;
 use pitstop_domain::text::sanitize;
 use std::collections::BTreeMap;
 

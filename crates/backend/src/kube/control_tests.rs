@@ -1,8 +1,9 @@
 //! Tests for etcd discovery, using the pods that each distribution creates.
 
 use super::*;
+use pitstop_domain::NodeRow;
 use pitstop_domain::etcd::discovery::{Discovery, EtcdLocation, discover};
-use pitstop_domain::node::{NodeRow, sample};
+use pitstop_domain::node::sample;
 use serde_json::{Value, json};
 
 fn parse_pods(items: Value) -> Vec<ControlPod> {

@@ -4,13 +4,10 @@ use super::Cluster;
 use super::request::{ApiRequest, path};
 use super::rows::{NodeWire, Wire as _};
 use super::transport::decode;
+use crate::Error;
 use crate::clock;
-use crate::error::Error;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
-use pitstop_domain::node::{CordonNote, NodeRow, annotation};
-use pitstop_domain::plan::Kind;
+use pitstop_domain::node::{CordonNote, annotation};
+use pitstop_domain::{Change, FailureKind, Kind, NodeRow, Permit};
 use serde_json::{Map, Value, json};
 use tokio_util::sync::CancellationToken;
 

@@ -5,7 +5,7 @@ use crate::kube::testing::{
     RecordedRequest, RequestLog, error_response, json_response, mock_cluster, permit,
 };
 use axum::response::Response;
-use pitstop_domain::plan::Kind;
+use pitstop_domain::Kind;
 use std::sync::{Arc, Mutex};
 
 /// Creates a mock server with one node that applies merge patches, after rejecting the first `conflicts` of them.

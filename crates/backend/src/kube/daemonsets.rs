@@ -4,8 +4,9 @@ use super::request::{ApiRequest, path};
 use super::rows::DaemonSetWire;
 use super::watch::ListScope;
 use super::{Cluster, ClusterInner};
-use crate::error::{Error, ignore_not_found};
-use pitstop_domain::failure::FailureKind;
+use crate::Error;
+use crate::error::ignore_not_found;
+use pitstop_domain::FailureKind;
 use std::sync::Arc;
 use tokio::time::Instant;
 

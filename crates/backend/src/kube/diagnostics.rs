@@ -4,10 +4,10 @@ use super::Cluster;
 use super::request::{ApiRequest, path};
 use super::rows::{EventWire, Wire as _};
 use super::shapes::Items;
-use crate::error::Error;
-use pitstop_domain::log::{Level, LogLine};
+use crate::Error;
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
+use pitstop_domain::{Level, LogLine};
 use std::time::Duration;
 
 /// The request timeout, kept short because the results are only informational.

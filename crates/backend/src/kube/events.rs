@@ -1,9 +1,7 @@
 //! Converts Events into log lines: recent ones at startup, then new ones, with repeats throttled.
 
 use super::rows::EventRow;
-use pitstop_domain::feed::Delta;
-use pitstop_domain::log::LogLine;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{Delta, LogLine, Stamp};
 use std::collections::HashMap;
 use std::time::Duration;
 

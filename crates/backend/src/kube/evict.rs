@@ -2,11 +2,9 @@
 
 use super::request::{ApiRequest, WRITE_HEDGE_DELAY, path};
 use super::{Cluster, Eviction, RefusalClass};
-use crate::error::{Error, ignore_not_found};
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
-use pitstop_domain::ids::{NodeName, PodKey};
+use crate::Error;
+use crate::error::ignore_not_found;
+use pitstop_domain::{Change, FailureKind, NodeName, Permit, PodKey};
 use serde::{Deserialize, Serialize};
 
 /// The body of `POST …/pods/NAME/eviction` (`policy/v1`).

@@ -3,7 +3,7 @@
 use super::*;
 use crate::kube::testing::{error_response, failure_status, json_response, mock_cluster, permit, pod_key};
 use axum::response::Response;
-use pitstop_domain::plan::Kind;
+use pitstop_domain::Kind;
 use serde_json::json;
 use std::time::Duration;
 

@@ -5,12 +5,10 @@ use super::request::{ApiRequest, path};
 use super::rows::{Annotations, EventWire, WireCondition, nullable, time};
 use super::shapes::{ContainerWire, Items, KubeObject, PodSpec};
 use super::transport::{connection_lost_error, next_chunk};
-use crate::error::Error;
+use crate::Error;
 use pitstop_domain::detail::{ContainerDetails, PodDetail, PodEvent};
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::ids::PodKey;
 use pitstop_domain::text::sanitize;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{FailureKind, PodKey, Stamp};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 

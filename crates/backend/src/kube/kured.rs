@@ -5,9 +5,8 @@
 //! (`pkg/daemonsetlock`).
 
 use super::rows::{Annotations, Meta, nullable, sanitize_owned, time};
-use pitstop_domain::actor::Actor;
+use pitstop_domain::{Actor, Stamp};
 
-use pitstop_domain::time::Stamp;
 use serde::Deserialize;
 use std::time::Duration;
 

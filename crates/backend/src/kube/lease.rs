@@ -9,14 +9,10 @@ use super::request::{ApiRequest, READ_HEDGE_DELAY, path};
 use super::rows::{FIELD_MANAGER, LeaseWire, lease_step};
 use super::transport::decode;
 use super::{Cluster, HeldLease, LeaseClaim, LeaseError};
+use crate::Error;
 use crate::clock;
-use crate::error::{Error, ignore_not_found};
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
-use pitstop_domain::ids::RunId;
-use pitstop_domain::lock::LeaseRow;
-use pitstop_domain::time::Stamp;
+use crate::error::ignore_not_found;
+use pitstop_domain::{Change, FailureKind, LeaseRow, Permit, RunId, Stamp};
 use serde_json::{Value, json};
 use std::time::Duration;
 

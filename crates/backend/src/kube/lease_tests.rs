@@ -3,7 +3,7 @@
 use super::*;
 use crate::kube::testing::{RecordedRequest, error_response, json_response, mock_cluster, permit};
 use axum::response::Response;
-use pitstop_domain::plan::Kind;
+use pitstop_domain::Kind;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
-use crate::error::Error;
-use pitstop_domain::ids::PodKey;
+use crate::Error;
+use pitstop_domain::PodKey;
 use pitstop_domain::secret::{REDACTED, is_secret_name, redact};
 use serde_json::{Value, json};
 

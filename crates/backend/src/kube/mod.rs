@@ -72,22 +72,17 @@ pub use refusal::RefusalClass;
 pub use survey::NotReadyCount;
 pub use temporary::{AutoscalerMinimum, ScaleObject};
 
-use crate::error::Error;
+use crate::Error;
 use api_error::ClientIdentity;
 use endpoints::{Route, Routes};
 use futures::stream::BoxStream;
-use pitstop_domain::budget::BudgetRow;
 use pitstop_domain::cluster::infer_control_plane_roles;
-use pitstop_domain::command::CommandTarget;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::feed::Delta;
-use pitstop_domain::ids::{NodeName, RunId};
 use pitstop_domain::job::JobRow;
-use pitstop_domain::lock::LeaseRow;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::placement::{SlotRow, VolumeRow};
-use pitstop_domain::pod::PodRow;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::placement::SlotRow;
+use pitstop_domain::{
+    BudgetRow, CommandTarget, Delta, FailureKind, LeaseRow, NodeName, NodeRow, PodRow, RunId, Stamp,
+    VolumeRow,
+};
 use pitstop_rows as rows;
 use request::{ApiRequest, path};
 use rows::{BudgetWire, HeartbeatWire, NodeWire, PodWire, Wire as _};

@@ -10,16 +10,13 @@ use super::rows::{
 };
 use super::watch::{self, ListScope};
 use super::{Cluster, lease, probe};
+use crate::Error;
 use crate::clock;
-use crate::error::Error;
 use futures::StreamExt as _;
-use pitstop_domain::feed::{Delta, Liveness, Observation, TableKind};
-use pitstop_domain::ids::{Generation, NodeName};
-use pitstop_domain::log::{Level, LogLine, Origin};
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::pod::PodRow;
-use pitstop_domain::shared::Shared;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{
+    Delta, Generation, Level, Liveness, LogLine, NodeName, NodeRow, Observation, Origin, PodRow, Shared,
+    Stamp, TableKind,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::mpsc;

@@ -8,12 +8,11 @@ use super::request::{ApiRequest, path};
 use super::rows::{Annotations, LeaseWire, nullable, sanitize_owned, time};
 use super::shapes::{Items, KubeObject};
 use super::{Cluster, lease};
-use crate::error::Error;
-use pitstop_domain::actor::Actor;
+use crate::Error;
+use pitstop_domain::{Actor, Stamp};
 
 use futures::FutureExt as _;
 use pitstop_domain::text::sanitize;
-use pitstop_domain::time::Stamp;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use axum::response::{IntoResponse, Response};
-use pitstop_domain::failure::FailureKind;
+use pitstop_domain::FailureKind;
 use serde_json::{Value, json};
 
 fn json_response(code: u16, body: &Value) -> Response {

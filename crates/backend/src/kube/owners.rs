@@ -4,15 +4,16 @@
 use super::Cluster;
 use super::request::{ApiRequest, path};
 use super::rows::{BudgetWire, HeartbeatWire, PodWire, Wire as _, sanitize_owned};
+use crate::Error;
 use crate::clock;
-use crate::error::{Error, ignore_not_found};
-use pitstop_domain::budget::{Amount, BudgetRow, UnhealthyPolicy};
-use pitstop_domain::change::{BudgetSpec, ObjectKey};
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::ids::{BudgetKey, PodKey, Text};
-use pitstop_domain::pod::{Owner, PodRow};
+use crate::error::ignore_not_found;
+use pitstop_domain::change::ObjectKey;
+use pitstop_domain::pod::Owner;
 use pitstop_domain::remedy::facts::{Autoscaler, Rollout, Strategy, Workload};
 use pitstop_domain::remedy::managers::{DeployTool, Ownership};
+use pitstop_domain::{
+    Amount, BudgetKey, BudgetRow, BudgetSpec, FailureKind, PodKey, PodRow, Text, UnhealthyPolicy,
+};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Tests for parsing owners, autoscalers and field managers.
 
 use super::*;
-use pitstop_domain::budget::BudgetConstraint;
+use pitstop_domain::BudgetConstraint;
 use serde_json::json;
 
 #[test]

@@ -3,10 +3,9 @@
 use super::list::{PAGE_SIZE, page_task_error};
 use super::rows::SharedPodWire;
 use super::{Cluster, pods_scope};
-use crate::error::Error;
+use crate::Error;
 use futures::{StreamExt, TryStreamExt};
-use pitstop_domain::cluster::Pods;
-use pitstop_domain::pod::PodRow;
+use pitstop_domain::{PodRow, Pods};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;

@@ -3,13 +3,11 @@
 use super::Cluster;
 use super::api_error;
 use super::request::{ApiRequest, path};
-use crate::dial::Stream;
-use crate::error::Error;
 use crate::pipe::ExplainedStream;
+use crate::{Error, Stream};
 use ::kube::Api;
 use k8s_openapi::api::core::v1::Pod;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::ids::PodKey;
+use pitstop_domain::{FailureKind, PodKey};
 use std::time::Duration;
 
 const OP: &str = "port-forward to";

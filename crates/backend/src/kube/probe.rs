@@ -5,8 +5,8 @@
 
 use super::ClusterInner;
 use super::request::ApiRequest;
-use crate::error::Error;
-use pitstop_domain::failure::FailureKind;
+use crate::Error;
+use pitstop_domain::FailureKind;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;

@@ -5,10 +5,9 @@
 
 use super::api_error::{ApiStatus, StatusCause};
 use super::denial::Denial;
-use crate::error::Error;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::ids::{BudgetKey, PodKey};
+use crate::Error;
 use pitstop_domain::text::sanitize;
+use pitstop_domain::{BudgetKey, FailureKind, PodKey};
 
 /// The reason that an eviction was refused. Each calls for different handling.
 #[derive(Debug, Clone, PartialEq, Eq)]

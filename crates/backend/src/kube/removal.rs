@@ -2,10 +2,8 @@
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
-use crate::error::Error;
-use pitstop_domain::change::Change;
-use pitstop_domain::guard::Permit;
-use pitstop_domain::ids::NodeName;
+use crate::Error;
+use pitstop_domain::{Change, NodeName, Permit};
 use serde_json::json;
 
 impl Cluster {

@@ -2,12 +2,11 @@
 
 use super::list::ContinueTokenSender;
 use super::rows::FIELD_MANAGER;
-use crate::error::Error;
+use crate::Error;
 use ::kube::client::Body;
 use http::{Method, Request};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::ids::PodKey;
+use pitstop_domain::{FailureKind, PodKey};
 use std::time::Duration;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(15);

@@ -3,7 +3,7 @@
 use super::Cluster;
 use super::request::ApiRequest;
 use super::transport::next_chunk;
-use crate::error::Error;
+use crate::Error;
 use std::time::Duration;
 
 impl Cluster {

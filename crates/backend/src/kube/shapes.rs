@@ -5,7 +5,7 @@
 //! Nothing here implements `Debug`, because arguments and environment variables can contain secrets.
 
 use super::rows::{Meta, WireCondition, nullable, time};
-use pitstop_domain::time::Stamp;
+use pitstop_domain::Stamp;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@ use super::Cluster;
 use super::request::{ApiRequest, path};
 use super::rows::sanitize_owned;
 use super::shapes::{Items, KubeObject, ObjectStatus};
-use crate::error::Error;
+use crate::Error;
 use pitstop_domain::apps::{AppSize, Application};
 use serde::Deserialize;
 

@@ -5,11 +5,11 @@ use super::rows::{Annotations, EventWire, LeaseWire, sanitize_owned};
 use super::shapes::{EndpointWire, Items, KubeObject, Slice, WorkloadObject};
 use super::transport::decode;
 use super::{Cluster, kured, lease};
+use crate::Error;
 use crate::clock;
-use crate::error::{Error, ignore_not_found};
-use pitstop_domain::actor::{Actor, DaemonRow, Leader};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::time::Stamp;
+use crate::error::ignore_not_found;
+use pitstop_domain::actor::{DaemonRow, Leader};
+use pitstop_domain::{Actor, NodeName, Stamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -3,11 +3,9 @@
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
-use crate::error::Error;
-use pitstop_domain::change::{Change, OUT_OF_SERVICE, SCHEDULED_TAINT};
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
-use pitstop_domain::ids::NodeName;
+use crate::Error;
+use pitstop_domain::change::{OUT_OF_SERVICE, SCHEDULED_TAINT};
+use pitstop_domain::{Change, FailureKind, NodeName, Permit};
 use serde_json::{Value, json};
 
 /// This effect only makes the scheduler prefer other nodes. It never blocks a pod.

@@ -6,10 +6,9 @@
 use super::Cluster;
 use super::owners::{BudgetDetail, as_i32, budget_path, object_path, parse_budget_detail};
 use super::request::ApiRequest;
-use crate::error::Error;
-use pitstop_domain::change::{BudgetSpec, Change, ObjectKey};
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
+use crate::Error;
+use pitstop_domain::change::ObjectKey;
+use pitstop_domain::{BudgetSpec, Change, FailureKind, Permit};
 use serde_json::{Value, json};
 
 /// The `/scale` subresource of a workload.

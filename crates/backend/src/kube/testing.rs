@@ -3,10 +3,8 @@
 use super::Cluster;
 use axum::body::Body;
 use axum::response::Response;
-use pitstop_domain::config::Policy;
-use pitstop_domain::guard::{Confirmation, GuardInput, Permit, Request, grant};
-use pitstop_domain::ids::PodKey;
-use pitstop_domain::plan::Kind;
+use pitstop_domain::guard::grant;
+use pitstop_domain::{Confirmation, GuardInput, Kind, Permit, PodKey, Policy, Request};
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 

@@ -6,15 +6,14 @@
 use super::endpoints::Route;
 use super::request::ApiRequest;
 use super::{ClusterInner, api_error};
-use crate::error::Error;
+use crate::Error;
 use ::kube::Client;
 use ::kube::client::Body;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Response};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Frame};
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{FailureKind, Stamp};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -8,8 +8,9 @@ use super::shapes::{
     WorkloadObject,
 };
 use super::transport::ApiResponse;
-use crate::error::{Error, ignore_not_found};
-use pitstop_domain::node::NodeRow;
+use crate::Error;
+use crate::error::ignore_not_found;
+use pitstop_domain::NodeRow;
 use pitstop_domain::upgrade::{Component, DeprecatedApi, KubeadmConfig, Versions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

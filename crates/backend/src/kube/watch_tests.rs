@@ -8,7 +8,7 @@ use crate::kube::{Cluster, nodes_scope};
 use axum::body::Body;
 use axum::response::Response;
 use futures::StreamExt as _;
-use pitstop_domain::node::NodeRow;
+use pitstop_domain::NodeRow;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -2,12 +2,11 @@
 //! line.
 
 use super::{Bmc, PowerAction, Protocol, authentication_error};
-use crate::error::Error;
+use crate::Error;
 use crate::process::{self, ProcessError};
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::power::{NextBoot, PowerState};
+use pitstop_domain::power::PowerState;
 use pitstop_domain::text::sanitize;
+use pitstop_domain::{FailureKind, NextBoot, NodeName};
 use std::process::Output;
 use std::time::Duration;
 

@@ -8,13 +8,10 @@ mod ipmi;
 mod redfish;
 mod tls;
 
-use super::error::Error;
 use super::local;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::power::{NextBoot, PowerState};
+use crate::Error;
+use pitstop_domain::power::PowerState;
+use pitstop_domain::{Change, FailureKind, NextBoot, NodeName, Permit};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

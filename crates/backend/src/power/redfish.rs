@@ -2,15 +2,14 @@
 //! invokes `ComputerSystem.Reset`.
 
 use super::{Bmc, PowerAction, Protocol, authentication_error, tls};
-use crate::error::Error;
+use crate::Error;
 use crate::http::send;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{Method, Request, StatusCode, header};
 use hyper::body::Bytes;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::power::{NextBoot, PowerState};
+use pitstop_domain::power::PowerState;
+use pitstop_domain::{FailureKind, NextBoot, NodeName};
 use rustls::pki_types::ServerName;
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -3,9 +3,9 @@
 //! BMC certificates are rarely signed by a CA that the system trusts, so the configuration must provide either a CA or
 //! a certificate fingerprint.
 
-use crate::error::Error;
+use crate::Error;
 use crate::http::tls::{config_builder, load_roots};
-use pitstop_domain::failure::FailureKind;
+use pitstop_domain::FailureKind;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};

@@ -1,9 +1,9 @@
 //! HTTP/1.1 probes that open a new connection for each request.
 
 use super::{FailureReason, MAX_BODY_BYTES, describe_io_error};
-use crate::dial::{Dialer, Stream};
 use crate::http::tls::{NO_SYSTEM_ROOTS, client_config};
 use crate::http::{USER_AGENT, send};
+use crate::{Dialer, Stream};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;

@@ -9,12 +9,11 @@ mod dns;
 mod http;
 
 use super::clock::now;
-use super::dial::Dialer;
-use super::kube::Cluster;
+use crate::{Cluster, Dialer};
 use futures::future::BoxFuture;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::probe::{ProbeSpec, ProbeTarget, Sample};
+use pitstop_domain::probe::Sample;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{Failure, FailureKind, ProbeSpec, ProbeTarget};
 use std::fmt;
 use std::io;
 use std::sync::Arc;

@@ -4,12 +4,10 @@
 
 use super::part::{PartFile, hex, read_sidecar};
 use super::retention;
-use crate::error::Error;
+use crate::Error;
 use age::stream::StreamWriter;
 use parking_lot::Mutex;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
+use pitstop_domain::{Change, FailureKind, Permit};
 use ring::digest::{Context, SHA256};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};

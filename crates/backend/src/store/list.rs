@@ -2,8 +2,8 @@
 
 use super::part::read_sidecar;
 use super::{SnapshotFile, SnapshotMeta, verify};
-use crate::error::Error;
-use pitstop_domain::failure::FailureKind;
+use crate::Error;
+use pitstop_domain::FailureKind;
 use std::io;
 use std::path::{Path, PathBuf};
 

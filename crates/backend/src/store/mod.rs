@@ -20,8 +20,7 @@ pub use remote::{Location, S3Options, Upload};
 pub use verify::verify;
 
 use pitstop_domain::etcd::discovery::EtcdLocation;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{NodeName, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -2,11 +2,9 @@
 
 use super::part::{PartFile, hex};
 use super::{ArchiveFile, ArchiveMeta, format_file_timestamp, sanitize_file_name};
+use crate::Error;
 use crate::clock;
-use crate::error::Error;
-use pitstop_domain::change::Change;
-use pitstop_domain::guard::Permit;
-use pitstop_domain::ids::NodeName;
+use pitstop_domain::{Change, NodeName, Permit};
 use ring::digest::{SHA256, digest};
 use std::collections::BTreeMap;
 use std::path::Path;

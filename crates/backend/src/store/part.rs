@@ -3,9 +3,9 @@
 
 use super::verify::{DigestOnly, Verifier};
 use super::writer::Writer;
-use crate::error::Error;
+use crate::Error;
 use crate::state_file::{create_private_dir, with_suffix};
-use pitstop_domain::failure::FailureKind;
+use pitstop_domain::FailureKind;
 use pitstop_domain::text::format_bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

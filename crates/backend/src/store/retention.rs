@@ -2,10 +2,8 @@
 
 use super::part::{read_sidecar, sidecar_path};
 use super::{ArchiveMeta, SnapshotEntry, list, verify};
-use crate::error::Error;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
+use crate::Error;
+use pitstop_domain::{Change, FailureKind, Permit};
 use std::io;
 use std::path::{Path, PathBuf};
 

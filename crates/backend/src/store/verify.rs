@@ -7,8 +7,8 @@
 use super::part::{hex, read_sidecar};
 use super::writer::drop_page_cache;
 use super::{SnapshotFile, SnapshotMeta};
-use crate::error::Error;
-use pitstop_domain::failure::FailureKind;
+use crate::Error;
+use pitstop_domain::FailureKind;
 use ring::digest::{Context, SHA256};
 use std::io::Read;
 use std::path::Path;

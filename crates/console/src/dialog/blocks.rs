@@ -2,13 +2,11 @@
 
 use super::confirm::{capture_targets, foreign_lock, guard_input};
 use super::{Choice, ConfirmDialog, Fact, FactTone, Prompt, Toggle};
-use crate::model::Model;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::guard::{Request, required_batch_level};
-use pitstop_domain::ids::{BudgetKey, NodeName};
-use pitstop_domain::lock::LockChoice;
-use pitstop_domain::remedy::{BlockClass, Remedy};
+use crate::Model;
+use pitstop_domain::guard::required_batch_level;
+use pitstop_domain::remedy::BlockClass;
 use pitstop_domain::text::pluralize;
+use pitstop_domain::{BudgetKey, Failure, LockChoice, NodeName, Remedy, Request};
 
 /// The remedies chosen for the PDBs that block a node.
 pub struct RemedyPlan {

@@ -1,24 +1,18 @@
 //! The confirmation dialog shown before a run starts: its targets, its impact and the confirmation it requires.
 
 use super::{Choice, ConfirmDialog, Fact, FactTone, NodeSnapshot, Prompt, Toggle, host};
+use crate::Model;
 use crate::forecast::{DrainSummary, summarize_drain};
-use crate::model::Model;
 use crate::phase::{SourceState, describe_quorum, node_phase, source_state};
 use pitstop_domain::access;
-use pitstop_domain::config::DrainOptions;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::feed::Source;
-use pitstop_domain::guard::{
-    ACCEPT_OUTAGE_FLAG, GuardInput, OUTAGE_IMPACT, Request, causes_outage, required_level,
-};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::kinds::{Kind, LockUse};
-use pitstop_domain::lock::LockChoice;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::remedy::Resolution;
-use pitstop_domain::run::RunState;
+use pitstop_domain::guard::{ACCEPT_OUTAGE_FLAG, OUTAGE_IMPACT, causes_outage, required_level};
+use pitstop_domain::kinds::Kind;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{
+    DrainOptions, Failure, FailureKind, GuardInput, LockChoice, LockUse, NodeName, NodeRow, Request,
+    Resolution, RunState, Source,
+};
 
 /// Builds the request for a run of `kind` on `nodes` from the current cluster state.
 pub fn build_request(model: &Model, kind: Kind, nodes: Vec<NodeName>, drain: DrainOptions) -> Request {

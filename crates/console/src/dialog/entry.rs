@@ -1,13 +1,10 @@
 //! Text input dialogs for the open run: the wait before its final check, and the reason for accepting a failed check.
 
 use super::{Fact, FactTone, Prompt};
-use crate::model::Model;
-use pitstop_domain::gate::{Gate, GateId, Verdict};
-use pitstop_domain::ids::OpId;
-use pitstop_domain::plan::StepKind;
+use crate::Model;
 use pitstop_domain::roll::PauseRole;
-use pitstop_domain::run::{RunView, StepState};
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{Gate, GateId, OpId, RunView, StepKind, StepState, Verdict};
 use serde::{Deserialize, Serialize};
 
 /// The value that a text input dialog collects.

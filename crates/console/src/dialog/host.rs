@@ -3,10 +3,8 @@
 //! The passphrase itself never reaches this module. The shell keeps it and reports only that something was typed.
 
 use super::{Fact, FactTone, Prompt};
-use crate::model::Model;
-use pitstop_domain::guard::ConfirmLevel;
-use pitstop_domain::host::{SshPrompt, UnknownHost};
-use pitstop_domain::ids::NodeName;
+use crate::Model;
+use pitstop_domain::{ConfirmLevel, NodeName, SshPrompt, UnknownHost};
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of mask characters shown, so that the length of the passphrase stays hidden.

@@ -16,14 +16,12 @@ pub mod roll;
 pub mod step;
 
 use super::browse::PodBrowser;
-use super::keymap::Command;
 use super::tail::LogViewer;
-use pitstop_domain::feed::Source;
-use pitstop_domain::guard::{ConfirmLevel, Confirmation, Request};
-use pitstop_domain::ids::{BudgetKey, NodeName, OpId, PodKey, RunId};
-use pitstop_domain::log::Level;
-use pitstop_domain::remedy::Remedy;
-use pitstop_domain::time::Stamp;
+use crate::Command;
+use pitstop_domain::{
+    BudgetKey, ConfirmLevel, Confirmation, Level, NodeName, OpId, PodKey, Remedy, Request, RunId, Source,
+    Stamp,
+};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

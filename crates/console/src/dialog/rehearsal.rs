@@ -2,12 +2,9 @@
 //! result.
 
 use super::{Fact, FactTone};
-use crate::model::Model;
-use pitstop_domain::config::DrainOptions;
-use pitstop_domain::guard::Request;
-use pitstop_domain::rehearsal::Rehearsal;
-use pitstop_domain::roll::RollAction;
+use crate::Model;
 use pitstop_domain::time::format_rounded;
+use pitstop_domain::{DrainOptions, Rehearsal, Request, RollAction};
 
 /// Returns the dialog line with the simulation's result, or with the key that starts it.
 pub fn simulation_fact(model: &Model, request: &Request) -> Option<Fact> {

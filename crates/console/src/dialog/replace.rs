@@ -1,12 +1,11 @@
 //! Describes the impact of replacing a node: what is permanently lost and what the cluster retains.
 
 use super::{Fact, FactTone};
-use crate::model::Model;
+use crate::Model;
 use crate::panes::pod_count;
-use pitstop_domain::guard::Request;
-use pitstop_domain::ids::NodeName;
 use pitstop_domain::text::pluralize;
-use pitstop_domain::time::{Stamp, format_duration};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{NodeName, Request, Stamp};
 
 /// Describes the impact of replacing each node in `request`.
 pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {

@@ -1,9 +1,9 @@
 //! The confirmation dialog for a remedy: its preconditions, its impact and how it is undone.
 
 use super::{Fact, FactTone};
-use crate::model::Model;
-use pitstop_domain::guard::Request;
-use pitstop_domain::remedy::{Met, Offer, Remedy};
+use crate::Model;
+use pitstop_domain::remedy::{Met, Offer};
+use pitstop_domain::{Remedy, Request};
 
 /// Returns the shortcut key for a remedy, which is the same for every PDB. Remedies that pitstop only explains have
 /// none.

@@ -2,10 +2,9 @@
 
 use super::confirm::{capture_targets, deny_conflicting_run, guard_input};
 use super::{ConfirmDialog, Fact, FactTone, Prompt, ResumeAction};
-use crate::model::Model;
-use crate::msg::UnfinishedRun;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::guard::{PermitPurpose, required_level_for};
+use crate::{Model, UnfinishedRun};
+use pitstop_domain::guard::required_level_for;
+use pitstop_domain::{Failure, FailureKind, PermitPurpose};
 
 /// Returns the kind of permit needed to undo or resume `run`.
 pub fn permit_purpose(run: &UnfinishedRun, aborts: bool) -> PermitPurpose {

@@ -1,13 +1,12 @@
 //! The confirmation dialog for a roll: its nodes, their order and their concurrency.
 
 use super::{Fact, FactTone};
-use crate::model::Model;
-use pitstop_domain::guard::Request;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::roll::{RollAction, RollGroup, RollNode, RollOptions, order, up_to_date};
+use crate::Model;
+use pitstop_domain::roll::{order, up_to_date};
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::upgrade::describe_previous_upgrade;
+use pitstop_domain::{NodeName, Request, RollAction, RollGroup, RollNode, RollOptions};
 
 const MAX_LISTED_NODES: usize = 4;
 

@@ -2,15 +2,12 @@
 
 use super::confirm::control_plane_down_fact;
 use super::{Fact, FactTone, Prompt, StepDialog};
-use crate::keymap::Command;
-use crate::model::Model;
 use crate::phase::describe_quorum;
-use pitstop_domain::gate::Verdict;
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::run::{Outcome, RunView, StepState, StepView};
+use crate::{Command, Model};
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::undo::plan_undo;
+use pitstop_domain::{Outcome, RunView, StepKind, StepState, StepView, Verdict};
 
 const MAX_FORECAST_ITEMS: usize = 6;
 

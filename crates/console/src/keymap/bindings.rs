@@ -1,7 +1,7 @@
 //! The key binding tables.
 
 use super::{Code, Command, Key, Preset};
-use crate::model::Pane;
+use crate::Pane;
 use pitstop_domain::kinds::Kind;
 
 /// The context in which a binding applies.

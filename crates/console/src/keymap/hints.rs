@@ -3,12 +3,9 @@
 use super::{Command, Key, KeyScope, bindings};
 use crate::blocks::pdb_to_open;
 use crate::dialog::entry::{acceptable_checks, has_pending_wait};
-use crate::model::{Model, Pane};
+use crate::{Model, Pane};
 use pitstop_domain::access;
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::run::{RunState, RunView};
-use pitstop_domain::time::Stamp;
-use pitstop_domain::window::WindowState;
+use pitstop_domain::{RunState, RunView, Stamp, StepKind, WindowState};
 
 /// A key and its description, as shown in the footer or the help.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,7 +10,7 @@ mod hints;
 pub use bindings::{Binding, KeyScope, bindings};
 pub use hints::{Hint, footer_hints, help_sections, rejection_reason};
 
-use super::model::Pane;
+use crate::Pane;
 use crossterm::event::{KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 use pitstop_domain::kinds::Kind;
 use serde::{Deserialize, Serialize};

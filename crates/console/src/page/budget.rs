@@ -1,12 +1,10 @@
 //! The details page for a PDB and what it blocks.
 
 use super::labeled_list;
-use crate::dialog::{Fact, FactTone};
-use crate::model::Model;
 use crate::panes::{block_reason, budget_nodes};
-use pitstop_domain::budget::{BudgetRow, UnhealthyPolicy};
-use pitstop_domain::pod::PodRow;
+use crate::{Fact, FactTone, Model};
 use pitstop_domain::text::pluralize;
+use pitstop_domain::{BudgetRow, PodRow, UnhealthyPolicy};
 
 /// Returns the lines of a PDB's page.
 pub(super) fn facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {

@@ -1,11 +1,10 @@
 //! The details page for an etcd member.
 
 use super::{format_ago, labeled_list};
-use crate::dialog::{Fact, FactTone};
-use crate::model::Model;
 use crate::phase::describe_quorum;
-use pitstop_domain::etcd::{EtcdView, MemberHealth, MemberRow, MemberStatus};
+use crate::{Fact, FactTone, Model};
 use pitstop_domain::text::format_bytes;
+use pitstop_domain::{EtcdView, MemberHealth, MemberRow, MemberStatus};
 
 /// Returns the lines of a member's page, or `None` if the member is unknown.
 pub(super) fn facts(model: &Model, id: u64) -> Option<Vec<Fact>> {

@@ -1,14 +1,11 @@
 //! The details page for the maintenance lock: its holder, the run's progress and the available actions.
 
 use super::{format_ago, labeled_list};
-use crate::dialog::{Fact, FactTone};
-use crate::model::Model;
-use pitstop_domain::feed::TableKind;
-use pitstop_domain::lock::{LeaseRow, LockChoice};
+use crate::{Fact, FactTone, Model};
 use pitstop_domain::run::text::describe_outcome;
-use pitstop_domain::run::{StepState, StepView};
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{LeaseRow, LockChoice, StepState, StepView, TableKind};
 
 /// Returns the lines of the lock's page.
 pub(super) fn facts(model: &Model) -> Vec<Fact> {

@@ -2,12 +2,9 @@
 //! on the page of the step that waits for it.
 
 use super::format_ago;
-use crate::dialog::{Fact, FactTone};
 use crate::history;
-use crate::model::Model;
-use pitstop_domain::ids::OpId;
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::run::{Outcome, StepState, StepView};
+use crate::{Fact, FactTone, Model};
+use pitstop_domain::{OpId, Outcome, StepKind, StepState, StepView};
 
 const MAX_LOG_LINES: usize = 6;
 

@@ -14,16 +14,12 @@ mod timeline;
 pub use node::summary_facts;
 
 use super::dialog::resolve::offer_facts;
-use super::dialog::{Fact, FactTone, Subject};
 use super::history::PastRun;
-use super::model::Model;
-use super::msg::UnfinishedRun;
-use pitstop_domain::ids::BudgetKey;
-use pitstop_domain::leftover::{LeftoverChange, LeftoverState};
-use pitstop_domain::log::{Level, LogLine, Origin};
-use pitstop_domain::remedy::Remedy;
-use pitstop_domain::run::RunState;
-use pitstop_domain::time::{Stamp, format_age, format_rounded};
+use crate::{Fact, FactTone, Model, Subject, UnfinishedRun};
+use pitstop_domain::time::{format_age, format_rounded};
+use pitstop_domain::{
+    BudgetKey, LeftoverChange, LeftoverState, Level, LogLine, Origin, Remedy, RunState, Stamp,
+};
 
 /// Returns the title of the page for `subject`.
 pub fn title(subject: &Subject) -> String {

@@ -3,17 +3,14 @@
 use super::{format_ago, labeled_list};
 use crate::alarm::is_unreachable;
 use crate::dialog::host::unreachable_fact;
-use crate::dialog::{Fact, FactTone};
-use crate::model::Model;
 use crate::panes::pod_count;
 use crate::phase::{NodePhase, SourceState, boot_time, node_phase, source_state};
-use pitstop_domain::feed::Source;
+use crate::{Fact, FactTone, Model};
 use pitstop_domain::host::RebootRequirement;
-use pitstop_domain::node::NodeRow;
 use pitstop_domain::placement::UnreachableToleration;
-use pitstop_domain::pod::PodRow;
 use pitstop_domain::text::{format_bytes, pluralize};
-use pitstop_domain::time::{Stamp, format_duration, format_rounded};
+use pitstop_domain::time::{format_duration, format_rounded};
+use pitstop_domain::{NodeRow, PodRow, Source, Stamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

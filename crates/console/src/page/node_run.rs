@@ -1,11 +1,10 @@
 //! The details page for one node's progress in a rolling update, followed by the node's own details.
 
 use super::{format_ago, labeled_list, node};
-use crate::dialog::{Fact, FactTone};
-use crate::model::Model;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::rolling_update::{NodePhase, NodeTracker};
+use crate::{Fact, FactTone, Model};
+use pitstop_domain::rolling_update::NodePhase;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{NodeName, NodeTracker};
 
 /// Returns the lines of the page, or `None` if the rolling update does not track the node.
 pub(super) fn facts(model: &Model, name: &NodeName) -> Option<Vec<Fact>> {

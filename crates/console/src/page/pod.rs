@@ -1,14 +1,12 @@
 //! The details page for a pod. Cached data is shown immediately, and further details once the API server responds.
 
 use super::{format_ago, labeled_list};
-use crate::dialog::{Fact, FactTone};
-use crate::model::Model;
 use crate::panes::pods::pod_status;
+use crate::{Fact, FactTone, Model};
 use pitstop_domain::detail::{ContainerDetails, PodDetail, PodEvent};
-use pitstop_domain::ids::PodKey;
-use pitstop_domain::pod::PodRow;
 use pitstop_domain::text::{format_bytes, pluralize};
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{PodKey, PodRow};
 
 /// Returns the lines of a pod's page, or `None` if the pod no longer exists.
 pub(super) fn facts(model: &Model, key: &PodKey) -> Option<Vec<Fact>> {

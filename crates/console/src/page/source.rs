@@ -1,9 +1,8 @@
 //! The details page for a data source. It shows in full why the source has no data, which the panes truncate.
 
 use super::{format_ago, labeled_list};
-use crate::dialog::{Fact, FactTone};
-use crate::model::Model;
-use pitstop_domain::feed::{Liveness, Source};
+use crate::{Fact, FactTone, Model};
+use pitstop_domain::{Liveness, Source};
 
 /// Returns the lines of a data source's page.
 pub(super) fn facts(model: &Model, source: Source) -> Vec<Fact> {

@@ -1,14 +1,10 @@
 //! The details page for a step of a run.
 
 use super::{format_ago, labeled_list};
-use crate::dialog::{Fact, FactTone};
-use crate::model::Model;
-use pitstop_domain::gate::{GateId, Verdict};
-use pitstop_domain::ids::OpId;
-use pitstop_domain::plan::StepKind;
+use crate::{Fact, FactTone, Model};
 use pitstop_domain::probe::compare;
-use pitstop_domain::run::{Outcome, RunView, StepState, StepView};
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{GateId, OpId, Outcome, RunView, StepKind, StepState, StepView, Verdict};
 
 /// Returns the lines of a step's page, or `None` if the step does not exist.
 pub(super) fn facts(model: &Model, op: OpId, step: usize) -> Option<Vec<Fact>> {

@@ -1,7 +1,6 @@
 //! The timeline page of a rolling update.
 
-use crate::dialog::{Fact, FactTone};
-use crate::model::Model;
+use crate::{Fact, FactTone, Model};
 use pitstop_domain::rolling_update::TimelineEvent;
 
 /// Returns the timeline's events, newest first.

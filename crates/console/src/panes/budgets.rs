@@ -1,13 +1,11 @@
 //! The PodDisruptionBudget pane.
 
 use super::{Column, ColumnWidth, PaneSummary};
-use crate::cell::{Cell, StatusBadge, Tone, text_cell, text_or_placeholder};
-use crate::model::Model;
-use pitstop_domain::budget::BudgetRow;
-use pitstop_domain::feed::{Source, TableKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::remedy::{BudgetFacts, Waiting, detect, short_summary};
+use crate::cell::{text_cell, text_or_placeholder};
+use crate::{Cell, Model, StatusBadge, Tone};
+use pitstop_domain::remedy::{BudgetFacts, detect, short_summary};
 use pitstop_domain::text::pluralize;
+use pitstop_domain::{BudgetRow, NodeName, Source, TableKind, Waiting};
 use std::collections::BTreeMap;
 
 type PdbColumn = Column<BudgetRow>;

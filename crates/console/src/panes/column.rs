@@ -1,9 +1,8 @@
 //! Declarative table columns. One definition holds a column's title, width, cell, filter values and sort key.
 
-use crate::cell::Cell;
 use crate::filter::Filter;
 use crate::list::ListState;
-use crate::model::Model;
+use crate::{Cell, Model};
 use std::cmp::Reverse;
 
 /// The width constraints of a column, and its priority when space runs out.

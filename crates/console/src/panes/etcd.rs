@@ -1,13 +1,12 @@
 //! The etcd members pane.
 
 use super::{Column, ColumnWidth, PaneSummary};
-use crate::cell::{Cell, StatusBadge, Tone, text_cell};
-use crate::model::Model;
+use crate::cell::text_cell;
 use crate::phase::{quorum_summary, quorum_tone};
-use pitstop_domain::etcd::{EtcdView, MemberHealth, MemberRow, MemberStatus};
-use pitstop_domain::feed::Source;
+use crate::{Cell, Model, StatusBadge, Tone};
 use pitstop_domain::text::format_bytes;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{EtcdView, MemberHealth, MemberRow, MemberStatus, Source};
 
 type MemberColumn = Column<MemberRow>;
 

@@ -3,9 +3,9 @@
 //! Without a filter, Kubernetes Events appear only if they are warnings, and only the latest of each repeating Event is
 //! shown.
 
+use crate::Model;
 use crate::filter::Filter;
-use crate::model::Model;
-use pitstop_domain::log::{Level, LogLine, Origin};
+use pitstop_domain::{Level, LogLine, Origin};
 use std::collections::BTreeSet;
 
 /// Returns whether a line appears in the unfiltered log.

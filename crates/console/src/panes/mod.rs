@@ -20,15 +20,9 @@ pub use log::visible_log;
 pub use nodes::{COLUMNS as NODES, pod_count};
 pub use rolling_update::COLUMNS as TRACKS;
 
-use super::cell::Tone;
-use super::model::{Model, Pane};
-use pitstop_domain::budget::BudgetRow;
-use pitstop_domain::etcd::MemberRow;
-use pitstop_domain::feed::{Source, TableKind};
-use pitstop_domain::ids::{BudgetKey, NodeName};
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::rolling_update::NodeTracker;
+use crate::{Model, Pane, Tone};
 use pitstop_domain::text::natural_cmp;
+use pitstop_domain::{BudgetKey, BudgetRow, MemberRow, NodeName, NodeRow, NodeTracker, Source, TableKind};
 
 /// A summary of all rows in a pane.
 pub struct PaneSummary<'m> {

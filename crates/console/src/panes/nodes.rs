@@ -1,15 +1,12 @@
 //! The nodes pane.
 
 use super::{Column, ColumnWidth, PaneSummary};
-use crate::cell::{Cell, StatusBadge, Tone, age_cell, text_cell, text_or_placeholder};
-use crate::model::Model;
+use crate::cell::{age_cell, text_cell, text_or_placeholder};
 use crate::phase::{NodePhase, boot_time, node_phase, overdue_heartbeat_age};
-use pitstop_domain::etcd::MemberRow;
-use pitstop_domain::feed::{Source, TableKind};
+use crate::{Cell, Model, StatusBadge, Tone};
 use pitstop_domain::host::RebootRequirement;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::time::{Stamp, format_age, format_duration, format_timer};
+use pitstop_domain::time::{format_age, format_duration, format_timer};
+use pitstop_domain::{MemberRow, NodeName, NodeRow, Source, Stamp, TableKind};
 use std::time::Duration;
 
 const REBOOT_CHECK_STALE_AFTER: Duration = Duration::from_mins(10);

@@ -1,9 +1,9 @@
 //! The columns of the pod list overlay.
 
 use super::{Column, ColumnWidth};
-use crate::cell::{Cell, StatusBadge, Tone, age_cell, text_cell};
-use crate::model::Model;
-use pitstop_domain::pod::{PodPhase, PodRow};
+use crate::cell::{age_cell, text_cell};
+use crate::{Cell, Model, StatusBadge, Tone};
+use pitstop_domain::{PodPhase, PodRow};
 
 type PodColumn = Column<PodRow>;
 

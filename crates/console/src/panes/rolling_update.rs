@@ -1,9 +1,10 @@
 //! The rolling update pane, with one row per node.
 
 use super::{Column, ColumnWidth};
-use crate::cell::{Cell, StatusBadge, Tone, text_cell};
-use crate::model::Model;
-use pitstop_domain::rolling_update::{NodePhase, NodeTracker};
+use crate::cell::text_cell;
+use crate::{Cell, Model, StatusBadge, Tone};
+use pitstop_domain::NodeTracker;
+use pitstop_domain::rolling_update::NodePhase;
 use pitstop_domain::time::format_age;
 
 type TrackColumn = Column<NodeTracker>;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::samples;
-use pitstop_domain::ids::BudgetKey;
+use pitstop_domain::BudgetKey;
 
 #[test]
 fn sorts_nodes_by_severity_then_name() {

@@ -4,10 +4,9 @@
 //! `db-password` label, are removed entirely.
 
 use super::{Recorded, Recording};
-use crate::model::Model;
-use pitstop_domain::failure::{Failure, FailureKind};
+use crate::Model;
 use pitstop_domain::secret::{REDACTED, is_secret_name, redact};
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{Failure, FailureKind, Stamp};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;

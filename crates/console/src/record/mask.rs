@@ -5,16 +5,12 @@
 //! correct is kept. Lengths are preserved so that Backspace has the same effect on replay.
 
 use crate::dialog::entry::InputPurpose;
-use crate::dialog::{ConfirmDialog, Dialog};
-use crate::keymap::{Code, Key};
-use crate::model::{Model, Pane};
-use crate::msg::Msg;
 use crate::palette::{parse, suggestions};
 use crate::panes;
 use crate::record::RecordedEvent;
 use crate::tail::LogUpdate;
-use pitstop_domain::guard::ConfirmLevel;
-use pitstop_domain::time::Stamp;
+use crate::{Code, ConfirmDialog, Dialog, Key, Model, Msg, Pane};
+use pitstop_domain::{ConfirmLevel, Stamp};
 
 /// The placeholder for a masked character.
 const MASK_CHAR: char = '•';

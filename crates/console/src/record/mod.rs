@@ -11,10 +11,8 @@ pub mod file;
 mod mask;
 pub mod pairs;
 
-use super::model::Model;
-use super::msg::Msg;
-use pitstop_domain::feed::{Delta, Observation};
-use pitstop_domain::time::Stamp;
+use crate::{Model, Msg};
+use pitstop_domain::{Delta, Observation, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

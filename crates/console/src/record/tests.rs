@@ -1,16 +1,10 @@
 //! Tests that recordings replay exactly and contain no secrets.
 
 use super::{Recorder, Recording};
-use crate::dialog::Dialog;
-use crate::keymap::{Code, Key};
-use crate::model::Model;
-use crate::msg::Msg;
 use crate::samples::{self, NOW};
 use crate::update::update;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::feed::{Delta, Observation};
-use pitstop_domain::ids::Generation;
-use pitstop_domain::time::Stamp;
+use crate::{Code, Dialog, Key, Model, Msg};
+use pitstop_domain::{Delta, FailureKind, Generation, Observation, Stamp};
 
 /// A console model with a recorder attached.
 struct Harness {

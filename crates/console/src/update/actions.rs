@@ -4,18 +4,14 @@ use super::{flash, lists};
 use crate::dialog::confirm::{
     build, build_request, capture_targets, describe_target_change, foreign_lock, guard_input,
 };
-use crate::dialog::{ConfirmDialog, Dialog, Message, ResumeAction, resume};
-use crate::model::Model;
-use crate::msg::{Effect, UnfinishedRun};
-use pitstop_domain::failure::Failure;
-use pitstop_domain::guard::{Permit, Request, grant, grant_batch, grant_for};
-use pitstop_domain::ids::{NodeName, OpId, RunId};
-use pitstop_domain::kinds::{Kind, NodeScope};
-use pitstop_domain::lock::LockChoice;
-use pitstop_domain::log::{Level, LogLine, Origin};
-use pitstop_domain::roll::RollAction;
-use pitstop_domain::upgrade::Upgrade;
-use pitstop_domain::version::Version;
+use crate::dialog::{Message, ResumeAction, resume};
+use crate::{ConfirmDialog, Dialog, Effect, Model, UnfinishedRun};
+use pitstop_domain::guard::{grant, grant_batch, grant_for};
+use pitstop_domain::kinds::Kind;
+use pitstop_domain::{
+    Failure, Level, LockChoice, LogLine, NodeName, NodeScope, OpId, Origin, Permit, Request, RollAction,
+    RunId, Upgrade, Version,
+};
 
 /// Opens the confirmation dialog for `kind` on the given node or the current selection, or shows why it is not
 /// possible.

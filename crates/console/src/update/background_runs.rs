@@ -2,9 +2,8 @@
 
 use super::notices;
 use crate::background::BackgroundRun;
-use crate::model::Model;
-use crate::msg::Effect;
-use pitstop_domain::run::RunEvent;
+use crate::{Effect, Model};
+use pitstop_domain::RunEvent;
 
 /// Moves the current context's active runs to the background.
 pub(super) fn detach(model: &mut Model) {

@@ -2,19 +2,14 @@
 
 use super::tests::{confirm_dialog, emit, enter, observe, press, select_node, type_keys, with_run};
 use super::update;
-use crate::dialog::{Dialog, Subject};
 use crate::history;
-use crate::keymap::{Code, Key};
-use crate::model::{MAX_LOG_LINES, Model, Pane, Theme, UnreachableHost};
-use crate::msg::{Effect, Msg};
+use crate::model::{MAX_LOG_LINES, Theme, UnreachableHost};
 use crate::samples::{self, node};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::feed::{Delta, Liveness, Observation, Source, TableKind};
-use pitstop_domain::ids::{Generation, OpId};
-use pitstop_domain::node::{NodeRow, Readiness};
-use pitstop_domain::plan::{Kind, StepKind};
-use pitstop_domain::run::{Outcome, RunChange};
-use pitstop_domain::time::Stamp;
+use crate::{Code, Dialog, Effect, Key, Model, Msg, Pane, Subject};
+use pitstop_domain::{
+    Delta, Failure, FailureKind, Generation, Kind, Liveness, NodeRow, Observation, OpId, Outcome, Readiness,
+    RunChange, Source, Stamp, StepKind, TableKind,
+};
 use std::time::Duration;
 
 #[test]

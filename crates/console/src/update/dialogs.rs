@@ -6,17 +6,11 @@
 use super::{actions, flash, hosts, palette, pods, remedies, runs, text_prompts, typing};
 use crate::dialog::confirm::with_option_toggled;
 use crate::dialog::rehearsal;
-use crate::dialog::{Choice, ConfirmDialog, Dialog, Page, Prompt, QuitDialog, Subject, Toggle};
-use crate::keymap::{Code, Key};
+use crate::dialog::{Choice, Page, QuitDialog, Toggle};
 use crate::layout::is_large_enough;
-use crate::model::Model;
-use crate::msg::Effect;
 use crate::page;
-use pitstop_domain::guard::ConfirmLevel;
-use pitstop_domain::lock::LockChoice;
-use pitstop_domain::log::Level;
-use pitstop_domain::plan::Kind;
-use pitstop_domain::time::Stamp;
+use crate::{Code, ConfirmDialog, Dialog, Effect, Key, Model, Prompt, Subject};
+use pitstop_domain::{ConfirmLevel, Kind, Level, LockChoice, Stamp};
 
 /// The number of rows of a page that hold no text.
 const PAGE_CHROME_ROWS: usize = 5;

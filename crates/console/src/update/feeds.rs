@@ -1,20 +1,14 @@
 //! Applies updates from the API server, etcd and other data sources to the model, and logs notable changes.
 
 use super::{background_runs, rolling_updates};
-use crate::model::{ClusterData, Lists, Model, Pane};
-use crate::msg::{Effect, UnfinishedRun};
+use crate::model::{ClusterData, Lists};
 use crate::rolling_update::RollWatch;
+use crate::{Effect, Model, Pane, UnfinishedRun};
 use pitstop_domain::access::AccessReview;
-use pitstop_domain::etcd::EtcdView;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::feed::{Delta, Liveness, Observation, Source, TableKind};
-use pitstop_domain::ids::{Generation, NodeName, RunId};
-use pitstop_domain::leftover::LeftoverChange;
-use pitstop_domain::log::{Level, LogLine, Origin};
-use pitstop_domain::node::{NodeRow, Readiness};
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::run::RunView;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{
+    Delta, EtcdView, Failure, Generation, LeftoverChange, Level, Liveness, LogLine, NodeName, NodeRow,
+    Observation, Origin, Readiness, RunId, RunView, Source, Stamp, StepKind, TableKind,
+};
 
 /// Handles a new connection.
 ///

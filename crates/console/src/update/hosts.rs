@@ -2,19 +2,13 @@
 
 use super::dialogs::{YesNo, accept_confirm_key, handle_yes_no_key};
 use super::{feeds, flash, lists, probes, typing};
-use crate::dialog::Dialog;
 use crate::dialog::host::{MAX_MASK_LEN, build};
-use crate::keymap::{Code, Key};
-use crate::model::{Model, UnreachableHost};
-use crate::msg::Effect;
+use crate::model::UnreachableHost;
 use crate::panes;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::guard::ConfirmLevel;
-use pitstop_domain::host::{HostFacts, RebootNeed, RebootRequirement, SshPrompt};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::log::Level;
+use crate::{Code, Dialog, Effect, Key, Model};
+use pitstop_domain::host::{RebootNeed, RebootRequirement};
 use pitstop_domain::power::PowerReading;
-use pitstop_domain::run::RunCommand;
+use pitstop_domain::{ConfirmLevel, Failure, HostFacts, Level, NodeName, RunCommand, SshPrompt};
 use std::time::Duration;
 
 const TIMEOUT_EXTENSION: Duration = Duration::from_mins(5);

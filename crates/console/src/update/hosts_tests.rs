@@ -2,14 +2,10 @@
 
 use super::tests::{enter, press, type_keys};
 use super::update;
-use crate::dialog::Dialog;
-use crate::keymap::{Code, Key};
-use crate::model::Model;
-use crate::msg::{Effect, Msg};
 use crate::samples;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::guard::ConfirmLevel;
-use pitstop_domain::host::{RebootNeed, RebootRequirement, SshPrompt, UnknownHost};
+use crate::{Code, Dialog, Effect, Key, Model, Msg};
+use pitstop_domain::host::{RebootNeed, RebootRequirement};
+use pitstop_domain::{ConfirmLevel, Failure, FailureKind, SshPrompt, UnknownHost};
 
 fn unknown_host(node: Option<&str>) -> UnknownHost {
     UnknownHost {

@@ -3,18 +3,13 @@
 use super::{actions, dialogs, flash, hosts, lists, pods, remedies, runs, text_prompts, typing};
 use crate::alarm;
 use crate::browse::BrowseScope;
-use crate::dialog::{Dialog, Page, PaletteDialog, Subject};
-use crate::keymap::{Code, Command, Key, bindings, command_for_key, rejection_reason};
+use crate::dialog::{Page, PaletteDialog};
+use crate::keymap::{bindings, command_for_key, rejection_reason};
 use crate::layout::is_large_enough;
-use crate::model::{Model, Pane};
-use crate::msg::Effect;
 use crate::panes;
-use pitstop_domain::feed::Source;
-use pitstop_domain::guard::ConfirmLevel;
-use pitstop_domain::ids::{NodeName, OpId};
-use pitstop_domain::kinds::{Kind, NodeScope};
-use pitstop_domain::log::Level;
-use pitstop_domain::run::RunView;
+use crate::{Code, Command, Dialog, Effect, Key, Model, Pane, Subject};
+use pitstop_domain::kinds::Kind;
+use pitstop_domain::{ConfirmLevel, Level, NodeName, NodeScope, OpId, RunView, Source};
 use std::time::Duration;
 
 /// Characters that follow each other within this time count as one word.

@@ -1,14 +1,11 @@
 //! List operations for the panes: navigating, sorting, filtering, marking and copying.
 
 use super::flash;
-use crate::keymap::Command;
 use crate::layout;
 use crate::list::ListState;
-use crate::model::{Model, Pane};
-use crate::msg::Effect;
 use crate::panes;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::log::Level;
+use crate::{Command, Effect, Model, Pane};
+use pitstop_domain::{Level, NodeName};
 
 /// Moves the selection in the focused pane according to a navigation command.
 pub(super) fn navigate(model: &mut Model, command: Command) {

@@ -22,12 +22,9 @@ mod text_prompts;
 mod typing;
 
 use super::keymap::rejection_reason;
-use super::model::{Flash, Model, Pane, Theme};
-use super::msg::{Effect, Msg};
-use pitstop_domain::feed::Observation;
-use pitstop_domain::ids::Generation;
-use pitstop_domain::log::Level;
-use pitstop_domain::time::Stamp;
+use super::model::{Flash, Theme};
+use crate::{Effect, Model, Msg, Pane};
+use pitstop_domain::{Generation, Level, Observation, Stamp};
 use std::time::Duration;
 
 const FLASH_DURATION: Duration = Duration::from_secs(8);

@@ -4,12 +4,9 @@
 //! confirm one only if a key would be enough, never if a name must be typed.
 
 use super::{keys, lists, pods, remedies};
-use crate::dialog::Dialog;
-use crate::keymap::{Code, Command, Key};
 use crate::layout::is_large_enough;
-use crate::model::Model;
-use crate::mouse::{Gesture, MouseTarget};
-use crate::msg::Effect;
+use crate::mouse::Gesture;
+use crate::{Code, Command, Dialog, Effect, Key, Model, MouseTarget};
 use std::time::Duration;
 
 /// The longest gap between the clicks of a double click.

@@ -3,13 +3,13 @@
 //! A run that stops on its own, fails or ends is reported immediately. In a run that is confirmed step by step, a
 //! waiting step is reported only after the user has been idle for a while.
 
-use crate::model::{Model, PendingNotification};
-use crate::msg::Effect;
+use crate::model::PendingNotification;
 use crate::outcome::summarize_run;
-use pitstop_domain::notice::{Cause, Notice, for_change, headline, is_urgent};
-use pitstop_domain::run::{RunChange, RunEvent, RunState};
+use crate::{Effect, Model};
+use pitstop_domain::notice::{Cause, for_change, headline, is_urgent};
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
+use pitstop_domain::{Notice, RunChange, RunEvent, RunState};
 use std::time::Duration;
 
 const BLOCKED_NOTICE_DELAY: Duration = Duration::from_secs(3);

@@ -2,13 +2,11 @@
 
 use super::keys::{execute, focus};
 use super::{actions, flash, lists, pods, remedies, typing};
-use crate::dialog::{Dialog, PaletteDialog};
-use crate::keymap::{Code, Key};
-use crate::model::{Model, Pane, Theme};
-use crate::msg::Effect;
+use crate::dialog::PaletteDialog;
+use crate::model::Theme;
 use crate::palette::{PaletteAction, parse, suggestions};
-use pitstop_domain::ids::OpId;
-use pitstop_domain::log::Level;
+use crate::{Code, Dialog, Effect, Key, Model, Pane};
+use pitstop_domain::{Level, OpId};
 
 /// The number of suggestions that PageUp and PageDown move by.
 pub const PAGE_SIZE: usize = 8;

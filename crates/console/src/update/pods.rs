@@ -2,16 +2,13 @@
 
 use super::{flash, remedies, typing};
 use crate::browse::{BrowseScope, PodBrowser};
-use crate::dialog::{Dialog, Page, Subject};
-use crate::keymap::{Code, Key};
+use crate::dialog::Page;
 use crate::layout::{self, Breakpoint};
-use crate::model::{Inspected, Model};
-use crate::msg::Effect;
+use crate::model::Inspected;
 use crate::tail::{LogUpdate, LogViewer};
+use crate::{Code, Dialog, Effect, Key, Model, Subject};
 use pitstop_domain::detail::PodDetail;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::ids::{BudgetKey, PodKey};
-use pitstop_domain::log::Level;
+use pitstop_domain::{BudgetKey, Failure, Level, PodKey};
 use std::time::Duration;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);

@@ -3,18 +3,14 @@
 use super::tests::{enter, observe, press, select_node, type_keys};
 use super::update;
 use crate::browse::{BrowseScope, PodBrowser};
-use crate::dialog::{Dialog, Page, Subject};
-use crate::keymap::{Code, Key};
-use crate::model::{Model, Pane};
-use crate::msg::{Effect, Msg};
+use crate::dialog::Page;
 use crate::palette::suggestions;
 use crate::record::{RecordedEvent, Recorder};
 use crate::samples::{self, NOW, pod};
 use crate::tail::{LogUpdate, TailState};
+use crate::{Code, Dialog, Effect, Key, Model, Msg, Pane, Subject};
 use pitstop_domain::detail::{ContainerDetails, PodDetail};
-use pitstop_domain::feed::{Delta, Observation};
-use pitstop_domain::ids::{Generation, PodKey};
-use pitstop_domain::pod::PodRow;
+use pitstop_domain::{Delta, Generation, Observation, PodKey, PodRow};
 
 fn pod_list(model: &Model) -> &PodBrowser {
     let Some(Dialog::Pods(browse)) = model.dialog() else { panic!("{:?}", model.dialogs) };

@@ -2,10 +2,9 @@
 
 use crate::layout::max_visible_nodes;
 use crate::list::visible_range;
-use crate::model::Model;
-use crate::msg::Effect;
 use crate::panes;
-use pitstop_domain::ids::NodeName;
+use crate::{Effect, Model};
+use pitstop_domain::NodeName;
 
 fn nodes_on_screen(model: &Model) -> Vec<NodeName> {
     let keys = panes::node_keys(model);

@@ -2,18 +2,13 @@
 
 use super::tests::{emit, with_run};
 use super::update;
-use crate::dialog::{ARMING_DELAY, ConfirmDialog, Dialog};
-use crate::keymap::{Code, Command, Key};
-use crate::model::{Model, Pane};
-use crate::msg::{Effect, Msg};
+use crate::dialog::ARMING_DELAY;
 use crate::samples;
-use pitstop_domain::feed::{Delta, Observation};
-use pitstop_domain::guard::ConfirmLevel;
-use pitstop_domain::ids::Generation;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::run::{Outcome, RunChange, RunCommand, RunState, RunView};
-use pitstop_domain::time::Stamp;
+use crate::{Code, Command, ConfirmDialog, Dialog, Effect, Key, Model, Msg, Pane};
+use pitstop_domain::{
+    ConfirmLevel, Delta, Generation, NodeRow, Observation, Outcome, RunChange, RunCommand, RunState, RunView,
+    Stamp, StepKind,
+};
 use proptest::prelude::*;
 
 #[derive(Debug, Clone)]

@@ -5,18 +5,13 @@ use crate::blocks;
 use crate::dialog::blocks::{RemedyPlan as Found, build as build_all, safest_remedy};
 use crate::dialog::confirm::build;
 use crate::dialog::resolve::shortcut_key as remedy_key;
-use crate::dialog::{ConfirmDialog, Dialog, Page, RemedyMenu, StepDialog, Subject, step};
-use crate::keymap::{Code, Command, Key};
-use crate::model::Model;
-use crate::msg::Effect;
+use crate::dialog::{Page, RemedyMenu, StepDialog, step};
 use crate::panes;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::guard::Request;
-use pitstop_domain::ids::{BudgetKey, NodeName};
-use pitstop_domain::log::Level;
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::remedy::{Analysis, Offer, Remedy};
-use pitstop_domain::run::RunView;
+use crate::{Code, Command, ConfirmDialog, Dialog, Effect, Key, Model, Subject};
+use pitstop_domain::remedy::Offer;
+use pitstop_domain::{
+    Analysis, BudgetKey, Failure, FailureKind, Level, NodeName, Remedy, Request, RunView, StepKind,
+};
 use std::time::Duration;
 
 const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(5);

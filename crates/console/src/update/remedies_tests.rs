@@ -2,18 +2,14 @@
 
 use super::tests::{confirm_dialog, enter, observe, step, type_keys};
 use super::update;
-use crate::dialog::Dialog;
 use crate::dialog::blocks::safest_remedy;
-use crate::model::Model;
-use crate::msg::{Effect, Msg};
 use crate::samples;
-use pitstop_domain::feed::{Delta, Observation};
-use pitstop_domain::guard::ConfirmLevel;
-use pitstop_domain::ids::{BudgetKey, Generation, OpId, RunId};
-use pitstop_domain::plan::{Kind, Plan, Step, StepKind};
-use pitstop_domain::remedy::{Analysis, PodToMove, Remedy};
-use pitstop_domain::run::{RunChange, RunEvent, RunState};
-use pitstop_domain::time::Stamp;
+use crate::{Dialog, Effect, Model, Msg};
+use pitstop_domain::remedy::PodToMove;
+use pitstop_domain::{
+    Analysis, BudgetKey, ConfirmLevel, Delta, Generation, Kind, Observation, OpId, Plan, Remedy, RunChange,
+    RunEvent, RunId, RunState, Stamp, Step, StepKind,
+};
 use serde_json::json;
 
 /// Returns a model in which two PDBs block the drain of worker-1.

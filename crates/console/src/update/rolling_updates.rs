@@ -1,17 +1,15 @@
 //! Re-evaluates the rolling update when the cluster changes, and announces, logs and persists it.
 
 use super::feeds::push_log;
-use crate::model::{Model, Pane};
-use crate::msg::Effect;
 use crate::rolling_update::RollAnnouncement;
-use pitstop_domain::actor::Actor;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::feed::{Observation, TableKind};
-use pitstop_domain::log::Level;
-use pitstop_domain::notice::{Cause, Notice};
-use pitstop_domain::rolling_update::{RollEnd, RollStage, RollingUpdate, TimelineEvent};
+use crate::{Effect, Model, Pane};
+use pitstop_domain::notice::Cause;
+use pitstop_domain::rolling_update::TimelineEvent;
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
+use pitstop_domain::{
+    Actor, Failure, Level, Notice, Observation, RollEnd, RollStage, RollingUpdate, TableKind,
+};
 use std::time::Duration;
 
 /// The minimum time between writes of the rolling update to disk.

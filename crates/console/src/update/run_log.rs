@@ -1,10 +1,9 @@
 //! Writes the significant events of a run to the log.
 
-use crate::model::Model;
+use crate::Model;
 use crate::outcome::summarize_run;
-use pitstop_domain::log::{Level, LogLine, Origin};
 use pitstop_domain::run::text::{self, LogEntry};
-use pitstop_domain::run::{RunChange, RunEvent, RunState, RunView};
+use pitstop_domain::{Level, LogLine, Origin, RunChange, RunEvent, RunState, RunView};
 
 /// Appends the log lines for `event`, if it is significant.
 pub(super) fn log_event(model: &mut Model, event: &RunEvent) {

@@ -2,19 +2,17 @@
 
 use super::{background_runs, flash, notices, run_log};
 use crate::blocks;
-use crate::dialog::{Dialog, StepDialog, step};
+use crate::dialog::{StepDialog, step};
 use crate::evicted::EvictedPods;
-use crate::keymap::{Command, rejection_reason};
-use crate::model::{Model, Pane};
-use crate::msg::Effect;
+use crate::keymap::rejection_reason;
 use crate::stalled;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::ids::OpId;
-use pitstop_domain::log::{Level, LogLine, Origin};
-use pitstop_domain::plan::{Kind, StepKind};
+use crate::{Command, Dialog, Effect, Model, Pane};
 use pitstop_domain::run::text::step_name;
-use pitstop_domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView};
 use pitstop_domain::undo::{descriptions, unfinished_run_leftovers};
+use pitstop_domain::{
+    Failure, Kind, Level, LogLine, OpId, Origin, Outcome, RunChange, RunCommand, RunEvent, RunState, RunView,
+    StepKind,
+};
 
 /// Returns `true` if `run` is still active and `remedy_run` works on one of its nodes.
 fn is_unblocked_by(run: &RunView, remedy_run: &RunView) -> bool {

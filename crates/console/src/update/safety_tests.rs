@@ -2,23 +2,17 @@
 
 use super::tests::{confirm_dialog, emit, enter, observe, press, select_node, type_keys};
 use super::update;
-use crate::dialog::{Dialog, RemedyMenu};
-use crate::keymap::{Code, Key, footer_hints};
-use crate::model::{Model, Pane, Theme};
-use crate::msg::{Effect, Msg};
+use crate::dialog::RemedyMenu;
+use crate::keymap::footer_hints;
+use crate::model::Theme;
 use crate::outcome::summarize_run;
 use crate::samples::{self, node, pod};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::feed::{Delta, Observation};
-use pitstop_domain::guard::ConfirmLevel;
-use pitstop_domain::ids::{Generation, OpId};
-use pitstop_domain::node::{NodeRow, Readiness};
-use pitstop_domain::notice::{Cause, Notice};
-use pitstop_domain::plan::{Kind, Plan, StepKind};
-use pitstop_domain::pod::PodRow;
-use pitstop_domain::roll::RollAction;
-use pitstop_domain::run::{Outcome, RunChange, RunState};
-use pitstop_domain::time::Stamp;
+use crate::{Code, Dialog, Effect, Key, Model, Msg, Pane};
+use pitstop_domain::notice::Cause;
+use pitstop_domain::{
+    ConfirmLevel, Delta, Failure, FailureKind, Generation, Kind, NodeRow, Notice, Observation, OpId, Outcome,
+    Plan, PodRow, Readiness, RollAction, RunChange, RunState, Stamp, StepKind,
+};
 
 /// Ticks once per second and returns the notifications that were sent.
 fn advance_secs(model: &mut Model, secs: i64) -> Vec<Notice> {

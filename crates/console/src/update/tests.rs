@@ -1,19 +1,14 @@
 //! Tests for confirmation dialogs and the effects they start, and helpers shared by the other `update` tests.
 
 use super::update;
-use crate::dialog::{Dialog, Subject, Toggle};
-use crate::keymap::{Code, Command, Key, footer_hints, rejection_reason};
-use crate::model::{Model, Pane};
-use crate::msg::{Effect, Msg};
+use crate::dialog::Toggle;
+use crate::keymap::{footer_hints, rejection_reason};
 use crate::samples::{self, NOW, node};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::feed::{Delta, Liveness, Observation, Source};
-use pitstop_domain::guard::ConfirmLevel;
-use pitstop_domain::ids::{Generation, OpId, RunId};
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::{Kind, Plan, Step, StepKind};
-use pitstop_domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState};
-use pitstop_domain::time::Stamp;
+use crate::{Code, Command, Dialog, Effect, Key, Model, Msg, Pane, Subject};
+use pitstop_domain::{
+    ConfirmLevel, Delta, Failure, FailureKind, Generation, Kind, Liveness, NodeRow, Observation, OpId,
+    Outcome, Plan, RunChange, RunCommand, RunEvent, RunId, RunState, Source, Stamp, Step, StepKind,
+};
 use std::time::Duration;
 
 /// Presses a key 400ms after the previous one, which is long enough for a dialog to arm.

@@ -2,13 +2,9 @@
 
 use super::{flash, typing};
 use crate::dialog::entry::{InputDialog, InputPurpose, accept_dialog, next_pause_role, settle_dialog};
-use crate::dialog::{Dialog, Prompt};
-use crate::keymap::{Code, Command, Key};
-use crate::model::Model;
-use crate::msg::Effect;
-use pitstop_domain::log::Level;
-use pitstop_domain::run::{RunCommand, RunState, RunView};
+use crate::{Code, Command, Dialog, Effect, Key, Model, Prompt};
 use pitstop_domain::time::parse_duration;
+use pitstop_domain::{Level, RunCommand, RunState, RunView};
 use std::time::Duration;
 
 const MAX_SETTLE_TIME: Duration = Duration::from_hours(24);

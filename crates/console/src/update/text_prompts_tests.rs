@@ -2,21 +2,15 @@
 
 use super::tests::{emit, enter, observe, press, select_node, step, type_keys, with_run};
 use super::update;
-use crate::dialog::Dialog;
-use crate::keymap::{Code, Command, Key, rejection_reason};
-use crate::model::Model;
-use crate::msg::{Effect, Msg};
+use crate::keymap::rejection_reason;
 use crate::record::Recorder;
 use crate::samples::{self, NOW};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::feed::Observation;
-use pitstop_domain::gate::{Gate, Verdict};
-use pitstop_domain::ids::{OpId, RunId};
-use pitstop_domain::lock::{LeaseRow, LockChoice};
-use pitstop_domain::plan::{Kind, Plan, StepKind};
-use pitstop_domain::roll::{Roll, RollGroup, RollNode, RollOptions};
-use pitstop_domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState};
-use pitstop_domain::time::Stamp;
+use crate::{Code, Command, Dialog, Effect, Key, Model, Msg};
+use pitstop_domain::{
+    Failure, FailureKind, Gate, Kind, LeaseRow, LockChoice, Observation, OpId, Outcome, Plan, Roll,
+    RollGroup, RollNode, RollOptions, RunChange, RunCommand, RunEvent, RunId, RunState, Stamp, StepKind,
+    Verdict,
+};
 use std::time::Duration;
 
 fn with_failed_gates(gates: &[&str]) -> Model {

@@ -1,6 +1,6 @@
 //! Shell-style line editing for names, reasons, filters and commands.
 
-use crate::keymap::{Code, Key};
+use crate::{Code, Key};
 
 /// Applies an editing key to `line`. Returns `false` if `key` is not an editing key.
 pub(super) fn edit(line: &mut String, key: Key) -> bool {

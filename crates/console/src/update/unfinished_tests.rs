@@ -2,13 +2,9 @@
 
 use super::tests::{enter, press, type_keys};
 use super::update;
-use crate::dialog::Dialog;
-use crate::keymap::{Code, Key};
-use crate::model::Model;
-use crate::msg::{Effect, Msg};
 use crate::samples;
-use pitstop_domain::ids::{OpId, RunId};
-use pitstop_domain::run::{RunChange, RunEvent};
+use crate::{Code, Dialog, Effect, Key, Model, Msg};
+use pitstop_domain::{OpId, RunChange, RunEvent, RunId};
 
 fn with_unfinished_page(change: impl Fn(&mut crate::msg::UnfinishedRun)) -> Model {
     let mut model = samples::model();

@@ -2,11 +2,10 @@
 
 use super::style::FrameStyle;
 use super::theme::Tone;
+use crate::Model;
 pub use crate::cell::StatusBadge;
-use crate::model::Model;
-use pitstop_domain::gate::Verdict;
-use pitstop_domain::run::{Outcome, RunState, RunView, StepState, StepView};
-use pitstop_domain::time::{Stamp, format_timer};
+use pitstop_domain::time::format_timer;
+use pitstop_domain::{Outcome, RunState, RunView, Stamp, StepState, StepView, Verdict};
 
 fn is_undoing(run: &RunView) -> bool {
     run.steps.iter().any(|view| view.is_undo)

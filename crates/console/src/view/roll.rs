@@ -4,10 +4,10 @@ use super::labels;
 use super::steps::labeled_lines;
 use super::style::FrameStyle;
 use super::theme::Tone;
-use crate::model::Model;
-use pitstop_domain::roll::{NodeRunView, PauseRole, RollGroup, RollView};
-use pitstop_domain::run::{Outcome, RunState, RunView, StepState};
-use pitstop_domain::time::{Stamp, format_duration, format_timer};
+use crate::Model;
+use pitstop_domain::roll::PauseRole;
+use pitstop_domain::time::{format_duration, format_timer};
+use pitstop_domain::{NodeRunView, Outcome, RollGroup, RollView, RunState, RunView, Stamp, StepState};
 use ratatui::text::{Line, Span};
 use std::time::Duration;
 

@@ -8,15 +8,12 @@ use super::text::saturating_u16;
 use super::theme::Tone;
 use super::{labels, listing};
 use crate::layout::{first_row, inset, rows, split_bottom, split_left, split_top};
-use crate::model::{Model, Pane};
-use crate::mouse::MouseTarget;
 use crate::panes::{self, TRACKS, visible_tracks};
 use crate::phase::{SourceState, source_state};
-use pitstop_domain::feed::{Source, TableKind};
-use pitstop_domain::rolling_update::{
-    NodePhase, NodeTracker, RollEnd, RollPace, RollStage, TimelineEntry, TimelineEvent,
-};
-use pitstop_domain::time::{Stamp, format_age};
+use crate::{Model, MouseTarget, Pane};
+use pitstop_domain::rolling_update::{NodePhase, TimelineEntry, TimelineEvent};
+use pitstop_domain::time::format_age;
+use pitstop_domain::{NodeTracker, RollEnd, RollPace, RollStage, Source, Stamp, TableKind};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::Line;

@@ -2,10 +2,10 @@
 
 use super::style::FrameStyle;
 use super::theme::Tone;
-use crate::model::Model;
+use crate::Model;
 use crate::phase::{SourceState, source_state};
-use pitstop_domain::feed::{Liveness, Source};
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{Liveness, Source};
 use ratatui::text::Span;
 
 fn name(source: Source) -> &'static str {

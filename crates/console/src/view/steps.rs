@@ -6,13 +6,12 @@ use super::labels;
 use super::style::FrameStyle;
 use super::text::{truncate_middle, wrap};
 use super::theme::Tone;
-use crate::model::Model;
+use crate::Model;
 use pitstop_domain::checklist::{regressions, summary};
-use pitstop_domain::gate::{Gate, GateId, Verdict};
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::pod::PodRow;
-use pitstop_domain::run::{Outcome, Progress, RunView, StepState, StepView};
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{
+    Gate, GateId, Outcome, PodRow, Progress, RunView, StepKind, StepState, StepView, Verdict,
+};
 use ratatui::text::{Line, Span};
 use std::time::Duration;
 

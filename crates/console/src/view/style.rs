@@ -2,10 +2,9 @@
 
 use super::text;
 use super::theme::{Palette, Tone};
-use crate::cell::{Cell, StatusBadge};
 use crate::glyph::Glyphs;
 use crate::layout::rows;
-use crate::mouse::MouseTarget;
+use crate::{Cell, MouseTarget, StatusBadge};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Style};

@@ -3,8 +3,8 @@
 use super::style::FrameStyle;
 use super::text::{line_width, saturating_u16, truncate_middle, width};
 use super::theme::Tone;
+use crate::ColumnWidth;
 use crate::layout::{first_row, rows};
-use crate::panes::ColumnWidth;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::Line;

@@ -3,8 +3,7 @@
 //! A change counts as in effect once it is announced, because an interrupted request may still have reached the server.
 
 use super::Change;
-use crate::failure::FailureKind;
-use crate::run::{Outcome, SkipReason, StepState, StepView};
+use crate::{FailureKind, Outcome, SkipReason, StepState, StepView};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,9 +5,8 @@
 //! between leaves a list of changes to revert, each with the original value and the value that was set. Only the value
 //! that was set is ever reverted.
 
-use crate::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
-use crate::ids::{BudgetKey, NodeName};
 use crate::text::pluralize;
+use crate::{Amount, BudgetConstraint, BudgetKey, NodeName, UnhealthyPolicy};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::fmt;

@@ -13,19 +13,13 @@ mod tests;
 pub use pods::Pods;
 pub use roles::infer_control_plane_roles;
 
-use super::actor::Actor;
-use super::budget::BudgetRow;
-use super::etcd::EtcdView;
-use super::failure::{Failure, FailureKind};
-use super::feed::{Delta, Liveness, Observation, TableKind, apply, apply_heartbeats};
-use super::ids::{NodeName, Text};
+use super::feed::{apply, apply_heartbeats};
 use super::job::JobRow;
-use super::lock::LeaseRow;
-use super::node::NodeRow;
-use super::placement::{SlotRow, VolumeRow};
-use super::pod::PodRow;
-use super::shared::Shared;
-use super::table::Table;
+use super::placement::SlotRow;
+use crate::{
+    Actor, BudgetRow, Delta, EtcdView, Failure, FailureKind, LeaseRow, Liveness, NodeName, NodeRow,
+    Observation, PodRow, Shared, Table, TableKind, Text, VolumeRow,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! Natural sort order of node names, cached until the set of names changes.
 
 use super::ClusterState;
-use crate::node::NodeRow;
+use crate::NodeRow;
 use crate::table::KeySetId;
 use crate::text::natural_cmp;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,12 +1,7 @@
 //! The pod table and the indexes that let queries avoid scanning every pod.
 
-use crate::budget::BudgetRow;
-use crate::feed::{Delta, Row};
-use crate::ids::{BudgetKey, NodeName, PodKey, Text};
 use crate::placement::Load;
-use crate::pod::PodRow;
-use crate::shared::Shared;
-use crate::table::Table;
+use crate::{BudgetKey, BudgetRow, Delta, NodeName, PodKey, PodRow, Row, Shared, Table, Text};
 
 /// A shared pod row, as stored in the indexes.
 type IndexedPod = Shared<PodRow>;

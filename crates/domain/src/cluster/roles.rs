@@ -1,11 +1,7 @@
 //! Identifies control-plane and etcd nodes, regardless of how a distribution labels them.
 
 use super::ClusterState;
-use crate::etcd::EtcdView;
-use crate::feed::TableKind;
-use crate::ids::NodeName;
-use crate::node::NodeRow;
-use crate::pod::PodRow;
+use crate::{EtcdView, NodeName, NodeRow, PodRow, TableKind};
 use std::collections::BTreeSet;
 
 const CONTROL_PLANE_PODS: [&str; 4] =

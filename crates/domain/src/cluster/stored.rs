@@ -1,18 +1,12 @@
 //! The format of a cluster state in recordings, stable since the first version.
 
 use super::ClusterState;
-use crate::actor::Actor;
-use crate::budget::BudgetRow;
-use crate::etcd::EtcdView;
-use crate::failure::Failure;
-use crate::feed::{Delta, TableKind};
-use crate::ids::NodeName;
 use crate::job::JobRow;
-use crate::lock::LeaseRow;
-use crate::node::NodeRow;
-use crate::placement::{SlotRow, VolumeRow};
-use crate::pod::PodRow;
-use crate::table::Table;
+use crate::placement::SlotRow;
+use crate::{
+    Actor, BudgetRow, Delta, EtcdView, Failure, LeaseRow, NodeName, NodeRow, PodRow, Table, TableKind,
+    VolumeRow,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

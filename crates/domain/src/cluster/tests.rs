@@ -1,10 +1,9 @@
 //! Tests for the pod indexes and for control-plane detection across distributions.
 
 use super::*;
-use crate::budget::{Amount, BudgetConstraint};
-use crate::ids::{BudgetKey, PodKey};
-use crate::node::{Readiness, sample as node};
+use crate::node::sample as node;
 use crate::pod::sample as pod;
+use crate::{Amount, BudgetConstraint, BudgetKey, PodKey, Readiness};
 use proptest::prelude::*;
 
 fn node_with_roles(name: &str, roles: &[&str]) -> NodeRow {

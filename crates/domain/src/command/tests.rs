@@ -1,11 +1,9 @@
 //! Pastes built commands into a real shell and compares the arguments that the programs receive.
 
 use super::*;
-use crate::budget::{Amount, BudgetConstraint};
-use crate::change::{BudgetSpec, TemporaryChange};
 use crate::cmd;
-use crate::ids::BudgetKey;
 use crate::text::is_unprintable;
+use crate::{Amount, BudgetConstraint, BudgetKey, BudgetSpec, TemporaryChange};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 

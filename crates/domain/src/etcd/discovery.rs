@@ -5,8 +5,7 @@ mod files;
 pub use files::control_plane_paths;
 
 use crate::etcd::DEFAULT_QUOTA;
-use crate::ids::{NodeName, PodKey};
-use crate::node::NodeRow;
+use crate::{NodeName, NodeRow, PodKey};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

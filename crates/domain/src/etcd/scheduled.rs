@@ -1,6 +1,7 @@
 //! Detects etcd backups made by Jobs and CronJobs, and the age of the last successful one.
 
-use crate::time::{Stamp, format_duration};
+use crate::Stamp;
+use crate::time::format_duration;
 use serde::{Deserialize, Serialize};
 
 /// The parts of a Job or CronJob template that indicate its purpose.

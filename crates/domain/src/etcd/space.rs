@@ -1,8 +1,8 @@
 //! Database size rules: when etcd is full, and when defragmenting a member is worthwhile.
 
 use super::{Alarm, AlarmKind, EtcdView, MemberRow, MemberStatus};
-use crate::gate::{Gate, Offender, Verdict};
 use crate::text::format_bytes;
+use crate::{Gate, Offender, Verdict};
 use std::time::Duration;
 
 /// The [`Offender::kind`] of a NOSPACE alarm in the etcd cluster that stores nodes and leases.

@@ -2,12 +2,8 @@
 //! and regained.
 
 use super::simulation::Assumption;
-use crate::budget::BudgetRow;
-use crate::cluster::ClusterState;
 use crate::eviction::{self, BudgetCounts, Refusal, is_subject_to_budgets};
-use crate::ids::BudgetKey;
-use crate::operators::Operator;
-use crate::pod::PodRow;
+use crate::{BudgetKey, BudgetRow, ClusterState, Operator, PodRow};
 use std::collections::BTreeMap;
 
 /// The reason why an eviction is currently refused.

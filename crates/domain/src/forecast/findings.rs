@@ -1,11 +1,8 @@
 //! Converts drain forecasts into named findings, which every kind of run uses to evaluate its drains.
 
 use super::{DrainVerdict, NodeForecast, Replacement};
-use crate::drain::PodClass;
-use crate::finding::Severity;
-use crate::gate::GateId;
-use crate::ids::PodKey;
 use crate::text::pluralize;
+use crate::{GateId, PodClass, PodKey, Severity};
 
 const MAX_LISTED_PODS: usize = 3;
 

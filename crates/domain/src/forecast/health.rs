@@ -1,8 +1,7 @@
 //! Predicts whether an unready pod will become Ready.
 
-use crate::node::NodeRow;
-use crate::pod::PodRow;
-use crate::time::{Stamp, format_duration};
+use crate::time::format_duration;
+use crate::{NodeRow, PodRow, Stamp};
 use std::time::Duration;
 
 /// Container waiting reasons that do not resolve without intervention.

@@ -12,14 +12,10 @@ mod simulation;
 mod verdict;
 mod warnings;
 
-use super::cluster::ClusterState;
-use super::config::DrainOptions;
-use super::drain::PodClass;
-use super::feed::TableKind;
-use super::ids::{BudgetKey, NodeName, PodKey};
-use super::pod::PodRow;
-use super::time::Stamp;
-use super::wave::WebhookBackends;
+use crate::{
+    BudgetKey, ClusterState, DrainOptions, NodeName, PodClass, PodKey, PodRow, Stamp, TableKind,
+    WebhookBackends,
+};
 pub use findings::{blocking_findings, findings};
 pub use health::{Health, predict_health};
 use serde::{Deserialize, Serialize};

@@ -3,10 +3,9 @@
 use super::Replacement;
 use super::health::{Health, predict_health};
 use super::simulation::DrainSimulation;
-use crate::ids::Text;
 use crate::placement::Obstacle;
-use crate::pod::PodRow;
 use crate::text::pluralize;
+use crate::{PodRow, Text};
 use std::collections::{BTreeMap, HashMap};
 
 /// A replacement pod that has not been scheduled yet.

@@ -4,14 +4,12 @@ use super::budgets::{BlockReason, BudgetModel};
 use super::health::{Health, predict_health};
 use super::scheduling::{ParkedPods, PendingPod, UnschedulableCache, Unscheduled};
 use super::{ForecastInput, Replacement, has_daemonset};
-use crate::budget::{Amount, BudgetConstraint};
-use crate::cluster::ClusterState;
-use crate::config::DrainOptions;
-use crate::drain::{PodClass, classify};
-use crate::ids::{BudgetKey, NodeName, Text};
+use crate::drain::classify;
 use crate::placement::SchedulingModel;
-use crate::pod::PodRow;
 use crate::wave::Wave;
+use crate::{
+    Amount, BudgetConstraint, BudgetKey, ClusterState, DrainOptions, NodeName, PodClass, PodRow, Text,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The assumed outcomes of things that cannot be predicted.

@@ -2,13 +2,14 @@
 //! replacements.
 
 use super::*;
-use crate::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
-use crate::feed::{Delta, Observation};
 use crate::job::JobRow;
-use crate::node::{NodeRow, Readiness};
-use crate::placement::{ResourceAmounts, SchedulingRules, SlotRow, VolumeRow};
-use crate::pod::{Owner, PodPhase};
+use crate::placement::{ResourceAmounts, SchedulingRules, SlotRow};
+use crate::pod::Owner;
 use crate::selector::Selector;
+use crate::{
+    Amount, BudgetConstraint, BudgetRow, Delta, NodeRow, Observation, PodPhase, Readiness, UnhealthyPolicy,
+    VolumeRow,
+};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 

@@ -2,12 +2,8 @@
 
 use super::verdict::MergedPod;
 use super::{ForecastInput, has_daemonset};
-use crate::cluster::ClusterState;
-use crate::config::DrainOptions;
-use crate::drain::PodClass;
-use crate::ids::{NodeName, Text};
-use crate::pod::PodRow;
 use crate::time::format_duration;
+use crate::{ClusterState, DrainOptions, NodeName, PodClass, PodRow, Text};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
 //! The ID of every check and finding, and the table of their properties.
 
 use super::{Gate, Offender, Unacceptable, Verdict};
-use crate::finding::Severity;
-use crate::time::Stamp;
+use crate::{Severity, Stamp};
 use Acceptance::{AfterReboot, Always, BeforeReboot, Never};
 use serde::{Deserialize, Serialize};
 use std::fmt;

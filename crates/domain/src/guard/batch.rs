@@ -1,10 +1,7 @@
 //! Confirms several remedies with one prompt, one for each PDB that blocks a node.
 
 use super::{ConfirmLevel, Confirmation, GuardInput, Permit, Request, required_level};
-use crate::config::Policy;
-use crate::failure::{Failure, FailureKind};
-use crate::ids::NodeName;
-use crate::remedy::Remedy;
+use crate::{Failure, FailureKind, NodeName, Policy, Remedy};
 
 /// Returns the confirmation needed for a batch of remedies on `node`.
 ///

@@ -3,9 +3,7 @@
 
 use super::reboot::recovery_hint;
 use super::{GuardInput, Permit, deny_unsafe_reboot};
-use crate::failure::{Failure, FailureKind};
-use crate::ids::NodeName;
-use crate::plan::Kind;
+use crate::{Failure, FailureKind, Kind, NodeName};
 
 impl Permit {
     /// Derives the permit for one node run from a rolling update's permit. Fails if the node is not part of it or

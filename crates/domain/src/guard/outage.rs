@@ -4,9 +4,8 @@
 //! always denied.
 
 use super::{GuardInput, Request};
-use crate::cluster::ClusterState;
-use crate::etcd::{EtcdView, Quorum};
-use crate::ids::NodeName;
+use crate::etcd::Quorum;
+use crate::{ClusterState, EtcdView, NodeName};
 
 /// The command-line flag that accepts a planned outage.
 pub const ACCEPT_OUTAGE_FLAG: &str = "--accept-outage";

@@ -1,11 +1,9 @@
 //! Denies a reboot that would break quorum, or while an etcd alarm is active or another control-plane node is down.
 
 use super::{ACCEPT_OUTAGE_FLAG, GuardInput, OUTAGE_IMPACT, is_outage_unavoidable};
-use crate::etcd::{EtcdView, MemberRow, RESTORE_HINT};
-use crate::failure::{Failure, FailureKind};
-use crate::ids::NodeName;
-use crate::node::NodeRow;
+use crate::etcd::RESTORE_HINT;
 use crate::text::pluralize;
+use crate::{EtcdView, Failure, FailureKind, MemberRow, NodeName, NodeRow};
 
 /// Denies a reboot of a Windows node, one that would break quorum, or one during an alarm or while another
 /// control-plane node is down.

@@ -1,13 +1,6 @@
 //! The description of a requested run, before it is confirmed.
 
-use crate::config::DrainOptions;
-use crate::ids::NodeName;
-use crate::lock::LockChoice;
-use crate::plan::Kind;
-use crate::power::NextBoot;
-use crate::remedy::{Remedy, Resolution};
-use crate::roll::RollOptions;
-use crate::time::Stamp;
+use crate::{DrainOptions, Kind, LockChoice, NextBoot, NodeName, Remedy, Resolution, RollOptions, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

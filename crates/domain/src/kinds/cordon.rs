@@ -1,8 +1,8 @@
 //! The `cordon` run, which marks nodes unschedulable.
 
 use super::{DEFAULT_RULES, KindRules, NodeScope};
+use crate::Change;
 use crate::access;
-use crate::change::Change;
 
 /// The rules for `cordon`.
 pub(super) static RULES: KindRules = KindRules {

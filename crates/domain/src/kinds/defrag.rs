@@ -1,9 +1,7 @@
 //! The `defrag` run, which reclaims unused space in etcd's databases, one member at a time.
 
 use super::{DEFAULT_RULES, KindRules, LockUse};
-use crate::change::Change;
-use crate::etcd::EtcdView;
-use crate::failure::{Failure, FailureKind};
+use crate::{Change, EtcdView, Failure, FailureKind};
 
 /// The rules for `defrag`.
 pub(super) static RULES: KindRules = KindRules {

@@ -2,8 +2,8 @@
 
 use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope};
 use crate::access;
-use crate::change::Change;
-use crate::guard::{PermitPurpose, deny_if_other_control_plane_down};
+use crate::guard::deny_if_other_control_plane_down;
+use crate::{Change, PermitPurpose};
 
 /// The rules for `drain`.
 pub(super) static RULES: KindRules = KindRules {

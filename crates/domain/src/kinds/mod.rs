@@ -16,9 +16,7 @@ mod uncordon;
 mod unlock;
 
 use super::access::AccessRule;
-use super::change::Change;
-use super::failure::Failure;
-use super::guard::{GuardInput, PermitPurpose, Request};
+use crate::{Change, Failure, GuardInput, PermitPurpose, Request};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 

@@ -2,11 +2,8 @@
 
 use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope};
 use crate::access;
-use crate::change::Change;
-use crate::etcd::EtcdView;
-use crate::failure::Failure;
-use crate::guard::{GuardInput, deny_unsafe_reboot};
-use crate::ids::NodeName;
+use crate::guard::deny_unsafe_reboot;
+use crate::{Change, EtcdView, Failure, GuardInput, NodeName};
 
 /// The rules for `power-cycle`.
 pub(super) static CYCLE: KindRules = KindRules {

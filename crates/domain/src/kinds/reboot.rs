@@ -2,11 +2,9 @@
 
 use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope, NodesOutcome};
 use crate::access;
-use crate::change::Change;
-use crate::failure::Failure;
-use crate::guard::{GuardInput, PermitPurpose, Request, deny_unsafe_reboot};
-use crate::ids::NodeName;
+use crate::guard::deny_unsafe_reboot;
 use crate::roll::{excluded_nodes, up_to_date};
+use crate::{Change, Failure, GuardInput, NodeName, PermitPurpose, Request};
 
 /// The rules for `reboot`.
 pub(super) static RULES: KindRules = KindRules {

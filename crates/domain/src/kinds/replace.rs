@@ -1,12 +1,9 @@
 //! The `replace` run, which replaces a lost node with a new machine.
 
 use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope, NodesOutcome};
-use crate::change::Change;
-use crate::etcd::{EtcdView, MemberRow, RESTORE_HINT};
-use crate::failure::{Failure, FailureKind};
-use crate::guard::{GuardInput, deny_if_other_control_plane_down};
-use crate::ids::NodeName;
-use crate::node::NodeRow;
+use crate::etcd::RESTORE_HINT;
+use crate::guard::deny_if_other_control_plane_down;
+use crate::{Change, EtcdView, Failure, FailureKind, GuardInput, MemberRow, NodeName, NodeRow};
 
 /// The rules for `replace`.
 pub(super) static RULES: KindRules = KindRules {

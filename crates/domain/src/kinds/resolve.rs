@@ -2,10 +2,7 @@
 
 use super::{DEFAULT_RULES, KindRules, NodeScope};
 use crate::access;
-use crate::change::{Change, TemporaryChange};
-use crate::failure::{Failure, FailureKind};
-use crate::guard::{PermitPurpose, Request};
-use crate::remedy::{Remedy, Resolution};
+use crate::{Change, Failure, FailureKind, PermitPurpose, Remedy, Request, Resolution, TemporaryChange};
 
 /// The rules for `resolve`.
 pub(super) static RULES: KindRules = KindRules {

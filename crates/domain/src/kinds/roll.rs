@@ -1,8 +1,8 @@
 //! The `roll` run, a rolling update in which each node gets its own child run.
 
 use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope, NodesOutcome, reboot};
+use crate::Change;
 use crate::access;
-use crate::change::Change;
 
 /// The rules for `roll`.
 pub(super) static RULES: KindRules = KindRules {

@@ -2,7 +2,7 @@
 //! API server.
 
 use super::{DEFAULT_RULES, KindRules};
-use crate::change::Change;
+use crate::Change;
 
 /// The rules for `snapshot`.
 pub(super) static RULES: KindRules = KindRules {

@@ -1,8 +1,8 @@
 //! The `uncordon` run, which marks nodes schedulable.
 
 use super::{DEFAULT_RULES, KindRules, NodeScope};
+use crate::Change;
 use crate::access;
-use crate::change::Change;
 
 /// The rules for `uncordon`.
 pub(super) static RULES: KindRules = KindRules {

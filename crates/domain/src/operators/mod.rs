@@ -5,7 +5,7 @@
 mod table;
 
 use super::command::{self, Argument};
-use super::pod::PodRow;
+use crate::PodRow;
 use std::collections::BTreeMap;
 
 /// How an operator allows the eviction of a pod whose PDB allows no disruptions.

@@ -3,8 +3,7 @@
 //! Pods are grouped by their terms, which most of them share with the rest of their Deployment.
 
 use super::PodTerm;
-use crate::ids::Text;
-use crate::pod::PodRow;
+use crate::{PodRow, Text};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The pods of one namespace that share the same anti-affinity terms.

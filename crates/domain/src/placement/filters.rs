@@ -1,8 +1,7 @@
 //! The kube-scheduler filters (`pkg/scheduler/framework/plugins`), as plain functions.
 
 use super::{ResourceAmounts, SlotRow, Spread, VolumeRow};
-use crate::node::NodeRow;
-use crate::pod::PodRow;
+use crate::{NodeRow, PodRow};
 use std::collections::{BTreeMap, BTreeSet};
 
 const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";

@@ -7,11 +7,8 @@ mod anti_affinity;
 mod filters;
 mod model;
 
-use super::feed::Row;
-use super::ids::{NodeName, Text};
-use super::node::NodeRow;
-use super::pod::PodRow;
 use super::selector::{Requirement, Selector};
+use crate::{NodeName, NodeRow, PodRow, Row, Text};
 pub use filters::{Load, Obstacle};
 pub use model::{PlacedPod, SchedulingModel};
 use serde::{Deserialize, Serialize};

@@ -9,10 +9,7 @@ use super::filters::{
     FilterState, NodeCapacity, find_obstacle, is_blocked_by_cordon, matches_node_affinity, untolerated_taint,
 };
 use super::{Obstacle, PodTerm, Spread, VolumeRow};
-use crate::cluster::ClusterState;
-use crate::ids::{NodeName, Text};
-use crate::node::NodeRow;
-use crate::pod::PodRow;
+use crate::{ClusterState, NodeName, NodeRow, PodRow, Text};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// A pod and the node that it runs on in the model.

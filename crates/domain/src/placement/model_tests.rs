@@ -1,7 +1,8 @@
 //! Tests for the scheduling model, with cases for each scheduler filter.
 
 use super::*;
-use crate::node::{Readiness, sample as node_sample};
+use crate::Readiness;
+use crate::node::sample as node_sample;
 use crate::placement::{NodeTerm, ResourceAmounts, SchedulingRules, Toleration};
 use crate::selector::{Requirement, Selector, SelectorOperator};
 

@@ -3,7 +3,7 @@
 use super::compare::{self, ProbeVerdict};
 use super::histogram::{Histogram, micros};
 use super::{Bar, Digest, ProbeReading, ProbeSpec, Sample};
-use crate::time::Stamp;
+use crate::Stamp;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

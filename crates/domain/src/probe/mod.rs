@@ -15,7 +15,8 @@ pub use meter::Meter;
 pub use suggest::{Suggestion, suggest_longer_interval};
 pub use target::ProbeTarget;
 
-use super::time::{Stamp, format_duration};
+use super::time::format_duration;
+use crate::Stamp;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::time::Duration;

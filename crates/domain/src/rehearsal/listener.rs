@@ -1,10 +1,10 @@
 //! Collects simulation results from the events of a run. Performs no I/O.
 
 use super::{Intervention, RehearsedBlock, StepRecord};
-use crate::ids::{BudgetKey, NodeName, RunId};
-use crate::plan::{Step, StepKind};
-use crate::run::{BudgetWait, Outcome, RunChange, RunEvent, RunState, SkipReason};
-use crate::time::Stamp;
+use crate::run::BudgetWait;
+use crate::{
+    BudgetKey, NodeName, Outcome, RunChange, RunEvent, RunId, RunState, SkipReason, Stamp, Step, StepKind,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,9 +1,8 @@
 //! Per-step simulation results, displayed next to the steps of the real run.
 
 use super::{Rehearsal, RehearsedBlock, SimulatedRun, StepRecord};
-use crate::ids::NodeName;
-use crate::plan::{Plan, StepKind};
 use crate::time::{format_duration, seconds};
+use crate::{NodeName, Plan, StepKind};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -3,11 +3,10 @@
 use super::class::{BlockClass, BlockFinding, Waiting};
 use super::facts::{BudgetFacts, CoveredPod, LEASE_STALE_AFTER};
 use super::managers::primary_role;
-use crate::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
-use crate::node::NodeRow;
-use crate::operators::{AllowsEviction, Operator, Release, find_budget_manager};
+use crate::operators::{AllowsEviction, Release, find_budget_manager};
 use crate::text::pluralize;
 use crate::time::format_duration;
+use crate::{Amount, BudgetConstraint, NodeRow, Operator, UnhealthyPolicy};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Tests for the detection of each block class.
 
 use super::*;
+use crate::Stamp;
 use crate::pod::Owner;
 use crate::remedy::fixtures::{NOW, crash_pod, facts, make_unschedulable, node, recompute_allowed};
-use crate::time::Stamp;
 use Amount::{Percent, Pods};
 use BudgetConstraint::{MaxUnavailable, MinAvailable, Nothing};
 

@@ -4,17 +4,11 @@
 
 use super::impact::NodeImpact;
 use super::managers::Ownership;
-use crate::budget::{Amount, BudgetRow};
-use crate::change::{BudgetSpec, ObjectKey};
-use crate::cluster::ClusterState;
-use crate::feed::TableKind;
-use crate::ids::{NodeName, PodKey, Text};
-use crate::node::{NodeRow, Readiness};
-use crate::operators::Operator;
-use crate::pod::PodRow;
-use crate::shared::Shared;
-use crate::table::Table;
-use crate::time::Stamp;
+use crate::change::ObjectKey;
+use crate::{
+    Amount, BudgetRow, BudgetSpec, ClusterState, NodeName, NodeRow, Operator, PodKey, PodRow, Readiness,
+    Shared, Stamp, Table, TableKind, Text,
+};
 use std::time::Duration;
 
 /// The lease age above which the kube-controller-manager is considered to have no leader. The leader renews its lease

@@ -3,13 +3,12 @@
 use super::facts::{Autoscaler, BudgetFacts, CoveredPod, Rollout, Strategy, Workload};
 use super::managers::Ownership;
 use super::size;
-use crate::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
-use crate::change::{BudgetSpec, ObjectKey};
-use crate::ids::BudgetKey;
-use crate::node::NodeRow;
-use crate::pod::{PodPhase, sample};
+use crate::change::ObjectKey;
+use crate::pod::sample;
 use crate::selector::Selector;
-use crate::time::Stamp;
+use crate::{
+    Amount, BudgetConstraint, BudgetKey, BudgetRow, BudgetSpec, NodeRow, PodPhase, Stamp, UnhealthyPolicy,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

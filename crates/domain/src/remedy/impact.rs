@@ -1,10 +1,7 @@
 //! What a remedy that bypasses a PodDisruptionBudget (PDB) puts at risk: data and availability.
 
 use super::{BudgetFacts, Remedy};
-use crate::cluster::ClusterState;
-use crate::ids::{BudgetKey, NodeName};
-use crate::operators::Operator;
-use crate::pod::PodRow;
+use crate::{BudgetKey, ClusterState, NodeName, Operator, PodRow};
 
 /// Why a pod may hold data that its PDB protects. Returns `None` only for a pod that is known to be stateless.
 fn holds_data(pod: &PodRow) -> Option<String> {

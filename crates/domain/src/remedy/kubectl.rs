@@ -1,8 +1,7 @@
 //! Formats the kubectl commands that correspond to a remedy's actions.
 
 use super::facts::{BudgetFacts, Workload};
-use crate::change::{BudgetSpec, TemporaryChange};
-use crate::ids::PodKey;
+use crate::{BudgetSpec, PodKey, TemporaryChange};
 
 use serde_json::json;
 

@@ -22,10 +22,7 @@ pub use detect::{detect, is_blocking};
 pub use facts::BudgetFacts;
 pub use offer::{Condition, Met, Offer};
 
-use super::cluster::ClusterState;
-use super::ids::{BudgetKey, NodeName, PodKey};
-use super::node::Readiness;
-use super::time::Stamp;
+use crate::{BudgetKey, ClusterState, NodeName, PodKey, Readiness, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,9 +1,7 @@
 //! Finds the nodes that can host a PDB's pods, using the same scheduling model as the drain forecast.
 
-use crate::cluster::ClusterState;
-use crate::ids::NodeName;
 use crate::placement::SchedulingModel;
-use crate::pod::PodRow;
+use crate::{ClusterState, NodeName, PodRow};
 
 /// Returns the nodes, other than its current one, on which `pod` fits.
 pub fn candidate_nodes(pod: &PodRow, cluster: &ClusterState) -> Vec<NodeName> {

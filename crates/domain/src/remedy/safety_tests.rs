@@ -5,8 +5,9 @@ use super::impact::NodeImpact;
 use super::*;
 use crate::budget::Amount::Pods;
 use crate::budget::BudgetConstraint::{MaxUnavailable, MinAvailable};
-use crate::node::{CordonNote, NodeRow};
-use crate::pod::{PodRow, sample_of};
+use crate::node::CordonNote;
+use crate::pod::sample_of;
+use crate::{NodeRow, PodRow};
 
 const BYPASSES: [Remedy; 5] = [
     Remedy::AllowUnhealthy,

@@ -1,7 +1,7 @@
 //! Keeps a restore recipe from being run against an etcd that still has quorum.
 
+use crate::CommandTarget;
 use crate::cmd;
-use crate::command::CommandTarget;
 
 /// Ends the shell that is running the recipe.
 ///

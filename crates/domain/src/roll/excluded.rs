@@ -3,9 +3,7 @@
 //! A node that someone took out of service is excluded so that the roll does not return it to service.
 
 use super::RollAction;
-use crate::cluster::ClusterState;
-use crate::ids::NodeName;
-use crate::node::NodeRow;
+use crate::{ClusterState, NodeName, NodeRow};
 use serde::{Deserialize, Serialize};
 
 /// A requested node that a roll does not service, and the reason.

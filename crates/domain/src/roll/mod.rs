@@ -14,12 +14,8 @@ pub use quota::{QuotaDecision, Unavailable, next_worker, unavailable_workers};
 pub use skipped::{order, up_to_date};
 pub use view::{NodeRunView, RollView};
 
-use super::cluster::ClusterState;
-use super::etcd::EtcdView;
-use super::ids::NodeName;
-use super::node::NodeRow;
 use super::text::pluralize;
-use super::upgrade::Upgrade;
+use crate::{ClusterState, EtcdView, NodeName, NodeRow, Upgrade};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;

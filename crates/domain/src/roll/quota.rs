@@ -1,10 +1,8 @@
 //! Decides whether another worker may start, given the cluster-wide unavailability limit and each zone's share of it.
 
 use super::{MaxUnavailable, RollNode, zone};
-use crate::ids::NodeName;
-use crate::node::NodeRow;
-use crate::table::Table;
 use crate::text::pluralize;
+use crate::{NodeName, NodeRow, Table};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The workers that currently accept no pods, with their zones.

@@ -1,10 +1,7 @@
 //! Nodes that an upgrade skips because they already run the target version.
 
 use super::{RollAction, RollNode, RollOptions, order_nodes};
-use crate::cluster::ClusterState;
-use crate::ids::NodeName;
-use crate::upgrade::Upgrade;
-use crate::version::Version;
+use crate::{ClusterState, NodeName, Upgrade, Version};
 use std::collections::BTreeSet;
 
 /// Returns the schedulable nodes among `nodes` whose kubelet already has the target version of an upgrade.

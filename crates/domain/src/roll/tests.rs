@@ -2,8 +2,7 @@
 
 use super::*;
 use crate::node::sample;
-use crate::pod::PodRow;
-use crate::table::Table;
+use crate::{PodRow, Table};
 use std::collections::BTreeSet;
 
 fn row(name: &str, zone: &str) -> NodeRow {

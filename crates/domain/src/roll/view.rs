@@ -2,10 +2,10 @@
 
 use super::{ExcludedNode, RollGroup, RollOptions};
 use crate::change::PatchState;
-use crate::ids::{NodeName, RunId};
-use crate::plan::{Kind, Plan, StepKind};
-use crate::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState, StepView};
-use crate::time::Stamp;
+use crate::{
+    Kind, NodeName, Outcome, Plan, RunChange, RunCommand, RunEvent, RunId, RunState, RunView, Stamp,
+    StepKind, StepState, StepView,
+};
 use serde::{Deserialize, Serialize};
 
 /// The state of one node's run within a roll.

@@ -3,8 +3,9 @@
 use super::observe::FORGET_AFTER;
 use super::phase::NodePhase;
 use super::{NodeTracker, RollEnd, RollPace, RollStage, RollingUpdate, UpdateTarget};
+use crate::Stamp;
 use crate::text::pluralize;
-use crate::time::{Stamp, format_duration};
+use crate::time::format_duration;
 
 /// Formats the time of day in UTC, such as `14:32`.
 pub fn format_hour_minute(at: Stamp) -> String {

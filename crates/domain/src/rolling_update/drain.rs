@@ -3,13 +3,9 @@
 //! Kubernetes does not record refused evictions, so a block is inferred: the pod must be evicted, is not terminating,
 //! and the API server would refuse its eviction.
 
-use crate::budget::BudgetRow;
-use crate::cluster::ClusterState;
 use crate::eviction;
-use crate::ids::{BudgetKey, NodeName, PodKey};
 use crate::operators::{AllowsEviction, find_budget_manager};
-use crate::pod::PodRow;
-use crate::time::Stamp;
+use crate::{BudgetKey, BudgetRow, ClusterState, NodeName, PodKey, PodRow, Stamp};
 use serde::{Deserialize, Serialize};
 
 const MAX_LISTED_PODS: usize = 5;

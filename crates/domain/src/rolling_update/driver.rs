@@ -2,8 +2,7 @@
 
 use super::RollingUpdate;
 use super::timeline::{TimelineEntry, TimelineEvent};
-use crate::cluster::ClusterState;
-use crate::time::Stamp;
+use crate::{ClusterState, Stamp};
 use std::collections::BTreeSet;
 
 impl RollingUpdate {

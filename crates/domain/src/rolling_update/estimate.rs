@@ -7,9 +7,9 @@
 
 use super::phase::{NodePhase, Role};
 use super::{NodeTracker, RollingUpdate};
-use crate::ids::NodeName;
 use crate::text::pluralize;
-use crate::time::{Stamp, format_duration};
+use crate::time::format_duration;
+use crate::{NodeName, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;

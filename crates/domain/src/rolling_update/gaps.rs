@@ -1,6 +1,6 @@
 //! Records the periods without cluster data, so that they do not count toward timeouts.
 
-use crate::time::Stamp;
+use crate::Stamp;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Tracks the node properties that an update can change.
 
-use crate::node::NodeRow;
+use crate::NodeRow;
 use serde::{Deserialize, Serialize};
 
 /// The properties of a node that an update can change. An empty string means unknown.

@@ -41,11 +41,8 @@ pub use target::{UpdateTarget, WatchArgs};
 pub use timeline::{Timeline, TimelineEntry, TimelineEvent};
 pub use tracker::NodeTracker;
 
-use super::ids::NodeName;
-use super::node::NodeRow;
-use super::table::Table;
 use super::text::natural_cmp;
-use super::time::Stamp;
+use crate::{NodeName, NodeRow, Stamp, Table};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -5,12 +5,9 @@ use super::phase::NodePhase;
 use super::timeline::{TimelineEntry, TimelineEvent};
 use super::tracker::NodeTracker;
 use super::{ObserveContext, PodCounts, RollEnd, RollStage, RollingUpdate, UpdateTarget};
-use crate::cluster::ClusterState;
-use crate::ids::NodeName;
-use crate::node::{NodeRow, Readiness};
-use crate::pod::PodRow;
 use crate::text::pluralize;
-use crate::time::{Stamp, format_duration};
+use crate::time::format_duration;
+use crate::{ClusterState, NodeName, NodeRow, PodRow, Readiness, Stamp};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

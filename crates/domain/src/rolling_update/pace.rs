@@ -5,9 +5,9 @@ use super::estimate::MIN_SAMPLES;
 use super::phase::NodePhase;
 use super::timeline::{TimelineEntry, TimelineEvent};
 use super::{NodeTracker, RollingUpdate};
-use crate::ids::{BudgetKey, NodeName};
 use crate::text::pluralize;
-use crate::time::{Stamp, format_duration};
+use crate::time::format_duration;
+use crate::{BudgetKey, NodeName, Stamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

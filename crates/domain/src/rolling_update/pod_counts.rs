@@ -1,7 +1,6 @@
 //! Counts the cluster's pods by state, to compare them before and after a rolling update.
 
-use crate::pod::{PodPhase, PodRow};
-use crate::table::Table;
+use crate::{PodPhase, PodRow, Table};
 use serde::{Deserialize, Serialize};
 
 const MAX_LISTED_PODS: usize = 5;

@@ -2,8 +2,8 @@
 
 use super::phase::{NodePhase, Role};
 use super::{BlockingBudget, Estimate, PodCounts, RollEnd, RollPace, RollStage, RollingUpdate, UpdateTarget};
-use crate::ids::NodeName;
-use crate::time::{Stamp, seconds};
+use crate::time::seconds;
+use crate::{NodeName, Stamp};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;

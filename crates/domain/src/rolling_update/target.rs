@@ -3,8 +3,8 @@
 use super::identity::{IdentityChange, NodeIdentity};
 use super::tracker::NodeTracker;
 use super::{NodePhase, RollEnd, RollStage, RollingUpdate};
+use crate::Stamp;
 use crate::text::natural_cmp;
-use crate::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -1,7 +1,6 @@
 //! A bounded, timestamped log of the events in a rolling update.
 
-use crate::ids::NodeName;
-use crate::time::Stamp;
+use crate::{NodeName, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 

@@ -1,8 +1,8 @@
 //! The probe readings and component checklist collected during a run.
 
 use super::RunChange;
-use crate::checklist::ExpectedComponent;
-use crate::probe::{self, ProbeReading, ProbeView, ReportTrigger};
+use crate::probe::{self, ProbeView};
+use crate::{ExpectedComponent, ProbeReading, ReportTrigger};
 use serde::{Deserialize, Serialize};
 
 /// The latest probe readings and component counts of a run.

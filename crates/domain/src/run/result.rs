@@ -1,11 +1,9 @@
 //! Summarizes a completed run in one line, including whether its nodes are Ready and schedulable.
 
 use super::{Outcome, RunView, StepState, StepView};
-use crate::ids::NodeName;
 use crate::kinds::{Kind, NodesOutcome};
-use crate::plan::StepKind;
-use crate::roll::RollAction;
 use crate::text::pluralize;
+use crate::{NodeName, RollAction, StepKind};
 
 /// Summarizes a completed run. `is_cordoned` returns a node's current cordon state, or `None` if it is unknown.
 pub fn summarize_result(run: &RunView, is_cordoned: impl Fn(&NodeName) -> Option<bool>) -> String {

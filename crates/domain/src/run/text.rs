@@ -4,18 +4,18 @@ use super::{
     Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState, summarize_recorded_result,
     uncordon_reminder,
 };
-use crate::change::TemporaryChange;
-use crate::checklist::{ExpectedComponent, regressions, summary};
-use crate::gate::{Gate, GateGroup, Verdict};
-use crate::ids::NodeName;
-use crate::log::Level;
-use crate::plan::{Kind, Plan, Step, StepKind};
-use crate::probe::{ProbeReading, ReportTrigger, compare};
-use crate::roll::{ExcludedNode, RollAction};
+use crate::checklist::{regressions, summary};
+use crate::gate::GateGroup;
+use crate::probe::compare;
+use crate::roll::ExcludedNode;
 use crate::state_diff::StateDiff;
 use crate::text::pluralize;
 use crate::time::format_duration;
 use crate::undo::describe_deleted_pods;
+use crate::{
+    ExpectedComponent, Gate, Kind, Level, NodeName, Plan, ProbeReading, ReportTrigger, RollAction, Step,
+    StepKind, TemporaryChange, Verdict,
+};
 use std::time::Duration;
 
 const MAX_LISTED_NODES: usize = 12;

@@ -1,18 +1,12 @@
 //! The state of a run, built by applying its events in order.
 
 use super::{Monitoring, Outcome, Progress, RunChange, RunCommand, RunEvent, RunState};
-use crate::change::{Change, PatchHistory, PatchState, RecordedChanges, TemporaryChange};
-use crate::config::DrainOptions;
-use crate::failure::FailureKind;
-use crate::gate::{Gate, Verdict};
-use crate::ids::{NodeName, OpId, PodKey, RunId};
-use crate::plan::{Kind, Step, StepKind};
-use crate::remedy::Resolution;
-use crate::roll::RollView;
+use crate::change::{PatchHistory, PatchState, RecordedChanges};
 use crate::state_diff::StateDiff;
-use crate::time::Stamp;
-use crate::undo::Leftover;
-use crate::window::WindowState;
+use crate::{
+    Change, DrainOptions, FailureKind, Gate, Kind, Leftover, NodeName, OpId, PodKey, Resolution, RollView,
+    RunId, Stamp, Step, StepKind, TemporaryChange, Verdict, WindowState,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,9 +1,7 @@
 //! What an unfinished defragmentation leaves behind, as far as its journal proves it.
 
 use super::{Leftover, has_succeeded, may_have_acted};
-use crate::change::Change;
-use crate::plan::StepKind;
-use crate::run::{RunView, StepView};
+use crate::{Change, RunView, StepKind, StepView};
 
 /// Returns the change that disarms the NOSPACE alarm. Journals store its text.
 pub fn disarm() -> Change {

@@ -3,8 +3,8 @@
 use super::NodeHistory;
 use super::roll::unsettled_run;
 use crate::change::PatchState;
-use crate::plan::{SHORT_TIMEOUT, Step, StepKind};
-use crate::run::{Outcome, RunState, RunView, SkipReason, StepState};
+use crate::plan::SHORT_TIMEOUT;
+use crate::{Outcome, RunState, RunView, SkipReason, Step, StepKind, StepState};
 use std::time::Duration;
 
 /// An abort waits at least this long for a patch command.

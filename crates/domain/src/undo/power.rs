@@ -1,7 +1,7 @@
 //! Reports a power change, which an abort does not revert.
 
 use super::NodeHistory;
-use crate::plan::{Kind, StepKind};
+use crate::{Kind, StepKind};
 
 /// Describes what the run did, or may have done, to the power of the node's machine.
 pub(super) fn describe(history: &NodeHistory<'_>) -> Option<String> {

@@ -1,7 +1,7 @@
 //! Describes the irreversible steps of a node replacement: removing the etcd member and deleting the Node object.
 
 use super::{NodeHistory, may_have_acted};
-use crate::plan::StepKind;
+use crate::StepKind;
 
 /// Describes a partial replacement, or returns `None` if nothing was removed or the new node has joined.
 pub(super) fn describe_progress(history: &NodeHistory<'_>) -> Option<String> {

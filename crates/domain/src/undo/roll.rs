@@ -1,10 +1,7 @@
 //! Plans the undo of a roll: first the leftovers of its node runs, then the cordons of a drain-only roll.
 
 use super::{Leftover, NodeHistory, UndoPlan, has_succeeded, plan_undo, uncordon_step};
-use crate::change::Change;
-use crate::plan::{Step, StepKind};
-use crate::roll::{NodeRunView, RollAction, RollView};
-use crate::run::{RunState, RunView};
+use crate::{Change, NodeRunView, RollAction, RollView, RunState, RunView, Step, StepKind};
 use std::time::Duration;
 
 /// Returns the node's run unless it has ended as done or aborted.

@@ -2,9 +2,8 @@
 //! kubeadm bundles.
 
 use super::host::{HostSoftware, PackageManager, Task};
-use crate::ids::NodeName;
 use crate::text::pluralize;
-use crate::version::Version;
+use crate::{NodeName, Version};
 use serde::Serialize;
 
 /// The cluster's version and the newest versions that it can be upgraded to.

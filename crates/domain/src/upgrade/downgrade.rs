@@ -1,8 +1,8 @@
 //! Detects an upgrade that would replace etcd with an older version, which cannot open the newer data.
 
 use super::{Component, Image};
+use crate::Offender;
 use crate::etcd::parse_version;
-use crate::gate::Offender;
 
 /// Returns the problem and its remedy if `images`, which kubeadm would deploy, contain an etcd older than a running member.
 pub fn etcd_downgrade(components: &[Component], images: &[Image]) -> Option<Offender> {

@@ -1,7 +1,7 @@
 //! Reports whether an upgrade to a version has been performed before.
 
-use crate::time::{Stamp, format_rounded};
-use crate::version::Version;
+use crate::time::format_rounded;
+use crate::{Stamp, Version};
 use serde::{Deserialize, Serialize};
 
 /// An upgrade that has ended.

@@ -3,9 +3,9 @@
 //! Based on <https://kubernetes.io/docs/tasks/administer-cluster/kubeadm/kubeadm-upgrade/>, its sibling page
 //! `change-package-repository`, and the manuals of apt-get, dnf, yum and zypper.
 
+use crate::Version;
 use crate::shell;
 use crate::text::format_bytes;
-use crate::version::Version;
 
 /// A supported package manager.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -16,10 +16,9 @@ pub use history::{PastUpgrade, describe_previous_upgrade};
 pub use host::{HostSoftware, PACKAGE_MANAGERS, Package, PackageManager, RepositoryFile, Task};
 pub use rules::{evaluate_rules, evaluate_version_skew};
 
-use super::ids::NodeName;
 use super::shell;
 use super::text::pluralize;
-use super::version::Version;
+use crate::{NodeName, Version};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

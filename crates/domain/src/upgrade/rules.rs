@@ -6,11 +6,9 @@
 
 use super::{Component, DeprecatedApi, Versions, etcd_downgrade, upgrade_path};
 use crate::etcd::{parse_version, stored::MEMBERSHIP_FIX_VERSION};
-use crate::gate::{Gate, GateId, Offender, Verdict};
-use crate::ids::NodeName;
 use crate::text::pluralize;
-use crate::time::Stamp;
-use crate::version::{NEWEST_KNOWN_MINOR, Version};
+use crate::version::NEWEST_KNOWN_MINOR;
+use crate::{Gate, GateId, NodeName, Offender, Stamp, Verdict, Version};
 use std::collections::BTreeMap;
 
 /// How many minor versions a kubelet or kube-proxy may be behind the API server.

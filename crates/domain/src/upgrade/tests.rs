@@ -1,8 +1,8 @@
 //! Tests each upgrade rule against a compliant and a violating cluster.
 
 use super::*;
-use crate::gate::{Gate, GateGroup, GateId, Verdict};
-use crate::time::Stamp;
+use crate::gate::GateGroup;
+use crate::{Gate, GateId, Stamp, Verdict};
 
 fn component(name: &str, node: Option<&str>, version: &str) -> Component {
     Component { name: name.into(), node: node.map(Into::into), version: version.into(), is_running: true }

@@ -2,13 +2,9 @@
 
 use futures::StreamExt;
 use futures::stream::{BoxStream, select_all};
-use pitstop_backend::error::Error;
-use pitstop_backend::kube::{Cluster, WatchStream};
-use pitstop_domain::budget::BudgetRow;
-use pitstop_domain::feed::Delta;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::pod::PodRow;
+use pitstop_backend::kube::WatchStream;
+use pitstop_backend::{Cluster, Error};
+use pitstop_domain::{BudgetRow, Delta, NodeName, NodeRow, PodRow};
 
 /// Above this many pods in the cluster, only pods on the drained nodes are watched, so replacements are not tracked.
 const MAX_WATCHED_PODS: usize = 5_000;

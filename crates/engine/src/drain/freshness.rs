@@ -6,10 +6,8 @@ use super::node_drain::NodeDrain;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pitstop_backend::clock::now;
-use pitstop_backend::error::Error;
-use pitstop_backend::kube::Cluster;
-use pitstop_domain::pod::PodRow;
-use pitstop_domain::time::Stamp;
+use pitstop_backend::{Cluster, Error};
+use pitstop_domain::{PodRow, Stamp};
 use std::time::Duration;
 
 /// The minimum time between two lists.

@@ -8,15 +8,15 @@
 //! Accepted evictions are counted locally until the PDB's status reflects them. All nodes of a run share one ledger. It
 //! does no I/O, and callers pass in the current time.
 
-use crate::reservations::{BudgetReservation, ReservationPurpose, Reservations};
-use pitstop_backend::error::{Error, RefusalClass};
-use pitstop_domain::budget::{BudgetRow, UnhealthyPolicy};
-use pitstop_domain::cluster::ClusterState;
-use pitstop_domain::feed::{Delta, Row, TableKind};
-use pitstop_domain::ids::{BudgetKey, PodKey};
+use crate::Reservations;
+use crate::reservations::{BudgetReservation, ReservationPurpose};
+use pitstop_backend::Error;
+use pitstop_backend::error::RefusalClass;
 use pitstop_domain::operators;
-use pitstop_domain::pod::{PodPhase, PodRow};
-use pitstop_domain::remedy::Waiting;
+use pitstop_domain::{
+    BudgetKey, BudgetRow, ClusterState, Delta, PodKey, PodPhase, PodRow, Row, TableKind, UnhealthyPolicy,
+    Waiting,
+};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;

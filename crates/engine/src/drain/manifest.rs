@@ -1,10 +1,9 @@
 //! Saves the manifest of an unmanaged pod before it is evicted, so that a user can recreate it.
 
-use pitstop_backend::error::Error;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::PodKey;
+use crate::StepContext;
+use pitstop_backend::Error;
+use pitstop_domain::{Failure, FailureKind, PodKey};
 
-use crate::context::StepContext;
 use std::fs::{OpenOptions, create_dir_all};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;

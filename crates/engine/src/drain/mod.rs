@@ -26,7 +26,7 @@ mod stop_times;
 #[cfg(test)]
 mod tests;
 
-use super::context::{StepContext, StepResult};
+use crate::{StepContext, StepResult};
 use std::time::Duration;
 
 /// Maximum number of concurrent eviction requests.

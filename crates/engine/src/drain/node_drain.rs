@@ -9,18 +9,17 @@ use super::response::{
     release_budget, settle_budget,
 };
 use super::stop_times::StopTimes;
-use crate::reservations::Reservations;
+use crate::Reservations;
+use pitstop_backend::Error;
 use pitstop_backend::clock::now as wall;
-use pitstop_backend::error::Error;
 use pitstop_backend::kube::Eviction;
-use pitstop_domain::config::DrainOptions;
-use pitstop_domain::drain::{PodClass, classify};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::feed::Delta;
-use pitstop_domain::ids::{BudgetKey, NodeName, PodKey, Text};
-use pitstop_domain::pod::PodRow;
+use pitstop_domain::drain::classify;
 use pitstop_domain::text::pluralize;
-use pitstop_domain::wave::{Wave, WebhookBackends};
+use pitstop_domain::wave::Wave;
+use pitstop_domain::{
+    BudgetKey, Delta, DrainOptions, Failure, FailureKind, NodeName, PodClass, PodKey, PodRow, Text,
+    WebhookBackends,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;

@@ -11,19 +11,17 @@ use super::pod_drain::PodDrain;
 use super::progress::{DrainSummary, build_progress, pending_replacements};
 use super::replacement::Replacements;
 use super::{MAX_IN_FLIGHT, REMEDY_HINT, TICK};
-use crate::context::{StepContext, StepResult};
+use crate::{StepContext, StepResult};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt, future::BoxFuture};
-use pitstop_backend::error::Error;
+use pitstop_backend::Error;
 use pitstop_backend::kube::Eviction;
-use pitstop_domain::change::Change;
-use pitstop_domain::config::DrainOptions;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::{NodeName, PodKey};
-use pitstop_domain::run::{Outcome, Progress, RunChange, RunView};
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::undo::describe_deleted_pods;
+use pitstop_domain::{
+    Change, DrainOptions, Failure, FailureKind, NodeName, Outcome, PodKey, Progress, RunChange, RunView,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;

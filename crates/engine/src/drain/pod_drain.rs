@@ -1,10 +1,9 @@
 //! Tracks and describes the eviction state of a single pod.
 
 use super::ledger::Wait;
-use pitstop_domain::drain::PodClass;
-use pitstop_domain::pod::PodRow;
-use pitstop_domain::time::{Stamp, format_duration};
+use pitstop_domain::time::format_duration;
 use pitstop_domain::wave::Wave;
+use pitstop_domain::{PodClass, PodRow, Stamp};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -1,11 +1,7 @@
 //! Matches evicted pods to their replacements by owner and describes the state of each replacement.
 
-use pitstop_domain::cluster::ClusterState;
-use pitstop_domain::feed::Delta;
-use pitstop_domain::ids::{NodeName, PodKey, Text};
-use pitstop_domain::pod::{Owner, PodPhase, PodRow};
-use pitstop_domain::shared::Shared;
-use pitstop_domain::table::Table;
+use pitstop_domain::pod::Owner;
+use pitstop_domain::{ClusterState, Delta, NodeName, PodKey, PodPhase, PodRow, Shared, Table, Text};
 use std::collections::BTreeSet;
 
 /// A pod that has left a drained node.

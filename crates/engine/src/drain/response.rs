@@ -4,12 +4,10 @@ use super::TICK;
 use super::ledger::{BLOCKED_RETRY, EvictionDecision, Ledger, MAX_RETRY_AFTER, Wait, jittered};
 use super::pod_drain::EvictionState;
 use crate::context::backoff_delay;
-use pitstop_backend::error::{Error, RefusalClass};
+use pitstop_backend::Error;
+use pitstop_backend::error::RefusalClass;
 use pitstop_backend::kube::Eviction;
-use pitstop_domain::config::DrainOptions;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::ids::{BudgetKey, PodKey};
-use pitstop_domain::pod::PodRow;
+use pitstop_domain::{BudgetKey, DrainOptions, FailureKind, PodKey, PodRow};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -1,11 +1,9 @@
 //! Warns about Services that lose their last ready endpoint in a drain, which would go unnoticed without a probe.
 
-use crate::context::StepContext;
+use crate::StepContext;
 use futures::{StreamExt, TryStreamExt};
-use pitstop_backend::error::Error;
-use pitstop_backend::kube::Cluster;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::ids::NodeName;
+use pitstop_backend::{Cluster, Error};
+use pitstop_domain::{Failure, NodeName};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_CONCURRENT_REQUESTS: usize = 8;

@@ -1,6 +1,6 @@
 //! Records how long pods took to terminate.
 
-use pitstop_domain::pod::PodRow;
+use pitstop_domain::PodRow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

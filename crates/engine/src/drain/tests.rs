@@ -7,18 +7,16 @@ use super::ledger::{EvictionDecision, Ledger};
 use super::node_drain::{DrainAction, NodeDrain};
 use super::progress::{DrainSummary, build_progress};
 use super::replacement::Replacements;
-use crate::reservations::{ReservationPurpose, Reservations};
-use pitstop_backend::error::{Error, RefusalClass};
+use crate::Reservations;
+use crate::reservations::ReservationPurpose;
+use pitstop_backend::Error;
+use pitstop_backend::error::RefusalClass;
 use pitstop_backend::kube::Eviction;
-use pitstop_domain::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
-use pitstop_domain::config::DrainOptions;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::feed::Delta;
-use pitstop_domain::ids::{BudgetKey, PodKey};
-use pitstop_domain::pod::{PodPhase, PodRow};
-use pitstop_domain::run::Progress;
 use pitstop_domain::selector::Selector;
-use pitstop_domain::shared::Shared;
+use pitstop_domain::{
+    Amount, BudgetConstraint, BudgetKey, BudgetRow, Delta, DrainOptions, FailureKind, PodKey, PodPhase,
+    PodRow, Progress, Shared, UnhealthyPolicy,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;

@@ -1,15 +1,13 @@
 //! Runs one attempt at a step, enforcing its timeout, handling commands that arrive meanwhile and catching panics.
 
 use super::{Driver, probes};
-use crate::context::{StepContext, StepResult};
 use crate::drain::REMEDY_HINT;
 use crate::step;
+use crate::{StepContext, StepResult};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::run::{Outcome, RunChange, RunCommand, RunState, RunView};
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{Failure, FailureKind, Outcome, RunChange, RunCommand, RunState, RunView, StepKind};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,10 +2,8 @@
 
 use super::Driver;
 use pitstop_backend::clock::now;
-use pitstop_domain::gate::GateId;
-use pitstop_domain::plan::{Step, StepKind};
-use pitstop_domain::run::{RunChange, RunCommand, RunState};
 use pitstop_domain::time::format_rounded;
+use pitstop_domain::{GateId, RunChange, RunCommand, RunState, Step, StepKind};
 use std::time::Duration;
 
 /// The decision on a step that is waiting or has failed.

@@ -3,20 +3,16 @@
 use super::Driver;
 use super::attempt::Attempt;
 use super::commands::Decision;
-use pitstop_backend::etcd::Etcd;
-use pitstop_domain::change::Change;
+use pitstop_backend::Etcd;
 use pitstop_domain::etcd::discovery::control_plane_paths;
-use pitstop_domain::leftover::LeftoverState;
-use pitstop_domain::plan::{Kind, Plan, StepKind};
-use pitstop_domain::roll::RollAction;
-use pitstop_domain::run::{Outcome, RunChange, RunState, RunView};
 use pitstop_domain::state_diff::{IntendedChanges, compare, compare_reverted};
+use pitstop_domain::{
+    Change, Kind, Leftover, LeftoverState, Outcome, Plan, RollAction, RunChange, RunState, RunView, StepKind,
+};
 
 use crate::change_status;
 use crate::observed_state::capture_state;
-use pitstop_domain::undo::{
-    Leftover, collect_leftovers, is_cordon_unconfirmed, marked_lock_leftover, plan_undo,
-};
+use pitstop_domain::undo::{collect_leftovers, is_cordon_unconfirmed, marked_lock_leftover, plan_undo};
 use std::time::Duration;
 
 const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,16 +1,12 @@
 //! Prepares a run for takeover: restores its settings, and replaces or re-checks what an in-cluster copy cannot be trusted with.
 
 use super::Driver;
-use crate::checkpoint::Checkpoint;
-use crate::journal::{self, Journal, Record};
-use crate::plan_input::PlanInput;
-use crate::settings::Backends;
+use crate::journal::{self, Journal};
 use crate::spec::{self, RestoredSettings};
-use pitstop_backend::dial::Dialer;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::plan::{Kind, Plan, StepKind};
+use crate::{Backends, Checkpoint, PlanInput, Record};
+use pitstop_backend::Dialer;
 use pitstop_domain::resume::OnResume;
-use pitstop_domain::run::RunView;
+use pitstop_domain::{Failure, Kind, Plan, RunView, StepKind};
 use std::collections::BTreeSet;
 
 /// Opens the journal of a top-level run and applies its specification to `backends`. Also returns the digests of the trusted

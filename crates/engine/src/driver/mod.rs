@@ -25,20 +25,17 @@ use super::lock::taken_over_failure;
 use super::probe::Baselines;
 use super::roll::RollOutcome;
 use super::roll_context::RollContext;
-use super::settings::Backends;
 use super::simulations;
-use super::spec::RunSpec;
+use crate::{Backends, RunSpec};
 use attempt::Attempt;
 use commands::Decision;
 use futures::FutureExt;
 use pitstop_backend::clock::now;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::guard::{Confirmation, Permit};
-use pitstop_domain::ids::{OpId, RunId};
-use pitstop_domain::plan::{Kind, Plan, StepKind};
 use pitstop_domain::resume::OnResume;
-use pitstop_domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState};
-use pitstop_domain::window::WindowState;
+use pitstop_domain::{
+    Confirmation, Failure, Kind, OpId, Outcome, Permit, Plan, RunChange, RunCommand, RunEvent, RunId,
+    RunState, StepKind, WindowState,
+};
 use run_probes::RunProbes;
 use std::collections::BTreeSet;
 use std::sync::Arc;

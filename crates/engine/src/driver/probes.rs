@@ -4,10 +4,8 @@
 use super::Driver;
 use super::run_probes::RunProbes;
 use crate::probe::Baselines;
-use pitstop_domain::guard::Confirmation;
-use pitstop_domain::plan::{Kind, StepKind};
-use pitstop_domain::probe::{ReportTrigger, suggest_longer_interval};
-use pitstop_domain::run::{RunChange, RunCommand, RunView};
+use pitstop_domain::probe::suggest_longer_interval;
+use pitstop_domain::{Confirmation, Kind, ReportTrigger, RunChange, RunCommand, RunView, StepKind};
 
 /// Waits until the error budget is exhausted. Never completes if there are no probes.
 pub(crate) async fn wait_for_alarm(run_probes: &mut Option<RunProbes>) -> String {

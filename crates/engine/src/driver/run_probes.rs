@@ -2,8 +2,7 @@
 
 use crate::context::RunContext;
 use crate::probe::{Baselines, ProbeGuard, ProbeRunner};
-use pitstop_domain::probe::{ProbeReading, ReportTrigger};
-use pitstop_domain::run::{RunChange, RunEvent};
+use pitstop_domain::{ProbeReading, ReportTrigger, RunChange, RunEvent};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;

@@ -7,18 +7,16 @@ use super::imported::{distrust, open_with_settings, verified_plan};
 use super::{Driver, Run, journal_header};
 use crate::context::{RunContext, backoff_delay};
 use crate::event_log::EventLog;
-use crate::journal::{self, Journal, JournalHeader, JournalLine, Record};
+use crate::journal::{self, Journal, JournalHeader, JournalLine};
 use crate::roll_context::RollContext;
-use crate::settings::{Backends, Settings};
 use crate::step::reacquire_for_takeover;
+use crate::{Backends, Record, Settings};
 use futures::FutureExt;
-use pitstop_backend::error::Error;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::guard::Permit;
-use pitstop_domain::ids::{NodeName, OpId};
-use pitstop_domain::plan::{Step, StepKind};
+use pitstop_backend::Error;
 use pitstop_domain::resume::resume_blocker;
-use pitstop_domain::run::{RunChange, RunCommand, RunState, RunView};
+use pitstop_domain::{
+    Failure, FailureKind, NodeName, OpId, Permit, RunChange, RunCommand, RunState, RunView, Step, StepKind,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

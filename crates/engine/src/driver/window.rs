@@ -2,10 +2,8 @@
 
 use super::Driver;
 use pitstop_backend::clock::now;
-use pitstop_domain::guard::Confirmation;
-use pitstop_domain::run::RunChange;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::window::WindowState;
+use pitstop_domain::{Confirmation, RunChange, WindowState};
 use std::time::Duration;
 
 /// Divisor for the safety margin that is added to duration estimates.

@@ -1,8 +1,8 @@
 //! Checks that the cluster's scheduled etcd backups are recent.
 
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
+use pitstop_domain::Offender;
 use pitstop_domain::etcd::scheduled::{ScheduledBackup, newest};
-use pitstop_domain::gate::Offender;
 
 /// Checks that the newest successful scheduled backup is within the configured maximum age. Without a maximum age, only
 /// reports what is known.

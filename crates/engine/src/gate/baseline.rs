@@ -6,10 +6,7 @@
 use super::GateInput;
 use super::control_plane::Flaps;
 use super::pods::{is_critical, is_unready, is_unscheduled, workload_key};
-use pitstop_domain::baseline::Baseline;
-use pitstop_domain::cluster::Pods;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::pod::PodRow;
+use pitstop_domain::{Baseline, NodeName, PodRow, Pods};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often a node may become NotReady within the flap detection period and still count as stable. A reboot counts

@@ -2,12 +2,10 @@
 
 use super::tests::{NOW, initial_checkpoint, only_failed_gate, pod, rebooted_input, set_node, set_pods};
 use super::*;
-use crate::checkpoint::Checkpoint;
+use crate::Checkpoint;
 use pitstop_backend::kube::NotReadyCount;
-use pitstop_domain::baseline::Baseline;
-use pitstop_domain::node::{NodeRow, Readiness};
-use pitstop_domain::pod::{Owner, PodRow};
-use pitstop_domain::time::Stamp;
+use pitstop_domain::pod::Owner;
+use pitstop_domain::{Baseline, NodeRow, PodRow, Readiness, Stamp};
 use std::collections::BTreeSet;
 
 fn dns_pod(name: &str, ready: bool) -> PodRow {

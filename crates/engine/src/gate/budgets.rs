@@ -1,13 +1,10 @@
 //! Detects PodDisruptionBudgets that would block any drain.
 
 use super::{GateInput, RuleResult, pass_if_empty};
-use pitstop_domain::budget::{BudgetRow, UnhealthyPolicy, find_overlaps};
-use pitstop_domain::cluster::ClusterState;
-use pitstop_domain::feed::TableKind;
-use pitstop_domain::gate::Offender;
+use pitstop_domain::budget::find_overlaps;
 use pitstop_domain::operators::{AllowsEviction, find_budget_manager};
-use pitstop_domain::pod::PodRow;
 use pitstop_domain::text::pluralize;
+use pitstop_domain::{BudgetRow, ClusterState, Offender, PodRow, TableKind, UnhealthyPolicy};
 use std::collections::BTreeSet;
 
 /// Checks that no PDB forbids all disruptions or is already violated, and that no pod is covered by two PDBs.

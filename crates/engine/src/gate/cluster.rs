@@ -3,11 +3,9 @@
 use super::input::unavailable;
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use pitstop_domain::actor::Leader;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::gate::Offender;
-use pitstop_domain::node::NodeRow;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{FailureKind, NodeRow, Offender};
 
 /// Checks that every API server reports ready on its own endpoint.
 ///

@@ -1,14 +1,12 @@
 //! Fetches the cluster-wide check input beyond nodes and pods: leaders, DaemonSets, DNS, other tools and PDBs.
 
 use futures::FutureExt as _;
-use pitstop_backend::kube::{Cluster, NotReadyCount};
-use pitstop_domain::actor::{Actor, DaemonRow, Leader};
+use pitstop_backend::Cluster;
+use pitstop_backend::kube::NotReadyCount;
+use pitstop_domain::actor::{DaemonRow, Leader};
 use pitstop_domain::apps::AppSize;
-use pitstop_domain::budget::BudgetRow;
 use pitstop_domain::etcd::scheduled::ScheduledBackup;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{Actor, BudgetRow, Failure, NodeName, Stamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -4,8 +4,8 @@
 //! Slow responses are skipped. Details never affect a verdict.
 
 use futures::future::join_all;
-use pitstop_backend::kube::Cluster;
-use pitstop_domain::gate::{Gate, Offender};
+use pitstop_backend::Cluster;
+use pitstop_domain::{Gate, Offender};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -5,13 +5,10 @@ use super::input::{Samples, unavailable};
 use super::nospace;
 use super::{CheckPurpose, GateInput, RuleOutcome, RuleResult, not_applicable, pass_if_empty};
 use crate::checkpoint::MemberBefore;
-use pitstop_domain::etcd::{Alarm, EtcdView, KeyspaceHash, LAG_LIMIT, MemberHealth, MemberRow, RESTORE_HINT};
-use pitstop_domain::failure::Failure;
-use pitstop_domain::gate::Offender;
+use pitstop_domain::etcd::{Alarm, KeyspaceHash, LAG_LIMIT, RESTORE_HINT};
 use pitstop_domain::guard::{OUTAGE_IMPACT, is_outage_unavoidable};
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::table::Table;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{EtcdView, Failure, MemberHealth, MemberRow, NodeRow, Offender, Table};
 
 /// Returns the latest etcd sample. Fails if etcd is not configured, could not be read, or has no known members.
 pub(super) fn latest_view(input: &GateInput) -> Result<&EtcdView, Failure> {

@@ -6,7 +6,8 @@ use super::tests::{
     unreachable_failure,
 };
 use super::*;
-use pitstop_domain::etcd::{EtcdView, HashReading, LAG_LIMIT, MemberHealth, MemberRow, MemberStatus};
+use pitstop_domain::etcd::{HashReading, LAG_LIMIT};
+use pitstop_domain::{EtcdView, MemberHealth, MemberRow, MemberStatus};
 
 const CP_2: usize = 1;
 const CP_3: usize = 2;

@@ -2,10 +2,10 @@
 
 use super::input::unavailable;
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
-use crate::service::{RebootMethod, missing_program_error};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::gate::Offender;
+use crate::RebootMethod;
+use crate::service::missing_program_error;
 use pitstop_domain::host::Privilege;
+use pitstop_domain::{Failure, FailureKind, Offender};
 
 fn no_ssh() -> Failure {
     Failure::new(FailureKind::Denied, "cannot reach the host because SSH is disabled")

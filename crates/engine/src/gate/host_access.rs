@@ -1,15 +1,13 @@
 //! The `host-access` check: applies the host checks of a reboot to many nodes at once.
 
 use super::{GateInput, RuleOutcome, host, patch_access};
-use crate::settings::Backends;
+use crate::Backends;
 use futures::StreamExt;
+use pitstop_backend::Hosts;
 use pitstop_backend::clock::now;
-use pitstop_backend::host::Hosts;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::gate::{Gate, GateId, Offender, Verdict};
-use pitstop_domain::host::{HostFacts, HostReadiness};
-use pitstop_domain::node::NodeRow;
+use pitstop_domain::host::HostReadiness;
 use pitstop_domain::text::pluralize;
+use pitstop_domain::{Failure, Gate, GateId, HostFacts, NodeRow, Offender, Verdict};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -3,32 +3,24 @@
 
 use super::control_plane::{ControlPlaneInput, Flaps, OptionalInputs};
 use super::loss::LossEvidence;
-use crate::checkpoint::Checkpoint;
 use crate::plan_input::etcd_client_command;
-use crate::settings::{Backends, Settings};
 use crate::system_pods;
+use crate::{Backends, Checkpoint, Settings};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
-use pitstop_backend::error::Error;
-use pitstop_backend::etcd::{Etcd, ReadVia};
+use pitstop_backend::etcd::ReadVia;
 use pitstop_backend::kube::ServerReadiness;
+use pitstop_backend::{Error, Etcd};
 use pitstop_domain::access;
-use pitstop_domain::actor::{Actor, DaemonRow, Leader};
+use pitstop_domain::actor::{DaemonRow, Leader};
 use pitstop_domain::apps::AppSize;
-use pitstop_domain::baseline::Baseline;
-use pitstop_domain::cluster::{ClusterState, Pods};
+use pitstop_domain::etcd::KeyspaceHash;
 use pitstop_domain::etcd::scheduled::ScheduledBackup;
-use pitstop_domain::etcd::{EtcdView, KeyspaceHash};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::feed::TableKind;
-use pitstop_domain::host::{HostFacts, HostReadiness};
-use pitstop_domain::ids::{NodeName, RunId};
-use pitstop_domain::lock::{LeaseRow, LockChoice};
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::Kind;
-use pitstop_domain::pod::PodRow;
-use pitstop_domain::table::Table;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::host::HostReadiness;
+use pitstop_domain::{
+    Actor, Baseline, ClusterState, EtcdView, Failure, FailureKind, HostFacts, Kind, LeaseRow, LockChoice,
+    NodeName, NodeRow, PodRow, Pods, RunId, Stamp, Table, TableKind,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -2,13 +2,8 @@
 //! cordons.
 
 use super::{CheckPurpose, GateInput, RuleResult, pass_if_empty};
-use pitstop_domain::actor::Actor;
-use pitstop_domain::feed::TableKind;
-use pitstop_domain::gate::Offender;
-use pitstop_domain::ids::RunId;
-use pitstop_domain::lock::{LeaseRow, LockChoice};
 use pitstop_domain::mark::NodeMark;
-use pitstop_domain::node::NodeRow;
+use pitstop_domain::{Actor, LeaseRow, LockChoice, NodeRow, Offender, RunId, TableKind};
 
 /// The current run's relationship to the maintenance lock.
 #[derive(Debug, Clone, Copy, Default)]

@@ -2,7 +2,7 @@
 
 use super::tests::{assert_fails, healthy_input, set_node};
 use super::*;
-use pitstop_domain::actor::Actor;
+use pitstop_domain::Actor;
 
 fn locks_gate(input: &GateInput) -> Gate {
     evaluate_checks(input).into_iter().find(|gate| gate.name == "locks").unwrap()

@@ -8,16 +8,13 @@ use super::cluster::is_on_lost_node;
 use super::etcd::{cluster_prefix, hosts_no_member, latest_view, member_offender, quorum_offenders};
 use super::input::unavailable;
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
-use crate::settings::Backends;
+use crate::Backends;
 use futures::FutureExt;
-use pitstop_backend::host::Hosts;
+use pitstop_backend::Hosts;
 use pitstop_backend::local;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::gate::Offender;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
 use pitstop_domain::power::PowerState;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Offender};
 
 /// Maximum number of other nodes probed to rule out a network problem.
 const MAX_WITNESSES: usize = 4;

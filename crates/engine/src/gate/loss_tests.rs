@@ -4,12 +4,8 @@ use super::input::unavailable;
 use super::loss::{HostPresence, LossEvidence};
 use super::tests::{NOW, healthy_input, mark_unreadable};
 use super::*;
-use pitstop_domain::etcd::{EtcdView, MemberHealth};
-use pitstop_domain::feed::TableKind;
-use pitstop_domain::lock::LockChoice;
-use pitstop_domain::node::Readiness;
 use pitstop_domain::power::PowerState;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{EtcdView, LockChoice, MemberHealth, Readiness, Stamp, TableKind};
 
 fn unreachable_host() -> HostPresence {
     HostPresence::Unreachable("no SSH connection within 10 s".into())

@@ -2,12 +2,7 @@
 
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty, pods};
 use pitstop_domain::actor::DaemonRow;
-use pitstop_domain::cluster::Pods;
-use pitstop_domain::gate::Offender;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::pod::PodRow;
-use pitstop_domain::shared::Shared;
+use pitstop_domain::{NodeName, NodeRow, Offender, PodRow, Pods, Shared};
 
 /// Prefixes of the names or `k8s-app` labels of known CNI DaemonSets.
 const CNI_PREFIXES: [&str; 16] = [

@@ -4,12 +4,9 @@ use super::baseline::MAX_FLAPS;
 use super::input::unavailable;
 use super::{GateInput, RuleResult, nospace, not_applicable, pass_if_empty};
 use pitstop_backend::kube::NotReadyCount;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::gate::Offender;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::{NodeRow, Readiness};
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{Failure, NodeName, NodeRow, Offender, Readiness};
 use std::time::Duration;
 
 /// A node counts as stable again once it has been Ready for this long.

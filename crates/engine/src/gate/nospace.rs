@@ -2,8 +2,7 @@
 
 use super::GateInput;
 use pitstop_domain::etcd::space::ALARM_KIND;
-use pitstop_domain::etcd::{EtcdView, MemberHealth, MemberRow};
-use pitstop_domain::gate::Offender;
+use pitstop_domain::{EtcdView, MemberHealth, MemberRow, Offender};
 
 /// Returns the NOSPACE alarm of the main etcd cluster, which stores nodes and leases.
 pub(super) fn alarm(input: &GateInput) -> Option<Offender> {

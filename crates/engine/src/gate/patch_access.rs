@@ -1,8 +1,9 @@
 //! Checks before a drain that sudo allows the patch command.
 
-use pitstop_backend::host::{Hosts, SudoVerdict};
-use pitstop_domain::host::{HostFinding, HostReadiness};
-use pitstop_domain::node::NodeRow;
+use pitstop_backend::Hosts;
+use pitstop_backend::host::SudoVerdict;
+use pitstop_domain::host::HostReadiness;
+use pitstop_domain::{HostFinding, NodeRow};
 
 const CHECK: &str = "patch-sudo";
 

@@ -2,12 +2,8 @@
 
 use super::{CheckPurpose, GateInput, RuleResult, not_applicable, pass_if_empty};
 use pitstop_domain::apps::Application;
-use pitstop_domain::baseline::Baseline;
-use pitstop_domain::cluster::Pods;
-use pitstop_domain::gate::Offender;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::pod::PodRow;
 use pitstop_domain::text::pluralize;
+use pitstop_domain::{Baseline, NodeRow, Offender, PodRow, Pods};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the manifest hash of each static pod. The same manifests must run after a reboot.

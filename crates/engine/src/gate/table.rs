@@ -5,9 +5,7 @@ use super::{
     RuleOutcome, RuleResult, apps, backups, budgets, cluster, etcd, host, locks, loss, network, nodes, pods,
 };
 use pitstop_domain::etcd::discovery::expand_etcdctl;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::gate::{Gate, GateId, Verdict};
-use pitstop_domain::host::LoginFailure;
+use pitstop_domain::{FailureKind, Gate, GateId, LoginFailure, Verdict};
 
 /// The point in a run at which checks are evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

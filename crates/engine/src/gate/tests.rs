@@ -2,20 +2,18 @@
 
 use super::input::{PermissionCheck, Samples};
 use super::*;
-use crate::checkpoint::{Checkpoint, MemberBefore};
-use crate::settings::Settings;
+use crate::checkpoint::MemberBefore;
 use crate::testing::{node, settings};
+use crate::{Checkpoint, Settings};
 use pitstop_domain::actor::Leader;
-use pitstop_domain::cluster::ClusterState;
 use pitstop_domain::etcd::scheduled::ScheduledBackup;
-use pitstop_domain::etcd::{EtcdView, HashReading, KeyspaceHash, MemberHealth, MemberRow, MemberStatus};
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::feed::{Observation, TableKind};
-use pitstop_domain::host::{HostFacts, HostFinding, HostReadiness, Privilege};
-use pitstop_domain::lock::{LeaseRow, LockChoice};
-use pitstop_domain::node::{NodeRow, Readiness};
-use pitstop_domain::pod::{Owner, PodRow};
-use pitstop_domain::time::Stamp;
+use pitstop_domain::etcd::{HashReading, KeyspaceHash};
+use pitstop_domain::host::{HostReadiness, Privilege};
+use pitstop_domain::pod::Owner;
+use pitstop_domain::{
+    ClusterState, EtcdView, FailureKind, HostFacts, HostFinding, LeaseRow, LockChoice, MemberHealth,
+    MemberRow, MemberStatus, NodeRow, Observation, PodRow, Readiness, Stamp, TableKind,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

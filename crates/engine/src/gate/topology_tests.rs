@@ -5,12 +5,10 @@ use super::tests::{
     set_pods, unreachable_failure,
 };
 use super::*;
-use crate::checkpoint::Checkpoint;
+use crate::Checkpoint;
 use pitstop_domain::actor::DaemonRow;
-use pitstop_domain::baseline::Baseline;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::pod::{Owner, PodRow};
-use pitstop_domain::time::Stamp;
+use pitstop_domain::pod::Owner;
+use pitstop_domain::{Baseline, NodeRow, PodRow, Stamp};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -5,14 +5,8 @@ use super::input::{CheckPurpose, GateInput, Samples, unavailable};
 use super::{apps::STARTUP_GRACE, evaluate_checks, pods::is_critical};
 use crate::Settings;
 use pitstop_domain::apps::unready_since;
-use pitstop_domain::cluster::ClusterState;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::feed::TableKind;
 use pitstop_domain::finding::{Finding, collect_findings};
-use pitstop_domain::ids::Text;
-use pitstop_domain::pod::PodRow;
-use pitstop_domain::shared::Shared;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{ClusterState, Failure, PodRow, Shared, Stamp, TableKind, Text};
 use std::collections::BTreeSet;
 
 /// Returns the cluster's current problems, most severe first.

@@ -4,9 +4,8 @@
 //! run's data. Other text cannot be rebuilt, so readers check [`Record::missing_flags`] before they print it.
 
 use super::Record;
-use pitstop_domain::command::CommandTarget;
-use pitstop_domain::run::{RunState, RunView};
-use pitstop_domain::undo::{self, Leftover};
+use pitstop_domain::undo;
+use pitstop_domain::{CommandTarget, Leftover, RunState, RunView};
 use std::sync::Arc;
 
 impl Record {

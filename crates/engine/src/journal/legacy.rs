@@ -1,9 +1,7 @@
 //! Converts journals from older versions, which record changes only as text, into the current structured form.
 
-use pitstop_domain::change::Change;
-use pitstop_domain::ids::{NodeName, PodKey};
-use pitstop_domain::run::{RunState, RunView};
-use pitstop_domain::undo::{self, Leftover};
+use pitstop_domain::undo;
+use pitstop_domain::{Change, Leftover, NodeName, PodKey, RunState, RunView};
 
 /// Parses the description of a change, falling back to a variant that keeps the text.
 pub(super) fn parse_change(text: &str) -> Change {

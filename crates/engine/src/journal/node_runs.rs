@@ -1,11 +1,8 @@
 //! Reads the journals of a roll's node runs, which are stored next to the roll's own.
 
 use super::{JournalCopy, Record, io_failure, read};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::RunId;
-use pitstop_domain::plan::Kind;
 use pitstop_domain::resume::is_upgrading;
-use pitstop_domain::run::RunState;
+use pitstop_domain::{Failure, FailureKind, Kind, RunId, RunState};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -1,18 +1,13 @@
 //! Reads journals to determine what a run did, whether it finished and what it left behind.
 
 use super::{JournalCopy, JournalHeader, JournalLine, VERSION, directory, io_failure, legacy};
-use crate::checkpoint::Checkpoint;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::guard::Request;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::lock::LeaseRow;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::{Kind, Plan, StepKind};
+use crate::Checkpoint;
 use pitstop_domain::resume::{OnResume, is_upgrading, resume_actions};
-use pitstop_domain::run::{Progress, RunChange, RunEvent, RunState, RunView};
-use pitstop_domain::time::Stamp;
-use pitstop_domain::undo::{self, Leftover};
+use pitstop_domain::undo;
+use pitstop_domain::{
+    Change, Failure, FailureKind, Kind, LeaseRow, Leftover, NodeName, NodeRow, Plan, Progress, Request,
+    RunChange, RunEvent, RunState, RunView, Stamp, StepKind,
+};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};

@@ -2,9 +2,7 @@
 
 use super::*;
 use crate::testing::step;
-use pitstop_domain::ids::OpId;
-use pitstop_domain::plan::{Plan, StepKind};
-use pitstop_domain::run::{Outcome, RunState};
+use pitstop_domain::{OpId, Outcome, Plan, RunState, StepKind};
 
 fn header(run: &str) -> JournalHeader {
     JournalHeader {

@@ -2,14 +2,13 @@
 //!
 //! Planning does no I/O. Each kind of run with more than one step has its own module.
 
-use crate::plan_input::{PlanInput, etcd_client_command};
+use crate::PlanInput;
+use crate::plan_input::etcd_client_command;
 use crate::step;
 use pitstop_domain::etcd::discovery::expand_etcdctl;
-use pitstop_domain::guard::{Request, causes_outage};
-use pitstop_domain::ids::NodeName;
+use pitstop_domain::guard::causes_outage;
 use pitstop_domain::kinds::Kind;
-use pitstop_domain::lock::LockChoice;
-use pitstop_domain::plan::{Plan, Step, StepKind};
+use pitstop_domain::{LockChoice, NodeName, Plan, Request, Step, StepKind};
 
 mod drain;
 mod power;

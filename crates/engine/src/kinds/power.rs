@@ -2,10 +2,7 @@
 
 use super::{PlanInput, Request};
 use crate::step;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::lock::LockChoice;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::Step;
+use pitstop_domain::{LockChoice, NodeName, NodeRow, Step};
 
 /// Builds the steps that cut a node's power.
 ///

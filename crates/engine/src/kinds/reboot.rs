@@ -2,9 +2,7 @@
 
 use super::{PlanInput, Request, control_plane_only, if_locking};
 use crate::step;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::Step;
+use pitstop_domain::{NodeName, NodeRow, Step};
 
 /// Builds all steps of a reboot. Those that do not apply to the node are included and marked as such.
 pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Vec<Step> {

@@ -2,8 +2,7 @@
 
 use super::{PlanInput, Request, control_plane_only, if_locking};
 use crate::step;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::Step;
+use pitstop_domain::{NodeName, Step};
 
 /// Builds the steps that check and back up the cluster, remove the lost node, and wait for its replacement.
 pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Vec<Step> {

@@ -1,9 +1,6 @@
 //! Plans the steps for resolving a blocking PodDisruptionBudget.
 
-use pitstop_domain::config::DrainOptions;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::{Step, StepKind};
-use pitstop_domain::remedy::{Remedy, Resolution};
+use pitstop_domain::{DrainOptions, NodeName, Remedy, Resolution, Step, StepKind};
 use std::time::Duration;
 
 const WAIT_TIMEOUT: Duration = Duration::from_mins(10);

@@ -3,19 +3,15 @@
 use super::PlanInput;
 use crate::prepare::checks::HOST_BUDGET;
 use crate::step;
-use pitstop_domain::gate::GateId;
-use pitstop_domain::guard::Request;
-use pitstop_domain::ids::{NodeName, RunId};
-use pitstop_domain::lock::LockChoice;
-use pitstop_domain::plan::{Kind, Plan, Step, StepKind};
 use pitstop_domain::rehearsal::inherit_results;
-use pitstop_domain::roll::{
-    Roll, RollAction, RollGroup, RollNode, RollOptions, RollPosition, excluded_nodes, order, up_to_date,
-};
+use pitstop_domain::roll::{RollPosition, excluded_nodes, order, up_to_date};
 use pitstop_domain::secret::redact;
 use pitstop_domain::shell;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::upgrade::Upgrade;
+use pitstop_domain::{
+    GateId, Kind, LockChoice, NodeName, Plan, Request, Roll, RollAction, RollGroup, RollNode, RollOptions,
+    RunId, Step, StepKind, Upgrade,
+};
 
 /// Builds the plan of a roll, ordering its nodes and excluding those that the action does not apply to.
 pub(super) fn plan(request: &Request, input: &PlanInput) -> Plan {

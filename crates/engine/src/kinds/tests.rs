@@ -1,11 +1,10 @@
 //! Tests for the plans of each kind of run and node.
 
 use super::*;
-use crate::service::CommandSpec;
+use crate::CommandSpec;
 use crate::testing::{node, settings};
-use pitstop_domain::cluster::ClusterState;
-use pitstop_domain::config::DrainOptions;
 use pitstop_domain::etcd::discovery::Distribution;
+use pitstop_domain::{ClusterState, DrainOptions};
 use std::time::Duration;
 
 fn plan_input() -> PlanInput {

@@ -1,21 +1,17 @@
 //! Checks that must pass before a run is created: windows, permissions, the lock, the policy and the local setup.
 
 use super::{Caller, Prepared};
-use crate::plan_input::PlanInput;
 use crate::service::missing_program_error;
-use crate::settings::Backends;
 use crate::step;
+use crate::{Backends, PlanInput};
 use pitstop_backend::clock::now;
 use pitstop_domain::access;
-use pitstop_domain::config::Policy;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::guard::{GuardInput, Request, required_level};
-use pitstop_domain::ids::RunId;
-use pitstop_domain::lock::LockChoice;
-use pitstop_domain::plan::{Kind, Plan, Step, StepKind};
-use pitstop_domain::roll::RollAction;
+use pitstop_domain::guard::required_level;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::window::WindowState;
+use pitstop_domain::{
+    Failure, FailureKind, GuardInput, Kind, LockChoice, Plan, Policy, Request, RollAction, RunId, Step,
+    StepKind, WindowState,
+};
 
 /// Builds the plan and records every reason to refuse it that needs no health check.
 pub(super) async fn admit(

@@ -1,25 +1,21 @@
 //! The read-only checks at the start of a plan, shared by [`prepare`](super::prepare) and by the steps of a run.
 
 use super::{Caller, Prepared};
-use crate::forecast::{DrainForecast, forecast};
-use crate::gate::{
-    CheckPurpose, DetailCache, GateInput, evaluate_checks, failed_gates, host_access, patch_access,
-};
+use crate::forecast::forecast;
+use crate::gate::{evaluate_checks, failed_gates, host_access, patch_access};
 use crate::overrides::Overrides;
 use crate::roll::{RollEstimate, forecast_roll};
-use crate::settings::Backends;
 use crate::step::gates::checks_failure;
 use crate::step::upgrade::{check_upgrade, pending_nodes};
 use crate::step::{command, defragment, predict};
+use crate::{Backends, CheckPurpose, DetailCache, DrainForecast, GateInput};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::finding::Severity;
-use pitstop_domain::forecast::{Forecast, findings};
-use pitstop_domain::gate::{Gate, GateId, Verdict};
-use pitstop_domain::ids::{NodeName, RunId};
-use pitstop_domain::plan::{Kind, Plan, Step, StepKind};
-use pitstop_domain::roll::RollAction;
+use pitstop_domain::forecast::findings;
+use pitstop_domain::{
+    Failure, FailureKind, Forecast, Gate, GateId, Kind, NodeName, Plan, RollAction, RunId, Severity, Step,
+    StepKind, Verdict,
+};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -11,22 +11,16 @@ pub(super) mod checks;
 
 pub use admission::lock_holder;
 
-use super::forecast::DrainForecast;
-use super::plan_input::PlanInput;
 use super::roll::{RollEstimate, estimate_roll, without_skipped};
-use super::settings::Backends;
 use super::step::upgrade::UpgradePlan;
+use crate::{Backends, DrainForecast, PlanInput};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
-use pitstop_domain::cluster::ClusterState;
-use pitstop_domain::config::Policy;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::forecast::DrainVerdict;
-use pitstop_domain::gate::Gate;
-use pitstop_domain::guard::{ConfirmLevel, GuardInput, Request, required_level};
-use pitstop_domain::kinds::NodeScope;
-use pitstop_domain::plan::Plan;
+use pitstop_domain::guard::required_level;
 use pitstop_domain::typo::unknown_node;
+use pitstop_domain::{
+    ClusterState, ConfirmLevel, DrainVerdict, Failure, Gate, GuardInput, NodeScope, Plan, Policy, Request,
+};
 use serde::Serialize;
 
 /// Who is preparing the run. This decides how much is evaluated, and whether an operator can decide on warnings.

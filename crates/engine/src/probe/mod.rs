@@ -9,14 +9,10 @@ mod task;
 
 use parking_lot::{Mutex, MutexGuard};
 use pitstop_backend::clock::now;
-use pitstop_backend::dial::Dialer;
-use pitstop_backend::kube::Cluster;
 use pitstop_backend::probe::Prober;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::probe::{
-    Digest, Meter, ProbeReading, ProbeSpec, ProbeVerdict, compare, deduplicate_names,
-};
-use pitstop_domain::time::Stamp;
+use pitstop_backend::{Cluster, Dialer};
+use pitstop_domain::probe::{Digest, Meter, ProbeVerdict, compare, deduplicate_names};
+use pitstop_domain::{Failure, ProbeReading, ProbeSpec, Stamp};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Weak};

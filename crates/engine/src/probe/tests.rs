@@ -1,7 +1,7 @@
 //! Tests for the probe runner, using a paused clock and fake applications.
 
 use super::*;
-use pitstop_domain::probe::ProbeTarget;
+use pitstop_domain::ProbeTarget;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 

@@ -3,11 +3,10 @@
 use super::steps::describe_verdict;
 use super::{RunReport, escape};
 use pitstop_domain::checklist::Count;
-use pitstop_domain::ids::NodeName;
 use pitstop_domain::run::text::{describe_outcome, describe_probe};
-use pitstop_domain::run::{Outcome, RunCommand};
 use pitstop_domain::state_diff::StateDiff;
-use pitstop_domain::time::{Stamp, format_duration};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{NodeName, Outcome, RunCommand, Stamp};
 use std::fmt::Write;
 use std::time::Duration;
 

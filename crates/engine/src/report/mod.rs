@@ -13,15 +13,15 @@ mod tests;
 pub use markdown::render_markdown;
 pub use steps::{AttemptReport, GateReport, StepReport};
 
-use crate::journal::{AnnouncedChange, JournalHeader, Record, read_node_runs};
-use pitstop_domain::checklist::ExpectedComponent;
-use pitstop_domain::ids::{NodeName, PodKey, RunId};
-use pitstop_domain::plan::Kind;
-use pitstop_domain::probe::{ProbeReading, ReportTrigger};
+use crate::Record;
+use crate::journal::{AnnouncedChange, JournalHeader, read_node_runs};
+use pitstop_domain::run::summarize_recorded_result;
 use pitstop_domain::run::text::{self, LogEntry};
-use pitstop_domain::run::{RunChange, RunCommand, RunEvent, RunState, RunView, summarize_recorded_result};
 use pitstop_domain::state_diff::StateDiff;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{
+    ExpectedComponent, Kind, NodeName, PodKey, ProbeReading, ReportTrigger, RunChange, RunCommand, RunEvent,
+    RunId, RunState, RunView, Stamp,
+};
 use serde::Serialize;
 
 /// A process that drove the run.

@@ -1,11 +1,8 @@
 //! The per-step part of a run report: every attempt and the last result of every check.
 
-use crate::journal::Record;
-use pitstop_domain::gate::{Gate, Verdict};
-use pitstop_domain::ids::NodeName;
+use crate::Record;
 use pitstop_domain::rehearsal::SimulatedResult;
-use pitstop_domain::run::{Outcome, RunChange, RunView};
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{Gate, NodeName, Outcome, RunChange, RunView, Stamp, Verdict};
 use serde::Serialize;
 
 /// One attempt to run a step.

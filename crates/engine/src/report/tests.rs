@@ -3,12 +3,8 @@
 use super::*;
 use crate::journal::{self, Journal, JournalLine};
 use crate::testing::step;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::gate::{Gate, Verdict};
-use pitstop_domain::ids::OpId;
-use pitstop_domain::plan::{Plan, StepKind};
-use pitstop_domain::run::Outcome;
 use pitstop_domain::run::PodForecast;
+use pitstop_domain::{Failure, FailureKind, Gate, OpId, Outcome, Plan, StepKind, Verdict};
 use std::path::Path;
 
 fn header(at: i64) -> JournalHeader {

@@ -1,17 +1,15 @@
 //! Evicts or deletes individual pods for a remedy and waits for them to terminate. Pods are matched by UID.
 
-use super::super::context::{StepContext, StepResult};
 use super::wait::count_healthy;
 use super::{WAIT_TIMEOUT, format_pod_count, planned_resolution};
+use crate::{StepContext, StepResult};
 use futures::StreamExt;
-use pitstop_backend::error::{Error, RefusalClass};
+use pitstop_backend::Error;
+use pitstop_backend::error::RefusalClass;
 use pitstop_backend::kube::Eviction;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::feed::Delta;
-use pitstop_domain::remedy::{PodToMove, Resolution};
-use pitstop_domain::run::Outcome;
+use pitstop_domain::remedy::PodToMove;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{Change, Delta, Failure, FailureKind, Outcome, Resolution};
 use std::time::Duration;
 use tokio::time::Instant;
 

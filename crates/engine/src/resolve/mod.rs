@@ -21,17 +21,15 @@ pub use skip_node::restrict_skips;
 pub(super) use skip_node::skip_node;
 pub use temporary::revert;
 
-use super::context::{StepContext, StepResult};
+use crate::{StepContext, StepResult};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use pitstop_backend::kube::Cluster;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::BudgetKey;
+use pitstop_backend::Cluster;
 use pitstop_domain::remedy::impact::data_risk;
-use pitstop_domain::remedy::{Analysis, BudgetFacts, Remedy, Resolution, analyze, is_blocking};
-use pitstop_domain::run::{Outcome, Progress};
+use pitstop_domain::remedy::{BudgetFacts, analyze, is_blocking};
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{Analysis, BudgetKey, Failure, FailureKind, Outcome, Progress, Remedy, Resolution};
 use std::time::Duration;
 use tokio::time::Instant;
 

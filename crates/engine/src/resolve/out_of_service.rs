@@ -3,15 +3,12 @@
 //! A dead node cannot be drained because no kubelet stops its pods. Once the machine is known to be powered off, the
 //! out-of-service taint lets Kubernetes release them.
 
-use super::super::context::{StepContext, StepResult};
 use super::eviction::wait_for_deletion;
 use super::{WAIT_TIMEOUT, planned_resolution};
 use crate::gate::verify_still_lost;
-use pitstop_domain::change::{Change, OUT_OF_SERVICE};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::guard::Confirmation;
-use pitstop_domain::node::Readiness;
-use pitstop_domain::run::Outcome;
+use crate::{StepContext, StepResult};
+use pitstop_domain::change::OUT_OF_SERVICE;
+use pitstop_domain::{Change, Confirmation, Failure, FailureKind, Outcome, Readiness};
 
 /// Taints the node as out of service and waits for the target pods to be deleted.
 ///

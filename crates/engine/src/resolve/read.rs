@@ -3,20 +3,16 @@
 //! Only the PDB and its pods must be readable. Anything else that cannot be read is recorded as unknown.
 
 use pitstop_backend::clock::now;
-use pitstop_backend::error::Error;
-use pitstop_backend::kube::{BudgetDetail, Cluster};
-use pitstop_domain::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
-use pitstop_domain::change::BudgetSpec;
-use pitstop_domain::cluster::ClusterState;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::feed::TableKind;
-use pitstop_domain::ids::BudgetKey;
-use pitstop_domain::node::Readiness;
+use pitstop_backend::kube::BudgetDetail;
+use pitstop_backend::{Cluster, Error};
 use pitstop_domain::remedy::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use pitstop_domain::remedy::impact::NodeImpact;
 use pitstop_domain::remedy::managers::Ownership;
 use pitstop_domain::remedy::placement::{candidate_nodes, pinning_volumes};
-use pitstop_domain::shared::Shared;
+use pitstop_domain::{
+    Amount, BudgetConstraint, BudgetKey, BudgetRow, BudgetSpec, ClusterState, FailureKind, Readiness, Shared,
+    TableKind, UnhealthyPolicy,
+};
 
 /// Operation name for not-found errors whose message is complete without further context.
 pub(super) const LOOKUP_OP: &str = "look it up";

@@ -1,10 +1,9 @@
 //! The last step of a remedy: verifies that the pods it removed were replaced.
 
 use super::{fetch_facts, planned_resolution, wait};
-use crate::context::{StepContext, StepResult};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::remedy::{BudgetFacts, Remedy};
-use pitstop_domain::run::Outcome;
+use crate::{StepContext, StepResult};
+use pitstop_domain::remedy::BudgetFacts;
+use pitstop_domain::{Failure, FailureKind, Outcome, Remedy};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -1,15 +1,12 @@
 //! Remedies that temporarily relax a PDB, either for a single eviction or for pods that are not Ready. The original
 //! spec is restored right afterwards.
 
-use super::super::context::{StepContext, StepResult};
 use super::{EVICTION_TIMEOUT, eviction, fetch_facts, planned_resolution, temporary, wait};
+use crate::{StepContext, StepResult};
 use pitstop_backend::kube::BudgetDetail;
-use pitstop_domain::budget::{BudgetRow, UnhealthyPolicy};
-use pitstop_domain::change::BudgetSpec;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::remedy::{PodToMove, Remedy, analyze};
-use pitstop_domain::run::Outcome;
+use pitstop_domain::remedy::{PodToMove, analyze};
 use pitstop_domain::text::pluralize;
+use pitstop_domain::{BudgetRow, BudgetSpec, Failure, FailureKind, Outcome, Remedy, UnhealthyPolicy};
 use std::time::Duration;
 
 /// How long to wait for the disruption controller to update the status of a changed PDB.

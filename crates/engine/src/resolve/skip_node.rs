@@ -1,13 +1,11 @@
 //! The `skip-node` remedy, which uncordons a node only if this user's pitstop cordoned it and nothing is draining it.
 
-use crate::context::{StepContext, StepResult};
+use crate::journal;
 use crate::step::cordon;
-use crate::{Settings, journal};
-use pitstop_domain::cluster::ClusterState;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::node::NodeRow;
+use crate::{Settings, StepContext, StepResult};
 use pitstop_domain::remedy::ownership::foreign_cordon;
-use pitstop_domain::remedy::{Analysis, Condition, Met, Remedy};
+use pitstop_domain::remedy::{Condition, Met};
+use pitstop_domain::{Analysis, ClusterState, Failure, FailureKind, NodeRow, Remedy};
 
 /// Describes the run that cordoned `node`, if a process on this machine is still executing it.
 fn active_run(node: &NodeRow, settings: &Settings) -> Option<String> {

@@ -3,16 +3,14 @@
 //! A surge scales the owner up (or raises its autoscaler's minimum), evicts the targets and scales back down. A rollout
 //! restart has the owner replace all of its pods instead.
 
-use super::super::context::{StepContext, StepResult};
 use super::wait::{self, BudgetCheck};
 use super::{EVICTION_TIMEOUT, WAIT_TIMEOUT, eviction, fetch_facts, planned_resolution};
+use crate::{StepContext, StepResult};
 use pitstop_backend::clock::{now, rfc3339};
-use pitstop_domain::budget::BudgetRow;
-use pitstop_domain::change::{Change, ObjectKey, TemporaryChange};
-use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_domain::change::ObjectKey;
 use pitstop_domain::remedy::facts::{Autoscaler, Workload};
-use pitstop_domain::remedy::{BudgetFacts, Remedy, Resolution, analyze};
-use pitstop_domain::run::Outcome;
+use pitstop_domain::remedy::{BudgetFacts, analyze};
+use pitstop_domain::{BudgetRow, Change, Failure, FailureKind, Outcome, Remedy, Resolution, TemporaryChange};
 use tokio::time::Instant;
 
 /// Returns the workload that owns the targets, or the PDB's only workload.

@@ -1,11 +1,9 @@
 //! Makes temporary changes to PDBs, and reverts temporary changes to PDBs, replica counts and autoscalers.
 
-use super::super::context::{StepContext, StepResult};
-use pitstop_backend::error::Error;
+use crate::{StepContext, StepResult};
+use pitstop_backend::Error;
 use pitstop_backend::kube::BudgetDetail;
-use pitstop_domain::change::{BudgetSpec, Change, TemporaryChange};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::run::Outcome;
+use pitstop_domain::{BudgetSpec, Change, Failure, FailureKind, Outcome, TemporaryChange};
 use std::time::Duration;
 
 const REVERT_TIMEOUT: Duration = Duration::from_mins(1);

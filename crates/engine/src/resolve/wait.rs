@@ -1,16 +1,14 @@
 //! Waits for a PDB to allow a disruption, and for its pods to recover after a remedy.
 
-use super::super::context::{StepContext, StepResult};
 use super::{WAIT_TIMEOUT, fetch_facts, planned_resolution};
+use crate::{StepContext, StepResult};
 use futures::StreamExt;
 use parking_lot::Mutex;
-use pitstop_domain::budget::{Amount, BudgetConstraint, BudgetRow};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::feed::Delta;
-use pitstop_domain::ids::BudgetKey;
-use pitstop_domain::pod::PodRow;
-use pitstop_domain::remedy::{Remedy, Resolution, Waiting, analyze};
-use pitstop_domain::run::{Outcome, Progress};
+use pitstop_domain::remedy::analyze;
+use pitstop_domain::{
+    Amount, BudgetConstraint, BudgetKey, BudgetRow, Delta, Failure, FailureKind, Outcome, PodRow, Progress,
+    Remedy, Resolution, Waiting,
+};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -1,8 +1,8 @@
 //! Handles user commands sent to a roll: confirming, skipping, postponing or aborting nodes, and changing the pauses.
 
 use super::state::{Disposition, NodeRuns};
-use crate::driver::Driver;
-use pitstop_domain::run::{Outcome, RunChange, RunCommand, RunState};
+use crate::Driver;
+use pitstop_domain::{Outcome, RunChange, RunCommand, RunState};
 
 impl Driver {
     /// Handles `command`. Commands that do not apply to a roll are ignored.

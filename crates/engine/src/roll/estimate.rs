@@ -1,13 +1,14 @@
 //! Estimates the duration of a roll from earlier runs, or from fixed defaults if there are none.
 
-use crate::journal::{self, Record};
-use crate::settings::Settings;
-use pitstop_domain::plan::{Kind, StepKind};
-use pitstop_domain::roll::{PauseRole, Roll, RollAction, RollGroup, RollView};
-use pitstop_domain::run::{RunState, RunView};
+use crate::journal;
+use crate::{Record, Settings};
+use pitstop_domain::roll::PauseRole;
 use pitstop_domain::text::pluralize;
-use pitstop_domain::time::{Stamp, format_duration};
-use pitstop_domain::window::{WindowState, Windows};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::window::Windows;
+use pitstop_domain::{
+    Kind, Roll, RollAction, RollGroup, RollView, RunState, RunView, Stamp, StepKind, WindowState,
+};
 use serde::Serialize;
 use std::time::Duration;
 

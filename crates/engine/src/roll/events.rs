@@ -1,9 +1,8 @@
 //! Forwards events from node runs and handles the cases that the roll can decide without the user.
 
 use super::state::{Disposition, NodeRunMessage, NodeRuns};
-use crate::driver::Driver;
-use pitstop_domain::guard::Confirmation;
-use pitstop_domain::run::{RunChange, RunEvent, RunState, RunView};
+use crate::Driver;
+use pitstop_domain::{Confirmation, RunChange, RunEvent, RunState, RunView};
 
 impl Driver {
     /// Dispatches a message from the node run for `step`.

@@ -1,19 +1,17 @@
 //! Forecasts a whole roll: its drains in order, grouped by the nodes that are down together, and its duration.
 
 use super::estimate::{RollEstimate, estimate_roll};
-use crate::context::{StepContext, StepResult};
-use crate::forecast::{DrainForecast, describe_pod, forecast_in_waves, format_pod_line, summarize_pods};
-use crate::settings::Backends;
+use crate::forecast::{describe_pod, forecast_in_waves, format_pod_line, summarize_pods};
 use crate::step::predict::ensure_pods_movable;
 use crate::step::upgrade::pending_nodes;
+use crate::{Backends, DrainForecast, StepContext, StepResult};
+use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_backend::error::Error;
-use pitstop_domain::forecast::{Expectation, Forecast, findings};
-use pitstop_domain::gate::GateId;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::Plan;
-use pitstop_domain::roll::{Roll, RollAction, RollGroup};
-use pitstop_domain::run::{Outcome, PodForecast, Progress, RunChange};
+use pitstop_domain::forecast::findings;
+use pitstop_domain::run::PodForecast;
+use pitstop_domain::{
+    Expectation, Forecast, GateId, NodeName, Outcome, Plan, Progress, Roll, RollAction, RollGroup, RunChange,
+};
 use std::collections::BTreeSet;
 
 /// Maximum number of blocked pods or nodes to list.

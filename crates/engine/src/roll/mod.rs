@@ -22,12 +22,12 @@ pub use forecast::{RollForecast, forecast_roll};
 pub(super) use forecast::{predict, without_skipped};
 pub(super) use undo::undo_node_run;
 
-use super::driver::{Driver, probe_alarm};
+use super::driver::probe_alarm;
+use crate::Driver;
 use pitstop_backend::clock::now;
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::roll::{NodeRunView, RollAction, RollGroup};
-use pitstop_domain::run::{RunChange, RunState, RunView, StepState};
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{
+    NodeRunView, RollAction, RollGroup, RunChange, RunState, RunView, Stamp, StepKind, StepState,
+};
 use resume::ResumePriority;
 use state::NodeRuns;
 use std::time::Duration;

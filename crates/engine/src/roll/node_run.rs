@@ -3,20 +3,16 @@
 use super::resume::{NodeRunStart, final_check_warning, node_run_outcome};
 use super::state::{Disposition, NodeRun, NodeRuns};
 use crate::context::RunContext;
-use crate::driver::{Driver, run_id, start_node_run};
+use crate::driver::{run_id, start_node_run};
 use crate::kinds::plan_node_run;
-use crate::plan_input::PlanInput;
 use crate::roll_context::RollContext;
-use pitstop_domain::change::TemporaryChange;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::guard::Permit;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::{Kind, StepKind};
-use pitstop_domain::roll::RollAction;
-use pitstop_domain::run::{Outcome, RunChange, RunCommand, RunState};
+use crate::{Driver, PlanInput};
 use pitstop_domain::time::format_duration;
-use pitstop_domain::upgrade::{KUBERNETES_COMPONENTS, Upgrade};
-use pitstop_domain::version::Version;
+use pitstop_domain::upgrade::KUBERNETES_COMPONENTS;
+use pitstop_domain::{
+    Failure, FailureKind, Kind, NodeName, Outcome, Permit, RollAction, RunChange, RunCommand, RunState,
+    StepKind, TemporaryChange, Upgrade, Version,
+};
 use std::time::Duration;
 
 impl RunContext {

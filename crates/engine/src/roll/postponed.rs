@@ -4,14 +4,9 @@
 use super::remaining::describe_blocks;
 use super::schedule::NextNode;
 use super::state::{NodeRun, NodeRuns};
-use crate::driver::Driver;
+use crate::Driver;
 use crate::forecast::forecast;
-use pitstop_domain::budget::BudgetRow;
-use pitstop_domain::forecast::DrainVerdict;
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::roll::NodeRunView;
-use pitstop_domain::run::{Outcome, StepState, StepView};
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{BudgetRow, DrainVerdict, NodeRunView, Outcome, Stamp, StepKind, StepState, StepView};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

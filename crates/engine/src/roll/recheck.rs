@@ -5,17 +5,16 @@
 
 use super::state::NodeRuns;
 use crate::checklist::recount;
-use crate::context::StepContext;
-use crate::driver::Driver;
-use crate::gate::{CheckPurpose, GateInput, GatePhase, evaluate_checks, gate_names};
+use crate::gate::{GatePhase, evaluate_checks, gate_names};
 use crate::step::workload_recovery;
+use crate::{CheckPurpose, Driver, GateInput, StepContext};
 use pitstop_backend::clock::now;
 use pitstop_domain::checklist::regressions;
-use pitstop_domain::gate::{Gate, GateGroup, GateId, Verdict};
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::roll::{NodeRunView, RollGroup};
-use pitstop_domain::run::{Outcome, RunChange, RunView, StepState, StepView};
-use pitstop_domain::time::Stamp;
+use pitstop_domain::gate::GateGroup;
+use pitstop_domain::{
+    Gate, GateId, NodeRunView, Outcome, RollGroup, RunChange, RunView, Stamp, StepKind, StepState, StepView,
+    Verdict,
+};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::time::Duration;

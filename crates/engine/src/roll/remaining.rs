@@ -1,13 +1,12 @@
 //! Reports which nodes a roll did not finish, and why.
 
-use crate::driver::Driver;
+use crate::Driver;
 use crate::forecast::forecast;
-use pitstop_domain::forecast::{DrainBlock, DrainVerdict};
-use pitstop_domain::ids::{BudgetKey, NodeName};
-use pitstop_domain::plan::{Kind, StepKind};
-use pitstop_domain::roll::{NodeRunView, Roll, RollAction};
-use pitstop_domain::run::{RunChange, RunState, RunView};
-use pitstop_domain::version::Version;
+use pitstop_domain::forecast::DrainBlock;
+use pitstop_domain::{
+    BudgetKey, DrainVerdict, Kind, NodeName, NodeRunView, Roll, RollAction, RunChange, RunState, RunView,
+    StepKind, Version,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

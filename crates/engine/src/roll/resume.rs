@@ -1,14 +1,13 @@
 //! Resumes node runs that an earlier process started, and derives a step outcome from a finished run.
 
 use super::state::{Disposition, NodeRuns};
-use crate::driver::{Driver, Run, take_over_node_run};
-use crate::journal::{self, Record};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::StepKind;
+use crate::driver::take_over_node_run;
+use crate::journal;
+use crate::{Driver, Record, Run};
 use pitstop_domain::resume::is_upgrading;
-use pitstop_domain::roll::NodeRunView;
-use pitstop_domain::run::{Outcome, RunState, RunView, StepState, StepView};
+use pitstop_domain::{
+    Failure, FailureKind, NodeName, NodeRunView, Outcome, RunState, RunView, StepKind, StepState, StepView,
+};
 
 /// How the step for a node starts, given the journal of any earlier run.
 pub(super) enum NodeRunStart {

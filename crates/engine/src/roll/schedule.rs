@@ -3,18 +3,16 @@
 use super::estimate::{estimate_by_role, estimate_next_run};
 use super::recheck::ResumeCheck;
 use super::state::{Canary, NodeRuns, active_pauses, finished_canary};
-use crate::driver::Driver;
+use crate::Driver;
 use pitstop_backend::clock::now;
-use pitstop_domain::cluster::ClusterState;
-use pitstop_domain::guard::{Confirmation, GuardInput, check_node_run};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::roll::{
-    NodeRunView, QuotaDecision, RollAction, RollGroup, RollNode, RollView, manual_cordon_reason, next_worker,
-    unavailable_workers,
-};
-use pitstop_domain::run::RunView;
-use pitstop_domain::time::{Stamp, format_duration};
+use pitstop_domain::guard::check_node_run;
+use pitstop_domain::roll::{QuotaDecision, manual_cordon_reason, next_worker, unavailable_workers};
+use pitstop_domain::time::format_duration;
 use pitstop_domain::window::Windows;
+use pitstop_domain::{
+    ClusterState, Confirmation, GuardInput, NodeName, NodeRunView, RollAction, RollGroup, RollNode, RollView,
+    RunView, Stamp,
+};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::time::Duration;

@@ -3,15 +3,13 @@
 use super::estimate::RoleEstimates;
 use super::postponed::PostponedNodes;
 use super::recheck::ResumeCheck;
-use crate::driver::Run;
-use crate::plan_input::PlanInput;
 use crate::roll_context::RollState;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::roll::{PauseRole, RollGroup, RollView};
-use pitstop_domain::run::{Outcome, RunCommand, RunEvent, RunState, RunView, StepState, StepView};
-use pitstop_domain::time::Stamp;
+use crate::{PlanInput, Run};
+use pitstop_domain::roll::PauseRole;
+use pitstop_domain::{
+    Failure, FailureKind, NodeName, Outcome, RollGroup, RollView, RunCommand, RunEvent, RunState, RunView,
+    Stamp, StepKind, StepState, StepView,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::mpsc::{Receiver, Sender, channel};

@@ -1,11 +1,10 @@
 //! Undoes an unfinished node run under the roll's lock.
 
-use crate::context::{StepContext, StepResult};
 use crate::driver::take_over_node_run;
 use crate::journal;
 use crate::roll_context::RollState;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::run::{Outcome, RunChange, RunState};
+use crate::{StepContext, StepResult};
+use pitstop_domain::{Failure, FailureKind, Outcome, RunChange, RunState};
 use std::sync::Arc;
 
 /// Takes over the unfinished run of the step's node, if any, and executes its undo steps.

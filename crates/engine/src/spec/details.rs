@@ -1,13 +1,13 @@
 //! Summarizes what an in-cluster copy claims, for the user to read before confirming.
 
 use super::RunSpec;
-use crate::journal::{self, Record};
-use pitstop_domain::config::DrainOptions;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::lock::LockChoice;
-use pitstop_domain::plan::{Kind, Plan};
-use pitstop_domain::run::{Outcome, RunChange, RunCommand, RunState, SkipReason, StepState, StepView};
+use crate::Record;
+use crate::journal;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{
+    DrainOptions, Kind, LockChoice, NodeName, Outcome, Plan, RunChange, RunCommand, RunState, SkipReason,
+    StepState, StepView,
+};
 
 /// Lists the nodes, progress, options and accepted checks of an imported journal and of its unfinished node runs.
 pub(super) fn describe(record: &Record, plan: &Plan, spec: &RunSpec) -> Vec<String> {

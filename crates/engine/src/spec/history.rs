@@ -3,15 +3,12 @@
 use super::invalid_copy;
 use super::rebuild::{MAX_DURATION, planned_control_planes, rebuild, rebuild_steps};
 use crate::driver::run_id_prefix;
-use crate::journal::{self, Record};
-use crate::settings::Backends;
-use pitstop_domain::change::{Change, TemporaryChange};
-use pitstop_domain::cluster::ClusterState;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::ids::{NodeName, RunId};
-use pitstop_domain::plan::{Plan, StepKind};
-use pitstop_domain::roll::RollAction;
-use pitstop_domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, SkipReason, StepState};
+use crate::journal;
+use crate::{Backends, Record};
+use pitstop_domain::{
+    Change, ClusterState, Failure, NodeName, Outcome, Plan, RollAction, RunChange, RunCommand, RunId,
+    RunState, RunView, SkipReason, StepKind, StepState, TemporaryChange,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_ATTEMPTS: u32 = 100_000;

@@ -4,12 +4,12 @@
 
 use super::RunSpec;
 use super::slot::{SpecArgs, SpecSlot, SpecValue};
-use crate::journal::{self, Record};
-use crate::settings::Backends;
-use pitstop_domain::change::Change;
-use pitstop_domain::plan::{Kind, Plan, SHORT_TIMEOUT, Step, StepKind};
+use crate::journal;
+use crate::{Backends, Record};
+use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::secret::REDACTED;
 use pitstop_domain::shell;
+use pitstop_domain::{Change, Kind, Plan, Step, StepKind};
 use std::time::Duration;
 
 /// This version has fewer steps, and may show the patch command without quotes, which cannot be parsed unambiguously.

@@ -16,18 +16,14 @@ pub(super) use rebuild::rebuild_steps;
 pub(super) use restore::{RestoredSettings, restore};
 pub use restore::{approval_required, review};
 
-use super::journal::Record;
-use super::settings::{Backends, Settings};
-use crate::service::RebootMethod;
+use crate::{Backends, RebootMethod, Record, Settings};
 use pitstop_domain::checklist::ComponentSpec;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::guard::Request;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::{Plan, StepKind};
-use pitstop_domain::probe::{Budget, ProbePace, ProbeSpec, ProbeTarget};
-use pitstop_domain::roll::RollAction;
+use pitstop_domain::probe::{Budget, ProbePace};
 use pitstop_domain::shell;
 use pitstop_domain::text::sanitize;
+use pitstop_domain::{
+    Failure, FailureKind, NodeName, Plan, ProbeSpec, ProbeTarget, Request, RollAction, StepKind,
+};
 use serde::{Deserialize, Serialize};
 use slot::{SpecSlot, SpecValue};
 use std::collections::{BTreeMap, BTreeSet};

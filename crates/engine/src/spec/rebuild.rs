@@ -5,19 +5,12 @@
 
 use super::slot::{SpecArgs, SpecSlot};
 use super::{RunSpec, invalid_copy, legacy, request_of};
-use crate::journal::Record;
 use crate::kinds;
-use crate::plan_input::PlanInput;
-use crate::settings::Backends;
-use pitstop_domain::cluster::ClusterState;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::guard::Request;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::lock::LockChoice;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::{Kind, Plan, Step, StepKind};
-use pitstop_domain::roll::RollGroup;
+use crate::{Backends, PlanInput, Record};
 use pitstop_domain::shell;
+use pitstop_domain::{
+    ClusterState, Failure, Kind, LockChoice, NodeName, NodeRow, Plan, Request, RollGroup, Step, StepKind,
+};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -2,17 +2,16 @@
 
 use super::slot::{SpecArgs, SpecSlot, SpecValue};
 use super::{RunSpec, StoredProbe, details, escape, history, invalid_copy, with_node_steps};
-use crate::journal::{self, Record};
-use crate::service::CommandSpec;
-use crate::settings::{Backends, Settings};
-use pitstop_domain::change::{Change, TemporaryChange};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::plan::{Plan, StepKind};
-use pitstop_domain::probe::{ProbePace, ProbeSpec, ProbeTarget};
+use crate::journal;
+use crate::{Backends, CommandSpec, Record, Settings};
+use pitstop_domain::probe::ProbePace;
 use pitstop_domain::resume::OnResume;
 use pitstop_domain::review::TakeoverReview;
-use pitstop_domain::run::{Outcome, RunView, StepState};
 use pitstop_domain::undo::plan_undo;
+use pitstop_domain::{
+    Change, Failure, FailureKind, Outcome, Plan, ProbeSpec, ProbeTarget, RunView, StepKind, StepState,
+    TemporaryChange,
+};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 

@@ -1,14 +1,12 @@
 //! The commands and destinations of a specification, and how each maps to [`Settings`].
 
 use super::with_node_steps;
-use crate::service::{CommandSpec, RebootMethod};
-use crate::settings::Settings;
+use crate::{CommandSpec, RebootMethod, Settings};
 use pitstop_backend::store::{S3Options, Upload};
-use pitstop_domain::plan::{Plan, StepKind};
-use pitstop_domain::roll::RollAction;
 use pitstop_domain::secret::{REDACTED, redact};
 use pitstop_domain::shell;
 use pitstop_domain::text::matches_glob;
+use pitstop_domain::{Plan, RollAction, StepKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,10 +1,9 @@
 //! Reads a node's boot ID from its host over SSH, or from its kubelet if SSH is not configured.
 
-use crate::context::StepContext;
+use crate::StepContext;
+use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_backend::error::Error;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{NodeRow, Stamp};
 use std::time::Duration;
 
 /// Fetches the node's current boot ID.

@@ -7,19 +7,10 @@
 //! intentional cordons, its own lock, PDBs and the age of backups.
 
 use super::gates::summarize_passed;
-use crate::context::{StepContext, StepResult};
-use crate::gate::{
-    CheckPurpose, DetailCache, GateInput, GatePhase, StabilitySnapshot, evaluate_checks, failed_gates,
-    gate_names,
-};
-use crate::settings::Timing;
-use pitstop_domain::baseline::Baseline;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::gate::{Gate, GateId};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::{Step, StepKind};
-use pitstop_domain::run::Outcome;
+use crate::gate::{GatePhase, StabilitySnapshot, evaluate_checks, failed_gates, gate_names};
+use crate::{CheckPurpose, DetailCache, GateInput, StepContext, StepResult, Timing};
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{Baseline, Failure, FailureKind, Gate, GateId, NodeName, Outcome, Step, StepKind};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 

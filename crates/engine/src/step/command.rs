@@ -1,24 +1,18 @@
 //! Runs a roll's user-defined command locally for one node, instead of rebooting the node.
 
 use super::patch::log_output;
-use crate::checkpoint::Checkpoint;
-use crate::context::{StepContext, StepResult};
-use crate::plan_input::PlanInput;
-use crate::service::CommandSpec;
-use crate::settings::Backends;
+use crate::{Backends, Checkpoint, CommandSpec, PlanInput, StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_backend::local;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::{Plan, SHORT_TIMEOUT, Step, StepKind};
-use pitstop_domain::roll::{RollAction, RollPosition};
+use pitstop_domain::plan::SHORT_TIMEOUT;
+use pitstop_domain::roll::RollPosition;
 use pitstop_domain::rolling_update::NodeIdentity;
-use pitstop_domain::run::Outcome;
 use pitstop_domain::secret::redact;
 use pitstop_domain::shell;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{
+    Change, Failure, FailureKind, NodeName, NodeRow, Outcome, Plan, RollAction, Step, StepKind,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::mpsc;

@@ -1,15 +1,13 @@
 //! Cordons a node, and uncordons it again if this run was the one that cordoned it.
 
-use crate::context::{StepContext, StepResult};
+use crate::{StepContext, StepResult};
+use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_backend::error::Error;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::{NodeName, RunId};
+use pitstop_domain::node::CordonNote;
 use pitstop_domain::node::annotation::AUTOSCALER_GUARDS;
-use pitstop_domain::node::{CordonNote, NodeRow};
-use pitstop_domain::plan::{Kind, Step, StepKind};
-use pitstop_domain::run::{Outcome, RunView};
+use pitstop_domain::{
+    Change, Failure, FailureKind, Kind, NodeName, NodeRow, Outcome, RunId, RunView, Step, StepKind,
+};
 
 /// Plans the step that cordons `node`.
 pub(crate) fn plan(node: &NodeName) -> Step {

@@ -1,11 +1,7 @@
 //! The drain step, which evicts or deletes a node's pods.
 
-use crate::context::{StepContext, StepResult};
-use pitstop_domain::config::DrainOptions;
-use pitstop_domain::gate::GateId;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::{Step, StepKind};
-use pitstop_domain::run::Outcome;
+use crate::{StepContext, StepResult};
+use pitstop_domain::{DrainOptions, GateId, NodeName, Outcome, Step, StepKind};
 
 /// Plans the drain of `node`.
 pub(crate) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {

@@ -1,19 +1,14 @@
 //! Helpers shared by the steps that run safety checks.
 
 use crate::checklist;
-use crate::context::StepContext;
-use crate::gate::{CheckPurpose, DetailCache, GateInput, failed_gates, is_misconfigured, needs_intervention};
+use crate::gate::{failed_gates, is_misconfigured, needs_intervention};
 use crate::prepare::checks::{StepChecks, before_change};
+use crate::{CheckPurpose, DetailCache, GateInput, StepContext};
 use pitstop_backend::clock::now;
 use pitstop_domain::checklist::{regressions, summary};
 use pitstop_domain::etcd::space::nospace_alarm;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::gate::{Gate, Offender, Verdict};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::run::RunChange;
 use pitstop_domain::text::pluralize;
-use pitstop_domain::time::Stamp;
+use pitstop_domain::{Failure, FailureKind, Gate, NodeName, Offender, RunChange, Stamp, StepKind, Verdict};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;

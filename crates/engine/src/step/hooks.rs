@@ -1,18 +1,14 @@
 //! Runs user-defined local commands before and after a run, for example to silence alerts and re-enable them.
 
 use super::patch::log_output;
-use crate::context::{StepContext, StepResult};
-use crate::plan_input::PlanInput;
-use crate::service::{CommandSpec, ServiceOptions};
+use crate::service::ServiceOptions;
+use crate::{CommandSpec, PlanInput, StepContext, StepResult};
 use futures::FutureExt;
 use pitstop_backend::local;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::{Plan, SHORT_TIMEOUT, Step, StepKind};
-use pitstop_domain::run::Outcome;
+use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::secret::redact;
 use pitstop_domain::shell;
+use pitstop_domain::{Change, Failure, FailureKind, NodeName, Outcome, Plan, Step, StepKind};
 use tokio::sync::mpsc;
 
 /// Inserts the configured hooks after the lock step and before the unlock step. Node runs within a roll get no hooks.

@@ -1,13 +1,7 @@
 //! Transfers etcd leadership off a node so that its reboot does not cause an election.
 
-use crate::context::{StepContext, StepResult};
-use crate::plan_input::PlanInput;
-use pitstop_domain::change::Change;
-use pitstop_domain::etcd::EtcdView;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::{Step, StepKind};
-use pitstop_domain::run::Outcome;
+use crate::{PlanInput, StepContext, StepResult};
+use pitstop_domain::{Change, EtcdView, Failure, FailureKind, NodeName, Outcome, Step, StepKind};
 
 /// Plans the leadership transfer for `node`.
 pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {

@@ -1,18 +1,13 @@
 //! Acquires, releases and clears the maintenance lease.
 
-use crate::context::{StepContext, StepResult};
 use crate::lock::{LeaseRenewer, refusal_to_error, taken_over_failure, watch_duration, watch_idle};
-use crate::settings::Settings;
+use crate::{Settings, StepContext, StepResult};
+use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_backend::error::Error;
 use pitstop_backend::kube::{LeaseClaim, LeaseError};
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::lock::LeaseRow;
-use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
-use pitstop_domain::run::Outcome;
+use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{Change, Failure, FailureKind, LeaseRow, NodeName, Outcome, Step, StepKind};
 use std::sync::Arc;
 
 /// Plans the step that acquires the maintenance lock.

@@ -4,14 +4,10 @@
 //! is journaled.
 
 use super::patch::log_output;
-use crate::context::{StepContext, StepResult};
+use crate::{StepContext, StepResult};
 use pitstop_backend::local;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::guard::Request;
-use pitstop_domain::plan::{Step, StepKind};
-use pitstop_domain::probe::ProbeReading;
-use pitstop_domain::run::Outcome;
 use pitstop_domain::shell::split;
+use pitstop_domain::{Failure, FailureKind, Outcome, ProbeReading, Request, Step, StepKind};
 use std::time::Duration;
 use tokio::sync::mpsc;
 

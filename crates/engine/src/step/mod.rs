@@ -36,11 +36,11 @@ pub(super) mod workload_recovery;
 pub(super) use lock::reacquire_for_takeover;
 pub(super) use taint::untaint_node;
 
-use super::context::{StepContext, StepResult};
 use super::{resolve, roll};
+use crate::{StepContext, StepResult};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use pitstop_domain::plan::{Kind, StepKind};
+use pitstop_domain::{Kind, StepKind};
 
 /// Executes the step in `ctx`, dispatching on its kind.
 pub fn execute(ctx: &StepContext) -> BoxFuture<'_, StepResult> {

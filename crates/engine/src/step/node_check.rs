@@ -1,10 +1,8 @@
 //! Detects external changes to a node between its cordon and uncordon, such as deletion, replacement or a removed
 //! cordon.
 
-use crate::context::StepContext;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
+use crate::StepContext;
+use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow};
 
 /// Returns the failure for a Node object that was deleted during the run.
 pub(super) fn deleted_failure(node: &NodeName) -> Failure {

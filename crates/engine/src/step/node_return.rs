@@ -3,17 +3,12 @@
 use super::boot_id::fetch_boot_id;
 use super::power;
 use super::reboot::last_known_node;
-use crate::checkpoint::Checkpoint;
-use crate::context::{StepContext, StepResult};
-use crate::settings::Timing;
+use crate::{Checkpoint, StepContext, StepResult, Timing};
 use pitstop_backend::clock::now;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::gate::GateId;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::{Step, StepKind};
-use pitstop_domain::run::{Outcome, Progress};
-use pitstop_domain::time::{Stamp, format_duration, format_timer};
+use pitstop_domain::time::{format_duration, format_timer};
+use pitstop_domain::{
+    Failure, FailureKind, GateId, NodeName, NodeRow, Outcome, Progress, Stamp, Step, StepKind,
+};
 use std::time::Duration;
 
 /// How long to wait before the host's unit states are added to the progress message.

@@ -4,19 +4,16 @@ mod execution;
 
 use super::boot_id::fetch_boot_id;
 use super::reboot::fetch_node;
-use crate::context::{StepContext, StepResult};
-use crate::settings::Settings;
+use crate::{Settings, StepContext, StepResult};
 use execution::PatchExecution;
 use pitstop_domain::change::PatchState;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
-use pitstop_domain::run::Outcome;
+use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::secret::redact;
 use pitstop_domain::shell;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::undo::patch_blocks_uncordon;
+use pitstop_domain::{Failure, FailureKind, NodeName, Outcome, Step, StepKind};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 

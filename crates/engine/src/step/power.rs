@@ -1,16 +1,13 @@
 //! Powers a machine off or power-cycles it through its BMC.
 
-use crate::context::{StepContext, StepResult};
 use crate::service::{ServiceOptions, missing_program_error};
+use crate::{StepContext, StepResult};
+use pitstop_backend::Bmc;
 use pitstop_backend::clock::now;
-use pitstop_backend::power::{Bmc, PasswordSource, Protocol};
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::{Kind, Step, StepKind};
-use pitstop_domain::power::{NextBoot, PowerState};
-use pitstop_domain::run::Outcome;
+use pitstop_backend::power::{PasswordSource, Protocol};
+use pitstop_domain::power::PowerState;
 use pitstop_domain::time::{format_duration, format_timer};
+use pitstop_domain::{Change, Failure, FailureKind, Kind, NextBoot, NodeName, Outcome, Step, StepKind};
 use std::time::Duration;
 
 /// Plans the power step, optionally setting the next boot device.

@@ -1,17 +1,15 @@
 //! The step that forecasts a drain before anything is changed.
 
-use crate::context::{StepContext, StepResult};
-use crate::forecast::{DrainForecast, describe_pod, forecast, format_pod_line, summarize_pods};
-use pitstop_domain::config::DrainOptions;
-use pitstop_domain::drain::PodClass;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::forecast::{DrainVerdict, Expectation, Forecast, findings};
-use pitstop_domain::gate::GateId;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::{Kind, SHORT_TIMEOUT, Step, StepKind};
-use pitstop_domain::roll::Roll;
-use pitstop_domain::run::{Outcome, PodForecast, Progress, RunChange};
+use crate::forecast::{describe_pod, forecast, format_pod_line, summarize_pods};
+use crate::{DrainForecast, StepContext, StepResult};
+use pitstop_domain::forecast::findings;
+use pitstop_domain::plan::SHORT_TIMEOUT;
+use pitstop_domain::run::PodForecast;
 use pitstop_domain::text::pluralize;
+use pitstop_domain::{
+    DrainOptions, DrainVerdict, Expectation, Failure, FailureKind, Forecast, GateId, Kind, NodeName, Outcome,
+    PodClass, Progress, Roll, RunChange, Step, StepKind,
+};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -3,19 +3,11 @@
 use super::gates::{POST_CHANGE_GRACE, checks, checks_failure, summarize_passed, wait_until_passing};
 use crate::checklist;
 use crate::checkpoint::{LostNode, MemberBefore};
-use crate::context::{StepContext, StepResult};
-use crate::gate::{
-    DetailCache, GateInput, GatePhase, build_baseline, gate_names, manifest_hashes, preexisting_problems,
-};
-use crate::settings::Timing;
+use crate::gate::{GatePhase, build_baseline, gate_names, manifest_hashes, preexisting_problems};
+use crate::{DetailCache, GateInput, StepContext, StepResult, Timing};
 use pitstop_domain::checklist::summary;
-use pitstop_domain::etcd::EtcdView;
-use pitstop_domain::failure::Failure;
 use pitstop_domain::finding::collect_findings;
-use pitstop_domain::gate::GateId;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::{Kind, Step, StepKind};
-use pitstop_domain::run::{Outcome, RunChange};
+use pitstop_domain::{EtcdView, Failure, GateId, Kind, NodeName, Outcome, RunChange, Step, StepKind};
 
 /// Plans the preflight step for `node`.
 pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {

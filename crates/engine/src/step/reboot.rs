@@ -3,22 +3,17 @@
 use super::boot_id::{fetch_boot_id, has_ssh};
 use super::patch::log_output;
 use super::reboot_check;
-use crate::context::{StepContext, StepResult};
-use crate::plan_input::PlanInput;
-use crate::service::RebootMethod;
-use crate::settings::Settings;
+use crate::{PlanInput, RebootMethod, Settings, StepContext, StepResult};
 use pitstop_backend::clock::now;
-use pitstop_backend::error::Error;
-use pitstop_backend::host::{Hosts, RebootResponse};
+use pitstop_backend::host::RebootResponse;
 use pitstop_backend::local;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::{Failure, FailureKind};
+use pitstop_backend::{Error, Hosts};
 use pitstop_domain::guard::{OUTAGE_IMPACT, causes_outage};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
-use pitstop_domain::run::{Outcome, Progress};
-use pitstop_domain::time::{Stamp, format_duration, format_timer};
+use pitstop_domain::plan::SHORT_TIMEOUT;
+use pitstop_domain::time::{format_duration, format_timer};
+use pitstop_domain::{
+    Change, Failure, FailureKind, NodeName, NodeRow, Outcome, Progress, Stamp, Step, StepKind,
+};
 use std::time::Duration;
 use tokio::sync::mpsc;
 

@@ -3,13 +3,10 @@
 
 use super::boot_id::{BootEvidence, has_ssh};
 use super::reboot::last_known_node;
-use crate::context::StepContext;
-use crate::service::RebootMethod;
+use crate::{RebootMethod, StepContext};
 use pitstop_backend::clock::now;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::run::Outcome;
-use pitstop_domain::time::{Stamp, format_duration};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{Failure, FailureKind, NodeRow, Outcome, Stamp};
 
 /// Returns the step's outcome if the boot ID has changed since the run started or since the last request, or `None` if
 /// it has not.

@@ -1,17 +1,11 @@
 //! Reruns all checks just before a host is rebooted or anything is removed.
 
 use super::gates::{POST_CHANGE_GRACE, concurrent_nodes, summarize_passed, wait_until_passing};
-use crate::context::{StepContext, StepResult};
-use crate::gate::GateInput;
-use crate::settings::Timing;
+use crate::{GateInput, StepContext, StepResult, Timing};
 use pitstop_backend::clock::now;
 use pitstop_domain::boot::ContainerStarts;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::{Kind, Step, StepKind};
-use pitstop_domain::run::Outcome;
-use pitstop_domain::time::{Stamp, format_duration};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{Failure, FailureKind, Kind, NodeName, NodeRow, Outcome, Stamp, Step, StepKind};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -1,17 +1,12 @@
 //! Verifies after a drain that only the expected pods remain on the node and that all other volumes are detached.
 
-use crate::context::{StepContext, StepResult};
-use pitstop_backend::kube::Cluster;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::gate::GateId;
-use pitstop_domain::ids::{NodeName, PodKey};
-use pitstop_domain::plan::{Step, StepKind};
-use pitstop_domain::pod::PodRow;
-use pitstop_domain::roll::RollAction;
-use pitstop_domain::run::{Outcome, Progress};
+use crate::{StepContext, StepResult};
+use pitstop_backend::Cluster;
 use pitstop_domain::selector;
 use pitstop_domain::text::pluralize;
-use pitstop_domain::upgrade::Upgrade;
+use pitstop_domain::{
+    Failure, GateId, NodeName, Outcome, PodKey, PodRow, Progress, RollAction, Step, StepKind, Upgrade,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,10 +1,8 @@
 //! Reverts a run's temporary changes. A value is restored only if it is still the one that the run set.
 
-use crate::context::{StepContext, StepResult};
 use crate::resolve;
-use pitstop_domain::change::TemporaryChange;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::run::Outcome;
+use crate::{StepContext, StepResult};
+use pitstop_domain::{Failure, Outcome, TemporaryChange};
 
 /// Reverts the step's own change or, if it has none, all of the run's temporary changes in reverse order.
 pub(super) async fn revert_changes(ctx: &StepContext) -> StepResult {

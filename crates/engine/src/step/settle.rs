@@ -1,16 +1,11 @@
 //! Waits for the cluster to settle and then runs the final checks.
 
 use super::gates::{concurrent_nodes, evaluate_checks, recount_components, summarize_passed};
-use crate::context::{StepContext, StepResult};
-use crate::gate::{CheckPurpose, DetailCache, GateInput, failed_gates};
-use crate::settings::Timing;
+use crate::gate::failed_gates;
+use crate::{CheckPurpose, DetailCache, GateInput, StepContext, StepResult, Timing};
 use pitstop_backend::clock::now;
-use pitstop_domain::gate::GateId;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::{Step, StepKind};
-use pitstop_domain::run::{Outcome, Progress};
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{GateId, NodeName, NodeRow, Outcome, Progress, Step, StepKind};
 use std::time::Duration;
 use tokio::time::Instant;
 

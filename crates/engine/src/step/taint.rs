@@ -1,14 +1,14 @@
 //! Taints the pending nodes of a roll and removes the taints again. They count as a temporary change until the last one
 //! is removed.
 
-use crate::context::{StepContext, StepResult};
-use pitstop_backend::error::Error;
-use pitstop_domain::change::{Change, SCHEDULED_TAINT, TemporaryChange};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
-use pitstop_domain::run::{Outcome, StepState};
+use crate::{StepContext, StepResult};
+use pitstop_backend::Error;
+use pitstop_domain::change::SCHEDULED_TAINT;
+use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::text::pluralize;
+use pitstop_domain::{
+    Change, Failure, FailureKind, NodeName, Outcome, Step, StepKind, StepState, TemporaryChange,
+};
 use std::collections::BTreeSet;
 
 /// Plans the step that taints `nodes` so that evicted pods prefer finished nodes.

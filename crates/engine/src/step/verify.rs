@@ -1,19 +1,10 @@
 //! Verifies a node after its return by running the checks until they pass twice.
 
 use super::gates::{concurrent_nodes, ensure_node_exists, evaluate_checks, report_failing, summarize_passed};
-use crate::context::{StepContext, StepResult};
-use crate::gate::{
-    CheckPurpose, DetailCache, GateInput, GatePhase, StabilitySnapshot, detect_data_loss, failed_gates,
-    gate_names,
-};
-use crate::settings::Timing;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::gate::GateId;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::{Step, StepKind};
-use pitstop_domain::run::Outcome;
-use pitstop_domain::time::{Stamp, format_duration};
+use crate::gate::{GatePhase, StabilitySnapshot, detect_data_loss, failed_gates, gate_names};
+use crate::{CheckPurpose, DetailCache, GateInput, StepContext, StepResult, Timing};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{Failure, FailureKind, GateId, NodeName, NodeRow, Outcome, Stamp, Step, StepKind};
 use std::time::Duration;
 use tokio::time::Instant;
 

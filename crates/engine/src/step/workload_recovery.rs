@@ -3,20 +3,16 @@
 //! Each application must have as many Ready pods as before, and its Services as many endpoints. Shortfalls that predate
 //! the run are logged up front and ignored.
 
-use crate::checkpoint::Checkpoint;
-use crate::context::{StepContext, StepResult};
-use crate::gate::DetailCache;
+use crate::{Checkpoint, DetailCache, StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_domain::apps::{
     AppBefore, AppPods, AppSize, Application, MAX_STARTUP_TIME, group_by_app, under_replicated,
 };
-use pitstop_domain::failure::Failure;
-use pitstop_domain::gate::{Gate, GateId, Offender, Verdict};
-use pitstop_domain::ids::{NodeName, Text};
-use pitstop_domain::plan::{Kind, Step, StepKind};
-use pitstop_domain::pod::PodRow;
-use pitstop_domain::run::{Outcome, Progress, RunView, SkipReason, StepState, StepView};
 use pitstop_domain::text::pluralize;
+use pitstop_domain::{
+    Failure, Gate, GateId, Kind, NodeName, Offender, Outcome, PodRow, Progress, RunView, SkipReason, Step,
+    StepKind, StepState, StepView, Text, Verdict,
+};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;

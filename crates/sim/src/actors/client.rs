@@ -7,8 +7,8 @@ use http::{Method, Request, header};
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
+use crate::Pace;
 use crate::api::Endpoint;
-use crate::pace::Pace;
 use crate::scenario::ActorKind;
 use crate::store::resources::{PODS, Resource};
 use crate::world::Key;

@@ -1,13 +1,11 @@
 //! Machine-level operations that a cloud provider or physical access allows but the API server does not.
 
-use crate::etcd::Ensemble;
 use crate::fault_injector::FaultInjector;
 use crate::host::HostFaults;
-use crate::machine::{Machine, RebootOutcome};
-use crate::scenario::Action;
-use crate::store::Store;
+use crate::machine::RebootOutcome;
 use crate::store::resources::{CONFIG_MAPS, NODES};
 use crate::world::World;
+use crate::{Action, Ensemble, Machine, Store};
 
 /// The key of the version in kubeadm's `ClusterConfiguration`.
 const VERSION_KEY: &str = "kubernetesVersion:";

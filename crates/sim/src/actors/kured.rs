@@ -6,7 +6,7 @@
 use serde_json::{Value, json};
 
 use super::{Actor, ActorError};
-use crate::scenario::Action;
+use crate::Action;
 use crate::store::clock;
 use crate::store::resources::{DAEMON_SETS, NODES};
 use crate::world::{Key, read};

@@ -2,7 +2,8 @@
 //! with pauses in between.
 
 use super::{Actor, ActorError};
-use crate::scenario::{Action, Work};
+use crate::Action;
+use crate::scenario::Work;
 
 /// Maintains each of the actor's nodes in order.
 pub async fn maintain_all(actor: &mut Actor) -> Result<(), ActorError> {

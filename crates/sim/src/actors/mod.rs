@@ -22,8 +22,8 @@ use tokio_util::sync::CancellationToken;
 use self::client::Client;
 pub use self::infrastructure::Infrastructure;
 use super::api::Endpoint;
-use super::pace::Pace;
-use super::scenario::{ActorKind, ActorSpec, NodeSpec, Scenario, Span};
+use super::scenario::{ActorKind, ActorSpec};
+use crate::{NodeSpec, Pace, Scenario, Span};
 
 /// The reason why an actor stopped early.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::request::{Call, Route};
 use super::{Api, response, roles};
-use crate::store::Status;
+use crate::Status;
 
 /// The request attributes that authorization rules match against.
 #[derive(Debug, Clone, Default)]

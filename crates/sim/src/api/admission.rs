@@ -4,8 +4,9 @@ use serde_json::{Map, Value, json};
 
 use super::Api;
 use super::request::Target;
+use crate::store::meta;
 use crate::store::resources::{NAMESPACES, PRIORITY_CLASSES};
-use crate::store::{Resource, Status, Store, meta};
+use crate::{Resource, Status, Store};
 
 /// Rejects creation in a namespace that does not exist (404) or is terminating (403).
 pub(super) fn check_namespace(api: &Api, target: &Target, namespace: &str, name: &str) -> Result<(), Status> {

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use super::fields::{self, Writer};
 use super::strategic;
-use crate::store::{Resource, Status, meta};
+use crate::store::meta;
+use crate::{Resource, Status};
 
 /// Returns `live` with `intent` applied by `writer`, including the updated `managedFields`.
 ///

@@ -18,7 +18,7 @@ use super::faults::{Connection, Effect, RequestFilter, Rule};
 use super::request::{Call, parse_json};
 use super::webhook::Webhook;
 use super::{Api, response};
-use crate::store::Status;
+use crate::Status;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -7,8 +7,9 @@ use super::fields::{self, Writer};
 use super::request::{Call, Target};
 use super::{Api, admission, apply, events, read, typed, validation, webhook};
 use crate::store::kinds::established_status;
+use crate::store::meta;
 use crate::store::resources::NODES;
-use crate::store::{Object, Status, meta};
+use crate::{Object, Status};
 
 /// Creates an object from the request body.
 pub(super) fn create(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {

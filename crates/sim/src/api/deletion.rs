@@ -11,7 +11,8 @@ use super::{Api, read, response, webhook};
 use crate::store::resources::{
     NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, SERVICE_ACCOUNTS,
 };
-use crate::store::{DeleteOptions, FieldError, Propagation, Status, meta};
+use crate::store::{DeleteOptions, Propagation, meta};
+use crate::{FieldError, Status};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

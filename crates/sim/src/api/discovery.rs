@@ -7,8 +7,9 @@ use serde_json::{Value, json};
 
 use super::request::Call;
 use super::{Api, response};
+use crate::store::Kinds;
 use crate::store::resources::PODS;
-use crate::store::{Kinds, Resource, Status};
+use crate::{Resource, Status};
 
 const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
 const AGGREGATED_CONTENT_TYPE: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";

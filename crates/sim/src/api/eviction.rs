@@ -10,7 +10,8 @@ use super::request::{Call, Target};
 use super::selector::matches_label_selector;
 use super::{Api, admission, deletion, response, webhook};
 use crate::store::resources::{POD_DISRUPTION_BUDGETS, PODS};
-use crate::store::{DeleteOptions, Object, Status, Store, meta};
+use crate::store::{DeleteOptions, meta};
+use crate::{Object, Status, Store};
 
 /// The maximum number of entries in a PDB's `disruptedPods`.
 const MAX_DISRUPTED_PODS: usize = 2000;

@@ -20,7 +20,8 @@ use super::access::Attributes;
 use super::request::Call;
 use super::webhook::Webhook;
 use super::{Rejection, response};
-use crate::store::{Status, meta};
+use crate::Status;
+use crate::store::meta;
 
 /// The state of connections to the server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -5,7 +5,8 @@ use serde_json::{Map, Value, json};
 
 use super::request::Call;
 use super::strategic::{ListKind, list_kind};
-use crate::store::{Resource, meta};
+use crate::Resource;
+use crate::store::meta;
 
 /// Metadata fields that no manager owns.
 const SYSTEM_FIELDS: &[&str] = &[

@@ -26,7 +26,7 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 
 use super::Api;
 use super::request::{Call, Target};
-use crate::store::Status;
+use crate::Status;
 use crate::store::resources::PODS;
 use crate::wire::{Dial, connection_refused};
 

@@ -17,10 +17,11 @@ use serde_json::Value;
 use super::faults::Connection;
 use super::request::{Call, Target};
 use super::{Api, response};
+use crate::store::clock;
 use crate::store::resources::PODS;
-use crate::store::{Object, Status, clock};
 use crate::world::fingerprint;
 use crate::world::pods::LOG;
+use crate::{Object, Status};
 
 /// The time between log lines, in seconds.
 const LINE_INTERVAL_SECS: i64 = 2;

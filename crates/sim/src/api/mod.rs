@@ -49,7 +49,8 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use tokio::sync::watch as signal;
 
-use super::store::{AuditEntry, Status, Store};
+use super::store::AuditEntry;
+use crate::{Status, Store};
 pub use control::Provisioner;
 pub use endpoint::Endpoint;
 pub use faults::Faults;

@@ -6,7 +6,8 @@ use serde_json::{Map, Value, json};
 
 use super::request::Call;
 use super::response;
-use crate::store::{Kinds, Resource, Status};
+use crate::store::Kinds;
+use crate::{Resource, Status};
 
 fn document_name(resource: &Resource) -> String {
     if resource.group.is_empty() {

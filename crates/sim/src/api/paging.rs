@@ -14,7 +14,8 @@ use tokio::time::Instant;
 use super::Api;
 use super::request::{Call, Target};
 use super::selector::Selection;
-use crate::store::{FieldError, Object, Status, meta};
+use crate::store::meta;
+use crate::{FieldError, Object, Status};
 
 /// How long a continue token stays valid, matching etcd's compaction interval.
 const CONTINUE_TTL: Duration = Duration::from_mins(5);

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::request::Call;
 use super::strategic;
 use crate::store::resources::POD_DISRUPTION_BUDGETS;
-use crate::store::{Resource, Status};
+use crate::{Resource, Status};
 
 /// The patch format of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

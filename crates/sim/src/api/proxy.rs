@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::request::Call;
 use super::{Api, response};
 use crate::store::resources::{ENDPOINT_SLICES, SERVICES};
-use crate::store::{Object, Status};
+use crate::{Object, Status};
 
 /// A healthy pod's minimum latency. Jitter adds up to the same amount again.
 const BASE_LATENCY: Duration = Duration::from_millis(4);

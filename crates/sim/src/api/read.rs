@@ -10,7 +10,7 @@ use super::request::{Call, Target};
 use super::response::{self, Representation};
 use super::selector::Selection;
 use super::{Api, events, table};
-use crate::store::{Object, Status};
+use crate::{Object, Status};
 
 /// Handles a `get` of one object.
 pub(super) fn get(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {

@@ -10,8 +10,9 @@ use serde_json::Value;
 use super::forward::ConnectionGuard;
 use super::protobuf;
 use super::proxy::ProxyTarget;
+use crate::store::Kinds;
 use crate::store::resources::{self, EVENTS, EVENTS_V1};
-use crate::store::{Kinds, Resource, Status};
+use crate::{Resource, Status};
 
 /// The content type of protobuf bodies.
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";

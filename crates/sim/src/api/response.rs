@@ -6,7 +6,8 @@ use http::{HeaderValue, StatusCode, header};
 use serde_json::{Value, json};
 
 use super::request::Call;
-use crate::store::{Resource, Status, meta};
+use crate::store::meta;
+use crate::{Resource, Status};
 
 /// The representation that a client requests in its `Accept` header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

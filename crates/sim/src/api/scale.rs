@@ -7,7 +7,8 @@ use super::fields::Writer;
 use super::patch::{PatchKind, apply_patch};
 use super::request::{Call, Target};
 use super::{Api, response, selector, webhook, write};
-use crate::store::{FieldError, Object, Status, meta};
+use crate::store::meta;
+use crate::{FieldError, Object, Status};
 
 /// Handles a `get`, `update` or `patch` of a Scale.
 pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {

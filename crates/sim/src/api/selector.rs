@@ -6,7 +6,7 @@ use super::request::Target;
 use crate::store::resources::{
     EVENTS, JOBS, NAMESPACES, NODES, PODS, REPLICA_SETS, REPLICATION_CONTROLLERS, SECRETS,
 };
-use crate::store::{Resource, Status};
+use crate::{Resource, Status};
 
 #[derive(Debug, Clone, PartialEq)]
 enum Requirement {

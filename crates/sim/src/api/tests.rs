@@ -16,8 +16,9 @@ use serde_json::{Value, json};
 use tower::ServiceExt;
 
 use super::{Api, Faults, Options};
+use crate::Store;
+use crate::store::meta;
 use crate::store::resources::{self, NAMESPACES, NODES, POD_DISRUPTION_BUDGETS, PODS};
-use crate::store::{Store, meta};
 
 /// An API server whose store has the namespaces `a`, `default` and `kube-system`.
 pub(super) struct TestServer {

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::request::Call;
-use crate::store::{Resource, Status};
+use crate::{Resource, Status};
 
 /// Decodes an object as its `k8s_openapi` type and encodes it again, which drops unknown fields.
 type RoundTripFn = fn(&Value) -> Result<Value, serde_json::Error>;

@@ -4,11 +4,12 @@
 use serde_json::{Value, json};
 
 use super::selector;
+use crate::store::meta;
 use crate::store::resources::{
     CONFIG_MAPS, DAEMON_SETS, DEPLOYMENTS, EVENTS, JOBS, LEASES, NAMESPACES, POD_DISRUPTION_BUDGETS, PODS,
     REPLICA_SETS, SERVICES, STATEFUL_SETS, VOLUME_ATTACHMENTS,
 };
-use crate::store::{FieldError, Resource, Status, meta};
+use crate::{FieldError, Resource, Status};
 
 const INVALID_SUBDOMAIN_MESSAGE: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or \
     '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is \

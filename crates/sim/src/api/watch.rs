@@ -19,7 +19,8 @@ use super::request::{Call, Target};
 use super::response::{self, Representation};
 use super::selector::Selection;
 use super::{Api, events, table};
-use crate::store::{Change, ChangeKind, FieldError, Object, Status, Subscription, meta};
+use crate::store::{Change, Subscription, meta};
+use crate::{ChangeKind, FieldError, Object, Status};
 
 /// The timeout of a watch whose client does not set one.
 const DEFAULT_TIMEOUT: Duration = Duration::from_mins(30);

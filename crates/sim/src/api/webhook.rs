@@ -12,10 +12,10 @@ use super::Api;
 use super::access::Attributes;
 use super::faults::RequestFilter;
 use super::request::{Call, Target};
-use crate::scenario::Span;
+use crate::store::meta;
 use crate::store::resources::PODS;
-use crate::store::{Object, Status, meta};
 use crate::world::pods::{MOVE, MOVE_DURATION};
+use crate::{Object, Span, Status};
 
 /// An admission webhook or policy. By default it denies evictions.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]

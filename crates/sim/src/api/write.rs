@@ -7,7 +7,8 @@ use super::fields::{self, Writer};
 use super::patch::{PatchKind, apply_patch};
 use super::request::{Call, Target};
 use super::{Api, admission, apply, create, events, read, typed, validation, webhook};
-use crate::store::{FieldError, Object, Resource, Status, meta};
+use crate::store::meta;
+use crate::{FieldError, Object, Resource, Status};
 
 /// Replaces the object with the request body.
 pub(super) fn update(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {

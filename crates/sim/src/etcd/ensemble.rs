@@ -12,8 +12,8 @@ use tonic::Status;
 use super::progress::CATCH_UP_DURATION;
 use super::state::{Health, MemberState, State};
 use super::{EtcdSpec, MemberFaults};
-use crate::machine::{Machine, Power};
-use crate::pace::Pace;
+use crate::machine::Power;
+use crate::{Machine, Pace};
 use pitstop_etcd_api::AlarmType;
 
 /// The time from a machine's boot until the kubelet has started the etcd static pod, at speed 1.

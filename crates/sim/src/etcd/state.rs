@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::progress::{CatchUp, Progress};
 use super::space::Space;
 use super::{EtcdSpec, MemberFaults};
-use crate::machine::Machine;
+use crate::Machine;
 use pitstop_etcd_api::AlarmType;
 
 /// The initial term. Like the initial index and revision, it resembles a long-running cluster.

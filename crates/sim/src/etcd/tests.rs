@@ -10,10 +10,10 @@ use tonic::Code;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
 use super::{Ensemble, EtcdListener, EtcdSpec, MemberFaults};
-use crate::machine::{BOOT_DURATION, Machine, MachineSpec, RebootOutcome, SHUTDOWN_DURATION};
-use crate::pace::Pace;
+use crate::machine::{BOOT_DURATION, MachineSpec, RebootOutcome, SHUTDOWN_DURATION};
 use crate::tls::{Authority, ClientAuth, Pair, Subject, server_config};
 use crate::wire;
+use crate::{Machine, Pace};
 use pitstop_etcd_api::alarm_request::AlarmAction;
 use pitstop_etcd_api::cluster_client::ClusterClient;
 use pitstop_etcd_api::kv_client::KvClient;

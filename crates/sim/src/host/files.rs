@@ -6,10 +6,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::commands::join_lines;
-use crate::machine::Machine;
 use crate::pki::ControlPlanePki;
 use crate::tls::{Authority, Pair, Subject};
-use crate::{Credentials, Error};
+use crate::{Credentials, Error, Machine};
 
 /// A regular file owned by root.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::commands::{Caller, Output};
 use super::units::Log;
 use super::{Host, UpgradeFault};
+use crate::Action;
 use crate::actors::Infrastructure;
-use crate::scenario::Action;
 
 /// The time from writing a component's new manifest until its pod runs.
 const POD_RESTART_DELAY: Duration = Duration::from_secs(4);

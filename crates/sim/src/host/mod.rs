@@ -27,12 +27,9 @@ use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 
 use super::actors::Infrastructure;
-use super::etcd::Ensemble;
 use super::fault_injector::SharedFaults;
-use super::machine::Machine;
-use super::pace::Pace;
 use super::wire::Dial;
-use super::{Credentials, Error};
+use crate::{Credentials, Ensemble, Error, Machine, Pace};
 pub use files::Files;
 use packages::Software;
 pub use patch::PatchRun;

@@ -8,7 +8,7 @@ use super::commands::{Caller, Output, join_lines};
 use super::patch::Patches;
 use super::units::Units;
 use super::{Host, UpgradeFault};
-use crate::scenario::{Action, Span};
+use crate::{Action, Span};
 
 /// The apt source list for the Kubernetes repository.
 const SOURCES_LIST: &str = "/etc/apt/sources.list.d/kubernetes.list";

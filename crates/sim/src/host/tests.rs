@@ -12,13 +12,12 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{Facts, Files, Host, HostFaults, HostParts, Sudo};
-use crate::Credentials;
-use crate::etcd::{Ensemble, EtcdSpec, MemberFaults};
+use crate::etcd::EtcdSpec;
 use crate::fault_injector::SharedFaults;
-use crate::machine::{BOOT_DURATION, Machine, MachineSpec, RebootOutcome, SHUTDOWN_DURATION};
-use crate::pace::Pace;
+use crate::machine::{BOOT_DURATION, MachineSpec, RebootOutcome, SHUTDOWN_DURATION};
 use crate::pki::ControlPlanePki;
 use crate::wire::{self, Dial};
+use crate::{Credentials, Ensemble, Machine, MemberFaults, Pace};
 
 struct Fixture {
     host: Host,

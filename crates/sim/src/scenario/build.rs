@@ -4,17 +4,17 @@ use serde_json::{Value, json};
 
 use super::workload::{Budget, Kind, Policy, Workload};
 use super::{NamespaceSpec, Scenario, admission, captured, custom, system};
-use crate::machine::Machine;
 use crate::store::resources::{
     CRON_JOBS, CSI_NODES, DAEMON_SETS, DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, JOBS, NAMESPACES, NODES,
     PERSISTENT_VOLUME_CLAIMS, POD_DISRUPTION_BUDGETS, PODS, Resource, SERVICES, STATEFUL_SETS,
     VALIDATING_WEBHOOKS,
 };
-use crate::store::{DeleteOptions, Store, clock};
+use crate::store::{DeleteOptions, clock};
 use crate::world::context::Context;
 use crate::world::pods::{self, BEHAVIOUR};
 use crate::world::releases::RELEASE;
 use crate::world::{attachments, nodes, settle};
+use crate::{Machine, Store};
 
 const PODS_PER_DEPLOYMENT: u32 = 10;
 

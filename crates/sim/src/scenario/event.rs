@@ -3,9 +3,9 @@
 use serde::Deserialize;
 
 use super::settings::Span;
+use crate::MemberFaults;
 use crate::api::faults::{Effect, RequestFilter};
 use crate::api::webhook::Webhook;
-use crate::etcd::MemberFaults;
 use crate::host::HostFaults;
 
 /// An action scheduled for a fixed time after the start.

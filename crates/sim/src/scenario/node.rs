@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::settings::Span;
 use super::{Scenario, captured};
-use crate::etcd::MemberFaults;
+use crate::MemberFaults;
 use crate::host::HostFaults;
 use crate::machine::{BOOT_DURATION, MachineSpec, RebootOutcome};
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::store::DeleteOptions;
 use crate::store::resources::{LEASES, NODES, PODS};
-use crate::store::{DeleteOptions, Object};
 use crate::world::read::{condition, is_ready, node_of, text, uid};
-use crate::{Cluster, Pace, Scenario};
+use crate::{Cluster, Object, Pace, Scenario};
 
 const MINUTE: Duration = Duration::from_mins(1);
 

@@ -7,7 +7,7 @@ use super::context::Context;
 use super::read::{Key, annotation, int, name, replicas, set_condition, text};
 use super::{Change, Controller};
 use crate::store::resources::HORIZONTAL_POD_AUTOSCALERS;
-use crate::store::{ChangeKind, Object};
+use crate::{ChangeKind, Object};
 
 const COMPONENT: &str = "horizontal-pod-autoscaler";
 /// The annotation that holds the replica count that the simulated load requires.

@@ -12,11 +12,10 @@ use super::read::{Key, fingerprint, is_deleting};
 use super::settle::PodBatch;
 use super::work_queue::WorkQueue;
 use crate::api::faults::Faults;
-use crate::machine::Machine;
-use crate::pace::Pace;
-use crate::scenario::{ClusterSpec, NodeSpec, Scenario, Timings, Unsteady};
+use crate::scenario::{ClusterSpec, Timings, Unsteady};
 use crate::store::resources::{self, Resource};
-use crate::store::{Change, DeleteOptions, Object, Store, clock};
+use crate::store::{Change, DeleteOptions, clock};
+use crate::{Machine, NodeSpec, Object, Pace, Scenario, Store};
 
 /// The environment in which a controller runs. Writes to the store are delivered as changes before the next work item
 /// is processed.

@@ -13,7 +13,7 @@ use super::read::{
 use super::replicaset::enqueue_self_or_owner;
 use super::select::{find_untolerated_taint, matches_node};
 use super::{Change, Controller, pods};
-use crate::store::Object;
+use crate::Object;
 use crate::store::resources::{DAEMON_SETS, NODES, PODS};
 
 const COMPONENT: &str = "daemonset-controller";

@@ -10,7 +10,7 @@ use super::read::{
 use super::replicaset::{enqueue_owner, is_owned_by, is_status_only};
 use super::rollout::{self, ReplicaCounts};
 use super::{Change, Controller};
-use crate::store::Object;
+use crate::Object;
 use crate::store::resources::{DEPLOYMENTS, REPLICA_SETS};
 
 const COMPONENT: &str = "deployment-controller";

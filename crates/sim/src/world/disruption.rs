@@ -12,7 +12,7 @@ use super::scale::{OwnerLookup, expected_scale};
 use super::select::{labels, matches};
 use super::{Change, Controller};
 use crate::store::resources::{POD_DISRUPTION_BUDGETS, PODS};
-use crate::store::{ChangeKind, Object};
+use crate::{ChangeKind, Object};
 
 /// How long an evicted pod may stay undeleted before the eviction is forgotten (upstream's `DeletionTimeout`). A stale
 /// `DisruptionTarget` condition is reset after the same time.

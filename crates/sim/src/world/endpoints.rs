@@ -7,9 +7,8 @@ use super::context::{Context, owner_reference};
 use super::read::{Key, is_deleting, is_ready, is_terminal, items, name, name_hash, node_of, text, uid};
 use super::select::{contains, labels};
 use super::{Change, Controller};
-use crate::machine::Machine;
-use crate::store::Object;
 use crate::store::resources::{ENDPOINT_SLICES, ENDPOINTS, PODS, SERVICES};
+use crate::{Machine, Object};
 
 /// The EndpointSlice controller. Its work queue keys identify Services.
 pub struct Endpoints;

@@ -5,8 +5,9 @@ use std::collections::{HashMap, VecDeque};
 use serde_json::{Value, json};
 
 use super::read::{fingerprint, name, namespace, text, uid};
+use crate::Store;
 use crate::store::resources::{EVENTS, NODES};
-use crate::store::{Store, clock, meta};
+use crate::store::{clock, meta};
 
 /// The maximum number of Events to keep. A real API server expires them after an hour instead.
 const MAX_EVENTS: usize = 2000;

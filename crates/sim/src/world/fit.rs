@@ -8,7 +8,7 @@ use super::attachments::DRIVER;
 use super::context::Context;
 use super::read::{Key, int, is_active, is_terminal, items, name, namespace, node_of, text};
 use super::select::{labels, matches, matches_node};
-use crate::store::Object;
+use crate::Object;
 use crate::store::resources::{CSI_NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 
 const ANTI_AFFINITY_TERMS: &str =

@@ -6,7 +6,9 @@ use serde_json::Value;
 
 use super::node_cache::NodeCache;
 use super::read::{Key, controller_uid, is_active, is_terminal, items, name, node_of, text};
-use crate::store::{Change, ChangeKind, Object, resources, resources::Resource};
+use crate::store::resources::Resource;
+use crate::store::{Change, resources};
+use crate::{ChangeKind, Object};
 
 /// An index of the store, current as of the last change applied to it.
 #[derive(Default)]

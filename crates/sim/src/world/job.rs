@@ -12,8 +12,9 @@ use super::read::{
 };
 use super::replicaset::enqueue_self_or_owner;
 use super::{Change, Controller, pods};
+use crate::Object;
+use crate::store::meta;
 use crate::store::resources::{JOBS, PODS};
-use crate::store::{Object, meta};
 
 const COMPONENT: &str = "job-controller";
 /// The finalizer that keeps a pod until the controller has counted it.

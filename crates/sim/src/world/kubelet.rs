@@ -11,9 +11,8 @@ use super::read::{
     Key, int, is_deleting, is_mirror, is_ready, is_terminal, items, node_of, phase, text, uid,
 };
 use super::{Change, Controller, node_status, nodes, pods};
-use crate::machine::Machine;
 use crate::store::resources::{NODES, PODS};
-use crate::store::{ChangeKind, Object};
+use crate::{ChangeKind, Machine, Object};
 
 const COMPONENT: &str = "kubelet";
 /// How long a crash-looping container runs before it exits.

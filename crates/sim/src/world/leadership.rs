@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use super::context::{Context, is_serving};
 use super::read::{Key, fingerprint, int, text};
 use super::{Change, Controller};
-use crate::machine::Machine;
+use crate::store::clock;
 use crate::store::resources::LEASES;
-use crate::store::{Object, clock};
+use crate::{Machine, Object};
 
 const NAMESPACE: &str = "kube-system";
 const LEASE_NAMES: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];

@@ -14,8 +14,9 @@ use super::nodes::LEASE_NAMESPACE;
 use super::read::{Key, condition, int, is_active, is_ready, items, name, node_of, set_condition, text, uid};
 use super::select::toleration_covers;
 use super::{Change, Controller};
+use crate::store::clock;
 use crate::store::resources::{LEASES, NODES, PODS};
-use crate::store::{ChangeKind, Object, clock};
+use crate::{ChangeKind, Object};
 
 const COMPONENT: &str = "node-controller";
 /// How long pods outlive their deleted node (the pod garbage collector's `quarantineTime`).

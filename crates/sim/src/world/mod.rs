@@ -55,10 +55,8 @@ pub use self::read::{Key, fingerprint, name_hash};
 pub use self::settle::settle;
 use self::work_queue::Item;
 use super::api::faults::Faults;
-use super::machine::Machine;
-use super::pace::Pace;
-use super::scenario::{Action, Scenario};
-use super::store::{Change, ChangeKind, Store, Subscription};
+use super::store::{Change, Subscription};
+use crate::{Action, ChangeKind, Machine, Pace, Scenario, Store};
 
 /// A simulated component that reacts to store changes and timers.
 pub trait Controller: Send {

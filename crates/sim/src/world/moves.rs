@@ -12,7 +12,7 @@ use super::read::{Key, annotation, controller_uid, is_active, is_ready, name, te
 use super::{Change, Controller};
 use crate::api::webhook::MoveStrategy;
 use crate::store::resources::PODS;
-use crate::store::{ChangeKind, Object};
+use crate::{ChangeKind, Object};
 
 /// The annotation on a replacement pod that names the pod it replaces.
 const SUCCESSOR_OF: &str = "sim.pitstop.dev/successor-of";

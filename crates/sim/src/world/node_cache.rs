@@ -16,8 +16,8 @@ use super::read::{Key, controller_uid, items, name, text};
 use super::select::{
     count_soft_taints, find_untolerated_taint, labels, matches_node, named_nodes, tolerates,
 };
+use crate::Object;
 use crate::scenario::ZONE_LABEL;
-use crate::store::Object;
 
 /// The number of feasible nodes after which the search stops. Matches the minimum of upstream's
 /// `numFeasibleNodesToFind`.

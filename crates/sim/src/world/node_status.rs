@@ -8,9 +8,9 @@ use super::context::Context;
 use super::nodes::{self, LEASE_NAMESPACE};
 use super::read::{Key, condition, int, is_ready, set_condition, text};
 use super::static_pods;
-use crate::scenario::NodeSpec;
+use crate::store::clock;
 use crate::store::resources::{CSI_NODES, LEASES, NODES, PODS};
-use crate::store::{ChangeKind, Object, clock};
+use crate::{ChangeKind, NodeSpec, Object};
 
 const COMPONENT: &str = "kubelet";
 /// How often a kubelet reports an unchanged status (`nodeStatusReportFrequency`).

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::attachments::DRIVER;
-use crate::machine::Machine;
-use crate::scenario::{ClusterSpec, NodeSpec};
-use crate::store::{Change, ChangeKind};
+use crate::scenario::ClusterSpec;
+use crate::store::Change;
+use crate::{ChangeKind, Machine, NodeSpec};
 
 /// The namespace of the node heartbeat Leases.
 pub const LEASE_NAMESPACE: &str = "kube-node-lease";

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::context::Context;
 use super::read::{Key, annotation, is_terminal, node_of};
 use super::{Change, Controller, pods};
-use crate::store::ChangeKind;
+use crate::ChangeKind;
 use crate::store::resources::PODS;
 
 /// The annotation that marks a pod as managed by such an operator.

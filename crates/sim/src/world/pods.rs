@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::context::{Context, owner_reference};
 use super::read::{Key, annotation, items, set_condition, text};
-use crate::scenario::Span;
+use crate::Span;
 use crate::store::resources::{PRIORITY_CLASSES, Resource};
 
 /// The prefix of the annotations that control a pod's simulated behavior: `start`, `ready`, `stop` and `runs`

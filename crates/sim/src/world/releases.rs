@@ -10,8 +10,8 @@ use super::nodes::affects_scheduling;
 use super::read::{Key, annotation, is_active, node_of};
 use super::select::{labels, matches};
 use super::{Change, Controller};
+use crate::ChangeKind;
 use crate::scenario::Release;
-use crate::store::ChangeKind;
 use crate::store::resources::{NODES, POD_DISRUPTION_BUDGETS, PODS, VOLUME_ATTACHMENTS};
 
 /// The annotation on a PDB that its operator deletes on cordon. Its value names the `Release` condition.

@@ -11,7 +11,7 @@ use super::read::{
     name, node_of, phase, replicas, text, uid,
 };
 use super::{Change, Controller, pods};
-use crate::store::Object;
+use crate::Object;
 use crate::store::resources::{PODS, REPLICA_SETS};
 
 const COMPONENT: &str = "replicaset-controller";

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::context::Context;
 use super::read::{Key, controller_of, name, namespace, replicas, text, uid};
-use crate::store::Object;
+use crate::Object;
 use crate::store::resources::{DEPLOYMENTS, REPLICA_SETS, Resource};
 
 /// Looks up the owners of pods.

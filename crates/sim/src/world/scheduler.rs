@@ -11,7 +11,7 @@ use super::nodes::affects_scheduling;
 use super::read::{Key, is_deleting, is_terminal, node_of, set_condition};
 use super::{Change, Controller};
 use crate::store::resources::{CSI_NODES, NODES, PODS, VOLUME_ATTACHMENTS};
-use crate::store::{ChangeKind, Object};
+use crate::{ChangeKind, Object};
 
 const COMPONENT: &str = "default-scheduler";
 

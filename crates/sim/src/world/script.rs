@@ -10,10 +10,11 @@ use super::pods::BEHAVIOUR;
 use super::read::{Key, name, uid};
 use super::{node_status, static_pods};
 use crate::api::faults::{Rule, ServiceFault};
+use crate::scenario::Event;
 use crate::scenario::event::is_match;
-use crate::scenario::{Action, Event, NodeSpec, Scenario, Span};
 use crate::store::clock;
 use crate::store::resources::{DAEMON_SETS, DEPLOYMENTS, NODES, PODS, STATEFUL_SETS};
+use crate::{Action, NodeSpec, Scenario, Span};
 
 /// An entry in the script's schedule.
 #[derive(Clone, Debug)]

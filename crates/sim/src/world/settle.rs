@@ -11,11 +11,8 @@ use super::context::Context;
 use super::read::node_of;
 use super::script::Script;
 use super::{Engine, attachments, kubelet, pods, scheduler};
-use crate::machine::Machine;
-use crate::pace::Pace;
-use crate::scenario::Scenario;
-use crate::store::Store;
 use crate::store::resources::PODS;
+use crate::{Machine, Pace, Scenario, Store};
 
 /// The number of pods created between progress reports.
 const PROGRESS_INTERVAL: usize = 500;

@@ -9,7 +9,7 @@ use super::read::{
 };
 use super::replicaset::{count_available, enqueue_self_or_owner};
 use super::{Change, Controller, pods};
-use crate::store::Object;
+use crate::Object;
 use crate::store::resources::{PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS};
 
 const COMPONENT: &str = "statefulset-controller";

@@ -10,7 +10,7 @@ use super::context::Context;
 use super::read::{Key, fingerprint, name, text, uid};
 use super::{Change, Controller, node_status, pods};
 use crate::store::resources::{NODES, PODS};
-use crate::store::{ChangeKind, Object};
+use crate::{ChangeKind, Object};
 
 const NAMESPACE: &str = "kube-system";
 /// The static pods on a control-plane node.

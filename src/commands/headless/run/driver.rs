@@ -9,13 +9,12 @@ use crate::commands::headless::timeline::TimelineFormatter;
 use crate::commands::headless::{
     Exit, Format, is_stdout_closed, print_json, print_line, print_notice, stdout_error,
 };
-use crate::domain::failure::Failure;
-use crate::domain::finding::Severity;
-use crate::domain::ids::NodeName;
-use crate::domain::plan::{Kind, Step, StepKind};
 use crate::domain::run::text::step_name;
-use crate::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState};
 use crate::domain::undo::{descriptions, unfinished_run_leftovers};
+use crate::domain::{
+    Failure, Kind, NodeName, Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, Severity, Step,
+    StepKind, StepState,
+};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use tokio::sync::mpsc::Sender;

@@ -1,10 +1,10 @@
 //! Finds and merges kubeconfig files, and selects the context, cluster and user from them.
 
 use super::{OP, document};
-use crate::error::Error;
+use crate::Error;
 use crate::kube::KubeOptions;
 use ::kube::config::{AuthInfo, Cluster, Kubeconfig};
-use pitstop_domain::failure::FailureKind;
+use pitstop_domain::FailureKind;
 use pitstop_domain::typo::did_you_mean;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

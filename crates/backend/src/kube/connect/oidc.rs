@@ -5,7 +5,8 @@
 
 use super::plugin::{Credential, EXPIRY_MARGIN, OP};
 use super::{identity, proxy};
-use crate::error::{Error, root_cause};
+use crate::Error;
+use crate::error::root_cause;
 use crate::kube::request::percent_encode;
 use ::kube::Client;
 use ::kube::client::Body;
@@ -14,7 +15,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use http::{Request, StatusCode, Uri, header};
 use http_body_util::BodyExt as _;
-use pitstop_domain::failure::FailureKind;
+use pitstop_domain::FailureKind;
 use regex::{Captures, Regex};
 use serde::Deserialize;
 use std::collections::HashMap;

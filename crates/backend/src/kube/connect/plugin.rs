@@ -5,13 +5,13 @@
 //! the console is open.
 
 use super::oidc;
-use crate::error::Error;
+use crate::Error;
 use crate::process;
 use ::kube::config::{AuthInfo, ExecConfig, ExecInteractiveMode};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
-use pitstop_domain::failure::FailureKind;
+use pitstop_domain::FailureKind;
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
 use serde::Deserialize;

@@ -2,7 +2,7 @@
 
 use super::super::*;
 use crate::kube::Cluster;
-use pitstop_domain::failure::FailureKind;
+use pitstop_domain::FailureKind;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

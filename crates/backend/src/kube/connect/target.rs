@@ -2,7 +2,7 @@
 
 use super::files::{self, KubeconfigSource};
 use crate::kube::KubeOptions;
-use pitstop_domain::command::CommandTarget;
+use pitstop_domain::CommandTarget;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

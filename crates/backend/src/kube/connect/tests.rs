@@ -2,7 +2,7 @@
 
 use super::*;
 use base64::Engine as _;
-use pitstop_domain::failure::FailureKind;
+use pitstop_domain::FailureKind;
 use std::ffi::OsString;
 use std::io::Write as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

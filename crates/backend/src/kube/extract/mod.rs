@@ -10,8 +10,8 @@ pub use field_mask::FieldMask;
 
 use super::Cluster;
 use super::request::ApiRequest;
-use crate::error::Error;
-use pitstop_domain::failure::FailureKind;
+use crate::Error;
+use pitstop_domain::FailureKind;
 use serde::de::DeserializeSeed;
 use serde_json::Value;
 

@@ -3,14 +3,14 @@
 use super::client::Connector;
 use super::location::Scheme;
 use super::{Bucket, OP, S3Options, SourceFile, VerifiedCopy, aws, azure, errors, google};
-use crate::error::Error;
+use crate::Error;
 use crate::store::part::hex;
 use bytes::{Bytes, BytesMut};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path as Key;
 use object_store::{BackoffConfig, MultipartUpload, ObjectStore, ObjectStoreExt, RetryConfig};
-use pitstop_domain::failure::FailureKind;
+use pitstop_domain::FailureKind;
 use ring::digest::{Context, SHA256};
 use std::time::Duration;
 use tokio::io::AsyncReadExt;

@@ -1,9 +1,9 @@
 //! Copies a file to another directory, flushing and verifying it like any other stored file.
 
 use super::{OP, SourceFile, VerifiedCopy};
-use crate::error::Error;
+use crate::Error;
 use crate::store::part::{PartFile, hex, sidecar_path};
-use pitstop_domain::failure::FailureKind;
+use pitstop_domain::FailureKind;
 use ring::digest::{Context, SHA256};
 use std::path::Path;
 use tokio::io::AsyncReadExt;

@@ -5,8 +5,9 @@
 use super::Bucket;
 use super::command::CredentialsError;
 use super::location::Scheme;
-use crate::error::{Error, error_chain, root_cause};
-use pitstop_domain::failure::FailureKind;
+use crate::Error;
+use crate::error::{error_chain, root_cause};
+use pitstop_domain::FailureKind;
 
 const NO_BUCKET: &str = "bucket not found";
 

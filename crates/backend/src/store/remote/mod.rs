@@ -17,10 +17,8 @@ mod machine;
 pub use location::{Bucket, Location, Scheme};
 
 use super::part::sidecar_path;
-use crate::error::Error;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::FailureKind;
-use pitstop_domain::guard::Permit;
+use crate::Error;
+use pitstop_domain::{Change, FailureKind, Permit};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;

@@ -1,7 +1,8 @@
 //! Renders labeled facts in two columns, with the text wrapped next to its label.
 
 use super::fact_tone;
-use crate::dialog::{Fact, VERDICT};
+use crate::Fact;
+use crate::dialog::VERDICT;
 use crate::view::style::FrameStyle;
 use crate::view::text::{width, wrap};
 use crate::view::theme::Tone;

@@ -1,8 +1,8 @@
 //! Draws the key reference, which is generated from the keymap.
 
 use super::sheet::{Sheet, content_width};
+use crate::Model;
 use crate::keymap::{self, Hint};
-use crate::model::Model;
 use crate::view::style::FrameStyle;
 use crate::view::text::{width, wrap};
 use crate::view::theme::Tone;

@@ -3,12 +3,11 @@
 use super::confirm::{button_line, name_field_lines, notice_lines, register_buttons};
 use super::facts;
 use super::sheet::{Sheet, content_width};
-use crate::dialog::Fact;
 use crate::dialog::host::{HostKeyDialog, MAX_MASK_LEN, PassphraseDialog};
-use crate::model::Model;
 use crate::view::style::FrameStyle;
 use crate::view::theme::Tone;
-use pitstop_domain::guard::ConfirmLevel;
+use crate::{Fact, Model};
+use pitstop_domain::ConfirmLevel;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};

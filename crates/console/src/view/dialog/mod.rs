@@ -16,8 +16,7 @@ pub use sheet::clear_area;
 
 use super::style::FrameStyle;
 use super::theme::Tone;
-use crate::dialog::Dialog;
-use crate::model::Model;
+use crate::{Dialog, Model};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 

@@ -2,13 +2,13 @@
 
 use super::facts;
 use super::sheet::{Sheet, content_width};
-use crate::dialog::{Message, Page, Subject};
-use crate::model::Model;
+use crate::dialog::{Message, Page};
 use crate::page;
 use crate::view::style::FrameStyle;
 use crate::view::text::wrap;
 use crate::view::theme::Tone;
-use pitstop_domain::log::Level;
+use crate::{Model, Subject};
+use pitstop_domain::Level;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 

@@ -1,10 +1,10 @@
 //! Draws the command line and its suggestions.
 
 use super::sheet::draw_frame;
+use crate::Model;
 use crate::dialog::PaletteDialog;
 use crate::layout::{inset, rows, split_bottom};
 use crate::list::visible_range;
-use crate::model::Model;
 use crate::palette::suggestions;
 use crate::view::style::FrameStyle;
 use crate::view::text::saturating_u16;

@@ -1,11 +1,10 @@
 //! The box shared by dialogs: a titled frame, a scrollable body and a footer that is always visible.
 
-use crate::keymap::{Code, Key};
 use crate::layout::{inset, split_bottom, split_top};
-use crate::mouse::MouseTarget;
 use crate::view::style::FrameStyle;
 use crate::view::text::{line_width, saturating_u16, truncate_line};
 use crate::view::theme::Tone;
+use crate::{Code, Key, MouseTarget};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::Style;

@@ -2,12 +2,11 @@
 
 use super::sheet::draw_frame;
 use crate::layout::{inset, rows, split_bottom};
-use crate::model::Model;
-use crate::mouse::MouseTarget;
 use crate::tail::{LogViewer, TailState};
 use crate::view::style::FrameStyle;
 use crate::view::text::wrap;
 use crate::view::theme::Tone;
+use crate::{Model, MouseTarget};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};

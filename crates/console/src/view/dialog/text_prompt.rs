@@ -2,8 +2,8 @@
 
 use super::confirm::{button_line, draw_prompt, notice_lines, register_buttons};
 use super::sheet::content_width;
+use crate::Model;
 use crate::dialog::entry::{InputDialog, InputPurpose};
-use crate::model::Model;
 use crate::view::style::FrameStyle;
 use crate::view::text::width;
 use crate::view::theme::Tone;

@@ -3,13 +3,11 @@
 mod remedies;
 
 use super::*;
-use crate::budget::{Amount, BudgetConstraint};
-use crate::change::{BudgetSpec, ObjectKey, TemporaryChange};
-use crate::etcd::{MemberHealth, MemberRow, MemberStatus};
-use crate::ids::BudgetKey;
-use crate::node::Readiness;
-use crate::table::Table;
-use crate::time::Stamp;
+use crate::change::ObjectKey;
+use crate::{
+    Amount, BudgetConstraint, BudgetKey, BudgetSpec, MemberHealth, MemberRow, MemberStatus, Readiness, Stamp,
+    Table, TemporaryChange,
+};
 use proptest::prelude::*;
 
 fn node(name: &str, is_control_plane: bool, is_ready: bool) -> NodeRow {

@@ -2,13 +2,13 @@
 
 use super::{Condition, Diagnosis, Offer};
 use crate::operators::{AllowsEviction, Release};
-use crate::pod::{Owner, PodRow};
+use crate::pod::Owner;
 use crate::remedy::Remedy;
 use crate::remedy::class::BlockClass;
 use crate::remedy::detect::{known_operator, release};
 use crate::remedy::facts::BudgetFacts;
+use crate::{PodRow, Table};
 
-use crate::table::Table;
 use serde_json::json;
 use std::collections::BTreeMap;
 

@@ -14,8 +14,7 @@ use super::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use super::impact::{causes_downtime, data_risk};
 use super::managers::{FieldManager, Ownership};
 use super::{Remedy, size};
-use crate::budget::BudgetConstraint;
-use crate::pod::PodRow;
+use crate::{BudgetConstraint, PodRow};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

@@ -1,10 +1,9 @@
 //! Remedies that temporarily change the PDB, either for one eviction or for unready pods.
 
 use super::{Condition, Diagnosis, Met, Offer, add_operator_risk, check_field_managers, expected_pods};
-use crate::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
-use crate::change::BudgetSpec;
 use crate::remedy::class::BlockClass;
 use crate::remedy::{Remedy, kubectl, size};
+use crate::{Amount, BudgetConstraint, BudgetSpec, UnhealthyPolicy};
 
 /// The first Kubernetes minor version that enables `unhealthyPodEvictionPolicy` by default (beta).
 const UNHEALTHY_POLICY_MIN_MINOR: u32 = 27;

@@ -1,7 +1,7 @@
 //! Remedies that start replacement pods first: scaling up the workload, or restarting its rollout.
 
 use super::{Condition, Diagnosis, Met, Offer, check_field_managers, surge_size};
-use crate::budget::Amount;
+use crate::Amount;
 use crate::remedy::class::BlockClass;
 use crate::remedy::facts::{Autoscaler, Strategy, Workload};
 use crate::remedy::{Remedy, kubectl};

@@ -6,12 +6,11 @@ mod progress;
 mod properties;
 
 use super::*;
-use crate::budget::{Amount, BudgetConstraint, BudgetRow};
-use crate::cluster::ClusterState;
-use crate::feed::{Delta, Liveness, Observation};
-use crate::ids::PodKey;
-use crate::node::{CordonNote, Readiness, sample};
-use crate::pod::PodRow;
+use crate::node::{CordonNote, sample};
+use crate::{
+    Amount, BudgetConstraint, BudgetRow, ClusterState, Delta, Liveness, Observation, PodKey, PodRow,
+    Readiness,
+};
 
 pub(super) const START: Stamp = Stamp(1_795_144_364_000);
 pub(super) const OLD_VERSION: &str = "v1.34.2";

@@ -1,8 +1,7 @@
 //! Tests for missing data: an unreachable API server, unreadable tables and pods that cannot be listed.
 
 use super::*;
-use crate::failure::{Failure, FailureKind};
-use crate::feed::TableKind;
+use crate::{Failure, FailureKind, TableKind};
 
 fn unreachable_failure() -> Failure {
     Failure::new(FailureKind::Unreachable, "gone")

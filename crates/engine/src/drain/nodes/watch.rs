@@ -2,10 +2,7 @@
 
 use super::Drain;
 use crate::drain::feeds::{FeedEvent, TaggedEvent};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::feed::Delta;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::pod::PodRow;
+use pitstop_domain::{Delta, Failure, FailureKind, NodeRow, PodRow};
 use tokio::time::Instant;
 
 impl Drain<'_> {

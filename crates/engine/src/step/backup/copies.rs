@@ -1,13 +1,12 @@
 //! Uploads backups and prunes old ones.
 
 use super::progress::StreamProgress;
-use crate::context::StepContext;
+use crate::StepContext;
 use futures::FutureExt;
-use pitstop_backend::error::Error;
+use pitstop_backend::Error;
 use pitstop_backend::store::{Upload, retention};
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::{Failure, FailureKind};
 use pitstop_domain::text::pluralize;
+use pitstop_domain::{Change, Failure, FailureKind};
 use std::path::{Path, PathBuf};
 
 /// Uploads `file`, verifies the copy and returns a message with its location.

@@ -2,17 +2,14 @@
 
 use super::progress::StreamProgress;
 use super::{BackupReport, REUSE_WINDOW};
-use crate::context::StepContext;
+use crate::StepContext;
 use futures::FutureExt;
-use pitstop_backend::etcd::Etcd;
+use pitstop_backend::Etcd;
 use pitstop_backend::host::ArchiveContents;
 use pitstop_backend::store::object;
-use pitstop_domain::change::Change;
 use pitstop_domain::etcd::discovery::control_plane_paths;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::roll::RollGroup;
 use pitstop_domain::text::format_bytes;
+use pitstop_domain::{Change, Failure, FailureKind, NodeName, RollGroup};
 use std::path::{Path, PathBuf};
 
 /// Namespace and name of the kubeadm `ConfigMap`.

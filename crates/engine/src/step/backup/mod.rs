@@ -5,23 +5,16 @@ mod copies;
 mod files;
 mod progress;
 
+use crate::{PlanInput, Settings, StepContext, StepResult};
+use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
-use pitstop_backend::etcd::Etcd;
 use pitstop_backend::store::{self, Location, SnapshotEntry, SnapshotFile, encryption, locality};
-use pitstop_domain::change::Change;
-use pitstop_domain::cluster::ClusterState;
 use pitstop_domain::etcd::scheduled::newest;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::gate::GateId;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::{Kind, Step, StepKind};
-use pitstop_domain::run::Outcome;
+use pitstop_domain::{
+    Change, ClusterState, Failure, FailureKind, GateId, Kind, NodeName, NodeRow, Outcome, Step, StepKind,
+};
 
-use crate::context::{StepContext, StepResult};
 use crate::node_cache::{self, NodeListing};
-use crate::plan_input::PlanInput;
-use crate::settings::Settings;
 use futures::FutureExt;
 use pitstop_domain::text::{format_bytes, pluralize};
 use pitstop_domain::time::format_duration;

@@ -1,8 +1,8 @@
 //! Reports the progress, rate and remaining time of a transfer.
 
-use crate::context::StepContext;
+use crate::StepContext;
 use parking_lot::Mutex;
-use pitstop_domain::run::Progress;
+use pitstop_domain::Progress;
 use pitstop_domain::text::format_bytes;
 use pitstop_domain::time::format_duration;
 use std::time::Duration;

@@ -3,20 +3,17 @@
 use super::checks::{DefragTarget, checks, does_not_fit_hint, member_name, not_selected_hint};
 use super::member::defragment_node;
 use super::{refresh, require};
-use crate::context::{StepContext, StepResult};
+use crate::{StepContext, StepResult};
 use futures::FutureExt as _;
 use pitstop_backend::clock::now;
 use pitstop_backend::etcd::EtcdCluster;
-use pitstop_domain::change::Change;
-use pitstop_domain::etcd::MemberRow;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::gate::{Gate, GateId, Offender, Verdict};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::run::{Outcome, RunView, SkipReason, StepState, StepView};
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::undo::defrag;
+use pitstop_domain::{
+    Change, Failure, FailureKind, Gate, GateId, MemberRow, NodeName, Offender, Outcome, RunView, SkipReason,
+    StepKind, StepState, StepView, Verdict,
+};
 
 /// Compacts the history of each etcd cluster that is full.
 pub(in crate::step) async fn compact(ctx: &StepContext) -> StepResult {

@@ -1,15 +1,12 @@
 //! The read-only checks of a defragmentation, shared by its plan, its preflight and the step of each member.
 
-use crate::settings::Backends;
+use crate::Backends;
 use futures::future::join_all;
 use pitstop_backend::clock::now;
 use pitstop_backend::etcd::EtcdCluster;
-use pitstop_domain::etcd::{EtcdView, MemberRow, MemberStatus};
-use pitstop_domain::failure::Failure;
-use pitstop_domain::gate::{Gate, GateId, Offender, Verdict};
-use pitstop_domain::ids::NodeName;
 use pitstop_domain::text::format_bytes;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{EtcdView, Failure, Gate, GateId, MemberRow, MemberStatus, NodeName, Offender, Verdict};
 use std::time::Duration;
 
 pub(super) const NAMES: [GateId; 4] =

@@ -5,13 +5,12 @@
 //! a cause of unready API servers and stale leases.
 
 use super::{blocks_api_writes, read};
-use crate::context::StepContext;
+use crate::StepContext;
 use crate::step::gates::{checks_failure, report_failing};
+use pitstop_backend::Cluster;
 use pitstop_backend::clock::now;
-use pitstop_backend::kube::Cluster;
 use pitstop_domain::actor::Leader;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::gate::{Gate, GateId, Offender, Verdict};
+use pitstop_domain::{Failure, Gate, GateId, Offender, Verdict};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;

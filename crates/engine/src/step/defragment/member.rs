@@ -2,13 +2,10 @@
 
 use super::checks::{DefragTarget, before_member};
 use super::{control_plane, refresh, require};
-use crate::context::{StepContext, StepResult};
+use crate::{StepContext, StepResult};
 use futures::FutureExt as _;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::Failure;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::run::Outcome;
 use pitstop_domain::text::format_bytes;
+use pitstop_domain::{Change, Failure, NodeName, Outcome};
 use std::time::Duration;
 use tokio::time::Instant;
 

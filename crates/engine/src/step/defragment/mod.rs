@@ -14,20 +14,15 @@ pub use control_plane::ControlPlanePart;
 pub(super) use member::defragment;
 
 use super::gates::{checks_failure, summarize_passed};
-use crate::context::{StepContext, StepResult};
-use crate::plan_input::PlanInput;
-use crate::settings::Backends;
+use crate::{Backends, PlanInput, StepContext, StepResult};
 use futures::FutureExt as _;
-use pitstop_backend::error::Error;
-use pitstop_backend::etcd::{Etcd, EtcdCluster};
-use pitstop_domain::etcd::EtcdView;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::gate::{Gate, GateId, Verdict};
-use pitstop_domain::guard::Request;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::lock::LockChoice;
-use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
-use pitstop_domain::run::Outcome;
+use pitstop_backend::etcd::EtcdCluster;
+use pitstop_backend::{Error, Etcd};
+use pitstop_domain::plan::SHORT_TIMEOUT;
+use pitstop_domain::{
+    EtcdView, Failure, FailureKind, Gate, GateId, LockChoice, NodeName, Outcome, Request, Step, StepKind,
+    Verdict,
+};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

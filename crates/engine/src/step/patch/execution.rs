@@ -2,19 +2,17 @@
 
 use super::super::reboot::require_hosts;
 use super::super::{node_check, recheck};
-use crate::context::StepContext;
+use crate::StepContext;
 use futures::FutureExt as _;
-use pitstop_backend::error::Error;
 use pitstop_backend::host::{
-    Hosts, PatchLaunch, PatchProcess, PatchStatus, PolledOutput, patch_directory, unit_name,
+    PatchLaunch, PatchProcess, PatchStatus, PolledOutput, patch_directory, unit_name,
 };
-use pitstop_domain::change::{Change, PatchHistory, PatchState};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::node::NodeRow;
+use pitstop_backend::{Error, Hosts};
+use pitstop_domain::change::{PatchHistory, PatchState};
 use pitstop_domain::plan::SHORT_TIMEOUT;
-use pitstop_domain::run::RunChange;
 use pitstop_domain::secret::redact;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{Change, Failure, FailureKind, NodeRow, RunChange};
 use tokio::time::Instant;
 
 /// The number of output lines that a failure quotes.

@@ -3,17 +3,11 @@
 
 use super::{current_node, lost_node};
 use crate::checkpoint::{LostNode, MemberBefore};
-use crate::context::{StepContext, StepResult};
-use crate::settings::Settings;
 use crate::step::preflight::member_baseline;
+use crate::{Settings, StepContext, StepResult};
 use pitstop_backend::clock::now;
-use pitstop_domain::etcd::EtcdView;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::{Step, StepKind};
-use pitstop_domain::run::{Outcome, Progress};
 use pitstop_domain::time::{format_duration, format_timer};
+use pitstop_domain::{EtcdView, Failure, FailureKind, NodeName, NodeRow, Outcome, Progress, Step, StepKind};
 use std::time::Duration;
 
 /// Plans the step that waits for the replacement of `node`.

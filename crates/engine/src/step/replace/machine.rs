@@ -1,20 +1,15 @@
 //! Provisions the replacement machine with the configured command, or instructs the user to do so.
 
 use super::{current_node, lost_node};
-use crate::checkpoint::Checkpoint;
-use crate::context::{StepContext, StepResult};
 use crate::gate::verify_still_lost;
-use crate::plan_input::PlanInput;
 use crate::step::command::{ensure_no_interrupted_command, run_journaled};
+use crate::{Checkpoint, PlanInput, StepContext, StepResult};
 use pitstop_backend::local;
-use pitstop_domain::change::Change;
 use pitstop_domain::etcd::discovery::Distribution;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
+use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::restore::{join_commands, join_credential_commands};
-use pitstop_domain::run::Outcome;
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{Change, Failure, FailureKind, NodeName, Outcome, Step, StepKind};
 use tokio::time::Instant;
 
 /// Plans the provisioning step for `node`.

@@ -2,14 +2,9 @@
 
 use super::{NO_UNDO, loss_checks_timeout, lost_node};
 use crate::checkpoint::MemberBefore;
-use crate::context::{StepContext, StepResult};
-use crate::settings::Settings;
-use pitstop_domain::change::Change;
-use pitstop_domain::etcd::EtcdView;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
-use pitstop_domain::run::Outcome;
+use crate::{Settings, StepContext, StepResult};
+use pitstop_domain::plan::SHORT_TIMEOUT;
+use pitstop_domain::{Change, EtcdView, Failure, FailureKind, NodeName, Outcome, Step, StepKind};
 
 /// Plans the removal of the etcd members of `node`.
 pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {

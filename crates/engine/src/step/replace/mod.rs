@@ -15,13 +15,9 @@ pub(super) use object::delete_node_object;
 
 use super::gates::POST_CHANGE_GRACE;
 use crate::checkpoint::LostNode;
-use crate::context::StepContext;
 use crate::gate::{GatePhase, gate_names};
-use crate::settings::Settings;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::{Step, StepKind};
+use crate::{Settings, StepContext};
+use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Step, StepKind};
 use std::time::Duration;
 
 /// Plans the checks that `node` is really lost and that the cluster can tolerate its removal.

@@ -1,15 +1,11 @@
 //! Deletes the Node object of the lost node and waits until it is gone.
 
 use super::{NO_UNDO, current_node, loss_checks_timeout, lost_node};
-use crate::context::{StepContext, StepResult};
 use crate::gate::verify_still_lost;
-use crate::settings::Settings;
-use pitstop_backend::error::Error;
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
-use pitstop_domain::run::Outcome;
+use crate::{Settings, StepContext, StepResult};
+use pitstop_backend::Error;
+use pitstop_domain::plan::SHORT_TIMEOUT;
+use pitstop_domain::{Change, Failure, FailureKind, NodeName, Outcome, Step, StepKind};
 
 /// Plans the deletion of the Node object.
 pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {

@@ -2,16 +2,11 @@
 
 use super::unit::{run, run_with_output};
 use super::versions::HOST_CONCURRENCY;
-use crate::context::{StepContext, StepResult};
+use crate::{StepContext, StepResult};
 use futures::StreamExt;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::{Step, StepKind};
-use pitstop_domain::run::{Outcome, Progress};
 use pitstop_domain::text::pluralize;
 use pitstop_domain::upgrade::{HostSoftware, Image, Task, etcd_downgrade, import_images_task};
-use pitstop_domain::version::Version;
+use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Outcome, Progress, Step, StepKind, Version};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -18,12 +18,8 @@ pub(crate) use pending::pending_nodes;
 pub use versions::{UpgradePlan, check_version_skew, plan_upgrade};
 pub(crate) use versions::{check_upgrade, check_versions, plan as plan_versions};
 
-use crate::context::StepContext;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::roll::RollAction;
-use pitstop_domain::run::StepView;
-use pitstop_domain::upgrade::Upgrade;
+use crate::StepContext;
+use pitstop_domain::{Failure, FailureKind, RollAction, StepKind, StepView, Upgrade};
 
 /// Returns whether the run's kubeadm step has been attempted.
 pub(super) fn has_kubeadm_started(ctx: &StepContext) -> bool {

@@ -2,16 +2,12 @@
 
 use super::super::{command, node_check, reboot, recheck};
 use super::{fetch, unit};
-use crate::context::{StepContext, StepResult};
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::{SHORT_TIMEOUT, Step, StepKind};
-use pitstop_domain::run::Outcome;
+use crate::{StepContext, StepResult};
+use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::text::pluralize;
-use pitstop_domain::time::{Stamp, format_duration};
+use pitstop_domain::time::format_duration;
 use pitstop_domain::upgrade::{Component, KUBERNETES_COMPONENTS, Task, Versions};
-use pitstop_domain::version::Version;
+use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Outcome, Stamp, Step, StepKind, Version};
 use std::time::Duration;
 use tokio::time::Instant;
 

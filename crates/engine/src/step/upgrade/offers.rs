@@ -1,10 +1,8 @@
 //! Queries a control-plane host for the available upgrade versions. Read-only.
 
-use crate::settings::Backends;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::node::NodeRow;
+use crate::Backends;
 use pitstop_domain::upgrade::{AvailableUpgrades, Image};
-use pitstop_domain::version::Version;
+use pitstop_domain::{Failure, FailureKind, NodeRow, Version};
 
 const EXPLICIT_VERSION_HINT: pitstop_domain::command::LazyText = pitstop_domain::command::LazyText(|| {
     format!("specify the version, for example {}", crate::cmd!("pitstop upgrade --to v1.36.3"))

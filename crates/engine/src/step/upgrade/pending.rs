@@ -1,12 +1,10 @@
 //! Determines which nodes of a roll still need work.
 
-use crate::settings::Backends;
-use pitstop_backend::error::Error;
-use pitstop_domain::cluster::ClusterState;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::plan::Plan;
-use pitstop_domain::roll::{RollAction, up_to_date};
+use crate::Backends;
+use pitstop_backend::Error;
+use pitstop_domain::roll::up_to_date;
 use pitstop_domain::upgrade::KUBERNETES_COMPONENTS;
+use pitstop_domain::{ClusterState, NodeName, Plan, RollAction};
 
 /// Returns the nodes of `plan` in order, without those that an upgrade will skip. Queries the API server only for an upgrade.
 ///

@@ -2,13 +2,11 @@
 //! reattach to it.
 
 use super::super::reboot::require_hosts;
+use crate::StepContext;
 use pitstop_backend::host::{Unit, unit_name};
-use pitstop_domain::change::Change;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::node::NodeRow;
 use pitstop_domain::secret::redact;
+use pitstop_domain::{Change, Failure, FailureKind, NodeRow};
 
-use crate::context::StepContext;
 use pitstop_domain::upgrade::{Task, diagnose_failure, error_lines};
 
 /// Maximum number of output lines included in a failure.

@@ -2,27 +2,23 @@
 //! can be upgraded.
 
 use super::super::gates::checks_failure;
-use crate::context::{StepContext, StepResult};
-use crate::settings::Backends;
+use crate::{Backends, StepContext, StepResult};
 use futures::StreamExt;
 use pitstop_backend::clock::now;
-use pitstop_backend::error::Error;
-use pitstop_backend::etcd::Etcd;
-use pitstop_backend::host::Hosts;
+use pitstop_backend::{Error, Etcd, Hosts};
 use pitstop_domain::drift::differences;
-use pitstop_domain::etcd::{EtcdView, MemberRow, parse_version};
-use pitstop_domain::failure::Failure;
-use pitstop_domain::gate::{Gate, GateGroup, GateId, Offender, Verdict};
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::node::NodeRow;
-use pitstop_domain::plan::{Plan, SHORT_TIMEOUT, Step, StepKind};
-use pitstop_domain::run::Outcome;
+use pitstop_domain::etcd::parse_version;
+use pitstop_domain::gate::GateGroup;
+use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::upgrade::{
     EtcdMember, Image, VersionChange, Versions, evaluate_rules, evaluate_version_skew, summarize_changes,
     version_changes,
 };
-use pitstop_domain::version::Version;
+use pitstop_domain::{
+    EtcdView, Failure, Gate, GateId, MemberRow, NodeName, NodeRow, Offender, Outcome, Plan, Step, StepKind,
+    Verdict, Version,
+};
 use serde::Serialize;
 use serde_json::Value;
 use std::time::Duration;

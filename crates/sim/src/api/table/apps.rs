@@ -5,11 +5,12 @@ use serde_json::{Value, json};
 
 use super::core::format_elapsed;
 use super::{Column, Layout, age, format_age, format_labels, items, number, text_or};
+use crate::Resource;
 use crate::api::selector::format_label_selector;
+use crate::store::meta;
 use crate::store::resources::{
     CONTROLLER_REVISIONS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, REPLICA_SETS, STATEFUL_SETS,
 };
-use crate::store::{Resource, meta};
 
 /// Returns the table layout for a workload resource, or `None` for any other.
 pub(super) fn layout(resource: &Resource) -> Option<Layout> {

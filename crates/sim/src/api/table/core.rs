@@ -4,10 +4,11 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{Layout, age, format_age, format_duration, format_labels, items, number, pod, text_or};
+use crate::Resource;
 use crate::store::resources::{
     CONFIG_MAPS, ENDPOINTS, EVENTS, NAMESPACES, NODES, PODS, SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
-use crate::store::{Resource, clock, meta};
+use crate::store::{clock, meta};
 
 /// Returns the table layout for a core resource, or `None` if it has none.
 pub(super) fn layout(resource: &Resource) -> Option<Layout> {

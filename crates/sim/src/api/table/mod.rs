@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 
 use super::request::{Call, Target};
 use super::{Api, events, response};
-use crate::store::{Resource, clock, meta};
+use crate::Resource;
+use crate::store::{clock, meta};
 use jiff::Timestamp;
 
 /// A column's name, type and priority. Priority 1 is shown only with `-o wide`.

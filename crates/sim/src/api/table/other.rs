@@ -5,11 +5,12 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{Column, Layout, age, items, number, text_or};
+use crate::Resource;
+use crate::store::meta;
 use crate::store::resources::{
     CSI_NODES, ENDPOINT_SLICES, HORIZONTAL_POD_AUTOSCALERS, LEASES, POD_DISRUPTION_BUDGETS, PRIORITY_CLASSES,
     STORAGE_CLASSES, VOLUME_ATTACHMENTS,
 };
-use crate::store::{Resource, meta};
 
 /// Returns the table layout of a resource, or `None` if this module does not cover it.
 pub(super) fn layout(r: &Resource) -> Option<Layout> {

@@ -6,7 +6,8 @@ use tokio::process::Command;
 
 use super::TestServer;
 use crate::store::resources::{DEPLOYMENTS, EVENTS, LEASES, NAMESPACES, POD_DISRUPTION_BUDGETS, PODS};
-use crate::store::{ChangeKind, DeleteOptions, Store, meta};
+use crate::store::{DeleteOptions, meta};
+use crate::{ChangeKind, Store};
 
 struct Kubectl {
     server: String,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use serde_json::{Value, json};
 
 use super::{Capture, derive_uid, node, object_uid, pod, set_owner_uids};
-use crate::machine::Machine;
+use crate::Machine;
 use crate::scenario::build::ensure_namespace;
 use crate::scenario::system;
 use crate::store::kinds::build_crd;

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::Capture;
-use crate::machine::Machine;
+use crate::Machine;
 use crate::scenario::{NodeSpec, Span};
 use crate::store::clock;
 use crate::world::nodes::{CONTROL_PLANE, pod_cidr};

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::scenario::Action;
+use crate::Action;
 use crate::store::clock;
 use crate::world::read::{condition, generation};
 

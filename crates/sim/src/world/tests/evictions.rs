@@ -6,9 +6,8 @@ use serde_json::json;
 use tower::ServiceExt;
 
 use super::*;
-use crate::Cluster;
-use crate::scenario::Action;
 use crate::world::read::{controller_of, is_deleting, is_mirror, node_of};
+use crate::{Action, Cluster};
 
 /// Requests the eviction of `pod` and returns the HTTP status code.
 async fn evict(cluster: &Cluster, pod: &Value) -> u16 {

@@ -1,8 +1,8 @@
 //! Tests for how nodes, pods, Leases and the control plane react when machines power off and on.
 
 use super::*;
+use crate::Action;
 use crate::machine::{BOOT_DURATION, SHUTDOWN_DURATION};
-use crate::scenario::Action;
 use crate::store::resources::{ENDPOINT_SLICES, LEASES, VOLUME_ATTACHMENTS};
 use crate::world::pods::restart_count;
 use crate::world::read::{is_deleting, items, node_of, phase, uid};

@@ -17,11 +17,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::read::{Key, is_active, is_ready, name, text};
 use super::{World, start};
-use crate::machine::Machine;
-use crate::pace::Pace;
-use crate::scenario::{Scenario, populate};
+use crate::scenario::populate;
 use crate::store::resources::{NODES, POD_DISRUPTION_BUDGETS, PODS, Resource};
-use crate::store::{Object, Store};
+use crate::{Machine, Object, Pace, Scenario, Store};
 
 /// A populated store with running controllers, which stop when the harness is dropped.
 pub struct Harness {

@@ -1,7 +1,7 @@
 //! Tests for operators that handle evictions themselves, for volume limits and for Job failures.
 
 use super::*;
-use crate::scenario::Action;
+use crate::Action;
 use crate::store::resources::{CSI_NODES, JOBS};
 use crate::world::pods::{MOVE, MOVE_DURATION};
 use crate::world::read::{condition, is_deleting, node_of, phase, uid};

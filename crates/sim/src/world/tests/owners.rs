@@ -1,7 +1,7 @@
 //! Tests for how the workload controllers recreate, update and scale their pods.
 
 use super::*;
-use crate::scenario::Action;
+use crate::Action;
 use crate::store::resources::{
     DAEMON_SETS, DEPLOYMENTS, ENDPOINT_SLICES, HORIZONTAL_POD_AUTOSCALERS, JOBS, REPLICA_SETS, STATEFUL_SETS,
 };

@@ -1,7 +1,7 @@
 //! Tests for pod placement and for the scheduler's failure messages.
 
 use super::*;
-use crate::scenario::Action;
+use crate::Action;
 use crate::world::read::{condition, node_of};
 
 #[tokio::test(start_paused = true)]
