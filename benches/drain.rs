@@ -45,7 +45,7 @@ fn case_without_pdb(pods: u32) -> Case {
             )
         })
         .collect();
-    let name = format!("{pods} pods, stop in 5 s");
+    let name = format!("{pods} pods, stop in 5s");
     Case { name, scenario: scenario_toml(pods, "5s", &workloads), ideal_secs: 5.0 }
 }
 
@@ -58,7 +58,7 @@ fn case_with_pdb(recovery_ms: u32) -> Case {
          start = \"{start}ms\"\nready = \"{ready}ms\"\nbudget = {{ max_unavailable = 1 }}\n"
     );
     let seconds = f64::from(recovery_ms) / 1000.0;
-    let name = format!("10 pods, one at a time, room back after {seconds} s");
+    let name = format!("10 pods, one at a time, PDB recovers after {seconds}s");
     Case { name, scenario: scenario_toml(10, "1s", &workload), ideal_secs: 9.0 * seconds + 1.0 }
 }
 
@@ -99,7 +99,7 @@ impl ServedCluster {
         let is_up = lines.by_ref().map_while(Result::ok).any(|line| line.contains("Ctrl-C"));
         if !is_up {
             let _ = process.wait();
-            return Err(std::io::Error::other("the simulated cluster does not start"));
+            return Err(std::io::Error::other("the simulated cluster failed to start"));
         }
         Ok(Self { process, kubeconfig: home.join("kubeconfig"), config: home.join("config.toml"), dir })
     }
@@ -214,7 +214,7 @@ fn print_row(case: &Case, client: &str, measurement: &Measurement) {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let has_kubectl = Command::new("kubectl").args(["version", "--client"]).output().is_ok();
     if !has_kubectl {
-        print_line("kubectl is not installed: only pitstop is measured");
+        print_line("kubectl is not installed; measuring only pitstop");
     }
     print_line(&format!(
         "{:<46} {:<8} {:>7} {:>7} {:>8} {:>8}",

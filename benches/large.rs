@@ -54,7 +54,7 @@ fn serve(home: &Path, scenario: &str) -> ServedCluster {
         .spawn()
         .expect("a simulated cluster");
     let mut lines = BufReader::new(child.stdout.take().expect("its output")).lines();
-    assert!(lines.any(|line| line.expect("a line").contains("Ctrl-C ends it")), "it did not start");
+    assert!(lines.any(|line| line.expect("a line").contains("press Ctrl-C to stop")), "the simulator failed to start");
     ServedCluster(child)
 }
 
@@ -164,7 +164,7 @@ fn bench_console(home: &Path) {
     ));
     for key in ["D", "R"] {
         let elapsed = key_latency(&mut terminal, key);
-        print_line(&format!("console: the question after {key}    {elapsed:>8.2?}"));
+        print_line(&format!("console: confirmation after {key}    {elapsed:>8.2?}"));
         terminal.send_keys("\u{1b}");
         std::thread::sleep(Duration::from_millis(500));
     }

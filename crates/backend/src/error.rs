@@ -200,18 +200,18 @@ mod tests {
     #[test]
     fn merge_groups_identical_errors() {
         let refused = |target: &str| Error::new(FailureKind::Unreachable, "connect to", target, "refused");
-        let timed_out = Error::new(FailureKind::Timeout, "ask", "c", "late");
+        let timed_out = Error::new(FailureKind::Timeout, "query", "c", "late");
         let all = [refused("a"), refused("b"), refused("a"), timed_out];
         let text = Error::merge(all).map(|error| error.to_string());
-        assert_eq!(text.as_deref(), Some("could not connect to a, b: refused: could not ask c: late"));
+        assert_eq!(text.as_deref(), Some("could not connect to a, b: refused: could not query c: late"));
         assert_eq!(Error::merge([]), None);
         let unknown = |target: &str| {
-            Error::new(FailureKind::Identity, "trust", target, "host key unknown").hint("log in once")
+            Error::new(FailureKind::Identity, "trust", target, "unknown host key").hint("log in once")
         };
         let all = Error::merge(["cp-1 (10.0.0.1:22)", "cp-2 (10.0.0.2:22)"].map(unknown));
         assert_eq!(
             all.map(|error| error.summary()).as_deref(),
-            Some("cp-1, cp-2: host key unknown. Log in once")
+            Some("cp-1, cp-2: unknown host key. Log in once")
         );
     }
 
@@ -219,7 +219,7 @@ mod tests {
     fn display_includes_causes_and_hint() {
         let error = Error::new(FailureKind::Forbidden, "list", "nodes", "denied\x1b[2J")
             .because("no rule")
-            .hint("ask for the role");
-        assert_eq!(error.to_string(), "could not list nodes: denied: no rule (ask for the role)");
+            .hint("request the role");
+        assert_eq!(error.to_string(), "could not list nodes: denied: no rule (request the role)");
     }
 }

@@ -123,9 +123,9 @@ mod tests {
         let (silent, _pending) = spawn_server("").await;
         let closed = "http://127.0.0.1:9/services/topsecret".to_owned();
         for (url, expected) in [
-            (refusing, "answered 404"),
-            (silent, "did not answer within 0 s"),
-            (closed, "cannot be connected to"),
+            (refusing, "returned HTTP 404"),
+            (silent, "did not respond within 0s"),
+            (closed, "is unreachable"),
         ] {
             let mut webhook = Webhook::new(&url).unwrap();
             if expected.contains("within") {

@@ -186,10 +186,10 @@ mod tests {
         assert_eq!(key(&model).as_deref(), Some("R reboot"));
         let unreachable = UnreachableHost {
             since: samples::NOW,
-            report: Failure::new(FailureKind::Unreachable, "no answer"),
+            report: Failure::new(FailureKind::Unreachable, "no response"),
         };
         model.known.unreachable.insert("worker-2".into(), unreachable);
-        assert_eq!(key(&model).as_deref(), Some("Enter details"), "nothing can switch it on from here");
+        assert_eq!(key(&model).as_deref(), Some("Enter details"), "no BMC is configured");
         model.setup.powered.insert("worker-2".into());
         assert_eq!(key(&model).as_deref(), Some("p check power"));
     }

@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(list.current(&["x", "a", "b", "c"]), Some(&"b"), "it follows its key");
         assert_eq!(list.current(&["a", "c"]), None);
         list.move_selection(&["a", "c"], 1);
-        assert_eq!(list.current(&["a", "c"]), Some(&"c"), "a key goes on from its place");
+        assert_eq!(list.current(&["a", "c"]), Some(&"c"), "the cursor keeps its position");
         list.ensure_selection(&["x"]);
         assert_eq!(list.current(&["x"]), Some(&"x"));
     }

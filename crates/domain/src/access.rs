@@ -154,7 +154,7 @@ mod tests {
                 })
                 .collect()
         };
-        assert_eq!(denial_reason(&[], Kind::Reboot), None, "what was not asked is not missing");
+        assert_eq!(denial_reason(&[], Kind::Reboot), None, "an unchecked permission is not missing");
         let reviews = reviews_denying("create pods/eviction");
         assert_eq!(denial_reason(&reviews, Kind::Drain).as_deref(), Some("may not create pods/eviction"));
         assert!(denial_reason(&reviews, Kind::Reboot).is_some());

@@ -190,7 +190,7 @@ mod tests {
         let apps = group_by_app(&pods);
         let (app, pods) = apps.first_key_value().expect("an application");
         let offender = under_replicated(app, pods, 3, None);
-        assert_eq!(offender.describe(), "shop/web has 1 of 3 pods Ready: ImagePullBackOff (c)");
+        assert_eq!(offender.describe(), "shop/web has 1/3 pods Ready: ImagePullBackOff (c)");
         assert!(offender.hint.is_some_and(|hint| hint.contains("registry")));
         let ready = |secs: i64, restarts| PodRow {
             created: Some(Stamp(0)),
@@ -202,6 +202,6 @@ mod tests {
         let app_pods = AppPods { ready: vec![&late, &quick, &restarted], unready: Vec::new() };
         assert_eq!(app_pods.startup_time(), Duration::from_secs(20));
         let offender = under_replicated(app, &AppPods::default(), 2, Some("exceeded quota: pods"));
-        assert_eq!(offender.describe(), "shop/web has 0 of 2 pods Ready: exceeded quota: pods");
+        assert_eq!(offender.describe(), "shop/web has 0/2 pods Ready: exceeded quota: pods");
     }
 }

@@ -274,7 +274,7 @@ mod tests {
         row.disrupted.push("web-1".into());
         assert_eq!(row.permanent_block_reason(), None);
         row.sync_failed = Some("no scale".into());
-        assert_eq!(row.permanent_block_reason().as_deref(), Some("cannot be computed: no scale"));
+        assert_eq!(row.permanent_block_reason().as_deref(), Some("status cannot be computed: no scale"));
     }
 
     #[test]

@@ -369,7 +369,7 @@ mod tests {
         let before = tally(specs, &nodes(), &pods(), &[daemon("kube-proxy", 4)]);
         assert_eq!(
             describe_all(&before),
-            ["coredns 2 of 2", "etcd 3 of 3", "kube-proxy 4 of 4", "gateway 0 of 2"]
+            ["coredns 2/2", "etcd 3/3", "kube-proxy 4/4", "gateway 0/2"]
         );
         let mut later = pods();
         later.retain(|pod| pod.key.name != "coredns-6f-b" && pod.key.name != "etcd-cp-3");
@@ -378,13 +378,13 @@ mod tests {
         assert_eq!(
             regressions(&after),
             [
-                "coredns 1 of 2, before 2 of 2",
-                "etcd 2 of 3, before 3 of 3",
-                "kube-proxy 3 of 4, before 4 of 4"
+                "coredns 1/2 (was 2/2)",
+                "etcd 2/3 (was 3/3)",
+                "kube-proxy 3/4 (was 4/4)"
             ],
             "the gateway was not there before"
         );
-        assert_eq!(summary(&before), "3 components complete; gateway 0 of 2");
+        assert_eq!(summary(&before), "3 components complete; gateway 0/2");
     }
 
     #[test]
@@ -395,7 +395,7 @@ mod tests {
         later.push(pod("coredns-7c-a", "cp-1", "ReplicaSet", "coredns-7c"));
         later.push(pod("coredns-7c-b", "cp-2", "ReplicaSet", "coredns-7c"));
         let after = compare(&before, tally(&[], &nodes(), &later, &[]));
-        assert_eq!(summary(&after), "2 components complete; changed meanwhile: coredns");
+        assert_eq!(summary(&after), "2 components complete; changed during the run: coredns");
         assert!(regressions(&after).is_empty());
     }
 
@@ -410,7 +410,7 @@ mod tests {
         let before = tally(&[spec], &nodes(), &pods(), &[]);
         let after = compare(&before, tally(&[], &nodes(), &pods(), &[]));
         assert_eq!(regressions(&after), [""; 0]);
-        assert!(summary(&after).ends_with("; frontend not counted (not configured on this machine)"));
+        assert!(summary(&after).ends_with("; frontend not checked (not configured on this machine)"));
     }
 
     #[test]
@@ -420,7 +420,7 @@ mod tests {
         later.retain(|pod| pod.mirror);
         assert_eq!(
             regressions(&compare(&before, tally(&[], &nodes(), &later, &[]))),
-            ["coredns 0 of 2, before 2 of 2", "kube-proxy 0 of 4, before 4 of 4"]
+            ["coredns 0/2 (was 2/2)", "kube-proxy 0/4 (was 4/4)"]
         );
         let mut more = nodes();
         more.insert(NodeRow { name: "worker-2".into(), ..crate::node::sample() });

@@ -193,7 +193,7 @@ mod tests {
         assert_eq!(
             lines,
             [
-                "Node w is not Ready; is cordoned by ann@desk for 5m; with it: Pod kube-system/proxy-w | for 10m",
+                "Node w is not Ready; is cordoned by ann@desk for 5m; also affects Pod kube-system/proxy-w | for 10m",
                 "Pod kube-system/proxy-v is not Ready",
             ]
         );

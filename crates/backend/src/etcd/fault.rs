@@ -114,11 +114,11 @@ mod tests {
         let convert = |error: rustls::Error| from_tls_error("cp-1", "10.0.0.1", &io::Error::other(error));
         let refused = convert(rustls::Error::AlertReceived(AlertDescription::UnknownCA));
         assert_eq!(refused.kind, FailureKind::Unauthorized);
-        assert!(refused.to_string().contains("refused our client certificate"), "{refused}");
+        assert!(refused.to_string().contains("rejected the client certificate"), "{refused}");
         let name = convert(rustls::Error::InvalidCertificate(CertificateError::NotValidForName));
         assert_eq!(name.kind, FailureKind::Identity);
-        assert!(name.to_string().contains("not for 10.0.0.1"), "{name}");
+        assert!(name.to_string().contains("not valid for 10.0.0.1"), "{name}");
         let issuer = convert(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer));
-        assert!(issuer.to_string().contains("configured authority"), "{issuer}");
+        assert!(issuer.to_string().contains("configured CA"), "{issuer}");
     }
 }

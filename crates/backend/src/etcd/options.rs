@@ -160,7 +160,7 @@ mod tests {
                 .routes(Transports { ssh, port_forward })
                 .unwrap_or_default()
         };
-        assert_eq!(routes(true, true, true, true), [Direct], "the endpoints say it");
+        assert_eq!(routes(true, true, true, true), [Direct], "explicit endpoints select direct access");
         assert_eq!(routes(true, false, true, true), [Ssh, PortForward, Direct]);
         assert_eq!(routes(false, false, true, true), [Ssh, PortForward]);
         assert_eq!(routes(true, false, false, false), [Direct]);
@@ -184,6 +184,6 @@ mod tests {
         assert!(error_for(Access::Ssh, false).contains("SSH is not configured"));
         assert!(error_for(Access::PortForward, true).contains("no API server"));
         assert!(error_for(Access::Command, true).contains("no command is configured"));
-        assert!(error_for(Access::None, true).contains("switched off"));
+        assert!(error_for(Access::None, true).contains("access is disabled"));
     }
 }

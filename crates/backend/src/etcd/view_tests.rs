@@ -58,7 +58,7 @@ fn reply(node: u64, result: Result<MemberResponse, Error>) -> MemberReply {
 }
 
 fn timed_out() -> Result<MemberResponse, Error> {
-    Err(Error::new(FailureKind::Timeout, "read the status of", "x", "no answer within 2 s"))
+    Err(Error::new(FailureKind::Timeout, "get the status of", "x", "no response within 2s"))
 }
 
 fn view(cache: &mut MemberCache, replies: impl AsRef<[MemberReply]>) -> EtcdView {
@@ -155,8 +155,8 @@ fn reports_membership_disagreement() {
         ],
     );
     assert_eq!(view.members.len(), 3);
-    let message = view.disagreement.expect("words");
-    assert!(message.contains("n1, n2 list 3") && message.contains("n3 list 4"), "{message}");
+    let message = view.disagreement.expect("a disagreement");
+    assert!(message.contains("on n1, n2 is 3") && message.contains("on n3 is 4"), "{message}");
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn excludes_member_of_foreign_cluster() {
     );
     assert_eq!(view.cluster_id, Some(7));
     assert_eq!(view.quorum().expect("quorum").healthy, 2);
-    assert!(view.disagreement.expect("words").contains("different clusters"));
+    assert!(view.disagreement.expect("a disagreement").contains("different clusters"));
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn cluster_id_changes_only_with_majority() {
     let stray = || MemberResponse { cluster_id: 8, ..response(9, &[9]) };
     let after = view(&mut cache, vec![reply(1, Ok(stray())), reply(2, timed_out()), reply(3, timed_out())]);
     assert_eq!((after.cluster_id, after.members.len()), (Some(7), 3));
-    assert!(after.disagreement.expect("words").contains("not of 7 as before"));
+    assert!(after.disagreement.expect("a disagreement").contains("cluster ID changed from 7 to"));
     let restored = [1, 2].map(|node| reply(node, Ok(stray())));
     assert_eq!(view(&mut cache, restored).cluster_id, Some(8));
 }
@@ -202,7 +202,7 @@ fn alarm_applies_only_to_named_member() {
     assert_eq!(health("n2"), MemberHealth::Unhealthy(vec!["alarm NOSPACE".into()]));
     let concerns = view.concerns();
     assert!(
-        concerns[0].starts_with("alarm NOSPACE on cp-2: a database has reached its quota"),
+        concerns[0].starts_with("alarm NOSPACE on cp-2 (database quota reached"),
         "{concerns:?}"
     );
 }
@@ -213,7 +213,7 @@ fn member_without_leader_is_unhealthy() {
     lost.status.leader = 0;
     lost.status.errors = vec!["etcdserver: no leader".into()];
     let view = view(&mut MemberCache::default(), vec![reply(1, Ok(lost))]);
-    assert_eq!(view.members[0].health, MemberHealth::Unhealthy(vec!["sees no leader".into()]));
+    assert_eq!(view.members[0].health, MemberHealth::Unhealthy(vec!["has no leader".into()]));
 }
 
 #[test]

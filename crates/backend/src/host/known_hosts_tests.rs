@@ -152,7 +152,7 @@ fn accepts_certificate_with_known_authority_and_principal() {
     assert_eq!(check_certificate(&text, &["a.lab"], 1, None), KeyVerdict::Known);
     assert_eq!(check_certificate(&text, &["b.lab", "*.lab"], 1, None), KeyVerdict::Known);
     for (principals, signed_by, problem) in
-        [(&["b.lab"][..], 1, None), (&[][..], 1, None), (&["a.lab"][..], 1, Some("it has expired"))]
+        [(&["b.lab"][..], 1, None), (&[][..], 1, None), (&["a.lab"][..], 1, Some("expired"))]
     {
         let verdict = check_certificate(&text, principals, signed_by, problem);
         assert!(matches!(&verdict, KeyVerdict::BadCertificate(entry, _) if entry.line == 1), "{verdict:?}");

@@ -240,7 +240,7 @@ mod tests {
         let find = |address: &str| find_assigned_address(ip_output, &[address.to_owned()]);
         assert_eq!(find("10.0.0.100"), Some("10.0.0.100"));
         assert_eq!(find("fd00::64"), Some("fd00::64"));
-        assert_eq!(find("10.0.0.10"), None, "the beginning of an address is another one");
+        assert_eq!(find("10.0.0.10"), None, "an address prefix must not match");
     }
 
     #[test]
@@ -248,11 +248,11 @@ mod tests {
         let text = "USEC=1797562175092395\nWARN_WALL=1\nMODE=reboot\nUID=0\n";
         assert_eq!(
             describe_scheduled_shutdown(text),
-            "a reboot is scheduled already for 2026-12-18 02:49Z: shutdown -c cancels it"
+            "a reboot is already scheduled for 2026-12-18 02:49Z; cancel it with shutdown -c"
         );
         assert_eq!(
             describe_scheduled_shutdown("odd"),
-            "a shutdown is scheduled already: shutdown -c cancels it"
+            "a shutdown is already scheduled; cancel it with shutdown -c"
         );
     }
 

@@ -143,7 +143,7 @@ mod tests {
         let newer = |running: &str, disk: &str| find_newer_kernel(&success(running), &success(disk));
         assert_eq!(
             newer("6.1.0-9-amd64\n", "6.1.0-9-amd64\n6.1.0-10-amd64\n"),
-            Ok(Some("kernel 6.1.0-10-amd64 is on the disk, 6.1.0-9-amd64 runs".to_owned()))
+            Ok(Some("kernel 6.1.0-10-amd64 is installed, 6.1.0-9-amd64 is running".to_owned()))
         );
         assert_eq!(newer("6.1.0-10-amd64", "6.1.0-9-amd64\n6.1.0-10-amd64\n6.9.0-1-cloud-amd64\n"), Ok(None));
         assert!(newer("6.1.0-10-amd64", "").is_err());

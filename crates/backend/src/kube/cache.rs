@@ -197,7 +197,7 @@ mod tests {
         cache.invalidate_pods();
         assert!(cache.take_pods().is_none(), "a pod may have been placed since");
         cache.store_pods(before, &Table::default(), "1".into());
-        assert!(cache.take_pods().is_none(), "asked for before, answered after");
+        assert!(cache.take_pods().is_none(), "the request started before the invalidation");
         tokio::time::advance(second).await;
         cache.store_pods(Instant::now(), &Table::default(), "2".into());
         assert_eq!(cache.take_pods().map(|(_, version)| version).as_deref(), Some("2"));

@@ -84,7 +84,7 @@ mod tests {
         assert_eq!(texts(reader.process(Delta::Reset(first), now)), ["a w: m", "b w: m"]);
         let relisted = vec![event("a", -20), event("b", -10), event("c", -5)];
         assert_eq!(texts(reader.process(Delta::Reset(relisted), now)), ["c w: m"]);
-        assert!(reader.process(Delta::Upsert(event("c", 10)), now).is_empty(), "a repetition within 30 s");
+        assert!(reader.process(Delta::Upsert(event("c", 10)), now).is_empty(), "a repetition within 30s");
         assert_eq!(reader.process(Delta::Upsert(event("c", 40)), now).len(), 1);
     }
 }

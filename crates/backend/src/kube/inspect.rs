@@ -283,12 +283,12 @@ mod tests {
         assert_eq!((names, detail.main.as_str()), (vec!["setup", "proxy", "app"], "app"));
         let app = detail.containers.last().unwrap();
         assert_eq!((app.state.as_str(), app.restarts), ("waiting: CrashLoopBackOff", 5));
-        assert_eq!(app.last.as_deref(), Some("ended with code 1 (Error)"));
+        assert_eq!(app.last.as_deref(), Some("exited with status 1 (Error)"));
         assert_eq!(detail.unmet, ["Ready: ContainersNotReady"]);
         assert_eq!(detail.events.first().map(|item| item.text.as_str()), Some("BackOff: again (x5)"));
         let other = pod_key("web-1", "u0");
         let error = cluster.fetch_pod_detail(&other).await.unwrap_err();
-        assert!(error.to_failure().to_line().contains("another one has its name now"));
+        assert!(error.to_failure().to_line().contains("replaced by a new pod with the same name"));
     }
 
     #[tokio::test]

@@ -108,7 +108,7 @@ mod tests {
             locked_nodes(r#"{"maxOwners":2,"locks":[{"nodeID":"w-1"},{"nodeID":"w-2"}]}"#),
             ["w-1", "w-2"]
         );
-        assert_eq!(locked_nodes("locked by hand"), ["?"], "what cannot be read is a lock all the same");
+        assert_eq!(locked_nodes("locked manually"), ["?"], "an unparsable value still counts as a lock");
     }
 
     #[test]

@@ -69,7 +69,7 @@ async fn emits_all_kinds_of_observations() {
             _ => None,
         })
         .collect();
-    assert_eq!(errors.len(), 1, "told once, not at each attempt");
+    assert_eq!(errors.len(), 1, "reported once, not at each attempt");
 }
 
 #[tokio::test(start_paused = true)]
@@ -91,7 +91,7 @@ async fn detects_version_change_without_outage() {
             |observation| if let Observation::Version(version) = observation { Some(version) } else { None };
         observations.into_iter().filter_map(version).collect()
     };
-    assert_eq!(versions(collect_for(&mut rx, 130).await), ["v1.34.2"], "told once");
+    assert_eq!(versions(collect_for(&mut rx, 130).await), ["v1.34.2"], "reported once");
     is_new.store(true, Ordering::SeqCst);
     assert_eq!(versions(collect_for(&mut rx, 130).await), ["v1.35.1"]);
 }
@@ -115,7 +115,7 @@ async fn reports_outage_and_restarts_watches_on_recovery() {
     let observations = collect_for(&mut rx, 12).await;
     assert!(observations.iter().any(|observation| matches!(
         observation,
-        Observation::Liveness(Liveness::Failing { last: Some(_), report }) if report.to_string().contains("did not answer")
+        Observation::Liveness(Liveness::Failing { last: Some(_), report }) if report.to_string().contains("did not respond")
     )));
     let watches = log.count("GET", "pods?watch=true");
     is_down.store(false, Ordering::SeqCst);
@@ -159,7 +159,7 @@ async fn records_time_of_observed_reboot() {
         wire.into_row().unwrap()
     };
     assert_eq!(state.enrich_node(row("")).booted, None);
-    assert_eq!(state.enrich_node(row("a")).booted, None, "a first boot id is none that we saw come");
+    assert_eq!(state.enrich_node(row("a")).booted, None, "the first boot ID seen is not a reboot");
     let booted_at = state.enrich_node(row("b")).booted;
     assert!(booted_at.is_some());
     tokio::time::advance(Duration::from_mins(1)).await;

@@ -253,13 +253,13 @@ mod tests {
             Some(RefusalClass::Webhook { name: "drain.strimzi.io".into(), message: "later".into() })
         );
         let error = eviction_error(500, None, &status(500, "", denied, Value::Null));
-        assert_eq!(error.kind, FailureKind::Refused, "a denial is one whatever its code");
+        assert_eq!(error.kind, FailureKind::Refused, "a denial is recognized regardless of its status code");
         let policy = "pods \"web-1\" is forbidden: ValidatingAdmissionPolicy 'keep' with binding 'b' denied request: ask us";
         for code in [403, 422] {
             let error = eviction_error(code, None, &status(code, "Forbidden", policy, Value::Null));
             let policy = RefusalClass::Policy { name: "policy keep".into(), message: "ask us".into() };
             assert_eq!((error.refusal, error.kind), (Some(policy), FailureKind::Refused));
-            assert!(error.hint.is_some_and(|hint| !hint.contains("a role bound")));
+            assert!(error.hint.is_some_and(|hint| !hint.contains("grant this user")));
         }
         let failed = "Internal error occurred: failed calling webhook \"w.x\": connection refused";
         let error = eviction_error(500, None, &status(500, "InternalError", failed, Value::Null));

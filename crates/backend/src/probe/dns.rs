@@ -103,10 +103,10 @@ mod tests {
         assert_eq!(parse_response(7, &header(7, 0x8180, 0)), Some(Ok(false)));
         assert_eq!(
             parse_response(7, &header(7, 0x8183, 0)),
-            Some(Err("there is no such name (NXDOMAIN)".to_owned()))
+            Some(Err("no such host (NXDOMAIN)".to_owned()))
         );
-        assert_eq!(parse_response(7, &header(8, 0x8180, 1)), None, "of another question");
-        assert_eq!(parse_response(7, &header(7, 0x0100, 1)), None, "a question");
+        assert_eq!(parse_response(7, &header(8, 0x8180, 1)), None, "a response to another query");
+        assert_eq!(parse_response(7, &header(7, 0x0100, 1)), None, "a query, not a response");
         assert_eq!(parse_response(7, &[0, 7]), None);
     }
 }

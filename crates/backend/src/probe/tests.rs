@@ -63,20 +63,20 @@ async fn reports_stable_failure_reasons() {
     let (plain, _keep) = spawn_server("I speak no TLS").await;
     let closed = TcpListener::bind("127.0.0.1:0").await.expect("a port").local_addr().expect("an address");
     for (url, expected) in [
-        (format!("http://{failing}/"), Some("answered 503")),
+        (format!("http://{failing}/"), Some("HTTP 503")),
         (format!("http://{moved}"), None),
-        (format!("http://{truncated}/"), Some("the connection was closed")),
+        (format!("http://{truncated}/"), Some("connection closed")),
         (format!("http://{closed}/"), Some("connection refused")),
         (format!("tcp://{failing}"), None),
         (format!("tcp://{closed}"), Some("connection refused")),
         ("dns://localhost".to_owned(), None),
-        ("dns://nowhere.invalid".to_owned(), Some("the name cannot be resolved")),
+        ("dns://nowhere.invalid".to_owned(), Some("DNS lookup failed")),
     ] {
         let sample = prober(&url).probe().await;
         assert_eq!(sample.failure.as_deref(), expected, "{url}");
     }
     let sample = prober_with_timeout(&format!("http://{silent}/x"), Duration::from_millis(300)).probe().await;
-    assert_eq!(sample.failure.as_deref(), Some("no answer within 300ms"));
+    assert_eq!(sample.failure.as_deref(), Some("no response within 300ms"));
     let sample = prober(&format!("https://{plain}/")).probe().await;
     assert!(sample.failure.expect("a failure").starts_with("TLS: "));
 }
@@ -96,7 +96,7 @@ async fn dns_probe_queries_given_server() {
     });
     assert_eq!(prober(&format!("dns://{server}/web.shop")).probe().await.failure, None);
     let sample = prober(&format!("dns://{server}/other.shop")).probe().await;
-    assert_eq!(sample.failure.as_deref(), Some("there is no such name (NXDOMAIN)"));
+    assert_eq!(sample.failure.as_deref(), Some("no such host (NXDOMAIN)"));
 }
 
 #[tokio::test]
@@ -114,8 +114,8 @@ async fn service_probe_uses_api_server_proxy() {
     let cluster = Cluster::from_client(client, "none");
     for (url, expected) in [
         ("service://shop/web:80/ok", None),
-        ("service://shop/web:80/empty", Some("no endpoint is ready")),
-        ("service://shop/other:80/ok", Some("answered 404")),
+        ("service://shop/web:80/empty", Some("no ready endpoints")),
+        ("service://shop/other:80/ok", Some("HTTP 404")),
     ] {
         let spec = ProbeSpec::new(ProbeTarget::parse(url).expect("a target"));
         let sample = Prober::new(&spec, &cluster, &Dialer::tcp()).expect("an asker").probe().await;

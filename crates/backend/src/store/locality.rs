@@ -51,6 +51,6 @@ mod tests {
         assert!(is_on_machine(dir.path(), &local_id));
         assert!(is_on_machine(&dir.path().join("not/there/yet"), &local_id));
         assert!(!is_on_machine(dir.path(), "another-boot"));
-        assert!(!is_on_machine(dir.path(), ""), "a node that does not tell its boot id");
+        assert!(!is_on_machine(dir.path(), ""), "a node that reports no boot ID");
     }
 }

@@ -226,12 +226,12 @@ mod tests {
             }
         }
         assert_eq!(scan(&RESTORED[..8192], 4096), Ok(None));
-        assert!(scan(&[7; 8192], 4096).unwrap_err().contains("does not begin"));
+        assert!(scan(&[7; 8192], 4096).unwrap_err().contains("not an etcd database file"));
         // A branch page that points to itself.
         let mut file = RESTORED.to_vec();
         let root = usize::from(file[32]) * 4096;
         file[root + 8..root + 12].copy_from_slice(&[1, 0, 1, 0]);
         file[root + 20..root + 32].copy_from_slice(&[0, 0, 0, 0, RESTORED[32], 0, 0, 0, 0, 0, 0, 0]);
-        assert_eq!(scan(&file, 4096), Err("its pages go in a circle"));
+        assert_eq!(scan(&file, 4096), Err("page cycle detected"));
     }
 }

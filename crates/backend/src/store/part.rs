@@ -368,7 +368,7 @@ mod tests {
             ]
         );
         let (path, _) = alive.finish(sha256(b""), |size, _| size).await.expect("finish");
-        assert!(path.exists(), "nobody took it away");
+        assert!(path.exists(), "the file was not removed");
         drop(next);
     }
 
@@ -415,7 +415,7 @@ mod tests {
             .write_all(b"trash")
             .expect("write");
         let error = part.finish(sha256(&contents), |size, _| size).await.expect_err("changed");
-        assert!(error.to_string().contains("other bytes"), "{error}");
+        assert!(error.to_string().contains("differs from what was written"), "{error}");
         assert!(file_names(dir.path()).is_empty());
     }
 
@@ -425,6 +425,6 @@ mod tests {
         let part = PartFile::create(dir.path(), "a.db").await.expect("create");
         part.ensure_free_space(1).expect("room");
         let error = part.ensure_free_space(u64::MAX / 2).expect_err("no room");
-        assert!(error.to_string().contains("are free in"), "{error}");
+        assert!(error.to_string().contains(" free in "), "{error}");
     }
 }

@@ -116,9 +116,9 @@ mod tests {
             "another cluster's"
         );
         corrupt(&files[3]);
-        assert_eq!(prunable(2, None).len(), 2, "the third is whole");
+        assert_eq!(prunable(2, None).len(), 2, "the third is valid");
         corrupt(&files[2]);
-        assert_eq!(prunable(2, None), Vec::<PathBuf>::new(), "none that would stay is whole");
+        assert_eq!(prunable(2, None), Vec::<PathBuf>::new(), "no retained snapshot would be valid");
         assert_eq!(prunable(2, Some(&files[1])), Vec::<PathBuf>::new());
     }
 }

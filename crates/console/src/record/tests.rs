@@ -60,7 +60,7 @@ fn replay_reproduces_model() {
         Observation::Pods(vec![Delta::Upsert(samples::pod("team-b", "web", 4, "cp-1").into())]),
     ));
     harness.type_text("4k3s1gR");
-    assert!(matches!(harness.model.dialog(), Some(Dialog::Confirm(_))), "a reboot is asked for");
+    assert!(matches!(harness.model.dialog(), Some(Dialog::Confirm(_))), "the reboot dialog is open");
     harness.type_text("cp-");
     assert_eq!(replay(&harness.serialize()), harness.model, "in the middle of a typed name");
     harness.type_text("1");
@@ -93,7 +93,7 @@ fn wrong_confirmation_stays_wrong_on_replay() {
     harness.type_text("swordfish");
     harness.press(Key::new(Code::Enter));
     let model = replay(&harness.serialize());
-    let Some(Dialog::Confirm(confirm)) = model.dialog() else { panic!("the question stands") };
+    let Some(Dialog::Confirm(confirm)) = model.dialog() else { panic!("expected a confirmation dialog") };
     assert_eq!(confirm.prompt.typed, "•••••••••");
     assert!(model.starting.is_empty());
 }
@@ -173,7 +173,7 @@ fn rejects_unsupported_and_truncated_files() {
     let version = env!("CARGO_PKG_VERSION");
     assert_eq!(
         newer.message,
-        format!("it was recorded by pitstop {version} (format 2), and this is pitstop {version} (format 1)")
+        format!("recorded by pitstop {version} (format 2), but this is pitstop {version} (format 1)")
     );
     let other = text.replacen(&format!("\"program\":\"{version}\""), "\"program\":\"9.9.9\"", 1);
     assert_eq!(
@@ -181,15 +181,15 @@ fn rejects_unsupported_and_truncated_files() {
         "9.9.9",
         "the format decides, not the program's version"
     );
-    assert!(parse_error("hello").message.contains("no recording"));
-    assert!(parse_error("").message.contains("no recording"));
+    assert!(parse_error("hello").message.contains("not a pitstop recording"));
+    assert!(parse_error("").message.contains("not a pitstop recording"));
     let header = text.lines().next().unwrap();
-    assert!(parse_error(header).message.contains("cut off"), "{header}");
+    assert!(parse_error(header).message.contains("truncated"), "{header}");
     let mut harness = Harness::new();
     harness.type_text("jj");
     let complete = harness.serialize();
     let lines: Vec<&str> = complete.lines().collect();
-    assert!(parse_error(&lines[..lines.len() - 1].join("\n")).message.contains("cut off"));
+    assert!(parse_error(&lines[..lines.len() - 1].join("\n")).message.contains("truncated"));
     let truncated = &complete[..complete.len() - 5];
     assert!(parse_error(truncated).message.starts_with("line 4"), "{}", parse_error(truncated));
 }

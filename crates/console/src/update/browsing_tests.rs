@@ -20,7 +20,7 @@ fn drops_messages_from_previous_connection() {
     assert_eq!(
         model.known.cluster.nodes.len(),
         5,
-        "the same context's rows stay until the new connection tells"
+        "the same context's rows stay until the new connection reports"
     );
     update(&mut model, Msg::Joined(Generation(3), "other".into()));
     assert!(model.known.cluster.nodes.is_empty() && !model.known.cluster.was_listed(TableKind::Nodes));
@@ -160,7 +160,7 @@ fn run_pane_is_focusable_only_with_run() {
     press(&mut model, Key::new(Code::BackTab));
     assert_eq!(model.focus, Pane::Log);
     let mut model = with_run(&[StepKind::Preflight]);
-    assert_eq!(model.focus, Pane::Run, "a reboot takes the focus: the engineer has just asked for it");
+    assert_eq!(model.focus, Pane::Run, "a reboot takes the focus: the engineer has just requested it");
     press(&mut model, Key::new(Code::Tab));
     assert_eq!(model.focus, Pane::Nodes);
     press(&mut model, Key::new(Code::BackTab));
@@ -204,13 +204,13 @@ fn confirmation_warns_about_stale_data() {
     let mut model = samples::model();
     let live = Liveness::Live(model.now);
     update(&mut model, Msg::Source(Generation(1), Source::Api, live));
-    let is_stale = |model: &Model| confirm_dialog(model).facts.iter().any(|fact| fact.label == "old data");
+    let is_stale = |model: &Model| confirm_dialog(model).facts.iter().any(|fact| fact.label == "stale");
     select_node(&mut model, "worker-1");
     type_keys(&mut model, "U");
     assert!(!is_stale(&model));
     press(&mut model, Key::new(Code::Esc));
     let lost =
-        Liveness::Failing { last: Some(model.now), report: Failure::new(FailureKind::Timeout, "no answer") };
+        Liveness::Failing { last: Some(model.now), report: Failure::new(FailureKind::Timeout, "no response") };
     update(&mut model, Msg::Source(Generation(1), Source::Api, lost));
     type_keys(&mut model, "U");
     assert!(is_stale(&model));
@@ -226,10 +226,10 @@ fn slow_step_shows_warning_and_power_cycle_hint() {
     assert_eq!(warning(&model), None);
     assert_eq!(
         history::typical_duration_label(&model, &model.runs[0].steps[0]).as_deref(),
-        Some("usually 30 s")
+        Some("typically 30s")
     );
     model.now = model.now.plus(Duration::from_secs(45));
-    assert_eq!(warning(&model).as_deref(), Some("takes 4 times as long as usual"));
+    assert_eq!(warning(&model).as_deref(), Some("4x slower than usual"));
     type_keys(&mut model, "5");
     enter(&mut model);
     let facts = crate::page::facts(&model, &Subject::Step(OpId(1), 0));
@@ -245,7 +245,7 @@ fn downtime_counts_from_node_condition() {
         ..node("worker-2")
     };
     observe(&mut model, Observation::Nodes(Delta::Upsert(down)));
-    let failure = Failure::new(FailureKind::Unreachable, "no answer");
+    let failure = Failure::new(FailureKind::Unreachable, "no response");
     model
         .known
         .unreachable
@@ -253,7 +253,7 @@ fn downtime_counts_from_node_condition() {
     select_node(&mut model, "worker-2");
     type_keys(&mut model, "R");
     let facts = &confirm_dialog(&model).facts;
-    assert!(facts.iter().any(|fact| fact.text.starts_with("No answer for 7 min")), "{facts:?}");
+    assert!(facts.iter().any(|fact| fact.text.starts_with("Unreachable for 7m")), "{facts:?}");
 }
 
 #[test]

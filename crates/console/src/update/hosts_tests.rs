@@ -22,7 +22,7 @@ fn with_open_prompt(question: SshPrompt) -> Model {
     let mut model = samples::model();
     let generation = model.known.generation;
     update(&mut model, Msg::Questions(generation, vec![question]));
-    assert!(model.dialogs.is_empty(), "nothing opens by itself");
+    assert!(model.dialogs.is_empty(), "no dialog opens automatically");
     press(&mut model, Key::char('a'));
     model
 }
@@ -36,14 +36,14 @@ fn passphrase_never_enters_model() {
     update(&mut model, Msg::Masked(8));
     assert_eq!(enter(&mut model), [Effect::Unlock("/k".into())]);
     assert!(enter(&mut model).is_empty(), "it is being opened");
-    let wrong = Failure::new(FailureKind::Unauthorized, "the passphrase is wrong");
+    let wrong = Failure::new(FailureKind::Unauthorized, "incorrect passphrase");
     update(&mut model, Msg::Unlocked("/k".into(), Err(wrong)));
     assert!(
         matches!(model.dialog(), Some(Dialog::Passphrase(dialog)) if dialog.notice.is_some() && dialog.dots == 0)
     );
     let effects = update(&mut model, Msg::Unlocked("/k".into(), Ok(())));
     assert!(model.dialogs.is_empty() && effects.iter().all(|effect| matches!(effect, Effect::Probe(_))));
-    assert_eq!(effects.len(), model.known.cluster.nodes.len(), "who was silent is asked again");
+    assert_eq!(effects.len(), model.known.cluster.nodes.len(), "unreachable hosts are queried again");
     let json = serde_json::to_string(&model).expect("plain data");
     assert!(!json.contains("secret"));
 }
@@ -58,7 +58,7 @@ fn host_key_confirmation_level_depends_on_node() {
     ] {
         let host = unknown_host(node);
         let mut model = with_open_prompt(SshPrompt::HostKey(host.clone()));
-        let Some(Dialog::Trust(trust)) = model.dialog() else { panic!("no question") };
+        let Some(Dialog::Trust(trust)) = model.dialog() else { panic!("no dialog") };
         assert_eq!(trust.level, level);
         assert!(press(&mut model, Key::new(Code::Enter)).is_empty() || level == ConfirmLevel::Key);
         let effects = match &level {
@@ -97,12 +97,12 @@ fn reboot_need_is_queried_on_demand_and_may_be_unknown() {
     let [Effect::CheckRebootNeeded(nodes)] = &effects[..] else { panic!("{effects:?}") };
     assert_eq!(nodes.len(), 1, "the marked one");
     let (generation, at) = (model.known.generation, model.now);
-    let need = RebootNeed { at, need: RebootRequirement::Unknown("no answer".into()) };
+    let need = RebootNeed { at, need: RebootRequirement::Unknown("no response".into()) };
     update(&mut model, Msg::Need(generation, nodes[0].clone(), need));
     assert!(model.known.pending_reboot_checks.is_empty());
     let facts = crate::page::facts(&model, &crate::dialog::Subject::Node(nodes[0].clone()));
     let fact = facts.iter().find(|fact| fact.label == "needs reboot").expect("a line");
-    assert!(fact.text.starts_with("unknown") && fact.text.contains("no answer"), "{}", fact.text);
+    assert!(fact.text.starts_with("unknown") && fact.text.contains("no response"), "{}", fact.text);
 }
 
 #[test]

@@ -93,7 +93,7 @@ fn resolve_all_can_skip_pods_without_safe_remedy() {
         send_diagnosis(&mut model, &BudgetKey { namespace: namespace.into(), name: name.into() }, remedy);
     }
     type_keys(&mut model, "a");
-    assert!(!confirm_dialog(&model).choices[0].on, "nothing is left behind unasked");
+    assert!(!confirm_dialog(&model).choices[0].on, "no pod is skipped by default");
     assert_eq!(confirm_dialog(&model).confirmation_name(), Some("1"));
     type_keys(&mut model, " ");
     assert_eq!(confirm_dialog(&model).confirmation_name(), Some("2"));
@@ -108,7 +108,7 @@ fn skip_node_postpones_node_in_roll() {
     send_diagnosis(&mut model, &budget, Remedy::SkipNode);
     super::remedies::choose(&mut model, &budget, Remedy::SkipNode);
     let Some(Dialog::Step(question)) = model.dialog() else { panic!("{:?}", model.dialog()) };
-    assert_eq!(question.title, "Do worker-1 last?");
+    assert_eq!(question.title, "Move worker-1 to the end of the roll?");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn reopens_drain_after_last_remedy_finishes() {
     update(&mut model, Msg::Run(event(1, finished(RunState::Done))));
     assert_eq!(model.open, Some(OpId(2)));
     update(&mut model, Msg::Run(event(2, finished(RunState::Done))));
-    assert_eq!(model.open, drain, "its end tells which pods have no place");
+    assert_eq!(model.open, drain, "its result lists the unschedulable pods");
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn remedy_run_opens_only_when_it_needs_attention() {
     update(&mut model, Msg::Run(event(RunChange::Planned { plan })));
     assert_eq!(model.open, drain);
     update(&mut model, Msg::Run(event(RunChange::State { state: RunState::Failed, automatic: true })));
-    assert_eq!(model.open, Some(OpId(2)), "it needs somebody");
+    assert_eq!(model.open, Some(OpId(2)), "it needs attention");
     let aborted = RunChange::Finished { state: RunState::Aborted, left: Vec::new(), open: Vec::new() };
     update(&mut model, Msg::Run(event(aborted)));
     assert_eq!(model.open, drain);

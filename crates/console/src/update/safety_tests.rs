@@ -56,7 +56,7 @@ fn remove_pod(model: &mut Model, namespace: &str, app: &str) {
 }
 
 fn finish_drain(model: &mut Model) -> Vec<Effect> {
-    let outcome = Outcome::Warned("2 pods moved away".into());
+    let outcome = Outcome::Warned("2 pods evicted".into());
     emit(model, RunChange::StepEnded { step: 0, outcome, took_ms: 90 });
     emit(model, RunChange::Finished { state: RunState::Done, left: Vec::new(), open: Vec::new() })
 }
@@ -68,7 +68,7 @@ fn cannot_confirm_dialog_that_is_not_drawn() {
     type_keys(&mut model, "C");
     assert_eq!(confirm_dialog(&model).level, ConfirmLevel::Key);
     update(&mut model, Msg::Resize(40, 10));
-    assert!(model.dialogs.is_empty(), "a question that cannot be seen is taken back");
+    assert!(model.dialogs.is_empty(), "a dialog that cannot be shown is dismissed");
     assert!(type_keys(&mut model, "yCyDy").is_empty() && model.dialogs.is_empty());
     assert!(update(&mut model, Msg::Paste("worker-2".into())).is_empty());
     update(&mut model, Msg::Resize(100, 30));
@@ -95,7 +95,7 @@ fn commands_target_marked_node() {
     let mut model = healthy();
     select_node(&mut model, "worker-1");
     type_keys(&mut model, " ");
-    assert_eq!(model.lists.nodes.selected, Some("worker-2".into()), "the cursor has gone on");
+    assert_eq!(model.lists.nodes.selected, Some("worker-2".into()), "the cursor has advanced");
     for (key, kind) in [("C", Kind::Cordon), ("D", Kind::Drain), ("R", Kind::Reboot)] {
         type_keys(&mut model, key);
         assert_eq!(
@@ -123,18 +123,18 @@ fn multiple_marks_start_roll() {
     type_keys(&mut model, ":replace");
     enter(&mut model);
     assert!(model.dialogs.is_empty());
-    assert!(model.flash.as_ref().is_some_and(|flash| flash.text.starts_with("2 nodes are marked")));
+    assert!(model.flash.as_ref().is_some_and(|flash| flash.text.contains("requires one node but 2 are marked")));
 }
 
 #[test]
 fn blocked_drain_notifies_once() {
     let mut model = draining();
-    assert_eq!((advance_secs(&mut model, 5), model.held.len()), (Vec::new(), 0), "team-b/web can go");
+    assert_eq!((advance_secs(&mut model, 5), model.held.len()), (Vec::new(), 0), "team-b/web can be evicted");
     remove_pod(&mut model, "team-b", "web");
     let notices = advance_secs(&mut model, 5);
     let [notice] = &notices[..] else { panic!("once: {notices:?}") };
     assert!(
-        notice.cause == Cause::NeedsYou && notice.text.contains("1 pod blocked by a budget"),
+        notice.cause == Cause::NeedsYou && notice.text.contains("1 pod blocked by a PDB"),
         "{notice:?}"
     );
     for pane in [Pane::Nodes, Pane::Etcd, Pane::Log, Pane::Run] {
@@ -190,7 +190,7 @@ fn selection_returns_to_waiting_step() {
     type_keys(&mut model, "G");
     assert_eq!(model.lists.run.selected, Some(2));
     emit(&mut model, RunChange::StepStarted { step: 0, attempt: 1 });
-    assert_eq!(model.lists.run.selected, Some(2), "nothing jumps while somebody reads");
+    assert_eq!(model.lists.run.selected, Some(2), "nothing jumps while the user is reading");
     emit(&mut model, RunChange::StepEnded { step: 0, outcome: Outcome::Done("ok".into()), took_ms: 9 });
     emit(&mut model, RunChange::State { state: RunState::Waiting, automatic: false });
     assert_eq!(crate::panes::selected_index(&model, Pane::Run), Some(1));
@@ -210,18 +210,18 @@ fn distinguishes_ssh_failure_from_dead_host() {
         facts.into_iter().map(|fact| fact.text).collect::<Vec<_>>().join("\n")
     };
     let text = dialog_text(&mut model);
-    assert!(text.contains("SSH to worker-2 does not work") && !text.contains(":power"), "{text}");
+    assert!(text.contains("SSH to worker-2 failed") && !text.contains(":power"), "{text}");
     let not_ready = NodeRow { readiness: Readiness::NotReady, ..node("worker-2") };
     observe(&mut model, Observation::Nodes(Delta::Upsert(not_ready)));
     let text = dialog_text(&mut model);
-    assert!(text.contains(":power-cycle worker-2") && !text.contains("does not work"), "{text}");
+    assert!(text.contains(":power-cycle worker-2") && !text.contains("SSH to worker-2 failed"), "{text}");
 }
 
 #[test]
 fn theme_follows_background_only_if_queried() {
     let mut model = healthy();
     update(&mut model, Msg::Background(true));
-    assert_eq!(model.setup.appearance.theme, Theme::Dark, "nobody asked");
+    assert_eq!(model.setup.appearance.theme, Theme::Dark, "no theme change was requested");
     model.setup.auto_theme = true;
     update(&mut model, Msg::Background(true));
     assert_eq!(model.setup.appearance.theme, Theme::Light);

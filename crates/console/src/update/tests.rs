@@ -32,7 +32,7 @@ pub(super) fn observe(model: &mut Model, observation: Observation) -> Vec<Effect
 pub(super) fn confirm_dialog(model: &Model) -> &crate::dialog::ConfirmDialog {
     match model.dialog() {
         Some(Dialog::Confirm(confirm)) => confirm,
-        other => panic!("no question is open: {other:?}"),
+        other => panic!("no confirmation dialog is open: {other:?}"),
     }
 }
 
@@ -141,7 +141,7 @@ fn denies_reboot_that_would_lose_quorum() {
     select_node(&mut model, "cp-1");
     type_keys(&mut model, "R");
     let Some(Dialog::Message(message)) = model.dialog() else { panic!("{:?}", model.dialog()) };
-    assert!(message.lines[0].contains("2 of 3 etcd voters are healthy; without cp-1 1 would be left"));
+    assert!(message.lines[0].contains("2 of 3 etcd voters are healthy; without cp-1, 1 would remain"));
     enter(&mut model);
     assert!(model.dialogs.is_empty());
 }
@@ -157,7 +157,7 @@ fn prompts_again_when_target_changed() {
     assert!(type_keys(&mut model, "y").is_empty());
     let notice = confirm_dialog(&model).notice.clone().unwrap_or_default();
     assert!(notice.contains("has rebooted"), "{notice}");
-    assert_eq!(type_keys(&mut model, "y").len(), 1, "the second answer is to the new question");
+    assert_eq!(type_keys(&mut model, "y").len(), 1, "the second y confirms the updated dialog");
 }
 
 #[test]
@@ -257,11 +257,11 @@ fn denies_actions_during_active_reboot() {
     select_node(&mut model, "cp-2");
     type_keys(&mut model, "R");
     let Some(Dialog::Message(message)) = model.dialog() else { panic!("{:?}", model.dialog()) };
-    assert!(message.lines[0].contains("reboot #1 of cp-1 still runs"), "{:?}", message.lines);
+    assert!(message.lines[0].contains("reboot #1 is still running on cp-1"), "{:?}", message.lines);
     enter(&mut model);
     select_node(&mut model, "cp-1");
     type_keys(&mut model, "U");
-    assert!(matches!(model.dialog(), Some(Dialog::Message(_))), "the node is in work");
+    assert!(matches!(model.dialog(), Some(Dialog::Message(_))), "a run is in progress on the node");
 }
 
 #[test]
@@ -288,7 +288,7 @@ fn drops_confirmation_for_finished_step() {
     type_keys(&mut model, "N");
     run_step(&mut model, 0, Outcome::Done("ok".into()), RunState::Waiting);
     assert!(type_keys(&mut model, "y").is_empty());
-    assert!(model.flash.as_ref().is_some_and(|flash| flash.text.contains("further on")));
+    assert!(model.flash.as_ref().is_some_and(|flash| flash.text.contains("the run has advanced")));
 }
 
 #[test]
@@ -296,7 +296,7 @@ fn retry_and_skip_require_applicable_step() {
     let mut model = with_run(&[StepKind::Backup, StepKind::Cordon]);
     assert!(rejection_reason(&model, Command::Retry).is_some());
     assert!(rejection_reason(&model, Command::Skip).is_none(), "this step may be skipped");
-    let failed = Outcome::Failed(Failure::new(FailureKind::Timeout, "no answer"));
+    let failed = Outcome::Failed(Failure::new(FailureKind::Timeout, "no response"));
     run_step(&mut model, 0, failed, RunState::Failed);
     assert!(type_keys(&mut model, "N").is_empty());
     type_keys(&mut model, "T");
@@ -335,7 +335,7 @@ fn steps_through_paused_run() {
         [Effect::Command { op: OpId(1), command: RunCommand::Confirm(0) }]
     );
     run_step(&mut model, 0, Outcome::Done("ok".into()), RunState::Paused);
-    assert!(type_keys(&mut model, "N").is_empty(), "a changing step asks");
+    assert!(type_keys(&mut model, "N").is_empty(), "a mutating step prompts");
     assert_eq!(
         type_keys(&mut model, "y"),
         [Effect::Command { op: OpId(1), command: RunCommand::Confirm(1) }]
@@ -347,15 +347,15 @@ fn unreachable_etcd_shows_last_known_quorum() {
     let mut model = samples::model();
     let mut view = samples::etcd();
     for member in &mut view.members {
-        let failure = Failure::new(FailureKind::Timeout, "no answer");
+        let failure = Failure::new(FailureKind::Timeout, "no response");
         member.health = pitstop_domain::etcd::MemberHealth::Silent(failure);
     }
     update(&mut model, Msg::Etcd(Generation(1), view));
     model.now = Stamp(NOW.0 + 8_000);
     let summary = crate::phase::describe_quorum(&model).unwrap();
-    assert_eq!(summary, "etcd: no member answers (last known 3/3, 8s ago)");
+    assert_eq!(summary, "etcd: no member responds (last known 3/3, 8s ago)");
     let last = model.log.iter().last().unwrap().1;
-    assert!(!last.text.contains("etcd"), "the source says that nobody answers: {}", last.text);
+    assert!(!last.text.contains("etcd"), "the source already reports that no member responds: {}", last.text);
 }
 
 #[test]
@@ -402,9 +402,9 @@ fn key_from_other_pane_shows_hint() {
     let mut model = samples::model();
     let flash_text = |model: &Model| model.flash.as_ref().map(|flash| flash.text.clone()).unwrap_or_default();
     for (typed, expected) in [
-        ("3R", "R works on a node: press 1"),
-        ("4 ", "Space works on a node: press 1"),
-        ("1B", "Nothing is blocked now. 3 shows all budgets"),
+        ("3R", "R applies to a node; press 1 first"),
+        ("4 ", "Space applies to a node; press 1 first"),
+        ("1B", "no blocked evictions; press 3 to list PDBs"),
     ] {
         type_keys(&mut model, typed);
         assert_eq!(flash_text(&model), expected);
@@ -415,7 +415,7 @@ fn key_from_other_pane_shows_hint() {
     make_ready(&mut model, "worker-2");
     select_node(&mut model, "worker-2");
     type_keys(&mut model, "U");
-    assert_eq!(flash_text(&model), "worker-2 is schedulable already");
+    assert_eq!(flash_text(&model), "worker-2 is already schedulable");
 }
 
 #[test]
@@ -446,13 +446,13 @@ fn control_plane_prompt_shows_down_nodes_and_quorum() {
     type_keys(&mut model, "C");
     let facts = &confirm_dialog(&model).facts;
     let position_of = |label: &str| facts.iter().position(|fact| fact.label == label);
-    assert!(position_of("careful").is_some() && position_of("quorum") < position_of("command"), "{facts:?}");
-    assert!(position_of("impact") < position_of("careful"), "{facts:?}");
+    assert!(position_of("warning").is_some() && position_of("quorum") < position_of("command"), "{facts:?}");
+    assert!(position_of("impact") < position_of("warning"), "{facts:?}");
     assert!(facts.iter().any(|fact| fact.text.contains("without cp-1: 2 of 3")), "{facts:?}");
     press(&mut model, Key::new(Code::Esc));
     type_keys(&mut model, "D");
     let denied = model.dialogs.last().map(|dialog| format!("{dialog:?}")).unwrap_or_default();
-    assert!(denied.contains("draining cp-1 is denied") && denied.contains("cp-2, is away"), "{denied}");
+    assert!(denied.contains("draining cp-1 is denied") && denied.contains("cp-2 is not Ready"), "{denied}");
     press(&mut model, Key::new(Code::Esc));
 }
 
@@ -473,7 +473,7 @@ fn quit_prompts_only_with_active_run() {
     assert_eq!(type_keys(&mut model, "q"), [Effect::Quit]);
     let mut model = with_run(&[StepKind::Cordon]);
     assert!(type_keys(&mut model, "q").is_empty());
-    assert!(press(&mut model, Key::ctrl('c')).is_empty(), "asked already");
+    assert!(press(&mut model, Key::ctrl('c')).is_empty(), "already requested");
     assert!(enter(&mut model).is_empty() && model.dialogs.is_empty());
     type_keys(&mut model, "q");
     assert_eq!(type_keys(&mut model, "y"), [Effect::Quit]);

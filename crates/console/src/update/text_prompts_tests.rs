@@ -17,10 +17,10 @@ fn with_failed_gates(gates: &[&str]) -> Model {
     let mut model = with_run(&[StepKind::Preflight, StepKind::Settle]);
     emit(&mut model, RunChange::StepStarted { step: 0, attempt: 1 });
     for name in gates {
-        let gate = Gate::new(*name, "is it well", Verdict::Failed, "it is not", NOW);
+        let gate = Gate::new(*name, "is healthy", Verdict::Failed, "unhealthy", NOW);
         emit(&mut model, RunChange::GateRead { step: 0, gate });
     }
-    let outcome = Outcome::Failed(Failure::new(FailureKind::Denied, "gates are not passed"));
+    let outcome = Outcome::Failed(Failure::new(FailureKind::Denied, "checks failed"));
     emit(&mut model, RunChange::StepEnded { step: 0, outcome, took_ms: 1 });
     emit(&mut model, RunChange::State { state: RunState::Failed, automatic: false });
     model
@@ -31,7 +31,7 @@ fn accepting_gate_requires_reason() {
     let mut model = with_failed_gates(&["etcd-quorum", "workers", "api"]);
     assert!(type_keys(&mut model, "O").is_empty());
     assert!(matches!(model.dialog(), Some(Dialog::Entry(_))));
-    assert!(enter(&mut model).is_empty(), "an empty reason is none");
+    assert!(enter(&mut model).is_empty(), "an empty reason is rejected");
     assert!(type_keys(&mut model, "  ").is_empty() && enter(&mut model).is_empty());
     press(&mut model, Key::new(Code::Down));
     type_keys(&mut model, "known, ticket 7");
@@ -60,7 +60,7 @@ fn accepts_gate_while_roll_node_waits() {
     let plan = Plan::new(Kind::Reboot, vec!["cp-1".into()], vec![step(StepKind::Verify)]);
     emit_child(RunChange::Planned { plan });
     emit_child(RunChange::StepStarted { step: 0, attempt: 1 });
-    let gate = Gate::new("static-pods", "is it well", Verdict::Failed, "it is not", NOW);
+    let gate = Gate::new("static-pods", "is healthy", Verdict::Failed, "unhealthy", NOW);
     emit_child(RunChange::GateRead { step: 0, gate });
     type_keys(&mut model, "Oknown, ticket 7");
     let accept = RunCommand::Accept { step: 0, gate: "static-pods".into(), reason: "known, ticket 7".into() };

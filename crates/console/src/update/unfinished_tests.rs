@@ -101,12 +101,12 @@ fn lists_current_context_first_and_hides_resume_for_others() {
     };
     let first = page_text(&model);
     assert!(
-        first.contains("reboot-worker-1") && first.contains("N resume; nothing is done twice"),
+        first.contains("reboot-worker-1") && first.contains("N resume; completed steps are not repeated"),
         "{first}"
     );
     model.unfinished_at = 1;
     let second = page_text(&model);
-    assert!(second.contains("it belongs to context elsewhere") && !second.contains("N resume"), "{second}");
+    assert!(second.contains("this run is in context elsewhere") && !second.contains("N resume"), "{second}");
 }
 
 #[test]

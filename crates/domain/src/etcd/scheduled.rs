@@ -130,11 +130,11 @@ mod tests {
             failed: Some(hour(12)),
             ..ScheduledBackup::default()
         };
-        assert_eq!(backup.describe(hour(13)), "kube-system/etcd-backup succeeded 3h ago, and failed 60m ago");
+        assert_eq!(backup.describe(hour(13)), "kube-system/etcd-backup succeeded 3h ago, failed 60m ago");
         let early = ScheduledBackup { failed: Some(hour(9)), is_suspended: true, ..backup.clone() };
-        assert_eq!(early.describe(hour(13)), "kube-system/etcd-backup succeeded 3h ago, and is suspended");
+        assert_eq!(early.describe(hour(13)), "kube-system/etcd-backup succeeded 3h ago, suspended");
         let never = ScheduledBackup { succeeded: None, failed: None, ..backup.clone() };
         assert_eq!(newest(&[never.clone(), backup.clone()]), Some(&backup));
-        assert!(never.describe(hour(13)).contains("has not succeeded yet"));
+        assert!(never.describe(hour(13)).contains("has no successful run"));
     }
 }

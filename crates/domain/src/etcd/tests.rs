@@ -66,11 +66,11 @@ fn concerns_include_member_name_and_value() {
     }
     full.lag = Some(4000);
     let advice = full.advisories();
-    assert!(advice.len() == 1 && advice[0].contains("may corrupt data"), "{advice:?}");
+    assert!(advice.len() == 1 && advice[0].contains("can corrupt data"), "{advice:?}");
     let concerns = view(vec![full]).concerns();
     assert_eq!(concerns.len(), 2, "{concerns:?}");
     assert!(concerns.iter().any(|text| text == "m7: is 4000 entries behind"), "{concerns:?}");
-    assert!(concerns.iter().any(|text| text == "m7: database file takes 100% of its quota"), "{concerns:?}");
+    assert!(concerns.iter().any(|text| text == "m7: database file uses 100% of its quota"), "{concerns:?}");
 }
 
 #[test]
@@ -96,14 +96,14 @@ fn reports_quorum_lost_only_if_a_member_responds() {
         MemberRow { health, ..member(id, 1, 4) }
     };
     let none_responding = view(vec![unreachable(1), unreachable(2), unreachable(3)]);
-    assert_eq!(none_responding.describe_clusters().as_deref(), Some("etcd: no member answers"));
+    assert_eq!(none_responding.describe_clusters().as_deref(), Some("etcd: no member responds"));
     assert!(!none_responding.quorum().unwrap().can_lose(&unreachable(1)), "unknown is not healthy");
     let one_responding = view(vec![unreachable(1), unreachable(2), member(3, 0, 4)]);
     assert_eq!(one_responding.describe_clusters().as_deref(), Some("etcd 1/3, QUORUM LOST"));
     let alarmed =
         |id| MemberRow { health: MemberHealth::Unhealthy(vec!["alarm".into()]), ..member(id, 1, 4) };
     let led = view(vec![member(1, 1, 4), alarmed(2), alarmed(3)]);
-    assert_eq!(led.describe_clusters().as_deref(), Some("etcd 1/3 healthy, none to spare"));
+    assert_eq!(led.describe_clusters().as_deref(), Some("etcd 1/3 healthy, can lose 0"));
     assert_eq!(EtcdView::default().describe_clusters(), None);
 }
 
@@ -135,10 +135,10 @@ fn deduplicates_alarms_and_sorts_by_severity() {
     assert_eq!(kinds, ["CORRUPT", "NOSPACE"]);
     let concerns = view.concerns();
     assert!(
-        concerns[0].contains("on a member that it does not name: members hold different data"),
+        concerns[0].contains("on an unidentified member: member data is inconsistent"),
         "{concerns:?}"
     );
-    assert!(concerns[1].contains("on m2: a database has reached its quota"), "{concerns:?}");
+    assert!(concerns[1].contains("on m2 (database quota reached"), "{concerns:?}");
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn warns_only_about_corrupting_versions() {
         }
         row.advisories().join("")
     };
-    assert!(advice("3.5.2").contains("may corrupt"));
+    assert!(advice("3.5.2").contains("can corrupt"));
     // The upgrade itself checks the requirements of the next minor version.
     assert_eq!(advice("3.4.23") + &advice("3.5.21") + &advice("3.6.7"), "");
 }

@@ -54,6 +54,6 @@ fn operator_controlled_evictions_are_unclear() {
             &["worker-1".into()],
             &deletes,
         ));
-        assert_eq!(result.verdict, DrainVerdict::Finishes, "{case}: nobody is asked about a deletion");
+        assert_eq!(result.verdict, DrainVerdict::Finishes, "{case}: deletion bypasses eviction checks");
     }
 }

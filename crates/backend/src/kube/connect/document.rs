@@ -184,9 +184,9 @@ mod tests {
     fn locates_errors_without_leaking_values() {
         for (text, expected) in [
             ("users:\n- name: u\n  user: {token: [s3cret}\n", "line 3"),
-            ("users:\n- name: u\n\tuser: {token: s3cret}\n", "line 3: a tab"),
-            ("```yaml\nusers:\n- name: u\n```\n", "without the lines of ```"),
-            ("kind:\u{a0}Config\nusers:\n- name: u\n", "line 1: a no-break space"),
+            ("users:\n- name: u\n\tuser: {token: s3cret}\n", "line 3: indent with spaces"),
+            ("```yaml\nusers:\n- name: u\n```\n", "remove the ``` lines"),
+            ("kind:\u{a0}Config\nusers:\n- name: u\n", "line 1: non-breaking space"),
             ("users:\n- name: u\n  user: {token: [s3cret]}\n", "users[0].user.token"),
             ("contexts:\n- name: u\n  context: s3cret\n", "contexts[0].context"),
             ("s3cret\n", "not a kubeconfig"),

@@ -77,12 +77,12 @@ mod tests {
         for (json, expected) in [
             (
                 serde_json::json!({ "client-certificate": "/nowhere/client.crt", "client-key": "/nowhere/client.key" }),
-                "client-certificate /nowhere/client.crt cannot be read: No such file",
+                "could not read client-certificate /nowhere/client.crt: No such file",
             ),
-            (serde_json::json!({ "client-certificate-data": "aGk=" }), "no client-key beside it"),
+            (serde_json::json!({ "client-certificate-data": "aGk=" }), "requires client-key"),
             (
                 serde_json::json!({ "client-certificate-data": "aGk=", "client-key-data": "s3cret!" }),
-                "client-key-data is not base64",
+                "client-key-data is not valid base64",
             ),
         ] {
             let error = inline_client_certificate(&mut parse_user(json)).expect_err(expected);

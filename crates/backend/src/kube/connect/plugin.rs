@@ -321,7 +321,7 @@ mod tests {
             "{message}"
         );
         let message = fails(&shell_plugin("echo s3cret")).await;
-        assert!(message.contains("cannot be read") && !message.contains("s3cret"), "{message}");
+        assert!(message.contains("invalid response") && !message.contains("s3cret"), "{message}");
         let message = fails(&shell_plugin("echo 'Session expired, run corp login --now'")).await;
         assert!(message.contains("Session expired, run corp login --now"), "{message}");
         let message = fails(&shell_plugin("echo '{}'")).await;
@@ -351,7 +351,7 @@ mod tests {
         let rejected_since = Instant::now();
         for _ in 0..2 {
             assert!(obtain_credential(&exec, Some(rejected_since)).await.is_ok());
-            assert_eq!(runs(), 2, "a newer one serves whoever was refused too");
+            assert_eq!(runs(), 2, "other rejected requests reuse the newer credential");
         }
         let expired = counted("2001-01-01T00:00:00Z");
         for expected in [3, 4] {

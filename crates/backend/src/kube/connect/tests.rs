@@ -76,7 +76,7 @@ fn merges_files_like_kubectl() {
         error(files::find_in(&none, join(&[absent]), None, true))
             .contains("/nonexistent/kubeconfig: no such file")
     );
-    assert!(error(files::find_in(&none, None, Some(absent.to_owned()), false)).contains("there is none"));
+    assert!(error(files::find_in(&none, None, Some(absent.to_owned()), false)).contains("$KUBECONFIG is not set"));
     assert!(matches!(
         files::find_in(&none, None, Some(absent.to_owned()), true),
         Ok(KubeconfigSource::InCluster)
@@ -114,7 +114,7 @@ async fn locates_yaml_error_without_leaking_values() {
     assert_eq!(error.kind, FailureKind::Local);
     assert!(error.to_string().contains("line 3") && !error.to_string().contains("s3cret"), "{error}");
     let empty = self::temp_file("");
-    assert!(connect_error(&options_for(&empty, None)).await.message.contains("it holds no contexts"));
+    assert!(connect_error(&options_for(&empty, None)).await.message.contains("no contexts are defined"));
 }
 
 #[tokio::test]
@@ -125,14 +125,14 @@ async fn rejects_invalid_server_or_ca() {
         ))
     };
     for (cluster, expected) in [
-        ("{}", "names no server"),
-        ("{server: 'ftp://x'}", "is not a server's URL"),
+        ("{}", "has no server"),
+        ("{server: 'ftp://x'}", "invalid server URL"),
         (
             "{server: 'https://x', certificate-authority: /nonexistent/ca.crt}",
-            "certificate-authority /nonexistent/ca.crt cannot be read",
+            "could not read certificate-authority /nonexistent/ca.crt",
         ),
-        ("{server: 'https://x', certificate-authority-data: '%%%'}", "is not base64"),
-        ("{server: 'https://x', certificate-authority-data: aGVsbG8=}", "holds no certificate"),
+        ("{server: 'https://x', certificate-authority-data: '%%%'}", "is not valid base64"),
+        ("{server: 'https://x', certificate-authority-data: aGVsbG8=}", "contains no certificates"),
     ] {
         let file = with_cluster(cluster);
         let error = connect_error(&options_for(&file, None)).await;
@@ -220,7 +220,7 @@ async fn unreachable_error_names_address() {
     let address = socket.local_addr().unwrap().to_string();
     let error = connect_to(&address, "http", KubeOptions::default()).await.list_nodes().await.unwrap_err();
     assert_eq!(error.kind, FailureKind::Unreachable);
-    assert!(error.message.contains(&format!("{address} refuses connections")), "{error}");
+    assert!(error.message.contains(&format!("{address} refused the connection")), "{error}");
 }
 
 #[tokio::test]

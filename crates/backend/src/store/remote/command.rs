@@ -125,7 +125,7 @@ mod tests {
     async fn reports_failure_without_leaking_stdout() {
         for (script, expected) in [
             ("echo SECRET; echo 'The session has expired' >&2; exit 255", "The session has expired"),
-            ("echo SECRET", "printed no credentials"),
+            ("echo SECRET", "returned no credentials"),
         ] {
             let error = CommandProvider::new(&["sh", "-c", script], parse_token)
                 .get_credential()
@@ -136,6 +136,6 @@ mod tests {
         }
         let error =
             CommandProvider::new(&["no-such-program"], parse_token).get_credential().await.expect_err("none");
-        assert!(format!("{error:?}").contains("no-such-program cannot be run"), "{error:?}");
+        assert!(format!("{error:?}").contains("could not run no-such-program"), "{error:?}");
     }
 }

@@ -185,12 +185,12 @@ mod tests {
         let error = from_store_error("copy", &bucket(), &denied);
         assert_eq!(error.kind, FailureKind::Unauthorized);
         let message = error.to_string();
-        assert!(message.contains("refused the credentials (SignatureDoesNotMatch)"), "{message}");
+        assert!(message.contains("rejected the credentials (SignatureDoesNotMatch)"), "{message}");
         assert!(!message.contains("AKIASECRET"), "{message}");
         let unavailable =
             from_store_error("copy", &bucket(), &http_error("503 Service Unavailable", "AKIASECRET"));
         assert!(
-            unavailable.to_string().contains("answered HTTP 503")
+            unavailable.to_string().contains("returned HTTP 503")
                 && !unavailable.to_string().contains("AKIA"),
             "{unavailable}"
         );
@@ -215,7 +215,7 @@ mod tests {
         let message = "invalid type: string \"s3cr3t\", expected a map".to_owned();
         let error = object_store::Error::Generic { store: "GCS", source: message.into() };
         let error = from_store_error("open", &Bucket { scheme: Scheme::Gs, ..bucket() }, &error);
-        assert!(error.to_string().contains("not complete: invalid type: string"), "{error}");
+        assert!(error.to_string().contains("incomplete credentials: invalid type: string"), "{error}");
         assert!(!format!("{error:?}").contains("s3cr3t"), "{error:?}");
         assert!(error.hint.is_some_and(|hint| hint.contains("GOOGLE_APPLICATION_CREDENTIALS")));
     }
@@ -229,6 +229,6 @@ mod tests {
             &object_store::Error::Generic { store: "S3", source: lost.into() },
         );
         assert_eq!(error.kind, FailureKind::Unreachable);
-        assert!(error.to_string().contains("connection was lost"), "{error}");
+        assert!(error.to_string().contains("connection lost"), "{error}");
     }
 }

@@ -84,7 +84,7 @@ fn reads_quota_from_flags_or_env_without_guessing() {
     assert_eq!(
         quota(&["etcd", "--name=cp-1"], None),
         Some(DEFAULT_QUOTA),
-        "everything is told, and it is not"
+        "all settings are visible and none sets a quota"
     );
     assert_eq!(quota(&["/bin/sh", "-c", "exec etcd --name=x"], Some("8589934592")), Some(8 << 30));
     assert_eq!(
@@ -92,7 +92,7 @@ fn reads_quota_from_flags_or_env_without_guessing() {
         Some(4 << 30)
     );
     assert_eq!(quota(&["etcd", "--config-file=/var/lib/etcd/config"], None), None);
-    assert_eq!(quota(&["etcd"], Some("")), None, "it stands in a ConfigMap");
+    assert_eq!(quota(&["etcd"], Some("")), None, "the value is in a ConfigMap");
 }
 
 #[test]
@@ -214,7 +214,7 @@ fn explains_why_etcd_is_unavailable() {
     aks.labels.insert("kubernetes.azure.com/cluster".into(), "x".into());
     assert!(unavailable_reason(&[aks], &[]).starts_with("AKS"));
     assert!(
-        unavailable_reason(&[node("w-1", "v1.31.2", "worker")], &[]).contains("no node of the control plane")
+        unavailable_reason(&[node("w-1", "v1.31.2", "worker")], &[]).contains("no control-plane nodes found")
     );
     assert!(unavailable_reason(&[node("w-1", "v1.31.2+k0s", "worker")], &[]).contains("k0s"));
     assert_eq!(expect_location(&control_planes("v1.31.2+k0s"), &[]).data_dir, "/var/lib/k0s/etcd");
