@@ -146,7 +146,7 @@ async fn resumed_roll_stops_until_the_application_recovers() {
             view = resume_to_end(backends, &view, &[]).await;
             assert_eq!((view.state, ready_members(&stage)), (RunState::Interrupted, 2));
             let why = view.held.as_deref().unwrap_or_default();
-            assert!(why.contains("keys/safe has 2 of 3 pods Ready"), "{why}");
+            assert!(why.contains("keys/safe has 2/3 pods Ready"), "{why}");
         }
         repair(&stage).await;
         view = resume_to_end(&elsewhere, &view, &[]).await;

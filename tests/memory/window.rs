@@ -117,7 +117,7 @@ async fn no_mutating_step_starts_automatically_after_window_closes() {
     assert_eq!(*reason, format!("window closed at {} UTC", format_time(closes)));
     assert!(held.at >= closes, "{held:?}");
     assert!(started.iter().all(|(at, changes)| !changes || *at < closes), "{started:?}");
-    assert!(started.len() > 2, "it went on by itself before: {started:?}");
+    assert!(started.len() > 2, "the run should have advanced automatically: {started:?}");
     assert!(matches!(driver.view().window, WindowState::Closed { .. }), "{:?}", driver.view().window);
     driver.wait_until(is_state(RunState::Waiting)).await;
     assert_eq!(driver.view().held.as_ref(), Some(reason));

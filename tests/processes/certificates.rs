@@ -160,7 +160,7 @@ impl Fixture {
             }
             events.push(event);
         }
-        assert!(on_step.is_none(), "step {step} did not begin: {events:#?}");
+        assert!(on_step.is_none(), "step {step} did not start: {events:#?}");
         let status = child.wait().await.expect("its end");
         (status, events, std::fs::read_to_string(stderr).expect("text"))
     }
@@ -227,7 +227,7 @@ async fn untrusted_certificate_fails_run_until_replaced() {
             .await;
         assert_eq!(status.code(), Some(1), "step {step}: {stderr}\n{events:#?}");
         let output = serde_json::to_string(&events).expect("JSON");
-        assert!(output.contains("is not signed by the authority of the kubeconfig"), "step {step}: {output}");
+        assert!(output.contains("is not signed by the kubeconfig's CA"), "step {step}: {output}");
         assert!(fixture.cluster.machines().iter().all(|machine| machine.reboots() == 0), "step {step}");
         fixture.proxy.rotate_certificate(server_config(&fixture.trusted_ca));
         let id = fixture.run_id();

@@ -49,8 +49,8 @@ fn start_slow_reboot() -> (ServedCluster, Child, Lines<BufReader<ChildStdout>>) 
     command.args(["run", "reboot", "worker-1", "--yes"]).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("pitstop runs");
     let mut lines = BufReader::new(child.stdout.take().expect("its output")).lines();
-    let cordoned = lines.by_ref().any(|line| line.expect("a line").contains("is unschedulable"));
-    assert!(cordoned, "the run did not come to the cordon");
+    let cordoned = lines.by_ref().any(|line| line.expect("a line").contains("worker-1 is cordoned and protected"));
+    assert!(cordoned, "the run did not reach the cordon step");
     (served, child, lines)
 }
 
@@ -86,7 +86,7 @@ fn denied_run_and_failed_check_exit_2() {
     let output = run(&served, &["run", "reboot", "cp-1", "--yes"]);
     assert_eq!(exit_code(&output), 2);
     let stderr = lossy_text(&output.stderr);
-    assert!(stderr.contains("without cp-1 1 would be left, below the quorum of 2"), "{stderr}");
+    assert!(stderr.contains("without cp-1, 1 would remain, below the quorum of 2"), "{stderr}");
     let check = run(&served, &["check"]);
     assert_eq!(exit_code(&check), 2);
     assert!(lossy_text(&check.stdout).contains("cp-3"), "{}", lossy_text(&check.stdout));
@@ -109,7 +109,7 @@ async fn sim_replace_requires_old_node_to_be_deleted() {
     nodes.delete("worker-3", &kube::api::DeleteParams::default()).await.expect("deleted");
     let accepted = replace().expect("pitstop runs");
     assert_eq!(exit_code(&accepted), 0, "{}", lossy_text(&accepted.stderr));
-    assert_eq!(lossy_text(&accepted.stdout), "a new machine for worker-3 starts and joins automatically\n");
+    assert_eq!(lossy_text(&accepted.stdout), "starting a replacement machine for worker-3; it will join automatically\n");
     let joined = tokio::time::timeout(Duration::from_mins(2), async {
         loop {
             if let Some(node) = nodes.get_opt("worker-3").await.expect("an answer") {
@@ -126,7 +126,7 @@ fn run_requires_confirmation() {
     let served = ServedCluster::start("minimal");
     let output = run(&served, &["run", "cordon", "worker-1"]);
     assert_eq!(exit_code(&output), 1);
-    assert!(lossy_text(&output.stderr).contains("add --yes"), "{}", lossy_text(&output.stderr));
+    assert!(lossy_text(&output.stderr).contains("use --yes"), "{}", lossy_text(&output.stderr));
     assert!(json_lines(&run(&served, &["runs", "list", "-o", "json"])).is_empty());
     assert_eq!(exit_code(&run(&served, &["run", "cordon", "worker-1", "--yes"])), 0);
     assert_eq!(exit_code(&run(&served, &["run", "uncordon", "worker-1", "--yes"])), 0);
@@ -157,7 +157,7 @@ fn closed_stdout_stops_run_and_reports_leftovers() {
     let stderr = lossy_text(&output.stderr);
     assert_eq!(exit_code(&output), 1, "{stderr}");
     assert!(stderr.contains("left: worker-1 is cordoned by this run"), "{stderr}");
-    assert!(stderr.contains("standard output cannot be written"), "{stderr}");
+    assert!(stderr.contains("could not write to stdout"), "{stderr}");
     let runs = json_lines(&run(&served, &["runs", "list", "-o", "json"]));
     assert_eq!(runs[0]["state"], "interrupted");
 }
@@ -174,7 +174,7 @@ fn yes_flag_stops_at_blocked_drain() {
     assert!(stderr.contains("lab/held"), "{stderr}");
     assert!(stderr.contains("--accept drain-blocked"), "{stderr}");
     assert!(
-        !lossy_text(&output.stdout).contains("drain             begins"),
+        !lossy_text(&output.stdout).contains("drain             started"),
         "{}",
         lossy_text(&output.stdout)
     );
@@ -196,13 +196,13 @@ fn errors_print_message_and_exit_1() {
     assert_fails(&["check"], "kubeconfig");
     assert_fails(
         &["--config", config.to_str().expect("a path"), "check"],
-        "wrong.toml:1: there is no key protectd: did you mean protected?",
+        "wrong.toml:1: unknown key protectd; did you mean protected?",
     );
     assert_fails(&["--log-level", "loud", "info"], "--log-level");
-    assert_fails(&["runs", "show"], "there is no run");
+    assert_fails(&["runs", "show"], "no runs found in");
     assert_fails(&["sim", "--dir", "/proc/nowhere"], "/proc/nowhere");
     assert_fails(&["sim", "--dir", "d", "--scenario", "no-such"], "no-such");
-    assert_fails(&["sim", "--dir", "d", "--replace", "cp-2"], "no simulated cluster answers from d");
+    assert_fails(&["sim", "--dir", "d", "--replace", "cp-2"], "could not connect to a simulated cluster in d");
     assert_fails(&[], "interactive terminal");
 }
 
@@ -231,7 +231,7 @@ fn distinguishes_unreachable_server_from_rejected_token() {
              contexts: [{{name: c, context: {{cluster: c, user: ann}}}}]\n"
         )
     };
-    assert_fails(kubeconfig_for("https://127.0.0.1:1"), "refuses connections");
+    assert_fails(kubeconfig_for("https://127.0.0.1:1"), "refused the connection");
     assert_fails(kubeconfig_for(endpoint.trim_matches('"')), "ann");
 }
 
@@ -247,7 +247,7 @@ fn informational_commands_work_without_cluster() {
     assert_prints(&["man"], ".TH pitstop");
     assert_prints(&["info", "--sample-config"], "maintenance_namespace");
     assert_prints(&["info"], "journals");
-    assert_prints(&["runs", "list"], "no runs in");
+    assert_prints(&["runs", "list"], "no runs found in");
     assert_prints(&["--version"], env!("CARGO_PKG_VERSION"));
 }
 
@@ -293,7 +293,7 @@ fn webhook_is_notified_without_leaking_url() {
     let body: Value = serde_json::from_str(&body).expect("JSON");
     let message = body["text"].as_str().expect("a text");
     assert!(message.starts_with("pitstop: pitstop-sim: drain worker-1 done"), "{message}");
-    assert!(message.contains("worker-1 is drained and stays cordoned"), "{message}");
+    assert!(message.contains("worker-1 is drained and remains cordoned"), "{message}");
     assert_eq!(body.as_object().map(serde_json::Map::len), Some(1));
     let undelivered = served
         .command()
@@ -304,10 +304,10 @@ fn webhook_is_notified_without_leaking_url() {
     assert_eq!(
         exit_code(&undelivered),
         0,
-        "a webhook that is away changes nothing: {}",
+        "an unreachable webhook does not affect the run: {}",
         lossy_text(&undelivered.stderr)
     );
-    assert!(lossy_text(&undelivered.stderr).contains("the webhook at 127.0.0.1 cannot be connected to"));
+    assert!(lossy_text(&undelivered.stderr).contains("the webhook at 127.0.0.1 is unreachable"));
     let mut all_output = [output.stdout, output.stderr, undelivered.stdout, undelivered.stderr].concat();
     for file in std::fs::read_dir(served.home().join("state/pitstop")).expect("the state").flatten() {
         all_output.extend(std::fs::read(file.path()).unwrap_or_default());
@@ -332,13 +332,13 @@ fn yes_flag_is_denied_outside_maintenance_window() {
     let output = run(&served, &["run", "drain", "worker-1", "--yes"]);
     assert_eq!(exit_code(&output), 2);
     let stderr = lossy_text(&output.stderr);
-    assert!(stderr.contains(&format!("drain is denied: window closed at {to:02}:00 UTC")), "{stderr}");
-    assert!(stderr.contains(&format!("it opens at {from:02}:00 UTC, in ")), "{stderr}");
-    assert!(json_lines(&run(&served, &["runs", "list", "-o", "json"])).is_empty(), "nothing was begun");
+    assert!(stderr.contains(&format!("drain is not allowed: window closed at {to:02}:00 UTC")), "{stderr}");
+    assert!(stderr.contains(&format!("it opens at {from:02}:00 UTC (in ")), "{stderr}");
+    assert!(json_lines(&run(&served, &["runs", "list", "-o", "json"])).is_empty(), "no run was started");
     assert_eq!(
         exit_code(&run(&served, &["run", "cordon", "worker-1", "--yes"])),
         0,
-        "a single action is no run"
+        "a single action is not a run"
     );
 }
 
@@ -360,7 +360,7 @@ fn full_disk_stops_run_before_any_change() {
     assert_eq!(exit_code(&output), 1, "{output:?}");
     let stdout = lossy_text(&output.stdout);
     assert!(stdout.contains("FAILED") && stdout.contains("journal"), "{stdout}");
-    assert!(stdout.contains("cannot be written"), "{stdout}");
+    assert!(stdout.contains("could not be written"), "{stdout}");
     let checked = run(&served, &["run", "cordon", "worker-1", "--yes", "-o", "json"]);
     let skipped = json_lines(&checked).into_iter().any(|event| event["outcome"]["skipped"].is_string());
     assert!(!skipped, "the node was cordoned without a journal: {}", lossy_text(&checked.stdout));
@@ -374,7 +374,7 @@ fn json_error_is_one_object_and_state_files_are_private() {
     assert_eq!(exit_code(&output), 1);
     let error: Value = serde_json::from_slice(&output.stderr).expect("JSON");
     assert_eq!(error["error"]["kind"], "not-found", "{error}");
-    assert!(error["error"]["message"].as_str().is_some_and(|message| message.contains("no run")), "{error}");
+    assert!(error["error"]["message"].as_str().is_some_and(|message| message.contains("run \"nothing\" not found")), "{error}");
     let state = home.path().join("state/pitstop");
     for entry in std::fs::read_dir(&state).expect("a state directory") {
         let entry = entry.expect("an entry");
@@ -388,7 +388,7 @@ fn plan_predicts_drain() {
     let served = ServedCluster::start("tight-budgets");
     let unknown = run(&served, &["plan", "drain", "nosuch"]);
     assert_eq!((exit_code(&unknown), lossy_text(&unknown.stdout).as_str()), (1, ""));
-    assert!(lossy_text(&unknown.stderr).starts_with("error: there is no node named nosuch"), "{unknown:?}");
+    assert!(lossy_text(&unknown.stderr).starts_with("error: node nosuch not found"), "{unknown:?}");
 
     let refused = run(&served, &["plan", "drain", "worker-1", "worker-2", "worker-3"]);
     assert_eq!(exit_code(&refused), 2);
@@ -409,7 +409,7 @@ fn plan_predicts_drain() {
     for budget in ["billing/invoice-api", "billing/ledger", "search/indexer"] {
         let block = blocks.iter().find(|block| block["budget"].as_str().is_some_and(|key| key == budget));
         let block =
-            block.or_else(|| blocks.iter().find(|block| block["why"].to_string().contains("more than one")));
+            block.or_else(|| blocks.iter().find(|block| block["why"].to_string().contains("multiple PDBs")));
         let block = block.unwrap_or_else(|| panic!("{budget} in {document}"));
         assert!(block["waiting_helps"] == false && block["pod"].is_string(), "{block}");
     }

@@ -244,7 +244,7 @@ async fn resumes_after_kill_around_every_change() {
     let changes = [
         "take the maintenance lock".to_owned(),
         "store an etcd snapshot".to_owned(),
-        format!("archive /etc/kubernetes of {node}"),
+        format!("archive /etc/kubernetes on {node}"),
         format!("cordon {node}"),
         "evict ".to_owned(),
         format!("reboot {node}"),
@@ -296,10 +296,10 @@ async fn killed_run_can_be_aborted_and_reported() {
 
     let id = resume_id(&env, 1).expect("a run");
     let run = |args: &[&str]| env.served.command().args(args).output().expect("pitstop runs").status.code();
-    assert_eq!(run(&["runs", "abort", &id]), Some(1), "nobody can be asked, and nothing was confirmed");
+    assert_eq!(run(&["runs", "abort", &id]), Some(1), "cannot prompt, and --yes is missing");
     assert_eq!(run(&["runs", "abort", &id, "--yes", "-o", "json"]), Some(0));
-    assert_eq!(run(&["runs", "abort", &id, "--yes"]), Some(2), "it is over: denied");
-    assert_eq!(run(&["runs", "resume", &id, "--yes"]), Some(2), "it is over: denied");
+    assert_eq!(run(&["runs", "abort", &id, "--yes"]), Some(2), "denied because the run has ended");
+    assert_eq!(run(&["runs", "resume", &id, "--yes"]), Some(2), "denied because the run has ended");
     assert_eq!(run(&["runs", "resume", "no-such-run", "--yes"]), Some(1));
     assert!(list_run(&env)["leftovers"].is_null(), "it is settled");
 
@@ -318,10 +318,10 @@ async fn killed_run_can_be_aborted_and_reported() {
     }
     let leftovers = report["left"].as_array().expect("what stays");
     assert!(
-        leftovers.iter().all(|entry| entry.as_str().is_some_and(|text| text.contains("moved away"))),
+        leftovers.iter().all(|entry| entry.as_str().is_some_and(|text| text.contains("evicted from"))),
         "{leftovers:?}"
     );
     let markdown = env.served.command().args(["runs", "report"]).output().expect("a report").stdout;
     let markdown = String::from_utf8(markdown).expect("text");
-    assert!(markdown.contains("is undone by ann@"), "{markdown}");
+    assert!(markdown.contains("is being aborted by ann@"), "{markdown}");
 }

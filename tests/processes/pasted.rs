@@ -55,7 +55,7 @@ fn hint_for_a_hostile_budget_name_resolves_that_budget() {
     let name = "-it's $(touch marker); touch marker #?";
     let served = serve_blocked(name);
     let check = text(&served.command().arg("check").output().expect("pitstop runs"));
-    let plan = paste(&served, after(&check, "the ways out: "));
+    let plan = paste(&served, after(&check, "to list remedies, run "));
     assert!(text(&plan).contains(&format!("shop/{name}")) && text(&plan).contains("relax"), "{plan:?}");
     assert!(
         served
@@ -133,7 +133,7 @@ fn restore_recipe_is_printed_with_quorum_and_runs_only_without() {
     // Without access to etcd, the API server is the evidence.
     let config = served.sim_dir().join("config.toml");
     std::fs::write(&config, "[cluster.\"*\".etcd]\naccess = \"none\"\n").expect("written");
-    assert!(text(&paste(&served, &runbook)).contains("the API server serves reads"));
+    assert!(text(&paste(&served, &runbook)).contains("the API server is serving reads"));
 
     // The same runbook continues once the control plane is down: this server drops every connection.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");

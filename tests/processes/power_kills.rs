@@ -47,7 +47,7 @@ fn killed(kind: &str) -> (ServedCluster, String) {
 
 fn assert_unlocked(served: &ServedCluster) {
     let (_, output) = run(served, "runs unlock --yes");
-    assert!(output.starts_with("nobody holds the maintenance lock"), "{output}");
+    assert!(output.starts_with("the maintenance lock is not held"), "{output}");
 }
 
 #[test]

@@ -41,14 +41,14 @@ fn roll_plan_lists_lost_data_and_downtime() {
          [[workload]]\nkind = 'StatefulSet'\nnamespace = 'lab'\nname = 'db'\nreplicas = 3\nclaim = true\nlocal = true\n",
     );
     let (code, output) = run(&served, "plan roll worker-1 worker-2 --delete-emptydir-data");
-    assert!(code == 0 && output.contains("local data is lost") && output.contains("! lab/db-"), "{output}");
+    assert!(code == 0 && output.contains("local data will be lost") && output.contains("! lab/db-"), "{output}");
 }
 
 #[test]
 fn move_needs_an_existing_context() {
     let served = ServedCluster::start("default");
     let (code, output) = run(&served, "plan move nope");
-    assert!(code == 2 && output.contains("no context named nope"), "{output}");
+    assert!(code == 2 && output.contains("context nope not found"), "{output}");
     assert_eq!(run(&served, "plan move pitstop-sim-cp-1").0, 0);
 }
 

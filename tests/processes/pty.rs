@@ -48,9 +48,9 @@ fn missing_kubeconfig_is_shown_without_exiting() {
     let mut terminal = Terminal::start(home.path(), 100, 30, &["--kubeconfig", "/nonexistent"]);
     terminal.wait_for_text("could not read the kubeconfig /nonexistent");
     terminal.send_keys("?");
-    terminal.wait_for_text("Here and now");
+    terminal.wait_for_text("Available");
     terminal.send_keys("q");
-    terminal.wait_until_gone("Here and now");
+    terminal.wait_until_gone("Available");
     terminal.send_keys("q");
     assert_eq!(terminal.wait_for_exit(), 0);
     assert!(!terminal.is_alternate_screen());
@@ -115,7 +115,7 @@ fn node_shell_suspends_and_restores_console() {
     terminal.wait_for_text("[Enter: back to pitstop]");
     assert!(!terminal.is_alternate_screen(), "the terminal is the shell's");
     terminal.send_keys("\r");
-    terminal.wait_for_text("no shell on cp-1");
+    terminal.wait_for_text("could not open a shell on cp-1");
     assert!(terminal.is_alternate_screen());
     terminal.send_keys("jy");
     terminal.wait_for_text("copied cp-2");
@@ -140,7 +140,7 @@ fn mouse_selects_row_and_capture_is_released_on_exit() {
     assert_eq!(terminal.wait_for_exit(), 0);
     let sent = String::from_utf8_lossy(&terminal.raw_output()).into_owned();
     assert!(sent.contains("\x1b[?1000h") && sent.contains("\x1b[?1006h"));
-    assert!(sent.rfind("\x1b[?1000l") > sent.rfind("\x1b[?1000h"), "given back");
+    assert!(sent.rfind("\x1b[?1000l") > sent.rfind("\x1b[?1000h"), "mouse capture is released");
     let mut terminal = Terminal::start(home.path(), 80, 24, &["--no-mouse", "demo", "--speed", "20"]);
     terminal.wait_for_text("worker-2");
     terminal.send_keys("q");

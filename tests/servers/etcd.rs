@@ -166,7 +166,7 @@ async fn detects_hung_and_stopped_members() {
         "{stopped_member:?}"
     );
     assert!(stopped_member.status.is_some(), "the last status is kept");
-    assert!(stopped_member.concerns()[0].contains("does not answer"), "{:?}", stopped_member.concerns());
+    assert!(stopped_member.concerns()[0].contains("is unreachable"), "{:?}", stopped_member.concerns());
 
     let initial = members.initial_cluster();
     members.launch(stopped, &initial, "existing");
@@ -184,7 +184,7 @@ async fn reports_lost_quorum_and_still_takes_snapshot() {
     };
     let view = members.wait_until(&etcd, |view| has_lost_quorum(view) && healthy_count(view) == 0).await;
     let survivor = view.member_on(&"cp-1".into()).expect("cp-1");
-    assert_eq!(survivor.health, MemberHealth::Unhealthy(vec!["sees no leader".into()]));
+    assert_eq!(survivor.health, MemberHealth::Unhealthy(vec!["has no leader".into()]));
     let error = etcd.linearizable_read(&"cp-2".into(), ReadVia::OtherMember).await.expect_err("no quorum");
     assert_eq!(error.kind, FailureKind::Unreachable);
     let permit = rows::permit(Kind::Snapshot, &[]);
@@ -194,7 +194,7 @@ async fn reports_lost_quorum_and_still_takes_snapshot() {
     assert_eq!(file.meta.member, "cp-1");
     let excluding_survivor =
         etcd.snapshot(Some(&"cp-1".into()), &dir, |_, _| {}, &CancellationToken::new(), &permit).await;
-    assert!(excluding_survivor.expect_err("none left").to_string().contains("besides the one on cp-1"));
+    assert!(excluding_survivor.expect_err("none left").to_string().contains("other than the one on cp-1"));
 }
 
 #[tokio::test]
@@ -236,16 +236,16 @@ async fn classifies_connection_errors() {
     };
     let error = fetch_error(options).await;
     assert_eq!(error.kind, FailureKind::Unauthorized, "{error}");
-    assert!(error.to_string().contains("refused our client certificate"), "{error}");
+    assert!(error.to_string().contains("rejected the client certificate"), "{error}");
 
     let error =
         fetch_error(EtcdOptions { ca: Some(members.path("stranger-ca.crt")), ..valid_options() }).await;
     assert_eq!(error.kind, FailureKind::Identity, "{error}");
-    assert!(error.to_string().contains("not signed by the configured authority"), "{error}");
+    assert!(error.to_string().contains("not signed by the configured CA"), "{error}");
 
     let error = fetch_error(EtcdOptions { server_name: Some("kubernetes".into()), ..valid_options() }).await;
     assert_eq!(error.kind, FailureKind::Identity, "{error}");
-    assert!(error.to_string().contains("not for kubernetes, but for"), "{error}");
+    assert!(error.to_string().contains("its certificate is valid for") && error.to_string().contains(", not kubernetes"), "{error}");
 
     let closed_port = free_port();
     let endpoints = [(NodeName::from("cp-1"), format!("127.0.0.1:{closed_port}"))].into();
@@ -287,19 +287,19 @@ async fn observer_emits_views_and_liveness() {
         Etcd::new(EtcdOptions { access: Access::None, ..EtcdOptions::default() }, Dialer::tcp(), None);
     let mut updates = observe_etcd(unconfigured, Duration::from_secs(5), CancellationToken::new());
     assert!(
-        matches!(updates.recv().await, Some(EtcdUpdate::Liveness(Liveness::Absent(reason))) if reason.contains("switched off"))
+        matches!(updates.recv().await, Some(EtcdUpdate::Liveness(Liveness::Absent(reason))) if reason.contains("disabled"))
     );
 }
 
 #[tokio::test]
 async fn corrupt_snapshot_leaves_no_files() {
     let cases = [
-        (SnapshotFault::FlippedByte, "bytes were changed on the way"),
-        (SnapshotFault::TruncatedStream, "bytes came"),
+        (SnapshotFault::FlippedByte, "corrupted in transit"),
+        (SnapshotFault::TruncatedStream, "bytes, expected"),
         (SnapshotFault::BrokenStream, "cable"),
-        (SnapshotFault::NoDigest, "bytes came"),
-        (SnapshotFault::WrongSize, "were announced"),
-        (SnapshotFault::NotADatabase, "does not begin as a database"),
+        (SnapshotFault::NoDigest, "bytes, expected"),
+        (SnapshotFault::WrongSize, "bytes, expected"),
+        (SnapshotFault::NotADatabase, "not an etcd database file"),
     ];
     for (fault, expected) in cases {
         let dir = tempfile::tempdir().expect("dir");

@@ -98,7 +98,7 @@ async fn ipmi_reads_and_changes_power_state() {
         .expect_err("wrong");
     assert_eq!(wrong.kind, FailureKind::Unauthorized, "{wrong}");
     assert!(
-        wrong.to_string().contains("does not accept the user name ipmiusr with this password"),
+        wrong.to_string().contains("invalid credentials for user ipmiusr"),
         "{wrong}"
     );
     assert!(!render_error(&wrong).contains(CANARY_PASSWORD));
@@ -155,7 +155,7 @@ async fn redfish_reads_and_changes_power_state() {
             .expect_err("wrong");
         assert_eq!(wrong.kind, FailureKind::Unauthorized, "{wrong}");
         assert!(
-            wrong.to_string().contains("does not accept the user name ops with this password"),
+            wrong.to_string().contains("invalid credentials for user ops"),
             "{wrong}"
         );
         assert!(!render_error(&wrong).contains(CANARY_PASSWORD));
@@ -171,7 +171,7 @@ async fn redfish_reads_and_changes_power_state() {
             .fetch_power_state(&node_name())
             .await
             .expect_err("not configured");
-        assert!(none.to_string().contains("neither ca nor fingerprint"), "{none}");
+        assert!(none.to_string().contains("without ca or fingerprint"), "{none}");
         assert_eq!(server.requests(), requests_before);
     }
 }
@@ -270,7 +270,7 @@ async fn ipmi_works_with_operator_privilege() {
     }
     let error = scripted_bmc(dir.path(), reject).fetch_power_state(&node_name()).await.expect_err("neither");
     assert_eq!(error.kind, FailureKind::Forbidden, "{error}");
-    assert!(error.to_string().contains("the privilege level OPERATOR"), "{error}");
+    assert!(error.to_string().contains("the OPERATOR privilege level"), "{error}");
     assert!(!render_error(&error).contains(CANARY_PASSWORD));
 }
 

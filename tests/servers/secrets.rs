@@ -51,14 +51,14 @@ fn start_terminal(fixture: &SecretsFixture, args: &[&str]) -> Terminal {
 /// Runs a complete reboot, entering the SSH key's passphrase at the prompt.
 fn run_reboot(fixture: &SecretsFixture, captured: &mut Captured) {
     let mut terminal = start_terminal(fixture, &["run", "reboot", "cp-2", "--yes"]);
-    terminal.wait_for_text("passphrase of the key");
+    terminal.wait_for_text("Enter passphrase for key");
     terminal.send_keys(&format!("{PASSPHRASE}\r"));
     let code = terminal.wait_for_exit();
     let text = String::from_utf8_lossy(&terminal.raw_output()).into_owned();
     captured.push(("the terminal of a reboot".to_owned(), terminal.raw_output()));
     assert_eq!(code, 0, "{text}");
     for part in
-        ["verified snapshot", "ConfigMap kubeadm-config", "sealed for 1 reader", "read back and equal"]
+        ["verified snapshot", "ConfigMap kubeadm-config", "encrypted for 1 recipient", " and verified"]
     {
         assert!(text.contains(part), "{part}: {text}");
     }
@@ -69,17 +69,17 @@ fn run_console(fixture: &SecretsFixture, captured: &mut Captured) {
     let mut terminal = start_terminal(fixture, &[]);
     terminal.wait_for_text("can lose 1");
     terminal.send_keys("b");
-    terminal.wait_for_text("a answers");
+    terminal.wait_for_text("press a to respond");
     terminal.send_keys("a");
-    terminal.wait_for_text("An SSH key needs its passphrase");
+    terminal.wait_for_text("SSH key passphrase required");
     terminal.send_keys(PASSPHRASE);
-    terminal.wait_for_armed_dialog("Enter open the key");
+    terminal.wait_for_armed_dialog("Enter unlock");
     terminal.send_keys("\r");
-    terminal.wait_until_gone("An SSH key needs its passphrase");
+    terminal.wait_until_gone("SSH key passphrase required");
     terminal.send_keys(":power worker-1\r");
-    terminal.wait_for_text("power of worker-1: on");
+    terminal.wait_for_text("worker-1 power state: on");
     terminal.send_keys("w");
-    terminal.wait_for_text("play them with: pitstop replay");
+    terminal.wait_for_text("replay with: pitstop replay");
     terminal.send_keys("q");
     assert_eq!(terminal.wait_for_exit(), 0);
     captured.push(("the terminal of the console".to_owned(), terminal.raw_output()));
@@ -91,7 +91,7 @@ fn run_failing_commands(fixture: &SecretsFixture, captured: &mut Captured) {
         (
             "a wrong key",
             spawn_pitstop(fixture, &["snapshot"], &[("AWS_SECRET_ACCESS_KEY", WRONG_KEY)]),
-            "refused the credentials",
+            "rejected the credentials",
         ),
         (
             "Google",
@@ -109,9 +109,9 @@ fn run_failing_commands(fixture: &SecretsFixture, captured: &mut Captured) {
             "",
         ),
         (
-            "a secret key as a reader",
+            "a secret key as a recipient",
             spawn_with_files(fixture, ["kubeconfig", "config-mistaken.toml"], &["snapshot"], &[]),
-            "this is a secret key of age",
+            "this is an age secret key",
         ),
     ];
     for (label, child, expected) in children {
@@ -143,7 +143,7 @@ async fn secrets_never_appear_in_output_or_files() {
         run(&fixture, &mut captured, args, 0);
     }
     for body in fixture.webhook_bodies.lock().expect("lock").iter() {
-        captured.push(("a notice".to_owned(), body.clone().into_bytes()));
+        captured.push(("a notification".to_owned(), body.clone().into_bytes()));
     }
     let dirs = [
         fixture.served.home().join("state"),
@@ -153,7 +153,7 @@ async fn secrets_never_appear_in_output_or_files() {
     for path in dirs.iter().flat_map(|source| list_files(source)) {
         captured.push((path.display().to_string(), std::fs::read(&path).expect("read")));
     }
-    let kinds = [".log", "/runs/", "recordings", ".db.age", ".tar.age", ".tar.age.json", "a notice"];
+    let kinds = [".log", "/runs/", "recordings", ".db.age", ".tar.age", ".tar.age.json", "a notification"];
     for kind in kinds {
         assert!(
             captured.iter().any(|(source, _)| source.contains(kind)),

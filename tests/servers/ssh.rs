@@ -65,7 +65,7 @@ async fn authenticates_with_each_key_type_and_reports_rejected_keys() {
     assert_eq!(error.kind, FailureKind::Unauthorized);
     let message = error.to_string();
     for part in
-        ["wrong: refused", "locked: needs a passphrase", "open: others may read it", "none: No such file"]
+        ["wrong: rejected", "locked: requires a passphrase", "open: permissions are too open", "none: No such file"]
     {
         assert!(message.contains(part), "{part}: {message}");
     }
@@ -84,7 +84,7 @@ async fn authenticates_with_agent_for_encrypted_key_file() {
         ..server.options()
     };
     let error = whoami(options(vec![server.path("none")])).await.expect_err("no keys");
-    assert!(error.to_string().contains("agent: holds no keys"), "{error}");
+    assert!(error.to_string().contains("agent: no keys loaded"), "{error}");
 
     // Load more keys than the server allows attempts, with the right one last. The public key file identifies it.
     for number in 0..8 {
@@ -126,11 +126,11 @@ async fn host_key_verification_matches_openssh() {
         (format!("127.0.0.2 {ed}\n"), "unknown"),
         (format!("[127.0.0.1]:1 {ed}\n"), "unknown"),
         (format!("{name},!{name} {ed}\n"), "unknown"),
-        (format!("{name} {other}\n"), "another key than the one in"),
+        (format!("{name} {other}\n"), "does not match the one in"),
         (format!("127.0.0.1 {other}\n"), "unknown"),
         (format!("{name} {ed}\n@revoked * {ed}\n"), "is revoked"),
         (format!("@revoked {name} {ed}\n{name} {ed}\n"), "is revoked"),
-        (format!("@cert-authority {name} {ed}\n"), "shows a plain key"),
+        (format!("@cert-authority {name} {ed}\n"), "is unsigned or signed by a different one"),
     ];
     // A host must be reported as unknown exactly when `ssh-keygen -F` does not find it.
     let file = server.path("known_hosts").display().to_string();
@@ -159,7 +159,7 @@ async fn host_key_verification_matches_openssh() {
     // Stricter than OpenSSH: a malformed entry for the host rejects it.
     server.set_known_hosts(&format!("{name} ssh-ed25519 AAAA\n{name} {ed}\n"));
     let error = whoami(server.options()).await.expect_err("broken line");
-    assert!(error.to_string().contains("known_hosts:1 cannot be read"), "{error}");
+    assert!(error.to_string().contains("could not read ") && error.to_string().contains("known_hosts:1: "), "{error}");
 }
 
 #[tokio::test]
@@ -167,7 +167,7 @@ async fn unknown_host_is_trusted_once_in_known_hosts() {
     let server = Server::start("");
     server.set_known_hosts("");
     let error = whoami(server.options()).await.expect_err("unknown");
-    assert!(error.to_string().contains("host key unknown"), "{error}");
+    assert!(error.to_string().contains("unknown host key"), "{error}");
     assert!(error.hint.as_deref().is_some_and(|hint| hint.contains("log in once with ssh")), "{error}");
     server.set_known_hosts(&format!(
         "[127.0.0.1]:{} {}\n",
@@ -443,7 +443,7 @@ async fn requests_reboot_once_and_reports_result() {
 
     let (result, commands) = request_reboot("exit 0", "99999999-2222-3333-4444-555555555555").await;
     assert_eq!(result.expect_err("another host").kind, FailureKind::Identity);
-    assert_eq!(commands, Vec::<String>::new(), "the wrong host was asked to reboot");
+    assert_eq!(commands, Vec::<String>::new(), "the wrong host received a reboot request");
 
     let server = reboot_stub_server("exit 0");
     let denied =

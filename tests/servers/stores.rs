@@ -128,7 +128,7 @@ async fn upload_is_verified_and_includes_sidecar() {
     std::fs::write(&other, "{}").expect("another sidecar");
     let retry = fixture.copy(&fixture.endpoint).await.expect_err("another one is there");
     assert_eq!(retry.kind, FailureKind::Conflict);
-    assert!(retry.to_string().contains("not overwritten"), "{retry}");
+    assert!(retry.to_string().contains("not overwriting"), "{retry}");
 }
 
 #[tokio::test]
@@ -139,7 +139,7 @@ async fn wrong_credentials_yield_one_line_error() {
     assert_eq!(error.kind, FailureKind::Unauthorized, "{error}");
     let message = error.to_string();
     assert!(
-        message.contains("the store refused the credentials") && message.lines().count() == 1,
+        message.contains("object storage rejected the credentials") && message.lines().count() == 1,
         "{message}"
     );
     assert!(error.hint.as_ref().is_some_and(|hint| hint.contains("~/.aws/credentials")), "{error:?}");
@@ -184,7 +184,7 @@ async fn persistent_connection_loss_fails_and_leaves_no_objects() {
         start_faulty_proxy(&fixture.endpoint, NetworkFault::DropConnections(usize::MAX)).await;
     let error = fixture.copy(&endpoint).await.expect_err("lost");
     assert_eq!(error.kind, FailureKind::Unreachable, "{error:?}");
-    assert!(error.to_string().contains("the connection was lost"), "{error}");
+    assert!(error.to_string().contains("connection lost"), "{error}");
     assert_no_credentials(&error);
     assert_eq!(fixture.list_objects(), Vec::<String>::new());
 }
@@ -193,7 +193,7 @@ async fn persistent_connection_loss_fails_and_leaves_no_objects() {
 async fn reports_refused_connection() {
     let fixture = Fixture::new().await;
     let closed_endpoint = format!("http://127.0.0.1:{}", crate::ports::free_port());
-    let error = fixture.copy(&closed_endpoint).await.expect_err("nobody");
+    let error = fixture.copy(&closed_endpoint).await.expect_err("connection refused");
     assert_eq!(error.kind, FailureKind::Unreachable, "{error:?}");
     assert!(error.to_string().contains("refused"), "{error}");
 }
@@ -203,7 +203,7 @@ async fn deletes_upload_that_fails_verification() {
     let fixture = Fixture::new().await;
     let (endpoint, _) = start_faulty_proxy(&fixture.endpoint, NetworkFault::CorruptDownload).await;
     let error = fixture.copy(&endpoint).await.expect_err("altered");
-    assert!(error.to_string().contains("what came back is not what was sent"), "{error}");
+    assert!(error.to_string().contains("read-back mismatch"), "{error}");
     assert_eq!(fixture.list_objects(), Vec::<String>::new());
 }
 
@@ -226,7 +226,7 @@ async fn rejects_file_that_does_not_match_sidecar() {
     bytes[9_000_000] ^= 1;
     std::fs::write(&fixture.file, bytes).expect("write");
     let error = fixture.copy(&fixture.endpoint).await.expect_err("changed");
-    assert!(error.to_string().contains("not the one that its sidecar describes"), "{error}");
+    assert!(error.to_string().contains("does not match its metadata file"), "{error}");
     assert_eq!(fixture.list_objects(), Vec::<String>::new());
 }
 

@@ -47,7 +47,7 @@ pub fn assert_matches_run(
         _ => None,
     });
     if drains.iter().all(is_done) {
-        assert!(!verdict.is_blocked(), "{name}: drained, but foretold: {}", verdict.describe());
+        assert!(!verdict.is_blocked(), "{name}: drained, but predicted: {}", verdict.describe());
         return;
     }
     if was_disturbed {
@@ -59,17 +59,17 @@ pub fn assert_matches_run(
     if refused {
         let is_refusal =
             matches!(&verdict, DrainVerdict::Blocked { by } if by.iter().any(|block| block.refused));
-        assert!(is_refusal, "{name}: refused, but foretold: {}", verdict.describe());
+        assert!(is_refusal, "{name}: refused, but predicted: {}", verdict.describe());
     } else if let Some(message) = failed {
         // Rejections by a webhook or by RBAC cannot be predicted from the cluster's objects.
-        let is_foreseeable = message.contains("took longer than") && !message.contains("webhook");
+        let is_foreseeable = message.contains("timed out after") && !message.contains("webhook");
         if !is_foreseeable {
             return;
         }
         let DrainVerdict::Blocked { by } = &verdict else {
             assert!(
                 matches!(verdict, DrainVerdict::Unclear { .. }),
-                "{name}: blocked, but foretold: {}",
+                "{name}: blocked, but predicted: {}",
                 verdict.describe()
             );
             return;

@@ -29,7 +29,7 @@ impl ServedCluster {
             .spawn()
             .expect("a simulated cluster");
         let mut lines = BufReader::new(child.stdout.take().expect("its output")).lines();
-        let is_ready = lines.any(|line| line.expect("a line").contains("Ctrl-C ends it"));
+        let is_ready = lines.any(|line| line.expect("a line").contains("Ctrl-C to stop"));
         assert!(is_ready, "the simulated cluster did not start");
         Self { child, dir }
     }

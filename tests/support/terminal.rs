@@ -119,7 +119,7 @@ impl Terminal {
     /// Waits until a dialog that contains `text` accepts confirmation.
     pub fn wait_for_armed_dialog(&self, text: &str) {
         self.wait_until(&format!("{text:?} is armed"), |screen| {
-            screen.contains(text) && !screen.contains("in a moment")
+            screen.contains(text) && !screen.contains(" (wait)")
         });
     }
 
@@ -142,7 +142,7 @@ impl Terminal {
         let is_running = |_: &mut vt100::Parser| !self.state.is_closed.load(Ordering::SeqCst);
         let (parser, waited) =
             self.state.changed.wait_timeout_while(parser, EXIT_TIMEOUT, is_running).expect("the screen");
-        assert!(!waited.timed_out(), "the program does not end:\n{}", parser.screen().contents());
+        assert!(!waited.timed_out(), "the program did not exit:\n{}", parser.screen().contents());
         drop(parser);
         let status = self.child.wait().expect("the program ends");
         if let Some(reader) = self.reader.take() {

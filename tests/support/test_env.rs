@@ -181,7 +181,7 @@ pub async fn run_case(name: &str, case: &TestCase) {
         let prediction =
             forecast(&env.backends.cluster, &request.nodes, &request.drain).await.expect("a forecast");
         let found = format!("{:?}", prediction.verdict()).to_lowercase();
-        assert!(found.starts_with(verdict.as_str()), "{name}: foretold {found}, not {verdict}");
+        assert!(found.starts_with(verdict.as_str()), "{name}: predicted {found}, not {verdict}");
     }
     let stop = CancellationToken::new();
     let checker = EvictionChecker::new(env.sim.store()).spawn(stop.clone());

@@ -17,7 +17,7 @@ ip route add default dev out
 left() { sed -n 's/^ *out://p' /proc/net/dev | awk '{ print "left:" $10 }'; }
 exec 3< <(exec "$PITSTOP" sim --dir "$HOME/sim" --speed 50)
 sim=$!
-while read -r line <&3; do case $line in *"Ctrl-C ends it"*) break ;; esac; done
+while read -r line <&3; do case $line in *"Ctrl-C to stop"*) break ;; esac; done
 "$PITSTOP" --kubeconfig "$HOME/sim/kubeconfig" --config "$HOME/sim/config.toml" run reboot cp-2 --yes
 "$PITSTOP" --kubeconfig "$HOME/sim/kubeconfig" check || true
 "$PITSTOP" --kubeconfig "$HOME/sim/kubeconfig" info

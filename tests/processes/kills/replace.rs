@@ -39,7 +39,7 @@ fn resumed_replacement_removes_nothing_twice() {
     }
     assert_eq!(
         failures, 1,
-        "after the death before its answer; later the new node is there, and that is looked for first"
+        "only the kill before the result is journaled fails; later resumes find the new node"
     );
 
     let output = env.served.command().args(["runs", "report", "-o", "json"]).output().expect("a report");

@@ -103,7 +103,7 @@ async fn reads_status_from_health_ports_without_certificate() {
         "{:?}",
         view.unseen
     );
-    assert_eq!(view.describe_clusters().as_deref(), Some("etcd: 3 answer, quorum unknown"));
+    assert_eq!(view.describe_clusters().as_deref(), Some("etcd: 3 reachable, quorum unknown"));
 
     let (stopped, rest) = (2, [0, 1]);
     members.stop(stopped);

@@ -35,8 +35,8 @@ async fn denies_reboot_while_another_member_is_stopped() {
     assert_eq!(view.quorum().expect("quorum").margin(), Some(0));
     let denied = check_reboot(&view, "cp-2").expect_err("denied");
     assert_eq!(denied.kind, FailureKind::Denied);
-    assert!(denied.message.contains("without cp-2 1 would be left, below the quorum of 2"), "{denied}");
-    assert!(check_reboot(&view, "cp-1").is_ok(), "the one that is away may be rebooted");
+    assert!(denied.message.contains("without cp-2, 1 would remain, below the quorum of 2"), "{denied}");
+    assert!(check_reboot(&view, "cp-1").is_ok(), "the member that is down may be rebooted");
 }
 
 #[tokio::test]
@@ -51,7 +51,7 @@ async fn denies_reboot_during_nospace_alarm() {
     assert!(
         concerns
             .iter()
-            .any(|text| text.starts_with("alarm NOSPACE on cp-") && text.contains("refuses every write")),
+            .any(|text| text.starts_with("alarm NOSPACE on cp-") && text.contains("rejects all writes")),
         "{concerns:?}"
     );
     let denied = check_reboot(&view, "cp-2").expect_err("denied");
@@ -124,12 +124,12 @@ async fn detects_removed_members_left_in_database() {
     let keeps_old_members = version < Some((3, 5, 0));
     assert_eq!(differences.len(), if keeps_old_members { 2 } else { 0 }, "{differences:?}");
     assert!(
-        differences.iter().all(|message| message.contains("which is no member any more")),
+        differences.iter().all(|message| message.contains("which is no longer a member")),
         "{differences:?}"
     );
     let gate = etcd_upgrade_gate(&members).await;
     assert_eq!(gate.verdict, if keeps_old_members { Verdict::Failed } else { Verdict::Passed }, "{gate:?}");
-    assert_eq!(gate.evidence.contains("may lose the quorum"), keeps_old_members, "{gate:?}");
+    assert_eq!(gate.evidence.contains("may lose quorum"), keeps_old_members, "{gate:?}");
 }
 
 #[tokio::test]

@@ -271,7 +271,7 @@ impl EtcdCluster {
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        panic!("it did not come to be; the last view was {last}\n{}", self.log_tails());
+        panic!("timed out; the last view was {last}\n{}", self.log_tails());
     }
 
     fn log_tails(&self) -> String {

@@ -101,7 +101,7 @@ impl MockMember {
             }
             SnapshotFault::BrokenStream => {
                 messages.truncate(2);
-                messages.push(Err(Status::unavailable("somebody pulled the cable")));
+                messages.push(Err(Status::unavailable("the cable was unplugged")));
             }
             _ => {}
         }
@@ -129,7 +129,7 @@ impl Cluster for MockMember {
         &self,
         _: Request<MemberRemoveRequest>,
     ) -> Result<Response<MemberRemoveResponse>, Status> {
-        Err(Status::unimplemented("not asked"))
+        Err(Status::unimplemented("not used by these tests"))
     }
 }
 
@@ -160,24 +160,24 @@ impl Maintenance for MockMember {
     }
 
     async fn alarm(&self, _: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
-        Err(Status::unimplemented("not asked"))
+        Err(Status::unimplemented("not used by these tests"))
     }
 
     async fn defragment(
         &self,
         _: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
-        Err(Status::unimplemented("not asked"))
+        Err(Status::unimplemented("not used by these tests"))
     }
 
     async fn hash_kv(&self, _: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
-        Err(Status::unimplemented("not asked"))
+        Err(Status::unimplemented("not used by these tests"))
     }
 
     async fn move_leader(
         &self,
         _: Request<MoveLeaderRequest>,
     ) -> Result<Response<MoveLeaderResponse>, Status> {
-        Err(Status::unimplemented("not asked"))
+        Err(Status::unimplemented("not used by these tests"))
     }
 }

@@ -113,10 +113,10 @@ async fn rebooted_leader_rejoins_with_same_member_id() {
     let view = run_reboot(&env, &before.name).await;
     assert_eq!(view.state, RunState::Done, "{}", describe_steps(&view));
     let moved = describe_step(&view, StepKind::MoveLeader);
-    assert!(moved.ends_with("leads now") && !moved.contains(&before.name), "{moved}");
+    assert!(moved.ends_with("is now the leader") && !moved.contains(&before.name), "{moved}");
     let detail = gate_evidence(&view, StepKind::Preflight, "etcd-healthy");
     assert!(detail.starts_with(&format!("Passed: leader {}, term", before.name)), "{detail}");
-    assert!(gate_evidence(&view, StepKind::Recheck, "etcd-read").starts_with("Passed: answered in"));
+    assert!(gate_evidence(&view, StepKind::Recheck, "etcd-read").starts_with("Passed: responded in"));
     let detail = gate_evidence(&view, StepKind::Verify, "etcd-member");
     assert!(detail.starts_with(&format!("Passed: {:x}, applied", before.id)), "{detail}");
     let detail = gate_evidence(&view, StepKind::Verify, "etcd-hash");
@@ -143,7 +143,7 @@ async fn run_fails_if_member_rejoins_with_new_id() {
     let view = run_reboot(&env, "cp-2").await;
     let outcome = describe_step(&view, StepKind::Verify);
     assert_eq!(view.state, RunState::Failed, "{outcome}");
-    assert!(outcome.contains("its data directory was lost or replaced. Stop here"), "{outcome}");
+    assert!(outcome.contains("its data directory was lost or replaced; do not continue"), "{outcome}");
     assert!(view.left.iter().any(|leftover| leftover.contains("cp-2 is cordoned")), "{:?}", view.left);
     power_task.abort();
 }
@@ -157,7 +157,7 @@ async fn only_node_of_stopped_member_may_reboot() {
     let env = default_env(&members);
     let view = run_reboot(&env, "cp-2").await;
     let outcome = describe_step(&view, StepKind::Preflight);
-    assert!(outcome.contains("2 of 3 voters are healthy; without cp-2 1, quorum is 2"), "{outcome}");
+    assert!(outcome.contains("2 of 3 voters are healthy; 1 without cp-2, quorum is 2"), "{outcome}");
     assert_eq!(view.state, RunState::Failed);
     assert!(view.left.is_empty(), "{:?}", view.left);
 
@@ -173,7 +173,7 @@ async fn only_node_of_stopped_member_may_reboot() {
     });
     let view = run_reboot(&env, "cp-3").await;
     let detail = gate_evidence(&view, StepKind::Preflight, "etcd-healthy");
-    assert!(detail.contains("cp-3, which goes, does not answer"), "{detail}");
+    assert!(detail.contains("cp-3 (under maintenance) is unreachable"), "{detail}");
     assert_eq!(view.state, RunState::Done, "{}", describe_steps(&view));
     drop(restart_task.await.expect("the members"));
 }

@@ -47,7 +47,7 @@ async fn removes_member_only_if_lost_and_quorum_is_kept() {
 
     let denied = etcd.remove_member(&node, id, &permit, ready(Ok(()))).await.expect_err("it answers");
     assert_eq!(denied.kind, FailureKind::Denied, "{denied}");
-    assert!(denied.message.contains("answers, so it is not lost"), "{denied}");
+    assert!(denied.message.contains("is responding, so it is not lost"), "{denied}");
 
     members.stop(1);
     members.wait_until(&etcd, |view| healthy_count(view) == 2 && view.leader().is_some()).await;
@@ -61,7 +61,7 @@ async fn removes_member_only_if_lost_and_quorum_is_kept() {
     assert!(removed_via.is_some_and(|name| name != "cp-2"));
     let listed = members.etcdctl(0, &["member", "list"]);
     assert_eq!((listed.lines().count(), listed.contains("cp-2")), (2, false), "{listed}");
-    let never = async { panic!("asked a second time") };
+    let never = async { panic!("repeated request") };
     assert_eq!(etcd.remove_member(&node, id, &permit, never).await.expect("gone"), None);
 
     members.stop(2);
@@ -69,7 +69,7 @@ async fn removes_member_only_if_lost_and_quorum_is_kept() {
     let node = NodeName::from("cp-3");
     let id = member_id(&etcd, &node).await;
     let denied = etcd.remove_member(&node, id, &other_permit, ready(Ok(()))).await.expect_err("it is needed");
-    assert!(denied.message.contains("the others would have no quorum"), "{denied}");
+    assert!(denied.message.contains("the remaining members would have no quorum"), "{denied}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -95,7 +95,7 @@ async fn printed_restore_plan_recovers_from_quorum_loss() {
     assert!(outcome.contains("verified snapshot of cp-"), "{outcome}");
 
     let recipe = plan_restore(&backends, &RestoreRequest::default()).await.expect("no need of one").recipe;
-    assert!(recipe.notes[0].contains("restore nothing"), "{recipe:?}");
+    assert!(recipe.notes[0].contains("do not restore now"), "{recipe:?}");
     require_quorum_lost(&backends).await.expect_err("etcd has quorum");
 
     // Two members are lost. Data written after the snapshot exists only on the survivor.
@@ -114,7 +114,7 @@ async fn printed_restore_plan_recovers_from_quorum_loss() {
     assert_eq!(recipe.parts[0].lines[1], "pitstop snapshot && pitstop plan restore", "{recipe:#?}");
 
     let outcome = run_snapshot(&backends).await;
-    assert!(outcome.contains("this is from one member, cp-1"), "{outcome}");
+    assert!(outcome.contains("this snapshot from cp-1"), "{outcome}");
     let RestorePlan { recipe, file } =
         plan_restore(&backends, &RestoreRequest::default()).await.expect("a way");
     let path = install_stub_commands(&members);

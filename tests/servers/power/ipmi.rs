@@ -23,7 +23,7 @@ fn is_installed(program: &str) -> bool {
     let result = Command::new("sh").args(["-c", &format!("command -v {program}")]).output();
     let found = result.is_ok_and(|output| output.status.success());
     if !found {
-        eprintln!("passed over: {program} is not installed; tests/run installs it");
+        eprintln!("skipped: {program} is not installed; tests/run installs it");
     }
     found
 }
@@ -116,7 +116,7 @@ impl Simulator {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        panic!("ipmi_sim does not answer");
+        panic!("ipmi_sim is not responding");
     }
 }
 

@@ -39,11 +39,11 @@ async fn encrypted_key_prompts_once_and_never_leaks_passphrase() {
         let hosts = Hosts::new(options, Dialer::tcp());
         let error = hosts.run(&test_node(), &["true"]).await.expect_err("locked");
         assert_eq!(error.kind, FailureKind::Unauthorized);
-        assert!(error.to_string().contains("needs a passphrase"), "{error}");
+        assert!(error.to_string().contains("requires a passphrase"), "{error}");
         assert_eq!(pending_passphrase_prompts(&hosts), std::slice::from_ref(&path));
 
         let wrong = hosts.unlock(&key, Zeroizing::new("PLANTED-WRONG".to_owned())).await.expect_err("wrong");
-        assert!(wrong.to_string().ends_with("the passphrase is wrong"), "{wrong}");
+        assert!(wrong.to_string().ends_with("incorrect passphrase"), "{wrong}");
         assert!(!format!("{wrong:?}").contains("PLANTED-WRONG"));
         assert_eq!(pending_passphrase_prompts(&hosts), [path], "{format}: still open");
 
@@ -99,7 +99,7 @@ async fn authenticates_with_user_certificate_from_file_or_agent() {
     sign_key(&ca, &key.with_extension("pub"), "somebody-else", &[]);
     let options = SshOptions { identity_files: vec![key], ..server.options() };
     let error = whoami(options).await.expect_err("another's");
-    assert!(error.to_string().contains("with certificate \"a certificate\": refused"), "{error}");
+    assert!(error.to_string().contains("with certificate \"a certificate\": rejected"), "{error}");
 }
 
 /// The signing CA, the principal, extra `ssh-keygen` arguments, the `known_hosts` contents and the expected result.
@@ -127,10 +127,10 @@ async fn verifies_host_certificate_against_known_ca() {
     let cases: [Case<'_>; 8] = [
         (&ca, "127.0.0.1", &[], authority.clone(), Ok(())),
         (&ca, "127.0.0.1", &[], plain.clone(), Ok(())),
-        (&ca, "other.host", &[], authority.clone(), Err("it is for other.host")),
-        (&ca, "127.0.0.1", &["-V", "20200101:20200102"], authority.clone(), Err("it has expired")),
+        (&ca, "other.host", &[], authority.clone(), Err("valid for other.host")),
+        (&ca, "127.0.0.1", &["-V", "20200101:20200102"], authority.clone(), Err("): expired")),
         (&ca, "127.0.0.1", &["-O", "critical:x@y"], authority.clone(), Err("critical option x@y")),
-        (&other, "127.0.0.1", &[], authority.clone(), Err("another authority")),
+        (&other, "127.0.0.1", &[], authority.clone(), Err("signed by a different one")),
         (&other, "127.0.0.1", &[], format!("{authority}{plain}"), Ok(())),
         (&ca, "127.0.0.1", &[], format!("{authority}{revoked}"), Err("revoked")),
     ];
@@ -186,7 +186,7 @@ async fn unknown_host_prompts_and_is_recorded_in_separate_file() {
         .expect("write");
     let hosts = Hosts::new(options, Dialer::tcp());
     let error = hosts.run(&test_node(), &["true"]).await.expect_err("changed");
-    assert!(error.to_string().contains("another key than the one in"), "{error}");
+    assert!(error.to_string().contains("does not match the one in"), "{error}");
     assert_eq!(*hosts.watch_prompts().borrow(), Vec::<SshPrompt>::new());
     assert_eq!(hosts.trust(host).expect_err("not asked").kind, FailureKind::Conflict);
 }

@@ -82,10 +82,10 @@ async fn host_key_alias_is_matched_without_port() {
 
     fixture.server.set_known_hosts(&format!("node-alias {other}\n[node-alias]:{port} {key}\n"));
     let error = fixture.login_and_compare(alias).await.expect_err("changed");
-    assert!(error.to_string().contains("another key than the one in"), "{error}");
+    assert!(error.to_string().contains("does not match the one in"), "{error}");
     let hosts = Hosts::new(fixture.options(), Dialer::tcp());
     hosts.run(&test_node(), &["true"]).await.expect_err("changed");
-    assert_eq!(*hosts.watch_prompts().borrow(), Vec::<SshPrompt>::new(), "there is nothing to answer");
+    assert_eq!(*hosts.watch_prompts().borrow(), Vec::<SshPrompt>::new(), "no prompt is pending");
 
     // A new key is recorded in a form that `ssh` finds too.
     fixture.server.set_known_hosts("");
@@ -132,7 +132,7 @@ async fn rejects_host_keys_revoked_by_list_or_krl() {
     fixture.login_and_compare(&lines).await.expect("another one");
     std::fs::write(&list, format!("{other}\n{key}\n")).expect("write");
     let error = fixture.login_and_compare(&lines).await.expect_err("revoked");
-    assert!(error.to_string().contains("the host's key is revoked"), "{error}");
+    assert!(error.to_string().contains("is revoked in"), "{error}");
 
     let krl = |key_file: &str| {
         run_checked("ssh-keygen", &["-q", "-k", "-f", &list.display().to_string(), &fixture.path(key_file)])
@@ -141,7 +141,7 @@ async fn rejects_host_keys_revoked_by_list_or_krl() {
     fixture.login_and_compare(&lines).await.expect("another one");
     krl("host_ed25519.pub");
     let error = fixture.login_and_compare(&lines).await.expect_err("revoked");
-    assert!(error.to_string().contains("the host's key is revoked"), "{error}");
+    assert!(error.to_string().contains("is revoked in"), "{error}");
 }
 
 #[tokio::test]

@@ -35,7 +35,7 @@ async fn uses_ssh_config_unless_overridden() {
     let wrong = generate_key(server.dir.path(), "wrong", "ed25519", "");
     let error =
         whoami(SshOptions { identity_files: vec![wrong], ..options.clone() }).await.expect_err("ours wins");
-    assert!(error.to_string().contains("wrong: refused"), "{error}");
+    assert!(error.to_string().contains("wrong: rejected"), "{error}");
 
     std::fs::write(&config, "Hots *\n").expect("write");
     let error = whoami(options.clone()).await.expect_err("broken");
@@ -71,7 +71,7 @@ async fn rejects_jump_host_with_changed_key() {
     assert_eq!(error.kind, FailureKind::Identity);
     let message = error.to_string();
     assert!(
-        message.contains("jump host 127.0.0.1") && message.contains("another key than the one in"),
+        message.contains("jump host 127.0.0.1") && message.contains("does not match the one in"),
         "{message}"
     );
     assert_eq!(*hosts.watch_prompts().borrow(), Vec::<SshPrompt>::new());

@@ -117,18 +117,18 @@ fn assert_step_contains(view: &RunView, kind: StepKind, expected: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn reboot_is_requested_once_and_verified_by_boot_id() {
     for (behavior, expected) in [
-        (RebootBehavior::Disconnects, "cut the connection after the request"),
-        (RebootBehavior::Exits, "accepted the reboot"),
+        (RebootBehavior::Disconnects, "closed the connection after the request"),
+        (RebootBehavior::Exits, "accepted the reboot request"),
     ] {
         let fixture = Fixture::new(RebootOutcome::Normal, behavior);
         let before = fixture.machine.boot_id();
         let view = fixture.run_reboot().await;
         assert_eq!(view.state, RunState::Done, "{}", describe_steps(&view));
-        assert_step_contains(&view, StepKind::Reboot, &format!("done: {NODE} {expected} (boot {before})"));
+        assert_step_contains(&view, StepKind::Reboot, &format!("done: {NODE} {expected} (boot ID {before})"));
         assert_step_contains(
             &view,
             StepKind::Back,
-            &format!("with boot {} instead of {before}", fixture.machine.boot_id()),
+            &format!("with boot ID {} (was {before})", fixture.machine.boot_id()),
         );
         assert_eq!(fixture.host.reboot_requests(), SINGLE_REBOOT_REQUEST);
         assert_eq!(
@@ -170,7 +170,7 @@ async fn lost_host_stays_cordoned_and_run_resumes_when_it_returns() {
     let view = fixture.run_reboot().await;
     assert_eq!(view.state, RunState::Failed, "{}", describe_steps(&view));
     assert_step_contains(&view, StepKind::Down, "done");
-    assert_step_contains(&view, StepKind::Back, "did not come back with a new boot within");
+    assert_step_contains(&view, StepKind::Back, "did not report a new boot ID within");
     assert!(fixture.is_cordoned() && fixture.held_lease().contains("failed at"), "{}", fixture.held_lease());
     assert_eq!(fixture.host.reboot_requests(), SINGLE_REBOOT_REQUEST);
 

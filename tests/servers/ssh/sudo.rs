@@ -48,7 +48,7 @@ pub fn can_mount() -> bool {
 #[tokio::test]
 async fn classifies_sudoers_rules() {
     if !can_mount() {
-        eprintln!("passed over: the cases of sudo need root and a mount namespace");
+        eprintln!("skipped: the cases of sudo need root and a mount namespace");
         return;
     }
     assert_eq!(detect_privilege("nobody ALL=(ALL:ALL) NOPASSWD: ALL").await, Privilege::Sudo);
@@ -69,19 +69,19 @@ async fn classifies_sudoers_rules() {
     let with_pty = format!("Defaults use_pty\nnobody ALL=(root) NOPASSWD: {REBOOT}");
     assert_eq!(detect_privilege(&with_pty).await, Privilege::RebootOnly);
     for (rules, expected) in [
-        ("nobody ALL=(ALL:ALL) ALL".to_owned(), "asks for a password"),
+        ("nobody ALL=(ALL:ALL) ALL".to_owned(), "requires a password"),
         (
             "nobody ALL=(ALL:ALL) ALL\nnobody ALL=(root) NOPASSWD: /usr/bin/id".to_owned(),
-            "no sudo rule without a password",
+            "no passwordless sudo rule",
         ),
         // The last matching rule wins, and it requires a password.
         (
             format!("nobody ALL=(root) NOPASSWD: {REBOOT}\nnobody ALL=(ALL:ALL) ALL"),
-            "no sudo rule without a password",
+            "no passwordless sudo rule",
         ),
-        (format!("nobody ALL=(root) NOPASSWD: {REBOOT} --force"), "no sudo rule without a password"),
-        (format!("nobody ALL=(daemon) NOPASSWD: {REBOOT}"), "no sudo rule without a password"),
-        (String::from("root ALL=(ALL:ALL) ALL"), "asks for a password"),
+        (format!("nobody ALL=(root) NOPASSWD: {REBOOT} --force"), "no passwordless sudo rule"),
+        (format!("nobody ALL=(daemon) NOPASSWD: {REBOOT}"), "no passwordless sudo rule"),
+        (String::from("root ALL=(ALL:ALL) ALL"), "requires a password"),
         (format!("Defaults requiretty\nnobody ALL=(root) NOPASSWD: {REBOOT}"), "requiretty"),
     ] {
         match detect_privilege(&rules).await {
@@ -97,5 +97,5 @@ async fn reports_missing_sudo() {
         "ForceCommand case \"$SSH_ORIGINAL_COMMAND\" in 'id -u') echo 1000;; *sudo*) exit 127;; *) exit 1;; esac",
     );
     let readiness = server.hosts().check_readiness(&test_node()).await.expect("readiness");
-    assert_eq!(readiness.privilege, Privilege::Doubtful("sudo is not there".to_owned()));
+    assert_eq!(readiness.privilege, Privilege::Doubtful("sudo is not installed".to_owned()));
 }

@@ -65,7 +65,7 @@ async fn mutating_kubeadm_command_blocks_reboot() {
     ] {
         let host = StubHost::new(&[("pgrep", &format!("case $3 in *kubeadm*) echo '77 {line}' ;; esac"))]);
         let expected =
-            verb.map(|verb| (true, format!("kubeadm {verb} is running there: wait until it has ended")));
+            verb.map(|verb| (true, format!("kubeadm {verb} is running; wait for it to finish")));
         assert_eq!(host.findings("kubeadm").await, Vec::from_iter(expected), "{line}");
         assert_eq!(host.findings("package-manager").await, [], "{line}");
     }
@@ -124,7 +124,7 @@ async fn detects_held_package_manager_lock() {
     file.lock().expect("locked");
     let findings = host.findings("package-manager").await;
     let expected = format!(
-        "packages are being changed: /var/lib/rpm/.rpm.lock is locked by process {}",
+        "package update in progress: /var/lib/rpm/.rpm.lock is locked by process {}",
         std::process::id()
     );
     assert_eq!(findings, [(true, expected)]);
@@ -168,7 +168,7 @@ async fn expired_certificate_does_not_block_if_reboot_renews_it() {
             .collect();
         findings
     };
-    assert_eq!(blocks("v1.36.2").await, [true], "kubeadm renews nothing by itself");
+    assert_eq!(blocks("v1.36.2").await, [true], "kubeadm does not renew certificates automatically");
     assert_eq!(blocks("v1.36.2+k3s1").await, [false]);
     assert_eq!(blocks("v1.36.2+rke2r1").await, [false]);
 }

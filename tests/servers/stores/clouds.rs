@@ -49,12 +49,12 @@ async fn gcs_multipart_upload_succeeds_and_bad_credentials_are_reported() {
     let environment = [("GOOGLE_SERVICE_ACCOUNT", key_file.to_str().expect("text"))];
     let (output, printed) = run_snapshot(&served, &to, &environment);
     assert_eq!(output.status.code(), Some(0), "{printed}");
-    assert!(printed.contains("read back and equal") && has_complete_upload(&blobs), "{printed}");
+    assert!(printed.contains(" and verified") && has_complete_upload(&blobs), "{printed}");
 
     std::fs::write(&key_file, "{\"private_key\": \"planted-key\"").expect("write");
     let (output, printed) = run_snapshot(&served, &to, &environment);
     assert_eq!(output.status.code(), Some(1), "{printed}");
-    assert!(printed.contains("the credentials are not complete"), "{printed}");
+    assert!(printed.contains("incomplete credentials"), "{printed}");
     assert!(
         printed.contains("GOOGLE_APPLICATION_CREDENTIALS") && !printed.contains("planted-key"),
         "{printed}"
@@ -100,11 +100,11 @@ async fn aws_sso_and_role_profiles_use_aws_cli() {
         &[("AWS_PROFILE", "sso"), ("AWS_ENDPOINT_URL", &store), ("PATH", "/none")],
     );
     assert_eq!(output.status.code(), Some(1), "{text}");
-    assert!(text.contains("aws cannot be run"), "{text}");
+    assert!(text.contains("could not run aws"), "{text}");
     // With instance metadata disabled, no instance role is looked up.
     let none = [("AWS_ENDPOINT_URL", store.as_str()), ("AWS_EC2_METADATA_DISABLED", "true")];
     let (_, text) = run_snapshot(&served, &to, &none);
-    assert!(text.contains("there are none, and this machine has no role at Amazon"), "{text}");
+    assert!(text.contains("none found, and this machine has no AWS IAM role"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -163,20 +163,20 @@ async fn azure_block_upload_succeeds_and_wrong_key_is_reported() {
     let to = format!("az://{BUCKET}/etcd");
     let (output, printed) = run_snapshot(&served, &to, &environment);
     assert_eq!(output.status.code(), Some(0), "{printed}");
-    assert!(printed.contains("read back and equal"), "{printed}");
+    assert!(printed.contains(" and verified"), "{printed}");
     assert!(has_complete_upload(&azure));
 
     azure.reject_credentials();
     let (output, printed) = run_snapshot(&served, &to, &environment);
     assert_eq!(output.status.code(), Some(1), "{printed}");
-    assert!(printed.contains("the store refused the credentials (AuthenticationFailed)"), "{printed}");
+    assert!(printed.contains("object storage rejected the credentials (AuthenticationFailed)"), "{printed}");
     assert!(
         printed.contains("check AZURE_STORAGE_ACCOUNT_NAME") && !printed.contains("cGxhbnRlZ"),
         "{printed}"
     );
-    assert_eq!(azure.blobs().len(), 2, "nothing came to it");
+    assert_eq!(azure.blobs().len(), 2, "nothing was uploaded");
     let (_, printed) = run_snapshot(&served, &to, &[]);
-    assert!(printed.contains("the credentials are not complete"), "{printed}");
+    assert!(printed.contains("incomplete credentials"), "{printed}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -225,7 +225,7 @@ async fn uploads_honor_proxy_environment_variables() {
     let wrong = format!("http://ann:planted-wrong@{}", proxy.address);
     let (output, printed) = snapshot_with(&[&https[..], &[("https_proxy", &wrong)]].concat());
     assert_eq!(output.status.code(), Some(1), "{printed}");
-    let expected = format!("through the proxy {}: tunnel error: proxy authorization required", proxy.address);
+    let expected = format!("proxy {}: tunnel error: proxy authorization required", proxy.address);
     assert!(printed.contains(&expected) && !printed.contains("planted-wrong"), "{printed}");
     assert_eq!(list_objects(&root).len(), 4);
 }

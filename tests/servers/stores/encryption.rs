@@ -50,7 +50,7 @@ async fn age_decrypts_only_with_recipient_keys() {
         let encrypted = encrypt_file(&file, &[for_ann.clone(), for_bob.clone()], &snapshot_permit())
             .await
             .expect("sealed");
-        assert!(!file.exists(), "only the sealed one stays");
+        assert!(!file.exists(), "only the encrypted file remains");
         for key in [&ann, &bob] {
             let decrypted = decrypt(key, &encrypted);
             assert!(decrypted.status.success(), "{length}: {}", String::from_utf8_lossy(&decrypted.stderr));
