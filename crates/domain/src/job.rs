@@ -76,11 +76,11 @@ mod tests {
     fn stopped_pod_counts_unless_policy_ignores_evictions() {
         let job = |limit, failed| JobRow { limit, failed, ..JobRow::default() };
         assert!(
-            job(0, 0).failure_reason(1, true).is_some_and(|reason| reason.ends_with("its backoffLimit is 0"))
+            job(0, 0).failure_reason(1, true).is_some_and(|reason| reason.ends_with("and backoffLimit is 0"))
         );
         assert_eq!(job(1, 0).failure_reason(1, true), None);
         assert!(job(1, 0).failure_reason(2, true).is_some(), "two of its pods are on the node");
-        assert!(job(6, 6).failure_reason(1, true).is_some_and(|reason| reason.contains("6 failed before")));
+        assert!(job(6, 6).failure_reason(1, true).is_some_and(|reason| reason.contains("6 already failed")));
         let ignores = JobRow { on_eviction: OnEviction::Ignored, ..job(0, 0) };
         assert_eq!(ignores.failure_reason(1, true), None);
         assert!(ignores.failure_reason(1, false).is_some(), "a plain deletion is no disruption");

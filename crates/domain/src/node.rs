@@ -234,7 +234,7 @@ mod tests {
             "as it should be"
         );
         for taint in ["ToBeDeletedByClusterAutoscaler=1765:NoSchedule", "dedicated=gpu:NoExecute"] {
-            assert_eq!(describe(&[taint]), format!("uncordoned; its taint {taint} still keeps pods away"));
+            assert_eq!(describe(&[taint]), format!("uncordoned, but taint {taint} still blocks scheduling"));
         }
         assert_eq!(NodeRow { cordoned: true, ..sample() }.describe_scheduling(), "cordoned");
     }

@@ -159,16 +159,16 @@ mod tests {
         let old = [dns(1, "old", true), dns(2, "old", true)];
         assert_eq!(poll_at(&mut rollouts, 0, &old), [""; 0]);
         let begun = [dns(1, "old", true), dns(2, "old", true), dns(3, "new", false)];
-        let message = "kube-system/coredns is being rolled out: 0 of 3 pods Ready with the new template";
+        let message = "kube-system/coredns is rolling out: 0 of 3 pods updated and Ready";
         assert_eq!(poll_at(&mut rollouts, 1, &begun), [message]);
         // A drain that reschedules a pod of the old template does not start another rollout.
         let moved = [dns(4, "old", true), dns(3, "new", true)];
-        assert_eq!(poll_at(&mut rollouts, 2, &moved), [""; 0], "told of every ten seconds");
-        let message = "kube-system/coredns is being rolled out: 1 of 2 pods Ready with the new template";
+        assert_eq!(poll_at(&mut rollouts, 2, &moved), [""; 0], "reported every ten seconds");
+        let message = "kube-system/coredns is rolling out: 1 of 2 pods updated and Ready";
         assert_eq!(poll_at(&mut rollouts, 12, &moved), [message]);
         let new = [dns(3, "new", true), dns(5, "new", true)];
         assert_eq!(poll_at(&mut rollouts, 13, &new), [""; 0]);
-        let message = "kube-system/coredns is rolled out: 2 pods of the new template";
+        let message = "kube-system/coredns rolled out: 2 pods updated";
         assert_eq!(poll_at(&mut rollouts, 18, &new), [message]);
         assert_eq!(poll_at(&mut rollouts, 30, &new), [""; 0]);
         // Returning to the previous template is a new rollout.
@@ -181,7 +181,7 @@ mod tests {
         poll_at(&mut rollouts, 0, &[dns(1, "old", true)]);
         poll_at(&mut rollouts, 1, &[dns(1, "old", true), dns(3, "new", false)]);
         assert_eq!(poll_at(&mut rollouts, 2, &[dns(1, "old", true)]), [""; 0]);
-        let message = "kube-system/coredns is back at its earlier template: 1 pod";
+        let message = "kube-system/coredns rolled back to its previous template: 1 pod";
         assert_eq!(poll_at(&mut rollouts, 7, &[dns(1, "old", true)]), [message]);
     }
 }

@@ -179,8 +179,8 @@ mod tests {
         let diffs = compare(&["cp-1".into()], Some(&found), Some(&left), IntendedChanges::default());
         let changed: Vec<String> =
             diffs.iter().filter(|diff| !diff.is_unchanged()).map(StateDiff::describe).collect();
-        assert_eq!(changed, ["cp-1 boot: was b1, is b2"]);
-        assert!(diffs.iter().any(|diff| diff.describe() == "cp-1 scheduling: schedulable, as found"));
+        assert_eq!(changed, ["cp-1 boot: was b1, now b2"]);
+        assert!(diffs.iter().any(|diff| diff.describe() == "cp-1 scheduling: schedulable (unchanged)"));
         let boots = IntendedChanges { boots: true, ..IntendedChanges::default() };
         let diffs = compare(&["cp-1".into()], Some(&found), Some(&left), boots);
         assert!(
@@ -208,7 +208,7 @@ mod tests {
         }
         let gone = StateSnapshot::default();
         let diffs = compare(&["cp-1".into()], Some(&left), Some(&gone), all);
-        assert!(diffs[0].describe().ends_with("is not there"), "{:?}", diffs[0]);
+        assert!(diffs[0].describe().ends_with("now not found"), "{:?}", diffs[0]);
     }
 
     #[test]
@@ -229,9 +229,9 @@ mod tests {
         };
         let boots = IntendedChanges { boots: true, ..IntendedChanges::default() };
         assert_eq!(unexpected(&node(|node| node.pods = Some(1)), boots), [""; 0]);
-        assert_eq!(unexpected(&node(|node| node.pods = None), boots), ["cp-1 pods: was 3, is unknown"]);
+        assert_eq!(unexpected(&node(|node| node.pods = None), boots), ["cp-1 pods: was 3, now unknown"]);
         let replaced = unexpected(&node(|node| node.uid = "u2".into()), boots);
-        assert_eq!(replaced, ["cp-1 object: was uid u1, is uid u2"]);
-        assert_eq!(unexpected(&node(|_| {}), IntendedChanges::default()), ["cp-1 boot: was b1, is b2"]);
+        assert_eq!(replaced, ["cp-1 object: was uid u1, now uid u2"]);
+        assert_eq!(unexpected(&node(|_| {}), IntendedChanges::default()), ["cp-1 boot: was b1, now b2"]);
     }
 }

@@ -97,11 +97,11 @@ mod tests {
         let nodes: Table<NodeRow> = [row].into_iter().collect();
         for (input, hint) in [
             ("worker1", "did you mean worker-1?"),
-            ("worker-1,worker-2", "around them: worker-1 worker-2"),
+            ("worker-1,worker-2", "do not quote them: worker-1 worker-2"),
             ("worker-*", "-l SELECTOR"),
             ("192.0.2.7", "192.0.2.7 is an address of worker-1"),
-            ("pod/web", "write NAME or node/NAME"),
-            ("", "is a variable not set?"),
+            ("pod/web", "use NAME or node/NAME"),
+            ("", "check for an unset shell variable"),
         ] {
             let failure = unknown_node(&input.into(), &nodes);
             assert!(

@@ -47,7 +47,7 @@ fn reverts_own_cordon_and_lock() {
     let plan = plan_undo(&view);
     assert_eq!(summarize_changes(&view), "cp-1 is cordoned, the lock is held");
     assert_eq!(kinds(&plan), [StepKind::Uncordon, StepKind::Unlock]);
-    assert_eq!(plan.remaining, ["2 pods moved away from cp-1 and stay there"]);
+    assert_eq!(plan.remaining, ["2 pods evicted from cp-1 do not move back"]);
     view.steps.extend([done(StepKind::Uncordon), done(StepKind::Unlock)]);
     assert_eq!(
         (leftover_descriptions(&view, RunState::Aborted), summarize_changes(&view)),
@@ -65,9 +65,9 @@ fn reports_partial_replacement_as_irreversible() {
     assert_eq!(kinds(&plan_undo(&view)), [StepKind::Unlock]);
     assert!(plan_undo(&view).remaining[0].starts_with(description), "{:?}", plan_undo(&view).remaining);
     assert!(
-        leftovers_without_lock(&view, RunState::Failed)[0].contains("only finished: pitstop runs resume")
+        leftovers_without_lock(&view, RunState::Failed)[0].contains("so finish it with pitstop runs resume")
     );
-    assert!(leftovers_without_lock(&view, RunState::Aborted)[0].contains("join by hand"));
+    assert!(leftovers_without_lock(&view, RunState::Aborted)[0].contains("join it manually"));
     view.steps.extend([done(StepKind::Provision), done(StepKind::Join)]);
     assert_eq!(summarize_changes(&view), "the lock is held");
 }
@@ -159,7 +159,7 @@ fn treats_timed_out_change_as_possibly_applied() {
 #[test]
 fn refused_cordon_needs_no_undo() {
     for kind in [FailureKind::Denied, FailureKind::Forbidden, FailureKind::Refused] {
-        let mut refused = ended(StepKind::Cordon, Outcome::Failed(Failure::new(kind, "a webhook says no")));
+        let mut refused = ended(StepKind::Cordon, Outcome::Failed(Failure::new(kind, "denied by a webhook")));
         let view = run(Kind::Reboot, vec![done(StepKind::Lock), refused.clone()]);
         assert_eq!(kinds(&plan_undo(&view)), [StepKind::Unlock], "{kind:?}");
         assert_eq!(leftovers_without_lock(&view, RunState::Failed), Vec::<String>::new());
@@ -176,8 +176,8 @@ fn deleted_pods_do_not_count_as_moved() {
     let pod = PodKey { namespace: "default".into(), name: "legacy".into(), uid: "u".into() };
     drain.deleted.insert(pod);
     let plan = plan_undo(&run(Kind::Drain, vec![drain.clone()]));
-    let description = "1 pod deleted for good: default/legacy";
-    assert_eq!(plan.remaining, ["2 pods moved away from cp-1 and stay there", description]);
+    let description = "1 pod permanently deleted: default/legacy";
+    assert_eq!(plan.remaining, ["2 pods evicted from cp-1 do not move back", description]);
     drain.progress = Some(Progress { done: Some(1), ..Progress::default() });
     assert_eq!(plan_undo(&run(Kind::Drain, vec![drain])).remaining, [description]);
 }
@@ -187,7 +187,7 @@ fn terminating_pods_count_as_moved() {
     let mut drain = ended(StepKind::Drain, Outcome::Aborted);
     drain.progress = Some(Progress { done: Some(3), moved: Some(15), ..Progress::default() });
     let plan = plan_undo(&run(Kind::Drain, vec![drain]));
-    assert_eq!(plan.remaining, ["15 pods moved away from cp-1 and stay there"]);
+    assert_eq!(plan.remaining, ["15 pods evicted from cp-1 do not move back"]);
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn unfinished_run_reports_abandoned_lock() {
     let leftovers = descriptions(unfinished_run_leftovers(&view, RunState::Interrupted));
     assert_eq!(leftovers.len(), 2, "{leftovers:?}");
     assert!(
-        leftovers[0].contains("is cordoned by this run") && leftovers[1].contains("was left behind"),
+        leftovers[0].contains("is cordoned by this run") && leftovers[1].contains("was not released"),
         "{leftovers:?}"
     );
 }
@@ -208,7 +208,7 @@ fn does_not_uncordon_node_that_is_down() {
         run(Kind::Reboot, vec![done(StepKind::Lock), done(StepKind::Cordon), done(StepKind::Reboot), late]);
     let plan = plan_undo(&view);
     assert_eq!(kinds(&plan), [StepKind::Unlock]);
-    assert!(plan.remaining[0].contains("stays cordoned"), "{:?}", plan.remaining);
+    assert!(plan.remaining[0].contains("remains cordoned"), "{:?}", plan.remaining);
     let leftovers = leftover_descriptions(&view, RunState::Failed);
     assert!(leftovers.iter().any(|line| line.contains("return was not verified")), "{leftovers:?}");
 }
@@ -232,7 +232,7 @@ fn reboot_counts_once_request_is_sent() {
     assert!(
         leftover_descriptions(&view, RunState::Failed)
             .iter()
-            .any(|line| line.contains("was asked to reboot"))
+            .any(|line| line.contains("a reboot of cp-1 was requested"))
     );
 }
 
@@ -301,7 +301,7 @@ fn apply_change(view: &mut RunView, change: RunChange) {
 #[test]
 fn change_needs_undo_from_announcement_until_reverted() {
     let (mut view, node) = (cordoning_run(), NodeName::from("cp-1"));
-    assert_eq!(kinds(&plan_undo(&view)), [StepKind::Unlock], "its step has asked for nothing yet");
+    assert_eq!(kinds(&plan_undo(&view)), [StepKind::Unlock], "its step has not sent a request yet");
     let cases = [
         (Change::Cordon(node.clone()), false, Some(true)),
         (Change::Cordon(node.clone()), true, Some(false)),
@@ -326,7 +326,7 @@ fn cordon_refused_on_every_attempt_needs_no_undo() {
     for attempt in [1, 2] {
         apply_change(&mut view, RunChange::StepStarted { step: 1, attempt });
         view.record(1, &Change::Cordon("cp-1".into()), false);
-        let outcome = Outcome::Failed(Failure::new(FailureKind::Forbidden, "no right"));
+        let outcome = Outcome::Failed(Failure::new(FailureKind::Forbidden, "forbidden"));
         apply_change(&mut view, RunChange::StepEnded { step: 1, outcome, took_ms: 0 });
         assert_eq!(kinds(&plan_undo(&view)), [StepKind::Unlock]);
     }

@@ -85,9 +85,9 @@ fn rejects_invalid_days_times_and_zones() {
     let error = |days: &str, from: &str, zone: &str| {
         Window::new(&[days.to_owned()], from, "05:00", zone).unwrap_err()
     };
-    assert!(error("mo", "22:00", "UTC").contains("\"mo\" is not a day"));
-    assert!(error("mon", "25:00", "UTC").contains("\"25:00\" is not a time of day"));
-    assert!(error("mon", "22", "UTC").contains("\"22\" is not a time of day"));
-    assert!(error("mon", "22:00", "Mars/Olympus").contains("\"Mars/Olympus\" is not a time zone"));
+    assert!(error("mo", "22:00", "UTC").contains("invalid day \"mo\""));
+    assert!(error("mon", "25:00", "UTC").contains("invalid time \"25:00\""));
+    assert!(error("mon", "22", "UTC").contains("invalid time \"22\""));
+    assert!(error("mon", "22:00", "Mars/Olympus").contains("unknown time zone \"Mars/Olympus\""));
     assert_eq!(parse_weekdays("sat-mon").unwrap(), [Weekday::Saturday, Weekday::Sunday, Weekday::Monday]);
 }

@@ -22,7 +22,7 @@ fn stateful_set_pod_may_not_restart_behind_crashing_pod() {
     let waiting = Some("CrashLoopBackOff".into());
     let crashes = predict(PodRow { ready: false, waiting, ..stateful_pod("pg-0", "worker-2") });
     assert_eq!(findings(&crashes)[0].0, "behind-another");
-    let expected = "may not start again: pg-0 comes first, and is not Ready: CrashLoopBackOff";
+    let expected = "may not restart: earlier pod pg-0 is not Ready (CrashLoopBackOff)";
     assert!(crashes[0].pods[0].warnings.contains(&expected.to_owned()), "{:?}", crashes[0].pods[0].warnings);
 }
 
@@ -63,10 +63,10 @@ fn eviction_fails_job_at_backoff_limit() {
         verdict: DrainVerdict::Finishes,
         pods: predict(Some(0), &defaults),
     };
-    assert!(blocking_findings(&[one_too_many]).next().is_some(), "it is not for --yes to decide");
+    assert!(blocking_findings(&[one_too_many]).next().is_some(), "--yes must not override this");
     let warnings = &predict(Some(0), &defaults)[0].warnings;
     assert!(
-        warnings.iter().any(|warning| warning.starts_with("Job migrate fails for good: a stopped pod")),
+        warnings.iter().any(|warning| warning.starts_with("Job migrate will fail permanently: a terminated pod")),
         "{warnings:?}"
     );
     assert!(matches!(replacements(None)[0], Replacement::Unclear { .. }));

@@ -91,7 +91,7 @@ fn follows_api_server_budget_rules() {
         expect(&PodRow { phase: PodPhase::Failed, ..pod("a", "web") }, &exhausted),
         Expectation::Moves
     );
-    assert_eq!(expect(&unready, &exhausted), Expectation::Moves, "the budget is met");
+    assert_eq!(expect(&unready, &exhausted), Expectation::Moves, "the PDB is satisfied");
     let unmet = BudgetRow { healthy: 1, ..exhausted.clone() };
     assert!(is_refused(expect(&unready, &unmet)));
     let always = BudgetRow { unhealthy: UnhealthyPolicy::AlwaysAllow, ..unmet };
@@ -131,7 +131,7 @@ fn warns_about_lost_data_and_bare_pods() {
     let bare = PodRow { owner: None, ..pod("b", "web") };
     let result = forecast_for(&[pinned, bare], &[], &options);
     assert_eq!(result[0].warnings.len(), 3, "{:?}", result[0].warnings);
-    assert_eq!(result[1].warnings, ["it will not come back"]);
+    assert_eq!(result[1].warnings, ["will not be recreated"]);
     let twins = forecast_for(&[pod("a", "web"), pod("b", "web")], &[], &options);
     assert!(twins.iter().all(|entry| entry.warnings.is_empty()));
 }
@@ -141,8 +141,8 @@ fn disable_eviction_warns_about_bypassed_budgets() {
     let row = budget("web", 0, 1, 1, 1);
     let options = DrainOptions { disable_eviction: true, ..DrainOptions::default() };
     let result = forecast_for(&[pod("a", "web"), pod("b", "db")], &[row], &options);
-    assert!(result[0].warnings.iter().any(|warning| warning.starts_with("bypasses budget")), "{result:?}");
-    assert!(!result[1].warnings.iter().any(|warning| warning.contains("budget")), "{result:?}");
+    assert!(result[0].warnings.iter().any(|warning| warning.starts_with("bypasses PDB")), "{result:?}");
+    assert!(!result[1].warnings.iter().any(|warning| warning.contains("PDB")), "{result:?}");
 }
 
 /// An independent model of the API server's PDB accounting, used as the oracle for the property test.
@@ -257,7 +257,7 @@ fn waits_for_budget_to_recover() {
         forecast_worker_1(&[node("worker-1"), node("worker-2")], &pods, &[budget("web", 1, 3, 2, 3)]);
     assert_eq!(result.verdict, DrainVerdict::Waits { on: vec![budget("web", 0, 0, 0, 0).key] });
     assert_eq!(result.pods[0].expectation, Expectation::Moves);
-    assert!(matches!(&result.pods[1].expectation, Expectation::Waits { why, .. } if why.contains("needs 2")));
+    assert!(matches!(&result.pods[1].expectation, Expectation::Waits { why, .. } if why.contains("requires 2")));
     assert!(result.pods.iter().all(|pod| pod.replacement == Replacement::Elsewhere));
 }
 
@@ -269,18 +269,18 @@ fn unschedulable_replacement_blocks_further_evictions() {
     let DrainVerdict::Blocked { by } = &result.verdict else { panic!("{result:?}") };
     assert_eq!(by.len(), 2, "{by:?}");
     assert!(
-        DrainBlock::lines(by)[0].contains("1 short of CPU")
+        DrainBlock::lines(by)[0].contains("1 with insufficient CPU")
             && DrainBlock::lines(by)[0].contains("1 cordoned"),
         "{}",
         DrainBlock::lines(by)[0]
     );
-    assert!(by[0].helps.is_some(), "a node with room would help");
+    assert!(by[0].helps.is_some(), "a node with capacity would help");
     assert_eq!(count_unschedulable(&result), 1);
     let free = forecast_worker_1(&nodes, &pods, &[]);
     assert_eq!(
         (free.verdict, free.pods.len()),
         (DrainVerdict::Finishes, 3),
-        "without a budget nothing waits for a place"
+        "without a PDB, no eviction waits for capacity"
     );
 }
 
@@ -313,7 +313,7 @@ fn stuck_pod_keeps_budget_exhausted() {
     let result = forecast_worker_1(&nodes, &pods, &[budget("web", 0, 1, 1, 2)]);
     let DrainVerdict::Blocked { by } = &result.verdict else { panic!("{result:?}") };
     let line = &DrainBlock::lines(by)[0];
-    assert!(line.contains("needs 1 healthy, has 1") && line.contains("CrashLoopBackOff"), "{line}");
+    assert!(line.contains("1 healthy, 1 required") && line.contains("CrashLoopBackOff"), "{line}");
     assert!(line.contains("waiting helps only if it becomes Ready"), "{line}");
     // A pod that is only starting does not block the drain.
     pods[1] = PodRow { ready: false, ..pods[1].clone() };
@@ -337,7 +337,7 @@ fn returning_pods_warn_and_lingering_pods_block() {
     let assert_may_return = |result: NodeForecast| {
         assert_eq!(result.verdict, DrainVerdict::Finishes, "{result:?}");
         assert!(
-            result.pods[0].warnings.iter().any(|warning| warning.starts_with("may come back")),
+            result.pods[0].warnings.iter().any(|warning| warning.starts_with("may be rescheduled to this node")),
             "{result:?}"
         );
     };
@@ -357,7 +357,7 @@ fn returning_pods_warn_and_lingering_pods_block() {
     assert!(!result.pods[0].warnings.iter().any(|warning| warning.contains("finalizer")), "{result:?}");
     finalized[0].grace_secs = 6 * 3600;
     let result = forecast_worker_1(&nodes, &finalized, &[]);
-    assert!(result.pods[0].warnings[0].starts_with("may take up to 6h to stop"), "{result:?}");
+    assert!(result.pods[0].warnings[0].starts_with("may take up to 6h to terminate"), "{result:?}");
     let dead = [NodeRow { readiness: Readiness::Unknown, ..node("worker-1") }, node("worker-2")];
     let result = forecast_worker_1(&dead, &replicas_on("web", "worker-1", &["a"]), &[]);
     assert!(
@@ -435,10 +435,10 @@ fn respects_node_volume_limits() {
         Replacement::Nowhere { why, .. } => Some(why.as_str()),
         _ => None,
     });
-    assert_eq!(reason, Some("none of 2 nodes takes it: 1 cordoned, 1 without a free volume slot"));
+    assert_eq!(reason, Some("0/2 nodes available: 1 cordoned, 1 at the volume limit"));
     assert!(short.contains(&Replacement::Elsewhere), "one of the two finds the last slot");
     let shared = [pod_on("worker-1", "a", "c"), pod_on("worker-2", "c", "c")];
-    assert_eq!(predict(&shared, Some(slots(1))), [Replacement::Elsewhere], "the volume is there already");
+    assert_eq!(predict(&shared, Some(slots(1))), [Replacement::Elsewhere], "the volume is already attached");
     assert!(matches!(predict(&three, None)[0], Replacement::Unclear { .. }));
     let mut claims_device = replicas_on("ai", "worker-1", &["a"]).remove(0);
     let rules = SchedulingRules { devices: vec!["gpu".into()], ..SchedulingRules::default() };

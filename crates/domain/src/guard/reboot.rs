@@ -141,7 +141,7 @@ mod tests {
         };
         assert!(check(Kind::Drain).is_ok());
         let denied = check(Kind::Reboot).expect_err("unsupported");
-        assert!(denied.message.contains("runs Windows"), "{denied}");
+        assert!(denied.message.contains("Windows nodes are not supported"), "{denied}");
     }
 
     #[test]

@@ -193,7 +193,7 @@ mod tests {
             let value = |value: &'static str| if value.is_empty() { "x" } else { value };
             let labels: Vec<_> = operator.labels.iter().map(|(key, text)| (*key, value(text))).collect();
             let found = Operator::from_labels(&labelled(&labels).labels).map(|found| found.name);
-            assert_eq!(found, Some(operator.name), "an entry before it takes its pods");
+            assert_eq!(found, Some(operator.name), "an earlier entry matches its pods");
             assert!(
                 !operator.labels.is_empty() && !operator.when.ends_with('.') && !operator.loss.is_empty()
             );
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn infers_unknown_operator_from_pod_owner() {
         let mut pod = sample("data", "db-0");
-        assert_eq!(find_budget_manager(&pod, []), None, "a ReplicaSet lets nobody go");
+        assert_eq!(find_budget_manager(&pod, []), None, "a ReplicaSet does not manage a PDB");
         let owner = Owner {
             api_version: "example.net/v1".into(),
             kind: "Broker".into(),
@@ -232,7 +232,7 @@ mod tests {
             uid: "u".into(),
         };
         pod.owner = Some(owner.into());
-        let manager = find_budget_manager(&pod, []).expect("a keeper");
+        let manager = find_budget_manager(&pod, []).expect("a PDB manager");
         assert!(
             manager.allows == AllowsEviction::Conditionally && manager.description.contains("Broker b"),
             "{manager:?}"

@@ -94,7 +94,7 @@ fn filters_by_resources_and_host_ports() {
     assert_eq!(first_obstacle(&busy, &requesting(0, 991)), Some(Obstacle::Memory));
     assert_eq!(first_obstacle(&busy, &requesting(0, 0)), None);
     let finished = [PodRow { phase: crate::pod::PodPhase::Succeeded, ..busy[0].clone() }];
-    assert_eq!(first_obstacle(&finished, &requesting(1000, 1000)), None, "what has ended takes no room");
+    assert_eq!(first_obstacle(&finished, &requesting(1000, 1000)), None, "finished pods use no capacity");
     assert_eq!(
         obstacle_on_b(|node| node.pod_capacity = Some(0), &[], &requesting(0, 0)),
         Some(Obstacle::TooManyPods)

@@ -61,13 +61,13 @@ mod tests {
         };
         assert_eq!(
             describe(secs(2), 1),
-            "a longer interval may help: 12s instead of 2s; the end comes 10s later"
+            "consider an interval of 12s instead of 2s; adds 10s to the run"
         );
         assert_eq!(
             describe(secs(60), 12),
-            "a longer interval may help: 2m instead of 60s; the end comes 12m later (12 intervals left)"
+            "consider an interval of 2m instead of 60s; adds 12m to the run (12 intervals left)"
         );
         assert_eq!(suggest_longer_interval(secs(600), 5), None);
-        assert_eq!(suggest_longer_interval(secs(60), 0), None, "nothing is to come");
+        assert_eq!(suggest_longer_interval(secs(60), 0), None, "no intervals remain");
     }
 }

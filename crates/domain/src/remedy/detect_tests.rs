@@ -26,16 +26,16 @@ fn no_findings_when_disruptions_are_allowed() {
     assert!(!is_blocking(&free) && classes(&free).is_empty());
     let mut empty = facts(MinAvailable(Pods(1)), 1);
     empty.pods.clear();
-    assert!(!is_blocking(&empty), "what covers no pod blocks nothing");
+    assert!(!is_blocking(&empty), "a PDB that matches no pods is not blocking");
 }
 
 #[test]
 fn detects_structural_zero() {
     for (demand, replicas, expected) in [
-        (MinAvailable(Pods(1)), 1, "minAvailable 1 needs 1 of 1"),
-        (MinAvailable(Percent(80)), 3, "minAvailable 80% needs 3 of 3 (shares round up)"),
-        (MinAvailable(Percent(100)), 3, "minAvailable 100% needs every pod"),
-        (MaxUnavailable(Pods(0)), 3, "maxUnavailable 0: no pod may be evicted"),
+        (MinAvailable(Pods(1)), 1, "minAvailable 1 requires 1 of 1"),
+        (MinAvailable(Percent(80)), 3, "minAvailable 80% requires 3 of 3 (percentages round up)"),
+        (MinAvailable(Percent(100)), 3, "minAvailable 100% requires all pods"),
+        (MaxUnavailable(Pods(0)), 3, "maxUnavailable 0 allows no evictions"),
         (Nothing, 3, "sets neither minAvailable nor maxUnavailable"),
     ] {
         let facts = facts(demand, replicas);
@@ -58,7 +58,7 @@ fn detects_starting_pods_and_rollouts() {
     let workload = &mut facts.workloads.as_mut().unwrap()[0];
     workload.rollout.progressing = Some((true, "ReplicaSetUpdated".into()));
     workload.rollout.updated = 1;
-    assert!(evidence(&facts, BlockClass::Recovering).contains("rolls out: 1 of 3 updated"));
+    assert!(evidence(&facts, BlockClass::Recovering).contains("is rolling out (1/3 updated)"));
 }
 
 #[test]
@@ -69,11 +69,11 @@ fn detects_unhealthy_application() {
     assert_eq!(classes(&facts), [BlockClass::AppUnhealthy]);
     assert!(evidence(&facts, BlockClass::AppUnhealthy).starts_with("web-1: CrashLoopBackOff, 17 restarts"));
     facts.budget.unhealthy = UnhealthyPolicy::AlwaysAllow;
-    assert!(!classes(&facts).contains(&BlockClass::AppUnhealthy), "under AlwaysAllow it goes");
+    assert!(!classes(&facts).contains(&BlockClass::AppUnhealthy), "AlwaysAllow permits the eviction");
     facts.pods[0].row.ready = true;
     facts.budget.healthy = 1;
     recompute_allowed(&mut facts);
-    assert!(classes(&facts).contains(&BlockClass::AppUnhealthy), "a Ready one is held back by the other");
+    assert!(classes(&facts).contains(&BlockClass::AppUnhealthy), "the unready pod blocks the Ready one");
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn detects_unschedulable_or_uncreatable_pod() {
     let mut facts = facts(MaxUnavailable(Pods(1)), 3);
     make_unschedulable(&mut facts, 2);
     assert_eq!(classes(&facts), [BlockClass::NoCapacity]);
-    assert_eq!(evidence(&facts, BlockClass::NoCapacity), "web-3 has no node: 0/3 nodes are available");
+    assert_eq!(evidence(&facts, BlockClass::NoCapacity), "web-3 is unschedulable: 0/3 nodes are available");
     facts.pods.remove(2);
     facts.workloads.as_mut().unwrap()[0].rollout.failure = Some("exceeded quota".into());
     assert!(evidence(&facts, BlockClass::NoCapacity).contains("cannot create a pod: exceeded quota"));
@@ -103,7 +103,7 @@ fn detects_overlap_even_with_disruptions_allowed() {
     other.key.name = "all".into();
     facts.other_budgets.push(other);
     assert_eq!(classes(&facts), [BlockClass::Overlap]);
-    assert!(evidence(&facts, BlockClass::Overlap).starts_with("all covers web-1 too"));
+    assert!(evidence(&facts, BlockClass::Overlap).starts_with("web-1 also covered by all"));
     assert_eq!(waiting(&facts, BlockClass::Overlap), Waiting::Never);
 }
 
@@ -120,7 +120,7 @@ fn detects_uncomputed_status() {
     facts.controller_lease_age = Ok(Duration::from_mins(3));
     assert_eq!(waiting(&facts, BlockClass::Uncomputed), Waiting::Helps);
     assert!(
-        evidence(&facts, BlockClass::Uncomputed).starts_with("the kube-controller-manager has not renewed")
+        evidence(&facts, BlockClass::Uncomputed).starts_with("kube-controller-manager has not renewed")
     );
     let mut bare = super::super::fixtures::facts(MaxUnavailable(Pods(1)), 1);
     bare.pods[0].row.owner = None;
@@ -143,7 +143,7 @@ fn detects_operator_by_owner_or_label() {
     assert!(classes(&facts).contains(&BlockClass::OperatorOwned));
     assert_eq!(
         evidence(&facts, BlockClass::OperatorOwned),
-        "CloudNativePG allows the eviction after the cordon, when a replica on a schedulable node has become the primary; a single instance has nowhere to go; the budget belongs to Cluster orders; the budget is for the primary alone"
+        "CloudNativePG allows the eviction after the cordon, once a replica on a schedulable node is promoted to primary; a single instance cannot switch over; the PDB is owned by Cluster orders; the PDB covers only the primary"
     );
 }
 
@@ -170,10 +170,10 @@ fn releasing_operator_outranks_structural_zero() {
     assert_eq!(
         (first, waiting),
         (BlockClass::StructuralZero, Waiting::MayHelp),
-        "an operator that is unknown: {message}"
+        "unknown operator: {message}"
     );
     let (first, waiting, _) = diagnose(None, "apps/v1");
-    assert_eq!((first, waiting), (BlockClass::StructuralZero, Waiting::Never), "nobody releases it");
+    assert_eq!((first, waiting), (BlockClass::StructuralZero, Waiting::Never), "no operator allows the eviction");
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn detects_terminating_pod() {
     assert_eq!(waiting(&facts, BlockClass::NotTheBudget), Waiting::Helps);
     facts.pods[0].row.deleting = Some(Stamp(NOW.0 - 20_000));
     facts.pods[0].row.finalizers = vec!["example.net/flush".into()];
-    assert!(evidence(&facts, BlockClass::NotTheBudget).contains("held by finalizer example.net/flush"));
+    assert!(evidence(&facts, BlockClass::NotTheBudget).contains("blocked by finalizer example.net/flush"));
     assert_eq!(waiting(&facts, BlockClass::NotTheBudget), Waiting::MayHelp);
     let mut not_ready = node("worker-1", true);
     not_ready.readiness = crate::node::Readiness::NotReady;
@@ -235,13 +235,13 @@ fn detects_pinned_pod() {
     facts.pods[0].row.node_selector.insert("kubernetes.io/hostname".into(), "worker-1".into());
     assert_eq!(classes(&facts), [BlockClass::StructuralZero, BlockClass::PinnedPod]);
     facts.pods[0].row.node_selector.clear();
-    facts.pods[0].pins.push("volume pv-1 is on this node only".into());
-    assert_eq!(evidence(&facts, BlockClass::PinnedPod), "web-1: volume pv-1 is on this node only");
+    facts.pods[0].pins.push("volume pv-1 is local to this node".into());
+    assert_eq!(evidence(&facts, BlockClass::PinnedPod), "web-1: volume pv-1 is local to this node");
 }
 
 #[test]
 fn detects_terminating_namespace() {
     let mut facts = facts(MinAvailable(Pods(1)), 1);
     facts.is_namespace_terminating = Ok(true);
-    assert!(evidence(&facts, BlockClass::NotTheBudget).contains("being terminated"));
+    assert!(evidence(&facts, BlockClass::NotTheBudget).contains("the namespace is terminating"));
 }

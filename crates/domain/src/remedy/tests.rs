@@ -45,7 +45,7 @@ fn single_replica_offers_are_ordered_by_safety() {
     );
     let ranks: Vec<u8> = analyze(&single).offers.iter().map(|offer| offer.remedy.rank()).collect();
     assert!(ranks.is_sorted());
-    assert!(unmet_condition(&single, Remedy::Wait).contains("does not help"));
+    assert!(unmet_condition(&single, Remedy::Wait).contains("will not help"));
     let surge = offer(&single, Remedy::Surge);
     assert!(surge.is_runnable() && !surge.is_uncertain(), "{:?}", surge.conditions);
     assert_eq!(surge.surge, Some(1));
@@ -66,7 +66,7 @@ fn surge_is_offered_only_if_small_and_effective() {
         assert_eq!(size(demand, 3), None, "{demand}");
     }
     let never = analyze(&facts(MaxUnavailable(Pods(0)), 3));
-    assert!(never.notes.iter().any(|note| note.starts_with("more pods do not help")), "{:?}", never.notes);
+    assert!(never.notes.iter().any(|note| note.starts_with("scaling up will not help")), "{:?}", never.notes);
     let many = analyze(&facts(MinAvailable(Percent(90)), 3));
     assert!(many.notes.iter().any(|note| note.contains("7 more pods")), "{:?}", many.notes);
 }
@@ -79,7 +79,7 @@ fn surge_checks_preconditions() {
         unmet_condition(&facts, Remedy::Surge)
     };
     assert_eq!(unmet_after(&|_| {}), "");
-    assert!(unmet_after(&|workload| workload.mounts_claims = true).contains("mount claims"));
+    assert!(unmet_after(&|workload| workload.mounts_claims = true).contains("mount PVCs"));
     assert!(unmet_after(&|workload| workload.strategy = Strategy::Recreate).contains("not Recreate"));
     assert!(unmet_after(&|workload| workload.rollout.updated = 0).contains("rollout is complete"));
     assert!(
@@ -92,10 +92,10 @@ fn surge_checks_preconditions() {
     assert!(stateful.contains("new member"), "{stateful}");
     let mut full = facts(MinAvailable(Pods(1)), 1);
     full.candidate_nodes = Ok(Vec::new());
-    assert!(unmet_condition(&full, Remedy::Surge).contains("no schedulable node has room for one more pod"));
+    assert!(unmet_condition(&full, Remedy::Surge).contains("no schedulable node has capacity for another pod"));
     let mut no_targets = facts(MinAvailable(Pods(1)), 1);
     no_targets.pods[0].is_target = false;
-    assert!(unmet_condition(&no_targets, Remedy::Surge).contains("Cordon the node, or name the pod"));
+    assert!(unmet_condition(&no_targets, Remedy::Surge).contains("cordon the node or specify a pod"));
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn relax_allows_exactly_one_eviction() {
     let mut operated = facts(MinAvailable(Pods(1)), 1);
     operated.ownership.controller =
         Some(Owner { api_version: "x/v1".into(), kind: "App".into(), name: "a".into(), uid: "a".into() });
-    assert!(unmet_condition(&operated, Remedy::Relax).contains("writes it again"));
+    assert!(unmet_condition(&operated, Remedy::Relax).contains("will overwrite changes"));
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn overlap_rules_out_relax_and_surge() {
 fn pinned_pod_is_not_deleted_or_restarted() {
     let mut facts = facts(MinAvailable(Pods(1)), 1);
     facts.pods[0].row.node_selector.insert("kubernetes.io/hostname".into(), "worker-1".into());
-    assert!(unmet_condition(&facts, Remedy::DeleteHealthy).contains("this node only"));
+    assert!(unmet_condition(&facts, Remedy::DeleteHealthy).contains("pinned to this node"));
     assert!(!remedy_names(&facts).contains(&"restart"));
 }
 
@@ -214,16 +214,16 @@ fn summarizes_block_in_one_line() {
     let line = |facts: &BudgetFacts| summary(facts, &detect(facts));
     assert_eq!(
         line(&facts(MinAvailable(Pods(1)), 1)),
-        "the budget needs all its pods: minAvailable 1 needs 1 of 1 (D2); waiting does not help"
+        "the PDB requires all its pods: minAvailable 1 requires 1 of 1 (D2); waiting will not help"
     );
-    assert_eq!(line(&facts(MaxUnavailable(Pods(1)), 3)), "blocks nothing now: 1 may go");
+    assert_eq!(line(&facts(MaxUnavailable(Pods(1)), 3)), "not blocking: 1 can be evicted");
     let mut used = facts(MaxUnavailable(Pods(1)), 3);
     used.budget.disrupted = vec!["web-2".into()];
     used.budget.healthy = 2;
     recompute_allowed(&mut used);
     assert_eq!(
         line(&used),
-        "another drain uses the free place: web-2 is being evicted already (D8); waiting helps"
+        "another drain used the allowed disruption: web-2 is already being evicted (D8); waiting will help"
     );
 }
 
@@ -304,7 +304,7 @@ fn operator_gets_handover_and_data_pdb_is_not_bypassed() {
         for remedy in [Remedy::Relax, Remedy::DeleteHealthy, Remedy::DisableEviction] {
             let bypass = offer(&facts, remedy);
             assert!(
-                !bypass.is_runnable() && ["lose", "stop"].iter().any(|word| bypass.traps[0].contains(word)),
+                !bypass.is_runnable() && ["lose their disks", "data may be lost"].iter().any(|word| bypass.traps[0].contains(word)),
                 "{bypass:?}"
             );
             assert!(!bypass.restores.contains("on another node"));
@@ -312,7 +312,7 @@ fn operator_gets_handover_and_data_pdb_is_not_bypassed() {
     }
     let vm = facts_with_label(("kubevirt.io", "virt-launcher"));
     let delete = offer(&vm, Remedy::DeleteHealthy);
-    assert!(!delete.is_runnable() && delete.traps[0].contains("switched off"), "{delete:?}");
+    assert!(!delete.is_runnable() && delete.traps[0].contains("shut down"), "{delete:?}");
 }
 
 /// Builds a PDB that cannot be computed because it selects a Job's pod as well as three Deployment pods.
@@ -351,14 +351,14 @@ fn facts_with_job_pod(has_ended: bool) -> BudgetFacts {
 #[test]
 fn uncomputed_pdb_counts_pods_and_reports_cause() {
     let ended = facts_with_job_pod(true);
-    assert_eq!(offer(&ended, Remedy::Relax).effect, "One pod fewer for a moment: 2 of 3 healthy");
+    assert_eq!(offer(&ended, Remedy::Relax).effect, "Briefly one fewer pod: 2 of 3 healthy");
     assert_eq!(analyze(&ended).healthy, 3);
     let evidence = analyze(&ended).findings[0].evidence.join("; ");
     assert!(
-        evidence.contains("nightly-1 has ended and is of Job nightly, which has no replica count"),
+        evidence.contains("nightly-1 has finished and belongs to Job nightly, which has no replica count"),
         "{evidence}"
     );
-    assert!(evidence.ends_with("by its pods 3 of 3 are healthy"), "{evidence}");
+    assert!(evidence.ends_with("3 of 3 matching pods are healthy"), "{evidence}");
     let narrow = offer(&ended, Remedy::Narrow);
     assert_eq!(narrow.first_unmet(), None);
     assert_eq!(narrow.commands[0], "kubectl -n shop delete job/nightly  # it has ended");
@@ -367,6 +367,6 @@ fn uncomputed_pdb_counts_pods_and_reports_cause() {
     assert_eq!(
         offer(&facts_with_job_pod(false), Remedy::Narrow).commands,
         [label],
-        "a Job that runs is left alone"
+        "a running Job is not deleted"
     );
 }

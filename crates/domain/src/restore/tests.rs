@@ -66,9 +66,9 @@ fn restores_each_member_with_own_name_and_shared_cluster() {
     );
     assert!(!text.contains("crictl"), "{text}");
     assert!(text.contains("echo '00ff  /srv/snaps/etcd-ab-1.db' | sha256sum -c"), "{text}");
-    assert!(text.contains("after revision 77 of cluster ab is lost"), "{text}");
-    assert!(text.contains("skipped, learner or never started: 1 member"), "{text}");
-    assert!(text.contains("the paths are kubeadm's"), "{text}");
+    assert!(text.contains("discards all writes after revision 77 of cluster ab"), "{text}");
+    assert!(text.contains("skipped 1 member (learner or never started)"), "{text}");
+    assert!(text.contains("kubeadm default paths"), "{text}");
     assert!(!text.contains("rm -rf"), "nothing is deleted: {text}");
     // Moving the directory while the member is still running would lose its writes.
     assert!(text.contains("while pgrep -x etcd") && text.contains("grep -m1 \"/etcd:v*3.5.21\""), "{text}");
@@ -88,7 +88,7 @@ fn bumps_revision_if_supported() {
     );
     let old = RestoreSource { version: "3.5.1".into(), has_quorum: false, ..source() };
     let text = render(&restore_guide(&old, &peers(), None));
-    assert!(text.contains("# an etcdutl of 3.5.10 or newer") && text.contains("without a quorum"), "{text}");
+    assert!(text.contains("# with etcdutl 3.5.10 or later") && text.contains("without quorum"), "{text}");
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn lost_members_rejoin_after_restore() {
     let guide = restore_guide(&source(), &peers, None);
     let text = render(&guide);
     assert!(text.contains("--initial-cluster cp-1=https://10.0.0.1:2380 --initial-cluster-token"), "{text}");
-    assert!(text.contains("cp-2 must not start again with the old data"), "{text}");
+    assert!(text.contains("do not start cp-2 with the old data"), "{text}");
     let (last, before) = guide.parts.split_last().expect("parts");
     let touched = before.iter().flat_map(|part| &part.lines).filter(|line| line.contains("cp-2"));
     assert_eq!(touched.count(), 0, "{text}");
@@ -149,7 +149,7 @@ fn lost_members_rejoin_after_restore() {
 
     peers[0].is_lost = true;
     let all = super::restore_guide(&source(), &peers, None);
-    assert!(self::render(&all).contains("cp-1=https://10.0.0.1:2380,cp-2="), "nobody is left: all");
+    assert!(self::render(&all).contains("cp-1=https://10.0.0.1:2380,cp-2="), "restores all members if none remain");
 }
 
 #[test]

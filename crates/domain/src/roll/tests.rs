@@ -87,7 +87,7 @@ fn next_worker_respects_limit_and_zone_share() {
     let unavailable = unavailable_workers(&rows, |_| false, &none, &none);
     assert_eq!(
         next_worker(&all[..1], (&unavailable, &none), MaxUnavailable::Nodes(1), &all),
-        QuotaDecision::Full("worker-3 away: no more than 1 at a time".to_owned())
+        QuotaDecision::Full("worker-3 unavailable (limit 1 at a time)".to_owned())
     );
     let cordoned_index = all.iter().position(|entry| entry.node.as_str() == "worker-3").unwrap();
     assert_eq!(
@@ -111,7 +111,7 @@ fn excludes_machine_deployment_workers_from_upgrade() {
     assert_eq!((found.len(), found[0].node.as_str()), (1, "worker-2"));
     let patch = r#"'{"spec":{"template":{"spec":{"versions":{"kubelet":"1.35.1"}}}}}'"#;
     assert!(found[0].why.ends_with(patch), "{}", found[0].why);
-    assert_eq!(excluded("upgrade:v1.35.1", &["worker-2"]).len(), 1, "also when nothing else is asked for");
+    assert_eq!(excluded("upgrade:v1.35.1", &["worker-2"]).len(), 1, "even if it is the only node requested");
     assert!(excluded("reboot", &["worker-1", "worker-2"]).is_empty());
 }
 

@@ -89,12 +89,12 @@ mod tests {
         };
         let after = NodeIdentity { version: String::new(), boot_id: "2".into(), ..before.clone() };
         assert_eq!(before.changes(&after), [IdentityChange::Boot]);
-        assert_eq!(before.describe_changes(&after), "a new boot");
+        assert_eq!(before.describe_changes(&after), "new boot ID");
         let replaced = NodeIdentity { uid: "b".into(), version: "v2".into(), ..after };
         assert_eq!(
             before.changes(&replaced),
             [IdentityChange::Version, IdentityChange::Node, IdentityChange::Boot]
         );
-        assert_eq!(before.describe_changes(&replaced), "v1 → v2, a new Node object");
+        assert_eq!(before.describe_changes(&replaced), "v1 → v2, new Node object");
     }
 }

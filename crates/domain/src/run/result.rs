@@ -88,16 +88,16 @@ mod tests {
         let nodes = ["w1", "w2"].map(NodeName::from);
         let (schedulable, cordoned) = (Some(false), Some(true));
         for (kind, states, expected) in [
-            (Kind::Reboot, &[schedulable][..], "w1 is Ready and takes pods again"),
+            (Kind::Reboot, &[schedulable][..], "w1 is Ready and is schedulable"),
             (Kind::Reboot, &[cordoned], "w1 is Ready, still cordoned as before"),
             (Kind::Reboot, &[None], "w1 is Ready"),
-            (Kind::Roll, &[schedulable, schedulable], "2 nodes are Ready and take pods again"),
+            (Kind::Roll, &[schedulable, schedulable], "2 nodes are Ready and are schedulable"),
             (Kind::Roll, &[cordoned, schedulable], "2 nodes are Ready, 1 of them still cordoned as before"),
-            (Kind::Drain, &[None, None], "2 nodes are drained and stay cordoned"),
-            (Kind::Cordon, &[schedulable], "w1 is not cordoned any more"),
+            (Kind::Drain, &[None, None], "2 nodes are drained and remain cordoned"),
+            (Kind::Cordon, &[schedulable], "w1 is no longer cordoned"),
             (Kind::Uncordon, &[cordoned], "w1 is cordoned again"),
-            (Kind::Drain, &[schedulable], "w1 is drained, and not cordoned any more"),
-            (Kind::PowerCycle, &[None], "w1 was switched off and on"),
+            (Kind::Drain, &[schedulable], "w1 is drained and no longer cordoned"),
+            (Kind::PowerCycle, &[None], "w1 was power-cycled"),
         ] {
             assert_eq!(format_result(kind, &nodes[..states.len()], states, ""), expected);
         }

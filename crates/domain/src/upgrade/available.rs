@@ -163,11 +163,11 @@ mod tests {
             let output = offers.lines().join("\n");
             assert_eq!(offers.recommended().expect("a patch").to_string(), "v1.34.10");
             assert!(output.contains("pitstop upgrade --to v1.35.2"), "{output}");
-            assert!(output.contains("v1.34.10 comes with coredns v1.12.1, etcd 3.6.5-0"), "{output}");
+            assert!(output.contains("v1.34.10 includes coredns v1.12.1, etcd 3.6.5-0"), "{output}");
         }
         let behind =
             AvailableUpgrades { behind: vec!["cp-3".into()], ..AvailableUpgrades::new(now, &[], Vec::new()) };
-        assert!(behind.lines()[1].contains("1 node older: finish that"), "{:?}", behind.lines());
+        assert!(behind.lines()[1].contains("1 node behind; finish upgrade"), "{:?}", behind.lines());
         let last = AvailableUpgrades::new(
             "v1.35.2".parse().expect("a version"),
             &HostSoftware::parse_versions(apt),

@@ -224,7 +224,7 @@ mod tests {
             None
         );
         let addon = diagnose(&["error: error execution phase addon/coredns: unable to patch"]).unwrap();
-        assert!(addon.contains("an addon is still old"), "{addon}");
+        assert!(addon.contains("an addon is still at the old version"), "{addon}");
         let disk_full = "dpkg: error processing archive kubelet.deb (--unpack): failed to write (No space left on device)";
         assert!(!diagnose(&[disk_full]).unwrap().contains("kubeadm-backup"), "kubeadm did not even run");
         let locked = [

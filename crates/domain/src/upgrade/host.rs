@@ -342,7 +342,7 @@ mod tests {
             r"sed -E -i /cri-o/! s#/v1\.[0-9]+/(deb|rpm)#/v1.36/\1#g /etc/apt/sources.list.d/kubernetes.list";
         assert_eq!(repository.argv.join(" "), script);
         let only = "Dir::Etc::sourcelist=/etc/apt/sources.list.d/kubernetes.list".to_owned();
-        assert!(refresh.argv.contains(&only), "a dead repository of somebody else: {refresh:?}");
+        assert!(refresh.argv.contains(&only), "an unrelated broken repository must not matter: {refresh:?}");
         let hold = "&& apt-mark hold kubeadm kubelet kubernetes-cni";
         let install = install.argv.join(" ");
         assert!(install.contains("install 'kubeadm=1.36.3-*' &&") && install.ends_with(hold), "{install}");
@@ -409,7 +409,7 @@ mod tests {
         assert_eq!(broken.upgrade_blockers(to, true).len(), 4);
         let large = HostSoftware { etcd: Some(5 << 20), ..software(PackageManager::Apt) };
         assert!(
-            large.upgrade_blockers(to, false)[0].contains("10.0 GiB are needed"),
+            large.upgrade_blockers(to, false)[0].contains("10.0 GiB required"),
             "{:?}",
             large.upgrade_blockers(to, false)
         );

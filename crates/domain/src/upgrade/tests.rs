@@ -176,10 +176,10 @@ fn etcd_check_compares_member_lists() {
     };
     assert_eq!(gate("3.5.21", Ok("")).verdict, Verdict::Passed);
     assert_eq!(gate("3.5.26", Err("")).verdict, Verdict::Passed);
-    let unread = gate("3.5.21", Err(", and its database was not read: no certificate"));
+    let unread = gate("3.5.21", Err(", and its database could not be read: no certificate"));
     assert_eq!((&unread.verdict, unread.is_final()), (&Verdict::Unknown, false));
-    assert!(unread.evidence.contains("cp-1 has 3.5.21, and its database was not read"), "{unread:?}");
-    let inconsistent = gate("3.5.21", Ok("old-cp (77ed), which is no member any more"));
+    assert!(unread.evidence.contains("cp-1 runs 3.5.21, and its database could not be read"), "{unread:?}");
+    let inconsistent = gate("3.5.21", Ok("old-cp (77ed), which is no longer a member"));
     assert_eq!(
         (&inconsistent.verdict, inconsistent.is_final(), inconsistent.offenders.len()),
         (&Verdict::Failed, true, 1)

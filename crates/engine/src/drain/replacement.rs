@@ -145,7 +145,7 @@ mod tests {
         };
         assert_eq!(
             texts(&replacements, &cluster)[0],
-            "shop/a: gone; nothing has taken its place yet",
+            "shop/a: removed; no replacement yet",
             "c was there before"
         );
         replacements.apply(&mut cluster, Delta::Upsert(pod_on("w2", "d")));
@@ -160,8 +160,8 @@ mod tests {
         assert_eq!(
             texts(&replacements, &cluster),
             [
-                "shop/a: gone; d runs on w2, Ready",
-                "shop/b: gone; e is Pending: Unschedulable: 0/2 nodes are available"
+                "shop/a: removed; d is Ready on w2",
+                "shop/b: removed; e is Pending: Unschedulable: 0/2 nodes are available"
             ]
         );
         assert!(!replacements.lines(&cluster, &removed)[1].is_settled);
@@ -171,6 +171,6 @@ mod tests {
     fn omits_replacement_when_pods_are_not_watched() {
         let lines =
             Replacements::default().lines(&ClusterState::default(), &[&removed_pod(&pod_on("w1", "a"))]);
-        assert_eq!(lines[0].text, "shop/a: gone");
+        assert_eq!(lines[0].text, "shop/a: removed");
     }
 }

@@ -109,13 +109,13 @@ async fn waits_for_pdb_status_between_evictions() {
     let now = Instant::now();
     let first = fixture.take_ready(16, now);
     assert_eq!(names(&first), ["a"]);
-    assert!(fixture.take_ready(16, now).is_empty(), "one is on its way");
+    assert!(fixture.take_ready(16, now).is_empty(), "an eviction is in flight");
     assert!(matches!(fixture.respond(&first[0], Ok(Eviction::Accepted), now), DrainAction::Continue));
     assert!(fixture.take_ready(16, now).is_empty(), "spent, and the status has not caught up");
     fixture.ledger.apply(Delta::Upsert(budget("web", 0)));
     assert!(fixture.take_ready(16, now).is_empty());
     let text = fixture.progress().items.join("\n");
-    assert!(text.contains("shop/b: waiting for budget shop/web (needs 2, has 2)"), "{text}");
+    assert!(text.contains("shop/b: waiting for PDB shop/web (needs 2, has 2)"), "{text}");
     fixture.ledger.apply(Delta::Upsert(budget("web", 1)));
     assert_eq!(names(&fixture.take_ready(16, now)), ["b"]);
 }
@@ -133,7 +133,7 @@ async fn does_not_evict_while_resolution_holds_pdb() {
     let now = Instant::now();
     let hold = reserved.try_reserve(&key, ReservationPurpose::Resolution);
     assert!(fixture.take_ready(16, now).is_empty());
-    assert!(fixture.progress().items[0].contains("held for a resolution"), "{:?}", fixture.progress());
+    assert!(fixture.progress().items[0].contains("reserved for a remedy"), "{:?}", fixture.progress());
     drop(hold);
     assert_eq!(names(&fixture.take_ready(16, now)), ["a"]);
     assert_eq!(reserved.purpose(&key), Some(ReservationPurpose::Eviction));
@@ -151,7 +151,7 @@ async fn stale_status_does_not_restore_disruptions() {
     assert_eq!(names(&second), ["b"]);
     fixture.respond(&second[0], Ok(Eviction::Accepted), now);
     fixture.ledger.apply(Delta::Upsert(BudgetRow { disrupted: vec!["a".into()], ..budget("web", 1) }));
-    assert!(fixture.take_ready(16, now).is_empty(), "the room of b is spent, though not shown yet");
+    assert!(fixture.take_ready(16, now).is_empty(), "b used the disruption, but the status does not show it yet");
     fixture.ledger.apply(Delta::Upsert(BudgetRow { disrupted: vec!["b".into()], ..budget("web", 1) }));
     assert_eq!(names(&fixture.take_ready(16, now)), ["c"]);
 }
@@ -187,7 +187,7 @@ async fn retries_refusal_after_status_change_or_delay() {
     assert!(fixture.take_ready(16, now + Duration::from_secs(4)).is_empty());
     let due = fixture.ledger.next_wake().expect("a moment");
     assert!(
-        fixture.progress().items[0].contains("(needs 2, has 2); asked again in"),
+        fixture.progress().items[0].contains("(needs 2, has 2); retrying in"),
         "{:?}",
         fixture.progress()
     );
@@ -270,7 +270,7 @@ async fn ledger_predicts_api_server_decision() {
         EvictionDecision::Now(None),
         "webhooks answer first"
     );
-    assert_waits(decide(&web, vec![BudgetRow { observed: 0, ..budget("web", 1) }]), "older than its spec");
+    assert_waits(decide(&web, vec![BudgetRow { observed: 0, ..budget("web", 1) }]), "status is out of date");
     let unsatisfiable = BudgetRow { demand: BudgetConstraint::Nothing, ..budget("web", 0) };
     assert_eq!(
         decide(&web, vec![unsatisfiable.clone()]),
@@ -280,7 +280,7 @@ async fn ledger_predicts_api_server_decision() {
     assert_eq!(
         decide(&unready, vec![budget("web", 0)]),
         EvictionDecision::Now(None),
-        "the budget is met without it"
+        "the PDB is satisfied without it"
     );
     let unmet = BudgetRow { healthy: 1, ..budget("web", 0) };
     assert_waits(decide(&unready, vec![unmet.clone()]), "needs 2, has 1");
@@ -327,7 +327,7 @@ async fn progress_shows_list_error() {
     let drains = [NodeDrain::new("w1".into(), DrainOptions::default(), BTreeSet::new())];
     let text =
         build_progress(&drains, &Ledger::default(), &Replacements::default(), &summary, Instant::now()).text;
-    assert!(text.starts_with("listing the pods") && text.ends_with("connection refused"), "{text}");
+    assert!(text.starts_with("listing pods") && text.ends_with("connection refused"), "{text}");
 }
 
 fn with_priority(name: &str, priority: i32) -> PodRow {
@@ -345,7 +345,7 @@ async fn starts_next_wave_after_previous_is_gone() {
     assert_eq!(names(&first), ["web"]);
     fixture.respond(&first[0], Ok(Eviction::Accepted), now);
     assert!(fixture.take_ready(16, now).is_empty(), "it still terminates");
-    assert!(fixture.progress().items.iter().any(|item| item.contains("waits for the ordinary pods")));
+    assert!(fixture.progress().items.iter().any(|item| item.contains("waiting for default-priority pods")));
     fixture.apply(Delta::Remove(with_priority("web", 0)));
     assert_eq!(names(&fixture.take_ready(16, now)), ["csi"]);
 }
@@ -357,10 +357,10 @@ async fn blocked_pod_does_not_delay_next_wave() {
     let mut fixture = Fixture::new(vec![with_priority("csi", 1000), pod("web")], vec![unsatisfiable]);
     let now = Instant::now();
     let sent = fixture.take_ready(16, now);
-    assert_eq!(names(&sent), ["web"], "a webhook may move it: the server is asked once");
+    assert_eq!(names(&sent), ["web"], "a webhook may move it: one eviction request is sent");
     fixture.respond(&sent[0], Err(budget_full_error()), now);
     assert_eq!(names(&fixture.take_ready(16, now)), ["csi"]);
-    assert!(fixture.take_log().contains("do not wait for shop/web (blocked by budget shop/web"));
+    assert!(fixture.take_log().contains("without waiting for shop/web (blocked by PDB shop/web"));
     assert!(fixture.progress().text.contains("1 pod is stuck"), "{}", fixture.progress().text);
 }
 
@@ -405,7 +405,7 @@ async fn ignores_pod_that_returns_to_node() {
     recreated.key.uid = "uid-new".into();
     fixture.apply(Delta::Upsert(recreated.clone()));
     assert!(fixture.take_ready(16, now).is_empty());
-    assert!(fixture.take_log().contains("came back on w1 as another pod"));
+    assert!(fixture.take_log().contains("was recreated on w1 with a new UID"));
     // A replacement that tolerates the cordon is ignored too.
     let mut other = pod("web-2");
     other.tolerates_cordon = true;
@@ -437,13 +437,13 @@ async fn reports_stuck_pod_once() {
     };
     let mut fixture = Fixture::new(vec![held.clone()], Vec::new());
     fixture.drain.reclassify(&BTreeMap::new());
-    assert!(fixture.take_log().contains("shop/a is stuck: finalizer example.net/x holds it"));
+    assert!(fixture.take_log().contains("shop/a is stuck: blocked by finalizer example.net/x"));
     fixture.drain.reclassify(&BTreeMap::new());
     assert_eq!(fixture.take_log(), "", "once");
     let mut fixture = Fixture::new(vec![PodRow { finalizers: Vec::new(), ..held }], Vec::new());
-    assert!(fixture.progress().items[0].contains("w1 has not removed it"), "{:?}", fixture.progress());
+    assert!(fixture.progress().items[0].contains("w1 has not removed the pod"), "{:?}", fixture.progress());
     fixture.drain.host.is_not_ready = true;
-    assert!(fixture.progress().items[0].contains("w1 does not answer"), "{:?}", fixture.progress());
+    assert!(fixture.progress().items[0].contains("w1 has been unreachable"), "{:?}", fixture.progress());
     assert!(fixture.drain.next_wake().is_none());
 }
 
@@ -465,7 +465,7 @@ async fn estimates_remaining_time_from_eviction_rate() {
         }
     }
     let text = fixture.progress().text;
-    assert_eq!(text, "2 of 4 pods gone, 0 terminating, 2 waiting; about 22s left");
+    assert_eq!(text, "2 of 4 pods removed, 0 terminating, 2 waiting; about 22s left");
 }
 
 #[tokio::test(start_paused = true)]
@@ -477,7 +477,7 @@ async fn pauses_when_server_is_throttling() {
     assert!(
         matches!(fixture.respond(&sent[0], Err(error), now), DrainAction::PauseUntil(until) if until == now + Duration::from_secs(7))
     );
-    assert!(fixture.progress().items[0].contains("asked again in"), "{:?}", fixture.progress());
+    assert!(fixture.progress().items[0].contains("retrying in"), "{:?}", fixture.progress());
 }
 
 #[tokio::test(start_paused = true)]
@@ -485,7 +485,7 @@ async fn delays_retry_of_refused_unready_pod() {
     let mut fixture = Fixture::new(vec![PodRow { ready: false, ..pod("a") }], vec![budget("web", 0)]);
     let now = Instant::now();
     let sent = fixture.take_ready(16, now);
-    assert_eq!(names(&sent), ["a"], "the budget is met without it");
+    assert_eq!(names(&sent), ["a"], "the PDB is satisfied without it");
     fixture.respond(&sent[0], Err(budget_full_error()), now);
     assert!(fixture.take_ready(16, now + Duration::from_secs(4)).is_empty());
     assert_eq!(fixture.take_ready(16, now + Duration::from_secs(8)).len(), 1);

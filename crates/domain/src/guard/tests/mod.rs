@@ -122,7 +122,7 @@ fn denies_reboot_that_breaks_quorum() {
     let denied = required_level(&policy(), &request(Kind::Reboot, &["cp-2"]), input).unwrap_err();
     assert_eq!(
         denied.message,
-        "rebooting cp-2 is denied: 2 of 3 etcd voters are healthy; without cp-2 1 would be left, below the quorum of 2"
+        "rebooting cp-2 is denied: 2 of 3 etcd voters are healthy; without cp-2, 1 would remain, below the quorum of 2"
     );
     // The member that is down may be rebooted, since it does not count as healthy.
     assert!(required_level(&policy(), &request(Kind::Reboot, &["cp-1"]), input).is_ok());
@@ -152,7 +152,7 @@ fn denies_control_plane_reboot_during_alarm() {
     let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
     let denied = required_level(&policy(), &request(Kind::Reboot, &["cp-1"]), input).unwrap_err();
     let expected =
-        "rebooting cp-1 is denied: etcd has an alarm NOSPACE on cp-3: a database has reached its quota";
+        "rebooting cp-1 is denied: etcd has an alarm NOSPACE on cp-3 (database quota reached";
     assert!(denied.message.starts_with(expected), "{denied}");
     assert!(
         required_level(&policy(), &request(Kind::Reboot, &["worker-1"]), input).is_err(),
@@ -168,11 +168,11 @@ fn denies_control_plane_drain_while_another_is_down() {
     let denied = required_level(&policy(), &request(Kind::Drain, &["cp-2"]), input).unwrap_err();
     assert_eq!(
         denied.message,
-        "draining cp-2 is denied: another control-plane node, cp-1, is away (not Ready)"
+        "draining cp-2 is denied: control-plane node cp-1 is not Ready"
     );
     assert!(
         required_level(&policy(), &request(Kind::Drain, &["cp-1"]), input).is_ok(),
-        "the one that is away"
+        "the node that is down"
     );
     assert!(required_level(&policy(), &request(Kind::Drain, &["worker-1"]), input).is_ok());
 }
@@ -184,7 +184,7 @@ fn single_voter_denial_suggests_accept_outage() {
     let input = GuardInput { cluster: Some(&cluster_state(&table, &view)), lock: None };
     let denied = required_level(&policy(), &request(Kind::Reboot, &["cp-1"]), input).unwrap_err();
     assert!(
-        denied.message.contains("1 of 1 etcd voters is healthy; without cp-1 0 would be left"),
+        denied.message.contains("1 of 1 etcd voters is healthy; without cp-1, 0 would remain"),
         "{denied}"
     );
     assert!(denied.hint.as_deref().is_some_and(|hint| hint.contains("--accept-outage")), "{denied}");
@@ -196,7 +196,7 @@ fn denies_control_plane_reboot_while_another_is_down() {
     nodes.insert(node("cp-3", true, false));
     let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
     let denied = required_level(&policy(), &request(Kind::Reboot, &["cp-1"]), input).unwrap_err();
-    assert!(denied.message.contains("cp-3, is away"), "{denied}");
+    assert!(denied.message.contains("control-plane node cp-3 is not Ready"), "{denied}");
     assert!(required_level(&policy(), &request(Kind::Reboot, &["worker-1"]), input).is_ok());
 }
 
@@ -215,9 +215,9 @@ fn held_lock_denies_conflicting_runs() {
 #[test]
 fn denies_malformed_requests() {
     let cases = [
-        (request(Kind::Drain, &[]), "needs the name of a node"),
+        (request(Kind::Drain, &[]), "requires a node name"),
         (request(Kind::Reboot, &["cp-1", "cp-2"]), "one node at a time"),
-        (request(Kind::Cordon, &["nowhere"]), "no node named nowhere"),
+        (request(Kind::Cordon, &["nowhere"]), "node nowhere not found"),
     ];
     for (request, expected) in cases {
         let denied = level_on_healthy_cluster(&request).unwrap_err();
@@ -277,7 +277,7 @@ fn allows_replacing_only_a_lost_node() {
     let denied = replace_level([false, false, true]).unwrap_err();
     assert_eq!(
         denied.message,
-        "replacing cp-1 is denied: etcd has no quorum: 1 of 3 voters answers, 2 are needed"
+        "replacing cp-1 is denied: etcd has no quorum: 1 of 3 voters responds, 2 required"
     );
     assert!(denied.hint.is_some_and(|hint| hint.contains("pitstop plan restore")));
     let (mut nodes, mut etcd) = cluster([false, true, true]);
@@ -294,7 +294,7 @@ fn allows_replacing_only_a_lost_node() {
     assert!(level_for(&nodes, &etcd, None, "cp-1").unwrap_err().message.contains("etcd member is healthy"));
     etcd.members[0].health = MemberHealth::Unstarted;
     nodes.insert(node("cp-3", true, false));
-    assert!(level_for(&nodes, &etcd, None, "cp-1").unwrap_err().message.contains("cp-3, is away"));
+    assert!(level_for(&nodes, &etcd, None, "cp-1").unwrap_err().message.contains("control-plane node cp-3 is not Ready"));
 }
 
 #[test]

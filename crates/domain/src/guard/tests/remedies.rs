@@ -19,7 +19,7 @@ fn remedy_level_depends_on_risk() {
     for remedy in [Remedy::Wait, Remedy::SkipPod, Remedy::SkipNode, Remedy::Surge, Remedy::Restart] {
         assert_eq!(level_for(remedy, false), Ok(ConfirmLevel::Key), "{remedy}");
     }
-    assert_eq!(level_for(Remedy::Surge, true), typed("web"), "what is unknown asks for more");
+    assert_eq!(level_for(Remedy::Surge, true), typed("web"), "uncertainty requires stronger confirmation");
     assert_eq!(level_for(Remedy::Relax, false), typed("web"));
     assert_eq!(level_for(Remedy::AllowUnhealthy, false), typed("web"));
     assert_eq!(level_for(Remedy::DeleteHealthy, false), typed("web-1"));

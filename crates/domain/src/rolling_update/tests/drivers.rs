@@ -48,7 +48,7 @@ fn tracks_manual_kubeadm_upgrade_without_reboot() {
     sim.advance(5);
     sim.drain("cp-1", 10);
     assert_eq!(sim.phase("cp-1"), NodePhase::Draining);
-    assert_eq!(sim.status_detail("cp-1"), "drained, waits for its restart");
+    assert_eq!(sim.status_detail("cp-1"), "drained, waiting for restart");
     sim.update_node("cp-1", |row| row.version = NEW_VERSION.into());
     assert_eq!(sim.phase("cp-1"), NodePhase::Ready);
     assert_eq!(sim.status_detail("cp-1"), "still cordoned");
@@ -67,16 +67,16 @@ fn tracks_kops_replacement_with_new_name() {
     for name in ["cp-1", "worker-1", "worker-2"] {
         sim.update_node(name, |row| row.foreign_locks = vec!["kops: scheduled for update".into()]);
     }
-    assert!(sim.rolling_update.is_roll(), "its marks say so before anything else happens");
+    assert!(sim.rolling_update.is_roll(), "the markers alone identify a roll");
     assert_eq!(sim.rolling_update.driver.as_deref(), Some("kops"));
     sim.cordon("worker-1", "kops");
     sim.drain("worker-1", 10);
     sim.remove("worker-1");
     assert_eq!(sim.phase("worker-1"), NodePhase::Down);
-    assert_eq!(sim.status_detail("worker-1"), "removed; a new node is to come");
+    assert_eq!(sim.status_detail("worker-1"), "removed; waiting for a replacement");
     sim.advance(40);
     sim.add("worker-9");
-    assert!(sim.rolling_update.track(&"worker-1".into()).is_none(), "its turn goes on under the new name");
+    assert!(sim.rolling_update.track(&"worker-1".into()).is_none(), "its update continues under the new name");
     assert_eq!(sim.phase("worker-9"), NodePhase::Back);
     sim.advance(10);
     sim.set_ready("worker-9");
@@ -85,7 +85,7 @@ fn tracks_kops_replacement_with_new_name() {
     let track = sim.rolling_update.track(&"worker-9".into()).unwrap();
     assert_eq!(track.replaces, Some("worker-1".into()));
     assert_eq!(track.took.map(|span| span.as_secs()), Some(60));
-    assert!(sim.status_detail("worker-9").starts_with("for worker-1: v1.34.2 → v1.35.1"));
+    assert!(sim.status_detail("worker-9").starts_with("replaced worker-1: v1.34.2 → v1.35.1"));
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn matches_surge_node_with_removed_node() {
     sim.cordon("worker-1", "eks");
     sim.add("worker-3");
     sim.set_ready("worker-3");
-    assert_eq!(sim.rolling_update.progress().1, 2, "a node more is none to roll");
+    assert_eq!(sim.rolling_update.progress().1, 2, "a surge node is not part of the roll");
     assert_eq!(sim.rolling_update.surge_nodes().count(), 1);
     sim.drain("worker-1", 10);
     sim.remove("worker-1");
@@ -142,7 +142,7 @@ fn ignores_preexisting_cordons_and_failures() {
     assert_eq!(sim.status_detail("worker-2"), "was cordoned before the roll");
     assert_eq!(sim.status_detail("worker-3"), "was not Ready before the roll");
     sim.change_boot_id("worker-2");
-    assert_eq!(sim.phase("worker-2"), NodePhase::Done, "the old cordon stays, its turn was the reboot");
+    assert_eq!(sim.phase("worker-2"), NodePhase::Done, "the old cordon stays, the reboot was its update");
     assert_eq!(sim.outcome(), Some(RollEnd::Complete), "the broken one is not waited for");
 }
 
@@ -193,7 +193,7 @@ fn mixed_versions_alone_are_not_a_roll() {
         Simulation::with_nodes(vec![newer, node("worker-1"), node("worker-2")], WatchArgs::default());
     assert_eq!(sim.rolling_update.stage, RollStage::Idle);
     let message = sim.rolling_update.describe_idle();
-    assert_eq!(message, "versions are mixed (1 at v1.35.1, 2 at v1.34.2), and no node is being updated");
+    assert_eq!(message, "mixed versions (1 at v1.35.1, 2 at v1.34.2); no update in progress");
     sim.cordon("worker-1", "kubectl-cordon");
     assert_eq!(sim.rolling_update.progress(), (1, 3), "the newer version is the target, as it seems");
     sim.drain("worker-1", 3);
@@ -249,7 +249,7 @@ fn prefers_replacement_from_same_zone() {
     sim.set_ready("cp-1");
     sim.cordon("cp-2", "kops");
     sim.remove("cp-2");
-    assert_eq!(sim.phase("cp-2"), NodePhase::Down, "its own zone's node is still to come");
+    assert_eq!(sim.phase("cp-2"), NodePhase::Down, "the replacement in its zone has not joined yet");
     sim.advance(121);
     assert!(sim.rolling_update.track(&"cp-2".into()).is_none(), "nothing came there");
 }
@@ -283,8 +283,8 @@ fn reports_unready_critical_pod_as_delay() {
     let RollPace::Quiet(message) = sim.rolling_update.pace(sim.now) else {
         panic!("{:?}", sim.rolling_update.pace(sim.now))
     };
-    assert!(message.contains("may wait for kube-system/dns-controller-1 (CrashLoopBackOff)"), "{message}");
-    assert!(message.starts_with("nothing has moved"), "{message}");
+    assert!(message.contains("may be waiting for kube-system/dns-controller-1 (CrashLoopBackOff)"), "{message}");
+    assert!(message.starts_with("no progress for"), "{message}");
     sim.advance(20);
     let pace = sim.rolling_update.pace(sim.now);
     assert!(matches!(&pace, RollPace::Stuck(stall) if stall.why.contains("dns-controller-1")), "{pace:?}");
@@ -300,7 +300,7 @@ fn uncordoned_reboots_are_reported_as_crashes() {
         sim.set_ready(name);
         sim.advance(5);
     }
-    let message = "2 nodes rebooted by themselves lately";
+    let message = "2 nodes recently rebooted unexpectedly";
     assert_eq!(sim.rolling_update.headline(sim.now).as_deref(), Some(message));
     assert!(sim.rolling_update.describe_idle().ends_with(message), "{}", sim.rolling_update.describe_idle());
     assert!(!sim.rolling_update.is_roll() && sim.rolling_update.timeline.iter().len() == 0);
@@ -353,10 +353,10 @@ fn node_serviced_without_visible_change_is_done() {
     sim.set_unreachable("cp-1");
     sim.advance(5);
     sim.set_ready("cp-1");
-    assert_eq!(sim.status_detail("cp-1"), "drained, waits for its restart");
+    assert_eq!(sim.status_detail("cp-1"), "drained, waiting for restart");
     sim.uncordon("cp-1");
     sim.advance(60);
-    assert_eq!(sim.status_detail("cp-1"), "takes pods again; the last check runs");
+    assert_eq!(sim.status_detail("cp-1"), "schedulable; running the final check");
     sim.update_node("cp-1", |row| row.taints.clear());
     assert_eq!((sim.phase("cp-1"), sim.rolling_update.progress()), (NodePhase::Done, (1, 3)));
 }

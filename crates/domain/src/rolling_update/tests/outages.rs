@@ -74,13 +74,13 @@ fn unknown_pods_are_not_treated_as_drained() {
         let mut sim = Simulation::new(0, 3);
         sim.cluster.observe(Observation::TableFailure(table, Some(unreachable_failure())));
         sim.cordon("worker-1", "ann");
-        assert_eq!(sim.status_detail("worker-1"), "its pods are unknown");
+        assert_eq!(sim.status_detail("worker-1"), "pod status unknown");
         let messages = sim.rolling_update.timeline.iter().map(|entry| entry.text.clone()).collect::<Vec<_>>();
-        assert!(messages.iter().any(|text| text.ends_with("its pods are unknown")), "{messages:?}");
+        assert!(messages.iter().any(|text| text.ends_with("pod count unknown")), "{messages:?}");
         sim.advance(5);
         sim.uncordon("worker-1");
         let track = sim.rolling_update.track(&"worker-1".into()).unwrap();
-        assert_eq!(track.updates, 0, "a cordon that was taken back is no turn");
+        assert_eq!(track.updates, 0, "a reverted cordon is not an update");
         assert_ne!(track.phase, NodePhase::Done);
     }
 }
@@ -100,7 +100,7 @@ fn stopped_update_reports_marked_nodes_as_remaining() {
     assert_eq!(sim.rolling_update.aim, UpdateTarget::Rebooted);
     assert!(sim.rolling_update.knows_pending_nodes());
     assert!(
-        sim.rolling_update.describe_outcome().contains("2 nodes are left"),
+        sim.rolling_update.describe_outcome().contains("2 nodes remaining"),
         "{}",
         sim.rolling_update.describe_outcome()
     );

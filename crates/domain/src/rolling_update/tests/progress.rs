@@ -15,9 +15,9 @@ fn permanent_pdb_block_stalls_immediately() {
     let mut sim = Simulation::new(0, 2);
     sim.set_budget(3, 3, 0);
     sim.cordon("worker-1", "kops");
-    assert_eq!(sim.status_detail("worker-1"), "blocked by shop/web (needs 3, has 3)");
+    assert_eq!(sim.status_detail("worker-1"), "blocked by shop/web (requires 3, has 3)");
     let stall = current_stall(&sim).unwrap();
-    assert_eq!(stall.why, "worker-1 is cordoned, blocked by shop/web (needs 3, has 3)");
+    assert_eq!(stall.why, "worker-1 is cordoned, blocked by shop/web (requires 3, has 3)");
     assert_eq!(stall.budget.map(|key| key.to_string()).as_deref(), Some("shop/web"));
     assert!(sim.events("worker-1").contains(&E::Blocked));
     sim.advance(840);
@@ -35,7 +35,7 @@ fn transient_pdb_block_stalls_after_delay() {
     let mut sim = Simulation::new(0, 2);
     sim.set_budget(2, 2, 0);
     sim.cordon("worker-1", "kops");
-    assert!(sim.status_detail("worker-1").starts_with("blocked by shop/web (needs 2, has 2)"));
+    assert!(sim.status_detail("worker-1").starts_with("blocked by shop/web (requires 2, has 2)"));
     assert!(current_stall(&sim).is_none(), "the third pod may come back");
     assert!(!sim.events("worker-1").contains(&E::Blocked));
     sim.advance(61);
@@ -84,14 +84,14 @@ fn distinguishes_quiet_from_stuck_using_samples() {
     let RollPace::Quiet(message) = sim.rolling_update.pace(sim.now) else {
         panic!("{:?}", sim.rolling_update.pace(sim.now))
     };
-    assert_eq!(message, "no progress seen for 45s: worker-3 is away for 45s (usually 30s)");
+    assert_eq!(message, "no progress observed for 45s: worker-3 has been down for 45s (typically 30s)");
     sim.advance(60);
     assert!(current_stall(&sim).is_some(), "three times the slow tenth is late");
     assert_eq!(sim.phase("worker-3"), NodePhase::Down);
     sim.advance(60);
     assert_eq!(sim.phase("worker-3"), NodePhase::Failed, "five times is failed");
     let stall = current_stall(&sim).unwrap();
-    assert!(stall.why.starts_with("worker-3 failed: did not come back for"), "{}", stall.why);
+    assert!(stall.why.starts_with("worker-3 failed: not recovered after"), "{}", stall.why);
     sim.change_boot_id("worker-3");
     sim.set_ready("worker-3");
     sim.uncordon("worker-3");
@@ -126,7 +126,7 @@ fn abandoned_update_stops_after_idle_timeout() {
         sim.advance(10);
     }
     sim.advance(200);
-    assert!(current_stall(&sim).is_some_and(|stall| stall.node.is_none()), "nobody works on a node");
+    assert!(current_stall(&sim).is_some_and(|stall| stall.node.is_none()), "no node is being updated");
     sim.advance(100);
     assert_eq!(sim.outcome(), Some(RollEnd::Stopped));
     assert!(
@@ -135,7 +135,7 @@ fn abandoned_update_stops_after_idle_timeout() {
         sim.rolling_update.describe_outcome()
     );
     sim.cordon("worker-4", "ann");
-    assert!(sim.rolling_update.is_rolling(), "it goes on after all");
+    assert!(sim.rolling_update.is_rolling(), "the roll resumed");
     assert_eq!(sim.rolling_update.progress(), (3, 4));
 }
 
@@ -171,7 +171,7 @@ fn reports_no_stall_during_api_outage() {
 fn estimate_requires_two_samples() {
     let mut sim = Simulation::new(0, 4);
     sim.cordon("worker-1", "ann");
-    assert_eq!(sim.rolling_update.estimate(sim.now).unwrap_err(), "no estimate yet: no node measured");
+    assert_eq!(sim.rolling_update.estimate(sim.now).unwrap_err(), "no estimate yet: no nodes measured");
     sim.uncordon("worker-1");
     sim.reboot("worker-1", "ann");
     assert_eq!(sim.rolling_update.estimate(sim.now).unwrap_err(), "no estimate yet: 1 node measured");
@@ -187,12 +187,12 @@ fn estimates_end_from_updates_and_intervals() {
     let estimate = sim.rolling_update.estimate(sim.now).unwrap();
     // Four updates of 50s remain, and the first of the four 10s intervals has elapsed.
     assert_eq!(estimate.ends.since(sim.now).as_secs(), 4 * 50 + 3 * 10);
-    assert_eq!(estimate.basis, "2 turns measured, 50s each + 10s between");
+    assert_eq!(estimate.basis, "based on 2 nodes, 50s each + 10s pause");
     sim.cordon("worker-3", "ann");
     sim.advance(20);
     let estimate = sim.rolling_update.estimate(sim.now).unwrap();
     assert_eq!(estimate.ends.since(sim.now).as_secs(), 30 + 3 * 60);
-    assert!(sim.rolling_update.headline(sim.now).unwrap().starts_with("rolling 2/6, ends about "));
+    assert!(sim.rolling_update.headline(sim.now).unwrap().starts_with("rolling 2/6, ETA "));
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn estimate_reflects_concurrent_updates() {
     }
     let estimate = sim.rolling_update.estimate(sim.now).unwrap();
     assert_eq!(estimate.ends.since(sim.now).as_secs(), 2 * 60 - 10);
-    assert!(estimate.basis.ends_with("2 at once"), "{}", estimate.basis);
+    assert!(estimate.basis.ends_with("2 at a time"), "{}", estimate.basis);
 }
 
 #[test]

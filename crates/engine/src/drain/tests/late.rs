@@ -17,9 +17,9 @@ async fn releases_pdb_when_pod_disappears_before_response() {
         let sent = fixture.take_ready(16, now);
         assert_eq!(names(&sent), ["a"]);
         fixture.apply(Delta::Remove(pod("a")));
-        assert!(fixture.take_ready(16, now).is_empty(), "its answer is not there yet");
+        assert!(fixture.take_ready(16, now).is_empty(), "the response has not arrived yet");
         assert!(matches!(fixture.respond(&sent[0], response, now), DrainAction::Continue));
-        assert_eq!(reserved.purpose(&budget("web", 1).key), None, "nothing is on its way");
+        assert_eq!(reserved.purpose(&budget("web", 1).key), None, "no eviction is in flight");
         fixture.ledger.apply(Delta::Upsert(BudgetRow { disrupted: vec!["a".into()], ..budget("web", 1) }));
         assert_eq!(names(&fixture.take_ready(16, now)), ["b"]);
     }
@@ -31,7 +31,7 @@ async fn counts_each_moved_pod_once() {
     let now = Instant::now();
     let sent = fixture.take_ready(16, now);
     fixture.respond(&sent[0], Ok(Eviction::Accepted), now);
-    assert_eq!(fixture.drain.take_moved(), ["uid-a"], "let go, and not gone yet");
+    assert_eq!(fixture.drain.take_moved(), ["uid-a"], "evicted but not removed yet");
     fixture.apply(Delta::Remove(pod("b")));
     assert_eq!((fixture.drain.take_moved(), fixture.drain.removed_count()), (vec!["uid-b".to_owned()], 1));
 }
@@ -68,10 +68,10 @@ async fn skipped_pod_is_not_counted_as_staying() {
     assert_eq!(fixture.drain.pending_skips(&reserved), std::slice::from_ref(&key));
     fixture.drain.skip_pod(&key);
     reserved.acknowledge_skip(&key);
-    assert!(skip_request.await.expect("an answer"), "a drain has heeded it");
+    assert!(skip_request.await.expect("an answer"), "a drain handled the request");
     assert!(fixture.drain.is_done());
     assert_eq!((fixture.drain.staying_count(), fixture.drain.skipped_pods().count()), (0, 1));
     assert!(!reserved.is_skip_requested(&key), "it was for this drain alone");
-    assert!(!reserved.request_skip(&key, Duration::from_secs(10)).await, "nobody heeds it");
-    assert!(!reserved.is_skip_requested(&key), "and nobody will");
+    assert!(!reserved.request_skip(&key, Duration::from_secs(10)).await, "no drain handles the request");
+    assert!(!reserved.is_skip_requested(&key), "the request is discarded");
 }
