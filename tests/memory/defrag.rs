@@ -42,5 +42,5 @@ async fn steps_do_not_depend_on_sizes_alarms_or_leadership() {
 async fn denies_defrag_while_a_member_is_down() {
     let (_, allowed) = plan_defrag(&TestEnv::new("one-member-down")).await;
     let denied = allowed.expect_err("a quorum without one to spare").to_line();
-    assert!(denied.contains("2 of 3 voters serve") && denied.contains("bring cp-3 back first"), "{denied}");
+    assert!(denied.contains("2 of 3 voters serving") && denied.contains("recover cp-3 first"), "{denied}");
 }

@@ -79,7 +79,7 @@ impl ConsoleDriver {
     /// Waits until a dialog containing `text` accepts confirmation.
     pub async fn wait_for_dialog(&mut self, text: &str) {
         self.wait_until(&format!("{text:?} is armed"), |screen| {
-            screen.contains(text) && !screen.contains("in a moment")
+            screen.contains(text) && !screen.contains(" (wait)")
         })
         .await;
     }

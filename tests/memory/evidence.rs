@@ -55,7 +55,7 @@ async fn pods_are_unknown_rather_than_stuck_while_the_connection_is_down() {
         let (mut log, mut is_cut) = (Vec::new(), false);
         let view = run(&stage, Kind::Drain, |change, _| {
             log.extend(messages(change));
-            if !is_cut && log.iter().any(|line| line.contains("of grace left")) {
+            if !is_cut && log.iter().any(|line| line.contains("grace period ends in")) {
                 is_cut = true;
                 stage.sim.faults().set_connection_for(outage, Duration::from_secs(90));
             }
@@ -63,7 +63,7 @@ async fn pods_are_unknown_rather_than_stuck_while_the_connection_is_down() {
         .await;
         assert_eq!(view.state, RunState::Done, "{outage:?}");
         assert_eq!(log.iter().find(|line| line.contains("stuck")), None, "{outage:?}");
-        assert!(log.iter().any(|line| line.contains("unknown since")), "{outage:?}: {log:#?}");
+        assert!(log.iter().any(|line| line.contains("status unknown for")), "{outage:?}: {log:#?}");
     }
 }
 
@@ -77,7 +77,7 @@ async fn pods_are_not_stuck_because_the_local_clock_is_ahead() {
     let view = run(&stage, Kind::Drain, |change, _| log.extend(messages(change))).await;
     assert_eq!(view.state, RunState::Done);
     assert_eq!(log.iter().find(|line| line.contains("stuck")), None);
-    assert!(log.iter().any(|line| line.contains("of grace left")), "{log:#?}");
+    assert!(log.iter().any(|line| line.contains("grace period ends in")), "{log:#?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -86,7 +86,7 @@ async fn pod_that_the_server_still_lists_is_reported_as_stuck() {
     let mut log = Vec::new();
     run(&stage, Kind::Drain, |change, _| log.extend(messages(change))).await;
     assert!(log.iter().any(|line| line.contains("is stuck: finalizer example.net/flush")));
-    assert_eq!(log.iter().find(|line| line.contains("unknown since")), None);
+    assert_eq!(log.iter().find(|line| line.contains("status unknown for")), None);
 }
 
 #[tokio::test(start_paused = true)]

@@ -188,7 +188,7 @@ impl FaultTest {
                     self.is_during_fault(self.step_started) && self.is_during_fault(event.at);
                 assert!(
                     !(fault.is_total() && needs_api(kind) && is_during_fault),
-                    "{fault:?}: {kind:?} ended well while nothing could be read: {message}"
+                    "{fault:?}: {kind:?} succeeded although all reads failed: {message}"
                 );
             }
             RunChange::StepEnded { step, outcome: Outcome::Failed(failure), .. } => {
@@ -210,7 +210,7 @@ impl FaultTest {
             }
             RunChange::State { state: RunState::Failed, .. } => {
                 self.retries += 1;
-                assert!(self.retries < 4, "{fault:?}: it does not go on: {snapshot:#?}");
+                assert!(self.retries < 4, "{fault:?}: the run makes no progress: {snapshot:#?}");
                 tokio::time::sleep(fault.duration()).await;
                 self.run.commands.send(RunCommand::Retry).await.expect("the run listens");
             }

@@ -14,7 +14,7 @@ async fn close_and_quit(driver: &mut ConsoleDriver) {
 fn shows_single_down_node_in_large_cluster() {
     let scenario = "[size]\nworkers = 60\n[[node]]\nname = \"worker-48\"\nlost = \"7m\"\n";
     with_console_sized(SMALL, scenario, async |driver, _| {
-        let screen = driver.wait_for("✗ worker-48 down for 7 min").await;
+        let screen = driver.wait_for("✗ worker-48 down for 7m").await;
         assert!(screen.contains("1 down"), "{screen}");
         let row = screen.lines().find(|line| line.contains("worker-48") && line.contains("✗ down"));
         assert!(row.is_some(), "its row is among the first\n{screen}");
@@ -25,9 +25,9 @@ fn shows_single_down_node_in_large_cluster() {
 #[test]
 fn shows_stuck_rolling_update() {
     with_console_sized(SMALL, "roll-stuck", async |driver, _| {
-        driver.wait_for("Roll stuck: worker-4 drains, blocked by").await;
+        driver.wait_for("Roll stuck: worker-4 is draining, blocked by").await;
         driver.type_text("B").await;
-        driver.wait_for("shop/web blocks: ways out").await;
+        driver.wait_for("Eviction blocked by PDB shop/web").await;
         close_and_quit(driver).await;
     });
 }

@@ -249,7 +249,7 @@ async fn denies_takeover_of_live_run() {
     let (failure, (view, _)) = tokio::join!(find_record(&bob, &id), completion);
     let failure = failure.expect_err("it lives");
     assert_eq!(failure.kind, FailureKind::Denied);
-    assert!(failure.message.contains("is under way: ann@desk"), "{failure}");
+    assert!(failure.message.contains("is in progress: ann@desk"), "{failure}");
     assert_eq!(view.state, RunState::Done);
     assert!(journal::list(&bob.settings.state_dir).is_empty(), "nothing was installed");
 }
@@ -282,11 +282,11 @@ async fn reports_corrupt_and_newer_journal_copies() {
     let name = format!("{id}.v1.gz");
     let zeros = "H4sIAAAAAAAAA2NgGAWjYBSMVAAALiYPJAAEAAA=";
     for (bytes, expected) in [
-        (json!("bm90IGd6aXA="), "cannot be read"),
-        (json!("H4sI"), "cannot be read"),
-        (json!(""), "cannot be read"),
-        (json!("%%%"), "cannot be read"),
-        (json!(zeros), "cannot be read"),
+        (json!("bm90IGd6aXA="), "cannot read "),
+        (json!("H4sI"), "cannot read "),
+        (json!(""), "cannot read "),
+        (json!("%%%"), "cannot read "),
+        (json!(zeros), "cannot read "),
     ] {
         modify_journal_copies(&env, |map| map["binaryData"][&name] = bytes.clone());
         let failure = find_record(&bob, &id).await.expect_err("it is damaged");
@@ -294,7 +294,7 @@ async fn reports_corrupt_and_newer_journal_copies() {
     }
     modify_journal_copies(&env, |map| map["binaryData"] = json!({format!("{id}.v2.gz"): "AAAA"}));
     let failure = find_record(&bob, &id).await.expect_err("it is newer");
-    assert!(failure.message.contains("written by a newer pitstop (format 2"), "{failure}");
+    assert!(failure.message.contains("has format 2, but this pitstop supports up to"), "{failure}");
     // The next run deletes unreadable copies but keeps those in a newer format.
     modify_journal_copies(&env, |map| map["binaryData"]["old.v1.gz"] = json!("AAAA"));
     let run = start_run(&env.backends, &Request::new(Kind::Reboot, vec!["worker-1".into()])).await;

@@ -199,7 +199,7 @@ async fn distinguishes_refused_reboot_from_dropped_connection() {
         fixture.hosts.reboot(fixture.node(name), &rows::permit(Kind::Reboot, &[name]), async { Ok(()) }).await
     };
     let host = |name| fixture.cluster.host(name).expect("host");
-    let stop = async { Err(Error::new(FailureKind::Cancelled, "reboot", "cp-1", "stopped before it")) };
+    let stop = async { Err(Error::new(FailureKind::Cancelled, "reboot", "cp-1", "cancelled before sending")) };
     let cp1 = fixture.node("cp-1");
     let stopped = fixture.hosts.reboot(cp1, &rows::permit(Kind::Reboot, &["cp-1"]), stop).await;
     assert_eq!(stopped.expect_err("stopped").kind, FailureKind::Cancelled);
@@ -295,7 +295,7 @@ async fn verifies_backups_and_removes_failed_ones() {
     assert!(!listed.contains("/tmp/"), "kubeadm's copies of etcd: {listed}");
     assert_eq!(fixture.hosts.kubeadm_backups_size(fixture.node("cp-2")).await, Some(1024));
     assert_eq!(archive.meta.entries, listed.lines().count() as u64);
-    assert_eq!(store::list(&dir).expect("list").len(), 1, "an archive is no snapshot");
+    assert_eq!(store::list(&dir).expect("list").len(), 1, "an archive is not a snapshot");
 
     let count = || std::fs::read_dir(&dir).expect("dir").count();
     assert_eq!(count(), 4);
@@ -303,7 +303,7 @@ async fn verifies_backups_and_removes_failed_ones() {
     tokio::time::advance(Duration::from_secs(2)).await;
     let error =
         etcd.snapshot(Some(&"cp-2".into()), &dir, |_, _| {}, &cancel, &permit).await.expect_err("flipped");
-    assert!(error.to_string().contains("changed on the way"), "{error}");
+    assert!(error.to_string().contains("corrupted in transit"), "{error}");
     fixture.cluster.ensemble().update_faults("cp-3", |faults| {
         faults.corrupt_snapshot = false;
         faults.cut_snapshot_after = Some(100_000);
@@ -311,7 +311,7 @@ async fn verifies_backups_and_removes_failed_ones() {
     let error =
         etcd.snapshot(Some(&"cp-2".into()), &dir, |_, _| {}, &cancel, &permit).await.expect_err("cut");
     assert_eq!(error.kind, FailureKind::Unreachable, "{error}");
-    assert_eq!(count(), 4, "nothing of the failed ones is left");
+    assert_eq!(count(), 4, "failed transfers leave no files");
 }
 
 #[tokio::test(start_paused = true)]

@@ -147,7 +147,7 @@ async fn drain_only_roll_needs_no_ssh() {
 #[tokio::test(start_paused = true)]
 async fn missing_local_setup_is_refused_before_the_lock() {
     let stage = TestEnv::new("");
-    assert_refused(&stage.backends, &request(Kind::PowerCycle, &["worker-1"]), "no management controller")
+    assert_refused(&stage.backends, &request(Kind::PowerCycle, &["worker-1"]), "no BMC is configured")
         .await;
     let mut backends = stage.backends.clone();
     backends.settings.service.after =
@@ -208,7 +208,7 @@ fn dialog_shows_the_preflight_result() {
             desk.type_line(":reboot cp-2").await;
             let screen = desk.wait_for("Running preflight checks").await;
             assert!(!screen.contains("will finish"), "{screen}");
-            let screen = desk.wait_for("Preflight fails: could not verify sudo permission").await;
+            let screen = desk.wait_for("Preflight failed: could not verify sudo permission").await;
             assert!(!screen.contains("will finish"), "{screen}");
             desk.press(KeyCode::Esc, KeyModifiers::NONE).await;
             desk.wait_until_gone("Reboot cp-2?").await;

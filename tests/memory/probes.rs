@@ -43,7 +43,7 @@ impl FakeApp {
                 let millis = if is_slow { 700 } else { 20 };
                 tokio::time::sleep(Duration::from_millis(if is_failing { 400 } else { millis })).await;
                 let is_odd = app.odd.fetch_xor(true, Ordering::Relaxed);
-                if is_failing && is_odd { Err("answered 503".to_owned()) } else { Ok(()) }
+                if is_failing && is_odd { Err("HTTP 503".to_owned()) } else { Ok(()) }
             })
         });
         ProbeRunner::from_probes(vec![(spec, prober)])
@@ -170,7 +170,7 @@ async fn failing_probe_ends_automatic_mode_with_reason() {
     assert_eq!(run.view().state, RunState::Done);
     let record = journal::find(&env.backends.settings.state_dir, None).expect("a journal");
     let page = render_markdown(&RunReport::new(&record));
-    assert!(page.contains("error budget spent") && page.contains("answered 503"), "{page}");
+    assert!(page.contains("error budget exhausted") && page.contains("HTTP 503"), "{page}");
     assert!(!page.contains("topsecret"), "{page}");
 }
 
@@ -184,8 +184,8 @@ async fn healthy_run_reports_statistics_matching_baseline() {
     let probe = view.watched.ended.first().expect("a last word");
     assert_eq!(probe.verdict, ProbeVerdict::AsBaseline);
     assert!(
-        probe.message.contains("0 failed, p50 20 ms, p95 20 ms, p99 20 ms; baseline of 100: 0 failed")
-            && probe.message.starts_with("as the baseline: "),
+        probe.message.contains("0 failed, p50 20 ms, p95 20 ms, p99 20 ms; baseline 100 sent, 0 failed")
+            && probe.message.starts_with("matches baseline: "),
         "{}",
         probe.message
     );
@@ -205,7 +205,7 @@ async fn healthy_run_reports_statistics_matching_baseline() {
     );
     assert!(!record.events.iter().any(|event| matches!(event.change, RunChange::Probed { .. })));
     let page = render_markdown(&RunReport::new(&record));
-    assert!(page.contains("as the baseline"), "{page}");
+    assert!(page.contains("matches baseline"), "{page}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -215,7 +215,7 @@ async fn unattended_run_does_not_start_if_probe_already_fails() {
     let mut run = RunDriver::start(&env, &app, "worker-1", Confirmation::Flag { context: None }, false).await;
     let held = run.wait_until(|change, _| matches!(change, RunChange::Held { .. })).await;
     let RunChange::Held { step: 0, why: reason } = &held.change else { panic!("{held:?}") };
-    assert!(reason.starts_with("probe web.example.org fails already: "), "{reason}");
+    assert!(reason.starts_with("probe web.example.org is already failing: "), "{reason}");
     run.wait_until(is_state(RunState::Waiting)).await;
     run.run.cancel.cancel();
     while run.next_event().await.is_some() {}
@@ -232,7 +232,7 @@ async fn unattended_run_waits_while_application_is_slow() {
     let RunChange::Noted { step, text, .. } = &warning.change else { panic!("{warning:?}") };
     assert!(
         text.contains(" were slow in the last 10s (over 500 ms, ")
-            && text.ends_with(" waits until that is over"),
+            && text.ends_with(" until latency recovers"),
         "{text}"
     );
     let waited_from = tokio::time::Instant::now();

@@ -46,7 +46,7 @@ fn replay_reproduces_recorded_screen() {
         advance_reboot_to_backup(driver).await;
         driver.send_event(Event::Resize(140, 45)).await;
         driver.type_text("w").await;
-        live_screen = driver.wait_for("play them with: pitstop replay").await;
+        live_screen = driver.wait_for("replay with: pitstop replay").await;
         // Copy the file, because its temporary directory is deleted with the simulated cluster.
         path = std::env::temp_dir().join(format!("pitstop-recorder-{}.jsonl", std::process::id()));
         let file = find_recording(env.dir.path());
@@ -99,7 +99,7 @@ fn replay_runs_to_end_without_input() {
     with_console("default", async |driver, env| {
         driver.wait_for("can lose 1").await;
         driver.type_text("w").await;
-        driver.wait_for("play them with: pitstop replay").await;
+        driver.wait_for("replay with: pitstop replay").await;
         text = std::fs::read_to_string(find_recording(env.dir.path())).expect("the file");
         driver.type_text("q").await;
     });

@@ -40,7 +40,7 @@ async fn rehearse(env: &TestEnv, flags: &RunFlags, times: usize) -> Rehearsal {
         unsimulated: Vec::new(),
     };
     let rehearsal = run_trials(&config).expect("it is played");
-    assert!(!config.dir.exists(), "the copy's files are gone");
+    assert!(!config.dir.exists(), "the simulation's files are deleted");
     rehearsal
 }
 
@@ -85,7 +85,7 @@ async fn real_runs_match_their_rehearsals() {
         assert_eq!((predicted.play.state, &predicted.play.person), (state, &Vec::new()), "{kind:?}");
         assert!(
             is_near(predicted.play.took, elapsed),
-            "{kind:?}: told {:?}, took {elapsed:?}",
+            "{kind:?}: predicted {:?}, took {elapsed:?}",
             predicted.play.took
         );
         assert_eq!(long_blocks(&predicted.play.blocks), long_blocks(&blocks), "{kind:?}");
@@ -160,7 +160,7 @@ async fn report_compares_run_with_its_rehearsal() {
     let rehearsed = drain.rehearsed.as_ref().expect("it was rehearsed");
     assert!(is_near(rehearsed.took, Duration::from_millis(drain.took_ms)), "{rehearsed:?} {drain:?}");
     let page = render_markdown(&report);
-    let table = page.split("## Rehearsed, and as it was").nth(1).expect("a table");
+    let table = page.split("## Simulated and actual").nth(1).expect("a table");
     assert!(table.contains("node worker-1"), "{table}");
 }
 

@@ -197,7 +197,7 @@ fn all_steps_are_visible_at_80x24() {
         assert!(screen.contains(name), "{name} in\n{screen}");
     }
     assert!(screen.contains("cp-1: next step is drain"), "{screen}");
-    assert!(screen.contains("waits"), "{screen}");
+    assert!(screen.contains("waiting"), "{screen}");
 }
 
 fn step_labels() -> Vec<&'static str> {
@@ -216,10 +216,10 @@ fn fifty_node_roll_summary_fits_80x24() {
     assert!(line("now").contains("worker-4 draining 3/4"), "{screen}");
     assert!(line("next").contains("(43 left)"), "{screen}");
     let stuck = line("stuck");
-    assert!(stuck.contains("for 14m: worker-4 drains, blocked by shop/web (needs 3, has 3)"), "{screen}");
-    assert!(line("end").contains("about 0"), "{screen}");
+    assert!(stuck.contains("for 14m: worker-4 is draining, blocked by shop/web (requires 3, has 3)"), "{screen}");
+    assert!(line("ETA").contains("about 0"), "{screen}");
     let moving = frame_text(&render_frame(&rolling_update::in_progress(), 80, 24));
-    assert!(moving.contains("rolling 5/50, ends about 0"), "{moving}");
+    assert!(moving.contains("rolling 5/50, ETA 0"), "{moving}");
 }
 
 #[test]
@@ -234,7 +234,7 @@ fn unknown_state_is_not_shown_as_healthy() {
 #[test]
 fn reports_terminal_too_small() {
     let screen = frame_text(&render_frame(&cluster::connected(), 59, 14)).replace('\n', " ");
-    assert!(screen.contains("needs 60x15") && screen.contains("has 59x14"), "{screen}");
+    assert!(screen.contains("need 60x15") && screen.contains("have 59x14"), "{screen}");
 }
 
 #[test]
@@ -326,15 +326,15 @@ fn remedy_menu() -> Model {
     };
     let analysis = json!({
         "budget": budget, "at": screens::ago(0), "is_blocked": true, "healthy": 1, "notes": [],
-        "summary": "the budget needs all its pods: minAvailable 1 needs 1 of 1 (D2)",
+        "summary": "the PDB requires all its pods: minAvailable 1 needs 1 of 1 (D2)",
         "findings": [],
         "targets": [{
             "pod": { "namespace": "payments", "name": "ledger-6d4cf56db6-x7k2p", "uid": "u" },
             "node": "cp-1", "is_ready": true,
         }],
         "offers": [
-            offer(Remedy::Surge, "none: there is one pod more for a while", "Deployment payments/ledger has 1 replica again", Some(1)),
-            offer(Remedy::Relax, "drops by exactly one pod, from 1 healthy to 0", "the budget asks for minAvailable 1 again", None),
+            offer(Remedy::Surge, "none; temporarily adds one pod", "Deployment payments/ledger has 1 replica again", Some(1)),
+            offer(Remedy::Relax, "drops by exactly one pod, from 1 healthy to 0", "the PDB is reverted to minAvailable 1", None),
             offer(Remedy::SkipPod, "none: the pod stays, and the node is not empty", "nothing is changed", None),
         ],
     });

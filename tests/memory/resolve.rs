@@ -93,7 +93,7 @@ async fn surge_raises_and_restores_hpa_min_replicas() {
     );
     assert_eq!(fixture.object(&HORIZONTAL_POD_AUTOSCALERS, name)["spec"]["minReplicas"], 2);
     tokio::time::sleep(Duration::from_mins(1)).await;
-    assert_eq!(fixture.replicas(name), 2, "the autoscaler goes back by itself");
+    assert_eq!(fixture.replicas(name), 2, "the autoscaler scales back down");
 }
 
 #[tokio::test(start_paused = true)]
@@ -241,7 +241,7 @@ async fn relax_restores_pdb_when_eviction_is_denied() {
     let view = fixture.run_remedy("billing/ledger", Remedy::Relax).await;
     assert_eq!(view.state, RunState::Failed);
     let Outcome::Failed(failure) = outcome(&view, StepKind::Remedy) else { panic!("{view:#?}") };
-    assert!(failure.to_string().contains("asks for maxUnavailable 0 again"), "{failure}");
+    assert!(failure.to_string().contains("reverted to maxUnavailable 0"), "{failure}");
     assert_eq!(fixture.budget_spec("billing/ledger"), spec);
     assert!(view.left.is_empty(), "{:?}", view.left);
 }
@@ -265,7 +265,7 @@ async fn surge_fails_without_rescaling_after_external_scale_down() {
     .await;
     assert_eq!(view.state, RunState::Failed);
     let Outcome::Failed(failure) = outcome(&view, StepKind::Remedy) else { panic!("{view:#?}") };
-    assert!(failure.to_string().contains("to 1 meanwhile"), "{failure}");
+    assert!(failure.to_string().contains("another user or tool set") && failure.to_string().contains(" to 1"), "{failure}");
     let scales = fixture.write_requests().iter().filter(|line| line.starts_with("patch scale")).count();
     assert_eq!(scales, 1, "scaled once, and not again: {:?}", fixture.write_requests());
 }

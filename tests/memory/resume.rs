@@ -120,15 +120,15 @@ async fn interrupted_run_resumes_to_completion() {
     for kind in [StepKind::Cordon, StepKind::Drain, StepKind::Recheck, StepKind::Back, StepKind::Verify] {
         let env = TestEnv::new("default");
         let record = interrupt_at(&env, kind).await;
-        let log = resume_to_end(&env, &record).await.expect("taken up");
+        let log = resume_to_end(&env, &record).await.expect("resumed");
         assert_eq!(log.view().state, RunState::Done, "{kind:?}: {:?}", log.view());
         assert!(log.view().left.is_empty() && is_lock_free(&env).await, "{kind:?}");
         assert_eq!(env.sim.machine(NODE).expect("a machine").reboots(), 1, "{kind:?}");
         let node = env.backends.cluster.fetch_node(&NODE.into()).await.expect("the node");
         assert!(!node.cordoned && node.cordon.is_none(), "{kind:?}");
         let record = self::wait_for_record(&env).await;
-        assert!(!record.is_unsettled() && resume_error(&env, &record).await.contains("it is done"));
-        assert!(render_markdown(&RunReport::new(&record)).contains("taken up again by"));
+        assert!(!record.is_unsettled() && resume_error(&env, &record).await.contains("it is already complete"));
+        assert!(render_markdown(&RunReport::new(&record)).contains("resumed by"));
     }
 }
 
@@ -176,7 +176,7 @@ async fn does_not_verify_or_resume_run_of_other_cluster() {
     let is_unknown = |entry: &LeftoverChange| matches!(entry.now, None | Some(LeftoverState::Unknown(_)));
     assert!(leftovers.iter().all(is_unknown), "{leftovers:?}");
     let failure = take_over(record).await.expect_err("it is not its cluster");
-    assert!(failure.message.contains("was on another cluster"), "{failure}");
+    assert!(failure.message.contains("belongs to a different cluster"), "{failure}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -197,9 +197,9 @@ async fn resume_fails_if_node_was_deleted_or_replaced() {
             }
             store.create(&NODES, fresh).expect("a new node of that name");
         }
-        let run = resume(env.backends.clone(), &record, permit, OpId(2), true).expect("taken up");
+        let run = resume(env.backends.clone(), &record, permit, OpId(2), true).expect("resumed");
         let log = run_to_end(run).await;
-        let message = if is_replaced { "another node of the same name" } else { "is gone" };
+        let message = if is_replaced { "a new node with the same name" } else { "was deleted" };
         assert!(log.warnings.iter().any(|text| text.contains(message)), "{message}: {:?}", log.warnings);
         assert_eq!(log.view().state, RunState::Failed);
         assert_eq!(env.sim.machine(NODE).expect("a machine").reboots(), 0);
@@ -212,13 +212,13 @@ async fn resume_fails_once_if_node_was_uncordoned_externally() {
     let record = interrupt_at(&env, StepKind::Drain).await;
     let uncordon = |node: &mut serde_json::Value| node["spec"]["unschedulable"] = json!(false);
     env.sim.store().modify(&NODES, "", NODE, uncordon).expect("the node");
-    let log = resume_to_end(&env, &record).await.expect("taken up");
+    let log = resume_to_end(&env, &record).await.expect("resumed");
     let cordon = log.view().steps.iter().find(|view| view.step.kind == StepKind::Cordon).expect("a step");
     let StepState::Ended(Outcome::Failed(failure), _) = &cordon.state else { panic!("{cordon:?}") };
-    assert!(failure.message.contains("somebody uncordoned it"), "{failure}");
+    assert!(failure.message.contains("uncordoned by another user or tool"), "{failure}");
     // Resuming a second time counts as the user's confirmation.
     let record = self::wait_for_record(&env).await;
-    assert_eq!(resume_to_end(&env, &record).await.expect("taken up").view().state, RunState::Done);
+    assert_eq!(resume_to_end(&env, &record).await.expect("resumed").view().state, RunState::Done);
 }
 
 #[tokio::test(start_paused = true)]
@@ -227,7 +227,7 @@ async fn abort_reverts_leftovers_and_compares_with_original_state() {
     let record = interrupt_at(&env, StepKind::Residual).await;
     assert!(record.describe_leftovers().iter().any(|message| message.contains("is cordoned by this run")));
     let permit = grant_permit(&env.backends, PermitPurpose::Undo).await;
-    let run = undo_run(env.backends.clone(), &record, permit, OpId(2), true).expect("taken up");
+    let run = undo_run(env.backends.clone(), &record, permit, OpId(2), true).expect("resumed");
     let log = run_to_end(run).await;
     assert_eq!(log.view().state, RunState::Aborted);
     assert!(is_lock_free(&env).await);
@@ -251,7 +251,7 @@ async fn abort_to_end(env: &TestEnv, record: &Record) -> RunLog {
     let permit =
         grant_for(PermitPurpose::Undo, &Policy::default(), &record.request(), guard_input, confirmation);
     let run = undo_run(env.backends.clone(), record, permit.expect("a permit"), OpId(2), true);
-    run_to_end(run.expect("taken up")).await
+    run_to_end(run.expect("resumed")).await
 }
 
 fn drain_request(nodes: &[&str], parallel: usize) -> Request {
@@ -307,7 +307,7 @@ async fn multi_node_drain_resumes_where_it_stopped() {
             let confirmation = Confirmation::Flag { context: None };
             let permit = grant_for(permit_for, &Policy::default(), &request, guard_input, confirmation)
                 .expect("a permit");
-            let run = resume(env.backends.clone(), &record, permit, OpId(2), true).expect("taken up");
+            let run = resume(env.backends.clone(), &record, permit, OpId(2), true).expect("resumed");
             let log = run_to_end(run).await;
             assert_eq!(log.view().state, RunState::Done, "{name}: {:#?}", log.view());
             let evicted_paths = accepted_evictions(&env);

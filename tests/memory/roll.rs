@@ -157,7 +157,7 @@ async fn fleet_roll_respects_unavailability_limits() {
         assert_eq!(watch.reboots(node), 1, "{node}");
     }
     assert_eq!((watch.peak_control_planes, watch.peak_workers, watch.peak_per_zone), (1, 3, 1));
-    assert!(!watch.roles_overlapped, "no worker goes while the control plane is serviced");
+    assert!(!watch.roles_overlapped, "no worker starts while the control plane is serviced");
     let first: Vec<&str> = watch.order.iter().take(4).map(String::as_str).collect();
     assert_eq!(first, ["cp-2", "cp-3", "cp-1", "worker-1"], "the leader is the last of its group");
     assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
@@ -193,7 +193,7 @@ async fn stops_when_node_does_not_return() {
     assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
     assert!(matches!(node_outcome(&view, "worker-1"), Outcome::Done(_)));
     assert!(
-        matches!(node_outcome(&view, "worker-2"), Outcome::Failed(failure) if failure.message.contains("wait until Ready"))
+        matches!(node_outcome(&view, "worker-2"), Outcome::Failed(failure) if failure.message.contains("wait for Ready"))
     );
     assert_eq!(watch.order, ["worker-1", "worker-2"], "the third is not touched");
     assert!(view.left.iter().any(|leftover| leftover.contains("worker-2 is cordoned")), "{:?}", view.left);
@@ -288,7 +288,7 @@ async fn abort_reverts_current_node_and_all_markers() {
     assert!(WORKERS.iter().all(|node| watch.reboots(node) == 0));
     assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
     assert_eq!(
-        view.left.iter().filter(|leftover| !leftover.contains("moved away")).count(),
+        view.left.iter().filter(|leftover| !leftover.contains("move back")).count(),
         0,
         "{:?}",
         view.left
@@ -384,7 +384,7 @@ async fn resumes_interrupted_roll() {
     assert_eq!((watch.peak_control_planes, watch.peak_workers, watch.roles_overlapped), (1, 1, false));
     let reboots = |node: &str| watch.reboots(node);
     assert_eq!(reboots("cp-2"), 0, "it was done before");
-    assert!(reboots("cp-3") <= 1, "the one in work was asked already");
+    assert!(reboots("cp-3") <= 1, "the node in progress is not rebooted twice");
     for node in ["cp-1", "worker-1", "worker-2", "worker-3"] {
         assert_eq!(reboots(node), 1, "{node}");
     }
@@ -396,5 +396,5 @@ async fn resumes_interrupted_roll() {
         .find(|record| record.header.parent.is_some())
         .expect("a run of a node");
     let failure = check_takeover(&child, &env.backends.settings, false).expect_err("refused");
-    assert!(failure.message.contains("is a part of roll-"), "{failure}");
+    assert!(failure.message.contains("is part of roll-"), "{failure}");
 }

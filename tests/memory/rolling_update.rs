@@ -157,7 +157,7 @@ fn keeps_reporting_unresolved_blocking_pdb() {
     let RollPace::Stuck(stall) = rolling_update.pace(now()) else {
         panic!("{:?}", rolling_update.pace(now()))
     };
-    assert_eq!(stall.why, "worker-4 drains, blocked by shop/web (needs 3, has 3)");
+    assert_eq!(stall.why, "worker-4 is draining, blocked by shop/web (requires 3, has 3)");
     assert_eq!(stall.budget.map(|key| key.to_string()).as_deref(), Some("shop/web"));
     assert!(stall.never.is_some());
 }

@@ -274,7 +274,7 @@ async fn retry_does_not_repeat_reboot_that_reported_failure() {
     driver.send(RunCommand::Retry).await;
     driver.wait_for_state(RunState::Waiting).await;
     let Outcome::Done(message) = driver.outcome(StepKind::Reboot) else { panic!("{:?}", driver.view()) };
-    assert!(message.contains("has rebooted already"), "{message}");
+    assert!(message.contains("has already rebooted"), "{message}");
     driver.send(RunCommand::Automatic).await;
     assert_eq!(driver.finish().await, RunState::Done);
     assert_eq!(env.sim.machine("worker-1").expect("a machine").reboots(), 1);
@@ -286,7 +286,7 @@ async fn treats_refused_logins_as_shutdown() {
     let host = env.sim.host("worker-1").expect("a host");
     host.update_faults(|faults| faults.no_logins_while_stopping = true);
     let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", true).await;
-    let is_login_refused = |change: &RunChange| matches!(change, RunChange::Progressed { progress, .. } if progress.text.contains("refuses logins"));
+    let is_login_refused = |change: &RunChange| matches!(change, RunChange::Progressed { progress, .. } if progress.text.contains("SSH login refused"));
     driver.wait_until(is_login_refused).await;
     assert_eq!(driver.finish().await, RunState::Done);
 }
@@ -337,7 +337,7 @@ async fn preserves_concurrent_cordon_by_another_user() {
     assert_eq!(driver.finish().await, RunState::Done);
     let Outcome::Skipped(reason) = driver.outcome(StepKind::Cordon) else { panic!("{:?}", driver.view()) };
     let message = reason.message();
-    assert!(message.contains("cordoned meanwhile"), "{message}");
+    assert!(message.contains("was just cordoned"), "{message}");
     let node = env.backends.cluster.fetch_node(&"worker-1".into()).await.expect("the node");
     assert!(node.cordoned && node.cordon.is_none_or(|note| note.run.is_none()));
 }
@@ -362,7 +362,7 @@ async fn reboot_interrupted_before_request_is_not_reported_as_requested() {
     assert_eq!(driver.finish().await, RunState::Interrupted);
     assert_eq!((machine.boot_id(), machine.reboots()), (boot, 0));
     assert!(
-        driver.view().left.iter().all(|line| !line.contains("asked to reboot")),
+        driver.view().left.iter().all(|line| !line.contains("a reboot of")),
         "{:?}",
         driver.view().left
     );

@@ -81,7 +81,7 @@ async fn patch_command_runs_as_step_and_logs_output() {
     assert!(!format!("{lines:?}").contains("hunter2"), "{lines:?}");
     let kinds: Vec<StepKind> = view.steps.iter().map(|view| view.step.kind).collect();
     let index = kinds.iter().position(|kind| *kind == StepKind::Patch).expect("the step");
-    assert_eq!(kinds[index + 1], StepKind::Recheck, "every gate is read again after it");
+    assert_eq!(kinds[index + 1], StepKind::Recheck, "every check runs again after it");
 
     let mut env = TestEnv::new(SMALL_CLUSTER);
     let argv = ["sh", "-c", "echo broken; false"].map(str::to_owned).to_vec();
@@ -112,7 +112,7 @@ async fn manual_reboot_is_verified_by_boot_id() {
     let machine = env.sim.machine("worker-1").expect("the machine");
     let before = machine.boot_id();
     let view = run_reboot(&env, "worker-1", |event| {
-        if matches!(&event.change, RunChange::Noted { text, .. } if text.contains("by hand")) {
+        if matches!(&event.change, RunChange::Noted { text, .. } if text.contains("manually")) {
             machine.reboot();
         }
         None
@@ -137,7 +137,7 @@ async fn manual_reboot_is_verified_by_boot_id() {
                 machine.power_off();
                 machine.power_on();
             }
-            RunChange::Noted { text, .. } if text.contains("by hand") => prompts.push(text.clone()),
+            RunChange::Noted { text, .. } if text.contains("manually") => prompts.push(text.clone()),
             _ => {}
         }
         None
@@ -145,7 +145,7 @@ async fn manual_reboot_is_verified_by_boot_id() {
     .await;
     let message = describe_outcome(&view, StepKind::Reboot);
     assert_eq!(view.state, RunState::Done, "{message} {}", describe_outcome(&view, StepKind::Recheck));
-    assert!(message.contains(&format!("instead of {before}); it is not asked again")), "{message}");
+    assert!(message.contains(&format!("was {before}); not rebooting it again")), "{message}");
     assert_eq!((prompts, machine.reboots()), (Vec::new(), 1));
 
     // A reboot that never happens times out.
@@ -153,7 +153,7 @@ async fn manual_reboot_is_verified_by_boot_id() {
     env.backends.settings.service.reboot_method = RebootMethod::Manual;
     let view = run_reboot(&env, "worker-1", ignore_event).await;
     assert!(
-        describe_outcome(&view, StepKind::Down).contains("took longer than"),
+        describe_outcome(&view, StepKind::Down).contains("timed out after"),
         "{}",
         describe_outcome(&view, StepKind::Down)
     );
@@ -180,7 +180,7 @@ async fn skips_reboot_of_externally_rebooted_host() {
     })
     .await;
     let message = describe_outcome(&view, StepKind::Reboot);
-    assert!(message.contains("was rebooted since this run started"), "{message}");
+    assert!(message.contains("has rebooted since this run started"), "{message}");
     assert!(warnings.iter().any(|text| message.contains(text)), "{warnings:?}");
     assert_eq!((view.state, machine.reboots()), (RunState::Done, 1), "{view:#?}");
 }
@@ -200,7 +200,7 @@ async fn reports_kubelet_log_when_node_stays_not_ready() {
     .await;
     let message = describe_outcome(&view, StepKind::Back);
     assert!(
-        message.contains("was not Ready within 05:00") && message.contains("its kubelet logged: "),
+        message.contains("did not become Ready within 5m0s") && message.contains("kubelet log: "),
         "{message}"
     );
 }
@@ -221,7 +221,7 @@ async fn reboot_command_expands_placeholders_and_reports_failure() {
         std::fs::read_to_string(output_file).unwrap_or_else(|error| panic!("{error}: {:?}", view.steps));
     assert_eq!(text.trim(), format!("asked for worker-1 at {address}"));
     let message = describe_outcome(&view, StepKind::Reboot);
-    assert!(message.contains("ended with status 7") && message.contains("asked for worker-1"), "{message}");
+    assert!(message.contains("exited with status 7") && message.contains("asked for worker-1"), "{message}");
 }
 
 #[tokio::test]
@@ -237,7 +237,7 @@ async fn failed_reboot_command_is_not_rerun_while_boot_id_is_unknown() {
     let mut waited = false;
     let view = run_reboot(&env, "worker-1", |event| match &event.change {
         RunChange::State { state: RunState::Failed, .. } => Some(RunCommand::Retry),
-        RunChange::Progressed { progress, .. } if progress.text.contains("may have been asked") => {
+        RunChange::Progressed { progress, .. } if progress.text.contains("may have received a reboot request") => {
             waited = true;
             Some(RunCommand::Abort)
         }
@@ -266,7 +266,7 @@ async fn step_timeout_can_be_extended() {
     let mut extended = false;
     let view = run_reboot(&env, "worker-1", |event| {
         let RunChange::Progressed { step, progress } = &event.change else { return None };
-        if !progress.text.contains("waiting for worker-1 to answer") {
+        if !progress.text.contains("waiting for SSH on worker-1") {
             return None;
         }
         deadlines.extend(progress.deadline);
@@ -277,11 +277,11 @@ async fn step_timeout_can_be_extended() {
     let (first, last) = (deadlines.first().expect("a deadline"), deadlines.last().expect("a deadline"));
     assert_eq!(last.since(*first), Duration::from_mins(5), "the count-down shows it");
     let message = describe_outcome(&view, StepKind::Back);
-    assert!(message.contains("did not come back with a new boot within 15:00"), "{message}");
+    assert!(message.contains("did not report a new boot ID within 15m0s"), "{message}");
     // The failure includes diagnostics and suggested next steps.
     for part in [
-        "the API server reports it",
-        "its management controller was asked",
+        "the API server reports the node as",
+        "the BMC power query failed",
         "run power-cycle worker-1",
         "run replace worker-1",
         "stays cordoned",
@@ -321,7 +321,7 @@ async fn unfinished_run_reports_pending_after_hook() {
     let view = run_reboot(&env, "worker-1", ignore_event).await;
     assert_eq!(std::fs::read_to_string(&output_file).expect("one ran"), "silent\n");
     assert!(
-        view.left.iter().any(|leftover| leftover.contains("your command after the run has not run")),
+        view.left.iter().any(|leftover| leftover.contains("the post-run command has not run")),
         "{:?}",
         view.left
     );

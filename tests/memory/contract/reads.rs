@@ -142,7 +142,7 @@ fn supports_self_subject_access_review() {
             .unwrap();
         let response = fixture.execute(request).await.expect_status(201);
         if response.body["status"]["allowed"] == true {
-            report_unchecked("that a user without roles may not patch nodes (this server lets everybody)");
+            report_unchecked("that a user without roles may not patch nodes (this server allows all users)");
         }
     });
 }

@@ -33,7 +33,7 @@ fn watch_delivers_later_changes_in_order() {
         let mut last_version = version.parse::<u64>().unwrap();
         loop {
             let (kind, object) = timeout(WAIT_TIMEOUT, events.next()).await.unwrap().unwrap();
-            assert_eq!(name(&object), "a", "the pod that was there before is not told again");
+            assert_eq!(name(&object), "a", "the pod that was there before is not reported again");
             let next = object["metadata"]["resourceVersion"].as_str().unwrap().parse::<u64>().unwrap();
             assert!(next > last_version, "{next} after {last_version}");
             last_version = next;
@@ -82,7 +82,7 @@ fn watch_ends_at_timeout_and_bookmarks_carry_version() {
             assert!(object["metadata"]["resourceVersion"].as_str().unwrap().parse::<u64>().is_ok());
         }
         if received.is_empty() {
-            report_unchecked("a bookmark (none came within 4 s)");
+            report_unchecked("a bookmark (none received within 4s)");
         }
     });
 }
@@ -127,7 +127,7 @@ fn node_pod_watch_tracks_pod_until_deleted() {
         assert_eq!(result, Ok(Eviction::Accepted));
         loop {
             let (pod, exists) = timeout(WAIT_TIMEOUT, updates.next()).await.unwrap().unwrap();
-            assert!(exists, "nobody ended it");
+            assert!(exists, "nothing terminated it");
             if pod.deleting.is_some() {
                 assert_eq!(pod.grace_secs, 5);
                 break;

@@ -226,7 +226,7 @@ async fn reports_unchecked_disk_space_and_the_possible_leftover_without_ssh() {
     stage.sim.ensemble().update_faults("cp-1", |faults| faults.disk_free_kib = Some(256));
     stage.sim.host("cp-1").expect("a host").update_faults(|faults| faults.hang = true);
     let run = defrag(&stage, &[]).await;
-    assert!(run.warnings.contains("free disk space on cp-1 is unchecked"), "{}", run.warnings);
+    assert!(run.warnings.contains("could not check free disk space on cp-1"), "{}", run.warnings);
     let failure = run.failure().expect("a failure").1.to_line();
     assert!(failure.contains("may have left /var/lib/etcd/member/snap/db.tmp.*"), "{failure}");
 }
@@ -256,7 +256,7 @@ async fn skips_members_with_little_to_gain_unless_named_or_near_the_quota() {
         |quota| TestEnv::new(&format!("[etcd]\nsize_kib = 1024\nused_kib = 1000\nquota_kib = {quota}\n"));
     let stage = compact(4096);
     let outcomes = defrag(&stage, &[]).await.outcomes(StepKind::Defragment);
-    assert_eq!(outcomes.iter().filter(|outcome| outcome.contains("has little to gain")).count(), 3);
+    assert_eq!(outcomes.iter().filter(|outcome| outcome.contains("has little space to reclaim")).count(), 3);
     let named = defrag(&stage, &["cp-2"]).await;
     assert_eq!(named.outcomes(StepKind::Defragment), ["done: cp-2: 1.0 MiB before, 1000.0 KiB now"]);
     let full = defrag(&compact(1024), &[]).await;

@@ -125,7 +125,7 @@ async fn resume_reports_a_failure_it_missed_and_only_a_retry_runs_the_patch_agai
     sleep(Duration::from_mins(10)).await;
     let view = resumed(&stage.backends, &view).await;
     let error = failure(&view, StepKind::Patch);
-    assert!(error.contains("exit code 1") && error.contains("apt-get broke"), "{error}");
+    assert!(error.contains("exited with status 1") && error.contains("apt-get broke"), "{error}");
     assert_left(&view.left, FAILED);
 
     let mut bob = bobs_backends(&stage);
@@ -155,7 +155,7 @@ async fn retry_elsewhere_runs_a_followed_patch_again_only_after_approval() {
     run.run.commands.send(RunCommand::Retry).await.expect("the run listens");
     run.wait_for_step(StepKind::Patch).await;
     let view = run.finish().await.0;
-    assert!(failure(&view, StepKind::Patch).contains("no patch command is configured"), "{view:#?}");
+    assert!(failure(&view, StepKind::Patch).contains("the patch command is no longer configured"), "{view:#?}");
     assert_left(&view.left, FAILED);
     assert_needs_approval(&bob, &record(&bob, &view).await).await;
     assert_eq!(exit_codes(&stage), [Some(1)]);
@@ -172,7 +172,7 @@ async fn a_patch_cut_off_by_a_reboot_has_an_unknown_outcome_and_is_not_repeated(
     host(&stage).machine().reboot();
     sleep(Duration::from_mins(10)).await;
     let view = resumed(&stage.backends, &view).await;
-    assert!(failure(&view, StepKind::Patch).contains("outcome is unknown"));
+    assert!(failure(&view, StepKind::Patch).contains("result is unknown"));
     assert_left(&view.left, "ran on worker-1, outcome unknown");
     assert_eq!(exit_codes(&stage), [None]);
 }
@@ -305,7 +305,7 @@ async fn a_patch_that_an_earlier_version_started_is_not_repeated() {
     let resume = async { (resumed(&stage.backends, &view).await, host(&stage).faults().upgrading) };
     let ((view, was_upgrading), ()) = tokio::join!(resume, finish_upgrade);
     assert!(!was_upgrading, "the resume did not wait for the package manager");
-    assert!(failure(&view, StepKind::Patch).contains("outcome is unknown"));
+    assert!(failure(&view, StepKind::Patch).contains("result is unknown"));
     assert!(exit_codes(&stage).is_empty());
 }
 

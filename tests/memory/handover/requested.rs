@@ -40,7 +40,7 @@ async fn handover_finishes_current_step_and_resumes_elsewhere_immediately() {
         assert!(fetch_lock_note(&env).await.starts_with("handed over at "));
         let started_at = Instant::now();
         let record = find_record(&bob, &id).await.expect("its copy");
-        assert!(started_at.elapsed() < Duration::from_secs(5), "nobody has to be watched");
+        assert!(started_at.elapsed() < Duration::from_secs(5), "a handed-over lock needs no liveness wait");
         let (view, warnings) = take_over(&bob, &record, false).await.expect("taken over").finish().await;
         assert_eq!(view.state, RunState::Done, "{warnings:?}");
         assert_final_state(&env, "worker-1", 1, &id).await;

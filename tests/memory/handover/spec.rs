@@ -166,7 +166,7 @@ async fn assert_resumes_from_every_step(scenario: &str, request: &Request, expec
             break;
         }
         // A local command that was cut off is reported once instead of being repeated silently.
-        let is_reported = || format!("{view:?}").contains("its result is unknown");
+        let is_reported = || format!("{view:?}").contains("result is unknown");
         assert!(round < 100 && (stopped || is_reported()), "round {round}: {view:#?}");
         let id = view.id.as_str();
         let backends = &machines[round / 2 % 2];
@@ -272,7 +272,7 @@ async fn replacement_stops_if_its_management_controller_is_not_configured() {
     let refused = review(&backends, &find_record(&backends, &id).await.expect("a journal"), false)
         .expect_err("refused");
     assert_eq!(refused.kind, FailureKind::Denied);
-    assert_eq!(refused.causes, ["management controller of cp-2; set [cluster.X.bmc.cp-2]"]);
+    assert_eq!(refused.causes, ["BMC of cp-2; set [cluster.CONTEXT.bmc.cp-2]"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -302,11 +302,11 @@ async fn journal_without_specification_keeps_the_patch_that_its_plan_shows() {
     let mut backends = unconfigured(stage.backends.clone());
     let record = find_record(&backends, &id).await.expect("a journal");
     let refused = review(&backends, &record, false).expect_err("the hook is not configured");
-    assert!(refused.causes[0].contains("[cluster.X.around] after"), "{refused}");
+    assert!(refused.causes[0].contains("[cluster.CONTEXT.around] after"), "{refused}");
     backends.settings.service.after = stage.backends.settings.service.after.clone();
     let view = follow(&stage, take_over(&backends, &record, false).await.expect("resumed"), |_| false).await;
     assert_eq!(view.state, RunState::Done, "{view:#?}");
     assert!(effects(&stage).contains("run on the host of worker-2: uname -r"));
     let view = format!("{view:?}");
-    assert!(view.contains("resolver not counted") && !view.contains("fewer than before"), "{view}");
+    assert!(view.contains("resolver not checked") && !view.contains("fewer pods than before"), "{view}");
 }

@@ -159,14 +159,14 @@ async fn inconsistent_copies_are_refused_and_not_installed() {
     let id = interrupted(&stage, &command_roll(), StepKind::Drain).await;
     let cases: [(Edit, &str); 9] = [
         (|lines| step(lines, "settle")["kind"] = json!("inspect"), "the kind of step"),
-        (|lines| step(lines, "verify")["not_applicable"] = json!("no"), "(check twice)"),
+        (|lines| step(lines, "verify")["not_applicable"] = json!("no"), "(verify health)"),
         (
             |lines| last(lines, "planned")["event"]["plan"]["roll"]["place"]["role"] = json!("; id"),
             "the role",
         ),
         (|lines| last(lines, "planned")["event"]["plan"]["drain"]["force"] = json!(true), "the options"),
         (|lines| last(lines, "turn_began")["event"]["child_run"] = json!("../../x"), "not a valid run ID"),
-        (|lines| last(lines, "header")["parent"] = json!("another"), "is not its run for worker-1"),
+        (|lines| last(lines, "header")["parent"] = json!("another"), "is not its node run for worker-1"),
         (|lines| lines.push(json!(["header", "x"])), "not a JSON object"),
         (
             |lines| {
@@ -359,12 +359,12 @@ fn console_shows_the_commands_of_a_copy_before_resuming() {
         let script = async |desk: &mut driver::ConsoleDriver| {
             desk.wait_for("interrupted").await;
             desk.type_line(":orphans").await;
-            desk.wait_for("resume; nothing is done twice").await;
+            desk.wait_for("resume; completed steps are not repeated").await;
             desk.type_text("N").await;
             desk.wait_for_dialog("Approve these commands and resume").await;
             desk.wait_for("patch command (runs on the node): uname -r").await;
             desk.type_line("worker-1").await;
-            desk.wait_for("check it is empty").await;
+            desk.wait_for("verify drained").await;
             desk.hang_up();
         };
         Box::pin(driver::run_console(connect, stage.dir.path(), script)).await;

@@ -99,7 +99,7 @@ async fn falls_back_to_port_forward_when_ssh_forwarding_is_prohibited() {
     assert_eq!(view.describe_clusters().as_deref(), Some("etcd 3/3, can lose 1"), "{view:#?}");
     assert_eq!(view.access, "port-forward");
     assert!(
-        view.tried.iter().any(|attempt| attempt.starts_with("cp-1: ssh: ") && attempt.contains("forbids it"))
+        view.tried.iter().any(|attempt| attempt.starts_with("cp-1: ssh: ") && attempt.contains("prohibited by the SSH server"))
     );
     // If both methods fail, the error gives the reason for each.
     let options = EtcdOptions { access: Access::Auto, ..EtcdOptions::default() };
@@ -108,7 +108,7 @@ async fn falls_back_to_port_forward_when_ssh_forwarding_is_prohibited() {
     etcd.set_nodes(&fixture.nodes);
     let error = etcd.fetch_status().await.expect_err("no pod is known").to_string();
     assert!(
-        error.contains("ssh: ") && error.contains("port-forward: ") && error.contains("no pod"),
+        error.contains("ssh: ") && error.contains("port-forward: ") && error.contains("no etcd pod"),
         "{error}"
     );
 }
@@ -124,7 +124,7 @@ async fn reads_health_ports_over_ssh_without_sudo() {
     assert_eq!(view.access, "health port, ssh");
     assert_eq!(view.members.len(), 3);
     assert!(view.members.iter().all(|member| member.health.is_healthy()), "{view:#?}");
-    assert!(view.quorum().is_none(), "nothing follows from it");
+    assert!(view.quorum().is_none(), "quorum is unknown");
     let leaders: Vec<_> = view.members.iter().filter(|member| member.is_leader()).collect();
     assert_eq!(leaders.iter().filter_map(|member| member.node.clone()).collect::<Vec<_>>(), ["cp-1".into()]);
     fixture.cluster.ensemble().update_faults("cp-2", |faults| faults.nospace = true);

@@ -137,7 +137,7 @@ async fn check_case(seed: u64) -> Readiness {
         (Readiness::Stops, Start::Warned(text)) => prepared
             .stops
             .iter()
-            .any(|stop| text.contains(&stop.message) || text.starts_with("blocked as it is now")),
+            .any(|stop| text.contains(&stop.message) || text.starts_with("currently blocked")),
         _ => false,
     };
     let (kind, nodes, refusals, stops) = (request.kind, &request.nodes, &prepared.refusals, &prepared.stops);

@@ -44,7 +44,7 @@ async fn patch_command_that_sudo_may_allow_is_not_refused() {
         let prepared = plan(&with_patch(&env, command), &request(Kind::Reboot, &["worker-2"])).await;
         assert_eq!(prepared.readiness(), Readiness::Ready, "{command}");
         assert_eq!(
-            prepared.warnings.iter().any(|text| text.starts_with("not checked")),
+            prepared.warnings.iter().any(|text| text.starts_with("could not verify that sudo")),
             is_unchecked,
             "{command}"
         );

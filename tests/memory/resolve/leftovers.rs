@@ -130,7 +130,7 @@ async fn revert_preserves_external_change() {
     let view = revert_from_journal(&fixture, &record).await;
     assert_eq!(fixture.budget_spec("billing/ledger")["maxUnavailable"], 2);
     let Outcome::Done(message) = outcome(&view, StepKind::Restore) else { panic!("{view:#?}") };
-    assert!(message.contains("not touched"), "{message}");
+    assert!(message.contains("not reverted"), "{message}");
 }
 
 /// Resumes or aborts the interrupted run from its journal, as another process would.
@@ -164,7 +164,7 @@ fn find_difference<'a>(view: &'a RunView, subject: &str) -> &'a StateDiff {
 #[tokio::test(start_paused = true)]
 async fn abort_compares_pdbs_and_owners_with_original_state() {
     for (budget, remedy, subject, original) in [
-        ("billing/ledger", Remedy::Relax, "budget billing/ledger", "maxUnavailable 0"),
+        ("billing/ledger", Remedy::Relax, "PDB billing/ledger", "maxUnavailable 0"),
         ("billing/invoice-api", Remedy::Surge, "Deployment billing/invoice-api replicas", "1"),
     ] {
         let fixture = Fixture::new();
@@ -191,7 +191,7 @@ async fn reports_leftover_as_changed_reverted_or_unknown() {
         matches!(&leftover_states(&fixture, &record).await[..], [LeftoverState::Changed(message)] if message.contains('2'))
     );
     let view = take_over(&fixture, &record, PermitPurpose::Undo).await;
-    assert_eq!(find_difference(&view, "budget billing/ledger").left, "maxUnavailable 2");
+    assert_eq!(find_difference(&view, "PDB billing/ledger").left, "maxUnavailable 2");
     fixture.modify_budget("billing/ledger", |budget| budget["spec"]["maxUnavailable"] = json!(0));
     assert_eq!(leftover_states(&fixture, &record).await, [LeftoverState::PutBack]);
     fixture.env.sim.faults().set_connection(Connection::Down);

@@ -61,7 +61,7 @@ async fn skips_restart_and_disable_eviction_once_unblocked() {
         assert_done(&view);
         let Outcome::Skipped(reason) = outcome(&view, kind) else { panic!("{remedy}: {view:#?}") };
         let message = reason.message();
-        assert!(message.contains("blocks nothing now"), "{message}");
+        assert!(message.contains("is no longer blocking"), "{message}");
         assert!(fixture.write_requests().is_empty(), "{remedy}: {:?}", fixture.write_requests());
     }
 }
@@ -97,7 +97,7 @@ async fn reverts_surge_after_timeout() {
     let view = fixture.run_remedy("a/x", Remedy::Surge).await;
     assert_eq!(view.state, RunState::Failed);
     let Outcome::Failed(failure) = outcome(&view, StepKind::Remedy) else { panic!("{view:#?}") };
-    assert!(failure.to_string().contains("longer than 13m"), "{failure}");
+    assert!(failure.to_string().contains("timed out after 13m"), "{failure}");
     assert_eq!(fixture.replicas("a/x"), 1, "{:?}", fixture.write_requests());
     assert!(view.temporary_changes.is_empty(), "{:?}", view.left);
 }
@@ -113,7 +113,7 @@ async fn skip_pod_applies_only_to_the_waiting_drain() {
     let fixture = fixture_with("replicas = 1\nbudget = { max_unavailable = 0 }");
     let node = fixture.cordon_node_of("a", "x");
     let without_drain = fixture.run_remedy("a/x", Remedy::SkipPod).await;
-    assert_eq!(without_drain.state, RunState::Failed, "there is no drain to tell");
+    assert_eq!(without_drain.state, RunState::Failed, "there is no drain to notify");
     let first = start_drain(&fixture, &node, 2).await;
     let drained = tokio::spawn(run_to_end(first, |_| {}));
     tokio::time::sleep(Duration::from_secs(20)).await;
@@ -121,12 +121,12 @@ async fn skip_pod_applies_only_to_the_waiting_drain() {
     let view = drained.await.expect("the drain ends");
     assert_eq!(view.state, RunState::Done);
     let Outcome::Warned(message) = outcome(&view, StepKind::Drain) else { panic!("{view:#?}") };
-    assert!(message.contains("skipped, as you chose: a/x-"), "{message}");
+    assert!(message.contains("skipped by user: a/x-"), "{message}");
     let second = start_drain(&fixture, &node, 3).await;
     let cancel = second.cancel.clone();
     let drained = tokio::spawn(run_to_end(second, |_| {}));
     tokio::time::sleep(Duration::from_secs(30)).await;
-    assert!(!drained.is_finished(), "the word was for the first drain");
+    assert!(!drained.is_finished(), "the skip applied only to the first drain");
     cancel.cancel();
     drained.await.expect("the drain ends");
 }

@@ -119,16 +119,16 @@ async fn resumed_upgrade_follows_running_kubeadm_before_checks() {
     };
     roll.wait_until(|change| has_note(change, "Preparing for \"kube-apiserver")).await;
     let record = interrupt(&env, roll).await;
-    assert!(record.may_have_sent_request(), "the guards let it go on");
+    assert!(record.may_have_sent_request(), "the guards allow it to continue");
     let mut roll = resume_roll(&env, &env.backends, &record, true);
-    roll.wait_until(|change| has_note(change, "was begun before, and is followed")).await;
+    roll.wait_until(|change| has_note(change, "was already started; waiting for it to finish")).await;
     let node_run = roll
         .view()
         .roll
         .as_ref()
         .and_then(|roll| roll.node_runs.iter().find_map(|node_run| node_run.child.as_ref()));
     let preflight = &node_run.expect("the run of the node").steps[0];
-    assert_eq!(preflight.attempts, 1, "no gate is read before");
+    assert_eq!(preflight.attempts, 1, "no check runs first");
     let (view, _) = roll.finish().await;
     assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
 }
@@ -151,7 +151,7 @@ async fn abort_waits_for_kubeadm_before_uncordoning() {
         env.backends.cluster.fetch_node(&"cp-2".into()).await.expect("cp-2"),
     );
     let count_blockers = async || hosts.check_readiness(&row).await.expect("asked").blocking().count();
-    assert_eq!(count_blockers().await, 1, "nobody may reboot it meanwhile");
+    assert_eq!(count_blockers().await, 1, "reboots are blocked during the upgrade");
     let abort = |permit| undo_run(env.backends.clone(), &record, permit, OpId(2), true);
     let (view, watch) = take_over(&env, &record, PermitPurpose::Undo, abort).finish().await;
     assert_eq!(count_blockers().await, 0);
@@ -169,7 +169,7 @@ async fn abort_waits_for_kubeadm_before_uncordoning() {
     assert!(super::upgrade::component_versions(&env).1.contains(&"v1.35.1".to_owned()), "kubeadm has ended");
     assert_eq!(view.state, RunState::Aborted, "{}", describe_roll(&view));
     assert!(
-        view.left.iter().any(|leftover| leftover.contains("cp-2 is half upgraded to v1.35.1")),
+        view.left.iter().any(|leftover| leftover.contains("cp-2 is partially upgraded to v1.35.1")),
         "{:?}",
         view.left
     );
@@ -229,7 +229,7 @@ async fn stops_when_canary_ends_with_warning() {
     roll.wait_until(node_step_started(14)).await;
     env.sim.machine("worker-3").expect("a machine").power_off();
     let held = roll.wait_until(is_held).await;
-    assert!(format!("{held:?}").contains("worker-1 ended with a warning"), "{held:?}");
+    assert!(format!("{held:?}").contains("worker-1 finished with a warning"), "{held:?}");
     let (view, watch) = roll.finish().await;
     assert_eq!(view.state, RunState::Interrupted, "{}", describe_roll(&view));
     assert!(
@@ -261,7 +261,7 @@ async fn reports_failed_undo_of_postponed_node() {
     let (view, watch) = roll.finish().await;
     assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
     assert!(
-        matches!(node_outcome(&view, "worker-1"), Outcome::Failed(failure) if failure.message.contains("could not be undone")),
+        matches!(node_outcome(&view, "worker-1"), Outcome::Failed(failure) if failure.message.contains("could not undo")),
         "{}",
         describe_roll(&view)
     );
@@ -310,7 +310,7 @@ async fn does_not_repeat_node_with_unreadable_journal() {
     let text = std::fs::read_to_string(&path).expect("its journal");
     std::fs::write(&path, text.replacen("\"line\":\"event\"", "\"line\":\"evemt\"", 1)).expect("damaged");
     let damaged = journal::read(&record.path).expect("the roll's is whole");
-    assert!(damaged.may_have_sent_request(), "nothing tells that it was not");
+    assert!(damaged.may_have_sent_request(), "a damaged journal cannot rule out a request");
     let (view, watch) = resume_roll(&env, &env.backends, &damaged, true).finish().await;
     assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
     let name = path.file_name().expect("a name").to_string_lossy().into_owned();

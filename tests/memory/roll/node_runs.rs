@@ -125,7 +125,7 @@ async fn does_not_repeat_prompt_after_confirmation() {
     while let Some(event) = roll.next_event().await {
         match event.change {
             RunChange::State { state: RunState::Waiting, .. } => {
-                assert!(!is_confirmed, "asked again: {}", describe_roll(roll.view()));
+                assert!(!is_confirmed, "prompted again: {}", describe_roll(roll.view()));
                 roll.send(RunCommand::Automatic).await;
                 (prompts, is_confirmed) = (prompts + 1, true);
             }
@@ -148,7 +148,7 @@ async fn stops_and_names_node_that_flaps_after_reboot() {
     let Outcome::Failed(failure) = node_outcome(&view, "worker-2") else {
         panic!("{}", describe_roll(&view))
     };
-    assert!(failure.to_line().contains("worker-2") && failure.to_line().contains("check twice"), "{failure}");
+    assert!(failure.to_line().contains("worker-2") && failure.to_line().contains("verify health"), "{failure}");
     assert_eq!(watch.reboots("worker-3"), 0, "the next one is not touched");
     assert!(view.left.iter().any(|leftover| leftover.contains("worker-2 is cordoned")), "{:?}", view.left);
 }
@@ -183,7 +183,7 @@ async fn reports_changes_made_by_command() {
         other => panic!("{other:?}"),
     };
     assert!(message("worker-1").ends_with("→ v1.36.0"), "{}", message("worker-1"));
-    assert!(message("worker-2").contains("nothing visible changed"), "{}", message("worker-2"));
+    assert!(message("worker-2").contains("no change detected"), "{}", message("worker-2"));
     assert!(node_run_records(&env).iter().all(|node_run| matches!(outcome(node_run, StepKind::Verify),
         Some(Outcome::Done(message)) if message.contains("passed twice"))));
     assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
@@ -206,7 +206,7 @@ async fn does_not_run_command_when_guard_fails() {
     let Outcome::Failed(failure) = node_outcome(&view, "worker-2") else {
         panic!("{}", describe_roll(&view))
     };
-    assert!(failure.to_line().contains("patch must not run for worker-2"), "{failure}");
+    assert!(failure.to_line().contains("precondition of patch failed for worker-2"), "{failure}");
     assert!(env.nodes().iter().all(|node| node["spec"]["unschedulable"] != true), "it was not even cordoned");
 }
 
@@ -237,7 +237,7 @@ async fn does_not_start_node_run_that_would_overrun_window() {
     let held = roll.wait_until(|change| matches!(change, RunChange::Held { .. })).await;
     let RunChange::Held { why: reason, .. } = &held.change else { panic!("{held:?}") };
     assert!(
-        reason.contains("would not end in the maintenance window") && reason.contains("in this roll"),
+        reason.contains("would not finish within the maintenance window") && reason.contains("in this roll"),
         "{reason}"
     );
     assert!(held.at < closes);
@@ -256,7 +256,7 @@ async fn touches_no_node_if_first_run_would_overrun_window() {
     let (view, watch) =
         RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
     assert_eq!(view.state, RunState::Interrupted, "{}", describe_roll(&view));
-    assert!(view.held.as_ref().is_some_and(|reason| reason.contains("assumed")), "{:?}", view.held);
+    assert!(view.held.as_ref().is_some_and(|reason| reason.contains("default, no previous runs")), "{:?}", view.held);
     assert!(watch.order.is_empty(), "{:?}", watch.order);
 }
 
@@ -283,7 +283,7 @@ async fn waits_for_externally_cordoned_worker_to_be_uncordoned() {
     let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     roll.wait_until(|change| matches!(change, RunChange::NodeRunStarted { .. })).await;
     env.sim.act(Action::Cordon { node: "worker-3".to_owned() }).await;
-    let is_waiting = |text: &str| text.starts_with("worker-3 away");
+    let is_waiting = |text: &str| text.starts_with("worker-3 unavailable");
     roll.wait_until(|change| matches!(change, RunChange::Paced { text, .. } if is_waiting(text))).await;
     env.sim.act(Action::Uncordon { node: "worker-3".to_owned() }).await;
     let (view, _) = roll.finish().await;

@@ -62,7 +62,7 @@ async fn upgrades_cluster_to_next_minor_version() {
     assert_eq!(env.backends.cluster.version().await.expect("a version"), "v1.35.1");
     assert!(watch.order.iter().take(3).all(|node| node.starts_with("cp-")), "{:?}", watch.order);
     assert!(nodes.iter().all(|node| watch.reboots(node) == 0));
-    assert_eq!(daemonset_restarts(&env), 0, "needrestart was at work");
+    assert_eq!(daemonset_restarts(&env), 0, "needrestart restarted services");
     assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
     // The upgrade history is available when the same user upgrades another cluster.
     let history = |to: &str| {
@@ -70,7 +70,7 @@ async fn upgrades_cluster_to_next_minor_version() {
         describe_previous_upgrade(&past_upgrades(&env.backends.settings.state_dir), "production", to, now())
     };
     assert!(history("v1.35.1").starts_with("v1.35.1: done on "), "{}", history("v1.35.1"));
-    assert_eq!(history("v1.35.2"), "v1.35.2: never done before from this machine");
+    assert_eq!(history("v1.35.2"), "v1.35.2: no previous upgrade from this machine");
 }
 
 /// kubeadm 1.34 installs etcd 3.6, which reads its member list from a different store than 3.5 does.
@@ -152,7 +152,7 @@ async fn detects_download_failures_before_changing_nodes() {
     for (upgrade, expected) in [
         (UpgradeFault::ImagePull, "crictl pull"),
         (UpgradeFault::PackageLock, "another package manager"),
-        (UpgradeFault::NoVersion, "does not offer that version"),
+        (UpgradeFault::NoVersion, "that it provides this version"),
     ] {
         let env = TestEnv::new("default");
         set_upgrade_fault(&env, "cp-2", Some(upgrade)).await;
@@ -199,7 +199,7 @@ async fn detects_worker_image_pull_failure_before_changing_nodes() {
 #[tokio::test(start_paused = true)]
 async fn kubeadm_failure_is_diagnosed_and_can_be_retried() {
     for (upgrade, expected) in
-        [(UpgradeFault::PodHash, "old manifests again"), (UpgradeFault::DiskFull, "free space")]
+        [(UpgradeFault::PodHash, "rolled back to the old manifests"), (UpgradeFault::DiskFull, "free up space")]
     {
         let env = TestEnv::new("default");
         set_upgrade_fault(&env, "cp-2", Some(upgrade)).await;
@@ -208,7 +208,7 @@ async fn kubeadm_failure_is_diagnosed_and_can_be_retried() {
         roll.wait_until(|change| matches!(change, RunChange::State { state: RunState::Failed, .. })).await;
         assert!(describe_roll(roll.view()).contains(expected), "{upgrade:?}: {}", describe_roll(roll.view()));
         assert!(
-            describe_roll(roll.view()).contains("no other node was touched"),
+            describe_roll(roll.view()).contains("no other node was changed"),
             "{}",
             describe_roll(roll.view())
         );
@@ -278,7 +278,7 @@ async fn skips_and_reports_workers_that_were_already_unavailable() {
     .await;
     assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
     for expected in
-        ["worker-1 still has v1.34.2: it was not Ready", "worker-2 still has v1.34.2: it was cordoned"]
+        ["worker-1 still runs v1.34.2: it was not Ready", "worker-2 still runs v1.34.2: it was cordoned"]
     {
         assert!(warnings.contains(expected), "{warnings}");
     }
@@ -312,7 +312,7 @@ async fn reports_blocking_pdb_and_succeeds_after_its_removal() {
     .await;
     assert_ne!(view.state, RunState::Done, "{}", describe_roll(&view));
     assert_eq!(component_versions(&env).0.iter().filter(|version| *version == "v1.34.5").count(), 5);
-    let expected = "worker-2 still has v1.34.2: budget shop/ledger does not let shop/ledger-";
+    let expected = "worker-2 still runs v1.34.2: blocked by PDB shop/ledger (shop/ledger-";
     assert!(
         warnings.contains(expected) && warnings.contains("pitstop plan resolve shop/ledger"),
         "{warnings}"

@@ -29,7 +29,7 @@ async fn aborted_drain_counts_terminating_pods() {
     tokio::time::sleep(Duration::from_secs(2)).await;
     driver.send(RunCommand::Abort).await;
     assert_eq!(driver.finish().await, RunState::Aborted);
-    let expected = format!("{} pods moved away from worker-1", eviction_count(&env));
+    let expected = format!("{} pods evicted from worker-1", eviction_count(&env));
     assert!(eviction_count(&env) >= 12, "{expected}");
     assert!(
         driver.view().left.iter().any(|leftover| leftover.contains(&expected)),
@@ -57,7 +57,7 @@ async fn aborted_drain_reports_unanswered_evictions() {
         let unanswered = record
             .describe_leftovers()
             .iter()
-            .filter(|leftover| leftover.contains("answer not seen: evict"))
+            .filter(|leftover| leftover.contains("no response received: evict"))
             .count();
         assert_eq!(unanswered == 0, is_answered, "{:?}", record.describe_leftovers());
         assert_eq!(record.unanswered.is_empty(), is_answered);

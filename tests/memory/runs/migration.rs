@@ -49,7 +49,7 @@ async fn migration_confirms_and_journals_each_step() {
             _ => {}
         }
     }
-    assert!(rejections[0].starts_with("not before ") && rejections[1].starts_with("type "), "{rejections:?}");
+    assert!(rejections[0].starts_with("cannot start before ") && rejections[1].starts_with("to confirm, type "), "{rejections:?}");
     let records = journal::list(&env.backends.settings.state_dir);
     let record = records.first().expect("a journal").as_ref().expect("readable");
     assert_eq!((record.state(), record.describe_leftovers().len()), (RunState::Done, 0));
@@ -63,12 +63,12 @@ async fn migration_confirms_and_journals_each_step() {
         matches!(ended(0), Outcome::Done(message) if message.contains("staging is up") && message.ends_with("18 of 18"))
     );
     assert!(
-        matches!(ended(1), Outcome::Warned(message) if message.starts_with("not so yet")),
+        matches!(ended(1), Outcome::Warned(message) if message.starts_with("could not ")),
         "{:?}",
         ended(1)
     );
     let holder = &env.backends.settings.holder;
     assert!(
-        matches!(ended(4), Outcome::Done(message) if message == format!("the traffic goes to staging: by the word of {holder}"))
+        matches!(ended(4), Outcome::Done(message) if message == format!("switch traffic to staging: confirmed by {holder}"))
     );
 }

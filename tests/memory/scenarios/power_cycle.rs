@@ -70,7 +70,7 @@ fn control_plane_power_cycle_takes_lock() {
         let Some(Outcome::Failed(failure)) = step_outcome(&view, StepKind::Power) else {
             panic!("{view:#?}")
         };
-        assert!(failure.message.contains("no management controller"), "{failure}");
+        assert!(failure.message.contains("no BMC is configured"), "{failure}");
         assert!(view.left.is_empty(), "{:?}", view.left);
         let lease = env.backends.cluster.fetch_lease("kube-system").await.expect("readable");
         assert!(lease.is_none(), "{lease:?}");
@@ -97,7 +97,7 @@ fn power_cycle_shares_lock_only_with_own_run_on_same_node() {
         let view = run_power_cycle(&env, "cp-1").await;
         let Some(Outcome::Skipped(reason)) = step_outcome(&view, StepKind::Lock) else { panic!("{view:#?}") };
         let message = reason.message();
-        assert!(message.contains("held for that node already"), "{message}");
+        assert!(message.contains("the lock for this node is already held"), "{message}");
         assert!(matches!(step_outcome(&view, StepKind::Power), Some(Outcome::Failed(_))));
         assert!(view.left.is_empty(), "it holds no lock: {:?}", view.left);
     });

@@ -59,7 +59,7 @@ fn nodes() -> Vec<NodeRow> {
     let unknown = NodeRow {
         readiness: Readiness::Unknown,
         heartbeat: Some(ago(97)),
-        foreign_locks: vec!["kured holds it for a reboot".into()],
+        foreign_locks: vec!["kured is holding its reboot lock".into()],
         ..node("worker-5")
     };
     vec![
@@ -250,11 +250,11 @@ pub fn loaded() -> Model {
 pub fn unreachable() -> Model {
     let mut model = connected();
     let mut view = etcd_led_by(2);
-    let timeout = Failure::new(FailureKind::Timeout, "no answer within 2 s");
+    let timeout = Failure::new(FailureKind::Timeout, "no response within 2s");
     view.members[0].health = MemberHealth::Silent(timeout);
     view.members[0].lag = None;
     let failure =
-        Failure::new(FailureKind::Unreachable, "the API server at https://10.1.4.11:6443 does not answer")
+        Failure::new(FailureKind::Unreachable, "the API server at https://10.1.4.11:6443 is unreachable")
             .with_cause("connection refused")
             .with_hint("pitstop keeps trying; is the node up?");
     let msgs = [
@@ -284,14 +284,14 @@ pub fn unauthorized() -> Model {
     let mut model = Model::new(setup, (120, 40), NOW);
     let context = "gke_acme-platform-production_europe-west1-b_customers-blue".to_owned();
     let failure = Failure::new(FailureKind::Unauthorized, "the API server did not accept the token")
-        .with_hint("run the login of your cluster again, then ctrl-r");
+        .with_hint("log in to your cluster again, then press ctrl-r");
     let msgs = [
         Msg::Joined(FIRST_GENERATION, context),
         Msg::Source(FIRST_GENERATION, Source::Api, Liveness::Failing { last: None, report: failure }),
         Msg::Source(
             FIRST_GENERATION,
             Source::Etcd,
-            Liveness::Absent("the nodes are not known yet".to_owned()),
+            Liveness::Absent("nodes are not loaded yet".to_owned()),
         ),
         Msg::Source(FIRST_GENERATION, Source::Ssh, Liveness::Absent("no SSH user is configured".to_owned())),
     ];

@@ -49,12 +49,12 @@ pub fn with_leftovers() -> Model {
     let run = RunId::from("reboot-cp-2-20261120T025901-77aa");
     let leftovers = [
         ("cp-2 is cordoned by this run: pitstop uncordon cp-2", Some(LeftoverState::Still)),
-        ("the maintenance lock was not given back, and nobody renews it", Some(LeftoverState::PutBack)),
+        ("the maintenance lock was not released and is no longer being renewed", Some(LeftoverState::PutBack)),
         (
             "budget payments/ledger asks for min available 1 instead of 2",
-            Some(LeftoverState::Unknown("the cluster does not answer".to_owned())),
+            Some(LeftoverState::Unknown("the cluster is unreachable".to_owned())),
         ),
-        ("3 pods were moved away from cp-2 and do not come back by themselves", None),
+        ("3 pods evicted from cp-2 do not move back", None),
     ];
     let earlier_run = UnfinishedRun {
         run: run.clone(),

@@ -28,14 +28,14 @@ type StepRow = (StepKind, &'static str, &'static str, &'static [&'static str], O
 const STEPS: [StepRow; 16] = [
     (
         StepKind::Preflight,
-        "check every gate before cp-1 is touched",
+        "run all checks before changing cp-1",
         "pitstop check",
         &["nodes-ready", "etcd-quorum", "etcd-settled"],
         None,
     ),
     (
         StepKind::Lock,
-        "take the maintenance lock (Lease kube-system/pitstop) as anna@bastion-2",
+        "acquire the maintenance lock (Lease kube-system/pitstop) as anna@bastion-2",
         "kubectl -n kube-system create lease pitstop",
         &[],
         Some("release the lock"),
@@ -49,28 +49,28 @@ const STEPS: [StepRow; 16] = [
     ),
     (
         StepKind::Predict,
-        "predict for each pod of cp-1 whether it moves, stays or is blocked",
+        "predict for each pod of cp-1 whether it is evicted, stays or is blocked",
         "kubectl drain cp-1 --dry-run=server",
         &[],
         None,
     ),
     (
         StepKind::Cordon,
-        "make cp-1 unschedulable, and note on it who did and what it was before",
+        "cordon cp-1 and record who cordoned it",
         "kubectl cordon cp-1",
         &[],
         Some("kubectl uncordon cp-1"),
     ),
     (
         StepKind::MoveLeader,
-        "move the etcd leadership away from cp-1, if it leads",
+        "transfer etcd leadership from cp-1 if it is the leader",
         "etcdctl move-leader",
         &["etcd-quorum"],
         None,
     ),
     (
         StepKind::Drain,
-        "evict 12 pods of cp-1, and wait until they are gone",
+        "evict 12 pods of cp-1, and wait for them to terminate",
         "kubectl drain cp-1 --ignore-daemonsets --timeout=30m",
         &["nodes-ready", "etcd-quorum"],
         None,
@@ -84,35 +84,35 @@ const STEPS: [StepRow; 16] = [
     ),
     (
         StepKind::Recheck,
-        "check every gate again before cp-1 reboots",
+        "rerun all checks before cp-1 reboots",
         "pitstop check",
         &["nodes-ready", "etcd-quorum", "etcd-settled"],
         None,
     ),
     (
         StepKind::Reboot,
-        "ask the host of cp-1 to reboot, once",
+        "reboot cp-1",
         "ssh cp-1 sudo -n /usr/bin/systemctl reboot",
         &["nodes-ready", "etcd-quorum", "etcd-settled", "backup-off-node"],
         None,
     ),
     (
         StepKind::Down,
-        "cp-1 stops answering within 5m (or has a new boot id already)",
+        "wait up to 5m for cp-1 to go down or report a new boot ID",
         "ssh cp-1 cat /proc/sys/kernel/random/boot_id",
         &[],
         None,
     ),
     (
         StepKind::Back,
-        "the boot id of cp-1 changes and the node is Ready within 15m",
+        "wait up to 15m for cp-1 to report a new boot ID and become Ready",
         "kubectl wait --for=condition=Ready node/cp-1",
         &[],
         None,
     ),
     (
         StepKind::Verify,
-        "all gates pass twice, 10s apart",
+        "verify that all checks pass twice, 10s apart",
         "pitstop check",
         &["static-pods", "etcd-member"],
         None,
@@ -127,7 +127,7 @@ const STEPS: [StepRow; 16] = [
     ),
     (
         StepKind::Unlock,
-        "give the maintenance lock back",
+        "release the maintenance lock",
         "kubectl -n kube-system delete lease pitstop",
         &[],
         None,
@@ -159,22 +159,22 @@ pub fn emit(model: &mut Model, at: Stamp, change: RunChange) {
 
 /// The duration in milliseconds and the outcome message of each step.
 const STEP_RESULTS: [(u64, &str); 16] = [
-    (1_840, "12 gates passed"),
+    (1_840, "12 checks passed"),
     (38, "held by anna@bastion-2"),
     (74_210, "78.4 MiB from cp-2, verified: 700,212 revisions"),
-    (310, "12 pods move, 9 stay, 2 wait for budgets"),
+    (310, "12 pods to evict, 9 stay, 2 wait for PDBs"),
     (120, "was schedulable before"),
-    (640, "cp-2 leads now"),
-    (221_000, "12 pods moved"),
+    (640, "cp-2 is now the leader"),
+    (221_000, "12 pods evicted"),
     (402, "9 DaemonSet and mirror pods left"),
-    (1_210, "12 gates passed"),
-    (890, "asked over SSH"),
+    (1_210, "12 checks passed"),
+    (890, "requested over SSH"),
     (9_300, "SSH closed"),
-    (81_000, "boot id changed, Ready"),
+    (81_000, "boot ID changed, Ready"),
     (22_000, "passed twice"),
     (95, "schedulable again"),
-    (30_000, "as it was found"),
-    (41, "given back"),
+    (30_000, "no unexpected changes"),
+    (41, "released"),
 ];
 
 /// Returns a passed check with the given name.
@@ -183,12 +183,12 @@ fn passed_gate(name: &str) -> Gate {
         "nodes-ready" => ("every other control-plane node is Ready", "cp-2 and cp-3 are Ready"),
         "etcd-quorum" => (
             "etcd keeps its quorum without cp-1",
-            "3 of 3 voters healthy; without cp-1 2 are left, 2 are needed",
+            "3 of 3 voters healthy; without cp-1 2 remain, 2 required",
         ),
         "backup-off-node" => ("the snapshot is verified and off the node", "etcd-cp-2-0306.db, 1m40s old"),
         "static-pods" => ("the static pods of cp-1 are Running and Ready", "4 of 4"),
         "etcd-member" => ("the member on cp-1 has caught up", "3 entries behind"),
-        _ => ("etcd has settled", "no alarm, nobody lags, one leader"),
+        _ => ("etcd has settled", "no alarms, no lagging members, one leader"),
     };
     Gate::new(name, requirement, Verdict::Passed, evidence, ago(6))
 }
@@ -304,10 +304,10 @@ pub fn draining() -> Model {
         moved: Some(6),
         deadline: Some(NOW.plus(Duration::from_secs(190))),
         items: vec![
-            "payments/ledger-6d4cf56db6-x7k2p: blocked by budget payments/ledger: needs 1 of 1: no pod to spare"
+            "payments/ledger-6d4cf56db6-x7k2p: blocked by PDB payments/ledger: 0 disruptions allowed (1 healthy, 1 required)"
                 .to_owned(),
-            "web/cart-6d4cf56db6-9sqlm: waiting for budget web/cart (needs 3, has 3)".to_owned(),
-            "web/front-5c9f4bd7c-2hxqp: terminating, 24s of grace left".to_owned(),
+            "web/cart-6d4cf56db6-9sqlm: waiting for PDB web/cart (needs 3, has 3)".to_owned(),
+            "web/front-5c9f4bd7c-2hxqp: terminating, grace period ends in 24s".to_owned(),
         ],
         ended: vec!["web/front-5c9f4bd7c-tt8lm: gone; front-5c9f4bd7c-qk4zz runs on worker-3, Ready".to_owned()],
         waits: Vec::new(),
@@ -322,7 +322,7 @@ pub fn rebooting() -> Model {
     set_state(&mut model, RunState::Running, false);
     emit(&mut model, ago(71), RunChange::StepStarted { step: 11, attempt: 1 });
     let progress = Progress {
-        text: "boot id has not changed yet; cp-1 does not answer".to_owned(),
+        text: "boot ID has not changed yet; cp-1 is unreachable".to_owned(),
         deadline: Some(NOW.plus(Duration::from_secs(829))),
         ..Progress::default()
     };
@@ -340,14 +340,14 @@ pub fn failed() -> Model {
             "etcd-quorum",
             "etcd keeps its quorum without cp-1",
             Verdict::Failed,
-            "2 of 3 voters healthy; without cp-1 1 is left, 2 are needed",
+            "2 of 3 voters healthy; without cp-1 1 remains, 2 required",
             ago(14),
         ),
         Gate::new(
             "etcd-settled",
             "etcd has settled",
             Verdict::Unknown,
-            "cp-3 did not answer within 2 s",
+            "cp-3 did not respond within 2s",
             ago(14),
         ),
         passed_gate("nodes-ready"),
@@ -355,9 +355,9 @@ pub fn failed() -> Model {
     for gate in gates {
         emit(&mut model, ago(14), RunChange::GateRead { step: 8, gate });
     }
-    let failure = Failure::new(FailureKind::Denied, "2 of 12 gates are not passed")
-        .with_cause("etcd-quorum: without cp-1 1 voter is left, 2 are needed")
-        .with_hint("bring cp-3 back, then retry");
+    let failure = Failure::new(FailureKind::Denied, "2 of 12 checks failed")
+        .with_cause("etcd-quorum: without cp-1 1 voter remains, 2 required")
+        .with_hint("recover cp-3, then retry");
     let ended = RunChange::StepEnded { step: 8, outcome: Outcome::Failed(failure), took_ms: 6_200 };
     emit(&mut model, ago(13), ended);
     set_state(&mut model, RunState::Failed, false);
@@ -377,7 +377,7 @@ pub fn failed_overridable() -> Model {
         ago(14),
     );
     emit(&mut model, ago(14), RunChange::GateRead { step: 8, gate: pods });
-    let failure = Failure::new(FailureKind::Denied, "1 gate is not passed: critical-pods");
+    let failure = Failure::new(FailureKind::Denied, "1 check failed: critical-pods");
     let ended = RunChange::StepEnded { step: 8, outcome: Outcome::Failed(failure), took_ms: 6_200 };
     emit(&mut model, ago(13), ended);
     set_state(&mut model, RunState::Failed, false);
@@ -403,7 +403,7 @@ pub fn draining_two_nodes() -> Model {
     let plan = Plan::new(Kind::Drain, nodes.clone(), steps);
     emit(&mut model, ago(60), RunChange::Planned { plan });
     for (index, message) in
-        ["was schedulable before", "5 pods moved", "was schedulable before"].iter().enumerate()
+        ["was schedulable before", "5 pods evicted", "was schedulable before"].iter().enumerate()
     {
         let started = 58 - 9 * i64::try_from(index).unwrap();
         let outcome = Outcome::Done((*message).to_owned());
@@ -447,9 +447,9 @@ pub fn undone() -> Model {
     let ended = Outcome::Done("schedulable again".to_owned());
     emit(&mut model, ago(7), RunChange::StepEnded { step: 16, outcome: ended, took_ms: 110 });
     emit(&mut model, ago(7), RunChange::StepStarted { step: 17, attempt: 1 });
-    let ended = Outcome::Done("given back".to_owned());
+    let ended = Outcome::Done("released".to_owned());
     emit(&mut model, ago(6), RunChange::StepEnded { step: 17, outcome: ended, took_ms: 35 });
-    let leftovers = vec!["5 pods were moved away from cp-1 and do not come back by themselves".to_owned()];
+    let leftovers = vec!["5 pods evicted from cp-1 do not move back".to_owned()];
     emit(
         &mut model,
         ago(6),
