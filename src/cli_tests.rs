@@ -81,11 +81,11 @@ fn reports_invalid_flags_in_one_line() {
         }
     };
     for (flags, expected) in [
-        ("--grace-period -5", "--grace-period -5 is not"),
-        ("--timeout -5s", "invalid value '-5s' for '--timeout <TIME>'"),
-        ("--skip-wait-for-delete-timeout -1", "--skip-wait-for-delete-timeout -1 is not"),
-        ("--parallel 0", "--parallel 0 is not possible"),
-        ("--pod-selector a=b,,", "--pod-selector \"a=b,,\" cannot be read"),
+        ("--grace-period -5", "invalid --grace-period -5: must be"),
+        ("--timeout -5s", "invalid value '-5s' for '--timeout <DURATION>'"),
+        ("--skip-wait-for-delete-timeout -1", "invalid --skip-wait-for-delete-timeout -1: must be"),
+        ("--parallel 0", "invalid --parallel 0: must be at least 1"),
+        ("--pod-selector a=b,,", "invalid --pod-selector \"a=b,,\""),
         ("--dry-run=maybe", "invalid value 'maybe' for '--dry-run"),
         ("--no-such-flag", "unexpected argument '--no-such-flag'"),
     ] {
@@ -188,14 +188,14 @@ fn usage_errors_suggest_a_fix() {
         ),
         ("pitstop plna drain w1", "did you mean plan?", "pitstop --help"),
         ("pitstop completion bash", "did you mean completions?", "pitstop --help"),
-        ("pitstop power-cycle w1", "write: pitstop run power-cycle", "pitstop --help"),
+        ("pitstop power-cycle w1", "use pitstop run power-cycle", "pitstop --help"),
         ("pitstop run drian w1", "did you mean drain?", "pitstop run --help"),
-        ("pitstop drain w1 -A", "a node is in no namespace", "pitstop drain --help"),
-        ("pitstop drain w1 \u{2013}yes", "type --yes", "pitstop drain --help"),
+        ("pitstop drain w1 -A", "nodes are not namespaced", "pitstop drain --help"),
+        ("pitstop drain w1 \u{2013}yes", "use --yes", "pitstop drain --help"),
         ("pitstop runs shwo", "did you mean show?", "pitstop runs --help"),
     ] {
         let message = format_usage_error(&parse(line).unwrap_err(), &split_args(line));
-        assert!(message.contains(suggestion) && message.contains(&format!("({help} ")), "{line}: {message}");
+        assert!(message.contains(suggestion) && message.contains(&format!("(see {help})")), "{line}: {message}");
     }
 }
 
@@ -244,7 +244,7 @@ fn parses_rehearse_args_built_by_console() {
         let drain = DrainOptions { pod_selector: selector, force: true, ..DrainOptions::default() };
         let roll = (kind == Kind::Roll).then(Box::default);
         let request = Request { drain, roll, ..Request::new(kind, vec!["worker-1".into()]) };
-        let args = rehearse_args(&request).expect("it can be played");
+        let args = rehearse_args(&request).expect("it can be simulated");
         assert!(Cli::try_parse_from(std::iter::once("pitstop".to_owned()).chain(args)).is_ok(), "{kind}");
     }
     assert_eq!(rehearse_args(&Request::new(Kind::Cordon, vec!["worker-1".into()])), None);

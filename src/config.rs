@@ -78,7 +78,7 @@ mod tests {
         assert!(
             error
                 .message
-                .starts_with("/etc/pitstop/config.toml:2: there is no key protectd: did you mean protected?"),
+                .starts_with("/etc/pitstop/config.toml:2: unknown key protectd; did you mean protected?"),
             "{error}"
         );
         let error = parse_config("[cluster.\"*\".ssh]\nuser = \"ops\"\npasword = \"x\"\n").unwrap_err();
@@ -90,7 +90,7 @@ mod tests {
         let error = parse_config("theme = \"pink\"\n").unwrap_err();
         assert!(error.message.contains(":1: unknown variant `pink`"), "{error}");
         let error = parse_config("[cluster.\"*\".timing]\nsettle = \"ten\"\n").unwrap_err();
-        assert!(error.message.contains(":2: \"ten\" is not a duration"), "{error}");
+        assert!(error.message.contains(":2: invalid duration \"ten\""), "{error}");
     }
 
     #[test]
@@ -128,6 +128,6 @@ mod tests {
     #[test]
     fn explicit_path_must_exist() {
         let error = load(Some(Path::new("/nonexistent/config.toml"))).unwrap_err();
-        assert!(error.message.contains("/nonexistent/config.toml cannot be read"), "{error}");
+        assert!(error.message.contains("could not read configuration file /nonexistent/config.toml"), "{error}");
     }
 }

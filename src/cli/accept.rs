@@ -47,8 +47,8 @@ mod tests {
             assert_ne!(rule.weight(), Severity::Word, "{rule}");
         }
         let error = parse_acceptance("V7-one-minor=x").unwrap_err();
-        assert!(error.contains("does not support an upgrade that breaks this rule"), "{error}");
-        assert!(!parse_acceptance("no-such-check=x").unwrap_err().contains("no run stops at it"));
-        assert!(parse_acceptance("nodes-away=x").unwrap_err().contains("no run stops at it"));
+        assert!(error.contains("does not support upgrades that violate this rule"), "{error}");
+        assert!(!parse_acceptance("no-such-check=x").unwrap_err().contains("it never blocks a run"));
+        assert!(parse_acceptance("nodes-away=x").unwrap_err().contains("it never blocks a run"));
     }
 }

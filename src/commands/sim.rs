@@ -225,13 +225,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("a.toml").display().to_string();
         for (text, cause) in [
-            ("```\n[size]\n```\n", "line 1: ``` marks a quotation"),
-            ("[size]\nworkers\u{a0}= 1\n", "line 2: a no-break space"),
-            ("", "it is empty"),
+            ("```\n[size]\n```\n", "line 1: ``` is a Markdown code fence"),
+            ("[size]\nworkers\u{a0}= 1\n", "line 2: non-breaking space"),
+            ("", "the file is empty"),
         ] {
             std::fs::write(&file, text).unwrap();
             let message = super::load_scenario(&file).expect_err("no scenario").message;
-            assert!(message.contains(cause) && message.matches("the scenario").count() == 1, "{message}");
+            assert!(message.contains(cause) && message.matches("scenario").count() == 1, "{message}");
         }
     }
 }

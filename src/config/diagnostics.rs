@@ -95,7 +95,7 @@ mod tests {
         for (text, line, expected) in [
             ("theme = “dark”\n", 1, "“ is a curly quote"),
             ("theme = ‘dark’\n", 1, "‘ is a curly quote"),
-            ("[cluster.\"*\".ssh]\nuser\u{a0}= \"ops\"\n", 2, "no-break space"),
+            ("[cluster.\"*\".ssh]\nuser\u{a0}= \"ops\"\n", 2, "non-breaking space"),
             (
                 "[cluster.prod.k8s.example.org.ssh]\nuser = \"ops\"\n",
                 1,
@@ -111,8 +111,8 @@ mod tests {
                 2,
                 "\"n1.example.org\" = \"10.0.0.1\"",
             ),
-            ("```toml\ntheme = \"dark\"\n```\n", 1, "without the lines of ```"),
-            ("# “quoted”\nthemes = 1\n", 2, "there is no key themes: did you mean theme?"),
+            ("```toml\ntheme = \"dark\"\n```\n", 1, "remove the ``` lines"),
+            ("# “quoted”\nthemes = 1\n", 2, "unknown key themes; did you mean theme?"),
             ("colour = 1\n", 1, "--sample-config"),
         ] {
             let error = parse(text, Path::new("c.toml")).expect_err(text).to_line();

@@ -130,7 +130,7 @@ mod tests {
     fn rejects_invalid_window_time() {
         let text = "[[cluster.\"*\".window]]\nfrom = \"22:00\"\nto = \"5\"\nzone = \"UTC\"\n";
         let error = parse(text, Path::new("/etc/pitstop/config.toml")).unwrap_err();
-        assert!(error.message.contains("\"5\" is not a time of day"), "{error}");
+        assert!(error.message.contains("invalid time \"5\""), "{error}");
         let text = "[[cluster.\"*\".window]]\nfrom = \"22:00\"\nto = \"05:00\"\nzone = \"UTC\"\n";
         let config = parse(text, Path::new("/etc/pitstop/config.toml")).unwrap();
         assert_eq!(config.cluster("any").timing().windows.0.len(), 1);

@@ -187,17 +187,17 @@ mod tests {
     #[test]
     fn rejects_invalid_entries_without_leaking_url() {
         for (text, expected) in [
-            ("[[probe]]\nurl = \"ftp://topsecret\"\n", "a probe is http://"),
-            ("[[probe]]\nurl = \"http://w\"\ninterval = \"1ms\"\n", "interval is 50ms at least"),
+            ("[[probe]]\nurl = \"ftp://topsecret\"\n", "a probe must be http://"),
+            ("[[probe]]\nurl = \"http://w\"\ninterval = \"1ms\"\n", "interval must be at least 50ms"),
             ("[[probe]]\nurl = \"http://w\"\nfailed = 101\n", "percentages"),
-            ("[[probe]]\nurl = \"http://w\"\nfailled = 1\n", "there is no key failled: did you mean failed?"),
+            ("[[probe]]\nurl = \"http://w\"\nfailled = 1\n", "unknown key failled; did you mean failed?"),
             (
                 "[[component]]\nname = \"x\"\nselector = \"a=b\"\nexpected = \"all\"\n",
                 "\"nodes\", \"control-plane\"",
             ),
             (
                 "[[component]]\nname = \"x\"\nselector = \"a in b\"\nexpected = 1\n",
-                "the selector cannot be read",
+                "invalid selector for component x",
             ),
         ] {
             let error = parse_config(text).expect_err(text);

@@ -46,7 +46,7 @@ async fn retries_hung_request_on_another_connection() {
     let (nodes, secs) = timed(api.list_nodes()).await;
     assert!(nodes.expect("nodes").len() > 3 && secs <= 5, "{secs}s");
     let (version, secs) = timed(api.version()).await;
-    assert!(version.is_ok() && secs == 0, "it goes on where it was answered: {secs}s");
+    assert!(version.is_ok() && secs == 0, "it keeps using the server that responded: {secs}s");
 }
 
 #[tokio::test(start_paused = true)]

@@ -117,14 +117,14 @@ async fn roll_stops_while_workload_is_under_replicated() {
         run_unattended(&env, &build_request(Kind::Roll, &["worker-1", "worker-2", "worker-3", "worker-4"]))
             .await;
     assert_ne!(view.state, RunState::Done);
-    assert_eq!(count_ready_pods(&env, "orders"), 2, "the others go on");
-    let reason = view.held.expect("it says why it stops");
-    assert!(reason.contains("Deployment web/orders has 2 of 3 pods Ready"), "{reason}");
+    assert_eq!(count_ready_pods(&env, "orders"), 2, "the other pods keep running");
+    let reason = view.held.expect("a reason for stopping");
+    assert!(reason.contains("Deployment web/orders has 2/3 pods Ready"), "{reason}");
     assert!(reason.contains("describe pod orders-"), "and what to look at: {reason}");
     let input = GateInput::fetch(&env.backends, None, CheckPurpose::Check).await;
     let gates = evaluate_checks(&input);
     let told = gates.iter().find(|gate| gate.name == "applications").expect("a gate");
-    assert!(told.evidence.contains("web/orders has 2 of 3 pods Ready"), "{}", told.evidence);
+    assert!(told.evidence.contains("web/orders has 2/3 pods Ready"), "{}", told.evidence);
     let cluster = &env.backends.cluster;
     let (nodes, pods) =
         (cluster.list_nodes().await.expect("nodes"), cluster.list_pods().await.expect("pods"));
@@ -132,7 +132,7 @@ async fn roll_stops_while_workload_is_under_replicated() {
     let findings = current_findings(&watched, &env.backends.settings, input.clock);
     assert!(
         findings.iter().any(|item| item.offender.name == "orders"),
-        "the console knows it too: {findings:?}"
+        "the console reports it too: {findings:?}"
     );
 }
 
@@ -152,7 +152,7 @@ async fn drain_stops_on_under_replicated_workload_unless_accepted() {
     let accepted = view.steps.iter().flat_map(|step| &step.gates).any(|gate| {
         matches!(&gate.verdict, pitstop::domain::gate::Verdict::Accepted(reason) if reason == "a test cluster")
     });
-    assert!(accepted, "the reason is told");
+    assert!(accepted, "the reason is reported");
 }
 
 #[tokio::test(start_paused = true)]
@@ -211,7 +211,7 @@ async fn waits_for_workloads_after_last_node_and_parallel_drains() {
             run_unattended(&env, &Request { drain, ..build_request(Kind::Drain, &[first, last]) }).await;
         let outcomes = outcomes(&view, StepKind::WorkloadRecovery);
         let Some(Outcome::Warned(reason)) = outcomes.last() else { panic!("{parallel}: {outcomes:?}") };
-        assert!(reason.contains("Deployment web/orders has 0 of 1 pods Ready"), "{reason}");
+        assert!(reason.contains("Deployment web/orders has 0/1 pods Ready"), "{reason}");
     }
 }
 

@@ -64,7 +64,7 @@ async fn reports_only_the_introduced_differences() {
             r#"custom resource certificates.cert-manager.io versions: ("v1") ("v2")"#,
             r#"workload Deployment shop/web images: ("registry.example.net/web:1.0") ("registry.example.net/web:1.1")"#,
             r#"workload StatefulSet db/pg ready: ("2 of 2") ("3 of 3")"#,
-            r#"budget shop/web max unavailable: ("1") ("2")"#,
+            r#"PDB shop/web max unavailable: ("1") ("2")"#,
         ]
     );
     assert_eq!(compare(sides[0].inventory(), sides[0].inventory()), []);

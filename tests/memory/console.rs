@@ -115,7 +115,7 @@ fn denies_control_plane_reboot_that_would_lose_quorum() {
         driver.wait_for("2/3, can lose 0").await;
         driver.wait_for("cp-1").await;
         driver.type_line(":reboot cp-1").await;
-        driver.wait_for("2 of 3 etcd voters are healthy; without cp-1 1 would").await;
+        driver.wait_for("2 of 3 etcd voters are healthy; without cp-1, 1 would").await;
         driver.press(KeyCode::Esc, KeyModifiers::NONE).await;
         driver.wait_until_gone("Denied").await;
         driver.type_text("q").await;
@@ -162,7 +162,7 @@ fn shows_kubeconfig_error_and_retries() {
         });
         driver::run_console(connect, env.dir.path(), async |driver: &mut ConsoleDriver| {
             driver.wait_for("could not read the kubeconfig /nonexistent: no such file").await;
-            driver.wait_for("no cluster yet").await;
+            driver.wait_for("not connected to a cluster").await;
             driver.wait_for("worker-3").await;
             driver.type_text("y").await;
             driver.wait_for("copied cp-1").await;
@@ -186,14 +186,14 @@ fn reports_run_progress_in_terminal_title_and_notifications() {
         escapes = driver.escapes.lock().unwrap().clone();
     });
     for title in [
-        "\x1b]2;? reboot cp-1 1/17 preflight waits for you - pitstop ",
+        "\x1b]2;? reboot cp-1 1/17 preflight awaiting confirmation - pitstop ",
         "\x1b]2;reboot cp-1 10/17 reboot - pitstop ",
         "\x1b]2;reboot cp-1 done - pitstop ",
     ] {
         assert!(escapes.contains(title), "{title:?} in {escapes:?}");
     }
     let bells = escapes.matches('\x07').count();
-    assert_eq!(bells, 1, "only the end rings, as somebody was there before: {escapes:?}");
+    assert_eq!(bells, 1, "only the end rings, because the user was active until then: {escapes:?}");
     assert!(escapes.contains("\x1b]9;pitstop: ") && escapes.contains("reboot cp-1 done"), "{escapes:?}");
 }
 

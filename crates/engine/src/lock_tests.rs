@@ -100,7 +100,7 @@ async fn lock_is_lost_during_api_outage_and_regained_after() {
     assert_eq!(renewer.permanent_loss_reason(), None);
     assert!(
         renewer.ensure_held().await.unwrap_err().kind.is_transient(),
-        "it is unknown while the API is away"
+        "the lock state is unknown while the API is down"
     );
     server.lock().unwrap().write_error = None;
     renewer.ensure_held().await.expect("renewed at once");
@@ -141,7 +141,7 @@ async fn does_not_take_lease_that_only_appears_expired() {
     assert!(row.is_expired(now()));
     let (poll, cancel) = (Duration::from_secs(1), CancellationToken::new());
     let started = Instant::now();
-    assert!(watch_idle(&api, &row, "kube-system", poll, &cancel).await.expect("nobody renews it").is_some());
+    assert!(watch_idle(&api, &row, "kube-system", poll, &cancel).await.expect("the lock is not renewed").is_some());
     assert_eq!(started.elapsed().as_secs(), 30);
     let renewal = async {
         sleep_secs(20).await;

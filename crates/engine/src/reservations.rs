@@ -147,7 +147,7 @@ mod tests {
         assert!(reservations.clone().try_reserve(&key("web"), ReservationPurpose::Eviction).is_none());
         assert!(
             reservations.try_reserve(&key("db"), ReservationPurpose::Eviction).is_some(),
-            "another budget"
+            "another PDB"
         );
         let waiting = tokio::spawn({
             let reservations = reservations.clone();

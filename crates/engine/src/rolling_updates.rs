@@ -179,7 +179,7 @@ mod tests {
         drop(first);
         assert!(second.save(&update_started_at(1_400)).unwrap());
         let names: Vec<_> = list_files(&context_dir(dir.path(), "lab"));
-        assert_eq!(names.len(), 1, "one roll, one story: {names:?}");
+        assert_eq!(names.len(), 1, "one timeline per roll: {names:?}");
         assert!(second.save(&update_started_at(900_000)).unwrap(), "another roll");
         assert_eq!(list_files(&context_dir(dir.path(), "lab")).len(), 2);
     }
@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(context_path, dir.path().join("rollouts").join("lab____x"));
         assert_eq!(list_files(&context_path).len(), MAX_FILES);
         assert!(list_files(&context_path)[0].ends_with("000000000000015.json"));
-        assert_eq!(load(dir.path(), "lab/../x", Stamp(0)), None, "nobody has watched it");
+        assert_eq!(load(dir.path(), "lab/../x", Stamp(0)), None, "it was never watched");
         fs::write(&list_files(&context_path)[0], b"{").unwrap();
         assert_eq!(load(dir.path(), "lab/../x", Stamp(0)), None);
         assert_eq!(load(dir.path(), "other", Stamp(0)), None);

@@ -192,7 +192,7 @@ async fn service_proxy_returns_503_without_reachable_pods() {
     }
     let (code, text, _) = proxy_get(&cluster, "web").await;
     assert_eq!(code, 503);
-    assert!(text.contains("no route to host"), "its endpoint still stands: {text}");
+    assert!(text.contains("no route to host"), "its endpoint is still listed: {text}");
     sleep(Duration::from_mins(1)).await;
     let (code, text, _) = proxy_get(&cluster, "web").await;
     assert_eq!(code, 503);

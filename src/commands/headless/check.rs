@@ -180,8 +180,8 @@ mod tests {
     #[test]
     fn groups_unknown_checks_by_cause() {
         let gate = |name: &str, cause: &str| Gate::new(name, "x", Verdict::Unknown, cause, Stamp(0));
-        let gates = [gate("a", "no key"), gate("b", "no right"), gate("c", "no key")];
-        assert_eq!(format_unknown_checks(&gates), ["? no key (not told: a, c)", "? no right (not told: b)"]);
+        let gates = [gate("a", "no key"), gate("b", "no permission"), gate("c", "no key")];
+        assert_eq!(format_unknown_checks(&gates), ["? no key (could not check a, c)", "? no permission (could not check b)"]);
         let denial = |verb: &str| {
             format!("x is forbidden: User \"a\" cannot {verb} resource \"leases\" in API group \"c\"")
         };
@@ -189,7 +189,7 @@ mod tests {
         assert_eq!(
             format_unknown_checks(&gates),
             [
-                "? not allowed to read leases. Bind the ClusterRole pitstop-viewer of rbac.yaml (not told: a, b)"
+                "? no RBAC permission to read leases; bind the pitstop-viewer ClusterRole from rbac.yaml (could not check a, b)"
             ]
         );
     }

@@ -200,7 +200,7 @@ mod tests {
         assert!(timeline.delayed_lines(Stamp(4_000)).is_empty());
         let late = timeline.delayed_lines(Stamp(6_000));
         assert!(late.len() == 1 && late[0].ends_with("7 of 14 gone"), "{late:?}");
-        assert!(timeline.delayed_lines(Stamp(60_000)).is_empty(), "told already");
+        assert!(timeline.delayed_lines(Stamp(60_000)).is_empty(), "already printed");
         assert_eq!(
             timeline.delayed_lines(Stamp(67_000)),
             [late[0].replace("00:00:06", "00:01:07")],

@@ -31,23 +31,23 @@ fn passphrase_unlocks_key_and_is_never_shown_or_stored() {
             .output()
             .expect("ssh-keygen");
         assert!(output.status.success(), "{output:?}");
-        driver.wait_for("SSH asks: a").await;
+        driver.wait_for("SSH prompt: a").await;
         driver.type_text("a").await;
-        driver.wait_for("An SSH key needs its passphrase").await;
+        driver.wait_for("SSH key passphrase required").await;
         driver.type_text("wrong").await;
         let screen = driver.wait_for("*****").await;
         assert!(!screen.contains("wrong"));
         driver.press(KeyCode::Enter, KeyModifiers::NONE).await;
-        driver.wait_for("the passphrase is wrong").await;
+        driver.wait_for("incorrect passphrase").await;
         // Paste it, as from a password manager.
         driver.send_event(Event::Paste(format!("{PASSPHRASE}\n"))).await;
         driver.wait_for("********").await;
         driver.press(KeyCode::Enter, KeyModifiers::NONE).await;
-        driver.wait_until_gone("An SSH key needs its passphrase").await;
+        driver.wait_until_gone("SSH key passphrase required").await;
         driver.wait_for("ssh ●").await;
-        driver.wait_until_gone("SSH asks: a").await;
+        driver.wait_until_gone("SSH prompt: a").await;
         driver.press(KeyCode::Char('w'), KeyModifiers::NONE).await;
-        driver.wait_for("play them with").await;
+        driver.wait_for("replay with").await;
         assert_eq!(files_containing(env.dir.path(), PASSPHRASE), Vec::<std::path::PathBuf>::new());
         assert!(!driver.wait_for("ssh ●").await.contains(PASSPHRASE));
         driver.type_text("q").await;
@@ -57,24 +57,24 @@ fn passphrase_unlocks_key_and_is_never_shown_or_stored() {
 #[test]
 fn trusts_unknown_host_after_confirmation() {
     with_console("minimal", async |driver, env| {
-        std::fs::write(env.dir.path().join("known_hosts"), "").expect("nobody is known");
-        driver.wait_for("SSH asks: a").await;
+        std::fs::write(env.dir.path().join("known_hosts"), "").expect("an empty known_hosts");
+        driver.wait_for("SSH prompt: a").await;
         driver.type_text("a").await;
-        let screen = driver.wait_for("Is this the key of").await;
+        let screen = driver.wait_for("Trust the host key for").await;
         assert!(screen.contains("SHA256:") && screen.contains("ssh-keygen -lf"), "{screen}");
         let name = screen
-            .split("the host of ")
+            .split(", node ")
             .nth(1)
             .and_then(|rest| rest.split_whitespace().next())
             .expect("a node");
         let name = name.to_owned();
-        driver.wait_for_dialog("Is this the key of").await;
-        if screen.contains("Type the node's name") {
+        driver.wait_for_dialog("Trust the host key for").await;
+        if screen.contains("Type the node name") {
             driver.type_line(&name).await;
         } else {
             driver.type_text("y").await;
         }
-        driver.wait_for("is trusted now").await;
+        driver.wait_for("is now trusted").await;
         let recorded = std::fs::read_to_string(env.dir.path().join("state/known_hosts")).expect("ours");
         assert_eq!(recorded.lines().count(), 1, "{recorded}");
         driver.wait_for("ssh ●").await;
@@ -91,7 +91,7 @@ fn shows_reboot_required_on_request() {
         driver.type_text("b").await;
         driver.wait_for("REBOOT").await;
         driver.wait_for("needed").await;
-        driver.wait_for("worker-2 needs a reboot: /run/reboot-required is there, by 1 package").await;
+        driver.wait_for("worker-2 needs a reboot: /run/reboot-required exists (1 package)").await;
         driver.type_text("q").await;
     });
 }

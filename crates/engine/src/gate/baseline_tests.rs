@@ -115,7 +115,7 @@ fn detects_node_flap_between_healthy_readings() {
     let (name, _, evidence) = only_failed_gate(&second);
     assert_eq!(
         (name.as_str(), evidence.as_str()),
-        ("workers", "worker-1 stopped being Ready between two readings")
+        ("workers", "worker-1 became NotReady between two samples")
     );
 }
 
@@ -131,7 +131,7 @@ fn detects_pod_restart_between_readings() {
     let second = with_pods(second, pods(4));
     let (name, _, evidence) = only_failed_gate(&second);
     assert_eq!(name, "critical-pods");
-    assert!(evidence.contains("restarted between two readings (3, then 4 times)"), "{evidence}");
+    assert!(evidence.contains("restarted between two samples (restart count 3, now 4)"), "{evidence}");
 }
 
 #[test]
@@ -147,10 +147,10 @@ fn counts_node_flaps_since_baseline() {
             3,
         )
     };
-    assert!(failed_gates(&evaluate_checks(&now(6))).is_empty(), "somebody rebooted it");
+    assert!(failed_gates(&evaluate_checks(&now(6))).is_empty(), "a single reboot is not flapping");
     let (name, _, evidence) = only_failed_gate(&now(7));
     assert_eq!(name, "steady");
-    assert!(evidence.contains("is unstable: it was not Ready 2 times since the beginning"), "{evidence}");
+    assert!(evidence.contains("is flapping: NotReady 2 times since the run started"), "{evidence}");
     // A node that has been Ready for two minutes passes.
     let last = Stamp(NOW.0 - 120_000);
     let recovered = [("worker-1".into(), NotReadyCount { total: 7, recent: 3, last })];

@@ -32,7 +32,7 @@ fn any_problem_on_remaining_member_fails_check() {
     let cases: [(Fault, &str); 5] = [
         (|row| row.lag = Some(LAG_LIMIT), "is 1000 entries behind"),
         (|row| row.status.as_mut().unwrap().downgrading = true, "a downgrade is in progress"),
-        (|row| row.status.as_mut().unwrap().db_size = 800_000, "database file takes 80% of its quota"),
+        (|row| row.status.as_mut().unwrap().db_size = 800_000, "database file uses 80% of its quota"),
         (|row| row.status.as_mut().unwrap().term = 3, "follows cp-1 in term 3, unlike the majority"),
         (|row| row.status.as_mut().unwrap().leader = 3, "follows cp-3 in term 4, unlike the majority"),
     ];
@@ -47,7 +47,7 @@ fn any_problem_on_remaining_member_fails_check() {
     for index in [CP_2, CP_3] {
         let gate = health_gate(&with_etcd(healthy_input(), |view| view.members[index].learner = true));
         assert_eq!(gate.verdict, Verdict::Failed);
-        assert!(gate.evidence.contains("is a learner, which does not vote"), "{gate:?}");
+        assert!(gate.evidence.contains("is a learner (non-voting)"), "{gate:?}");
     }
 }
 
@@ -58,7 +58,7 @@ fn rebooting_member_may_be_down_or_lagging_but_not_alarmed() {
     });
     assert!(failed_gates(&evaluate_checks(&unreachable)).is_empty(), "{:?}", only_failed_gate(&unreachable));
     assert!(
-        health_gate(&unreachable).evidence.contains("cp-2, which goes, does not answer"),
+        health_gate(&unreachable).evidence.contains("cp-2 (under maintenance) is unreachable"),
         "{:?}",
         health_gate(&unreachable)
     );
@@ -89,9 +89,9 @@ fn returned_member_must_catch_up_to_first_sample() {
     };
     let late =
         input_with(|samples| update_status(samples.first.as_mut().unwrap(), 0, |status| status.index = 501));
-    assert_fails(&late, "etcd-member", "has applied 500 of the 501 entries that there were");
+    assert_fails(&late, "etcd-member", "has applied only 500 of 501 entries");
     let was_late = input_with(|samples| samples.first.as_mut().unwrap().members[CP_2].lag = Some(LAG_LIMIT));
-    assert_fails(&was_late, "etcd-member", "was 1000 entries behind at the sample before");
+    assert_fails(&was_late, "etcd-member", "was 1000 entries behind in the previous sample");
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn computes_quorum_without_the_node() {
     let gates = evaluate_checks(&input);
     let gate = gates.iter().find(|gate| gate.name == "etcd-quorum").unwrap();
     assert_eq!(gate.verdict, Verdict::Failed);
-    assert_eq!(gate.evidence, "cp-3 is not healthy: 2 of 3 voters are healthy; without cp-2 1, quorum is 2");
+    assert_eq!(gate.evidence, "cp-3 is unhealthy: 2 of 3 voters are healthy; 1 without cp-2, quorum is 2");
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn quorum_result(input: &GateInput) -> (Verdict, String) {
 fn unmapped_members_must_all_be_safe_to_lose() {
     let (verdict, evidence) = quorum_result(&input_with_unmapped_members());
     assert_eq!(verdict, Verdict::Passed);
-    assert!(evidence.contains("is unknown whether the node hosts cp-1, cp-2, cp-3"), "{evidence}");
+    assert!(evidence.contains("cannot determine whether the node hosts cp-1, cp-2, cp-3"), "{evidence}");
     let mut degraded = input_with_unmapped_members();
     degraded.etcd.as_mut().unwrap().second.as_mut().unwrap().members[2].health =
         MemberHealth::Silent(unreachable_failure());
@@ -166,7 +166,7 @@ fn assumed_quota_does_not_fail_check() {
     for size in [1_900_000_000, 3_000_000_000] {
         let input = input_with(size, Vec::new());
         assert!(failed_gates(&evaluate_checks(&input)).is_empty(), "{size}");
-        assert!(health_gate(&input).evidence.contains("metric etcd_server_quota_backend_bytes"), "{size}");
+        assert!(health_gate(&input).evidence.contains("etcd_server_quota_backend_bytes metric"), "{size}");
     }
     let full = input_with(3_000_000_000, vec!["memberID:1 alarm:NOSPACE ".to_owned()]);
     let full = with_etcd(full, |view| {
@@ -180,7 +180,7 @@ fn assumed_quota_does_not_fail_check() {
 fn detects_election_between_samples() {
     let mut input = healthy_input();
     input.etcd = Some(Samples { first: Ok(etcd_view(4)), second: Ok(etcd_view(5)) });
-    assert_fails(&input, "etcd-healthy", "changed its raft term");
+    assert_fails(&input, "etcd-healthy", "changed raft term");
 }
 
 #[test]
@@ -191,10 +191,10 @@ fn detects_changed_member_id_and_lost_entries() {
         input
     };
     let went_back = input_with(|row| row.status.as_mut().unwrap().revision = 6);
-    assert_fails(&went_back, "etcd-member", "went back from 7 to 6");
-    assert_fails(&input_with(|row| row.id = 12), "etcd-member", "Stop here");
+    assert_fails(&went_back, "etcd-member", "regressed from revision 7 to 6");
+    assert_fails(&input_with(|row| row.id = 12), "etcd-member", "lost or replaced; do not continue");
     let behind = input_with(|row| row.status.as_mut().unwrap().applied = 479);
-    assert_fails(&behind, "etcd-member", "has applied 479 of the 500 entries");
+    assert_fails(&behind, "etcd-member", "has applied only 479 of 500 entries");
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn returned_member_must_serve_reads() {
     input.quorum_read = Some(Err(unreachable_failure()));
     assert_fails(&input, "etcd-read", "read failed");
     let gate = evaluate_checks(&input).into_iter().find(|gate| gate.name == "etcd-read").unwrap();
-    assert!(gate.condition.contains("the node's own member"), "{}", gate.condition);
+    assert!(gate.condition.contains("or the node's own"), "{}", gate.condition);
     // A node that hosts no member has nothing to read through.
     let mut checkpoint = initial_checkpoint();
     checkpoint.member_before = None;

@@ -15,7 +15,7 @@ fn kured_on(node: &str) -> Actor {
         namespace: "kube-system".into(),
         name: "kured".into(),
         node: Some(node.into()),
-        what: "its lock is held for a reboot".into(),
+        what: "holding its reboot lock".into(),
         since: None,
         clear: Some("kubectl annotate daemonset kured lock-".into()),
     }
@@ -41,12 +41,12 @@ fn inactive_marker_passes_and_shows_clear_command() {
 fn active_tool_fails_check_unless_node_is_gone() {
     let with_actor = |actor: Actor| GateInput { actors: vec![Ok(vec![actor])], ..healthy_input() };
     let working = with_actor(kured_on("worker-1"));
-    assert_fails(&working, "locks", "(kured) is at work on worker-1");
+    assert_fails(&working, "locks", "(kured) is active on worker-1");
     assert!(locks_gate(&working).offenders[0].hint.as_ref().is_some_and(|hint| hint.contains("lock-")));
     let orphaned = locks_gate(&with_actor(kured_on("aks-pool-vmss001nli")));
     assert_eq!(orphaned.verdict, Verdict::Passed);
     assert!(
-        orphaned.evidence.contains("left behind by kured; there is no node aks-pool"),
+        orphaned.evidence.contains("left behind by kured; node aks-pool"),
         "{}",
         orphaned.evidence
     );
@@ -67,5 +67,5 @@ fn missing_leader_lease_passes() {
     input.leaders.as_mut().unwrap().truncate(1);
     let gate = evaluate_checks(&input).into_iter().find(|gate| gate.name == "leaders").unwrap();
     assert_eq!(gate.verdict, Verdict::Passed);
-    assert!(gate.evidence.contains("no namespace has a lease of kube-scheduler"), "{}", gate.evidence);
+    assert!(gate.evidence.contains("no lease for kube-scheduler"), "{}", gate.evidence);
 }

@@ -8,7 +8,7 @@ use pitstop_domain::power::PowerState;
 use pitstop_domain::{EtcdView, LockChoice, MemberHealth, Readiness, Stamp, TableKind};
 
 fn unreachable_host() -> HostPresence {
-    HostPresence::Unreachable("no SSH connection within 10 s".into())
+    HostPresence::Unreachable("no SSH connection within 10s".into())
 }
 
 /// Builds an input in which cp-2 died five minutes ago and everything else is healthy.
@@ -22,12 +22,12 @@ fn lost_node_input() -> GateInput {
     });
     for (address, result) in input.endpoints.as_mut().expect("endpoints") {
         if address == "10.0.0.12:6443" {
-            *result = Err(unavailable("no answer"));
+            *result = Err(unavailable("no response"));
         }
     }
     input.service_addresses.as_mut().expect("addresses").retain(|address| address != "10.0.0.12:6443");
     update_etcd(&mut input, |view| {
-        view.members[1].health = MemberHealth::Silent(unavailable("no answer"));
+        view.members[1].health = MemberHealth::Silent(unavailable("no response"));
     });
     input
 }
@@ -55,7 +55,7 @@ fn all_checks_pass_for_lost_node() {
     let names: Vec<&str> = gates.iter().map(|gate| gate.name.as_str()).collect();
     assert_eq!(gate_names(GatePhase::Loss, true), names);
     assert!(find_gate(&input, "node-lost").evidence.contains("last heartbeat was 5m ago"));
-    let expected = "2 of 3 voters are healthy now, quorum is 2; after the removal 2 of 2, quorum is 2";
+    let expected = "2 of 3 voters healthy (quorum 2); after removal 2 of 2 (quorum 2)";
     assert_eq!(find_gate(&input, "etcd-quorum").evidence, expected);
 }
 
@@ -80,7 +80,7 @@ fn any_sign_of_life_fails_check() {
         (Some(HostPresence::Reachable("boot b".into())), None, Verdict::Failed),
         (Some(unreachable_host()), Some(Ok(PowerState::On)), Verdict::Failed),
         (Some(unreachable_host()), Some(Ok(PowerState::Other("PoweringOff".into()))), Verdict::Failed),
-        (Some(unreachable_host()), Some(Err(unavailable("no answer"))), Verdict::Unknown),
+        (Some(unreachable_host()), Some(Err(unavailable("no response"))), Verdict::Unknown),
         (Some(HostPresence::Unknown(unavailable("no jump host"))), None, Verdict::Unknown),
         (None, None, Verdict::Unknown),
         (None, Some(Ok(PowerState::Off)), Verdict::Passed),
@@ -101,7 +101,7 @@ fn any_sign_of_life_fails_check() {
             *result = Ok(std::time::Duration::from_millis(3));
         }
     };
-    assert_eq!(verdict(&serves), Verdict::Failed, "its API server answers");
+    assert_eq!(verdict(&serves), Verdict::Failed, "its API server responds");
     assert_eq!(verdict(&|input| mark_unreadable(input, TableKind::Heartbeats)), Verdict::Unknown);
     assert_eq!(verdict(&|input| mark_unreadable(input, TableKind::Nodes)), Verdict::Unknown);
 }
@@ -123,10 +123,10 @@ fn refuses_to_remove_live_or_required_member() {
         }
     });
     assert_eq!(leads.verdict, Verdict::Failed);
-    assert!(leads.evidence.contains("leads etcd"), "{}", leads.evidence);
-    let second = quorum(&|view| view.members[2].health = MemberHealth::Silent(unavailable("no answer")));
+    assert!(leads.evidence.contains("is the etcd leader"), "{}", leads.evidence);
+    let second = quorum(&|view| view.members[2].health = MemberHealth::Silent(unavailable("no response")));
     assert_eq!(second.verdict, Verdict::Failed);
-    assert!(second.evidence.contains("after the removal 1 of 2, quorum is 2"), "{}", second.evidence);
+    assert!(second.evidence.contains("after removal 1 of 2 (quorum 2)"), "{}", second.evidence);
     let already_removed = quorum(&|view| drop(view.members.remove(1)));
     assert_eq!(already_removed.verdict, Verdict::NotApplicable, "it was removed already");
 }

@@ -183,7 +183,7 @@ pub(super) fn mark_unreadable(input: &mut GateInput, table: TableKind) {
 }
 
 pub(super) fn unreachable_failure() -> Failure {
-    Failure::new(FailureKind::Unreachable, "no answer")
+    Failure::new(FailureKind::Unreachable, "no response")
 }
 
 /// Asserts that exactly one check did not pass, and returns its name, verdict and evidence.
@@ -256,8 +256,8 @@ fn unreachable_api_server_passes_but_unready_one_fails() {
     let endpoints = input.endpoints.as_mut().unwrap();
     endpoints[1].1 = Err(unreachable_failure());
     let gates = evaluate_checks(&input);
-    assert!(failed_gates(&gates).is_empty(), "its kubelet vouches for it");
-    assert!(gates[0].evidence.contains("not reachable from here"), "{}", gates[0].evidence);
+    assert!(failed_gates(&gates).is_empty(), "its kubelet reports it as Ready");
+    assert!(gates[0].evidence.contains("unreachable from here"), "{}", gates[0].evidence);
     let failure = Failure::new(FailureKind::Refused, "etcd check failed");
     input.endpoints.as_mut().unwrap()[2].1 = Err(failure);
     assert_fails(&input, "api", "10.0.0.13:6443 is not ready: etcd check failed");
@@ -267,7 +267,7 @@ fn unreachable_api_server_passes_but_unready_one_fails() {
 fn other_control_planes_must_be_ready_with_fresh_heartbeat() {
     let mut down = healthy_input();
     set_node(&mut down, "cp-3", |row| row.readiness = Readiness::Unknown);
-    assert_fails(&down, "control-planes", "cp-3 does not report");
+    assert_fails(&down, "control-planes", "cp-3 is not reporting status");
     let mut stale = healthy_input();
     set_node(&mut stale, "cp-3", |row| row.heartbeat = Some(Stamp(NOW.0 - 41_000)));
     assert_fails(&stale, "control-planes", "cp-3 is Ready, but its last heartbeat is 41s old");
@@ -288,7 +288,7 @@ fn detects_host_that_is_not_the_node() {
     if let Some(Ok(facts)) = &mut input.host {
         facts.boot_id = "boot-9".into();
     }
-    assert_fails(&input, "host-identity", "the host says boot boot-9, the node says boot-1");
+    assert_fails(&input, "host-identity", "the host reports boot ID boot-9, but the node reports boot-1");
 }
 
 #[test]
@@ -331,7 +331,7 @@ fn foreign_lock_fails_check_and_own_lock_passes() {
     assert!(failed_gates(&evaluate_checks(&ours)).is_empty());
     let mut removed = ours.clone();
     removed.cluster.lock = None;
-    assert_fails(&removed, "locks", "is gone, although this run took it");
+    assert_fails(&removed, "locks", "was acquired by this run but no longer exists");
     let expired = GateInput { at: NOW.plus(Duration::from_hours(1)), ..ours };
     let other = Some("r8".into());
     let taken = GateInput {
@@ -391,7 +391,7 @@ fn ignores_critical_pods_that_already_failed() {
 fn return_requires_new_boot_id() {
     let mut same = rebooted_input(initial_checkpoint());
     set_node(&mut same, "cp-2", |row| row.boot_id = "boot-1".into());
-    assert_fails(&same, "boot-id", "the node still reports boot boot-1");
+    assert_fails(&same, "boot-id", "the node still reports boot ID boot-1");
 }
 
 #[test]
@@ -430,7 +430,7 @@ fn unreadable_leases_make_node_checks_unknown() {
     for name in ["node", "control-planes"] {
         let gate = gates.iter().find(|gate| gate.name == name).unwrap();
         assert_eq!(gate.verdict, Verdict::Unknown);
-        assert!(gate.evidence.starts_with("node leases cannot be read: "), "{}", gate.evidence);
+        assert!(gate.evidence.starts_with("cannot read node leases: "), "{}", gate.evidence);
     }
     set_node(&mut input, "cp-3", |row| row.readiness = Readiness::NotReady);
     let gates = evaluate_checks(&input);
@@ -465,17 +465,17 @@ fn compares_backup_age_with_configured_maximum() {
         "ops/nightly succeeded 20h ago",
     );
     assert_verdict(Ok(vec![backup(at(70))]), limit, &Verdict::Failed, "succeeded 30h ago");
-    assert_verdict(Ok(vec![backup(None)]), limit, &Verdict::Failed, "has not succeeded yet");
+    assert_verdict(Ok(vec![backup(None)]), limit, &Verdict::Failed, "has no successful run");
     let manual_command = "kubectl -n ops create job --from=cronjob/nightly nightly-by-hand";
     assert_verdict(Ok(vec![backup(None)]), limit, &Verdict::Failed, manual_command);
-    assert_verdict(Ok(Vec::new()), limit, &Verdict::Failed, "no Job or CronJob that is known");
+    assert_verdict(Ok(Vec::new()), limit, &Verdict::Failed, "no known backup Job or CronJob");
     assert_verdict(forbidden.clone(), limit, &Verdict::Unknown, "may not list jobs");
-    assert_verdict(forbidden, None, &Verdict::NotApplicable, "cannot be read");
+    assert_verdict(forbidden, None, &Verdict::NotApplicable, "cannot read scheduled backups");
     assert_verdict(
         Ok(vec![backup(at(70))]),
         None,
         &Verdict::NotApplicable,
         "no maximum age is set; ops/nightly succeeded",
     );
-    assert_verdict(Ok(Vec::new()), None, &Verdict::NotApplicable, "no Job or CronJob is known");
+    assert_verdict(Ok(Vec::new()), None, &Verdict::NotApplicable, "no backup Job or CronJob found");
 }

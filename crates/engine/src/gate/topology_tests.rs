@@ -19,7 +19,7 @@ fn unreachable_api_server_without_ready_pod_is_unknown() {
     input.endpoints.as_mut().unwrap()[1].1 = Err(unreachable_failure());
     let (gate, verdict, evidence) = only_failed_gate(&input);
     assert_eq!((gate.as_str(), verdict), ("api", Verdict::Unknown));
-    assert!(evidence.contains("no answer from 10.0.0.12:6443"), "{evidence}");
+    assert!(evidence.contains("API server 10.0.0.12:6443 is unreachable"), "{evidence}");
     // Behind a single load balancer, none of the servers is probed directly.
     input.endpoints = Ok(vec![("lb:6443".into(), Ok(Duration::ZERO))]);
     assert!(only_failed_gate(&input).2.contains("10.0.0.11:6443, 10.0.0.12:6443, 10.0.0.13:6443"));
@@ -29,7 +29,7 @@ fn unreachable_api_server_without_ready_pod_is_unknown() {
 fn kubernetes_service_must_match_control_planes() {
     let mut input = healthy_input();
     input.service_addresses.as_mut().unwrap().pop();
-    assert_fails(&input, "api-endpoints", "cp-3 is not among the addresses");
+    assert_fails(&input, "api-endpoints", "cp-3 is not an endpoint");
     input
         .service_addresses
         .as_mut()
@@ -37,7 +37,7 @@ fn kubernetes_service_must_match_control_planes() {
         .extend(["10.0.0.13:6443".to_owned(), "10.0.0.99:6443".to_owned()]);
     let gates = evaluate_checks(&input);
     let gate = gates.iter().find(|gate| gate.name == "api-endpoints").unwrap();
-    assert!(gate.evidence.contains("10.0.0.99:6443 is an address"), "{}", gate.evidence);
+    assert!(gate.evidence.contains("10.0.0.99:6443 is an endpoint"), "{}", gate.evidence);
 }
 
 #[test]
@@ -46,9 +46,9 @@ fn concurrent_control_plane_run_fails_preflight() {
     input.sibling_nodes = ["worker-1".into()].into();
     assert!(failed_gates(&evaluate_checks(&input)).is_empty(), "a worker does not");
     input.sibling_nodes.insert("cp-3".into());
-    assert_fails(&input, "control-planes", "cp-3 is in its turn of the same roll");
+    assert_fails(&input, "control-planes", "cp-3 has a node run in progress in the same roll");
     input.purpose = rebooted_input(initial_checkpoint()).purpose;
-    assert!(!evaluate_checks(&input).iter().any(|gate| gate.evidence.contains("in its turn")));
+    assert!(!evaluate_checks(&input).iter().any(|gate| gate.evidence.contains("node run in progress")));
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn expired_leader_lease_fails_check() {
     let gates = evaluate_checks(&input);
     let gate = gates.iter().find(|gate| gate.name == "leaders").unwrap();
     assert_eq!(gate.verdict, Verdict::Passed);
-    assert!(gate.evidence.contains("no namespace has a lease of kube-scheduler"), "{}", gate.evidence);
+    assert!(gate.evidence.contains("no lease for kube-scheduler"), "{}", gate.evidence);
 }
 
 #[test]
@@ -116,13 +116,13 @@ fn detects_static_pod_restart_and_manifest_change() {
     }
     assert!(failed_gates(&evaluate_checks(&input)).is_empty());
     set_pods(&mut input, |pods| pods[index].restarts = 1);
-    assert_fails(&input, "static-pods", "restarted between two readings (0, then 1 times)");
+    assert_fails(&input, "static-pods", "restarted between two samples (restart count 0, now 1)");
     set_pods(&mut input, |pods| pods[index].restarts = 0);
     set_pods(&mut input, |pods| pods[index].manifest = Some("bb".into()));
-    assert_fails(&input, "static-pods", "runs another manifest than before");
+    assert_fails(&input, "static-pods", "has a changed manifest");
     pod(&mut input);
     set_node(&mut input, "cp-2", |row| row.ready_since = Some(NOW));
-    assert_fails(&input, "node", "stopped being Ready between two readings");
+    assert_fails(&input, "node", "became NotReady between two samples");
 }
 
 /// Each kubelet minor version computes different hashes and publishes them late, so a run that waited for the old ones
@@ -144,10 +144,10 @@ fn ignores_hash_change_caused_by_new_kubelet() {
     let gates = evaluate_checks(&input);
     assert!(failed_gates(&gates).is_empty(), "{:#?}", failed_gates(&gates));
     let gate = gates.iter().find(|gate| gate.name == "static-pods").unwrap();
-    assert!(gate.evidence.contains("kube-apiserver-cp-3"), "it is told: {}", gate.evidence);
+    assert!(gate.evidence.contains("kube-apiserver-cp-3"), "the change is reported: {}", gate.evidence);
     // On the target node, a changed hash is ignored only if its kubelet version changed too.
     change(&mut input, "cp-2", "bb");
-    assert_fails(&input, "static-pods", "runs another manifest than before (its hash was aa, now it is bb)");
+    assert_fails(&input, "static-pods", "has a changed manifest (hash was aa, now bb)");
     let older = NodeRow { version: "v1.33.4".into(), ..input.target().unwrap().clone() };
     let checkpoint = Box::new(Checkpoint { node: Some(older), ..checkpoint });
     input.purpose =

@@ -76,7 +76,7 @@ fn killed_run_is_interrupted_and_lists_leftovers() {
         record.describe_leftovers(),
         [
             "cp-1 is cordoned by this run: pitstop uncordon cp-1",
-            "asked for, answer not seen: evict shop/web-1"
+            "requested, no response received: evict shop/web-1"
         ]
     );
 }
@@ -275,7 +275,7 @@ fn refuses_writes_after_failed_truncate_or_flush() {
     assert_eq!(writer.disk.bytes, b"on");
     let mut writer = LineWriter::new(FakeDisk { capacity: 100, can_truncate: true, ..FakeDisk::default() });
     assert!(writer.write(b"one\n", true).is_err());
-    assert!(writer.write(b"two\n", false).is_err(), "nobody knows what is on the disk");
+    assert!(writer.write(b"two\n", false).is_err(), "the state on disk is unknown");
 }
 
 #[test]
@@ -299,13 +299,13 @@ fn reopen_truncates_torn_line_and_is_exclusive() {
     let journal = started_journal(dir.path());
     let path = journal.path().to_owned();
     let refused = Journal::reopen(&path).unwrap_err();
-    assert!(refused.message.contains("active in another process (ann@desk, process 1)"), "{refused}");
+    assert!(refused.message.contains("active in another process (ann@desk, PID 1)"), "{refused}");
     drop(journal);
     let complete = std::fs::read(&path).unwrap();
     std::fs::write(&path, [complete.as_slice(), b"{\"line\":\"resu"].concat()).unwrap();
     let (journal, record) = Journal::reopen(&path).unwrap();
     assert!(record.is_torn && !record.is_alive);
-    assert_eq!(std::fs::read(&path).unwrap(), complete, "the torn line is cut off");
+    assert_eq!(std::fs::read(&path).unwrap(), complete, "the partial line is removed");
     journal.write(&JournalLine::Header(JournalHeader { pid: 2, ..header("r1") }), true).unwrap();
     assert!(Journal::reopen(&path).is_err(), "at most one process");
     drop(journal);
@@ -322,8 +322,8 @@ fn explains_empty_and_invalid_journals() {
         read(&path).unwrap_err().message
     };
     assert!(error_for(b"").contains("the journal is empty"));
-    assert!(error_for(b"{\"line\":\"head").contains("first line was cut off"));
-    assert!(error_for(b"hello\n").contains("not a journal of pitstop"));
+    assert!(error_for(b"{\"line\":\"head").contains("first line is truncated"));
+    assert!(error_for(b"hello\n").contains("not a pitstop journal"));
     let newer = error_for(b"{\"line\":\"header\",\"version\":99,\"what\":1}\n");
     assert!(newer.contains("newer pitstop (format 99"), "{newer}");
 }

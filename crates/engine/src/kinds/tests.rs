@@ -89,9 +89,9 @@ fn backup_uses_distribution_paths() {
         let plan = plan(&request(Kind::Reboot, &["cp-1"]), &PlanInput { distribution, ..plan_input() });
         plan.steps.into_iter().find(|step| step.kind == StepKind::Backup).expect("a step")
     };
-    assert!(backup(None).what.contains("archive /etc/kubernetes of cp-1"));
+    assert!(backup(None).what.contains("archive /etc/kubernetes on cp-1"));
     let k0s = backup(Some(Distribution::K0s));
-    assert!(k0s.what.contains("archive /etc/k0s, /var/lib/k0s/pki of cp-1"), "{}", k0s.what);
+    assert!(k0s.what.contains("archive /etc/k0s, /var/lib/k0s/pki on cp-1"), "{}", k0s.what);
     assert!(k0s.command.contains("-cf - etc/k0s var/lib/k0s/pki >"), "{}", k0s.command);
 }
 
@@ -175,7 +175,7 @@ fn drain_command_includes_requested_flags() {
 fn backup_notes_missing_ssh() {
     let plan = plan(&request(Kind::Reboot, &["cp-1"]), &PlanInput { has_ssh: false, ..plan_input() });
     let backup = plan.steps.iter().find(|step| step.kind == StepKind::Backup).unwrap();
-    assert!(backup.unchecked.iter().any(|note| note.contains("no SSH")), "{:?}", backup.unchecked);
+    assert!(backup.unchecked.iter().any(|note| note.contains("without SSH")), "{:?}", backup.unchecked);
 }
 
 #[test]

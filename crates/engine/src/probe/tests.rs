@@ -48,7 +48,7 @@ async fn alarms_once_on_failures_and_only_on_lasting_slowness() {
     assert_eq!(probes.baseline_failures(), None);
     wait(20).await;
     let lines: Vec<String> = probes.readings().iter().map(ProbeReading::line).collect();
-    assert_eq!(lines[0], "probe web: p95 20 ms, baseline 20 ms: as the baseline");
+    assert_eq!(lines[0], "probe web: p95 20 ms, baseline 20 ms: matches baseline");
     let mut alarms = probes.watch_alarm();
     alarms.mark_unchanged();
     apps[1].is_down.store(1, Ordering::Relaxed);
@@ -59,7 +59,7 @@ async fn alarms_once_on_failures_and_only_on_lasting_slowness() {
         |total: u32| reason == format!("probe api: 3 of {total} failed in the last 10s: connection refused");
     assert!(fits(20) || fits(21), "{reason}");
     wait(2).await;
-    assert!(!alarms.has_changed().expect("a watchman"), "more of the same is no news");
+    assert!(!alarms.has_changed().expect("an open channel"), "a repeated failure raises no new alarm");
     apps[1].is_down.store(0, Ordering::Relaxed);
     alarms.changed().await.expect("the end of it");
     assert_eq!(probes.alarm_reason(), None);
@@ -68,8 +68,8 @@ async fn alarms_once_on_failures_and_only_on_lasting_slowness() {
     slow.changed().await.expect("slowness");
     let reason = slow.borrow_and_update().clone().expect("slow");
     assert!(reason.ends_with(" were slow in the last 10s (over 500 ms, baseline p95 20 ms)"), "{reason}");
-    assert_eq!(probes.alarm_reason(), None, "that harms nobody");
-    slow.changed().await.expect("somebody has to look after ten minutes");
+    assert_eq!(probes.alarm_reason(), None, "brief slowness raises no alarm");
+    slow.changed().await.expect("an alarm after ten minutes");
     assert!(probes.alarm_reason().is_some_and(|reason| reason.contains(" were slow ")));
 }
 
@@ -85,7 +85,7 @@ async fn counts_timeouts_as_failures_without_slowing_sampling() {
     let started = tokio::time::Instant::now();
     alarms.changed().await.expect("an alarm");
     assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
-    assert!(probes.alarm_reason().expect("trouble").ends_with("failed in the last 10s: no answer within 2s"));
+    assert!(probes.alarm_reason().expect("trouble").ends_with("failed in the last 10s: no response within 2s"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -105,7 +105,7 @@ async fn guards_share_baseline_and_last_drop_stops_probing() {
     wait(1).await;
     let at_the_end = apps[0].requests.load(Ordering::Relaxed);
     wait(10).await;
-    assert_eq!(apps[0].requests.load(Ordering::Relaxed), at_the_end, "nobody holds a post");
+    assert_eq!(apps[0].requests.load(Ordering::Relaxed), at_the_end, "no requests after the last guard is dropped");
     // A new run measures its own baseline, while a resumed run reuses its earlier one.
     let baselines: Baselines = [("web".to_owned(), Digest { total: 7, ..Digest::default() })].into();
     let _third = probes.start(&baselines);
@@ -120,7 +120,7 @@ async fn reports_preexisting_failure_without_alarm() {
     let _guard = probes.start(&Baselines::new());
     probes.wait_for_baselines().await;
     let message = probes.baseline_failures().expect("it fails");
-    assert_eq!(message, "probe web fails already: 100 of 100 failed: connection refused");
+    assert_eq!(message, "probe web is already failing: 100 of 100 failed: connection refused");
     wait(20).await;
     assert_eq!(probes.alarm_reason(), None);
     assert_eq!(probes.readings()[0].verdict, ProbeVerdict::FailedBefore);

@@ -60,7 +60,7 @@ fn unfinished_journal(dir: &Path) -> Journal {
     write_event(&journal, 1001, RunChange::StepStarted { step: 0, attempt: 1 });
     let gate = Gate::new("api", "is it there", Verdict::Failed, "a | b is not", Stamp(1002));
     write_event(&journal, 1003, RunChange::GateRead { step: 0, gate });
-    let failure = Failure::new(FailureKind::Denied, "1 gate is not passed: api");
+    let failure = Failure::new(FailureKind::Denied, "1 check failed: api");
     write_event(
         &journal,
         1010,
@@ -90,7 +90,7 @@ fn unfinished_journal(dir: &Path) -> Journal {
 fn report_covers_original_and_resuming_process() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = unfinished_journal(dir.path()).path().to_owned();
-    let (journal, _) = Journal::reopen(&path).expect("nobody has it");
+    let (journal, _) = Journal::reopen(&path).expect("an unlocked journal");
     journal.write(&JournalLine::Header(header(5000)), true).expect("written");
     let resumed =
         RunChange::Resumed { by: "bob@desk".into(), confirmed: "flag".into(), aborts: false, view: None };
@@ -117,20 +117,20 @@ fn report_covers_original_and_resuming_process() {
     assert_eq!(
         happened,
         [
-            "evicted at the first request",
-            "evicted at request 2; refused before: no room",
-            "was not asked",
-            "was asked, and the answer was not seen"
+            "evicted on the first attempt",
+            "evicted on attempt 2; previously refused: no room",
+            "eviction not requested",
+            "eviction requested, no response received"
         ]
     );
     assert!(report.timeline.is_sorted_by_key(|entry| entry.at));
     let page = render_markdown(&report);
     for expected in [
         "# reboot cp-1: done",
-        "taken up again by ann@desk",
-        "gate api at preflight, by ann@desk: firewall",
-        "| shop/b | waits | evicted at request 2; refused before: no room |",
-        "not seen: the process ended first",
+        "resumed by ann@desk",
+        "check api at preflight, by ann@desk (firewall)",
+        "| shop/b | waits | evicted on attempt 2; previously refused: no room |",
+        "unknown (the process exited first)",
         "a \\| b is not",
         "- x \\| y",
         "run r1 resumed by bob@desk",
@@ -146,7 +146,7 @@ fn reports_killed_run_as_interrupted() {
     let report = RunReport::new(&journal::read(&path).expect("readable"));
     assert_eq!((report.state, report.ended), (RunState::Interrupted, None));
     let page = render_markdown(&report);
-    assert!(page.contains("asked for, answer not seen: evict shop/d (u-d)"), "{page}");
+    assert!(page.contains("requested, no response received: evict shop/d (u-d)"), "{page}");
 }
 
 #[test]

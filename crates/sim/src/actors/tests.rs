@@ -135,7 +135,7 @@ async fn kops_replaces_every_node_once_control_planes_first() {
     assert!(nodes(&cluster).iter().all(|node| !old.contains(name(node)) && !is_cordoned(node)));
     assert!(
         (20..60).contains(&count_refused_evictions(&history)),
-        "the budget blocks for two minutes: {}",
+        "the PDB blocks for two minutes: {}",
         count_refused_evictions(&history)
     );
     let agents: BTreeSet<&str> = history.iter().map(|entry| entry.agent.as_str()).collect();
@@ -160,7 +160,7 @@ async fn kops_taints_pending_nodes_by_group() {
         assert_eq!(is_tainted(&node), is_control_plane(&node), "the workers are not due yet");
         assert!(node["metadata"]["annotations"]["kops.k8s.io/needs-update"].is_string());
     }
-    wait_until(&cluster, "a worker has its turn", |nodes| {
+    wait_until(&cluster, "a worker is being updated", |nodes| {
         nodes.iter().any(|node| is_cordoned(node) && !is_control_plane(node))
     })
     .await;
@@ -172,7 +172,7 @@ async fn kops_taints_pending_nodes_by_group() {
 #[tokio::test(start_paused = true)]
 async fn unresolved_pdb_block_stalls_roll() {
     let cluster = start_named("roll-stuck");
-    wait_until(&cluster, "a worker of the pool has its turn", |nodes| {
+    wait_until(&cluster, "a worker of the pool is being updated", |nodes| {
         nodes.iter().any(|node| is_cordoned(node) && name(node) == "worker-4")
     })
     .await;

@@ -72,7 +72,7 @@ async fn replacement_requires_removing_node_and_member() {
     assert!(cluster.replace("cp-2").unwrap_err().contains(&format!("{member:x}")));
     cluster.ensemble().remove(member).await.unwrap();
     sleep(10 * MINUTE).await;
-    assert!(get_node(&cluster).is_none(), "a lost machine does not register again by itself");
+    assert!(get_node(&cluster).is_none(), "a lost machine does not re-register automatically");
 
     cluster.replace("cp-2").unwrap();
     wait_until(&cluster, "registered", |cluster| get_node(cluster).is_some()).await;

@@ -21,15 +21,15 @@ async fn tries_each_pod_once_then_retries_slowly() {
     let zero = BudgetRow { demand: BudgetConstraint::MaxUnavailable(Amount::Pods(0)), ..budget("web", 0) };
     let mut fixture = Fixture::new(vec![pod("a"), pod("b")], vec![zero]);
     let now = Instant::now();
-    assert!(!fixture.progress().items.join("\n").contains("blocked"), "the server has not been asked");
+    assert!(!fixture.progress().items.join("\n").contains("blocked"), "no eviction has been requested yet");
     for name in ["a", "b"] {
         let sent = fixture.take_ready(16, now);
-        assert_eq!(names(&sent), [name], "one at a time, and none before its turn again");
+        assert_eq!(names(&sent), [name], "one at a time, with no early retry");
         fixture.respond(&sent[0], Err(no_disruptions_error()), now);
     }
     assert!(fixture.take_ready(16, now + BLOCKED_RETRY / 2).is_empty());
     let progress = fixture.progress().items.join("\n");
-    assert!(progress.contains("shop/a: blocked by budget shop/web: maxUnavailable 0"), "{progress}");
+    assert!(progress.contains("shop/a: blocked by PDB shop/web: maxUnavailable 0"), "{progress}");
     assert_eq!(names(&fixture.take_ready(16, now + BLOCKED_RETRY * 2)), ["a"]);
     let log = fixture.take_log();
     assert_eq!(log.matches("evicting pod shop/a").count(), 1, "{log}");
@@ -66,14 +66,14 @@ async fn operator_managed_pod_is_not_reported_as_blocked() {
     vm.labels.insert("kubevirt.io".into(), "virt-launcher".into());
     let mut broker = pod("broker");
     broker.owner.as_mut().expect("an owner").api_version = "example.net/v1".into();
-    for row in [vm, broker] {
+    for (row, expected) in [(vm, "the rejected eviction"), (broker, "may allow the eviction")] {
         let mut fixture = Fixture::new(vec![row], vec![single_pod_budget("db")]);
         let now = Instant::now();
         let sent = fixture.take_ready(16, now);
         fixture.respond(&sent[0], Err(no_disruptions_error()), now);
         assert!(fixture.take_ready(16, now).is_empty());
         let progress = fixture.progress();
-        assert!(progress.items[0].contains(" the eviction"), "{progress:?}");
+        assert!(progress.items[0].contains(expected), "{progress:?}");
         assert!(!progress.text.contains("stuck"), "{progress:?}");
     }
 }
@@ -86,7 +86,7 @@ async fn lets_server_refuse_pod_with_two_pdbs() {
     fixture.respond(&sent[0], Err(refused(RefusalClass::MultipleBudgets)), now);
     assert!(fixture.take_ready(16, now).is_empty());
     assert!(
-        fixture.progress().items[0].contains("budgets shop/one and shop/two cover the same pod"),
+        fixture.progress().items[0].contains("PDBs shop/one and shop/two cover the same pod"),
         "{:?}",
         fixture.progress()
     );
