@@ -157,7 +157,7 @@ async fn viewer_role_can_capture_and_forbidden_resources_are_listed() {
     env.sim.faults().add(Rule::always(matching, Effect::Forbid));
     let capture = read_cluster(&env.backends.cluster, false, None).await.expect("a copy");
     let unknown: Vec<&str> = capture.header.unknown.iter().map(|item| item.what.as_str()).collect();
-    assert_eq!(unknown, ["storage classes"]);
+    assert_eq!(unknown, ["StorageClasses"]);
 }
 
 /// The capture contains only the operator's pods, so the simulator has to recreate them itself.
