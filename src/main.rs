@@ -8,10 +8,6 @@ use std::io::ErrorKind;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // Report panics with their location. The terminal is restored by its own guard.
-    if let Err(error) = color_eyre::install() {
-        tracing::warn!("crash reports are disabled: {error}");
-    }
     match complete::try_complete() {
         Ok(false) => {}
         result => return ExitCode::from(u8::from(result.is_err())),
