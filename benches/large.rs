@@ -54,7 +54,10 @@ fn serve(home: &Path, scenario: &str) -> ServedCluster {
         .spawn()
         .expect("a simulated cluster");
     let mut lines = BufReader::new(child.stdout.take().expect("its output")).lines();
-    assert!(lines.any(|line| line.expect("a line").contains("press Ctrl-C to stop")), "the simulator failed to start");
+    assert!(
+        lines.any(|line| line.expect("a line").contains("press Ctrl-C to stop")),
+        "the simulator failed to start"
+    );
     ServedCluster(child)
 }
 

@@ -195,7 +195,10 @@ fn usage_errors_suggest_a_fix() {
         ("pitstop runs shwo", "did you mean show?", "pitstop runs --help"),
     ] {
         let message = format_usage_error(&parse(line).unwrap_err(), &split_args(line));
-        assert!(message.contains(suggestion) && message.contains(&format!("(see {help})")), "{line}: {message}");
+        assert!(
+            message.contains(suggestion) && message.contains(&format!("(see {help})")),
+            "{line}: {message}"
+        );
     }
 }
 

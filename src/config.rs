@@ -128,6 +128,9 @@ mod tests {
     #[test]
     fn explicit_path_must_exist() {
         let error = load(Some(Path::new("/nonexistent/config.toml"))).unwrap_err();
-        assert!(error.message.contains("could not read configuration file /nonexistent/config.toml"), "{error}");
+        assert!(
+            error.message.contains("could not read configuration file /nonexistent/config.toml"),
+            "{error}"
+        );
     }
 }

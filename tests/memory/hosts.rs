@@ -199,7 +199,8 @@ async fn distinguishes_refused_reboot_from_dropped_connection() {
         fixture.hosts.reboot(fixture.node(name), &rows::permit(Kind::Reboot, &[name]), async { Ok(()) }).await
     };
     let host = |name| fixture.cluster.host(name).expect("host");
-    let stop = async { Err(Error::new(FailureKind::Cancelled, "reboot", "cp-1", "cancelled before sending")) };
+    let stop =
+        async { Err(Error::new(FailureKind::Cancelled, "reboot", "cp-1", "cancelled before sending")) };
     let cp1 = fixture.node("cp-1");
     let stopped = fixture.hosts.reboot(cp1, &rows::permit(Kind::Reboot, &["cp-1"]), stop).await;
     assert_eq!(stopped.expect_err("stopped").kind, FailureKind::Cancelled);

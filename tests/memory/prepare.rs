@@ -147,8 +147,7 @@ async fn drain_only_roll_needs_no_ssh() {
 #[tokio::test(start_paused = true)]
 async fn missing_local_setup_is_refused_before_the_lock() {
     let stage = TestEnv::new("");
-    assert_refused(&stage.backends, &request(Kind::PowerCycle, &["worker-1"]), "no BMC is configured")
-        .await;
+    assert_refused(&stage.backends, &request(Kind::PowerCycle, &["worker-1"]), "no BMC is configured").await;
     let mut backends = stage.backends.clone();
     backends.settings.service.after =
         Some(CommandSpec { argv: vec!["no-such-hook".into()], timeout: Duration::from_secs(1) });

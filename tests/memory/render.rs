@@ -216,7 +216,10 @@ fn fifty_node_roll_summary_fits_80x24() {
     assert!(line("now").contains("worker-4 draining 3/4"), "{screen}");
     assert!(line("next").contains("(43 left)"), "{screen}");
     let stuck = line("stuck");
-    assert!(stuck.contains("for 14m: worker-4 is draining, blocked by shop/web (requires 3, has 3)"), "{screen}");
+    assert!(
+        stuck.contains("for 14m: worker-4 is draining, blocked by shop/web (requires 3, has 3)"),
+        "{screen}"
+    );
     assert!(line("ETA").contains("about 0"), "{screen}");
     let moving = frame_text(&render_frame(&rolling_update::in_progress(), 80, 24));
     assert!(moving.contains("rolling 5/50, ETA 0"), "{moving}");

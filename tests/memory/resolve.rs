@@ -265,7 +265,10 @@ async fn surge_fails_without_rescaling_after_external_scale_down() {
     .await;
     assert_eq!(view.state, RunState::Failed);
     let Outcome::Failed(failure) = outcome(&view, StepKind::Remedy) else { panic!("{view:#?}") };
-    assert!(failure.to_string().contains("another user or tool set") && failure.to_string().contains(" to 1"), "{failure}");
+    assert!(
+        failure.to_string().contains("another user or tool set") && failure.to_string().contains(" to 1"),
+        "{failure}"
+    );
     let scales = fixture.write_requests().iter().filter(|line| line.starts_with("patch scale")).count();
     assert_eq!(scales, 1, "scaled once, and not again: {:?}", fixture.write_requests());
 }

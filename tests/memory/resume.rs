@@ -127,7 +127,9 @@ async fn interrupted_run_resumes_to_completion() {
         let node = env.backends.cluster.fetch_node(&NODE.into()).await.expect("the node");
         assert!(!node.cordoned && node.cordon.is_none(), "{kind:?}");
         let record = self::wait_for_record(&env).await;
-        assert!(!record.is_unsettled() && resume_error(&env, &record).await.contains("it is already complete"));
+        assert!(
+            !record.is_unsettled() && resume_error(&env, &record).await.contains("it is already complete")
+        );
         assert!(render_markdown(&RunReport::new(&record)).contains("resumed by"));
     }
 }

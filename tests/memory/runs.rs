@@ -361,11 +361,7 @@ async fn reboot_interrupted_before_request_is_not_reported_as_requested() {
     driver.run.cancel.cancel();
     assert_eq!(driver.finish().await, RunState::Interrupted);
     assert_eq!((machine.boot_id(), machine.reboots()), (boot, 0));
-    assert!(
-        driver.view().left.iter().all(|line| !line.contains("a reboot of")),
-        "{:?}",
-        driver.view().left
-    );
+    assert!(driver.view().left.iter().all(|line| !line.contains("a reboot of")), "{:?}", driver.view().left);
 }
 
 #[tokio::test(start_paused = true)]

@@ -237,7 +237,9 @@ async fn failed_reboot_command_is_not_rerun_while_boot_id_is_unknown() {
     let mut waited = false;
     let view = run_reboot(&env, "worker-1", |event| match &event.change {
         RunChange::State { state: RunState::Failed, .. } => Some(RunCommand::Retry),
-        RunChange::Progressed { progress, .. } if progress.text.contains("may have received a reboot request") => {
+        RunChange::Progressed { progress, .. }
+            if progress.text.contains("may have received a reboot request") =>
+        {
             waited = true;
             Some(RunCommand::Abort)
         }

@@ -49,7 +49,8 @@ fn start_slow_reboot() -> (ServedCluster, Child, Lines<BufReader<ChildStdout>>) 
     command.args(["run", "reboot", "worker-1", "--yes"]).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("pitstop runs");
     let mut lines = BufReader::new(child.stdout.take().expect("its output")).lines();
-    let cordoned = lines.by_ref().any(|line| line.expect("a line").contains("worker-1 is cordoned and protected"));
+    let cordoned =
+        lines.by_ref().any(|line| line.expect("a line").contains("worker-1 is cordoned and protected"));
     assert!(cordoned, "the run did not reach the cordon step");
     (served, child, lines)
 }
@@ -109,7 +110,10 @@ async fn sim_replace_requires_old_node_to_be_deleted() {
     nodes.delete("worker-3", &kube::api::DeleteParams::default()).await.expect("deleted");
     let accepted = replace().expect("pitstop runs");
     assert_eq!(exit_code(&accepted), 0, "{}", lossy_text(&accepted.stderr));
-    assert_eq!(lossy_text(&accepted.stdout), "starting a replacement machine for worker-3; it will join automatically\n");
+    assert_eq!(
+        lossy_text(&accepted.stdout),
+        "starting a replacement machine for worker-3; it will join automatically\n"
+    );
     let joined = tokio::time::timeout(Duration::from_mins(2), async {
         loop {
             if let Some(node) = nodes.get_opt("worker-3").await.expect("an answer") {
@@ -202,7 +206,10 @@ fn errors_print_message_and_exit_1() {
     assert_fails(&["runs", "show"], "no runs found in");
     assert_fails(&["sim", "--dir", "/proc/nowhere"], "/proc/nowhere");
     assert_fails(&["sim", "--dir", "d", "--scenario", "no-such"], "no-such");
-    assert_fails(&["sim", "--dir", "d", "--replace", "cp-2"], "could not connect to a simulated cluster in d");
+    assert_fails(
+        &["sim", "--dir", "d", "--replace", "cp-2"],
+        "could not connect to a simulated cluster in d",
+    );
     assert_fails(&[], "interactive terminal");
 }
 
@@ -374,7 +381,12 @@ fn json_error_is_one_object_and_state_files_are_private() {
     assert_eq!(exit_code(&output), 1);
     let error: Value = serde_json::from_slice(&output.stderr).expect("JSON");
     assert_eq!(error["error"]["kind"], "not-found", "{error}");
-    assert!(error["error"]["message"].as_str().is_some_and(|message| message.contains("run \"nothing\" not found")), "{error}");
+    assert!(
+        error["error"]["message"]
+            .as_str()
+            .is_some_and(|message| message.contains("run \"nothing\" not found")),
+        "{error}"
+    );
     let state = home.path().join("state/pitstop");
     for entry in std::fs::read_dir(&state).expect("a state directory") {
         let entry = entry.expect("an entry");

@@ -41,7 +41,10 @@ fn roll_plan_lists_lost_data_and_downtime() {
          [[workload]]\nkind = 'StatefulSet'\nnamespace = 'lab'\nname = 'db'\nreplicas = 3\nclaim = true\nlocal = true\n",
     );
     let (code, output) = run(&served, "plan roll worker-1 worker-2 --delete-emptydir-data");
-    assert!(code == 0 && output.contains("local data will be lost") && output.contains("! lab/db-"), "{output}");
+    assert!(
+        code == 0 && output.contains("local data will be lost") && output.contains("! lab/db-"),
+        "{output}"
+    );
 }
 
 #[test]

@@ -245,7 +245,11 @@ async fn classifies_connection_errors() {
 
     let error = fetch_error(EtcdOptions { server_name: Some("kubernetes".into()), ..valid_options() }).await;
     assert_eq!(error.kind, FailureKind::Identity, "{error}");
-    assert!(error.to_string().contains("its certificate is valid for") && error.to_string().contains(", not kubernetes"), "{error}");
+    assert!(
+        error.to_string().contains("its certificate is valid for")
+            && error.to_string().contains(", not kubernetes"),
+        "{error}"
+    );
 
     let closed_port = free_port();
     let endpoints = [(NodeName::from("cp-1"), format!("127.0.0.1:{closed_port}"))].into();

@@ -97,10 +97,7 @@ async fn ipmi_reads_and_changes_power_state() {
         .await
         .expect_err("wrong");
     assert_eq!(wrong.kind, FailureKind::Unauthorized, "{wrong}");
-    assert!(
-        wrong.to_string().contains("invalid credentials for user ipmiusr"),
-        "{wrong}"
-    );
+    assert!(wrong.to_string().contains("invalid credentials for user ipmiusr"), "{wrong}");
     assert!(!render_error(&wrong).contains(CANARY_PASSWORD));
 }
 
@@ -154,10 +151,7 @@ async fn redfish_reads_and_changes_power_state() {
             .await
             .expect_err("wrong");
         assert_eq!(wrong.kind, FailureKind::Unauthorized, "{wrong}");
-        assert!(
-            wrong.to_string().contains("invalid credentials for user ops"),
-            "{wrong}"
-        );
+        assert!(wrong.to_string().contains("invalid credentials for user ops"), "{wrong}");
         assert!(!render_error(&wrong).contains(CANARY_PASSWORD));
 
         // The password is not sent if the certificate does not match or no trust anchor is configured.

@@ -64,9 +64,12 @@ async fn authenticates_with_each_key_type_and_reports_rejected_keys() {
     let error = whoami(options_with(&files)).await.expect_err("no key fits");
     assert_eq!(error.kind, FailureKind::Unauthorized);
     let message = error.to_string();
-    for part in
-        ["wrong: rejected", "locked: requires a passphrase", "open: permissions are too open", "none: No such file"]
-    {
+    for part in [
+        "wrong: rejected",
+        "locked: requires a passphrase",
+        "open: permissions are too open",
+        "none: No such file",
+    ] {
         assert!(message.contains(part), "{part}: {message}");
     }
     let identity_files = [&files[..1], &[server.path("good")]].concat();
@@ -159,7 +162,10 @@ async fn host_key_verification_matches_openssh() {
     // Stricter than OpenSSH: a malformed entry for the host rejects it.
     server.set_known_hosts(&format!("{name} ssh-ed25519 AAAA\n{name} {ed}\n"));
     let error = whoami(server.options()).await.expect_err("broken line");
-    assert!(error.to_string().contains("could not read ") && error.to_string().contains("known_hosts:1: "), "{error}");
+    assert!(
+        error.to_string().contains("could not read ") && error.to_string().contains("known_hosts:1: "),
+        "{error}"
+    );
 }
 
 #[tokio::test]

@@ -22,9 +22,9 @@ pub mod webhook;
 
 pub use dial::{Dialer, Stream};
 pub use error::Error;
-pub use etcd::{Etcd, MemberSlot};
-pub use host::{CommandOutput, HostTarget, Hosts};
-pub use kube::{Cluster, ClusterInner, KubeOptions};
+pub use etcd::Etcd;
+pub use host::{CommandOutput, Hosts};
+pub use kube::{Cluster, KubeOptions};
 pub use power::Bmc;
 
 use pitstop_domain::cmd;

@@ -367,21 +367,14 @@ mod tests {
         };
         let specs = std::slice::from_ref(&gateway);
         let before = tally(specs, &nodes(), &pods(), &[daemon("kube-proxy", 4)]);
-        assert_eq!(
-            describe_all(&before),
-            ["coredns 2/2", "etcd 3/3", "kube-proxy 4/4", "gateway 0/2"]
-        );
+        assert_eq!(describe_all(&before), ["coredns 2/2", "etcd 3/3", "kube-proxy 4/4", "gateway 0/2"]);
         let mut later = pods();
         later.retain(|pod| pod.key.name != "coredns-6f-b" && pod.key.name != "etcd-cp-3");
         later.iter_mut().filter(|pod| pod.key.name == "proxy-w").for_each(|pod| pod.ready = false);
         let after = compare(&before, tally(specs, &nodes(), &later, &[daemon("kube-proxy", 4)]));
         assert_eq!(
             regressions(&after),
-            [
-                "coredns 1/2 (was 2/2)",
-                "etcd 2/3 (was 3/3)",
-                "kube-proxy 3/4 (was 4/4)"
-            ],
+            ["coredns 1/2 (was 2/2)", "etcd 2/3 (was 3/3)", "kube-proxy 3/4 (was 4/4)"],
             "the gateway was not there before"
         );
         assert_eq!(summary(&before), "3 components complete; gateway 0/2");

@@ -153,7 +153,10 @@ mod tests {
             observed: Some(Stamp(60_000)),
         };
         assert!(!row.is_expired(Stamp(90_000)) && row.is_expired(Stamp(90_001)));
-        assert_eq!(row.describe(Stamp(90_000)), "ann@desk, run reboot-cp-1 on cp-1, step drain, held for 90s");
+        assert_eq!(
+            row.describe(Stamp(90_000)),
+            "ann@desk, run reboot-cp-1 on cp-1, step drain, held for 90s"
+        );
         assert!(row.describe(Stamp(100_000)).ends_with("no longer renewed"));
         let skewed = LeaseRow { renewed: Some(Stamp(-3_600_000)), ..row };
         assert!(!skewed.is_stale(Stamp(90_000)) && skewed.is_stale(Stamp(90_001)));

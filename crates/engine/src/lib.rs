@@ -49,7 +49,7 @@ pub use context::{StepContext, StepResult};
 pub(crate) use driver::Driver;
 pub use driver::{Run, check_takeover, resume, start, undo_run, verified_plan};
 pub use forecast::DrainForecast;
-pub use gate::{CheckPurpose, DetailCache, GateInput, RuleResult};
+pub use gate::{CheckPurpose, DetailCache, GateInput};
 pub use journal::Record;
 pub use kinds::plan;
 pub use locate::locate_etcd;

@@ -141,7 +141,12 @@ async fn does_not_take_lease_that_only_appears_expired() {
     assert!(row.is_expired(now()));
     let (poll, cancel) = (Duration::from_secs(1), CancellationToken::new());
     let started = Instant::now();
-    assert!(watch_idle(&api, &row, "kube-system", poll, &cancel).await.expect("the lock is not renewed").is_some());
+    assert!(
+        watch_idle(&api, &row, "kube-system", poll, &cancel)
+            .await
+            .expect("the lock is not renewed")
+            .is_some()
+    );
     assert_eq!(started.elapsed().as_secs(), 30);
     let renewal = async {
         sleep_secs(20).await;

@@ -145,10 +145,7 @@ mod tests {
         let reservations = Reservations::default();
         let eviction = reservations.try_reserve(&key("web"), ReservationPurpose::Eviction).expect("free");
         assert!(reservations.clone().try_reserve(&key("web"), ReservationPurpose::Eviction).is_none());
-        assert!(
-            reservations.try_reserve(&key("db"), ReservationPurpose::Eviction).is_some(),
-            "another PDB"
-        );
+        assert!(reservations.try_reserve(&key("db"), ReservationPurpose::Eviction).is_some(), "another PDB");
         let waiting = tokio::spawn({
             let reservations = reservations.clone();
             async move { reservations.reserve(&key("web")).await }

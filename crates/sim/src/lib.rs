@@ -37,4 +37,4 @@ pub use scenario::Scenario;
 pub use scenario::{Action, NodeSpec, Span};
 pub use serve::{ServedCluster, serve};
 pub use store::{ChangeKind, FieldError, Object, Resource, Status, Store};
-pub use world::{Change, Controller};
+pub use world::Controller;

@@ -181,7 +181,10 @@ mod tests {
     fn groups_unknown_checks_by_cause() {
         let gate = |name: &str, cause: &str| Gate::new(name, "x", Verdict::Unknown, cause, Stamp(0));
         let gates = [gate("a", "no key"), gate("b", "no permission"), gate("c", "no key")];
-        assert_eq!(format_unknown_checks(&gates), ["? no key (could not check a, c)", "? no permission (could not check b)"]);
+        assert_eq!(
+            format_unknown_checks(&gates),
+            ["? no key (could not check a, c)", "? no permission (could not check b)"]
+        );
         let denial = |verb: &str| {
             format!("x is forbidden: User \"a\" cannot {verb} resource \"leases\" in API group \"c\"")
         };

@@ -62,11 +62,8 @@ fn trusts_unknown_host_after_confirmation() {
         driver.type_text("a").await;
         let screen = driver.wait_for("Trust the host key for").await;
         assert!(screen.contains("SHA256:") && screen.contains("ssh-keygen -lf"), "{screen}");
-        let name = screen
-            .split(", node ")
-            .nth(1)
-            .and_then(|rest| rest.split_whitespace().next())
-            .expect("a node");
+        let name =
+            screen.split(", node ").nth(1).and_then(|rest| rest.split_whitespace().next()).expect("a node");
         let name = name.to_owned();
         driver.wait_for_dialog("Trust the host key for").await;
         if screen.contains("Type the node name") {

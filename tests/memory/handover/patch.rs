@@ -155,7 +155,10 @@ async fn retry_elsewhere_runs_a_followed_patch_again_only_after_approval() {
     run.run.commands.send(RunCommand::Retry).await.expect("the run listens");
     run.wait_for_step(StepKind::Patch).await;
     let view = run.finish().await.0;
-    assert!(failure(&view, StepKind::Patch).contains("the patch command is no longer configured"), "{view:#?}");
+    assert!(
+        failure(&view, StepKind::Patch).contains("the patch command is no longer configured"),
+        "{view:#?}"
+    );
     assert_left(&view.left, FAILED);
     assert_needs_approval(&bob, &record(&bob, &view).await).await;
     assert_eq!(exit_codes(&stage), [Some(1)]);

@@ -98,9 +98,9 @@ async fn falls_back_to_port_forward_when_ssh_forwarding_is_prohibited() {
     let view = etcd.fetch_status().await.expect("by the second way, with certificates from the hosts");
     assert_eq!(view.describe_clusters().as_deref(), Some("etcd 3/3, can lose 1"), "{view:#?}");
     assert_eq!(view.access, "port-forward");
-    assert!(
-        view.tried.iter().any(|attempt| attempt.starts_with("cp-1: ssh: ") && attempt.contains("prohibited by the SSH server"))
-    );
+    assert!(view.tried.iter().any(
+        |attempt| attempt.starts_with("cp-1: ssh: ") && attempt.contains("prohibited by the SSH server")
+    ));
     // If both methods fail, the error gives the reason for each.
     let options = EtcdOptions { access: Access::Auto, ..EtcdOptions::default() };
     let etcd =

@@ -148,7 +148,10 @@ async fn stops_and_names_node_that_flaps_after_reboot() {
     let Outcome::Failed(failure) = node_outcome(&view, "worker-2") else {
         panic!("{}", describe_roll(&view))
     };
-    assert!(failure.to_line().contains("worker-2") && failure.to_line().contains("verify health"), "{failure}");
+    assert!(
+        failure.to_line().contains("worker-2") && failure.to_line().contains("verify health"),
+        "{failure}"
+    );
     assert_eq!(watch.reboots("worker-3"), 0, "the next one is not touched");
     assert!(view.left.iter().any(|leftover| leftover.contains("worker-2 is cordoned")), "{:?}", view.left);
 }
@@ -256,7 +259,11 @@ async fn touches_no_node_if_first_run_would_overrun_window() {
     let (view, watch) =
         RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
     assert_eq!(view.state, RunState::Interrupted, "{}", describe_roll(&view));
-    assert!(view.held.as_ref().is_some_and(|reason| reason.contains("default, no previous runs")), "{:?}", view.held);
+    assert!(
+        view.held.as_ref().is_some_and(|reason| reason.contains("default, no previous runs")),
+        "{:?}",
+        view.held
+    );
     assert!(watch.order.is_empty(), "{:?}", watch.order);
 }
 

@@ -198,9 +198,10 @@ async fn detects_worker_image_pull_failure_before_changing_nodes() {
 
 #[tokio::test(start_paused = true)]
 async fn kubeadm_failure_is_diagnosed_and_can_be_retried() {
-    for (upgrade, expected) in
-        [(UpgradeFault::PodHash, "rolled back to the old manifests"), (UpgradeFault::DiskFull, "free up space")]
-    {
+    for (upgrade, expected) in [
+        (UpgradeFault::PodHash, "rolled back to the old manifests"),
+        (UpgradeFault::DiskFull, "free up space"),
+    ] {
         let env = TestEnv::new("default");
         set_upgrade_fault(&env, "cp-2", Some(upgrade)).await;
         let mut roll =

@@ -49,7 +49,10 @@ async fn migration_confirms_and_journals_each_step() {
             _ => {}
         }
     }
-    assert!(rejections[0].starts_with("cannot start before ") && rejections[1].starts_with("to confirm, type "), "{rejections:?}");
+    assert!(
+        rejections[0].starts_with("cannot start before ") && rejections[1].starts_with("to confirm, type "),
+        "{rejections:?}"
+    );
     let records = journal::list(&env.backends.settings.state_dir);
     let record = records.first().expect("a journal").as_ref().expect("readable");
     assert_eq!((record.state(), record.describe_leftovers().len()), (RunState::Done, 0));

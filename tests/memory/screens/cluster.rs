@@ -288,11 +288,7 @@ pub fn unauthorized() -> Model {
     let msgs = [
         Msg::Joined(FIRST_GENERATION, context),
         Msg::Source(FIRST_GENERATION, Source::Api, Liveness::Failing { last: None, report: failure }),
-        Msg::Source(
-            FIRST_GENERATION,
-            Source::Etcd,
-            Liveness::Absent("nodes are not loaded yet".to_owned()),
-        ),
+        Msg::Source(FIRST_GENERATION, Source::Etcd, Liveness::Absent("nodes are not loaded yet".to_owned())),
         Msg::Source(FIRST_GENERATION, Source::Ssh, Liveness::Absent("no SSH user is configured".to_owned())),
     ];
     for msg in msgs {

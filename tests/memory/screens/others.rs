@@ -49,7 +49,10 @@ pub fn with_leftovers() -> Model {
     let run = RunId::from("reboot-cp-2-20261120T025901-77aa");
     let leftovers = [
         ("cp-2 is cordoned by this run: pitstop uncordon cp-2", Some(LeftoverState::Still)),
-        ("the maintenance lock was not released and is no longer being renewed", Some(LeftoverState::PutBack)),
+        (
+            "the maintenance lock was not released and is no longer being renewed",
+            Some(LeftoverState::PutBack),
+        ),
         (
             "budget payments/ledger asks for min available 1 instead of 2",
             Some(LeftoverState::Unknown("the cluster is unreachable".to_owned())),

@@ -181,10 +181,9 @@ const STEP_RESULTS: [(u64, &str); 16] = [
 fn passed_gate(name: &str) -> Gate {
     let (requirement, evidence) = match name {
         "nodes-ready" => ("every other control-plane node is Ready", "cp-2 and cp-3 are Ready"),
-        "etcd-quorum" => (
-            "etcd keeps its quorum without cp-1",
-            "3 of 3 voters healthy; without cp-1 2 remain, 2 required",
-        ),
+        "etcd-quorum" => {
+            ("etcd keeps its quorum without cp-1", "3 of 3 voters healthy; without cp-1 2 remain, 2 required")
+        }
         "backup-off-node" => ("the snapshot is verified and off the node", "etcd-cp-2-0306.db, 1m40s old"),
         "static-pods" => ("the static pods of cp-1 are Running and Ready", "4 of 4"),
         "etcd-member" => ("the member on cp-1 has caught up", "3 entries behind"),

@@ -210,5 +210,8 @@ async fn reports_output_of_shell_startup_files() {
     let server = Server::start("ForceCommand echo Welcome to blue; sh -c \"$SSH_ORIGINAL_COMMAND\"");
     let error =
         server.hosts().boot_id(&node_with_addresses("cp-1", &["127.0.0.1"])).await.expect_err("noise");
-    assert!(error.to_string().contains("the SSH user's shell startup files print output: Welcome to blue"), "{error}");
+    assert!(
+        error.to_string().contains("the SSH user's shell startup files print output: Welcome to blue"),
+        "{error}"
+    );
 }

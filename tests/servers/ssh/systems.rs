@@ -64,8 +64,7 @@ async fn mutating_kubeadm_command_blocks_reboot() {
         ("kubeadm config images pull", None),
     ] {
         let host = StubHost::new(&[("pgrep", &format!("case $3 in *kubeadm*) echo '77 {line}' ;; esac"))]);
-        let expected =
-            verb.map(|verb| (true, format!("kubeadm {verb} is running; wait for it to finish")));
+        let expected = verb.map(|verb| (true, format!("kubeadm {verb} is running; wait for it to finish")));
         assert_eq!(host.findings("kubeadm").await, Vec::from_iter(expected), "{line}");
         assert_eq!(host.findings("package-manager").await, [], "{line}");
     }

@@ -201,10 +201,7 @@ fn alarm_applies_only_to_named_member() {
     assert_eq!(health("n1"), MemberHealth::Healthy);
     assert_eq!(health("n2"), MemberHealth::Unhealthy(vec!["alarm NOSPACE".into()]));
     let concerns = view.concerns();
-    assert!(
-        concerns[0].starts_with("alarm NOSPACE on cp-2 (database quota reached"),
-        "{concerns:?}"
-    );
+    assert!(concerns[0].starts_with("alarm NOSPACE on cp-2 (database quota reached"), "{concerns:?}");
 }
 
 #[test]

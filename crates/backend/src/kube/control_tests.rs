@@ -212,7 +212,10 @@ fn explains_why_etcd_is_unavailable() {
     };
     assert!(reason_for("v1.34.2", &[], "Talos (v1.9.1)").contains("talosctl"));
     assert!(reason_for("v1.32.3", &[("microk8s.io/cluster", "true")], "Ubuntu 24.04").contains("dqlite"));
-    assert!(reason_for("v1.33.1+k3s1", &[], "Ubuntu 24.04").starts_with("no node runs etcd; this k3s cluster uses SQLite"));
+    assert!(
+        reason_for("v1.33.1+k3s1", &[], "Ubuntu 24.04")
+            .starts_with("no node runs etcd; this k3s cluster uses SQLite")
+    );
     let managed = |version: &str, label: (&str, &str)| {
         let mut nodes = control_plane_nodes(version, &[label]);
         for row in &mut nodes {

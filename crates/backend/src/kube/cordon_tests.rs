@@ -120,7 +120,8 @@ async fn does_not_patch_node_that_changed() {
     cordoned["spec"]["unschedulable"] = json!(true);
     cordoned["metadata"]["managedFields"] =
         json!([{"manager": "kubectl-cordon", "fieldsV1": {"f:spec": {"f:unschedulable": {}}}}]);
-    for (existing, expected) in [(other, "the node was replaced"), (cordoned, "kubectl-cordon has since cordoned it")]
+    for (existing, expected) in
+        [(other, "the node was replaced"), (cordoned, "kubectl-cordon has since cordoned it")]
     {
         let (api, log) = node_server(existing, 0);
         let error = api
@@ -189,7 +190,11 @@ async fn reboot_cordon_adds_and_removes_autoscaler_guards() {
         "cluster-autoscaler.kubernetes.io/scale-down-disabled"
     );
     api.uncordon(&cordoned, &permit, &CancellationToken::new()).await.unwrap();
-    assert_eq!(annotations(&shared.lock().unwrap().0), annotations(&existing), "other annotations are preserved");
+    assert_eq!(
+        annotations(&shared.lock().unwrap().0),
+        annotations(&existing),
+        "other annotations are preserved"
+    );
 }
 
 #[tokio::test]

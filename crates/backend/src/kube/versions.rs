@@ -214,7 +214,11 @@ mod tests {
     async fn collects_deprecated_apis_from_every_server() {
         let (apis, unreached) = query_through_load_balancer(3).await;
         assert_eq!((apis.len(), unreached), (1, 0));
-        assert_eq!(query_through_load_balancer(2).await, (Vec::new(), 1), "a server that was not queried is unknown");
+        assert_eq!(
+            query_through_load_balancer(2).await,
+            (Vec::new(), 1),
+            "a server that was not queried is unknown"
+        );
     }
 
     #[test]

@@ -101,10 +101,7 @@ mod tests {
         };
         assert_eq!(parse_response(7, &header(7, 0x8180, 1)), Some(Ok(true)));
         assert_eq!(parse_response(7, &header(7, 0x8180, 0)), Some(Ok(false)));
-        assert_eq!(
-            parse_response(7, &header(7, 0x8183, 0)),
-            Some(Err("no such host (NXDOMAIN)".to_owned()))
-        );
+        assert_eq!(parse_response(7, &header(7, 0x8183, 0)), Some(Err("no such host (NXDOMAIN)".to_owned())));
         assert_eq!(parse_response(7, &header(8, 0x8180, 1)), None, "a response to another query");
         assert_eq!(parse_response(7, &header(7, 0x0100, 1)), None, "a query, not a response");
         assert_eq!(parse_response(7, &[0, 7]), None);

@@ -70,7 +70,7 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     match model.analysis(&resolution.budget).and_then(|analysis| analysis.offer(resolution.remedy)) {
         Some(offer) => facts.extend(offer_facts(offer)),
         None => {
-            facts.push(Fact::with_tone(FactTone::Attention, "checks", "unknown; reopen the PDB's remedies"))
+            facts.push(Fact::with_tone(FactTone::Attention, "checks", "unknown; reopen the PDB's remedies"));
         }
     }
     facts

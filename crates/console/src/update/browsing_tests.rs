@@ -209,8 +209,10 @@ fn confirmation_warns_about_stale_data() {
     type_keys(&mut model, "U");
     assert!(!is_stale(&model));
     press(&mut model, Key::new(Code::Esc));
-    let lost =
-        Liveness::Failing { last: Some(model.now), report: Failure::new(FailureKind::Timeout, "no response") };
+    let lost = Liveness::Failing {
+        last: Some(model.now),
+        report: Failure::new(FailureKind::Timeout, "no response"),
+    };
     update(&mut model, Msg::Source(Generation(1), Source::Api, lost));
     type_keys(&mut model, "U");
     assert!(is_stale(&model));

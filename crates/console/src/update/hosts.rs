@@ -190,7 +190,7 @@ pub(super) fn handle_passphrase_key(model: &mut Model, key: Key) -> Vec<Effect> 
         Code::Esc => drop(model.dialogs.pop()),
         Code::Enter if pending.is_opening || key.repeat => {}
         Code::Enter if pending.dots == 0 => {
-            pending.notice = Some("Type the passphrase, or Esc to cancel".to_owned())
+            pending.notice = Some("Type the passphrase, or Esc to cancel".to_owned());
         }
         Code::Enter => {
             pending.is_opening = true;

@@ -156,7 +156,11 @@ fn switches_context() {
     let mut model = super::tests::with_run(&[pitstop_domain::plan::StepKind::Drain]);
     model.setup.contexts = vec!["prod-us".to_owned()];
     type_keys(&mut model, ":ctx prod-us");
-    assert_eq!(enter(&mut model), [Effect::Switch("prod-us".to_owned())], "a run in progress keeps its context");
+    assert_eq!(
+        enter(&mut model),
+        [Effect::Switch("prod-us".to_owned())],
+        "a run in progress keeps its context"
+    );
 }
 
 #[test]

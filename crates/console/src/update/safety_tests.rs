@@ -123,7 +123,9 @@ fn multiple_marks_start_roll() {
     type_keys(&mut model, ":replace");
     enter(&mut model);
     assert!(model.dialogs.is_empty());
-    assert!(model.flash.as_ref().is_some_and(|flash| flash.text.contains("requires one node but 2 are marked")));
+    assert!(
+        model.flash.as_ref().is_some_and(|flash| flash.text.contains("requires one node but 2 are marked"))
+    );
 }
 
 #[test]
@@ -133,10 +135,7 @@ fn blocked_drain_notifies_once() {
     remove_pod(&mut model, "team-b", "web");
     let notices = advance_secs(&mut model, 5);
     let [notice] = &notices[..] else { panic!("once: {notices:?}") };
-    assert!(
-        notice.cause == Cause::NeedsYou && notice.text.contains("1 pod blocked by a PDB"),
-        "{notice:?}"
-    );
+    assert!(notice.cause == Cause::NeedsYou && notice.text.contains("1 pod blocked by a PDB"), "{notice:?}");
     for pane in [Pane::Nodes, Pane::Etcd, Pane::Log, Pane::Run] {
         model.focus = pane;
         assert!(footer_hints(&model).iter().any(|hint| hint.keys == "B"), "{pane:?}");

@@ -134,10 +134,7 @@ fn deduplicates_alarms_and_sorts_by_severity() {
     let kinds: Vec<String> = view.alarms().iter().map(|alarm| alarm.kind.to_string()).collect();
     assert_eq!(kinds, ["CORRUPT", "NOSPACE"]);
     let concerns = view.concerns();
-    assert!(
-        concerns[0].contains("on an unidentified member: member data is inconsistent"),
-        "{concerns:?}"
-    );
+    assert!(concerns[0].contains("on an unidentified member: member data is inconsistent"), "{concerns:?}");
     assert!(concerns[1].contains("on m2 (database quota reached"), "{concerns:?}");
 }
 

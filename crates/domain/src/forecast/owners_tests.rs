@@ -66,7 +66,9 @@ fn eviction_fails_job_at_backoff_limit() {
     assert!(blocking_findings(&[one_too_many]).next().is_some(), "--yes must not override this");
     let warnings = &predict(Some(0), &defaults)[0].warnings;
     assert!(
-        warnings.iter().any(|warning| warning.starts_with("Job migrate will fail permanently: a terminated pod")),
+        warnings
+            .iter()
+            .any(|warning| warning.starts_with("Job migrate will fail permanently: a terminated pod")),
         "{warnings:?}"
     );
     assert!(matches!(replacements(None)[0], Replacement::Unclear { .. }));

@@ -257,7 +257,9 @@ fn waits_for_budget_to_recover() {
         forecast_worker_1(&[node("worker-1"), node("worker-2")], &pods, &[budget("web", 1, 3, 2, 3)]);
     assert_eq!(result.verdict, DrainVerdict::Waits { on: vec![budget("web", 0, 0, 0, 0).key] });
     assert_eq!(result.pods[0].expectation, Expectation::Moves);
-    assert!(matches!(&result.pods[1].expectation, Expectation::Waits { why, .. } if why.contains("requires 2")));
+    assert!(
+        matches!(&result.pods[1].expectation, Expectation::Waits { why, .. } if why.contains("requires 2"))
+    );
     assert!(result.pods.iter().all(|pod| pod.replacement == Replacement::Elsewhere));
 }
 
@@ -337,7 +339,10 @@ fn returning_pods_warn_and_lingering_pods_block() {
     let assert_may_return = |result: NodeForecast| {
         assert_eq!(result.verdict, DrainVerdict::Finishes, "{result:?}");
         assert!(
-            result.pods[0].warnings.iter().any(|warning| warning.starts_with("may be rescheduled to this node")),
+            result.pods[0]
+                .warnings
+                .iter()
+                .any(|warning| warning.starts_with("may be rescheduled to this node")),
             "{result:?}"
         );
     };

@@ -59,10 +59,7 @@ mod tests {
                 .map(|suggestion| suggestion.describe())
                 .unwrap_or_default()
         };
-        assert_eq!(
-            describe(secs(2), 1),
-            "consider an interval of 12s instead of 2s; adds 10s to the run"
-        );
+        assert_eq!(describe(secs(2), 1), "consider an interval of 12s instead of 2s; adds 10s to the run");
         assert_eq!(
             describe(secs(60), 12),
             "consider an interval of 2m instead of 60s; adds 12m to the run (12 intervals left)"

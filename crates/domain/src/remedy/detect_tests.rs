@@ -119,9 +119,7 @@ fn detects_uncomputed_status() {
     assert_eq!(waiting(&facts, BlockClass::Uncomputed), Waiting::MayHelp);
     facts.controller_lease_age = Ok(Duration::from_mins(3));
     assert_eq!(waiting(&facts, BlockClass::Uncomputed), Waiting::Helps);
-    assert!(
-        evidence(&facts, BlockClass::Uncomputed).starts_with("kube-controller-manager has not renewed")
-    );
+    assert!(evidence(&facts, BlockClass::Uncomputed).starts_with("kube-controller-manager has not renewed"));
     let mut bare = super::super::fixtures::facts(MaxUnavailable(Pods(1)), 1);
     bare.pods[0].row.owner = None;
     bare.budget.expected = 0;
@@ -173,7 +171,11 @@ fn releasing_operator_outranks_structural_zero() {
         "unknown operator: {message}"
     );
     let (first, waiting, _) = diagnose(None, "apps/v1");
-    assert_eq!((first, waiting), (BlockClass::StructuralZero, Waiting::Never), "no operator allows the eviction");
+    assert_eq!(
+        (first, waiting),
+        (BlockClass::StructuralZero, Waiting::Never),
+        "no operator allows the eviction"
+    );
 }
 
 #[test]

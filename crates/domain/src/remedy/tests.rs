@@ -92,7 +92,9 @@ fn surge_checks_preconditions() {
     assert!(stateful.contains("new member"), "{stateful}");
     let mut full = facts(MinAvailable(Pods(1)), 1);
     full.candidate_nodes = Ok(Vec::new());
-    assert!(unmet_condition(&full, Remedy::Surge).contains("no schedulable node has capacity for another pod"));
+    assert!(
+        unmet_condition(&full, Remedy::Surge).contains("no schedulable node has capacity for another pod")
+    );
     let mut no_targets = facts(MinAvailable(Pods(1)), 1);
     no_targets.pods[0].is_target = false;
     assert!(unmet_condition(&no_targets, Remedy::Surge).contains("cordon the node or specify a pod"));
@@ -304,7 +306,10 @@ fn operator_gets_handover_and_data_pdb_is_not_bypassed() {
         for remedy in [Remedy::Relax, Remedy::DeleteHealthy, Remedy::DisableEviction] {
             let bypass = offer(&facts, remedy);
             assert!(
-                !bypass.is_runnable() && ["lose their disks", "data may be lost"].iter().any(|word| bypass.traps[0].contains(word)),
+                !bypass.is_runnable()
+                    && ["lose their disks", "data may be lost"]
+                        .iter()
+                        .any(|word| bypass.traps[0].contains(word)),
                 "{bypass:?}"
             );
             assert!(!bypass.restores.contains("on another node"));

@@ -149,7 +149,10 @@ fn lost_members_rejoin_after_restore() {
 
     peers[0].is_lost = true;
     let all = super::restore_guide(&source(), &peers, None);
-    assert!(self::render(&all).contains("cp-1=https://10.0.0.1:2380,cp-2="), "restores all members if none remain");
+    assert!(
+        self::render(&all).contains("cp-1=https://10.0.0.1:2380,cp-2="),
+        "restores all members if none remain"
+    );
 }
 
 #[test]

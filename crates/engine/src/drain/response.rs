@@ -188,7 +188,11 @@ mod tests {
             refused(RefusalClass::Webhook { name: "deny.example".into(), message: "will be rolled".into() });
         for tries in [0, 9] {
             let (_, wait) = later(&webhook, tries);
-            assert!(!wait.is_blocked() && wait.reason.ends_with("refused by webhook deny.example: will be rolled"), "{wait:?}");
+            assert!(
+                !wait.is_blocked()
+                    && wait.reason.ends_with("refused by webhook deny.example: will be rolled"),
+                "{wait:?}"
+            );
         }
         let policy = refused(RefusalClass::Policy { name: "policy keep".into(), message: "ask us".into() });
         let (pause, wait) = later(&policy, 0);

@@ -151,7 +151,10 @@ async fn stale_status_does_not_restore_disruptions() {
     assert_eq!(names(&second), ["b"]);
     fixture.respond(&second[0], Ok(Eviction::Accepted), now);
     fixture.ledger.apply(Delta::Upsert(BudgetRow { disrupted: vec!["a".into()], ..budget("web", 1) }));
-    assert!(fixture.take_ready(16, now).is_empty(), "b used the disruption, but the status does not show it yet");
+    assert!(
+        fixture.take_ready(16, now).is_empty(),
+        "b used the disruption, but the status does not show it yet"
+    );
     fixture.ledger.apply(Delta::Upsert(BudgetRow { disrupted: vec!["b".into()], ..budget("web", 1) }));
     assert_eq!(names(&fixture.take_ready(16, now)), ["c"]);
 }

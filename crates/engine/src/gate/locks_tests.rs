@@ -45,11 +45,7 @@ fn active_tool_fails_check_unless_node_is_gone() {
     assert!(locks_gate(&working).offenders[0].hint.as_ref().is_some_and(|hint| hint.contains("lock-")));
     let orphaned = locks_gate(&with_actor(kured_on("aks-pool-vmss001nli")));
     assert_eq!(orphaned.verdict, Verdict::Passed);
-    assert!(
-        orphaned.evidence.contains("left behind by kured; node aks-pool"),
-        "{}",
-        orphaned.evidence
-    );
+    assert!(orphaned.evidence.contains("left behind by kured; node aks-pool"), "{}", orphaned.evidence);
 }
 
 #[test]

@@ -85,7 +85,9 @@ async fn counts_timeouts_as_failures_without_slowing_sampling() {
     let started = tokio::time::Instant::now();
     alarms.changed().await.expect("an alarm");
     assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
-    assert!(probes.alarm_reason().expect("trouble").ends_with("failed in the last 10s: no response within 2s"));
+    assert!(
+        probes.alarm_reason().expect("trouble").ends_with("failed in the last 10s: no response within 2s")
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -105,7 +107,11 @@ async fn guards_share_baseline_and_last_drop_stops_probing() {
     wait(1).await;
     let at_the_end = apps[0].requests.load(Ordering::Relaxed);
     wait(10).await;
-    assert_eq!(apps[0].requests.load(Ordering::Relaxed), at_the_end, "no requests after the last guard is dropped");
+    assert_eq!(
+        apps[0].requests.load(Ordering::Relaxed),
+        at_the_end,
+        "no requests after the last guard is dropped"
+    );
     // A new run measures its own baseline, while a resumed run reuses its earlier one.
     let baselines: Baselines = [("web".to_owned(), Digest { total: 7, ..Digest::default() })].into();
     let _third = probes.start(&baselines);

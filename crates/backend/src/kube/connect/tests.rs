@@ -76,7 +76,9 @@ fn merges_files_like_kubectl() {
         error(files::find_in(&none, join(&[absent]), None, true))
             .contains("/nonexistent/kubeconfig: no such file")
     );
-    assert!(error(files::find_in(&none, None, Some(absent.to_owned()), false)).contains("$KUBECONFIG is not set"));
+    assert!(
+        error(files::find_in(&none, None, Some(absent.to_owned()), false)).contains("$KUBECONFIG is not set")
+    );
     assert!(matches!(
         files::find_in(&none, None, Some(absent.to_owned()), true),
         Ok(KubeconfigSource::InCluster)

@@ -151,8 +151,7 @@ fn denies_control_plane_reboot_during_alarm() {
     }
     let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
     let denied = required_level(&policy(), &request(Kind::Reboot, &["cp-1"]), input).unwrap_err();
-    let expected =
-        "rebooting cp-1 is denied: etcd has an alarm NOSPACE on cp-3 (database quota reached";
+    let expected = "rebooting cp-1 is denied: etcd has an alarm NOSPACE on cp-3 (database quota reached";
     assert!(denied.message.starts_with(expected), "{denied}");
     assert!(
         required_level(&policy(), &request(Kind::Reboot, &["worker-1"]), input).is_err(),
@@ -166,10 +165,7 @@ fn denies_control_plane_drain_while_another_is_down() {
     let (nodes, etcd) = cluster([false, true, true]);
     let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
     let denied = required_level(&policy(), &request(Kind::Drain, &["cp-2"]), input).unwrap_err();
-    assert_eq!(
-        denied.message,
-        "draining cp-2 is denied: control-plane node cp-1 is not Ready"
-    );
+    assert_eq!(denied.message, "draining cp-2 is denied: control-plane node cp-1 is not Ready");
     assert!(
         required_level(&policy(), &request(Kind::Drain, &["cp-1"]), input).is_ok(),
         "the node that is down"
@@ -294,7 +290,12 @@ fn allows_replacing_only_a_lost_node() {
     assert!(level_for(&nodes, &etcd, None, "cp-1").unwrap_err().message.contains("etcd member is healthy"));
     etcd.members[0].health = MemberHealth::Unstarted;
     nodes.insert(node("cp-3", true, false));
-    assert!(level_for(&nodes, &etcd, None, "cp-1").unwrap_err().message.contains("control-plane node cp-3 is not Ready"));
+    assert!(
+        level_for(&nodes, &etcd, None, "cp-1")
+            .unwrap_err()
+            .message
+            .contains("control-plane node cp-3 is not Ready")
+    );
 }
 
 #[test]

@@ -76,7 +76,10 @@ fn tracks_kops_replacement_with_new_name() {
     assert_eq!(sim.status_detail("worker-1"), "removed; waiting for a replacement");
     sim.advance(40);
     sim.add("worker-9");
-    assert!(sim.rolling_update.track(&"worker-1".into()).is_none(), "its update continues under the new name");
+    assert!(
+        sim.rolling_update.track(&"worker-1".into()).is_none(),
+        "its update continues under the new name"
+    );
     assert_eq!(sim.phase("worker-9"), NodePhase::Back);
     sim.advance(10);
     sim.set_ready("worker-9");
@@ -283,7 +286,10 @@ fn reports_unready_critical_pod_as_delay() {
     let RollPace::Quiet(message) = sim.rolling_update.pace(sim.now) else {
         panic!("{:?}", sim.rolling_update.pace(sim.now))
     };
-    assert!(message.contains("may be waiting for kube-system/dns-controller-1 (CrashLoopBackOff)"), "{message}");
+    assert!(
+        message.contains("may be waiting for kube-system/dns-controller-1 (CrashLoopBackOff)"),
+        "{message}"
+    );
     assert!(message.starts_with("no progress for"), "{message}");
     sim.advance(20);
     let pace = sim.rolling_update.pace(sim.now);

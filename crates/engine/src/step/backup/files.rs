@@ -56,7 +56,7 @@ pub(super) async fn archive_hosts(
                 stored.push(path);
             }
             Ok(None) => {
-                summary.warn(format!("{path_list} on {node} was not backed up: SSH is not configured"))
+                summary.warn(format!("{path_list} on {node} was not backed up: SSH is not configured"));
             }
             Err(failure) if failure.kind == FailureKind::Cancelled => return Err(failure),
             Err(failure) => summary.warn(format!("{path_list} on {node} was not backed up: {failure}")),

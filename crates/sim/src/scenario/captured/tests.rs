@@ -8,7 +8,10 @@ const HEADER: &str = r#"{"capture":{"format":1,"taken":"2026-12-01T08:00:00Z","v
 fn rejects_malformed_capture() {
     let parse_error = |lines: &str| Capture::parse(&format!("{HEADER}\n{lines}")).unwrap_err();
     assert!(parse_error("{\"colour\":1}").starts_with("line 2 is not a valid capture record"));
-    assert!(parse_error(r#"{"pods":{"metadata":{},"spec":3,"each":[]}}"#).contains("spec 3 is used before it is defined"));
+    assert!(
+        parse_error(r#"{"pods":{"metadata":{},"spec":3,"each":[]}}"#)
+            .contains("spec 3 is used before it is defined")
+    );
     assert!(parse_error(r#"{"spec":{"number":1,"is":{}}}"#).contains("out of order"));
     assert!(parse_error("{\n\"spec\": 1}").contains("each object must be on one line"));
     let spec = r#"{"spec":{"number":0,"is":{}}}"#;
@@ -18,5 +21,7 @@ fn rejects_malformed_capture() {
     assert_eq!(truncated, "the file is truncated: expected 2 lines after the header, found 1");
     let newer = HEADER.replace("\"format\":1", "\"format\":9");
     assert!(Capture::parse(&newer).unwrap_err().contains("requires a newer pitstop"));
-    assert!(Capture::parse(r#"{"spec":{"number":0,"is":{}}}"#).unwrap_err().contains("missing capture header"));
+    assert!(
+        Capture::parse(r#"{"spec":{"number":0,"is":{}}}"#).unwrap_err().contains("missing capture header")
+    );
 }
