@@ -90,7 +90,7 @@ pub async fn run(options: ConsoleOptions) -> Result<Vec<String>, Failure> {
 /// Describes each interrupted run, starting with the commands that resume or undo it.
 fn exit_summary(model: &Model) -> Vec<String> {
     use crate::domain::run::RunState;
-    use crate::domain::undo::{descriptions, unfinished_run_leftovers};
+    use crate::domain::undo::unfinished_run_leftovers;
     let all = model.runs.iter().chain(model.background_runs.iter().map(|away| &away.run));
     let mut stopped =
         all.filter(|run| run.state != RunState::Done && run.state != RunState::Aborted).peekable();
@@ -107,16 +107,16 @@ fn exit_summary(model: &Model) -> Vec<String> {
         let at_step = step.map(|view| format!(" at {}", view.step.kind.label())).unwrap_or_default();
         lines.push(format!("{} was interrupted{at_step}", crate::console::view::run_title(run)));
         let leftovers = match run.ended {
-            Some(_) => run.left.clone(),
+            Some(_) => run.leftovers(),
             // The run was still active when the grace period expired.
-            None => descriptions(unfinished_run_leftovers(run, RunState::Interrupted)),
+            None => unfinished_run_leftovers(run, RunState::Interrupted),
         };
         lines.push(format!("  resume:  {}", crate::cmd!("pitstop runs resume {}", run.id)));
         lines.push(format!("  undo:    {}", crate::cmd!("pitstop runs abort {}", run.id)));
         // Omit the kubectl command, which could be wrong because the node's current state is unknown.
-        lines.extend(leftovers.iter().map(|leftovers| {
-            let change = leftovers.split_once(": kubectl").map_or(leftovers.as_str(), |(change, _)| change);
-            format!("  changed: {change}")
+        lines.extend(leftovers.iter().map(|leftover| match &leftover.change {
+            Some(crate::domain::Change::Borrow(change)) => format!("  changed: {}", change.describe()),
+            _ => format!("  changed: {}", leftover.description),
         }));
     }
     lines

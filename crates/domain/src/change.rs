@@ -79,9 +79,49 @@ pub enum Change {
     Earlier(String),
 }
 
+/// The action that undoes a change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Inverse {
+    Uncordon(NodeName),
+    ReleaseLock,
+    /// Restores the value that a temporary change replaced.
+    Restore(Box<TemporaryChange>),
+}
+
+impl From<Inverse> for Change {
+    fn from(inverse: Inverse) -> Self {
+        match inverse {
+            Inverse::Uncordon(node) => Self::Uncordon(node),
+            Inverse::ReleaseLock => Self::ReturnLock,
+            Inverse::Restore(temporary) => Self::Return(*temporary),
+        }
+    }
+}
+
 impl Change {
-    /// Describes the change as a command, such as `cordon worker-1`.
+    /// Describes the change for users, such as `cordon worker-1`.
     pub fn describe(&self) -> String {
+        match self {
+            Self::Mark(node) => format!("taint {node}"),
+            Self::Unmark(node) => format!("untaint {node}"),
+            Self::MoveLeader(node) => format!("transfer etcd leadership from {node}"),
+            Self::Patch { node, command } => format!("run on {node}: {command}"),
+            Self::Provision { node, program } => format!("provision a new machine for {node}: {program}"),
+            Self::TakeLock => "acquire the maintenance lock".to_owned(),
+            Self::ReturnLock => "release the maintenance lock".to_owned(),
+            Self::Borrow(temporary) => {
+                format!("set {} to {}", temporary.title(), temporary.applied_value().describe())
+            }
+            Self::Return(temporary) => {
+                format!("restore {} to {}", temporary.title(), temporary.describe_original())
+            }
+            _ if *self == crate::undo::defrag::disarm() => "disarm the etcd NOSPACE alarm".to_owned(),
+            _ => self.journal_key(),
+        }
+    }
+
+    /// Returns the text that identifies the change in journals and JSON reports. It must never change.
+    pub fn journal_key(&self) -> String {
         match self {
             Self::Cordon(node) => format!("cordon {node}"),
             Self::Uncordon(node) => format!("uncordon {node}"),
@@ -112,20 +152,51 @@ impl Change {
         }
     }
 
-    /// Returns the change that undoes this one, if there is one.
-    ///
-    /// A `TemporaryChange` has no inverse here, because it stores the previous value and is reverted separately.
-    pub fn inverse(&self) -> Option<Self> {
+    /// Returns how an abort undoes the change, if it can.
+    pub fn inverse(&self) -> Option<Inverse> {
         match self {
-            Self::Cordon(node) => Some(Self::Uncordon(node.clone())),
-            Self::TakeLock => Some(Self::ReturnLock),
-            _ => None,
+            Self::Cordon(node) => Some(Inverse::Uncordon(node.clone())),
+            Self::TakeLock => Some(Inverse::ReleaseLock),
+            Self::Borrow(temporary) => Some(Inverse::Restore(Box::new(temporary.clone()))),
+            // A roll records all of its taints as one temporary change before it sets the first.
+            Self::Mark(_)
+            | Self::Uncordon(_)
+            | Self::Unmark(_)
+            | Self::ReturnLock
+            | Self::Return(_)
+            | Self::Evict { .. }
+            | Self::Delete { .. }
+            | Self::MoveLeader(_)
+            | Self::Defragment(_)
+            | Self::Patch { .. }
+            | Self::Command { .. }
+            | Self::Reboot(_)
+            | Self::PowerCycle(_)
+            | Self::PowerOff(_)
+            | Self::RemoveMember { .. }
+            | Self::OutOfService(_)
+            | Self::DeleteNode(_)
+            | Self::Provision { .. }
+            | Self::Around(_)
+            | Self::ClearLock
+            | Self::Restart(_)
+            | Self::File(_)
+            | Self::Earlier(_) => None,
         }
     }
 
-    /// Whether it is recorded for an undo: it has an inverse, is one, or is a patch that an abort must wait for.
+    /// Returns whether `other` undoes this change.
+    pub fn is_undone_by(&self, other: &Self) -> bool {
+        self.inverse().is_some_and(|inverse| Self::from(inverse) == *other)
+    }
+
+    /// Returns whether the run's view tracks the change: a cordon, the lock, their inverses, or a patch that an abort
+    /// must wait for. Temporary changes are tracked in the checkpoint, with their original values.
     pub fn is_recorded(&self) -> bool {
-        self.inverse().is_some() || matches!(self, Self::Uncordon(_) | Self::ReturnLock | Self::Patch { .. })
+        matches!(
+            self,
+            Self::Cordon(_) | Self::Uncordon(_) | Self::TakeLock | Self::ReturnLock | Self::Patch { .. }
+        )
     }
 
     /// Returns `true` if the change targets one of `nodes` or is not specific to a node.

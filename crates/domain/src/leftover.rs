@@ -79,7 +79,7 @@ impl ObjectReading {
 }
 
 impl TemporaryChange {
-    /// Names the changed object or field, such as `budget shop/web`.
+    /// Names the changed object or field, such as `PDB shop/web`.
     pub fn title(&self) -> String {
         match self {
             Self::BudgetChanged { budget, .. } => format!("PDB {budget}"),
@@ -98,7 +98,7 @@ impl TemporaryChange {
         }
     }
 
-    fn applied_value(&self) -> ObjectReading {
+    pub(crate) fn applied_value(&self) -> ObjectReading {
         match self {
             Self::BudgetChanged { ours, .. } => ObjectReading::Budget(*ours),
             Self::OwnerScaled { ours, .. } | Self::HpaRaised { ours, .. } => ObjectReading::Count(*ours),

@@ -11,6 +11,7 @@ mod roll;
 
 pub use patch::{patch_blocks_uncordon, patch_outcomes};
 
+use super::change::Inverse;
 use super::text::pluralize;
 use crate::{
     Change, Kind, NodeName, Outcome, PodKey, RunState, RunView, SkipReason, Step, StepKind, StepState,
@@ -125,17 +126,9 @@ pub struct Leftover {
 }
 
 impl Leftover {
-    fn from_description(description: String) -> Self {
+    /// Returns a leftover that has no state to look up.
+    pub fn from_description(description: String) -> Self {
         Self { description, change: None }
-    }
-
-    /// Returns whether `description` refers to this leftover. The suggested command after the colon is ignored because
-    /// it varies between versions.
-    pub fn matches_description(&self, description: &str) -> bool {
-        let subject_len = |description: &str| {
-            description.split_once(": ").map_or(description.len(), |(subject_len, _)| subject_len.len())
-        };
-        self.description[..subject_len(&self.description)] == description[..subject_len(description)]
     }
 }
 
@@ -152,11 +145,11 @@ fn pending_after_command(view: &RunView) -> Option<Step> {
 }
 
 /// Returns the changes that revert the run, most recent first. The lock is released last.
-fn inverse_changes(view: &RunView) -> Vec<Change> {
-    let temporary = view.temporary_changes.iter().rev().cloned().map(Change::Return);
-    let mut all: Vec<Change> =
+fn inverse_changes(view: &RunView) -> Vec<Inverse> {
+    let temporary = view.temporary_changes.iter().rev().cloned().map(Box::new).map(Inverse::Restore);
+    let mut all: Vec<Inverse> =
         temporary.chain(view.changes().in_undo_order().filter_map(Change::inverse)).collect();
-    all.sort_by_key(|change| *change == Change::ReturnLock);
+    all.sort_by_key(|change| *change == Inverse::ReleaseLock);
     all
 }
 
@@ -196,12 +189,11 @@ pub fn plan_undo(view: &RunView) -> UndoPlan {
 
 /// Returns the step that applies `change`, if there is one. A node that has not returned from its reboot is not
 /// uncordoned.
-fn undo_step(change: &Change, view: &RunView) -> Option<Step> {
+fn undo_step(change: &Inverse, view: &RunView) -> Option<Step> {
     match change {
-        Change::Return(temporary) => Some(restore_step(temporary)),
-        Change::Uncordon(node) => (!NodeHistory { view, node }.is_down()).then(|| uncordon_step(node)),
-        Change::ReturnLock => Some(unlock_step(view)),
-        _ => None,
+        Inverse::Restore(temporary) => Some(restore_step(temporary)),
+        Inverse::Uncordon(node) => (!NodeHistory { view, node }.is_down()).then(|| uncordon_step(node)),
+        Inverse::ReleaseLock => Some(unlock_step(view)),
     }
 }
 

@@ -1,9 +1,13 @@
 //! The context that a step runs in: back ends, checkpoint and event log. All of a step's changes go through it.
 
+mod change;
+
+pub use change::{BeforeSend, Direction};
+
 use super::copier::Copier;
 use super::event_log::EventLog;
 use super::journal::JournalLine;
-use super::lock::{self, LeaseRenewer};
+use super::lock::LeaseRenewer;
 use super::overrides::Overrides;
 use super::roll_context::{RollContext, RollState};
 use crate::{Backends, Checkpoint};
@@ -15,8 +19,8 @@ use pitstop_backend::clock::now;
 use pitstop_domain::change::RecordedChanges;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
-    Change, Failure, FailureKind, Gate, GateId, LeaseRow, NodeName, Outcome, Permit, Plan, Progress,
-    RunChange, RunId, RunView, Severity, Stamp, Step, TemporaryChange, Verdict,
+    Failure, FailureKind, Gate, GateId, LeaseRow, NodeName, Outcome, Permit, Plan, Progress, RunChange,
+    RunId, RunView, Severity, Stamp, Step, TemporaryChange, Verdict,
 };
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -284,13 +288,6 @@ impl StepContext {
         self.shared.save(change)
     }
 
-    /// Durably records a temporary change that is about to be made, so that it can be reverted later.
-    pub async fn record_temporary_change(&self, change: TemporaryChange) -> Result<(), Failure> {
-        self.save(|checkpoint| checkpoint.record_temporary_change(change))?;
-        self.emit_temporary_changes().await;
-        Ok(())
-    }
-
     /// Removes a temporary change from the pending ones, because it was reverted or no longer needs to be.
     pub async fn mark_reverted(&self, change: &TemporaryChange) -> Result<(), Failure> {
         self.save(|checkpoint| {
@@ -306,167 +303,15 @@ impl StepContext {
         self.shared.events.emit(RunChange::TemporaryChanges { changes: pending }).await;
     }
 
-    /// Writes the intent to make a change to the journal. Steps must do this before every change.
-    ///
-    /// Fails if the step was cancelled or someone else has taken the lock.
-    pub async fn announce(&self, change: &Change) -> Result<(), Failure> {
-        self.announce_all(std::slice::from_ref(change)).await
-    }
-
-    /// Fails if the step was cancelled or the lock was lost. Undo steps may proceed without the lock.
-    fn ensure_can_change(&self, change: &Change) -> Result<(), Failure> {
-        if self.cancel.is_cancelled() {
-            return Err(Failure::new(
-                FailureKind::Cancelled,
-                format!("stopped before this change: {}", change.describe()),
-            ));
-        }
-        let is_undo = self.step.kind.is_cleanup();
-        if let Some(message) = self.shared.renewer().and_then(|renewer| renewer.loss_reason())
-            && !is_undo
-        {
-            return Err(lock::lock_lost_failure(&message));
-        }
-        Ok(())
-    }
-
-    /// Renews the lock before a change if renewal is overdue. Undo steps ignore a failure.
-    pub async fn ensure_lock(&self) -> Result<(), Error> {
-        let Some(renewer) = self.shared.renewer() else { return Ok(()) };
-        let result = Box::pin(renewer.ensure_held()).await;
-        if self.step.kind.is_cleanup() { Ok(()) } else { result }
-    }
-
-    fn write_intent(&self, change: &Change, is_durable: bool) -> Result<(), Failure> {
-        if let Some(message) = self.shared.renewer().and_then(|renewer| renewer.new_owner()) {
-            return Err(lock::taken_over_failure(&message));
-        }
-        let line = JournalLine::Intent {
-            at: now(),
-            step: self.index,
-            change: change.describe(),
-            what: Some(change.clone()),
-        };
-        self.shared.events.record(&line, is_durable)
-    }
-
-    /// Announces several changes that are sent together, syncing the journal only once.
-    pub async fn announce_all(&self, changes: &[Change]) -> Result<(), Failure> {
-        let Some((last, others)) = changes.split_last() else { return Ok(()) };
-        self.ensure_can_change(last)?;
-        for change in others {
-            self.write_intent(change, false)?;
-        }
-        self.write_intent(last, true)?;
-        if changes.iter().any(Change::is_irreversible) {
-            self.shared.sync_journal_copy(self.index, true).await;
-            // The upload takes time and may reveal that the run was resumed elsewhere.
-            let allowed = self.ensure_can_change(last).map_err(Error::from);
-            if allowed.is_err() {
-                for change in changes {
-                    self.record_result(change, &allowed);
-                }
-            }
-            allowed?;
-        }
-        Ok(())
-    }
-
     /// Updates the cluster's copy of the journal in a background task.
     pub fn spawn_journal_sync(&self) {
         let (shared, step) = (self.shared.clone(), self.index);
         tokio::spawn(async move { shared.sync_journal_copy(step, true).await });
     }
 
-    /// Writes the result of a change durably to the journal.
-    pub fn record_result<T>(&self, change: &Change, result: &Result<T, Error>) {
-        self.write_result(change, result, true);
-    }
-
-    /// Writes the result of a change without syncing. Use it if the outcome can be read back from the cluster, as for
-    /// evictions.
-    pub fn record_result_unsynced<T>(&self, change: &Change, result: &Result<T, Error>) {
-        self.write_result(change, result, false);
-    }
-
-    fn write_result<T>(&self, change: &Change, result: &Result<T, Error>, is_durable: bool) {
-        let message = result.as_ref().err().map_or_else(String::new, ToString::to_string);
-        let line = JournalLine::Result {
-            at: now(),
-            step: self.index,
-            change: change.describe(),
-            done: result.is_ok(),
-            message,
-        };
-        self.shared.events.record_or_buffer(&line, is_durable);
-    }
-
-    /// Makes a change: ensures the lock, journals the intent, awaits `request` and journals the result.
-    pub async fn apply_change<T>(
-        &self,
-        change: &Change,
-        request: impl Future<Output = Result<T, Error>>,
-    ) -> Result<T, Error> {
-        self.ensure_lock().await?;
-        self.announce(change).await?;
-        self.track_change(change, false).await;
-        let result = request.await;
-        self.record_result(change, &result);
-        if result.is_ok() {
-            self.track_change(change, true).await;
-        }
-        result
-    }
-
-    /// Prepares an irreversible change: renews an overdue lock, saves the checkpoint and journals the intent.
-    ///
-    /// Call it immediately before sending the request, and pass the response to [`Self::record_result`]. If it fails, do not send
-    /// the request.
-    pub async fn begin_irreversible(
-        &self,
-        change: &Change,
-        save: impl FnOnce(&mut Checkpoint),
-    ) -> Result<(), Error> {
-        self.ensure_lock().await?;
-        self.ensure_can_change(change)?;
-        self.save(save)?;
-        self.mark_request_sent().await;
-        self.announce(change).await?;
-        self.track_change(change, false).await;
-        Ok(())
-    }
-
-    async fn track_change(&self, change: &Change, is_made: bool) {
-        if !change.is_recorded() {
-            return;
-        }
-        self.shared
-            .events
-            .emit(RunChange::Recorded { step: self.index, what: change.clone(), is_made, patch: None })
-            .await;
-        // A user who aborts the run from another machine must be able to see the cordon.
-        if !is_made && matches!(change, Change::Cordon(_)) {
-            self.shared.sync_journal_copy(self.index, false).await;
-        }
-    }
-
     /// Returns the changes that the run has made and not undone.
     pub fn changes(&self) -> RecordedChanges {
         self.shared.events.with_view(RunView::changes).unwrap_or_default()
-    }
-
-    /// Reverts a change, journaling its intent and result. Proceeds even if the run was cancelled.
-    pub async fn revert_change<T>(
-        &self,
-        change: &Change,
-        request: impl Future<Output = Result<T, Error>>,
-    ) -> Result<T, Error> {
-        // Losing the lock is tolerated, unless someone else has resumed this run.
-        let _ = self.ensure_lock().await;
-        self.write_intent(change, true)?;
-        let result = request.await;
-        self.record_result(change, &result);
-        result
     }
 
     /// Retries `attempt` while it fails with a transient error, such as an unavailable API server or a conflict.

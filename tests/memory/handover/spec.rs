@@ -84,7 +84,7 @@ pub(super) fn effects(stage: &TestEnv) -> BTreeSet<String> {
     let records = ["state", "bob"].into_iter().flat_map(|name| journal::list_all(&path.join(name))).flatten();
     let changes = records.flat_map(|record| record.changes).filter_map(|announced| match announced.change {
         change @ (Change::Patch { .. } | Change::Cordon(_) | Change::Uncordon(_) | Change::DeleteNode(_)) => {
-            Some(change.describe())
+            Some(change.journal_key())
         }
         Change::RemoveMember { node, .. } => Some(format!("remove member {node}")),
         Change::Defragment(_) => Some("defragment".to_owned()),

@@ -72,7 +72,7 @@ async fn restores_leftover_relaxed_pdb_from_journal() {
     let record = interrupt_remedy(&fixture, "billing/ledger", Remedy::Relax).await;
     assert_eq!(fixture.budget_spec("billing/ledger")["maxUnavailable"], 1, "it is still relaxed");
     assert!(
-        record.describe_leftovers()[0].starts_with("budget billing/ledger asks for maxUnavailable 1"),
+        record.describe_leftovers()[0].starts_with("PDB billing/ledger has maxUnavailable 1"),
         "{:?}",
         record.describe_leftovers()
     );

@@ -54,7 +54,7 @@ pub fn with_leftovers() -> Model {
             Some(LeftoverState::PutBack),
         ),
         (
-            "budget payments/ledger asks for min available 1 instead of 2",
+            "PDB payments/ledger has minAvailable 1 instead of 2",
             Some(LeftoverState::Unknown("the cluster is unreachable".to_owned())),
         ),
         ("3 pods evicted from cp-2 do not move back", None),

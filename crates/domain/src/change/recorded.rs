@@ -51,7 +51,7 @@ impl RecordedChanges {
 
     /// Records that `change` is about to be requested. Any change that it would undo is no longer confirmed.
     pub fn record_announced(&mut self, change: &Change, attempt: u32) {
-        self.set_confirmed(|recorded| recorded.inverse().as_ref() == Some(change), false);
+        self.set_confirmed(|recorded| recorded.is_undone_by(change), false);
         if change.inverse().is_some() && !self.contains(change) {
             self.0.push(RecordedChange { change: change.clone(), attempt, is_sure: false });
         }
@@ -60,7 +60,7 @@ impl RecordedChanges {
     /// Records that `change` succeeded, and removes any change that it undoes.
     pub fn record_applied(&mut self, change: &Change) {
         self.record_announced(change, 0);
-        self.0.retain(|recorded| recorded.change.inverse().as_ref() != Some(change));
+        self.0.retain(|recorded| !recorded.change.is_undone_by(change));
         self.set_confirmed(|recorded| recorded == change, true);
     }
 
@@ -70,9 +70,9 @@ impl RecordedChanges {
         match outcome {
             Outcome::Done(_) | Outcome::Warned(_) => self.record_applied(&change),
             // There was nothing to undo, or the current state was set by someone else.
-            Outcome::Skipped(SkipReason::NotNeeded(_)) => self.0.retain(|recorded| {
-                recorded.change != change && recorded.change.inverse().as_ref() != Some(&change)
-            }),
+            Outcome::Skipped(SkipReason::NotNeeded(_)) => {
+                self.0.retain(|recorded| recorded.change != change && !recorded.change.is_undone_by(&change));
+            }
             Outcome::Failed(failure) => match failure.kind {
                 FailureKind::Denied | FailureKind::Forbidden | FailureKind::Refused => {
                     // A request from an earlier attempt may have succeeded. The lock is exempt because its holder is

@@ -146,17 +146,17 @@ impl TemporaryChange {
     pub fn describe(&self) -> String {
         match self {
             Self::BudgetChanged { budget, before, ours, .. } => {
-                format!("budget {budget} asks for {ours} instead of {before}")
+                format!("PDB {budget} has {ours} instead of {before}")
             }
             Self::OwnerScaled { owner, before, ours } => {
                 format!("{owner} is scaled to {ours} instead of {before}")
             }
             Self::HpaRaised { autoscaler, before, ours } => {
                 let before = before.map_or_else(|| "its default".to_owned(), |count| count.to_string());
-                format!("{autoscaler} keeps at least {ours} instead of {before}")
+                format!("{autoscaler} has minReplicas {ours} instead of {before}")
             }
             Self::NodesMarked { nodes } => {
-                format!("{} marked with the taint {SCHEDULED_TAINT}", subject_phrase(nodes))
+                format!("{} tainted with {SCHEDULED_TAINT}", subject_phrase(nodes))
             }
         }
     }
@@ -164,14 +164,14 @@ impl TemporaryChange {
     /// Describes the changed state without values.
     pub fn summary(&self) -> String {
         match self {
-            Self::BudgetChanged { budget, .. } => format!("budget {budget} is relaxed"),
+            Self::BudgetChanged { budget, .. } => format!("PDB {budget} is relaxed"),
             Self::OwnerScaled { owner, .. } => format!("{owner} is scaled up"),
             Self::HpaRaised { autoscaler, .. } => format!("{autoscaler} is raised"),
-            Self::NodesMarked { nodes } => format!("{} marked", subject_phrase(nodes)),
+            Self::NodesMarked { nodes } => format!("{} tainted", subject_phrase(nodes)),
         }
     }
 
-    /// Describes the action that makes the change.
+    /// Returns the journal key of the action that makes the change.
     pub(super) fn describe_apply(&self) -> String {
         match self {
             Self::BudgetChanged { budget, ours, .. } => format!("change budget {budget} to {ours}"),
@@ -183,7 +183,7 @@ impl TemporaryChange {
         }
     }
 
-    /// Describes the action that reverts the change.
+    /// Returns the journal key of the action that reverts the change.
     pub(super) fn describe_revert(&self) -> String {
         match self {
             Self::BudgetChanged { budget, before, .. } => format!("put budget {budget} back to {before}"),

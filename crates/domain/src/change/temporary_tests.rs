@@ -27,7 +27,7 @@ fn revert_command_restores_original_value() {
     let change = relaxed(min(3), min(2));
     assert_eq!(
         change.describe_with_command(),
-        "budget shop/web asks for minAvailable 2 instead of minAvailable 3: kubectl -n shop patch pdb web --type merge -p \
+        "PDB shop/web has minAvailable 2 instead of minAvailable 3: kubectl -n shop patch pdb web --type merge -p \
          '{\"spec\":{\"minAvailable\":3}}'"
     );
     let all_available = spec(BudgetConstraint::MinAvailable(Amount::Percent(100)), None);

@@ -329,7 +329,7 @@ impl<'a> Drain<'a> {
         }
         let changes: Vec<Change> =
             ready.iter().map(|(index, key)| eviction_change(&self.drains[*index], key)).collect();
-        self.job.announce_all(&changes).await?;
+        self.job.begin_changes(&changes, crate::context::Direction::Apply).await?;
         for (index, key) in ready {
             in_flight.push(self.eviction_request(index, key));
         }

@@ -4,6 +4,7 @@
 //! run's data. Other text cannot be rebuilt, so readers check [`Record::missing_flags`] before they print it.
 
 use super::Record;
+use super::legacy::subject;
 use pitstop_domain::undo;
 use pitstop_domain::{CommandTarget, Leftover, RunState, RunView};
 use std::sync::Arc;
@@ -29,8 +30,8 @@ impl Record {
         let rebuilt = self.view.as_ref().map(|view| descriptions(view, self.state())).unwrap_or_default();
         for change in changes {
             let same = |new: &&Leftover| {
-                (change.change.is_none() || new.change == change.change)
-                    && new.matches_description(&change.description)
+                new.change == change.change
+                    && (change.change.is_some() || subject(&new.description) == subject(&change.description))
             };
             if let Some(new) = rebuilt.iter().find(same) {
                 change.description.clone_from(&new.description);

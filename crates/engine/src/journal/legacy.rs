@@ -1,7 +1,6 @@
 //! Converts journals from older versions, which record changes only as text, into the current structured form.
 
-use pitstop_domain::undo;
-use pitstop_domain::{Change, Leftover, NodeName, PodKey, RunState, RunView};
+use pitstop_domain::{Change, NodeName, PodKey, RunView, TemporaryChange};
 
 /// Parses the description of a change, falling back to a variant that keeps the text.
 pub(super) fn parse_change(text: &str) -> Change {
@@ -47,15 +46,29 @@ fn parse_known_change(text: &str) -> Option<Change> {
     })
 }
 
-/// Matches the leftover descriptions of an older journal to structured changes where possible.
-pub(super) fn parse_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
-    let derived = undo::collect_leftovers(view, end);
-    let change_for = |text: &String| {
-        let is_lock = text.starts_with("the maintenance lock");
-        let found = derived.iter().find(|leftover| leftover.matches_description(text));
-        found.map_or_else(|| is_lock.then_some(Change::TakeLock), |leftover| leftover.change.clone())
-    };
-    view.left.iter().map(|text| Leftover { description: text.clone(), change: change_for(text) }).collect()
+/// Returns the change behind a leftover that an older version stored only as text. The phrases are those of that version.
+pub(super) fn parse_leftover(view: &RunView, text: &str) -> Option<Change> {
+    if text.starts_with("the maintenance lock") {
+        return Some(Change::TakeLock);
+    }
+    let children = view.roll.iter().flat_map(|roll| &roll.node_runs).filter_map(|run| run.child.as_deref());
+    let mut temporary = children.chain([view]).flat_map(|run| &run.temporary_changes);
+    let found = temporary.find(|change| match change {
+        TemporaryChange::BudgetChanged { budget, .. } => text.starts_with(&format!("budget {budget} ")),
+        TemporaryChange::OwnerScaled { owner: object, .. }
+        | TemporaryChange::HpaRaised { autoscaler: object, .. } => text.starts_with(&format!("{object} ")),
+        TemporaryChange::NodesMarked { .. } => text.contains(" marked with the taint "),
+    });
+    found.cloned().map(Change::Borrow).or_else(|| match subject(text).split_once(' ')? {
+        (node, "is cordoned by this run" | "is drained by this run") => Some(Change::Cordon(node.into())),
+        (node, "is schedulable") => Some(Change::Uncordon(node.into())),
+        _ => None,
+    })
+}
+
+/// Returns a stored leftover description without the command that follows it.
+pub(super) fn subject(text: &str) -> &str {
+    text.split_once(": ").map_or(text, |(subject, _)| subject)
 }
 
 #[cfg(test)]
@@ -84,7 +97,7 @@ mod tests {
             Change::Earlier("archive /etc/kubernetes of cp-1".into()),
         ];
         for expected in changes {
-            assert_eq!(parse_change(&expected.describe()), expected);
+            assert_eq!(parse_change(&expected.journal_key()), expected);
         }
     }
 }

@@ -130,7 +130,7 @@ impl Record {
         let _target = self.command_target().enter();
         let mut leftovers = match &self.view {
             Some(view) if view.ended.is_some() && view.open.is_empty() => {
-                legacy::parse_leftovers(view, self.state())
+                view.left.iter().cloned().map(Leftover::from_description).collect()
             }
             Some(view) if view.ended.is_some() => view.leftovers(),
             Some(view) if self.is_alive => undo::collect_leftovers(view, self.state())
@@ -140,18 +140,10 @@ impl Record {
             Some(view) => undo::unfinished_run_leftovers(view, self.state()),
             None => Vec::new(),
         };
-        // Rolls from older versions recorded only descriptions of their node runs' leftovers.
-        let node_runs =
-            self.view.iter().filter_map(|view| view.roll.as_ref()).flat_map(|roll| &roll.node_runs);
-        let node_leftovers: Vec<Leftover> = node_runs
-            .filter_map(|node_run| node_run.child.as_ref())
-            .flat_map(|run| run.leftovers())
-            .collect();
+        // Older versions stored only descriptions, also for the node runs of a roll.
         for leftover in leftovers.iter_mut().filter(|leftover| leftover.change.is_none()) {
-            leftover.change = node_leftovers
-                .iter()
-                .find(|candidate| candidate.matches_description(&leftover.description))
-                .and_then(|candidate| candidate.change.clone());
+            leftover.change =
+                self.view.as_ref().and_then(|view| legacy::parse_leftover(view, &leftover.description));
         }
         self.rebuild_descriptions(&mut leftovers);
         // A successful run has verified all of its requests, and an abort has verified all but those on pods.
@@ -355,7 +347,7 @@ fn apply_line(record: &mut Record, line: JournalLine) {
         }
         JournalLine::Result { at: timestamp, step, change, done, message } => {
             let pending = |announced: &&mut AnnouncedChange| {
-                announced.change.describe() == change && announced.result.is_none()
+                announced.change.journal_key() == change && announced.result.is_none()
             };
             if let Some(announced) = record.changes.iter_mut().rev().find(pending) {
                 announced.result = Some((timestamp, done, message));
@@ -367,7 +359,7 @@ fn apply_line(record: &mut Record, line: JournalLine) {
                     count_moved(record, step, uid);
                 }
             }
-            record.unanswered.retain(|pending| pending.describe() != change);
+            record.unanswered.retain(|pending| pending.journal_key() != change);
         }
         JournalLine::Checkpoint { mut checkpoint, .. } => {
             pitstop_domain::apps::merge_baseline(&mut checkpoint.apps, &record.checkpoint.apps);

@@ -161,7 +161,7 @@ fn write_changes(page: &mut Markdown, report: &RunReport) {
             Some(false) => format!("refused: {}", change.answer),
             None => "unknown (the process exited first)".to_owned(),
         };
-        vec![format_timestamp(change.at), change.step.to_string(), change.change.clone(), response]
+        vec![format_timestamp(change.at), change.step.to_string(), change.description.clone(), response]
     });
     page.table("Changes", &["requested", "step", "change", "result"], rows);
 }

@@ -57,7 +57,10 @@ pub struct ChangeReport {
     pub at: Stamp,
     /// One-based step number.
     pub step: usize,
+    /// The stable text that identifies the change.
     pub change: String,
+    #[serde(skip)]
+    pub description: String,
     /// When the response arrived, or `None` if the process exited first.
     pub answered: Option<Stamp>,
     /// Whether the change succeeded, or `None` if that is unknown.
@@ -200,7 +203,8 @@ fn change_report(change: &AnnouncedChange) -> ChangeReport {
     ChangeReport {
         at: change.at,
         step: change.step + 1,
-        change: change.change.describe(),
+        change: change.change.journal_key(),
+        description: change.change.describe(),
         answered: response.map(|(at, ..)| *at),
         done: response.map(|(_, done, _)| *done),
         answer: response.map(|(.., message)| message.clone()).unwrap_or_default(),

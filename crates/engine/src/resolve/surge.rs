@@ -81,7 +81,7 @@ async fn move_targets(ctx: &StepContext, facts: &BudgetFacts, temporary: &Tempor
     Ok(Outcome::Done(format!("{} evicted; replacements are Ready", super::format_pod_count(targets.len()))))
 }
 
-/// Adds `delta` replicas to the workload and journals this as a temporary change.
+/// Temporarily adds `delta` replicas to the workload.
 async fn scale_up(ctx: &StepContext, workload: &Workload, delta: i32) -> Result<TemporaryChange, Failure> {
     let cluster = &ctx.backends().cluster;
     let owner = &workload.key;
@@ -91,7 +91,6 @@ async fn scale_up(ctx: &StepContext, workload: &Workload, delta: i32) -> Result<
         before: original.replicas,
         ours: original.replicas + delta,
     };
-    ctx.record_temporary_change(change.clone()).await?;
     let TemporaryChange::OwnerScaled { before, ours: surged, .. } = &change else { return Ok(change) };
     let mutation = Change::Borrow(change.clone());
     ctx.retry("scaling up", || async {
@@ -124,7 +123,6 @@ async fn raise_min_replicas(
     let original = ctx.retry("reading the autoscaler", || cluster.fetch_min_replicas(key)).await?;
     let surged = replicas + delta;
     let change = TemporaryChange::HpaRaised { autoscaler: key.clone(), before: original.min, ours: surged };
-    ctx.record_temporary_change(change.clone()).await?;
     let mutation = Change::Borrow(change.clone());
     ctx.retry("raising the autoscaler's minReplicas", || async {
         let current = cluster.fetch_min_replicas(key).await?;

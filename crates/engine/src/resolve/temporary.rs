@@ -16,7 +16,7 @@ pub(super) enum RevertOutcome {
     Superseded(String),
 }
 
-/// Changes a PDB's spec, recording the temporary change first.
+/// Temporarily changes a PDB's spec.
 ///
 /// After a conflict the PDB is fetched again, and its spec must still be the recorded original.
 pub(super) async fn change_budget(
@@ -33,7 +33,6 @@ pub(super) async fn change_budget(
         ours,
         why: reason.to_owned(),
     };
-    ctx.record_temporary_change(temporary.clone()).await?;
     let change = Change::Borrow(temporary);
     let cluster = &ctx.backends().cluster;
     ctx.retry("updating the PDB", || async {

@@ -99,9 +99,8 @@ async fn power_off(ctx: &StepContext) -> StepResult {
     let (node, bmc) = (ctx.node()?, require_bmc(ctx)?);
     ctx.set_status("contacting the BMC");
     let change = Change::PowerOff(node.clone());
-    let before_send = ctx.begin_irreversible(&change, |_| {});
-    let result = bmc.power_off(node, ctx.permit(), ctx.shared.plan.next_boot, before_send).await;
-    ctx.record_result(&change, &result);
+    let request = |before_send| bmc.power_off(node, ctx.permit(), ctx.shared.plan.next_boot, before_send);
+    let result = ctx.apply_irreversible(&change, |_| {}, request).await;
     let next_boot = ctx
         .shared
         .plan
@@ -130,10 +129,9 @@ async fn cycle_and_wait(ctx: &StepContext) -> StepResult {
     let (node, bmc) = (ctx.node()?, require_bmc(ctx)?);
     ctx.set_status("contacting the BMC");
     let change = Change::PowerCycle(node.clone());
-    let before_send = ctx.begin_irreversible(&change, |checkpoint| checkpoint.command_started = Some(now()));
-    let result = bmc.power_cycle(node, ctx.permit(), ctx.shared.plan.next_boot, before_send).await;
-    ctx.record_result(&change, &result);
-    let before = result?;
+    let request = |before_send| bmc.power_cycle(node, ctx.permit(), ctx.shared.plan.next_boot, before_send);
+    let before =
+        ctx.apply_irreversible(&change, |saved| saved.command_started = Some(now()), request).await?;
     let started = now();
     let deadline = started.plus(POWER_ON_TIMEOUT);
     loop {

@@ -110,16 +110,14 @@ pub(super) async fn request_reboot(ctx: &StepContext) -> StepResult {
     super::recheck::recheck_if_stale(ctx).await?;
     // The check results may be 15s old, so read the node again.
     super::node_check::recheck_node(ctx).await?;
-    let (before, heartbeat, node_before) = (boot.clone(), row.heartbeat, row.clone());
-    let change = Change::Reboot(row.name.clone());
-    let before_send = ctx.begin_irreversible(&change, |checkpoint| {
-        checkpoint.node = Some(node_before);
-        checkpoint.boot_before = Some(before);
-        checkpoint.heartbeat_before = heartbeat;
+    let save = |checkpoint: &mut crate::Checkpoint| {
+        checkpoint.node = Some(row.clone());
+        checkpoint.boot_before = Some(boot.clone());
+        checkpoint.heartbeat_before = row.heartbeat;
         checkpoint.reboot_requested = Some(now());
-    });
-    let response = send_reboot_request(ctx, &method, &row, before_send).await;
-    ctx.record_result(&change, &response);
+    };
+    let request = |before_send| send_reboot_request(ctx, &method, &row, before_send);
+    let response = ctx.apply_irreversible(&Change::Reboot(row.name.clone()), save, request).await;
     handle_reboot_response(ctx, &method, response, &row, &boot).await
 }
 

@@ -66,11 +66,9 @@ async fn remove_one_member(ctx: &StepContext, member: &MemberBefore) -> Result<S
     }
     crate::step::recheck::recheck_if_stale(ctx).await?;
     let change = Change::RemoveMember { node: node.clone(), member: id };
-    let before_send = ctx.begin_irreversible(&change, |_| {});
     ctx.set_status(format!("removing member {id:x}"));
-    let result = etcd.remove_member(node, id, ctx.permit(), before_send).await;
-    ctx.record_result(&change, &result);
-    Ok(match result? {
+    let request = |before_send| etcd.remove_member(node, id, ctx.permit(), before_send);
+    Ok(match ctx.apply_irreversible(&change, |_| {}, request).await? {
         Some(witness) => format!("member {id:x} removed (confirmed by {witness})"),
         None => already_removed,
     })
