@@ -20,8 +20,8 @@ const EXEMPT: [(&str, &str); 15] = [
     // Prose that refers to a command by name.
     ("crates/domain/src/kinds/reboot.rs", "with pitstop roll NODE..."),
     ("crates/domain/src/upgrade/failures.rs", "(pitstop plan replace)"),
-    ("crates/domain/src/upgrade/failures.rs", "what pitstop check says"),
-    ("crates/backend/src/kube/api_error.rs", "pitstop runs it without"),
+    ("crates/domain/src/upgrade/failures.rs", "run pitstop check to diagnose"),
+    ("crates/backend/src/kube/api_error.rs", "pitstop runs the plugin without"),
     ("crates/backend/src/host/ssh_config.rs", "ssh -G "),
     ("src/commands/compare/mod.rs", "that pitstop capture wrote"),
     ("src/config/diagnostics.rs", "pitstop info --sample-config"),
@@ -32,12 +32,8 @@ const EXEMPT: [(&str, &str); 15] = [
 ];
 
 /// Literals in which a placeholder after a program name is not an argument.
-const LABELS: [&str; 4] = [
-    "\"pitstop {context}\"",
-    "by pitstop {} (format",
-    "; pitstop {}, process",
-    "kubelet and kubectl {target}",
-];
+const LABELS: [&str; 4] =
+    ["\"pitstop {context}\"", "by pitstop {} (format", "; pitstop {}, PID", "kubelet and kubectl {target}"];
 
 /// Returns true if the text contains a program name followed by a subcommand, an option or a placeholder.
 fn contains_command(text: &str, subcommands: &[String]) -> bool {

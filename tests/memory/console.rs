@@ -115,7 +115,7 @@ fn denies_control_plane_reboot_that_would_lose_quorum() {
         driver.wait_for("2/3, can lose 0").await;
         driver.wait_for("cp-1").await;
         driver.type_line(":reboot cp-1").await;
-        driver.wait_for("2 of 3 etcd voters are healthy; without cp-1, 1 would").await;
+        driver.wait_for("2 of 3 etcd voters are healthy; without cp-1, 1").await;
         driver.press(KeyCode::Esc, KeyModifiers::NONE).await;
         driver.wait_until_gone("Denied").await;
         driver.type_text("q").await;

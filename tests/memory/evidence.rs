@@ -63,7 +63,7 @@ async fn pods_are_unknown_rather_than_stuck_while_the_connection_is_down() {
         .await;
         assert_eq!(view.state, RunState::Done, "{outage:?}");
         assert_eq!(log.iter().find(|line| line.contains("stuck")), None, "{outage:?}");
-        assert!(log.iter().any(|line| line.contains("status unknown for")), "{outage:?}: {log:#?}");
+        assert!(log.iter().any(|line| line.contains("unknown since")), "{outage:?}: {log:#?}");
     }
 }
 
@@ -85,8 +85,8 @@ async fn pod_that_the_server_still_lists_is_reported_as_stuck() {
     let stage = TestEnv::new(&format!("{CLUSTER}{SLOW_TO_STOP}finalizer = \"example.net/flush\"\n"));
     let mut log = Vec::new();
     run(&stage, Kind::Drain, |change, _| log.extend(messages(change))).await;
-    assert!(log.iter().any(|line| line.contains("is stuck: finalizer example.net/flush")));
-    assert_eq!(log.iter().find(|line| line.contains("status unknown for")), None);
+    assert!(log.iter().any(|line| line.contains("is stuck: blocked by finalizer example.net/flush")));
+    assert_eq!(log.iter().find(|line| line.contains("unknown since")), None);
 }
 
 #[tokio::test(start_paused = true)]

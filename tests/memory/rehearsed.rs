@@ -161,7 +161,7 @@ async fn report_compares_run_with_its_rehearsal() {
     assert!(is_near(rehearsed.took, Duration::from_millis(drain.took_ms)), "{rehearsed:?} {drain:?}");
     let page = render_markdown(&report);
     let table = page.split("## Simulated and actual").nth(1).expect("a table");
-    assert!(table.contains("node worker-1"), "{table}");
+    assert!(table.contains("node run worker-1"), "{table}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -69,7 +69,7 @@ async fn upgrades_cluster_to_next_minor_version() {
         let to = to.parse().expect("a version");
         describe_previous_upgrade(&past_upgrades(&env.backends.settings.state_dir), "production", to, now())
     };
-    assert!(history("v1.35.1").starts_with("v1.35.1: done on "), "{}", history("v1.35.1"));
+    assert!(history("v1.35.1").starts_with("v1.35.1: completed on "), "{}", history("v1.35.1"));
     assert_eq!(history("v1.35.2"), "v1.35.2: no previous upgrade from this machine");
 }
 

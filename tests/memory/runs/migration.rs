@@ -63,7 +63,7 @@ async fn migration_confirms_and_journals_each_step() {
         state => panic!("{state:?}"),
     };
     assert!(
-        matches!(ended(0), Outcome::Done(message) if message.contains("staging is up") && message.ends_with("18 of 18"))
+        matches!(ended(0), Outcome::Done(message) if message.contains("every node in staging is Ready") && message.ends_with("18 of 18"))
     );
     assert!(
         matches!(ended(1), Outcome::Warned(message) if message.starts_with("could not ")),

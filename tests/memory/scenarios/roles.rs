@@ -97,7 +97,7 @@ fn viewer_role_can_read_but_not_write() {
         let permissions = pitstop::domain::access::required(Kind::Cordon, LockChoice::Take);
         let reviews = env.backends.cluster.review_permissions(permissions).await.expect("answers");
         let reason = pitstop::domain::access::denial_reason(&reviews, Kind::Cordon).expect("not allowed");
-        assert!(reason.contains("may not patch nodes"), "{reason}");
+        assert!(reason.contains("no permission to patch nodes"), "{reason}");
     });
 }
 
