@@ -17,7 +17,7 @@ use futures::{SinkExt, StreamExt};
 use http::{HeaderValue, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
@@ -33,6 +33,8 @@ use crate::wire::{Dial, connection_refused};
 const PROTOCOL: &str = "v4.channel.k8s.io";
 /// The maximum number of bytes read from a port at a time.
 const CHUNK_SIZE: usize = 16 * 1024;
+/// Each port uses two channels, and a channel number is one byte.
+const MAX_PORTS: usize = 128;
 
 /// The listeners on each node's loopback interface, keyed by node and port. Clones share state.
 #[derive(Clone, Default)]
@@ -89,6 +91,9 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
     if ports.is_empty() {
         return Err(Status::bad_request("query parameter \"port\" is required"));
     }
+    if ports.len() > MAX_PORTS {
+        return Err(Status::bad_request(format!("cannot forward more than {MAX_PORTS} ports")));
+    }
     let text = |pointer: &str| pod.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
     let node = text("/spec/nodeName");
     if !api.options.network.is_reachable(&node) {
@@ -127,17 +132,16 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
 
 /// Relays data until the client disconnects or every port has closed.
 async fn relay(
-    socket: WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>,
+    socket: WebSocketStream<impl AsyncRead + AsyncWrite + Unpin>,
     streams: Vec<(u16, io::Result<DuplexStream>)>,
 ) {
     let (mut sink, mut source) = socket.split();
     let (sender, mut frames) = mpsc::channel::<Bytes>(16);
     let mut writers: Vec<Option<WriteHalf<DuplexStream>>> = Vec::new();
-    for (channel, (port, stream)) in (0_u8..).step_by(2).zip(streams) {
-        for channel in [channel, channel + 1] {
-            // The send fails only if the receiver is gone.
-            let _ = sender.send(frame(channel, &port.to_le_bytes())).await;
-        }
+    // The opening frames bypass the bounded queue, which nothing reads until the loop below.
+    let mut opening = Vec::new();
+    for (channel, (port, stream)) in (0..u8::MAX).step_by(2).zip(streams) {
+        opening.extend([channel, channel + 1].map(|channel| frame(channel, &port.to_le_bytes())));
         match stream {
             Ok(stream) => {
                 let (reader, writer) = tokio::io::split(stream);
@@ -145,15 +149,20 @@ async fn relay(
                 writers.push(Some(writer));
             }
             Err(error) => {
-                let words = format!(
+                let message = format!(
                     "failed to connect to localhost:{port} inside the host's namespace: dial tcp4 127.0.0.1:{port}: connect: {error}"
                 );
-                let _ = sender.send(frame(channel + 1, words.as_bytes())).await;
+                opening.push(frame(channel + 1, message.as_bytes()));
                 writers.push(None);
             }
         }
     }
     drop(sender);
+    for frame in opening {
+        if sink.send(Message::Binary(frame)).await.is_err() {
+            return;
+        }
+    }
     loop {
         tokio::select! {
             frame = frames.recv() => match frame {
@@ -192,4 +201,43 @@ fn frame(channel: u8, data: &[u8]) -> Bytes {
     bytes.put_u8(channel);
     bytes.put_slice(data);
     bytes.freeze()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::pair;
+
+    #[tokio::test(start_paused = true)]
+    async fn forwards_many_ports() {
+        for count in [9, 128_u8] {
+            // Odd ports refuse the connection, and the others send one byte and close.
+            let mut streams = Vec::new();
+            for port in 0..count {
+                let (mut service, stream) = pair();
+                service.write_all(&[port]).await.unwrap();
+                streams
+                    .push((port.into(), if port % 2 == 0 { Ok(stream) } else { Err(connection_refused()) }));
+            }
+            let (client, server) = pair();
+            tokio::spawn(relay(WebSocketStream::from_raw_socket(server, Role::Server, None).await, streams));
+            let client = WebSocketStream::from_raw_socket(client, Role::Client, None).await;
+            let frames =
+                client.take_while(|message| std::future::ready(matches!(message, Ok(Message::Binary(_)))));
+            let frames = frames.map(|message| message.unwrap().into_data()).collect::<Vec<_>>();
+            let frames = tokio::time::timeout(std::time::Duration::from_secs(5), frames).await.unwrap();
+            for port in 0..count {
+                let received = |channel: u8| -> Vec<&[u8]> {
+                    frames.iter().filter(|frame| frame[0] == channel).map(|frame| &frame[1..]).collect()
+                };
+                let (data, errors) = (received(2 * port), received(2 * port + 1));
+                assert_eq!([data[0], errors[0]], [[port, 0]; 2]);
+                if port % 2 == 0 {
+                    assert_eq!(data[1..], [[port]]);
+                } else {
+                    assert!(errors[1].starts_with(b"failed to connect"));
+                }
+            }
+        }
+    }
 }
