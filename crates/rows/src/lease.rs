@@ -1,7 +1,7 @@
 //! Parses Leases: kubelet heartbeats, leader election and the maintenance lock.
 
-use super::node::ManagedFieldsEntry;
-use super::{Annotations, Meta, Wire, nullable, sanitize_owned, time};
+use super::node::FullMeta;
+use super::{Wire, nullable, sanitize_owned, time};
 use crate::domain::actor::Leader;
 use crate::domain::feed::Row;
 use crate::domain::ids::NodeName;
@@ -28,7 +28,7 @@ pub mod step {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct LeaseWire {
-    pub metadata: Meta<Annotations, Option<Vec<ManagedFieldsEntry>>>,
+    pub metadata: FullMeta,
     #[serde(deserialize_with = "nullable")]
     pub spec: LeaseSpec,
 }
@@ -70,9 +70,6 @@ impl LeaseWire {
             observed: None,
         })
     }
-}
-
-impl LeaseWire {
     /// Returns the client that requested a handover, if any.
     pub fn handover_requester(&self) -> Option<String> {
         self.metadata.annotations.get(step::WANTED_BY).cloned().map(sanitize_owned)
@@ -81,14 +78,7 @@ impl LeaseWire {
     /// Returns the time of the last renewal. Uses the API server's clock if `managedFields` records the write, and
     /// otherwise the holder's.
     fn renewed_at(&self) -> Option<Stamp> {
-        let server_time = self
-            .metadata
-            .managed_fields
-            .iter()
-            .flatten()
-            .filter(|entry| entry.fields["f:spec"].get("f:renewTime").is_some())
-            .filter_map(|entry| entry.time)
-            .max();
+        let server_time = self.metadata.spec_writers("f:renewTime").filter_map(|entry| entry.time).max();
         self.spec.renew_time.map(|holder_time| server_time.unwrap_or(holder_time))
     }
 

@@ -63,50 +63,39 @@ pub type Annotations = BTreeMap<String, String>;
 #[derive(Debug, Default, Deserialize)]
 #[serde(
     rename_all = "camelCase",
+    default,
     bound(deserialize = "A: Deserialize<'de> + Default, M: Deserialize<'de> + Default")
 )]
 pub struct Meta<A = IgnoredAny, M = IgnoredAny> {
-    #[serde(default)]
     pub name: Text,
-    #[serde(default)]
     pub namespace: Text,
-    #[serde(default)]
     pub uid: Text,
-    #[serde(default)]
     pub resource_version: Text,
-    #[serde(default)]
     pub generation: i64,
-    #[serde(default, deserialize_with = "time")]
+    #[serde(deserialize_with = "time")]
     pub creation_timestamp: Option<Stamp>,
-    #[serde(default, deserialize_with = "time")]
+    #[serde(deserialize_with = "time")]
     pub deletion_timestamp: Option<Stamp>,
-    #[serde(default)]
     pub deletion_grace_period_seconds: Option<i64>,
-    #[serde(default, deserialize_with = "nullable")]
+    #[serde(deserialize_with = "nullable")]
     pub labels: BTreeMap<String, String>,
-    #[serde(default, deserialize_with = "nullable")]
+    #[serde(deserialize_with = "nullable")]
     pub annotations: A,
-    #[serde(default, deserialize_with = "nullable")]
+    #[serde(deserialize_with = "nullable")]
     pub owner_references: Vec<OwnerWire>,
-    #[serde(default, deserialize_with = "nullable")]
+    #[serde(deserialize_with = "nullable")]
     pub finalizers: Vec<String>,
-    #[serde(default)]
     pub managed_fields: M,
 }
 
 /// An entry of `metadata.ownerReferences`.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 pub struct OwnerWire {
-    #[serde(default)]
     pub api_version: Text,
-    #[serde(default)]
     pub kind: Text,
-    #[serde(default)]
     pub name: Text,
-    #[serde(default)]
     pub uid: Text,
-    #[serde(default)]
     pub controller: Option<bool>,
 }
 

@@ -18,11 +18,21 @@ pub const FIELD_MANAGER: &str = "pitstop";
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct NodeWire {
-    metadata: Meta<Annotations, Option<Vec<ManagedFieldsEntry>>>,
+    metadata: FullMeta,
     #[serde(deserialize_with = "nullable")]
     spec: NodeSpec,
     #[serde(deserialize_with = "nullable")]
     status: NodeStatus,
+}
+
+/// Object metadata that includes annotations and managed fields.
+pub type FullMeta = Meta<Annotations, Option<Vec<ManagedFieldsEntry>>>;
+
+impl FullMeta {
+    /// Iterates over the `managedFields` entries that own `field` of the spec, such as `f:unschedulable`.
+    pub(super) fn spec_writers(&self, field: &str) -> impl Iterator<Item = &ManagedFieldsEntry> {
+        self.managed_fields.iter().flatten().filter(move |entry| entry.fields["f:spec"].get(field).is_some())
+    }
 }
 
 /// An entry of `metadata.managedFields`.
@@ -98,6 +108,8 @@ impl Wire for NodeWire {
         let Self { metadata, spec, status } = self;
         let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
         let internal = status.addresses.iter().find(|address| address.kind == "InternalIP");
+        let addresses = status.addresses.iter().map(|address| address.address.clone());
+        let milli_pods = status.allocatable.get("pods").and_then(parse_milli);
         Some(NodeRow {
             roles: roles(&metadata.labels, &status.conditions),
             readiness: readiness(ready),
@@ -107,20 +119,10 @@ impl Wire for NodeWire {
             cordon,
             pressure: pressure(&status.conditions),
             address: internal.map(|address| sanitize_owned(address.address.clone())),
-            addresses: sanitize_all(
-                status
-                    .addresses
-                    .into_iter()
-                    .map(|address| address.address)
-                    .chain(etcd_address(&metadata.annotations)),
-            ),
+            addresses: sanitize_all(addresses.chain(etcd_address(&metadata.annotations))),
             created: metadata.creation_timestamp,
             booted: None,
-            pod_capacity: status
-                .allocatable
-                .get("pods")
-                .and_then(parse_milli)
-                .and_then(|milli_pods| u32::try_from(milli_pods / 1000).ok()),
+            pod_capacity: milli_pods.and_then(|milli_pods| u32::try_from(milli_pods / 1000).ok()),
             allocatable: (!status.allocatable.is_empty()).then(|| parse_amounts(&status.allocatable)),
             foreign_locks: maintenance_markers(&metadata, &spec),
             taints: sanitize_all(spec.taints.into_iter().map(Taint::describe)),
@@ -136,10 +138,7 @@ impl Wire for NodeWire {
     }
 }
 
-fn maintenance_markers(
-    metadata: &Meta<Annotations, Option<Vec<ManagedFieldsEntry>>>,
-    spec: &NodeSpec,
-) -> Vec<NodeMark> {
+fn maintenance_markers(metadata: &FullMeta, spec: &NodeSpec) -> Vec<NodeMark> {
     let taints = spec.taints.iter().map(|taint| taint.key.as_str());
     let mut markers = mark::detect_marks(&metadata.labels, &metadata.annotations, taints);
     if !spec.unschedulable && metadata.annotations.contains_key(annotation::KEPT_FROM_AUTOSCALERS) {
@@ -174,24 +173,14 @@ impl NodeWire {
                 prior_cordoned,
             });
         }
-        cordon_manager.map(|(holder, since)| CordonNote {
-            run: None,
-            holder,
-            since,
-            reason: None,
-            prior_cordoned: None,
-        })
+        let (holder, since) = cordon_manager?;
+        Some(CordonNote { run: None, holder, since, reason: None, prior_cordoned: None })
     }
 
     /// Returns the field manager that last wrote `spec.unschedulable`, and when.
     fn cordon_manager(&self) -> Option<(String, Option<Stamp>)> {
-        self.metadata
-            .managed_fields
-            .iter()
-            .flatten()
-            .filter(|entry| entry.fields["f:spec"].get("f:unschedulable").is_some())
-            .max_by_key(|entry| entry.time)
-            .map(|entry| (sanitize_owned(entry.manager.clone()), entry.time))
+        let last = self.metadata.spec_writers("f:unschedulable").max_by_key(|entry| entry.time)?;
+        Some((sanitize_owned(last.manager.clone()), last.time))
     }
 
     /// Returns whether the node has any `pitstop.dev/` annotation.

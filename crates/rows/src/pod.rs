@@ -207,6 +207,8 @@ impl Wire for PodWire {
         let rules = scheduling_rules(tolerations, spec.affinity, spread, base_rules, &metadata.labels);
         let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
         let spec_grace = spec.termination_grace_period_seconds.unwrap_or(30);
+        let owner = metadata.owner_references.into_iter().find(|owner| owner.controller == Some(true));
+        let empty_dirs = spec.volumes.iter().filter(|volume| volume.empty_dir.is_some());
         Some(PodRow {
             node: spec.node_name.take().filter(|node| !node.is_empty()).map(sanitize_owned),
             phase: parse_phase(&status.phase),
@@ -214,11 +216,7 @@ impl Wire for PodWire {
             ready_changed: ready.and_then(|condition| condition.last_transition_time),
             deleting: metadata.deletion_timestamp,
             grace_secs: metadata.deletion_grace_period_seconds.unwrap_or(spec_grace),
-            owner: metadata
-                .owner_references
-                .into_iter()
-                .find(|owner| owner.controller == Some(true))
-                .map(|wire| convert_owner(wire).into()),
+            owner: owner.map(|wire| convert_owner(wire).into()),
             mirror: metadata.annotations.mirror.is_some(),
             manifest: metadata.annotations.hash.map(sanitize_owned),
             claims: sanitize_all(spec.volumes.iter().filter_map(|volume| volume.claim_name(&metadata.name))),
@@ -230,12 +228,7 @@ impl Wire for PodWire {
             restarts: status.containers().map(|container| container.restart_count).sum(),
             started: status.containers().filter_map(|one| one.state.running.as_ref()?.started_at).min(),
             waiting: status.waiting_reason(),
-            empty_dirs: sanitize_all(
-                spec.volumes
-                    .into_iter()
-                    .filter(|volume| volume.empty_dir.is_some())
-                    .map(|volume| volume.name),
-            ),
+            empty_dirs: sanitize_all(empty_dirs.map(|volume| volume.name.clone())),
             labels: sanitize_map(metadata.labels).into(),
             finalizers: sanitize_all(metadata.finalizers),
             node_selector: sanitize_map(spec.node_selector).into(),
@@ -357,10 +350,7 @@ impl PodWireStatus {
         if let Some(waiting) = container_state.filter(|waiting| !waiting.reason.is_empty()) {
             return Some(sanitize_owned(waiting.reason.clone()));
         }
-        let unscheduled = self
-            .conditions
-            .iter()
-            .find(|condition| condition.kind == "PodScheduled" && condition.status == "False")?;
+        let unscheduled = self.conditions.iter().find(|c| c.kind == "PodScheduled" && c.status == "False")?;
         if unscheduled.message.is_empty() {
             return Some(sanitize_owned(unscheduled.reason.clone()));
         }

@@ -43,7 +43,8 @@ pub(super) struct AffinityWire {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct NodeAffinity {
-    required_during_scheduling_ignored_during_execution: Option<TermsWire>,
+    #[serde(rename = "requiredDuringSchedulingIgnoredDuringExecution")]
+    required: Option<TermsWire>,
 }
 
 /// A node selector, whose terms are alternatives.
@@ -66,8 +67,8 @@ struct TermWire {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct PodAffinity {
-    #[serde(deserialize_with = "nullable")]
-    required_during_scheduling_ignored_during_execution: Vec<PodTermWire>,
+    #[serde(rename = "requiredDuringSchedulingIgnoredDuringExecution", deserialize_with = "nullable")]
+    required: Vec<PodTermWire>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -115,10 +116,7 @@ pub(super) fn scheduling_rules(
     tolerations.shrink_to_fit();
     let rules = SchedulingRules {
         tolerations,
-        node_terms: affinity
-            .node_affinity
-            .required_during_scheduling_ignored_during_execution
-            .map(TermsWire::into_terms),
+        node_terms: affinity.node_affinity.required.map(TermsWire::into_terms),
         apart: affinity.pod_anti_affinity.into_terms(labels),
         near: affinity.pod_affinity.into_terms(labels),
         spread: hard.map(|wire| wire.into_spread(labels)).collect(),
@@ -189,7 +187,7 @@ impl TermsWire {
 
 impl PodAffinity {
     fn into_terms(self, labels: &BTreeMap<String, String>) -> Vec<PodTerm> {
-        self.required_during_scheduling_ignored_during_execution
+        self.required
             .into_iter()
             .map(|term| PodTerm {
                 selector: selector_with_label_keys(term.label_selector, term.match_label_keys, labels),

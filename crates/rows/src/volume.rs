@@ -76,15 +76,10 @@ impl Wire for VolumeWire {
     fn into_row(self) -> Option<VolumeRow> {
         let driver = self.spec.driver();
         let terms = self.spec.node_affinity.required.map(TermsWire::into_terms).unwrap_or_default();
-        (driver.is_some() || !terms.is_empty()).then(|| VolumeRow {
-            name: sanitize_owned(self.metadata.name),
-            claim: self
-                .spec
-                .claim_ref
-                .map(|claim| (sanitize_owned(claim.namespace), sanitize_owned(claim.name))),
-            terms,
-            driver,
-        })
+        let claim =
+            self.spec.claim_ref.map(|claim| (sanitize_owned(claim.namespace), sanitize_owned(claim.name)));
+        let name = sanitize_owned(self.metadata.name);
+        (driver.is_some() || !terms.is_empty()).then_some(VolumeRow { name, claim, terms, driver })
     }
 }
 
