@@ -9,14 +9,13 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
-use axum::response::Response;
-use futures::StreamExt as _;
+use axum::response::{IntoResponse, Response};
+use futures::{FutureExt as _, StreamExt as _};
 use http::{Request, StatusCode, header};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
@@ -26,8 +25,8 @@ use tower::ServiceExt;
 use super::api::faults::{Connection, Dropped};
 use super::api::{ConnectionGuard, Faults, Server, UserInfo};
 use super::subject;
-use super::wire::{ResettableStream, connection_refused};
-use crate::{Ensemble, Machine, Pace};
+use super::wire::{ResettableStream, Socket, connection_refused, run_connection};
+use crate::{Ensemble, Machine, Pace, Status, spawn_until};
 
 /// The time from the start of the local etcd member until the API server responds, at speed 1.
 const STARTUP_DELAY: Duration = Duration::from_secs(3);
@@ -89,10 +88,7 @@ impl ApiProcess {
                 }
             }
         };
-        let stop = stop.clone();
-        tokio::spawn(async move {
-            stop.run_until_cancelled(state_machine).await;
-        });
+        spawn_until(stop, state_machine);
         Self { node, state }
     }
 
@@ -129,14 +125,12 @@ impl ApiProcess {
         }
         // Open watches also stall while the server is unresponsive.
         let (parts, body) = response.into_parts();
-        let chunks = futures::stream::unfold(
-            (body.into_data_stream(), self.clone()),
-            |(mut data, server): (_, ApiProcess)| async move {
+        let chunks =
+            futures::stream::unfold((body.into_data_stream(), self.clone()), async |(mut data, server)| {
                 let chunk = data.next().await?;
                 server.wait_until_responsive().await?;
                 Some((chunk, (data, server)))
-            },
-        );
+            });
         Some(Response::from_parts(parts, Body::from_stream(chunks)))
     }
 }
@@ -172,9 +166,8 @@ impl BalancedConnection {
     /// Returns the current server, failing over to the next one that is listening. Returns `None` if all are down.
     pub fn server(&self) -> Option<&ApiProcess> {
         let (first, count) = (self.current.load(Ordering::Relaxed), self.servers.len());
-        let index = (first..first + count)
-            .map(|index| index % count)
-            .find(|index| self.servers[*index].is_listening())?;
+        let mut indexes = (first..first + count).map(|index| index % count);
+        let index = indexes.find(|index| self.servers[*index].is_listening())?;
         self.current.store(index, Ordering::Relaxed);
         self.servers.get(index)
     }
@@ -183,35 +176,22 @@ impl BalancedConnection {
 /// Accepts TLS connections for one API server.
 #[derive(Clone)]
 pub struct ApiListener {
-    process: ApiProcess,
-    router: Router,
-    faults: Faults,
-    tls: Arc<ServerConfig>,
-    stop: CancellationToken,
+    pub(crate) process: ApiProcess,
+    pub(crate) router: Router,
+    pub(crate) faults: Faults,
+    pub(crate) tls: Arc<ServerConfig>,
+    /// Closes all connections when it is cancelled.
+    pub(crate) stop: CancellationToken,
 }
 
 impl ApiListener {
-    /// Creates a listener that serves `router` on behalf of `process`. Its connections close when `stop` is cancelled.
-    pub fn new(
-        process: ApiProcess,
-        router: Router,
-        faults: Faults,
-        tls: Arc<ServerConfig>,
-        stop: CancellationToken,
-    ) -> Self {
-        Self { process, router, faults, tls, stop }
-    }
-
     /// Returns `true` if the server is listening and no injected fault refuses connections.
     pub fn is_open(&self) -> bool {
         self.process.is_listening() && *self.faults.connection().borrow() != Connection::Down
     }
 
     /// Serves `stream` in a new task. Fails with `ConnectionRefused` while the API server is down.
-    pub fn accept<S>(&self, stream: S) -> io::Result<()>
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    pub fn accept(&self, stream: impl Socket) -> io::Result<()> {
         if !self.is_open() {
             return Err(connection_refused());
         }
@@ -219,12 +199,8 @@ impl ApiListener {
         tokio::spawn(async move {
             let disconnect = listener.stop.child_token();
             let stream = ResettableStream::new(stream, disconnect.clone());
-            tokio::select! {
-                () = listener.serve(stream, &disconnect) => {}
-                () = listener.wait_until_down() => {}
-                () = disconnect.cancelled() => {}
-            }
-            disconnect.cancel();
+            run_connection(listener.serve(stream, &disconnect), listener.wait_until_down(), &disconnect)
+                .await;
         });
         Ok(())
     }
@@ -238,10 +214,7 @@ impl ApiListener {
         }
     }
 
-    async fn serve<S>(&self, stream: S, disconnect: &CancellationToken)
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    async fn serve(&self, stream: impl Socket, disconnect: &CancellationToken) {
         let acceptor = TlsAcceptor::from(Arc::clone(&self.tls));
         let Ok(stream) = acceptor.accept(stream).await else { return };
         let client_cert = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
@@ -250,11 +223,14 @@ impl ApiListener {
             groups: name.organizations.into_iter().chain(["system:authenticated".to_owned()]).collect(),
         });
         let (held, mut tunnels) = ConnectionGuard::new();
-        let (server, router, disconnect) = (self.process.clone(), self.router.clone(), disconnect.clone());
+        let (listener, disconnect) = (self.clone(), disconnect.clone());
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
             let mut request = request.map(Body::new);
             request.extensions_mut().insert(held.clone());
-            handle_request(server.clone(), router.clone(), request, user.clone(), disconnect.clone())
+            listener
+                .clone()
+                .handle_request(request, user.clone(), disconnect.clone())
+                .map(Ok::<_, Infallible>)
         });
         // Ignore the error that an abrupt client disconnect causes.
         let server = auto::Builder::new(TokioExecutor::new());
@@ -262,28 +238,24 @@ impl ApiListener {
         // Keep upgraded connections open until their tunnels close.
         let _ = tunnels.recv().await;
     }
-}
 
-async fn handle_request(
-    server: ApiProcess,
-    router: Router,
-    mut request: Request<Body>,
-    user: Option<UserInfo>,
-    disconnect: CancellationToken,
-) -> Result<Response, Infallible> {
-    let Some(user) = user else {
-        server.wait_until_responsive().await;
-        return Ok(handle_anonymous(router, request).await);
-    };
-    request.extensions_mut().insert(user);
-    let Some(response) = server.serve(router, request).await else {
-        disconnect.cancel();
-        return Ok(Response::default());
-    };
-    if response.extensions().get::<Dropped>().is_some() {
-        disconnect.cancel();
+    async fn handle_request(
+        self,
+        mut request: Request<Body>,
+        user: Option<UserInfo>,
+        disconnect: CancellationToken,
+    ) -> Response {
+        let Some(user) = user else {
+            self.process.wait_until_responsive().await;
+            return handle_anonymous(self.router, request).await;
+        };
+        request.extensions_mut().insert(user);
+        let response = self.process.serve(self.router, request).await;
+        if response.as_ref().is_none_or(|response| response.extensions().get::<Dropped>().is_some()) {
+            disconnect.cancel();
+        }
+        response.unwrap_or_default()
     }
-    Ok(response)
 }
 
 /// Handles a request without a client certificate. Tokens are always rejected, and anonymous users can access only the
@@ -294,10 +266,8 @@ async fn handle_anonymous(router: Router, mut request: Request<Body>) -> Respons
         return error_response(StatusCode::UNAUTHORIZED, "Unauthorized", "Unauthorized");
     }
     let path = request.uri().path();
-    if !PUBLIC_PATHS
-        .iter()
-        .any(|public| path == *public || path.strip_prefix(public).is_some_and(|p| p.starts_with('/')))
-    {
+    let is_below = |root: &&str| path.strip_prefix(root).is_some_and(|p| p.is_empty() || p.starts_with('/'));
+    if !PUBLIC_PATHS.iter().any(is_below) {
         let message = format!("forbidden: User \"system:anonymous\" cannot get path \"{path}\"");
         return error_response(StatusCode::FORBIDDEN, "Forbidden", &message);
     }
@@ -306,13 +276,7 @@ async fn handle_anonymous(router: Router, mut request: Request<Body>) -> Respons
     router.oneshot(request).await.unwrap_or_else(|never| match never {})
 }
 
-fn error_response(code: StatusCode, reason: &str, message: &str) -> Response {
-    let status = serde_json::json!({
-        "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
-        "message": message, "reason": reason, "code": code.as_u16(),
-    });
-    let mut response = Response::new(Body::from(status.to_string()));
-    *response.status_mut() = code;
-    response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));
-    response
+fn error_response(code: StatusCode, reason: &'static str, message: &str) -> Response {
+    let body = Status::new(code.as_u16(), reason, message).to_value().to_string();
+    (code, [(header::CONTENT_TYPE, "application/json")], body).into_response()
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use axum::Router;
 use tokio::io::DuplexStream;
@@ -26,9 +25,11 @@ use super::scenario;
 use super::store::resources::SERVICES;
 use super::tls::{ClientAuth, server_config};
 use super::wire::{self, Dial, connection_refused};
+use super::world::context::Context;
 use super::world::{self, World};
 use crate::{
     Action, Api, Credentials, Ensemble, Error, Host, Machine, MemberFaults, NodeSpec, Pace, Scenario, Store,
+    spawn_until,
 };
 
 /// The TLS port of each API server.
@@ -53,15 +54,10 @@ const API_SERVER_SANS: &[&str] = &[
 pub struct Cluster {
     scenario: Scenario,
     pace: Pace,
-    store: Store,
-    machines: Vec<Machine>,
-    ensemble: Ensemble,
     processes: Vec<ApiProcess>,
     api: Api,
     /// The number of in-memory connections so far, used to pick API servers in round-robin order.
     connections: AtomicUsize,
-    world: World,
-    fault_injector: FaultInjector,
     infra: Infrastructure,
     /// The credentials to use unless others are adopted first.
     generated_credentials: Arc<Credentials>,
@@ -80,25 +76,6 @@ pub(super) struct ControlPlane {
     pub(super) etcd: EtcdListener,
 }
 
-fn start_machines(specs: &[NodeSpec], boot: Duration, pace: Pace, stop: &CancellationToken) -> Vec<Machine> {
-    let machine = |spec: &NodeSpec| MachineSpec { boot, ..spec.machine() };
-    specs.iter().map(|spec| Machine::new(machine(spec), pace, stop.clone())).collect()
-}
-
-fn start_etcd(
-    scenario: &Scenario,
-    machines: &[Machine],
-    specs: &[NodeSpec],
-    pace: Pace,
-    stop: &CancellationToken,
-) -> Ensemble {
-    let members: Vec<(Machine, MemberFaults)> = std::iter::zip(machines, specs)
-        .filter(|(machine, spec)| machine.is_control_plane() && !spec.is_spare())
-        .map(|(machine, spec)| (machine.clone(), spec.etcd.clone()))
-        .collect();
-    Ensemble::start(scenario.etcd.clone(), &scenario.cluster.etcd, &members, pace, stop)
-}
-
 impl Cluster {
     /// Builds the cluster that `scenario` describes and runs it at `pace` on the current Tokio runtime.
     pub fn start(scenario: Scenario, pace: Pace) -> Result<Self, Error> {
@@ -114,8 +91,14 @@ impl Cluster {
     ) -> Result<Self, Error> {
         let stop = CancellationToken::new();
         let specs = scenario.node_specs();
-        let machines = start_machines(&specs, scenario.timings.boot.0, pace, &stop);
-        let ensemble = start_etcd(&scenario, &machines, &specs, pace, &stop);
+        let machine_spec = |spec: &NodeSpec| MachineSpec { boot: scenario.timings.boot.0, ..spec.machine() };
+        let machines: Vec<_> =
+            specs.iter().map(|spec| Machine::new(machine_spec(spec), pace, stop.clone())).collect();
+        let members: Vec<(Machine, MemberFaults)> = std::iter::zip(&machines, &specs)
+            .filter(|(machine, spec)| machine.is_control_plane() && !spec.is_spare())
+            .map(|(machine, spec)| (machine.clone(), spec.etcd.clone()))
+            .collect();
+        let ensemble = Ensemble::start(scenario.etcd.clone(), &scenario.cluster.etcd, &members, pace, &stop);
         let control_planes = machines.iter().filter(|machine| machine.is_control_plane());
         let processes: Vec<ApiProcess> =
             control_planes.map(|machine| ApiProcess::start(machine, &ensemble, pace, &stop)).collect();
@@ -123,44 +106,33 @@ impl Cluster {
         scenario::populate(&store, &scenario, &machines, on_progress);
         let faults = Faults::new();
         scenario.webhooks.iter().cloned().for_each(|webhook| faults.add_webhook(webhook));
-        let world = world::start(
-            store.clone(),
-            &machines,
-            &scenario,
-            pace,
-            ensemble.writable(),
-            faults.clone(),
-            stop.clone(),
-        );
+        let mut context = Context::new(store.clone(), &machines, &scenario, pace);
+        context.faults = faults.clone();
+        let world = world::start(context, &machines, &scenario, ensemble.writable(), &stop);
         let hosts = specs.iter().map(|spec| (spec.name.clone(), SharedFaults::new(spec.host.clone().into())));
         let fault_injector = FaultInjector::new(ensemble.clone(), hosts.collect());
         fault_injector.schedule(&scenario.events, pace, &stop);
-        let infra = Infrastructure::new(&machines, &ensemble, &world, &fault_injector, &store);
+        let infra = Infrastructure { machines, ensemble, world, faults: fault_injector, store };
         let hosts = Hosts::new(specs, &scenario.cluster, &infra, pace, &stop);
+        let (machines, provisioner) = (infra.clone(), infra.clone());
         let options = Options {
             version: scenario.cluster.version.clone(),
-            quorum: Some(ensemble.watch_serving()),
-            writable: Some(ensemble.writable()),
+            quorum: Some(infra.ensemble.watch_serving()),
+            writable: Some(infra.ensemble.writable()),
             etcd_timeout: pace.scale(Options::default().etcd_timeout),
-            network: network(&machines, pace),
-            provisioner: provisioner(&infra),
+            network: Network::new(move |node| machines.machine(node).is_some_and(Machine::is_on), pace),
+            provisioner: Provisioner::new(move |node| provisioner.replace(node)),
             ..Options::default()
         };
-        let api = Api::new(store.clone(), faults.clone(), options);
+        let api = Api::new(infra.store.clone(), faults.clone(), options);
         actors::start(&scenario, &api.endpoint(), &infra, pace, &stop);
-        let bridge = sync_connection_state(faults, world.api_down(), processes.clone());
-        tokio::spawn(stop.clone().run_until_cancelled_owned(bridge));
+        spawn_until(&stop, sync_connection_state(faults, infra.world.api_down(), processes.clone()));
         Ok(Self {
             scenario,
             pace,
-            store,
-            machines,
-            ensemble,
             processes,
             api,
             connections: AtomicUsize::default(),
-            world,
-            fault_injector,
             infra,
             hosts,
             generated_credentials: Arc::new(Credentials::generate()?),
@@ -176,31 +148,29 @@ impl Cluster {
     }
 
     pub fn store(&self) -> &Store {
-        &self.store
+        &self.infra.store
     }
 
     pub fn machine(&self, name: &str) -> Option<&Machine> {
-        self.machines.iter().find(|machine| machine.name() == name)
+        self.infra.machine(name)
     }
 
     pub fn machines(&self) -> &[Machine] {
-        &self.machines
+        &self.infra.machines
     }
 
     pub fn ensemble(&self) -> &Ensemble {
-        &self.ensemble
+        &self.infra.ensemble
     }
 
     /// Returns the simulated controllers, which can be used to trigger actions.
     pub fn world(&self) -> &World {
-        &self.world
+        &self.infra.world
     }
 
     /// Performs `action` immediately, as if it were a scenario event.
     pub async fn act(&self, action: Action) {
-        if !self.fault_injector.apply(&action) {
-            self.world.act(action).await;
-        }
+        self.infra.perform(action).await;
     }
 
     /// Replaces the lost machine of `node` with a new one.
@@ -251,7 +221,7 @@ impl Cluster {
     /// Sets the target port of the `kubernetes` Service to the port that the API servers listen on.
     pub(super) fn set_api_target_port(&self, port: u16) {
         // Only a scenario can remove this Service, and then there is nothing to update.
-        let _ = self.store.modify(&SERVICES, "default", "kubernetes", |service| {
+        let _ = self.store().modify(&SERVICES, "default", "kubernetes", |service| {
             service["spec"]["ports"][0]["targetPort"] = port.into();
         });
     }
@@ -267,30 +237,24 @@ impl Cluster {
     /// Fails with `ConnectionRefused` if nothing listens on the port, or with `HostUnreachable` if the machine is off.
     #[expect(clippy::unused_async, reason = "callers treat it as a connection attempt")]
     pub async fn dial(&self, address: &str) -> io::Result<DuplexStream> {
-        let (name, port) =
-            address.rsplit_once(':').ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
-        let port: u16 = port.parse().map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
-        let is_target = |machine: &&Machine| machine.name() == name || machine.address() == name;
-        let machine = self
-            .machines
-            .iter()
-            .find(is_target)
-            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("no such host: {name}")))?;
+        let (name, port) = address.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
+        let port: u16 = port.parse().map_err(|_| io::ErrorKind::InvalidInput)?;
+        let found =
+            self.machines().iter().find(|machine| machine.name() == name || machine.address() == name);
+        let machine =
+            found.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("no such host: {name}")))?;
+        let plane = || self.control_plane(machine).map_err(io::Error::other);
         if !machine.is_on() {
             return Err(io::ErrorKind::HostUnreachable.into());
         }
         let (client, server) = wire::pair();
         match port {
             SSH_PORT => self.host(machine.name()).map_err(io::Error::other)?.accept(server)?,
-            ETCD_PORT if machine.is_control_plane() => self.control_plane_io(machine)?.etcd.accept(server)?,
-            API_PORT if machine.is_control_plane() => self.control_plane_io(machine)?.api.accept(server)?,
+            ETCD_PORT if machine.is_control_plane() => plane()?.etcd.accept(server)?,
+            API_PORT if machine.is_control_plane() => plane()?.api.accept(server)?,
             _ => return Err(connection_refused()),
         }
         Ok(client)
-    }
-
-    fn control_plane_io(&self, machine: &Machine) -> io::Result<ControlPlane> {
-        self.control_plane(machine).map_err(io::Error::other)
     }
 
     /// Returns the services of a control-plane node, creating them on first use.
@@ -310,12 +274,13 @@ impl Cluster {
         let names: Vec<String> = API_SERVER_SANS.iter().map(|name| (*name).to_owned()).collect();
         let pki = ControlPlanePki::issue(credentials, machine.name(), machine.address(), &names)?;
         let tls = server_config(&pki.etcd_server, credentials.etcd_ca(), ClientAuth::Required, &[b"h2"])?;
-        let etcd = EtcdListener::new(&self.ensemble, machine.name(), tls, self.stop.clone());
+        let etcd = EtcdListener::new(&self.infra.ensemble, machine.name(), tls, self.stop.clone());
         let alpn: &[&[u8]] = &[b"h2", b"http/1.1"];
         let tls = server_config(&pki.apiserver, credentials.api_ca(), ClientAuth::Optional, alpn)?;
         let process = self.processes.iter().find(|process| process.node() == machine.name());
         let process = process.ok_or_else(no_member)?.clone();
-        let api = ApiListener::new(process, self.router(), self.faults().clone(), tls, self.stop.clone());
+        let (router, faults, stop) = (self.router(), self.faults().clone(), self.stop.clone());
+        let api = ApiListener { process, router, faults, tls, stop };
         let plane = ControlPlane { pki, api, etcd };
         self.api.loopbacks().listen(machine.name(), &self.local_ports(machine, plane.clone()));
         Ok(plane)
@@ -323,26 +288,19 @@ impl Cluster {
 
     /// Returns the services on a control-plane node's loopback interface, by port.
     fn local_ports(&self, machine: &Machine, plane: ControlPlane) -> BTreeMap<u16, Dial> {
-        let (etcd, api) = (plane.etcd, plane.api);
-        let dial_etcd: Dial = Arc::new(move || {
-            let (client, server) = wire::pair();
-            etcd.accept(server).map(|()| client)
-        });
-        let dial_api: Dial = Arc::new(move || {
-            let (client, server) = wire::pair();
-            api.accept(server).map(|()| client)
-        });
-        let (ensemble, node, stop) = (self.ensemble.clone(), machine.name().to_owned(), self.stop.clone());
-        let dial_health: Dial = Arc::new(move || {
+        let (ensemble, node, stop) = (self.ensemble().clone(), machine.name().to_owned(), self.stop.clone());
+        let accept_health = move |stream| {
             if !ensemble.is_up(&node) {
                 return Err(connection_refused());
             }
-            let (client, server) = wire::pair();
-            let serving = http::serve(server, ensemble.clone(), node.clone());
-            tokio::spawn(stop.clone().run_until_cancelled_owned(serving));
-            Ok(client)
-        });
-        BTreeMap::from([(ETCD_PORT, dial_etcd), (HEALTH_PORT, dial_health), (API_PORT, dial_api)])
+            spawn_until(&stop, http::serve(stream, ensemble.clone(), node.clone()));
+            Ok(())
+        };
+        BTreeMap::from([
+            (ETCD_PORT, wire::dialer(move |stream| plane.etcd.accept(stream))),
+            (HEALTH_PORT, wire::dialer(accept_health)),
+            (API_PORT, wire::dialer(move |stream| plane.api.accept(stream))),
+        ])
     }
 
     /// Returns the host of a node, creating it on first use.
@@ -357,11 +315,8 @@ impl Cluster {
             let cluster = &self.scenario.cluster;
             let files =
                 Files::for_control_plane(credentials, &plane.pki, machine, &cluster.etcd, &cluster.version)?;
-            Ok(HostContents {
-                files,
-                etcd: Some(self.ensemble.clone()),
-                ports: self.local_ports(machine, plane),
-            })
+            let ports = self.local_ports(machine, plane);
+            Ok(HostContents { files, etcd: Some(self.ensemble().clone()), ports })
         })
     }
 
@@ -369,19 +324,6 @@ impl Cluster {
     pub(super) fn hosts(&self) -> &Hosts {
         &self.hosts
     }
-}
-
-/// Returns the provisioner that the API server calls to replace a machine.
-fn provisioner(infra: &Infrastructure) -> Provisioner {
-    let infra = infra.clone();
-    Provisioner::new(move |node| infra.replace(node))
-}
-
-/// Returns the network to the nodes, in which machines that are off are unreachable.
-fn network(machines: &[Machine], pace: Pace) -> Network {
-    let machines = machines.to_vec();
-    let is_on = move |node: &str| machines.iter().any(|machine| machine.name() == node && machine.is_on());
-    Network::new(is_on, pace)
 }
 
 /// Makes in-memory connections fail while the scenario takes the API down or no API server is running.

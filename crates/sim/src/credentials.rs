@@ -43,22 +43,14 @@ impl Credentials {
     pub fn generate() -> Result<Self, Error> {
         let api_authority = Authority::generate("kubernetes")?;
         let etcd_authority = Authority::generate("etcd-ca")?;
-        let client = |common_name, organization| Subject {
-            common_name,
-            organization,
-            names: &[],
-            server: false,
-            client: true,
-        };
+        let ssh_key = ssh_key_from_seed(&rand::random(), "ops@pitstop-sim")?;
         Ok(Self {
-            api_client: api_authority.issue(&client(Self::API_USER, Some(Self::API_GROUP)))?,
-            etcd_client: etcd_authority.issue(&client("pitstop-operator", None))?,
+            api_client: api_authority.issue(&Subject::client(Self::API_USER, Some(Self::API_GROUP)))?,
+            etcd_client: etcd_authority.issue(&Subject::client("pitstop-operator", None))?,
             front_proxy_authority: Authority::generate("front-proxy-ca")?,
             api_authority,
             etcd_authority,
-            ssh_key: ssh_key_from_seed(&rand::random(), "ops@pitstop-sim")?
-                .to_openssh(LineEnding::LF)?
-                .to_string(),
+            ssh_key: ssh_key.to_openssh(LineEnding::LF)?.to_string(),
             host_seed: rand::random(),
         })
     }

@@ -10,17 +10,19 @@ pub enum Error {
     Tls(#[from] rustls::Error),
     /// A file in the cluster's directory could not be read or written.
     #[error("could not access {path}")]
-    File {
-        path: String,
-        #[source]
-        source: std::io::Error,
-    },
+    File { path: String, source: std::io::Error },
     /// No machine has this name, or the machine does not run the requested service.
     #[error("the simulated cluster has no machine or control-plane node {0:?}")]
     UnknownMachine(String),
     /// No port could be bound on the loopback interface.
     #[error("could not listen on the loopback interface")]
     Listen(#[source] std::io::Error),
+}
+
+impl Error {
+    pub(crate) fn certificate(error: impl ToString) -> Self {
+        Self::Certificate(error.to_string())
+    }
 }
 
 impl From<rcgen::Error> for Error {

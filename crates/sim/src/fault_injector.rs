@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::host::HostFaults;
 use super::scenario::Event;
-use crate::{Action, Ensemble, Pace};
+use crate::{Action, Ensemble, Pace, spawn_until};
 
 /// A host's faults, shared between the host and the code that changes them.
 pub type SharedFaults = Arc<Mutex<HostFaults>>;
@@ -62,15 +62,12 @@ impl FaultInjector {
             return;
         }
         pending.sort_by_key(|event| event.at.0);
-        let (injector, stop, start) = (self.clone(), stop.clone(), Instant::now());
-        tokio::spawn(async move {
-            let run_events = async {
-                for event in pending {
-                    tokio::time::sleep_until(start + pace.scale(event.at.0)).await;
-                    injector.apply(&event.action);
-                }
-            };
-            stop.run_until_cancelled(run_events).await;
+        let (injector, start) = (self.clone(), Instant::now());
+        spawn_until(stop, async move {
+            for event in pending {
+                tokio::time::sleep_until(start + pace.scale(event.at.0)).await;
+                injector.apply(&event.action);
+            }
         });
     }
 }

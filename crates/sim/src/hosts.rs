@@ -70,30 +70,16 @@ impl Hosts {
             return Ok(host.clone());
         }
         let HostContents { files, etcd, ports } = make_contents()?;
-        let facts = self.facts(machine.name());
-        let faults = self.inner.infra.faults().host_faults(machine.name());
-        let parts = HostParts {
-            machine: machine.clone(),
-            facts,
-            faults,
-            files,
-            etcd,
-            ports,
-            infra: Some(self.inner.infra.clone()),
+        let Inner { infra, cluster, specs, .. } = &*self.inner;
+        let spec = specs.get(machine.name());
+        let facts = Facts {
+            kernel: spec.and_then(|spec| spec.kernel.as_ref()).unwrap_or(&cluster.kernel).clone(),
+            os: cluster.os.clone(),
+            version: spec.and_then(|spec| spec.version.as_ref()).unwrap_or(&cluster.version).clone(),
         };
+        let (faults, infra) = (infra.faults.host_faults(machine.name()), Some(infra.clone()));
+        let parts = HostParts { machine: machine.clone(), facts, faults, files, etcd, ports, infra };
         let host = Host::new(parts, credentials, self.inner.pace, self.inner.stop.clone())?;
         Ok(cache().entry(machine.name().to_owned()).or_insert(host).clone())
-    }
-
-    fn facts(&self, name: &str) -> Facts {
-        let spec = self.inner.specs.get(name);
-        let (kernel, version) =
-            (spec.and_then(|spec| spec.kernel.clone()), spec.and_then(|spec| spec.version.clone()));
-        let cluster = &self.inner.cluster;
-        Facts {
-            kernel: kernel.unwrap_or_else(|| cluster.kernel.clone()),
-            os: cluster.os.clone(),
-            version: version.unwrap_or_else(|| cluster.version.clone()),
-        }
     }
 }

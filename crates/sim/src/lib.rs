@@ -12,6 +12,7 @@ pub mod etcd;
 pub mod fault_injector;
 pub mod host;
 mod hosts;
+mod json;
 pub mod machine;
 pub mod pace;
 pub mod pki;
@@ -31,10 +32,15 @@ pub use credentials::Credentials;
 pub use error::Error;
 pub use etcd::{Ensemble, MemberFaults};
 pub use host::Host;
+use json::JsonExt;
 pub use machine::Machine;
 pub use pace::Pace;
 pub use scenario::Scenario;
 pub use scenario::{Action, NodeSpec, Span};
 pub use serve::{ServedCluster, serve};
 pub use store::{ChangeKind, FieldError, Object, Resource, Status, Store};
-pub use world::Controller;
+
+/// Runs `task` in the background until it finishes or `stop` is cancelled.
+fn spawn_until(stop: &tokio_util::sync::CancellationToken, task: impl Future<Output = ()> + Send + 'static) {
+    tokio::spawn(stop.clone().run_until_cancelled_owned(task));
+}

@@ -11,7 +11,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::Pace;
+use crate::store::meta::format_uuid;
+use crate::{Pace, spawn_until};
 
 /// The time from a reboot request until the machine is off, at speed 1.
 pub const SHUTDOWN_DURATION: Duration = Duration::from_secs(6);
@@ -43,7 +44,8 @@ impl Power {
 }
 
 /// How a machine reacts to a reboot request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum RebootOutcome {
     /// The machine goes down and comes back with a new boot ID.
     #[default]
@@ -122,7 +124,7 @@ impl Machine {
         let suffix = (generation > 1).then(|| generation.to_string());
         let seed = self.inner.seed.to_string();
         let parts: Vec<&str> = ["machine", &seed].into_iter().chain(suffix.as_deref()).collect();
-        hex(&digest(&parts)[..16])
+        format!("{:032x}", u128::from_be_bytes(digest(&parts)))
     }
 
     /// Subscribes to the machine's power state.
@@ -155,11 +157,7 @@ impl Machine {
         if outcome == RebootOutcome::Ignored || !self.begin_shutdown() {
             return;
         }
-        let machine = self.clone();
-        let stop = self.inner.stop.clone();
-        tokio::spawn(async move {
-            stop.run_until_cancelled(machine.run_reboot(outcome)).await;
-        });
+        spawn_until(&self.inner.stop, self.clone().run_reboot(outcome));
     }
 
     /// Cuts the power immediately, without a shutdown.
@@ -184,14 +182,10 @@ impl Machine {
         self.set_reboot_outcome(RebootOutcome::Normal);
         self.power_off();
         self.inner.power.send_modify(|power| power.generation += 1);
-        let off_since = self.inner.power.borrow().since;
-        let (machine, stop) = (self.clone(), self.inner.stop.clone());
-        let start = async move {
+        let (machine, off_since) = (self.clone(), self.inner.power.borrow().since);
+        spawn_until(&self.inner.stop, async move {
             tokio::time::sleep(machine.inner.pace.scale(machine.inner.spec.boot)).await;
             machine.boot(Some(off_since), true);
-        };
-        tokio::spawn(async move {
-            stop.run_until_cancelled(start).await;
         });
     }
 
@@ -203,11 +197,11 @@ impl Machine {
         })
     }
 
-    async fn run_reboot(&self, outcome: RebootOutcome) {
+    async fn run_reboot(self, outcome: RebootOutcome) {
         let boots_before = self.inner.power.borrow().boots;
         tokio::time::sleep(self.inner.pace.scale(SHUTDOWN_DURATION)).await;
         if self.inner.power.borrow().boots != boots_before || !self.is_on() {
-            return; // somebody cut the power meanwhile
+            return; // The power was cut during the shutdown.
         }
         self.power_off();
         if outcome == RebootOutcome::NeverReturns {
@@ -235,23 +229,12 @@ impl Machine {
 
 /// Derives a boot ID in UUID version 4 format from the machine's seed and boot count.
 fn derive_boot_id(seed: u64, boots: u32) -> String {
-    let mut bytes = digest(&["boot", &seed.to_string(), &boots.to_string()]);
-    bytes[6] = (bytes[6] & 0x0f) | 0x40;
-    bytes[8] = (bytes[8] & 0x3f) | 0x80;
-    let text = hex(&bytes[..16]);
-    [&text[..8], &text[8..12], &text[12..16], &text[16..20], &text[20..]].join("-")
+    format_uuid(digest(&["boot", &seed.to_string(), &boots.to_string()]))
 }
 
-fn digest(parts: &[&str]) -> [u8; 32] {
-    Sha256::digest(parts.join("/")).into()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write as _;
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+fn digest(parts: &[&str]) -> [u8; 16] {
+    let digest = Sha256::digest(parts.join("/"));
+    std::array::from_fn(|index| digest[index])
 }
 
 #[cfg(test)]

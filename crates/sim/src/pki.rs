@@ -24,32 +24,19 @@ impl ControlPlanePki {
         address: &str,
         api_names: &[String],
     ) -> Result<Self, Error> {
-        let node_sans: Vec<String> =
-            ["localhost", "127.0.0.1", "::1", name, address].map(str::to_owned).to_vec();
-        let api_sans: Vec<String> = node_sans.iter().chain(api_names).cloned().collect();
-        let server = |common_name, names, client| Subject {
-            common_name,
-            organization: None,
-            names,
-            server: true,
-            client,
-        };
-        let client = |common_name, organization| Subject {
-            common_name,
-            organization,
-            names: &[],
-            server: false,
-            client: true,
-        };
+        let node_sans = ["localhost", "127.0.0.1", "::1", name, address].map(str::to_owned);
+        let api_sans = [&node_sans, api_names].concat();
+        let client = Subject::client;
+        let server =
+            |name, names, client| Subject { names, server: true, client, ..Subject::client(name, None) };
+        let proxy_ca = &credentials.front_proxy_authority;
         let (api_ca, etcd_ca) = (&credentials.api_authority, &credentials.etcd_authority);
         let masters = Some("system:masters");
         Ok(Self {
             apiserver: api_ca.issue(&server("kube-apiserver", &api_sans, false))?,
             apiserver_kubelet_client: api_ca.issue(&client("kube-apiserver-kubelet-client", masters))?,
             apiserver_etcd_client: etcd_ca.issue(&client("kube-apiserver-etcd-client", None))?,
-            front_proxy_client: credentials
-                .front_proxy_authority
-                .issue(&client("front-proxy-client", None))?,
+            front_proxy_client: proxy_ca.issue(&client("front-proxy-client", None))?,
             etcd_server: etcd_ca.issue(&server(name, &node_sans, true))?,
             etcd_peer: etcd_ca.issue(&server(name, &node_sans, true))?,
             etcd_healthcheck_client: etcd_ca.issue(&client("kube-etcd-healthcheck-client", None))?,

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use super::apiserver::ApiListener;
 use super::cluster::{API_PORT, ETCD_PORT, SSH_PORT};
-use super::directory::{Addresses, Directory, Ports, SavedState};
+use super::directory::{Addresses, ClientFiles, Directory, Ports, SavedState};
 use crate::{Cluster, Error, Host, Machine};
 
 /// The name of the context in the generated kubeconfig.
@@ -31,7 +31,7 @@ pub struct ServedCluster {
     pub identity: PathBuf,
     /// The address of the load-balanced API endpoint.
     pub api: SocketAddr,
-    listeners: JoinSet<()>,
+    listeners: JoinSet<Option<()>>,
 }
 
 impl ServedCluster {
@@ -62,22 +62,14 @@ pub async fn serve(cluster: &Cluster, dir: &Path) -> Result<ServedCluster, Error
             None => bind(ip, &saved_ports, &name).await?,
         };
         addresses.insert(name, listener.local_addr().map_err(Error::Listen)?);
-        let stop = cluster.stop_token().clone();
-        listeners.spawn(async move {
-            stop.run_until_cancelled(accept_loop(listener, accept)).await;
-        });
+        listeners
+            .spawn(cluster.stop_token().clone().run_until_cancelled_owned(accept_loop(listener, accept)));
     }
     directory.save_state(cluster.credentials(), &addresses)?;
-    let files = directory.write_client_files(cluster, &addresses)?;
+    let ClientFiles { kubeconfig, config, known_hosts, identity } =
+        directory.write_client_files(cluster, &addresses)?;
     let api = addresses.get(API_SERVICE).copied().unwrap_or_else(|| (Ipv4Addr::LOCALHOST, 0).into());
-    Ok(ServedCluster {
-        kubeconfig: files.kubeconfig,
-        config: files.config,
-        known_hosts: files.known_hosts,
-        identity: files.identity,
-        api,
-        listeners,
-    })
+    Ok(ServedCluster { kubeconfig, config, known_hosts, identity, api, listeners })
 }
 
 /// A service that listens on its own port: `api`, `api/NODE`, `etcd/NODE` or `ssh/NODE`.

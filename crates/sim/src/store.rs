@@ -15,8 +15,9 @@ pub mod status;
 #[cfg(test)]
 mod tests;
 
+use crate::JsonExt;
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -38,11 +39,12 @@ type Key = (String, String);
 type GroupResource = (&'static str, &'static str);
 
 /// A handle to the object store. Clones share the same store.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Store {
     shared: Arc<Shared>,
 }
 
+#[derive(Default)]
 struct Shared {
     state: Mutex<State>,
     revision_tx: watch::Sender<u64>,
@@ -52,6 +54,8 @@ struct Shared {
 #[derive(Default)]
 struct State {
     revision: u64,
+    /// The time at which the current write started.
+    now: jiff::Timestamp,
     kinds: Arc<Kinds>,
     objects: BTreeMap<GroupResource, BTreeMap<Key, Object>>,
     uids: HashMap<String, (&'static Resource, Key)>,
@@ -60,27 +64,14 @@ struct State {
     history: feed::History,
     /// Notifies the subscribers of each resource.
     notifiers: HashMap<GroupResource, watch::Sender<u64>>,
-    audit: audit::AuditLog,
-}
-
-impl std::fmt::Debug for Store {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Store").field("revision", &self.revision()).finish_non_exhaustive()
-    }
-}
-
-impl Default for Store {
-    fn default() -> Store {
-        Store::new()
-    }
+    /// The most recent audit entries, oldest first.
+    audit: VecDeque<AuditEntry>,
 }
 
 impl Store {
     /// Creates an empty store whose clock starts now.
     pub fn new() -> Store {
-        let (notifier, _) = watch::channel(0);
-        let clock = clock::Clock::new();
-        Store { shared: Arc::new(Shared { state: Mutex::default(), revision_tx: notifier, clock }) }
+        Store::default()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -90,6 +81,7 @@ impl Store {
     /// Runs `f` on the state, then notifies subscribers if the revision changed.
     fn write<T>(&self, f: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state();
+        state.now = self.shared.clock.timestamp();
         let result = f(&mut state);
         let revision = state.revision;
         drop(state);
@@ -127,6 +119,16 @@ impl Store {
         self.state().get(resource, &key(namespace, name)).cloned()
     }
 
+    /// Returns an object like `get`, or fails with 404.
+    pub fn require(
+        &self,
+        resource: &'static Resource,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Object, Status> {
+        self.get(resource, namespace, name).ok_or_else(|| Status::not_found(resource, name))
+    }
+
     /// Lists the objects of a kind in one namespace or in all, sorted by namespace and name.
     pub fn list(&self, resource: &'static Resource, namespace: Option<&str>) -> Vec<Object> {
         self.list_with_revision(resource, namespace).1
@@ -151,19 +153,13 @@ impl Store {
     ) -> Result<Vec<Object>, Gone> {
         let state = self.state();
         let later = state.history.newest_first_since(resource, revision)?;
-        let mut objects: BTreeMap<Key, Object> = BTreeMap::new();
-        for object in state.list(resource, namespace) {
-            objects.insert(key(meta::namespace(&object), meta::name(&object)), object);
-        }
-        for change in later {
-            let location = meta::namespace(&change.object);
-            if namespace.is_some_and(|namespace| namespace != location) {
-                continue;
-            }
-            let location = key(location, meta::name(&change.object));
+        let current = state.list(resource, namespace).into_iter();
+        let mut objects: BTreeMap<Key, Object> = current.map(|object| (key_of(&object), object)).collect();
+        for change in later.filter(|change| namespace.is_none_or(|ns| ns == meta::namespace(&change.object)))
+        {
             match &change.previous {
-                Some(previous) => objects.insert(location, previous.clone()),
-                None => objects.remove(&location),
+                Some(previous) => objects.insert(key_of(&change.object), previous.clone()),
+                None => objects.remove(&key_of(&change.object)),
             };
         }
         Ok(objects.into_values().collect())
@@ -171,24 +167,20 @@ impl Store {
 
     /// Creates an object, setting its UID, resource version, creation timestamp, generation and generated name.
     pub fn create(&self, resource: &'static Resource, object: Value) -> Result<Object, Status> {
-        let clock = self.shared.clock;
-        self.write(|state| state.create(resource, object, clock))
+        self.write(|state| state.prepare_create(resource, object).map(|object| state.put(resource, object)))
     }
 
     /// Returns the object that `create` would store, without storing it.
     pub fn dry_run_create(&self, resource: &'static Resource, object: Value) -> Result<Value, Status> {
-        self.state().prepare_create(resource, object, self.shared.clock)
+        self.write(|state| state.prepare_create(resource, object))
     }
 
     /// Replaces an object. Fails with a conflict if it has a stale `resourceVersion`. A changed `spec` increments the
     /// generation.
     pub fn replace(&self, resource: &'static Resource, object: Value) -> Result<Object, Status> {
-        let (namespace, name) = (meta::namespace(&object).to_owned(), meta::name(&object).to_owned());
+        let (namespace, name) = key_of(&object);
         self.try_modify(resource, &namespace, &name, |current| {
-            let expected = meta::text(&object, "resourceVersion");
-            if !expected.is_empty() && expected != meta::text(current, "resourceVersion") {
-                return Err(Status::modified(resource, &name));
-            }
+            Status::check_version(resource, current, &object)?;
             *current = object;
             Ok(())
         })
@@ -216,25 +208,30 @@ impl Store {
         name: &str,
         change: impl FnOnce(&mut Value) -> Result<(), Status>,
     ) -> Result<Object, Status> {
-        let clock = self.shared.clock;
-        self.write(|state| state.modify(resource, &key(namespace, name), change, clock))
+        self.modify_or_dry_run(resource, namespace, name, false, change)
     }
 
-    /// Returns the object that `try_modify` would store, without storing it.
-    pub fn dry_run_modify(
+    /// Modifies an object like `try_modify`. A dry run returns the result without storing it.
+    pub fn modify_or_dry_run(
         &self,
         resource: &'static Resource,
         namespace: &str,
         name: &str,
+        dry_run: bool,
         change: impl FnOnce(&mut Value) -> Result<(), Status>,
-    ) -> Result<Value, Status> {
-        let state = self.state();
-        let current =
-            state.get(resource, &key(namespace, name)).ok_or_else(|| Status::not_found(resource, name))?;
-        let mut next = Value::clone(current);
-        change(&mut next)?;
-        preserve_identity(resource, current, &mut next);
-        Ok(next)
+    ) -> Result<Object, Status> {
+        let key = key(namespace, name);
+        self.write(|state| {
+            let current =
+                state.get(resource, &key).cloned().ok_or_else(|| Status::not_found(resource, name))?;
+            let mut next = Value::clone(&current);
+            change(&mut next)?;
+            preserve_identity(resource, &current, &mut next);
+            if dry_run {
+                return Ok(Object::new(next));
+            }
+            Ok(if next == *current { current } else { state.update(resource, &key, next) })
+        })
     }
 
     /// Deletes an object as the API server does, honoring grace periods, finalizers, preconditions and the propagation
@@ -259,14 +256,12 @@ impl Store {
         name: &str,
         options: &DeleteOptions,
     ) -> Result<(Object, bool), Status> {
-        let now = self.shared.clock.timestamp();
-        self.write(|state| state.delete(resource, &key(namespace, name), options, now))
+        self.write(|state| state.delete(resource, &key(namespace, name), options))
     }
 
     /// Removes an object immediately, ignoring its grace period and finalizers, and garbage-collects its dependents.
     pub fn remove(&self, resource: &'static Resource, namespace: &str, name: &str) -> Option<Object> {
-        let now = self.shared.clock.timestamp();
-        self.write(|state| state.remove(resource, &key(namespace, name), now))
+        self.write(|state| state.remove(resource, &key(namespace, name)))
     }
 
     /// Subscribes to all changes after `since`, or from now on. Fails if the history no longer reaches back that far.
@@ -274,7 +269,12 @@ impl Store {
         let state = self.state();
         let since = since.unwrap_or(state.current_revision());
         state.history.first_after(None, since)?;
-        Ok(Subscription::new(self.clone(), None, since, self.shared.revision_tx.subscribe()))
+        Ok(Subscription {
+            store: self.clone(),
+            resource: None,
+            since,
+            notifier: self.shared.revision_tx.subscribe(),
+        })
     }
 
     /// Subscribes to the changes of one kind after `since`. Other kinds do not wake the subscriber. Fails if the
@@ -283,7 +283,7 @@ impl Store {
         let mut state = self.state();
         state.history.first_after(Some(resource), since)?;
         let notifier = state.notifiers.entry(group_resource(resource)).or_default().subscribe();
-        Ok(Subscription::new(self.clone(), Some(resource), since, notifier))
+        Ok(Subscription { store: self.clone(), resource: Some(resource), since, notifier })
     }
 
     /// Returns the current revision and the first change after `since`, if any.
@@ -304,14 +304,18 @@ impl Store {
         self.state().history.check(revision)
     }
 
-    /// Records a mutating request in the audit log.
+    /// Records a mutating request in the audit log, dropping the oldest entry if the log is full.
     pub fn record_audit(&self, entry: AuditEntry) {
-        self.state().audit.push(entry);
+        let audit = &mut self.state().audit;
+        audit.push_back(entry);
+        if audit.len() > audit::MAX_ENTRIES {
+            audit.pop_front();
+        }
     }
 
     /// Returns the audit log, oldest entry first.
     pub fn audit_log(&self) -> Vec<AuditEntry> {
-        self.state().audit.to_vec()
+        self.state().audit.iter().cloned().collect()
     }
 }
 
@@ -323,21 +327,22 @@ fn key(namespace: &str, name: &str) -> Key {
     (namespace.to_owned(), name.to_owned())
 }
 
+fn key_of(object: &Value) -> Key {
+    key(meta::namespace(object), meta::name(object))
+}
+
 /// Restores the fields that no write may change, and increments the generation if the spec changed.
 fn preserve_identity(resource: &Resource, old: &Value, new: &mut Value) {
     new["apiVersion"] = json!(resource.api_version());
     new["kind"] = json!(resource.kind);
     let spec_changed = old["spec"] != new["spec"];
-    let metadata = meta::metadata_mut(new);
+    new["metadata"].ensure_object();
     for field in ["name", "namespace", "uid", "creationTimestamp", "resourceVersion"] {
-        match old["metadata"].get(field) {
-            Some(value) => metadata.insert(field.to_owned(), value.clone()),
-            None => metadata.remove(field),
-        };
+        new["metadata"].copy_field(&old["metadata"], field);
     }
     if resource.generation {
         let generation = old["metadata"]["generation"].as_i64().unwrap_or(1) + i64::from(spec_changed);
-        metadata.insert("generation".to_owned(), json!(generation));
+        new["metadata"]["generation"] = json!(generation);
     }
 }
 
@@ -363,12 +368,7 @@ impl State {
         }
     }
 
-    fn prepare_create(
-        &self,
-        resource: &'static Resource,
-        mut object: Value,
-        clock: clock::Clock,
-    ) -> Result<Value, Status> {
+    fn prepare_create(&self, resource: &'static Resource, mut object: Value) -> Result<Value, Status> {
         let metadata = meta::metadata_mut(&mut object);
         let base = metadata.get("generateName").and_then(Value::as_str).unwrap_or_default().to_owned();
         let mut name = metadata.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -389,9 +389,7 @@ impl State {
             metadata.insert("namespace".into(), json!(namespace));
         }
         metadata.entry("uid").or_insert_with(|| json!(meta::new_uid()));
-        metadata
-            .entry("creationTimestamp")
-            .or_insert_with(|| json!(clock::format_seconds(clock.timestamp())));
+        metadata.entry("creationTimestamp").or_insert_with(|| json!(clock::format_seconds(self.now)));
         if resource.generation {
             metadata.insert("generation".into(), json!(1));
         }
@@ -400,30 +398,7 @@ impl State {
         Ok(object)
     }
 
-    fn create(
-        &mut self,
-        resource: &'static Resource,
-        object: Value,
-        clock: clock::Clock,
-    ) -> Result<Object, Status> {
-        let object = self.prepare_create(resource, object, clock)?;
-        Ok(self.put(resource, object))
-    }
-
-    fn modify(
-        &mut self,
-        resource: &'static Resource,
-        key: &Key,
-        change: impl FnOnce(&mut Value) -> Result<(), Status>,
-        clock: clock::Clock,
-    ) -> Result<Object, Status> {
-        let current = self.get(resource, key).cloned().ok_or_else(|| Status::not_found(resource, &key.1))?;
-        let mut next = Value::clone(&current);
-        change(&mut next)?;
-        preserve_identity(resource, &current, &mut next);
-        if next == *current {
-            return Ok(current);
-        }
+    fn update(&mut self, resource: &'static Resource, key: &Key, next: Value) -> Object {
         let written = self.put(resource, next);
         // Remove a deleted object once its last finalizer is gone and its grace period is zero
         // (`ShouldDeleteDuringUpdate` in the registry).
@@ -431,16 +406,16 @@ impl State {
             && meta::finalizers(&written).is_empty()
             && written["metadata"]["deletionGracePeriodSeconds"].as_i64() == Some(0);
         if should_remove {
-            self.remove(resource, key, clock.timestamp());
+            self.remove(resource, key);
         }
-        Ok(written)
+        written
     }
 
     /// Stores an object under the next revision.
     fn put(&mut self, resource: &'static Resource, mut object: Value) -> Object {
         self.revision = self.current_revision() + 1;
         meta::metadata_mut(&mut object).insert("resourceVersion".into(), json!(self.revision.to_string()));
-        let key = key(meta::namespace(&object), meta::name(&object));
+        let key = key_of(&object);
         if kinds::is_crd(resource) {
             Arc::make_mut(&mut self.kinds).register(&object);
         }
@@ -452,8 +427,7 @@ impl State {
         }
         self.index_owners(resource, key, &object);
         let kind = if previous.is_some() { ChangeKind::Modified } else { ChangeKind::Added };
-        let change = Change { revision: self.revision, kind, resource, object: object.clone(), previous };
-        self.record(change);
+        self.record(Change { revision: self.revision, kind, resource, object: object.clone(), previous });
         object
     }
 
@@ -473,13 +447,8 @@ impl State {
         let mut last = Value::clone(&previous);
         meta::metadata_mut(&mut last).insert("resourceVersion".into(), json!(self.revision.to_string()));
         let object = Arc::new(last);
-        self.record(Change {
-            revision: self.revision,
-            kind: ChangeKind::Deleted,
-            resource,
-            object: object.clone(),
-            previous: Some(previous),
-        });
+        let (kind, previous) = (ChangeKind::Deleted, Some(previous));
+        self.record(Change { revision: self.revision, kind, resource, object: object.clone(), previous });
         Some(object)
     }
 

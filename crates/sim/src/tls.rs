@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
+use rcgen::KeyUsagePurpose::{DigitalSignature, KeyCertSign, KeyEncipherment};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose,
+    KeyPair,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -49,6 +50,13 @@ pub struct Subject<'a> {
     pub client: bool,
 }
 
+impl<'a> Subject<'a> {
+    /// Returns the subject of a certificate that is valid only for client authentication.
+    pub fn client(common_name: &'a str, organization: Option<&'a str>) -> Self {
+        Subject { common_name, organization, names: &[], server: false, client: true }
+    }
+}
+
 /// A self-signed certificate authority.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Authority {
@@ -73,7 +81,7 @@ impl Authority {
         if let Some(organization) = subject.organization {
             params.distinguished_name.push(DnType::OrganizationName, organization);
         }
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
+        params.key_usages = vec![DigitalSignature, KeyEncipherment];
         if subject.server {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
@@ -92,11 +100,7 @@ impl Authority {
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages = vec![
-            KeyUsagePurpose::DigitalSignature,
-            KeyUsagePurpose::KeyEncipherment,
-            KeyUsagePurpose::KeyCertSign,
-        ];
+        params.key_usages = vec![DigitalSignature, KeyEncipherment, KeyCertSign];
         set_validity(&mut params, AUTHORITY_YEARS);
         Ok(params)
     }
@@ -141,9 +145,8 @@ pub fn server_config(
         ClientAuth::Required => verifier,
         ClientAuth::Optional => verifier.allow_unauthenticated(),
     };
-    let verifier = verifier.build().map_err(|error| Error::Certificate(error.to_string()))?;
-    let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes())
-        .map_err(|error| Error::Certificate(error.to_string()))?;
+    let verifier = verifier.build().map_err(Error::certificate)?;
+    let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).map_err(Error::certificate)?;
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier)
@@ -154,9 +157,7 @@ pub fn server_config(
 
 /// Parses all certificates in a PEM string.
 pub fn parse_certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
-    CertificateDer::pem_slice_iter(pem.as_bytes())
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| Error::Certificate(error.to_string()))
+    CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().map_err(Error::certificate)
 }
 
 #[cfg(test)]

@@ -15,6 +15,30 @@ const BUFFER_SIZE: usize = 256 * 1024;
 /// A function that connects to a service in the simulated cluster.
 pub type Dial = Arc<dyn Fn() -> io::Result<DuplexStream> + Send + Sync>;
 
+/// A byte stream that a simulated server can accept.
+pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Socket for S {}
+
+/// Returns a function that opens an in-memory connection and passes the server's end to `accept`.
+pub fn dialer(accept: impl Fn(DuplexStream) -> io::Result<()> + Send + Sync + 'static) -> Dial {
+    Arc::new(move || {
+        let (client, server) = pair();
+        accept(server).map(|()| client)
+    })
+}
+
+/// Drives a connection until `serve` finishes, the server is `down` or `disconnect` is cancelled. Then cancels
+/// `disconnect`, which resets the connection.
+pub async fn run_connection(serve: impl Future, down: impl Future, disconnect: &CancellationToken) {
+    tokio::select! {
+        _ = serve => {}
+        _ = down => {}
+        () = disconnect.cancelled() => {}
+    }
+    disconnect.cancel();
+}
+
 /// Returns both ends of a new in-memory connection.
 pub fn pair() -> (DuplexStream, DuplexStream) {
     tokio::io::duplex(BUFFER_SIZE)
@@ -25,10 +49,14 @@ pub fn connection_refused() -> io::Error {
     io::ErrorKind::ConnectionRefused.into()
 }
 
+/// Returns the error for a connection that the server dropped.
+pub fn connection_reset() -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionReset, "connection reset by peer")
+}
+
 /// A stream whose reads and writes fail with `ConnectionReset` once its token is cancelled.
 pub struct ResettableStream<S> {
     stream: S,
-    reset: CancellationToken,
     read_reset: Pin<Box<WaitForCancellationFutureOwned>>,
     write_reset: Pin<Box<WaitForCancellationFutureOwned>>,
 }
@@ -37,12 +65,12 @@ impl<S> ResettableStream<S> {
     /// Wraps `stream` so that cancelling `reset` resets it.
     pub fn new(stream: S, reset: CancellationToken) -> Self {
         let read_reset = Box::pin(reset.clone().cancelled_owned());
-        let write_reset = Box::pin(reset.clone().cancelled_owned());
-        Self { stream, reset, read_reset, write_reset }
+        let write_reset = Box::pin(reset.cancelled_owned());
+        Self { stream, read_reset, write_reset }
     }
 
     fn check_write_reset(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        if self.reset.is_cancelled() || self.write_reset.as_mut().poll(cx).is_ready() {
+        if self.write_reset.as_mut().poll(cx).is_ready() {
             return Err(io::ErrorKind::ConnectionReset.into());
         }
         Ok(())
@@ -55,7 +83,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ResettableStream<S> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.reset.is_cancelled() || self.read_reset.as_mut().poll(cx).is_ready() {
+        if self.read_reset.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         Pin::new(&mut self.stream).poll_read(cx, buf)

@@ -7,29 +7,15 @@ use http::{Method, Request, header};
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
-use crate::Pace;
 use crate::api::Endpoint;
 use crate::scenario::ActorKind;
 use crate::store::resources::{PODS, Resource};
 use crate::world::Key;
+use crate::{JsonExt, Pace};
 
 /// The delay between retries.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_BODY_BYTES: usize = 64 << 20;
-
-/// A failed API request.
-#[derive(Debug)]
-pub struct RequestError {
-    /// The HTTP status code, or 0 if there was no response.
-    pub code: u16,
-}
-
-impl RequestError {
-    /// Returns `true` if a retry may succeed.
-    fn is_transient(&self) -> bool {
-        self.code == 0 || self.code == 429 || self.code >= 500
-    }
-}
 
 /// An API client with the user and user agent of one kind of actor.
 pub struct Client {
@@ -49,71 +35,40 @@ impl Client {
         Self { endpoint: endpoint.as_user(user), agent, pace }
     }
 
-    async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        content_type: &str,
-        body: &Value,
-    ) -> Result<Value, RequestError> {
+    /// Sends a request once. The error is the HTTP status code, or `None` if there was no response.
+    async fn send(&self, method: Method, path: &str, body: &Value) -> Result<Value, Option<u16>> {
+        let content_type =
+            if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+        let request = Request::builder().method(method).uri(path).header(header::USER_AGENT, self.agent);
         let body = if body.is_null() { Body::empty() } else { Body::from(body.to_string()) };
-        let request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(header::USER_AGENT, self.agent)
-            .header(header::CONTENT_TYPE, content_type)
-            .body(body)
-            .map_err(|_| RequestError { code: 400 })?;
-        let response = self.endpoint.clone().oneshot(request).await.map_err(|_| RequestError { code: 0 })?;
+        let request = request.header(header::CONTENT_TYPE, content_type).body(body).map_err(|_| Some(400))?;
+        let response = self.endpoint.clone().oneshot(request).await.map_err(|_| None)?;
         let code = response.status().as_u16();
-        let bytes = axum::body::to_bytes(response.into_body(), MAX_BODY_BYTES)
-            .await
-            .map_err(|_| RequestError { code: 0 })?;
-        if code >= 300 {
-            return Err(RequestError { code });
-        }
-        Ok(serde_json::from_slice(&bytes).unwrap_or_default())
+        let bytes = axum::body::to_bytes(response.into_body(), MAX_BODY_BYTES).await.map_err(|_| None)?;
+        if code >= 300 { Err(Some(code)) } else { Ok(serde_json::from_slice(&bytes).unwrap_or_default()) }
     }
 
-    /// Sends a request, retrying transient errors indefinitely.
-    async fn send_with_retry(
-        &self,
-        method: Method,
-        path: &str,
-        content_type: &str,
-        body: &Value,
-    ) -> Result<Value, RequestError> {
+    /// Sends a request, retrying transient errors indefinitely. Returns `None` after any other error.
+    async fn send_with_retry(&self, method: Method, path: &str, body: &Value) -> Option<Value> {
         loop {
-            match self.send(method.clone(), path, content_type, body).await {
-                Err(error) if error.is_transient() => {
-                    tokio::time::sleep(self.pace.scale(RETRY_INTERVAL)).await;
-                }
-                response => return response,
+            match self.send(method.clone(), path, body).await {
+                Err(None | Some(429 | 500..)) => tokio::time::sleep(self.pace.scale(RETRY_INTERVAL)).await,
+                response => return response.ok(),
             }
         }
     }
 
     /// Fetches an object, or returns `None` if the request fails.
     pub async fn get(&self, resource: &Resource, key: &Key) -> Option<Value> {
-        let path = resource.path(&key.namespace, &key.name);
-        self.send_with_retry(Method::GET, &path, "application/json", &Value::Null).await.ok()
+        self.send_with_retry(Method::GET, &resource.path(&key.namespace, &key.name), &Value::Null).await
     }
 
     /// Lists the objects that match `field_selector`. An empty selector matches all.
     pub async fn list(&self, resource: &Resource, field_selector: &str) -> Vec<Value> {
-        let root =
-            if resource.group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", resource.group) };
-        let query = if field_selector.is_empty() {
-            String::new()
-        } else {
-            format!("?fieldSelector={field_selector}")
-        };
-        let path = format!("{root}/{}/{}{query}", resource.version, resource.plural);
-        let response = self
-            .send_with_retry(Method::GET, &path, "application/json", &Value::Null)
-            .await
-            .unwrap_or_default();
-        response["items"].as_array().cloned().unwrap_or_default()
+        let query = if field_selector.is_empty() { "" } else { "?fieldSelector=" };
+        let path = format!("/{}/{}{query}{field_selector}", resource.group_path(), resource.plural);
+        let response = self.send_with_retry(Method::GET, &path, &Value::Null).await.unwrap_or_default();
+        response["items"].items().to_vec()
     }
 
     /// Applies a merge patch, ignoring errors. An empty `manager` leaves the field manager to default to the user
@@ -121,13 +76,12 @@ impl Client {
     pub async fn patch(&self, resource: &Resource, key: &Key, patch: &Value, manager: &str) {
         let query = if manager.is_empty() { String::new() } else { format!("?fieldManager={manager}") };
         let path = format!("{}{query}", resource.path(&key.namespace, &key.name));
-        let _ = self.send_with_retry(Method::PATCH, &path, "application/merge-patch+json", patch).await;
+        self.send_with_retry(Method::PATCH, &path, patch).await;
     }
 
     /// Deletes an object, ignoring errors.
     pub async fn delete(&self, resource: &Resource, key: &Key) {
-        let path = resource.path(&key.namespace, &key.name);
-        let _ = self.send_with_retry(Method::DELETE, &path, "application/json", &Value::Null).await;
+        self.send_with_retry(Method::DELETE, &resource.path(&key.namespace, &key.name), &Value::Null).await;
     }
 
     /// Attempts to evict a pod once. Returns `true` if the eviction was accepted or the pod does not exist.
@@ -137,9 +91,6 @@ impl Client {
             "apiVersion": "policy/v1", "kind": "Eviction",
             "metadata": { "namespace": pod.namespace, "name": pod.name },
         });
-        match self.send(Method::POST, &path, "application/json", &body).await {
-            Ok(_) => true,
-            Err(error) => error.code == 404,
-        }
+        matches!(self.send(Method::POST, &path, &body).await, Ok(_) | Err(Some(404)))
     }
 }

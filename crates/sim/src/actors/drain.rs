@@ -37,13 +37,12 @@ impl Actor {
                 if self.client.evict(&Key::of(pod)).await {
                     retry_at.remove(read::uid(pod));
                 } else {
-                    retry_at
-                        .insert(read::uid(pod).to_owned(), Instant::now() + self.pace.scale(RETRY_INTERVAL));
+                    let due = Instant::now() + self.pace.scale(RETRY_INTERVAL);
+                    retry_at.insert(read::uid(pod).to_owned(), due);
                 }
             }
             retry_at.retain(|uid, _| pods.iter().any(|pod| read::uid(pod) == uid));
-            refused_since =
-                if retry_at.is_empty() { None } else { refused_since.or_else(|| Some(Instant::now())) };
+            refused_since = (!retry_at.is_empty()).then(|| refused_since.unwrap_or_else(Instant::now));
             self.apply_relief_if_due(refused_since).await;
             self.sleep(POLL_INTERVAL).await;
         }
@@ -62,9 +61,7 @@ impl Actor {
     /// Runs the scenario's relief action, once, if evictions have been refused for long enough.
     async fn apply_relief_if_due(&mut self, since: Option<Instant>) {
         let is_due = |after: Duration| since.is_some_and(|since| since.elapsed() >= self.pace.scale(after));
-        if self.spec.relief.as_ref().is_some_and(|relief| is_due(relief.after.0))
-            && let Some(relief) = self.spec.relief.take()
-        {
+        if let Some(relief) = self.spec.relief.take_if(|relief| is_due(relief.after.0)) {
             self.infra.perform(relief.action).await;
         }
     }

@@ -5,7 +5,7 @@ use crate::host::HostFaults;
 use crate::machine::RebootOutcome;
 use crate::store::resources::{CONFIG_MAPS, NODES};
 use crate::world::World;
-use crate::{Action, Ensemble, Machine, Store};
+use crate::{Action, Ensemble, JsonExt, Machine, Store};
 
 /// The key of the version in kubeadm's `ClusterConfiguration`.
 const VERSION_KEY: &str = "kubernetesVersion:";
@@ -13,35 +13,19 @@ const VERSION_KEY: &str = "kubernetesVersion:";
 /// A handle for controlling the simulated machines. Clones share state.
 #[derive(Clone)]
 pub struct Infrastructure {
-    machines: Vec<Machine>,
-    ensemble: Ensemble,
-    world: World,
-    faults: FaultInjector,
-    store: Store,
+    pub machines: Vec<Machine>,
+    pub ensemble: Ensemble,
+    pub world: World,
+    pub faults: FaultInjector,
+    pub store: Store,
 }
 
 impl Infrastructure {
-    pub fn new(
-        machines: &[Machine],
-        ensemble: &Ensemble,
-        world: &World,
-        faults: &FaultInjector,
-        store: &Store,
-    ) -> Self {
-        let (ensemble, world, faults) = (ensemble.clone(), world.clone(), faults.clone());
-        Self { machines: machines.to_vec(), ensemble, world, faults, store: store.clone() }
-    }
-
-    /// Returns the fault injector for hosts and etcd members.
-    pub fn faults(&self) -> &FaultInjector {
-        &self.faults
-    }
-
     pub fn now(&self) -> jiff::Timestamp {
         self.store.clock().timestamp()
     }
 
-    fn machine(&self, name: &str) -> Option<&Machine> {
+    pub fn machine(&self, name: &str) -> Option<&Machine> {
         self.machines.iter().find(|machine| machine.name() == name)
     }
 
@@ -58,7 +42,7 @@ impl Infrastructure {
         let old = format!("{VERSION_KEY} {}", self.configured_version());
         // Without this ConfigMap the cluster is not managed by kubeadm, and an upgrade fails earlier.
         let _ = self.store.modify(&CONFIG_MAPS, "kube-system", "kubeadm-config", |map| {
-            let text = map["data"]["ClusterConfiguration"].as_str().unwrap_or_default();
+            let text = map["data"]["ClusterConfiguration"].text();
             map["data"]["ClusterConfiguration"] =
                 text.replace(&old, &format!("{VERSION_KEY} {version}")).into();
         });

@@ -6,7 +6,6 @@
 use serde_json::{Value, json};
 
 use super::{Actor, ActorError};
-use crate::Action;
 use crate::store::clock;
 use crate::store::resources::{DAEMON_SETS, NODES};
 use crate::world::{Key, read};
@@ -40,23 +39,14 @@ async fn reboot(actor: &mut Actor, name: &str) -> Result<(), ActorError> {
     actor.patch_node(name, &annotations, "").await;
     actor.cordon(name, "").await;
     actor.drain(name).await?;
-    let boot_id = actor.infra.boot_id(name);
-    let (version, kernel, os) =
-        (actor.spec.version.clone(), actor.spec.kernel.clone(), actor.spec.os.clone());
-    let software =
-        Action::Software { node: name.to_owned(), version, kernel: kernel.clone(), os, restart: false };
-    actor.infra.perform(software).await;
-    actor.infra.reboot(name);
-    actor.wait_for_boot(name, &boot_id).await?;
-    actor.infra.set_host_state(name, false, kernel.as_deref());
+    actor.reboot(name).await?;
     // The kured pod restarts, finds its own lock and reverts its changes.
     actor.sleep(std::time::Duration::from_secs(5)).await;
     if !was_cordoned {
         actor.uncordon(name, "").await;
     }
-    actor
-        .patch_node(name, &json!({ "metadata": { "annotations": { (IN_PROGRESS_ANNOTATION): null } } }), "")
-        .await;
+    let finished = json!({ "metadata": { "annotations": { (IN_PROGRESS_ANNOTATION): null } } });
+    actor.patch_node(name, &finished, "").await;
     set_lock(actor, &Value::Null).await;
     Ok(())
 }

@@ -2,7 +2,6 @@
 //! with pauses in between.
 
 use super::{Actor, ActorError};
-use crate::Action;
 use crate::scenario::Work;
 
 /// Maintains each of the actor's nodes in order.
@@ -20,19 +19,11 @@ async fn maintain_node(actor: &mut Actor, name: &str) -> Result<(), ActorError> 
     actor.sleep(pause).await;
     actor.drain(name).await?;
     actor.sleep(pause).await;
-    let boot_id = actor.infra.boot_id(name);
-    let upgrades = actor.spec.work == Work::Upgrade;
-    let (version, kernel, os) =
-        (actor.spec.version.clone(), actor.spec.kernel.clone(), actor.spec.os.clone());
-    let software =
-        Action::Software { node: name.to_owned(), version, kernel: kernel.clone(), os, restart: upgrades };
-    actor.infra.perform(software).await;
-    if upgrades {
+    if actor.spec.work == Work::Upgrade {
+        actor.install_software(name, true).await;
         actor.wait_for_boot(name, "").await?;
     } else {
-        actor.infra.reboot(name);
-        actor.wait_for_boot(name, &boot_id).await?;
-        actor.infra.set_host_state(name, false, kernel.as_deref());
+        actor.reboot(name).await?;
     }
     actor.sleep(pause).await;
     actor.uncordon(name, "kubectl-cordon").await;

@@ -14,7 +14,6 @@ mod replace;
 #[cfg(test)]
 mod tests;
 
-use std::fmt;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
@@ -23,24 +22,17 @@ use self::client::Client;
 pub use self::infrastructure::Infrastructure;
 use super::api::Endpoint;
 use super::scenario::{ActorKind, ActorSpec};
-use crate::{NodeSpec, Pace, Scenario, Span};
+use crate::{NodeSpec, Pace, Scenario, Span, spawn_until};
 
 /// The reason why an actor stopped early.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ActorError {
     /// Draining the node timed out.
+    #[error("{0} could not be drained in time")]
     Drain(String),
     /// The cluster did not become healthy in time after the node was updated.
+    #[error("the cluster did not become healthy in time after {0}")]
     Validation(String),
-}
-
-impl fmt::Display for ActorError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ActorError::Drain(node) => write!(f, "{node} could not be drained in time"),
-            ActorError::Validation(node) => write!(f, "the cluster was not well in time after {node}"),
-        }
-    }
 }
 
 /// The state shared by all kinds of actor.
@@ -107,9 +99,6 @@ pub fn start(
             infra: infra.clone(),
             pace,
         };
-        let stop = stop.clone();
-        tokio::spawn(async move {
-            stop.run_until_cancelled(actor.run()).await;
-        });
+        spawn_until(stop, actor.run());
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{Actor, ActorError};
+use crate::Action;
 use crate::store::resources::{NODES, PODS};
 use crate::world::{Key, read};
 
@@ -35,6 +36,23 @@ impl Actor {
         }
         let taints = if taints.is_empty() { Value::Null } else { taints.into() };
         self.patch_node(name, &json!({ "spec": { "taints": taints } }), "").await;
+    }
+
+    /// Installs the actor's target versions on a node, and optionally restarts its kubelet.
+    pub(super) async fn install_software(&self, name: &str, restart: bool) {
+        let (version, kernel, os) =
+            (self.spec.version.clone(), self.spec.kernel.clone(), self.spec.os.clone());
+        self.infra.perform(Action::Software { node: name.to_owned(), version, kernel, os, restart }).await;
+    }
+
+    /// Reboots a node into the actor's target versions and waits until it is Ready.
+    pub(super) async fn reboot(&self, name: &str) -> Result<(), ActorError> {
+        let boot_id = self.infra.boot_id(name);
+        self.install_software(name, false).await;
+        self.infra.reboot(name);
+        self.wait_for_boot(name, &boot_id).await?;
+        self.infra.set_host_state(name, false, self.spec.kernel.as_deref());
+        Ok(())
     }
 
     /// Waits until a node is Ready with a boot ID other than `boot_id`. Fails if the actor's timeout expires.

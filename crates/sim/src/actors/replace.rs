@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{Actor, ActorError};
-use crate::scenario::Reboot;
+use crate::machine::RebootOutcome;
 use crate::store::resources::NODES;
 use crate::world::Key;
 
@@ -76,7 +76,7 @@ async fn replace(actor: &mut Actor, strategy: &Strategy, old: &str, count: usize
     // Control-plane nodes never surge, because their etcd member moves to the new machine.
     let surges = strategy.surges && !spec.control_plane;
     // If the node is set to never return from a reboot, its replacement never starts.
-    let will_launch = spec.reboot != Reboot::NeverReturns;
+    let will_launch = spec.reboot != RebootOutcome::NeverReturns;
     if surges && will_launch {
         actor.sleep(actor.spec.launch).await;
         actor.infra.launch(&new.name);

@@ -4,8 +4,9 @@ use axum::response::Response;
 use serde_json::{Value, json};
 
 use super::request::{Call, Route};
-use super::{Api, response, roles};
-use crate::Status;
+use super::{Api, response};
+use crate::store::status::{object_details, qualify};
+use crate::{JsonExt, Status};
 
 /// The request attributes that authorization rules match against.
 #[derive(Debug, Clone, Default)]
@@ -24,35 +25,25 @@ pub(super) struct Attributes {
 impl Attributes {
     /// Extracts the attributes of `call`.
     pub(super) fn from_call(call: &Call) -> Attributes {
-        let user = call.user.name.clone();
-        if let Route::Proxy(proxy) = &call.route {
-            return Attributes {
-                verb: call.verb.to_owned(),
+        let (verb, user) = (call.verb.to_owned(), call.user.name.clone());
+        let base = Attributes { verb, user, ..Attributes::default() };
+        match &call.route {
+            Route::Proxy(proxy) => Attributes {
                 plural: "services".to_owned(),
                 subresource: "proxy".to_owned(),
                 namespace: proxy.namespace.clone(),
                 name: proxy.service.clone(),
-                user,
-                ..Attributes::default()
-            };
-        }
-        let Route::Objects(target) = &call.route else {
-            return Attributes {
-                verb: call.verb.to_owned(),
-                user,
-                path: call.path.clone(),
-                ..Attributes::default()
-            };
-        };
-        Attributes {
-            verb: call.verb.to_owned(),
-            group: target.served.group.to_owned(),
-            plural: target.served.plural.to_owned(),
-            subresource: target.subresource.clone().unwrap_or_default(),
-            namespace: target.namespace().to_owned(),
-            name: target.name().to_owned(),
-            user,
-            path: String::new(),
+                ..base
+            },
+            Route::Objects(target) => Attributes {
+                group: target.served.group.to_owned(),
+                plural: target.served.plural.to_owned(),
+                subresource: target.subresource.clone().unwrap_or_default(),
+                namespace: target.namespace().to_owned(),
+                name: target.name().to_owned(),
+                ..base
+            },
+            _ => Attributes { path: call.path.clone(), ..base },
         }
     }
 
@@ -67,36 +58,24 @@ impl Attributes {
 
     /// Builds a 403 error with the authorizer's message (`responsewriters/errors.go`).
     pub(super) fn forbidden(&self) -> Status {
-        let qualified = if self.group.is_empty() {
-            self.plural.clone()
+        let Attributes { verb, group, plural, namespace, name, user, path, .. } = self;
+        let (mut subject, mut details) = (qualify(plural, group), object_details(group, plural, name));
+        if name.is_empty() {
+            details.remove_field("name");
         } else {
-            format!("{}.{}", self.plural, self.group)
-        };
-        let subject = if self.name.is_empty() { qualified } else { format!("{qualified} {:?}", self.name) };
-        let scope = if self.namespace.is_empty() {
-            "at the cluster scope".to_owned()
-        } else {
-            format!("in the namespace {:?}", self.namespace)
-        };
-        let mut details = json!({ "kind": self.plural });
-        if !self.name.is_empty() {
-            details["name"] = json!(self.name);
+            subject = format!("{subject} {name:?}");
         }
-        if !self.group.is_empty() {
-            details["group"] = json!(self.group);
-        }
-        let message = if self.plural.is_empty() {
-            format!("forbidden: User {:?} cannot {} path {:?}", self.user, self.verb, self.path)
-        } else {
-            format!(
-                "{subject} is forbidden: User {:?} cannot {} resource {:?} in API group {:?} {scope}",
-                self.user,
-                self.verb,
-                self.resource(),
-                self.group
-            )
+        let scope = match namespace.as_str() {
+            "" => "at the cluster scope".to_owned(),
+            _ => format!("in the namespace {namespace:?}"),
         };
-        Status { details: Some(details), ..Status::new(403, "Forbidden", message) }
+        let message = if plural.is_empty() {
+            format!("forbidden: User {user:?} cannot {verb} path {path:?}")
+        } else {
+            let resource = format!("resource {:?} in API group {group:?}", self.resource());
+            format!("{subject} is forbidden: User {user:?} cannot {verb} {resource} {scope}")
+        };
+        Status::new(403, "Forbidden", message).with_details(details)
     }
 }
 
@@ -111,8 +90,7 @@ pub(super) fn review(api: &Api, call: &Call, kind: &str) -> Result<Response, Sta
     }
     match kind {
         "selfsubjectaccessreviews" => {
-            let attributes = reviewed_attributes(call, &body["spec"]);
-            let forbidden = roles::is_forbidden(&attributes) || api.faults.forbids(&attributes);
+            let forbidden = api.faults.forbids(&reviewed_attributes(call, &body["spec"]));
             body["kind"] = json!("SelfSubjectAccessReview");
             body["apiVersion"] = json!("authorization.k8s.io/v1");
             body["status"] = if forbidden {
@@ -143,7 +121,7 @@ pub(super) fn review(api: &Api, call: &Call, kind: &str) -> Result<Response, Sta
 
 fn reviewed_attributes(call: &Call, spec: &Value) -> Attributes {
     let resource_attributes = &spec["resourceAttributes"];
-    let text = |field: &str| resource_attributes[field].as_str().unwrap_or_default().to_owned();
+    let text = |field: &str| resource_attributes[field].text().to_owned();
     Attributes {
         verb: text("verb"),
         group: text("group"),
@@ -152,6 +130,6 @@ fn reviewed_attributes(call: &Call, spec: &Value) -> Attributes {
         namespace: text("namespace"),
         name: text("name"),
         user: call.user.name.clone(),
-        path: spec["nonResourceAttributes"]["path"].as_str().unwrap_or_default().to_owned(),
+        path: spec["nonResourceAttributes"]["path"].text().to_owned(),
     }
 }

@@ -6,7 +6,7 @@ use super::Api;
 use super::request::Target;
 use crate::store::meta;
 use crate::store::resources::{NAMESPACES, PRIORITY_CLASSES};
-use crate::{Resource, Status, Store};
+use crate::{JsonExt, Resource, Status, Store};
 
 /// Rejects creation in a namespace that does not exist (404) or is terminating (403).
 pub(super) fn check_namespace(api: &Api, target: &Target, namespace: &str, name: &str) -> Result<(), Status> {
@@ -33,61 +33,48 @@ pub(super) fn apply_defaults(store: &Store, resource: &Resource, object: &mut Va
         "Pod" => default_pod(store, object)?,
         "Namespace" => default_namespace(object),
         "Service" => default_service(object),
-        "PriorityClass" => fill_missing(object, "", &json!({ "preemptionPolicy": "PreemptLowerPriority" })),
-        "HorizontalPodAutoscaler" => fill_missing(object, "spec", &json!({ "minReplicas": 1 })),
-        "Deployment" => fill_missing(
-            object,
-            "spec",
-            &json!({
-                "replicas": 1, "revisionHistoryLimit": 10, "progressDeadlineSeconds": 600,
-                "strategy": { "type": "RollingUpdate", "rollingUpdate": { "maxSurge": "25%", "maxUnavailable": "25%" } },
-            }),
-        ),
-        "ReplicaSet" => fill_missing(object, "spec", &json!({ "replicas": 1 })),
-        "StatefulSet" => fill_missing(
-            object,
-            "spec",
-            &json!({
-                "replicas": 1, "revisionHistoryLimit": 10, "podManagementPolicy": "OrderedReady",
-                "updateStrategy": { "type": "RollingUpdate", "rollingUpdate": { "partition": 0 } },
-                "persistentVolumeClaimRetentionPolicy": { "whenDeleted": "Retain", "whenScaled": "Retain" },
-            }),
-        ),
-        "DaemonSet" => fill_missing(
-            object,
-            "spec",
-            &json!({
-                "revisionHistoryLimit": 10,
-                "updateStrategy": { "type": "RollingUpdate", "rollingUpdate": { "maxSurge": 0, "maxUnavailable": 1 } },
-            }),
-        ),
+        "PriorityClass" => fill_missing(object, &json!({ "preemptionPolicy": "PreemptLowerPriority" })),
         "Job" => default_job(object),
-        "CronJob" => fill_missing(
-            object,
-            "spec",
-            &json!({
-                "concurrencyPolicy": "Allow", "suspend": false, "successfulJobsHistoryLimit": 3,
-                "failedJobsHistoryLimit": 1,
-            }),
-        ),
-        _ => {}
+        kind => {
+            if let Some(defaults) = spec_defaults(kind) {
+                fill_missing(&mut object["spec"], &defaults);
+            }
+        }
     }
-    if object["spec"]["template"]["spec"].is_object() {
-        let mut template = object["spec"]["template"]["spec"].take();
-        default_pod_spec(&mut template);
-        object["spec"]["template"]["spec"] = template;
+    if let Some(template) = object.pointer_mut("/spec/template/spec").filter(|spec| spec.is_object()) {
+        default_pod_spec(template);
     }
     Ok(())
 }
 
+fn spec_defaults(kind: &str) -> Option<Value> {
+    Some(match kind {
+        "HorizontalPodAutoscaler" => json!({ "minReplicas": 1 }),
+        "Deployment" => json!({
+            "replicas": 1, "revisionHistoryLimit": 10, "progressDeadlineSeconds": 600,
+            "strategy": { "type": "RollingUpdate", "rollingUpdate": { "maxSurge": "25%", "maxUnavailable": "25%" } },
+        }),
+        "ReplicaSet" => json!({ "replicas": 1 }),
+        "StatefulSet" => json!({
+            "replicas": 1, "revisionHistoryLimit": 10, "podManagementPolicy": "OrderedReady",
+            "updateStrategy": { "type": "RollingUpdate", "rollingUpdate": { "partition": 0 } },
+            "persistentVolumeClaimRetentionPolicy": { "whenDeleted": "Retain", "whenScaled": "Retain" },
+        }),
+        "DaemonSet" => json!({
+            "revisionHistoryLimit": 10,
+            "updateStrategy": { "type": "RollingUpdate", "rollingUpdate": { "maxSurge": 0, "maxUnavailable": 1 } },
+        }),
+        "CronJob" => json!({
+            "concurrencyPolicy": "Allow", "suspend": false, "successfulJobsHistoryLimit": 3,
+            "failedJobsHistoryLimit": 1,
+        }),
+        _ => return None,
+    })
+}
+
 /// Removes the empty fields that the API server's `omitempty` types would drop.
 pub(super) fn omit_empty(object: &mut Value) {
-    let is_empty = |value: &Value| match value {
-        Value::Null | Value::Bool(false) => true,
-        Value::Object(map) => map.is_empty(),
-        Value::Array(list) => list.is_empty(),
-        _ => false,
-    };
+    let is_empty = |value: &Value| value.is_blank() || *value == false;
     for (part, fields) in [
         ("metadata", ["labels", "annotations", "finalizers", "ownerReferences"].as_slice()),
         ("spec", ["taints", "unschedulable", "nodeSelector", "tolerations"].as_slice()),
@@ -98,29 +85,20 @@ pub(super) fn omit_empty(object: &mut Value) {
     }
 }
 
-/// Copies each missing field from `defaults` into `object[field]`, or into `object` if `field` is empty.
-fn fill_missing(object: &mut Value, field: &str, defaults: &Value) {
-    let map = if field.is_empty() {
-        match object.as_object_mut() {
-            Some(map) => map,
-            None => return,
-        }
-    } else {
-        meta::child_mut(object, field)
-    };
-    for (name, value) in defaults.as_object().into_iter().flatten() {
-        let slot = map.entry(name.clone()).or_insert(Value::Null);
-        if slot.is_null() {
-            *slot = value.clone();
+/// Copies each field of `defaults` that is missing or null in `object`.
+fn fill_missing(object: &mut Value, defaults: &Value) {
+    let map = object.ensure_object();
+    for (name, value) in defaults.fields() {
+        if map.get(name).is_none_or(Value::is_null) {
+            map.insert(name.clone(), value.clone());
         }
     }
 }
 
 fn default_namespace(object: &mut Value) {
     let name = meta::name(object).to_owned();
-    let labels = meta::metadata_mut(object).entry("labels").or_insert_with(|| json!({}));
-    labels["kubernetes.io/metadata.name"] = json!(name);
-    fill_missing(object, "spec", &json!({ "finalizers": ["kubernetes"] }));
+    object["metadata"]["labels"]["kubernetes.io/metadata.name"] = json!(name);
+    fill_missing(&mut object["spec"], &json!({ "finalizers": ["kubernetes"] }));
     object["status"] = json!({ "phase": "Active" });
 }
 
@@ -129,10 +107,10 @@ fn default_service(object: &mut Value) {
         "type": "ClusterIP", "sessionAffinity": "None", "internalTrafficPolicy": "Cluster",
         "ipFamilies": ["IPv4"], "ipFamilyPolicy": "SingleStack",
     });
-    fill_missing(object, "spec", &defaults);
-    for port in object["spec"]["ports"].as_array_mut().into_iter().flatten() {
+    fill_missing(&mut object["spec"], &defaults);
+    for port in object["spec"]["ports"].items_mut() {
         let number = port["port"].clone();
-        fill_missing(port, "", &json!({ "protocol": "TCP", "targetPort": number }));
+        fill_missing(port, &json!({ "protocol": "TCP", "targetPort": number }));
     }
     object["status"] = json!({ "loadBalancer": {} });
 }
@@ -142,42 +120,36 @@ fn default_job(object: &mut Value) {
         "parallelism": 1, "completions": 1, "backoffLimit": 6, "completionMode": "NonIndexed", "suspend": false,
         "manualSelector": false, "podReplacementPolicy": "TerminatingOrFailed",
     });
-    fill_missing(object, "spec", &defaults);
+    fill_missing(&mut object["spec"], &defaults);
     let (uid, name) = (meta::uid(object).to_owned(), meta::name(object).to_owned());
-    fill_missing(
-        object,
-        "spec",
-        &json!({ "selector": { "matchLabels": { "batch.kubernetes.io/controller-uid": uid } } }),
-    );
-    let template = &mut object["spec"]["template"];
+    let selector = json!({ "matchLabels": { "batch.kubernetes.io/controller-uid": uid } });
+    fill_missing(&mut object["spec"], &json!({ "selector": selector }));
     let labels = json!({
         "batch.kubernetes.io/controller-uid": uid, "controller-uid": uid,
         "batch.kubernetes.io/job-name": name, "job-name": name,
     });
-    let mut metadata = template["metadata"].take();
-    fill_missing(&mut metadata, "labels", &labels);
-    template["metadata"] = metadata;
+    fill_missing(&mut object["spec"]["template"]["metadata"]["labels"], &labels);
 }
 
 fn default_pod_spec(spec: &mut Value) {
-    let service_account = spec["serviceAccountName"].as_str().unwrap_or_default().to_owned();
+    let service_account = spec["serviceAccountName"].text().to_owned();
     let defaults = json!({
         "restartPolicy": "Always", "terminationGracePeriodSeconds": 30, "dnsPolicy": "ClusterFirst",
         "schedulerName": "default-scheduler", "securityContext": {},
     });
-    fill_missing(spec, "", &defaults);
+    fill_missing(spec, &defaults);
     if !service_account.is_empty() {
         spec["serviceAccount"] = json!(service_account);
     }
     for list in ["containers", "initContainers"] {
         for container in spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
-            let latest = image_is_latest(container["image"].as_str().unwrap_or_default());
+            let latest = image_is_latest(container["image"].text());
             let pull = if latest { "Always" } else { "IfNotPresent" };
             let defaults = json!({
                 "imagePullPolicy": pull, "resources": {}, "terminationMessagePath": "/dev/termination-log",
                 "terminationMessagePolicy": "File",
             });
-            fill_missing(container, "", &defaults);
+            fill_missing(container, &defaults);
         }
     }
 }
@@ -190,12 +162,11 @@ fn image_is_latest(image: &str) -> bool {
 /// Applies pod defaults and the `ServiceAccount`, `Priority` and `DefaultTolerationSeconds` plugins.
 fn default_pod(store: &Store, object: &mut Value) -> Result<(), Status> {
     let name = meta::name(object).to_owned();
-    meta::child_mut(object, "spec");
     let mut spec = object["spec"].take();
-    fill_missing(&mut spec, "", &json!({ "serviceAccountName": "default", "enableServiceLinks": true }));
+    fill_missing(&mut spec, &json!({ "serviceAccountName": "default", "enableServiceLinks": true }));
     default_pod_spec(&mut spec);
     let priority = resolve_priority(store, &spec, &name)?;
-    fill_missing(&mut spec, "", &priority);
+    fill_missing(&mut spec, &priority);
     add_default_tolerations(&mut spec);
     object["status"] = json!({ "phase": "Pending", "qosClass": qos_class(&spec) });
     object["spec"] = spec;
@@ -203,7 +174,7 @@ fn default_pod(store: &Store, object: &mut Value) -> Result<(), Status> {
 }
 
 fn resolve_priority(store: &Store, spec: &Value, pod: &str) -> Result<Value, Status> {
-    let class = spec["priorityClassName"].as_str().unwrap_or_default();
+    let class = spec["priorityClassName"].text();
     let found = match class {
         "" => store.list(&PRIORITY_CLASSES, None).into_iter().find(|c| c["globalDefault"] == true),
         name => store.get(&PRIORITY_CLASSES, "", name),
@@ -225,28 +196,24 @@ fn resolve_priority(store: &Store, spec: &Value, pod: &str) -> Result<Value, Sta
 }
 
 fn add_default_tolerations(spec: &mut Value) {
-    let mut tolerations = spec["tolerations"].as_array().cloned().unwrap_or_default();
     for key in ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"] {
-        let tolerated = tolerations.iter().any(|t| {
-            let any_key = t["key"].as_str().unwrap_or_default().is_empty() && t["operator"] == "Exists";
-            let effect = t["effect"].as_str().unwrap_or_default();
+        let tolerated = spec["tolerations"].items().iter().any(|t| {
+            let any_key = t["key"].text().is_empty() && t["operator"] == "Exists";
+            let effect = t["effect"].text();
             (any_key || t["key"] == key) && (effect.is_empty() || effect == "NoExecute")
         });
         if !tolerated {
-            tolerations.push(
-                json!({ "key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300 }),
-            );
+            let toleration =
+                json!({ "key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300 });
+            spec["tolerations"].push_item(toleration);
         }
     }
-    spec["tolerations"] = Value::Array(tolerations);
 }
 
 /// Computes a pod's `qosClass`, like `qos.ComputePodQOS`.
 pub(super) fn qos_class(spec: &Value) -> &'static str {
-    let containers: Vec<&Value> = ["containers", "initContainers"]
-        .iter()
-        .flat_map(|list| spec[list].as_array().into_iter().flatten())
-        .collect();
+    let containers: Vec<&Value> =
+        spec["containers"].items().iter().chain(spec["initContainers"].items()).collect();
     let amounts = |container: &Value, side: &str| -> Map<String, Value> {
         let mut map = container["resources"][side].as_object().cloned().unwrap_or_default();
         map.retain(|name, amount| matches!(name.as_str(), "cpu" | "memory") && *amount != "0");

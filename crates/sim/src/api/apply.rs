@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::fields::{self, Writer};
 use super::strategic;
 use crate::store::meta;
-use crate::{Resource, Status};
+use crate::{JsonExt, Resource, Status};
 
 /// Returns `live` with `intent` applied by `writer`, including the updated `managedFields`.
 ///
@@ -21,9 +21,9 @@ pub(super) fn apply_to_existing(
     force: bool,
 ) -> Result<Value, Status> {
     let applied_fields = fields::field_set(intent);
-    let entries = live["metadata"]["managedFields"].as_array().cloned().unwrap_or_default();
+    let entries = live["metadata"]["managedFields"].items();
     let previous_fields =
-        entries.iter().find(|e| writer.owns(e)).map(|e| e["fieldsV1"].clone()).unwrap_or(json!({}));
+        entries.iter().find(|e| writer.owns(e)).map_or(json!({}), |e| e["fieldsV1"].clone());
 
     let mut next = live.clone();
     strategic::merge(&mut next, intent).map_err(Status::bad_request)?;
@@ -34,11 +34,8 @@ pub(super) fn apply_to_existing(
     for entry in entries.iter().filter(|entry| !writer.owns(entry)) {
         let clash = fields::intersection(&touched, &entry["fieldsV1"]);
         for path in leaf_paths(&clash, "") {
-            causes.push(json!({
-                "reason": "FieldManagerConflict",
-                "message": format!("conflict with {}", describe_manager(entry)),
-                "field": path,
-            }));
+            let message = format!("conflict with {}", describe_manager(entry));
+            causes.push(json!({ "reason": "FieldManagerConflict", "message": message, "field": path }));
         }
         contested = fields::union(&contested, &clash);
     }
@@ -66,8 +63,8 @@ pub(super) fn apply_to_new(resource: &Resource, intent: &Value, writer: &Writer)
 }
 
 fn describe_manager(entry: &Value) -> String {
-    let manager = entry["manager"].as_str().unwrap_or_default();
-    let version = entry["apiVersion"].as_str().unwrap_or_default();
+    let manager = entry["manager"].text();
+    let version = entry["apiVersion"].text();
     let sub = entry["subresource"].as_str().map(|s| format!(" with subresource {s:?}")).unwrap_or_default();
     if entry["operation"] == "Update" {
         format!("{manager:?}{sub} using {version}")
@@ -77,35 +74,19 @@ fn describe_manager(entry: &Value) -> String {
 }
 
 fn conflict_error(causes: &[Value]) -> Status {
-    let first_message = causes[0]["message"].as_str().unwrap_or_default();
-    let all_same = causes.iter().all(|cause| cause["message"] == first_message);
-    let paths: Vec<&str> = causes.iter().filter_map(|cause| cause["field"].as_str()).collect();
-    let count = causes.len();
-    let message = match (count, all_same) {
-        (1, _) => format!("Apply failed with 1 conflict: {first_message}: {}", paths[0]),
-        (_, true) => {
-            let list: Vec<String> = paths.iter().map(|path| format!("- {path}")).collect();
-            format!(
-                "Apply failed with {count} conflicts: {}:\n{}",
-                first_message.replacen("conflict", "conflicts", 1),
-                list.join("\n")
-            )
-        }
-        _ => {
-            let list: Vec<String> = causes
-                .iter()
-                .map(|c| {
-                    format!(
-                        "{}:\n- {}",
-                        c["message"].as_str().unwrap_or_default(),
-                        c["field"].as_str().unwrap_or_default()
-                    )
-                })
-                .collect();
-            format!("Apply failed with {count} conflicts: {}", list.join("\n"))
-        }
+    let (first, count) = (causes[0]["message"].text(), causes.len());
+    let list = |line: fn(&Value) -> String| causes.iter().map(line).collect::<Vec<_>>().join("\n");
+    let summary = if count == 1 {
+        format!("1 conflict: {first}: {}", causes[0]["field"].text())
+    } else if causes.iter().all(|cause| cause["message"] == first) {
+        let fields = list(|cause| format!("- {}", cause["field"].text()));
+        format!("{count} conflicts: {}:\n{fields}", first.replacen("conflict", "conflicts", 1))
+    } else {
+        let conflicts = list(|cause| format!("{}:\n- {}", cause["message"].text(), cause["field"].text()));
+        format!("{count} conflicts: {conflicts}")
     };
-    Status { details: Some(json!({ "causes": causes })), ..Status::new(409, "Conflict", message) }
+    Status::new(409, "Conflict", format!("Apply failed with {summary}"))
+        .with_details(json!({ "causes": causes }))
 }
 
 /// Returns the paths of a field set's leaves, such as `.spec.replicas` or `.spec.containers[name="a"].image`.
@@ -130,14 +111,13 @@ fn leaf_paths(set: &Value, path: &str) -> Vec<String> {
 
 fn format_list_key(key: &str) -> String {
     let key: Value = serde_json::from_str(key).unwrap_or_default();
-    let parts: Vec<String> =
-        key.as_object().into_iter().flatten().map(|(field, value)| format!("{field}={value}")).collect();
+    let parts: Vec<String> = key.fields().map(|(field, value)| format!("{field}={value}")).collect();
     format!("[{}]", parts.join(","))
 }
 
 /// Removes the leaves of the field set `set` from `value`.
 fn remove_fields(value: &mut Value, set: &Value) {
-    for (name, inner) in set.as_object().into_iter().flatten() {
+    for (name, inner) in set.fields() {
         let is_leaf = inner.as_object().is_none_or(|map| map.is_empty() || map.contains_key("."));
         match name.split_once(':') {
             Some(("f", field)) => {
@@ -153,12 +133,8 @@ fn remove_fields(value: &mut Value, set: &Value) {
             }
             Some(("k", key)) => {
                 let key: Value = serde_json::from_str(key).unwrap_or_default();
-                let matches_key = |element: &Value| {
-                    key.as_object()
-                        .into_iter()
-                        .flatten()
-                        .all(|(field, expected)| element.get(field) == Some(expected))
-                };
+                let matches_key =
+                    |element: &Value| key.fields().all(|(field, id)| element.get(field) == Some(id));
                 let Some(list) = value.as_array_mut() else { continue };
                 if is_leaf {
                     list.retain(|element| !matches_key(element));

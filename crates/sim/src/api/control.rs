@@ -6,7 +6,6 @@
 //! - `POST /sim/replace` provisions a replacement machine.
 //! - `POST /sim/compact` compacts the store.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,8 +31,8 @@ enum Mode {
 }
 
 /// The body of `POST /sim/faults`.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
 struct FaultRequest {
     /// The API server's behavior: `up`, `down`, `hang`, `throttle`, `fail` or `slow`.
     api: Option<Mode>,
@@ -46,12 +45,10 @@ struct FaultRequest {
     /// The delay for `slow`, in milliseconds.
     millis: Option<u64>,
     times: Option<u32>,
-    #[serde(default)]
     matching: RequestFilter,
     webhook: Option<Webhook>,
     forbid: Option<RequestFilter>,
     /// Whether to clear all existing faults first.
-    #[serde(default)]
     clear: bool,
 }
 
@@ -67,12 +64,6 @@ type ReplaceFn = dyn Fn(&str) -> Result<(), String> + Send + Sync;
 /// A callback that replaces a node's machine or returns an error message.
 #[derive(Clone)]
 pub struct Provisioner(Arc<ReplaceFn>);
-
-impl fmt::Debug for Provisioner {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Provisioner")
-    }
-}
 
 impl Default for Provisioner {
     fn default() -> Self {
@@ -90,9 +81,9 @@ impl Provisioner {
 /// Handles a request whose path is `/sim/` followed by `rest`.
 pub(super) fn handle(api: &Api, call: &Call, rest: &str) -> Response {
     let result = match (call.method.as_str(), rest) {
-        ("GET", "history") => history(api),
-        ("GET", "requests") => serde_json::to_value(api.request_counts()).map_err(Status::internal),
-        ("POST", "faults") => inject_fault(api, call),
+        ("GET", "history") => Ok(json!(api.store.audit_log())),
+        ("GET", "requests") => Ok(json!(api.request_counts())),
+        ("POST", "faults") => inject_fault(api, call).map(|()| json!({ "done": true })),
         ("POST", "replace") => replace(api, call),
         ("POST", "compact") => {
             api.store.compact();
@@ -101,34 +92,24 @@ pub(super) fn handle(api: &Api, call: &Call, rest: &str) -> Response {
         (_, "history" | "requests" | "faults" | "replace" | "compact") => Err(super::method_not_allowed()),
         _ => Err(Status::no_such_path()),
     };
-    match result {
-        Ok(value) => response::json(200, &value),
-        Err(status) => response::failure(&status),
-    }
+    result.map_or_else(|status| response::failure(&status), |value| response::json(200, &value))
 }
 
-fn history(api: &Api) -> Result<Value, Status> {
-    serde_json::to_value(api.store.audit_log()).map_err(Status::internal)
+fn parse_body<T: serde::de::DeserializeOwned>(call: &Call) -> Result<T, Status> {
+    serde_json::from_value(parse_json(&call.body)?).map_err(|error| Status::bad_request(error.to_string()))
 }
 
 fn replace(api: &Api, call: &Call) -> Result<Value, Status> {
-    let request: ReplaceRequest = serde_json::from_value(parse_json(&call.body)?)
-        .map_err(|error| Status::bad_request(error.to_string()))?;
+    let request: ReplaceRequest = parse_body(call)?;
     let Provisioner(provision) = &api.options.provisioner;
     provision(&request.node).map_err(|message| Status::new(409, "Conflict", message))?;
     Ok(json!({ "done": true }))
 }
 
-fn inject_fault(api: &Api, call: &Call) -> Result<Value, Status> {
-    let request: FaultRequest = serde_json::from_value(parse_json(&call.body)?)
-        .map_err(|error| Status::bad_request(error.to_string()))?;
-    let duration = match request.seconds {
-        None => None,
-        Some(seconds) => Some(
-            Duration::try_from_secs_f64(seconds)
-                .map_err(|_| Status::bad_request("seconds must be a positive number"))?,
-        ),
-    };
+fn inject_fault(api: &Api, call: &Call) -> Result<(), Status> {
+    let request: FaultRequest = parse_body(call)?;
+    let duration = request.seconds.map(Duration::try_from_secs_f64).transpose();
+    let duration = duration.map_err(|_| Status::bad_request("seconds must be a positive number"))?;
     if request.clear {
         api.faults.clear();
     }
@@ -139,24 +120,16 @@ fn inject_fault(api: &Api, call: &Call) -> Result<Value, Status> {
         api.faults.add(Rule { times: request.times, duration, ..Rule::always(matching, Effect::Forbid) });
     }
     let required_duration = || duration.ok_or_else(|| Status::bad_request("down and hang need seconds"));
-    let effect = match request.api {
-        None => return Ok(json!({ "done": true })),
-        Some(Mode::Up) => {
-            api.faults.set_connection(Connection::Open);
-            return Ok(json!({ "done": true }));
-        }
-        Some(Mode::Down) => {
-            api.faults.set_connection_for(Connection::Down, required_duration()?);
-            return Ok(json!({ "done": true }));
-        }
-        Some(Mode::Hang) => {
-            api.faults.set_connection_for(Connection::Hanging, required_duration()?);
-            return Ok(json!({ "done": true }));
-        }
-        Some(Mode::Throttle) => Effect::Throttle(request.retry_after.unwrap_or(1)),
-        Some(Mode::Fail) => Effect::Fail(request.code.unwrap_or(500)),
-        Some(Mode::Slow) => Effect::DelayMs(request.millis.unwrap_or(1000)),
-    };
-    api.faults.add(Rule { matching: request.matching, effect, times: request.times, duration });
-    Ok(json!({ "done": true }))
+    let add_rule =
+        |effect| api.faults.add(Rule { matching: request.matching, effect, times: request.times, duration });
+    match request.api {
+        None => {}
+        Some(Mode::Up) => api.faults.set_connection(Connection::Open),
+        Some(Mode::Down) => api.faults.set_connection_for(Connection::Down, required_duration()?),
+        Some(Mode::Hang) => api.faults.set_connection_for(Connection::Hanging, required_duration()?),
+        Some(Mode::Throttle) => add_rule(Effect::Throttle(request.retry_after.unwrap_or(1))),
+        Some(Mode::Fail) => add_rule(Effect::Fail(request.code.unwrap_or(500))),
+        Some(Mode::Slow) => add_rule(Effect::DelayMs(request.millis.unwrap_or(1000))),
+    }
+    Ok(())
 }

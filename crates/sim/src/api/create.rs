@@ -9,7 +9,7 @@ use super::{Api, admission, apply, events, read, typed, validation, webhook};
 use crate::store::kinds::established_status;
 use crate::store::meta;
 use crate::store::resources::NODES;
-use crate::{Object, Status};
+use crate::{JsonExt, Object, Status};
 
 /// Creates an object from the request body.
 pub(super) fn create(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
@@ -17,7 +17,7 @@ pub(super) fn create(api: &Api, call: &Call, target: &Target) -> Result<Response
         return Err(super::method_not_allowed());
     }
     let object = decode(call, target, call.json()?)?;
-    let writer = Writer::from_call(call, None, api.store.now());
+    let writer = Writer::new(api, call, target);
     let created = create_object(api, call, target, object, &writer)?;
     Ok(read::object_response(api, call, target, 201, &created))
 }
@@ -65,11 +65,8 @@ pub(super) fn create_object(
     }
     clear_system_fields(&mut object);
     // The server sets the initial status, except for a Node, whose status comes from its kubelet.
-    if resource.status
-        && *resource != NODES
-        && let Some(map) = object.as_object_mut()
-    {
-        map.remove("status");
+    if resource.status && *resource != NODES {
+        object.remove_field("status");
     }
     let dry_run = call.dry_run("CreateOptions")?;
     admission::apply_defaults(&api.store, resource, &mut object)?;
@@ -99,11 +96,10 @@ fn initial_status(kind: &str, object: &Value) -> Value {
         "PodDisruptionBudget" => {
             json!({ "currentHealthy": 0, "desiredHealthy": 0, "disruptionsAllowed": 0, "expectedPods": 0 })
         }
-        "CustomResourceDefinition" => {
-            let names = &object["spec"]["names"];
-            let text = |field: &str| names[field].as_str().unwrap_or_default();
-            established_status(text("plural"), text("kind"))
-        }
+        "CustomResourceDefinition" => established_status(
+            object["spec"]["names"]["plural"].text(),
+            object["spec"]["names"]["kind"].text(),
+        ),
         "DaemonSet" => json!({
             "currentNumberScheduled": 0, "desiredNumberScheduled": 0, "numberMisscheduled": 0, "numberReady": 0,
         }),
@@ -118,26 +114,22 @@ fn set_namespace(target: &Target, object: &mut Value) -> Result<(), Status> {
         meta::metadata_mut(object).remove("namespace");
         return Ok(());
     };
-    let body_namespace = meta::namespace(object);
-    if !body_namespace.is_empty() && body_namespace != namespace {
-        return Err(Status::bad_request(
-            "the namespace of the provided object does not match the namespace sent on the request",
-        ));
-    }
+    check_body_namespace(object, namespace)?;
     meta::metadata_mut(object).insert("namespace".into(), json!(namespace));
     Ok(())
 }
 
+/// Fails with a 400 if `body` names a namespace other than the one in the URL.
+pub(super) fn check_body_namespace(body: &Value, namespace: &str) -> Result<(), Status> {
+    let message = "the namespace of the provided object does not match the namespace sent on the request";
+    if ["", namespace].contains(&meta::namespace(body)) { Ok(()) } else { Err(Status::bad_request(message)) }
+}
+
 fn clear_system_fields(object: &mut Value) {
     let metadata = meta::metadata_mut(object);
-    for field in [
-        "uid",
-        "creationTimestamp",
-        "deletionTimestamp",
-        "deletionGracePeriodSeconds",
-        "generation",
-        "selfLink",
-    ] {
+    for field in
+        ["creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation", "selfLink"]
+    {
         metadata.remove(field);
     }
     metadata.insert("uid".into(), json!(meta::new_uid()));

@@ -11,6 +11,7 @@ use super::{Api, read, response, webhook};
 use crate::store::resources::{
     NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, SERVICE_ACCOUNTS,
 };
+use crate::store::status::object_details;
 use crate::store::{DeleteOptions, Propagation, meta};
 use crate::{FieldError, Status};
 
@@ -37,13 +38,8 @@ impl DeleteRequest {
         if !call.body.is_empty() {
             return DeleteRequest::from_value(call.json()?);
         }
-        let number = |name: &str| {
-            let text = call.param(name);
-            text.map(|t| t.parse::<i64>().map_err(|_| Status::bad_request(format!("{name}: not a number"))))
-                .transpose()
-        };
         Ok(DeleteRequest {
-            grace_period_seconds: number("gracePeriodSeconds")?,
+            grace_period_seconds: call.number("gracePeriodSeconds")?,
             propagation_policy: call.param("propagationPolicy").map(str::to_owned),
             orphan_dependents: call.has_param("orphanDependents").then(|| call.flag("orphanDependents")),
             dry_run: call.param("dryRun").map(|value| vec![value.to_owned()]),
@@ -92,15 +88,7 @@ fn invalid_policy_error(policy: &str) -> Status {
         &json!(policy),
         "must be one of Foreground, Background, Orphan, and orphanDependents must not be set with it",
     );
-    Status {
-        details: Some(json!({ "group": "meta.k8s.io", "kind": "DeleteOptions",
-            "causes": [{ "reason": error.reason, "message": error.message, "field": error.field }] })),
-        ..Status::new(
-            422,
-            "Invalid",
-            format!("DeleteOptions.meta.k8s.io \"\" is invalid: {}: {}", error.field, error.message),
-        )
-    }
+    Status::invalid_options("DeleteOptions", &error)
 }
 
 /// Parses an eviction's `deleteOptions`. Also returns the `dryRun` values, which the server does not validate here.
@@ -125,18 +113,15 @@ pub(super) fn delete(api: &Api, call: &Call, target: &Target) -> Result<Response
     let resource = target.stored;
     let returns_object =
         [&PODS, &NAMESPACES, &PERSISTENT_VOLUMES, &PERSISTENT_VOLUME_CLAIMS, &SERVICE_ACCOUNTS]
-            .iter()
-            .any(|k| **k == *resource);
+            .contains(&resource);
     if !is_removed && deletion.propagation == Propagation::Foreground {
         return Ok(read::object_response(api, call, target, 202, &object));
     }
     if !is_removed || returns_object {
         return Ok(read::object_response(api, call, target, 200, &object));
     }
-    let mut details = json!({ "name": target.name(), "kind": resource.plural, "uid": meta::uid(&object) });
-    if !resource.group.is_empty() {
-        details["group"] = json!(resource.group);
-    }
+    let mut details = object_details(resource.group, resource.plural, target.name());
+    details["uid"] = json!(meta::uid(&object));
     Ok(response::success(200, Some(details)))
 }
 
@@ -146,7 +131,7 @@ pub(super) fn delete_collection(api: &Api, call: &Call, target: &Target) -> Resu
         return Err(super::method_not_allowed());
     }
     let deletion = DeleteRequest::from_call(call)?.into_deletion()?;
-    let selection = Selection::new(call.param("labelSelector"), call.param("fieldSelector"), target)?;
+    let selection = Selection::new(call, target)?;
     webhook::admit(api, call, target, deletion.dry_run)?;
     let page = paging::list_page(api, call, target, &selection)?;
     for object in &page.items {

@@ -9,7 +9,7 @@ use super::request::Call;
 use super::{Api, response};
 use crate::store::Kinds;
 use crate::store::resources::PODS;
-use crate::{Resource, Status};
+use crate::{JsonExt, Resource, Status};
 
 const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
 const AGGREGATED_CONTENT_TYPE: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
@@ -31,29 +31,17 @@ struct Subresource {
 }
 
 fn subresources(resource: &'static Resource) -> Vec<Subresource> {
-    let mut entries = Vec::new();
-    if *resource == PODS {
-        entries.push(Subresource {
-            name: "eviction",
-            kind: "Eviction",
-            group_version: Some(("policy", "v1")),
-            verbs: &["create"],
-        });
-        entries.push(Subresource { name: "log", kind: "Pod", group_version: None, verbs: &["get"] });
-    }
-    let verbs = &["get", "patch", "update"];
-    if resource.scale {
-        entries.push(Subresource {
-            name: "scale",
-            kind: "Scale",
-            group_version: Some(("autoscaling", "v1")),
-            verbs,
-        });
-    }
-    if resource.status {
-        entries.push(Subresource { name: "status", kind: resource.kind, group_version: None, verbs });
-    }
-    entries
+    let (is_pod, verbs) = (*resource == PODS, &["get", "patch", "update"][..]);
+    let all = [
+        (is_pod, "eviction", "Eviction", Some(("policy", "v1")), &["create"][..]),
+        (is_pod, "log", "Pod", None, &["get"]),
+        (resource.scale, "scale", "Scale", Some(("autoscaling", "v1")), verbs),
+        (resource.status, "status", resource.kind, None, verbs),
+    ];
+    let served = all.into_iter().filter(|(is_served, ..)| *is_served);
+    served
+        .map(|(_, name, kind, group_version, verbs)| Subresource { name, kind, group_version, verbs })
+        .collect()
 }
 
 /// Handles a discovery request.
@@ -134,18 +122,21 @@ fn group(kinds: &Kinds, name: &str) -> Value {
     json!({ "name": name, "versions": [entry], "preferredVersion": entry })
 }
 
+fn add_aliases(entry: &mut Value, resource: &Resource) {
+    for (field, names) in [("shortNames", resource.short_names), ("categories", resource.categories)] {
+        if !names.is_empty() {
+            entry[field] = json!(names);
+        }
+    }
+}
+
 fn resource_list(kinds: &Kinds, group: &str, version: &str) -> Result<Value, Status> {
     let mut resources = Vec::new();
     for resource in kinds.all().filter(|resource| resource.group == group && resource.version == version) {
         let mut entry = json!({
             "name": resource.plural, "singularName": resource.singular, "namespaced": resource.namespaced, "kind": resource.kind, "verbs": VERBS,
         });
-        if !resource.short_names.is_empty() {
-            entry["shortNames"] = json!(resource.short_names);
-        }
-        if !resource.categories.is_empty() {
-            entry["categories"] = json!(resource.categories);
-        }
+        add_aliases(&mut entry, resource);
         resources.push(entry);
         for sub in subresources(resource) {
             let mut entry = json!({
@@ -177,17 +168,14 @@ fn resource_list(kinds: &Kinds, group: &str, version: &str) -> Result<Value, Sta
 }
 
 fn aggregated_discovery(kinds: &Kinds, groups: &[&str]) -> Response {
-    let items: Vec<Value> = groups
-        .iter()
-        .map(|group| {
-            let version = version_of(kinds, group);
-            let resources: Vec<Value> = aggregated_resources(kinds, group);
-            json!({
-                "metadata": { "name": group, "creationTimestamp": null },
-                "versions": [{ "version": version, "freshness": "Current", "resources": resources }],
-            })
+    let item = |group: &&str| {
+        let (version, resources) = (version_of(kinds, group), aggregated_resources(kinds, group));
+        json!({
+            "metadata": { "name": group, "creationTimestamp": null },
+            "versions": [{ "version": version, "freshness": "Current", "resources": resources }],
         })
-        .collect();
+    };
+    let items: Vec<Value> = groups.iter().map(item).collect();
     let body = json!({
         "kind": "APIGroupDiscoveryList", "apiVersion": "apidiscovery.k8s.io/v2", "metadata": {}, "items": items,
     });
@@ -202,24 +190,12 @@ fn aggregated_resources(kinds: &Kinds, group: &str) -> Vec<Value> {
             "resource": resource.plural, "scope": scope(resource.namespaced), "singularResource": resource.singular, "verbs": VERBS,
             "responseKind": { "group": resource.group, "version": resource.version, "kind": resource.kind },
         });
-        if !resource.short_names.is_empty() {
-            entry["shortNames"] = json!(resource.short_names);
-        }
-        if !resource.categories.is_empty() {
-            entry["categories"] = json!(resource.categories);
-        }
-        let subs: Vec<Value> = subresources(resource)
-            .into_iter()
-            .map(|sub| {
-                let (group, version) = sub.group_version.unwrap_or((resource.group, resource.version));
-                json!({
-                    "subresource": sub.name, "verbs": sub.verbs,
-                    "responseKind": { "group": group, "version": version, "kind": sub.kind },
-                })
-            })
-            .collect();
-        if !subs.is_empty() {
-            entry["subresources"] = json!(subs);
+        add_aliases(&mut entry, resource);
+        for sub in subresources(resource) {
+            let (group, version) = sub.group_version.unwrap_or((resource.group, resource.version));
+            let kind = json!({ "group": group, "version": version, "kind": sub.kind });
+            entry["subresources"]
+                .push_item(json!({ "subresource": sub.name, "verbs": sub.verbs, "responseKind": kind }));
         }
         entries.push(entry);
     }

@@ -1,8 +1,6 @@
 //! The API server as an in-memory service whose calls fail the way real connections do.
 
-use std::future::Future;
 use std::io;
-use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use axum::Router;
@@ -15,6 +13,7 @@ use super::Faults;
 use super::faults::{Connection, Dropped};
 use super::request::UserInfo;
 use crate::apiserver::BalancedConnection;
+use crate::wire::connection_reset;
 
 /// A tower service that wraps the router, for use with `kube::Client::new(endpoint, "default")`.
 ///
@@ -55,7 +54,7 @@ where
 {
     type Response = Response;
     type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = Result<Response, io::Error>> + Send>>;
+    type Future = futures::future::BoxFuture<'static, io::Result<Response>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), io::Error>> {
         Poll::Ready(Ok(()))
@@ -72,20 +71,23 @@ where
             if *connection.borrow() == Connection::Down {
                 return Err(refused());
             }
-            let reset = || io::Error::new(io::ErrorKind::ConnectionReset, "connection reset by peer");
             let request = request.map(Body::new);
             let respond = async {
                 let Some(line) = &line else {
                     return Ok(router.oneshot(request).await.unwrap_or_else(|never| match never {}));
                 };
                 let server = line.server().ok_or_else(refused)?;
-                server.serve(router, request).await.ok_or_else(reset)
+                server.serve(router, request).await.ok_or_else(connection_reset)
             };
             let response = tokio::select! {
                 response = respond => response?,
-                _ = connection.wait_for(|state| *state == Connection::Down) => return Err(reset()),
+                _ = connection.wait_for(|state| *state == Connection::Down) => return Err(connection_reset()),
             };
-            if response.extensions().get::<Dropped>().is_some() { Err(reset()) } else { Ok(response) }
+            if response.extensions().get::<Dropped>().is_some() {
+                Err(connection_reset())
+            } else {
+                Ok(response)
+            }
         })
     }
 }

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use serde_json::{Value, json};
 
 use super::request::Target;
+use crate::JsonExt;
 use crate::store::resources::EVENTS_V1;
 
 /// Pairs of a core field name and its `events.k8s.io` equivalent.
@@ -19,16 +20,11 @@ const FIELD_NAMES: &[(&str, &str)] = &[
 ];
 
 fn rename_fields(object: &Value, api_version: &str, to_new: bool) -> Value {
-    let Some(map) = object.as_object() else { return object.clone() };
-    let mut out: Value = map
-        .iter()
-        .map(|(field, value)| {
-            let found =
-                FIELD_NAMES.iter().find(|(old, new)| if to_new { old == field } else { new == field });
-            let name = found.map_or(field.as_str(), |(old, new)| if to_new { new } else { old });
-            (name.to_owned(), value.clone())
-        })
-        .collect();
+    let rename = |field: &str| {
+        let mut names = FIELD_NAMES.iter().map(|&(old, new)| if to_new { (old, new) } else { (new, old) });
+        names.find(|(from, _)| *from == field).map_or(field, |(_, to)| to).to_owned()
+    };
+    let mut out: Value = object.fields().map(|(field, value)| (rename(field), value.clone())).collect();
     out["apiVersion"] = json!(api_version);
     out
 }

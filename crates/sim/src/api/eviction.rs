@@ -11,7 +11,8 @@ use super::selector::matches_label_selector;
 use super::{Api, admission, deletion, response, webhook};
 use crate::store::resources::{POD_DISRUPTION_BUDGETS, PODS};
 use crate::store::{DeleteOptions, meta};
-use crate::{Object, Status, Store};
+use crate::world::read::{condition, generation, is_ready, phase};
+use crate::{JsonExt, Object, Status, Store};
 
 /// The maximum number of entries in a PDB's `disruptedPods`.
 const MAX_DISRUPTED_PODS: usize = 2000;
@@ -20,6 +21,9 @@ const MAX_ATTEMPTS: u32 = 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The `Retry-After` value while the disruption controller has not observed the PDB's spec.
 const RETRY_SECONDS: u32 = 10;
+
+const MULTIPLE_BUDGETS: &str =
+    "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";
 
 /// Handles an eviction request.
 pub(super) async fn create(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
@@ -41,15 +45,10 @@ fn read_body(call: &Call, target: &Target, body: &Value) -> Result<DeleteOptions
         let v = version.rsplit('/').next().unwrap_or_default();
         return Err(Status::bad_request(format!("{kind} in version {v:?} cannot be handled as a Eviction")));
     }
-    let (name, namespace) = (meta::name(body), meta::namespace(body));
-    if name != target.name() {
+    if meta::name(body) != target.name() {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
-    if !namespace.is_empty() && namespace != target.namespace() {
-        return Err(Status::bad_request(
-            "the namespace of the provided object does not match the namespace sent on the request",
-        ));
-    }
+    super::create::check_body_namespace(body, target.namespace())?;
     let in_query = call.dry_run("CreateOptions")?;
     let (mut options, in_body) = deletion::from_eviction(&body["deleteOptions"])?;
     if in_query && !in_body.is_empty() && in_body != ["All"] {
@@ -63,8 +62,7 @@ fn read_body(call: &Call, target: &Target, body: &Value) -> Result<DeleteOptions
 
 /// Returns `true` if the pod is pending, finished or terminating, so that PDBs do not apply (`canIgnorePDB`).
 fn can_ignore_budgets(pod: &Value) -> bool {
-    let phase = pod["status"]["phase"].as_str().unwrap_or_default();
-    matches!(phase, "Succeeded" | "Failed" | "Pending") || meta::is_deleting(pod)
+    matches!(phase(pod), "Succeeded" | "Failed" | "Pending") || meta::is_deleting(pod)
 }
 
 /// Deletes the pod immediately if PDBs do not apply to it. Returns whether it was deleted.
@@ -75,7 +73,7 @@ async fn try_delete_without_budget(
 ) -> Result<bool, Status> {
     let mut attempts = 0;
     loop {
-        let pod = read_pod(&api.store, target)?;
+        let pod = api.get_target(target)?;
         if !can_ignore_budgets(&pod) {
             return Ok(false);
         }
@@ -85,42 +83,26 @@ async fn try_delete_without_budget(
             guarded.resource_version = Some(meta::text(&pod, "resourceVersion").to_owned());
         }
         attempts += 1;
+        let may_retry = options.resource_version.is_none() && attempts < MAX_ATTEMPTS;
         match mark_and_delete(&api.store, target, guarded) {
-            Ok(()) => return Ok(true),
-            Err(status)
-                if status.code != 409 || options.resource_version.is_some() || attempts == MAX_ATTEMPTS =>
-            {
-                return Err(status);
-            }
-            Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+            Err(status) if status.code == 409 && may_retry => tokio::time::sleep(RETRY_INTERVAL).await,
+            result => return result.map(|()| true),
         }
     }
 }
 
-fn read_pod(store: &Store, target: &Target) -> Result<Object, Status> {
-    store.get(&PODS, target.namespace(), target.name()).ok_or_else(|| Status::not_found(&PODS, target.name()))
-}
-
 /// Evicts a pod that is subject to PDBs.
 fn evict(store: &Store, target: &Target, options: &DeleteOptions) -> Result<(), Status> {
-    let pod = read_pod(store, target)?;
+    let pod = store.require(&PODS, target.namespace(), target.name())?;
     let budgets = matching_budgets(store, &pod);
     let budget = match budgets.as_slice() {
         [] => return mark_and_delete(store, target, options.clone()),
         [only] => only,
-        _ => {
-            return Err(Status::new(
-                500,
-                "",
-                "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.",
-            ));
-        }
+        _ => return Err(Status::new(500, "", MULTIPLE_BUDGETS)),
     };
     if !is_ready(&pod) && allows_unready_eviction(budget) {
-        let guarded = DeleteOptions {
-            resource_version: Some(meta::text(&pod, "resourceVersion").to_owned()),
-            ..options.clone()
-        };
+        let resource_version = Some(meta::text(&pod, "resourceVersion").to_owned());
+        let guarded = DeleteOptions { resource_version, ..options.clone() };
         return mark_and_delete(store, target, guarded).map_err(|status| {
             // Report a conflict on the server's own precondition as retryable.
             let is_own_precondition = status.code == 409 && options.resource_version.is_none();
@@ -133,16 +115,9 @@ fn evict(store: &Store, target: &Target, options: &DeleteOptions) -> Result<(), 
 
 fn matching_budgets(store: &Store, pod: &Value) -> Vec<Object> {
     let labels = &pod["metadata"]["labels"];
-    store
-        .list(&POD_DISRUPTION_BUDGETS, Some(meta::namespace(pod)))
-        .into_iter()
-        .filter(|budget| matches_label_selector(&budget["spec"]["selector"], labels).unwrap_or(false))
-        .collect()
-}
-
-fn is_ready(pod: &Value) -> bool {
-    let conditions = pod["status"]["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
-    conditions.iter().any(|c| c["type"] == "Ready" && c["status"] == "True")
+    let mut budgets = store.list(&POD_DISRUPTION_BUDGETS, Some(meta::namespace(pod)));
+    budgets.retain(|budget| matches_label_selector(&budget["spec"]["selector"], labels).unwrap_or(false));
+    budgets
 }
 
 /// Returns `true` if an unready pod may be evicted without consuming a disruption.
@@ -153,7 +128,7 @@ fn allows_unready_eviction(budget: &Value) -> bool {
 }
 
 fn status_count(budget: &Value, field: &str) -> i64 {
-    budget["status"][field].as_i64().unwrap_or(0)
+    budget["status"][field].int()
 }
 
 /// Consumes one of the PDB's allowed disruptions (`checkAndDecrement`).
@@ -165,27 +140,21 @@ fn consume_disruption(store: &Store, budget: &Object, pod: &str, dry_run: bool) 
         let remaining = status_count(budget, "disruptionsAllowed") - 1;
         budget["status"]["disruptionsAllowed"] = json!(remaining);
         if remaining == 0 {
-            mark_insufficient(budget, &now);
+            let condition = json!({
+                "type": "DisruptionAllowed", "status": "False", "reason": "InsufficientPods", "message": "",
+                "observedGeneration": budget["metadata"]["generation"],
+            });
+            replace_condition(budget, condition, &now);
         }
-        let mut disrupted = budget["status"]["disruptedPods"].take();
-        if !disrupted.is_object() {
-            disrupted = json!({});
-        }
-        disrupted[pod] = json!(now);
-        budget["status"]["disruptedPods"] = disrupted;
+        budget["status"]["disruptedPods"].ensure_object().insert(pod.to_owned(), json!(now));
         Ok(())
     };
-    if dry_run {
-        store.dry_run_modify(&POD_DISRUPTION_BUDGETS, namespace, name, decrement).map(drop)
-    } else {
-        store.try_modify(&POD_DISRUPTION_BUDGETS, namespace, name, decrement).map(drop)
-    }
+    store.modify_or_dry_run(&POD_DISRUPTION_BUDGETS, namespace, name, dry_run, decrement).map(drop)
 }
 
 fn check_disruption_allowed(budget: &Value) -> Result<(), Status> {
     let name = meta::name(budget);
-    let generation = budget["metadata"]["generation"].as_i64().unwrap_or(0);
-    if status_count(budget, "observedGeneration") < generation {
+    if status_count(budget, "observedGeneration") < generation(budget) {
         return Err(stale_budget_error(name));
     }
     let allowed = status_count(budget, "disruptionsAllowed");
@@ -201,40 +170,22 @@ fn check_disruption_allowed(budget: &Value) -> Result<(), Status> {
 }
 
 fn forbidden_error(name: &str, message: &str) -> Status {
-    Status {
-        details: Some(json!({ "name": name, "group": "policy", "kind": "poddisruptionbudget" })),
-        ..Status::new(
-            403,
-            "Forbidden",
-            format!("poddisruptionbudget.policy {name:?} is forbidden: {message}"),
-        )
-    }
+    Status::new(403, "Forbidden", format!("poddisruptionbudget.policy {name:?} is forbidden: {message}"))
+        .with_details(json!({ "name": name, "group": "policy", "kind": "poddisruptionbudget" }))
 }
 
 fn describe_violation(budget: &Value) -> String {
-    let name = meta::name(budget);
-    let conditions = budget["status"]["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let condition = conditions.iter().find(|c| c["type"] == "DisruptionAllowed" && c["status"] == "False");
-    let detail = condition
-        .map(|c| (c["reason"].as_str().unwrap_or_default(), c["message"].as_str().unwrap_or_default()))
-        .filter(|(_, message)| !message.is_empty());
+    let condition = condition(budget, "DisruptionAllowed").filter(|c| c["status"] == "False");
+    let detail = condition.map(|c| (c["reason"].text(), c["message"].text()));
     let (current, desired) = (status_count(budget, "currentHealthy"), status_count(budget, "desiredHealthy"));
-    match detail {
-        Some(("SyncFailed", message)) => {
-            format!(
-                "The disruption budget {name} does not allow evicting pods currently because it failed sync: {message}"
-            )
-        }
-        _ if current <= desired => {
-            format!("The disruption budget {name} needs {desired} healthy pods and has {current} currently")
-        }
-        Some((reason, message)) => {
-            format!(
-                "The disruption budget {name} does not allow evicting pods currently ({reason}): {message}"
-            )
-        }
-        None => format!("The disruption budget {name} does not allow evicting pods currently"),
-    }
+    let refusal = "does not allow evicting pods currently";
+    let problem = match detail.filter(|(_, message)| !message.is_empty()) {
+        Some(("SyncFailed", message)) => format!("{refusal} because it failed sync: {message}"),
+        _ if current <= desired => format!("needs {desired} healthy pods and has {current} currently"),
+        Some((reason, message)) => format!("{refusal} ({reason}): {message}"),
+        None => refusal.to_owned(),
+    };
+    format!("The disruption budget {} {problem}", meta::name(budget))
 }
 
 fn violation_error(message: &str) -> Status {
@@ -247,30 +198,17 @@ fn stale_budget_error(name: &str) -> Status {
         .with_retry_after(RETRY_SECONDS)
 }
 
-fn mark_insufficient(budget: &mut Value, now: &str) {
-    let generation = budget["metadata"]["generation"].clone();
-    set_condition(
-        &mut budget["status"],
-        json!({
-            "type": "DisruptionAllowed", "status": "False", "reason": "InsufficientPods", "message": "",
-            "observedGeneration": generation, "lastTransitionTime": now,
-        }),
-    );
-}
-
-/// Sets a condition, keeping its transition time if its status is unchanged.
-fn set_condition(status: &mut Value, mut condition: Value) {
-    let mut conditions = status["conditions"].as_array().cloned().unwrap_or_default();
-    match conditions.iter_mut().find(|c| c["type"] == condition["type"]) {
-        Some(old) => {
-            if old["status"] == condition["status"] {
-                condition["lastTransitionTime"] = old["lastTransitionTime"].clone();
-            }
-            *old = condition;
-        }
-        None => conditions.push(condition),
+/// Replaces a condition entirely, but keeps its transition time if its status is unchanged.
+fn replace_condition(object: &mut Value, mut condition: Value, now: &str) {
+    condition["lastTransitionTime"] = now.into();
+    let conditions = &mut object["status"]["conditions"];
+    let Some(old) = conditions.items_mut().iter_mut().find(|c| c["type"] == condition["type"]) else {
+        return conditions.push_item(condition);
+    };
+    if old["status"] == condition["status"] {
+        condition["lastTransitionTime"] = old["lastTransitionTime"].take();
     }
-    status["conditions"] = Value::Array(conditions);
+    *old = condition;
 }
 
 /// Adds the `DisruptionTarget` condition to the pod and deletes it (`addConditionAndDeletePod`).
@@ -284,10 +222,9 @@ fn mark_and_delete(store: &Store, target: &Target, mut options: DeleteOptions) -
             options.check_preconditions(&PODS, pod)?;
             let condition = json!({
                 "type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
-                "message": "Eviction API: evicting", "lastTransitionTime": now,
+                "message": "Eviction API: evicting",
             });
-            meta::child_mut(pod, "status");
-            set_condition(&mut pod["status"], condition);
+            replace_condition(pod, condition, &now);
             Ok(())
         })?;
         if options.resource_version.is_some() {

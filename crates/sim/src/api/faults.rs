@@ -4,7 +4,7 @@
 //! The scenario and the server share one `Faults`. A `Rule` applies to matching requests a number of times or for a
 //! duration. `Connection` affects the whole server and is also read by its listeners.
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +22,7 @@ use super::webhook::Webhook;
 use super::{Rejection, response};
 use crate::Status;
 use crate::store::meta;
+use crate::store::status::MODIFIED;
 
 /// The state of connections to the server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -114,9 +115,22 @@ pub struct ServiceFault {
 
 #[derive(Debug)]
 struct ActiveRule {
+    /// The rule, whose `times` counts the remaining uses.
     rule: Rule,
-    remaining: Option<u32>,
     expires_at: Option<Instant>,
+}
+
+impl ActiveRule {
+    /// Consumes one use and returns the effect, if the rule matches the request.
+    fn take(&mut self, attributes: &Attributes) -> Option<Effect> {
+        let rule = Some(&mut self.rule).filter(|rule| rule.matching.matches(attributes))?;
+        rule.times = rule.times.map(|times| times - 1);
+        Some(rule.effect.clone())
+    }
+}
+
+fn is_pending(expires_at: Option<Instant>) -> bool {
+    expires_at.is_none_or(|expires_at| Instant::now() < expires_at)
 }
 
 #[derive(Debug, Default)]
@@ -129,26 +143,24 @@ struct FaultState {
     generation: u64,
 }
 
-/// A handle to the active faults. Clones share state.
-#[derive(Debug, Clone)]
-pub struct Faults {
-    state: Arc<Mutex<FaultState>>,
-    connection: Arc<watch::Sender<Connection>>,
+impl FaultState {
+    /// Drops the rules that have expired or are used up, and returns the others.
+    fn active_rules(&mut self) -> impl Iterator<Item = &mut ActiveRule> {
+        self.rules.retain(|active| active.rule.times != Some(0) && is_pending(active.expires_at));
+        self.rules.iter_mut()
+    }
 }
 
-impl Default for Faults {
-    fn default() -> Faults {
-        Faults { state: Arc::default(), connection: Arc::new(watch::Sender::new(Connection::Open)) }
-    }
+/// A handle to the active faults. Clones share state.
+#[derive(Debug, Clone, Default)]
+pub struct Faults {
+    state: Arc<Mutex<FaultState>>,
+    connection: watch::Sender<Connection>,
 }
 
 impl Faults {
     pub fn new() -> Faults {
         Faults::default()
-    }
-
-    fn lock_state(&self) -> MutexGuard<'_, FaultState> {
-        self.state.lock()
     }
 
     /// Subscribes to the connection state.
@@ -158,18 +170,18 @@ impl Faults {
 
     /// Sets the connection state until it is changed again.
     pub fn set_connection(&self, state: Connection) {
-        self.lock_state().generation += 1;
+        self.state.lock().generation += 1;
         self.connection.send_replace(state);
     }
 
     /// Sets the connection state for `duration`. Must be called within a Tokio runtime.
     pub fn set_connection_for(&self, state: Connection, duration: Duration) {
         self.set_connection(state);
-        let generation = self.lock_state().generation;
+        let generation = self.state.lock().generation;
         let faults = self.clone();
         tokio::spawn(async move {
             tokio::time::sleep(duration).await;
-            if faults.lock_state().generation == generation {
+            if faults.state.lock().generation == generation {
                 faults.set_connection(Connection::Open);
             }
         });
@@ -178,8 +190,7 @@ impl Faults {
     /// Adds a rule. If several rules match a request, their delays add up and the first other effect wins.
     pub fn add(&self, rule: Rule) {
         let expires_at = rule.duration.map(|duration| Instant::now() + duration);
-        let remaining = rule.times;
-        self.lock_state().rules.push(ActiveRule { rule, remaining, expires_at });
+        self.state.lock().rules.push(ActiveRule { rule, expires_at });
     }
 
     /// Denies the matching requests with a 403.
@@ -189,7 +200,7 @@ impl Faults {
 
     /// Adds an admission webhook or policy.
     pub fn add_webhook(&self, webhook: Webhook) {
-        self.lock_state().webhooks.push(webhook);
+        self.state.lock().webhooks.push(webhook);
     }
 
     /// Degrades a Service for `duration`, or indefinitely if it is `None`.
@@ -201,76 +212,54 @@ impl Faults {
         duration: Option<Duration>,
     ) {
         let expires_at = duration.map(|duration| Instant::now() + duration);
-        self.lock_state().service_faults.insert((namespace.to_owned(), name.to_owned()), (fault, expires_at));
+        self.state.lock().service_faults.insert((namespace.to_owned(), name.to_owned()), (fault, expires_at));
     }
 
     /// Returns a Service's current fault, or the default if it has none.
     pub(super) fn service_fault(&self, namespace: &str, name: &str) -> ServiceFault {
-        let state = self.lock_state();
+        let state = self.state.lock();
         let found = state.service_faults.get(&(namespace.to_owned(), name.to_owned()));
-        let active =
-            found.filter(|(_, expires_at)| expires_at.is_none_or(|expires_at| expires_at > Instant::now()));
-        active.map(|(fault, _)| fault.clone()).unwrap_or_default()
+        found
+            .filter(|(_, expires_at)| is_pending(*expires_at))
+            .map(|(fault, _)| fault.clone())
+            .unwrap_or_default()
     }
 
     /// Removes all rules, webhooks, Service faults and connection faults.
     pub fn clear(&self) {
-        {
-            let mut state = self.lock_state();
-            state.service_faults.clear();
-            state.rules.clear();
-            state.webhooks.clear();
-        }
+        let mut state = self.state.lock();
+        *state = FaultState { generation: state.generation, ..FaultState::default() };
+        drop(state);
         self.set_connection(Connection::Open);
     }
 
-    /// Returns `true` if a `Forbid` rule matches, consuming one of its uses.
+    /// Returns `true` if the user's role or a `Forbid` rule denies the request. A rule consumes one of its uses.
     pub(super) fn forbids(&self, attributes: &Attributes) -> bool {
-        self.take_effect(attributes, |effect| *effect == Effect::Forbid).is_some()
+        super::roles::is_forbidden(attributes)
+            || self.take_effect(attributes, |effect| *effect == Effect::Forbid).is_some()
     }
 
     /// Returns the effect of the first active, matching rule that `predicate` accepts, consuming one of its uses.
     fn take_effect(&self, attributes: &Attributes, predicate: impl Fn(&Effect) -> bool) -> Option<Effect> {
-        let now = Instant::now();
-        let mut state = self.lock_state();
+        let mut state = self.state.lock();
         state
-            .rules
-            .retain(|a| a.remaining != Some(0) && a.expires_at.is_none_or(|expires_at| now < expires_at));
-        let found = state
-            .rules
-            .iter_mut()
-            .find(|a| predicate(&a.rule.effect) && a.rule.matching.matches(attributes))?;
-        if let Some(remaining) = &mut found.remaining {
-            *remaining -= 1;
-        }
-        Some(found.rule.effect.clone())
+            .active_rules()
+            .filter(|active| predicate(&active.rule.effect))
+            .find_map(|active| active.take(attributes))
     }
 
     fn take_delay(&self, attributes: &Attributes) -> Duration {
-        let now = Instant::now();
-        let mut state = self.lock_state();
-        let mut sum = 0;
-        for active in &mut state.rules {
-            let live =
-                active.remaining != Some(0) && active.expires_at.is_none_or(|expires_at| now < expires_at);
-            if let Effect::DelayMs(millis) = active.rule.effect
-                && live
-                && active.rule.matching.matches(attributes)
-            {
-                sum += millis;
-                if let Some(remaining) = &mut active.remaining {
-                    *remaining -= 1;
-                }
-            }
-        }
-        Duration::from_millis(sum)
+        let delay = |active: &mut ActiveRule| match active.rule.effect {
+            Effect::DelayMs(millis) => active.take(attributes).map(|_| millis),
+            _ => None,
+        };
+        Duration::from_millis(self.state.lock().active_rules().filter_map(delay).sum())
     }
 
     /// Applies connection faults, delays and injected errors before the request is handled.
     pub(super) async fn intercept(&self, call: &Call) -> Result<(), Rejection> {
         let mut connection = self.connection();
-        let hung = *connection.borrow() == Connection::Hanging;
-        if hung {
+        if *connection.borrow() == Connection::Hanging {
             let _ = connection.wait_for(|state| *state != Connection::Hanging).await;
         }
         if *connection.borrow() == Connection::Down {
@@ -286,32 +275,23 @@ impl Faults {
             Some(Effect::Throttle(seconds)) => Err(Rejection::Raw(throttled(seconds))),
             Some(Effect::Fail(code)) => Err(status_for_code(code, &attributes).into()),
             Some(Effect::Drop) => Err(Rejection::Raw(dropped())),
-            Some(Effect::Hang) => {
-                std::future::pending::<()>().await;
-                Ok(())
-            }
+            Some(Effect::Hang) => std::future::pending().await,
         }
     }
 
     /// Fails with a 403 if the user's role or a rule forbids the request.
     pub(super) fn authorize(&self, call: &Call) -> Result<(), Status> {
         let attributes = Attributes::from_call(call);
-        if super::roles::is_forbidden(&attributes) || self.forbids(&attributes) {
-            Err(attributes.forbidden())
-        } else {
-            Ok(())
-        }
+        if self.forbids(&attributes) { Err(attributes.forbidden()) } else { Ok(()) }
     }
 
     /// Returns the webhooks that review a change, in order, up to the first that denies it. Consumes one use of each.
     pub(super) fn take_webhooks(&self, attributes: &Attributes, labels: &Value) -> Vec<Webhook> {
-        let mut state = self.lock_state();
+        let mut state = self.state.lock();
         let mut webhooks = Vec::new();
         for webhook in state.webhooks.iter_mut().filter(|webhook| webhook.matches(attributes, labels)) {
             webhooks.push(webhook.clone());
-            if let Some(remaining) = &mut webhook.times {
-                *remaining -= 1;
-            }
+            webhook.times = webhook.times.map(|times| times - 1);
             if !webhook.passes && webhook.moves.is_none() {
                 break;
             }
@@ -343,15 +323,14 @@ fn status_for_code(code: u16, attributes: &Attributes) -> Status {
     match code {
         401 => Status::new(401, "Unauthorized", "Unauthorized"),
         403 => attributes.forbidden(),
-        409 => Status::new(
-            409,
-            "Conflict",
-            format!(
-                "Operation cannot be fulfilled on {} {:?}: the object has been modified; please apply your changes to \
-                 the latest version and try again",
-                attributes.plural, attributes.name
-            ),
-        ),
+        409 => {
+            let Attributes { plural, name, .. } = attributes;
+            Status::new(
+                409,
+                "Conflict",
+                format!("Operation cannot be fulfilled on {plural} {name:?}: {MODIFIED}"),
+            )
+        }
         429 => Status::new(429, "TooManyRequests", "the server has received too many requests"),
         503 => Status::new(503, "ServiceUnavailable", "the server is currently unable to handle the request"),
         504 => Status::new(504, "Timeout", "Timeout: request did not complete within the allotted timeout"),
@@ -367,12 +346,10 @@ pub(super) fn matches_glob(pattern: &str, text: &str) -> bool {
     let parts: Vec<&str> = rest.split('*').collect();
     let Some((last, middle)) = parts.split_last() else { return true };
     for part in middle {
-        match text.find(part) {
-            Some(index) => text = &text[index + part.len()..],
-            None => return false,
-        }
+        let Some((_, after)) = text.split_once(part) else { return false };
+        text = after;
     }
-    text.len() >= last.len() && text.ends_with(last)
+    text.ends_with(last)
 }
 
 #[cfg(test)]

@@ -3,10 +3,11 @@
 
 use serde_json::{Map, Value, json};
 
-use super::request::Call;
+use super::Api;
+use super::request::{Call, Target};
 use super::strategic::{ListKind, list_kind};
-use crate::Resource;
 use crate::store::meta;
+use crate::{JsonExt, Resource};
 
 /// Metadata fields that no manager owns.
 const SYSTEM_FIELDS: &[&str] = &[
@@ -34,8 +35,8 @@ pub(super) struct Writer {
 
 impl Writer {
     /// Creates the writer for a request other than an apply.
-    pub(super) fn from_call(call: &Call, subresource: Option<&str>, time: String) -> Writer {
-        let subresource = subresource.unwrap_or_default().to_owned();
+    pub(super) fn new(api: &Api, call: &Call, target: &Target) -> Writer {
+        let (subresource, time) = (target.subresource.clone().unwrap_or_default(), api.store.now());
         Writer { manager: call.field_manager(), operation: "Update", subresource, time }
     }
 
@@ -43,7 +44,7 @@ impl Writer {
     pub(super) fn owns(&self, entry: &Value) -> bool {
         entry["manager"] == self.manager.as_str()
             && entry["operation"] == self.operation
-            && entry["subresource"].as_str().unwrap_or_default() == self.subresource
+            && entry["subresource"].text() == self.subresource
     }
 
     fn entry(&self, resource: &Resource, fields: &Value) -> Value {
@@ -93,12 +94,9 @@ fn field_set_at(value: &Value, depth: usize, parent: &str, name: &str) -> Value 
 
 /// Returns the set of all fields in `object`, except system fields.
 pub(super) fn field_set(object: &Value) -> Value {
-    without_empty_metadata(field_set_at(object, 0, "", ""))
-}
-
-fn without_empty_metadata(mut set: Value) -> Value {
-    if let Some(map) = set.as_object_mut() {
-        map.retain(|name, inner| name != "f:metadata" || inner.as_object().is_some_and(|m| !m.is_empty()));
+    let mut set = field_set_at(object, 0, "", "");
+    if is_leaf(&set["f:metadata"]) {
+        set.remove_field("f:metadata");
     }
     set
 }
@@ -177,8 +175,7 @@ pub(super) fn difference(a: &Value, b: &Value) -> Value {
         .filter_map(|(name, inner)| {
             let Some(other) = right.get(name) else { return Some((name.clone(), inner.clone())) };
             let rest = difference(inner, other);
-            let has_remainder = rest.as_object().is_some_and(|map| !map.is_empty());
-            has_remainder.then(|| (name.clone(), rest))
+            (!is_leaf(&rest)).then(|| (name.clone(), rest))
         })
         .collect()
 }
@@ -190,9 +187,7 @@ pub(super) fn intersection(a: &Value, b: &Value) -> Value {
         .filter_map(|(name, inner)| {
             let other = right.get(name)?;
             let shared = intersection(inner, other);
-            let leaf = is_leaf(inner) || is_leaf(other);
-            let has_shared = shared.as_object().is_some_and(|map| !map.is_empty());
-            (leaf || has_shared).then(|| (name.clone(), shared))
+            (is_leaf(inner) || is_leaf(other) || !is_leaf(&shared)).then(|| (name.clone(), shared))
         })
         .collect()
 }
@@ -204,19 +199,15 @@ fn is_leaf(set: &Value) -> bool {
 /// Updates the `managedFields` of `new` after a write other than an apply. The writer takes ownership of the fields it
 /// changed.
 pub(super) fn track_update(resource: &Resource, old: &Value, new: &mut Value, writer: &Writer) {
-    let previous = old["metadata"]["managedFields"].clone();
-    let reset = new["metadata"]["managedFields"].as_array().is_some_and(|submitted| {
-        !previous.is_null()
-            && (submitted.is_empty() || submitted.iter().all(|e| e.as_object().is_some_and(Map::is_empty)))
-    });
-    let mut entries = if reset { Vec::new() } else { previous.as_array().cloned().unwrap_or_default() };
+    let (previous, submitted) =
+        (&old["metadata"]["managedFields"], new["metadata"]["managedFields"].as_array());
+    let reset =
+        !previous.is_null() && submitted.is_some_and(|all| all.iter().all(|entry| *entry == json!({})));
+    let mut entries = if reset { Vec::new() } else { previous.items().to_vec() };
     let mut written = changed(old, new);
-    if resource.status
-        && writer.subresource.is_empty()
-        && let Some(fields) = written.as_object_mut()
-    {
+    if resource.status && writer.subresource.is_empty() {
         // The status belongs to whoever writes `/status`, even if the server set its initial value.
-        fields.remove("f:status");
+        written.remove_field("f:status");
     }
     if !is_leaf(&written) && !reset {
         let before = entries.iter().find(|entry| writer.owns(entry)).map(|entry| entry["fieldsV1"].clone());
@@ -234,8 +225,7 @@ pub(super) fn track_update(resource: &Resource, old: &Value, new: &mut Value, wr
 fn set_managed_fields(object: &mut Value, mut entries: Vec<Value>) {
     let existing = field_set(object);
     for entry in &mut entries {
-        let fields = intersection(&entry["fieldsV1"], &existing);
-        entry["fieldsV1"] = fields;
+        entry["fieldsV1"] = intersection(&entry["fieldsV1"], &existing);
     }
     entries.retain(|entry| !is_leaf(&entry["fieldsV1"]));
     let metadata = meta::metadata_mut(object);
@@ -256,7 +246,7 @@ pub(super) fn track_apply(
     applied: &Value,
     forced: &Value,
 ) {
-    let mut entries = old["metadata"]["managedFields"].as_array().cloned().unwrap_or_default();
+    let mut entries = old["metadata"]["managedFields"].items().to_vec();
     let same = entries.iter().any(|entry| writer.owns(entry) && entry["fieldsV1"] == *applied);
     for entry in entries.iter_mut().filter(|entry| !writer.owns(entry)) {
         entry["fieldsV1"] = difference(&entry["fieldsV1"], forced);

@@ -6,17 +6,15 @@
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::io;
 use std::sync::Arc;
 
 use axum::body::Body;
 use axum::response::Response;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use futures::{SinkExt, StreamExt};
 use http::{HeaderValue, StatusCode, header};
 use hyper_util::rt::TokioIo;
-use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
@@ -26,9 +24,8 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 
 use super::Api;
 use super::request::{Call, Target};
-use crate::Status;
-use crate::store::resources::PODS;
 use crate::wire::{Dial, connection_refused};
+use crate::{JsonExt, Status};
 
 const PROTOCOL: &str = "v4.channel.k8s.io";
 /// The maximum number of bytes read from a port at a time.
@@ -39,12 +36,6 @@ const MAX_PORTS: usize = 128;
 /// The listeners on each node's loopback interface, keyed by node and port. Clones share state.
 #[derive(Clone, Default)]
 pub struct Loopbacks(Arc<Mutex<BTreeMap<(String, u16), Dial>>>);
-
-impl fmt::Debug for Loopbacks {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Loopbacks")
-    }
-}
 
 impl Loopbacks {
     /// Registers listeners for `ports` on `node`.
@@ -76,10 +67,7 @@ impl ConnectionGuard {
 
 /// Upgrades the request to a WebSocket and forwards the requested ports. Only host-network pods are reachable.
 pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
-    let pod = api
-        .store
-        .get(&PODS, target.namespace(), target.name())
-        .ok_or_else(|| Status::not_found(&PODS, target.name()))?;
+    let pod = api.get_target(target)?;
     let offered = call.header("sec-websocket-protocol").unwrap_or_default();
     let is_supported = offered.split(',').any(|protocol| protocol.trim() == PROTOCOL);
     let key = call.header("sec-websocket-key").filter(|_| is_supported);
@@ -94,21 +82,17 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
     if ports.len() > MAX_PORTS {
         return Err(Status::bad_request(format!("cannot forward more than {MAX_PORTS} ports")));
     }
-    let text = |pointer: &str| pod.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
-    let node = text("/spec/nodeName");
-    if !api.options.network.is_reachable(&node) {
-        let message = format!(
-            "error dialing backend: dial tcp {}:10250: connect: no route to host",
-            text("/status/hostIP")
-        );
+    let node = pod["spec"]["nodeName"].text();
+    if !api.options.network.is_reachable(node) {
+        let host = pod["status"]["hostIP"].text();
+        let message = format!("error dialing backend: dial tcp {host}:10250: connect: no route to host");
         return Err(Status::new(500, "InternalError", message));
     }
     let is_host_network = pod["spec"]["hostNetwork"] == true;
     let dial = |port: &u16| {
-        if is_host_network { api.options.loopbacks.dial(&node, *port) } else { Err(connection_refused()) }
+        if is_host_network { api.options.loopbacks.dial(node, *port) } else { Err(connection_refused()) }
     };
-    let streams: Vec<(u16, io::Result<DuplexStream>)> =
-        ports.iter().map(|port| (*port, dial(port))).collect();
+    let streams = ports.iter().map(|port| (*port, dial(port))).collect();
     tokio::spawn(async move {
         if let Ok(upgraded) = upgrade.await {
             let socket = WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, None).await;
@@ -117,16 +101,14 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
         drop(guard);
     });
     let accept = HeaderValue::from_str(&derive_accept_key(key.as_bytes()));
+    let accept = accept.map_err(|_| Status::bad_request("the key of the WebSocket is none"))?;
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let headers = response.headers_mut();
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
     headers.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(PROTOCOL));
-    headers.insert(
-        header::SEC_WEBSOCKET_ACCEPT,
-        accept.map_err(|_| Status::bad_request("the key of the WebSocket is none"))?,
-    );
+    headers.insert(header::SEC_WEBSOCKET_ACCEPT, accept);
     Ok(response)
 }
 
@@ -197,10 +179,7 @@ async fn read_port(mut reader: ReadHalf<DuplexStream>, channel: u8, frames: mpsc
 }
 
 fn frame(channel: u8, data: &[u8]) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(data.len() + 1);
-    bytes.put_u8(channel);
-    bytes.put_slice(data);
-    bytes.freeze()
+    [&[channel], data].concat().into()
 }
 
 #[cfg(test)]

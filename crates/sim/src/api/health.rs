@@ -1,7 +1,5 @@
 //! The `/healthz`, `/livez` and `/readyz` endpoints, including `?verbose`, `?exclude=CHECK` and individual check paths.
 
-use std::fmt::Write;
-
 use axum::response::Response;
 
 use super::request::Call;
@@ -61,17 +59,13 @@ pub(super) fn handle(api: &Api, path: &str, call: &Call) -> Response {
     let mut lines = String::new();
     let mut healthy = true;
     for check in checks {
-        let excluded = call.param("exclude") == Some(check);
-        let line = if excluded {
-            writeln!(lines, "[+]{check} excluded: ok")
-        } else if passes(check) {
-            writeln!(lines, "[+]{check} ok")
-        } else {
-            healthy = false;
-            writeln!(lines, "[-]{check} failed: reason withheld")
+        let (sign, result) = match check {
+            _ if call.param("exclude") == Some(check) => ('+', "excluded: ok"),
+            _ if passes(check) => ('+', "ok"),
+            _ => ('-', "failed: reason withheld"),
         };
-        // Writing to a `String` cannot fail.
-        let _ = line;
+        healthy &= sign == '+';
+        lines.push_str(&format!("[{sign}]{check} {result}\n"));
     }
     match (healthy, call.flag("verbose")) {
         (true, false) => response::text(200, "ok"),

@@ -21,7 +21,8 @@ use crate::store::clock;
 use crate::store::resources::PODS;
 use crate::world::fingerprint;
 use crate::world::pods::LOG;
-use crate::{Object, Status};
+use crate::world::read::{annotation, text};
+use crate::{JsonExt, Status};
 
 /// The time between log lines, in seconds.
 const LINE_INTERVAL_SECS: i64 = 2;
@@ -56,7 +57,7 @@ struct LogOptions {
 
 /// Responds with a container's log, streaming new lines if `follow` is set.
 pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
-    let pod = read_pod(api, target)?;
+    let pod = api.get_target(target)?;
     let container = select_container(&pod, target.name(), call.param("container"))?;
     let node = text(&pod, "/spec/nodeName").to_owned();
     if node.is_empty() {
@@ -70,11 +71,11 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
         );
         return Err(Status::new(500, "", message));
     }
-    let run = select_run(&pod, &container, has_flag(call, "previous"))?;
+    let run = select_run(&pod, &container, call.flag("previous"))?;
     let now = api.store.clock().timestamp();
     let options = LogOptions::from_call(call, now)?;
     let (text, next) = run.read_log(now, &options);
-    if !has_flag(call, "follow") || run.ended.is_some() {
+    if !call.flag("follow") || run.ended.is_some() {
         return Ok(response::text(200, text));
     }
     let follower =
@@ -85,39 +86,20 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
     Ok(response::build(200, "text/plain", Body::from_stream(first.chain(later))))
 }
 
-fn has_flag(call: &Call, name: &str) -> bool {
-    call.has_param(name) && call.flag(name)
-}
-
-fn read_pod(api: &Api, target: &Target) -> Result<Object, Status> {
-    let found = api.store.get(&PODS, target.namespace(), target.name());
-    found.ok_or_else(|| Status::not_found(&PODS, target.name()))
-}
-
-fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
-    value.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
-}
-
 /// Returns the requested container's name, defaulting to the pod's only container.
 fn select_container(pod: &Value, name: &str, requested: Option<&str>) -> Result<String, Status> {
-    let names = |list: &str| -> Vec<String> {
-        let containers = pod["spec"][list].as_array().into_iter().flatten();
-        containers.map(|container| text(container, "/name").to_owned()).collect()
-    };
+    let names = |list: &str| pod["spec"][list].items().iter().map(|c| c["name"].text()).collect::<Vec<_>>();
     let (main, init) = (names("containers"), names("initContainers"));
     match (requested, main.as_slice()) {
-        (Some(requested), _) if main.iter().chain(&init).any(|candidate| candidate == requested) => {
-            Ok(requested.to_owned())
+        (Some(wanted), _) if main.contains(&wanted) || init.contains(&wanted) => Ok(wanted.to_owned()),
+        (Some(wanted), _) => {
+            Err(Status::bad_request(format!("container {wanted} is not valid for pod {name}")))
         }
-        (Some(requested), _) => {
-            Err(Status::bad_request(format!("container {requested} is not valid for pod {name}")))
-        }
-        (None, [only]) => Ok(only.clone()),
+        (None, &[only]) => Ok(only.to_owned()),
         (None, _) => {
-            let mut message = format!(
-                "a container name must be specified for pod {name}, choose one of: [{}]",
-                main.join(" ")
-            );
+            let main = main.join(" ");
+            let mut message =
+                format!("a container name must be specified for pod {name}, choose one of: [{main}]");
             if !init.is_empty() {
                 message.push_str(&format!(" or one of the init containers: [{}]", init.join(" ")));
             }
@@ -129,30 +111,20 @@ fn select_container(pod: &Value, name: &str, requested: Option<&str>) -> Result<
 /// Returns the container's most recent run, or the one before it if `previous` is set.
 fn select_run(pod: &Value, container: &str, previous: bool) -> Result<ContainerRun, Status> {
     let name = text(pod, "/metadata/name");
-    let statuses = ["containerStatuses", "initContainerStatuses"];
-    let status = statuses
-        .iter()
-        .flat_map(|list| pod["status"][list].as_array().into_iter().flatten())
-        .find(|status| status["name"] == container)
-        .cloned()
-        .unwrap_or_default();
+    let statuses = ["containerStatuses", "initContainerStatuses"].map(|list| pod["status"][list].items());
+    let status =
+        statuses.into_iter().flatten().find(|status| status["name"] == container).unwrap_or(&Value::Null);
     let (last, state) = (&status["lastState"]["terminated"], &status["state"]);
-    let custom_lines = || {
-        let annotation = pod["metadata"]["annotations"][LOG].as_str().unwrap_or_default();
-        annotation.lines().map(str::to_owned).collect()
-    };
     let run = |container_state: &Value| {
         let time = |field: &str| container_state[field].as_str().and_then(clock::parse);
         let started = time("startedAt")?;
-        let ended =
-            time("finishedAt").map(|at| (at, container_state["exitCode"].as_i64().unwrap_or_default()));
-        Some(ContainerRun { container: container.to_owned(), started, ended, custom_lines: custom_lines() })
+        let ended = time("finishedAt").map(|at| (at, container_state["exitCode"].int()));
+        let custom_lines = annotation(pod, LOG).lines().map(str::to_owned).collect();
+        Some(ContainerRun { container: container.to_owned(), started, ended, custom_lines })
     };
     if previous {
-        return run(last).ok_or_else(|| {
-            let message = format!("previous terminated container {container:?} in pod {name:?} not found");
-            Status::bad_request(message)
-        });
+        let message = format!("previous terminated container {container:?} in pod {name:?} not found");
+        return run(last).ok_or_else(|| Status::bad_request(message));
     }
     run(&state["running"]).or_else(|| run(&state["terminated"])).or_else(|| run(last)).ok_or_else(|| {
         let reason = state["waiting"]["reason"].as_str().unwrap_or("ContainerCreating");
@@ -173,7 +145,7 @@ impl LogOptions {
         Ok(LogOptions {
             since: since.or_else(|| call.param("sinceTime").and_then(clock::parse)),
             tail: number("tailLines")?,
-            timestamps: has_flag(call, "timestamps"),
+            timestamps: call.flag("timestamps"),
             limit: number("limitBytes")?.and_then(|bytes| usize::try_from(bytes).ok()),
         })
     }

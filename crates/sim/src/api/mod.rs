@@ -65,7 +65,7 @@ const METRICS: &str = "# TYPE apiserver_requested_deprecated_apis gauge\n\
     apiserver_requested_deprecated_apis{group=\"\",removed_release=\"\",resource=\"endpoints\",subresource=\"\",version=\"v1\"} 1\n";
 
 /// The API server's configuration.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Options {
     /// The `gitVersion` in `/version`, such as `v1.33.4`.
     pub version: String,
@@ -101,13 +101,13 @@ impl Default for Options {
 }
 
 /// The simulated API server. Clones share state.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Api {
     store: Store,
     faults: Faults,
     options: Arc<Options>,
     list_snapshots: Arc<paging::ListSnapshots>,
-    tally: request_counter::RequestCounter,
+    tally: Arc<request_counter::RequestCounter>,
 }
 
 impl Api {
@@ -117,7 +117,7 @@ impl Api {
             faults,
             options: Arc::new(options),
             list_snapshots: Arc::default(),
-            tally: request_counter::RequestCounter::default(),
+            tally: Arc::default(),
         }
     }
 
@@ -150,6 +150,12 @@ impl Api {
         Endpoint::new(self.router(), self.faults.clone())
     }
 
+    /// Returns the object that a request's path names, or fails with 404.
+    fn get_target(&self, target: &request::Target) -> Result<crate::Object, Status> {
+        let found = self.store.get(target.stored, target.namespace(), target.name());
+        found.ok_or_else(|| Status::not_found(target.served, target.name()))
+    }
+
     fn has_quorum(&self) -> bool {
         self.options.quorum.as_ref().is_none_or(|quorum| *quorum.borrow())
     }
@@ -158,10 +164,7 @@ impl Api {
     async fn wait_for_etcd(&self) -> Result<(), Status> {
         let Some(mut quorum) = self.options.quorum.clone() else { return Ok(()) };
         let reached = tokio::time::timeout(self.options.etcd_timeout, quorum.wait_for(|has| *has)).await;
-        match reached {
-            Ok(_) => Ok(()),
-            Err(_) => Err(Status::new(500, "", "etcdserver: request timed out")),
-        }
+        reached.map(drop).map_err(|_| Status::new(500, "", "etcdserver: request timed out"))
     }
 }
 
@@ -261,14 +264,8 @@ async fn respond(api: &Api, call: &Call) -> Result<Response, Rejection> {
 }
 
 fn method_not_allowed() -> Status {
-    Status {
-        details: Some(serde_json::json!({})),
-        ..Status::new(
-            405,
-            "MethodNotAllowed",
-            "the server does not allow this method on the requested resource",
-        )
-    }
+    Status::new(405, "MethodNotAllowed", "the server does not allow this method on the requested resource")
+        .with_details(serde_json::json!({}))
 }
 
 fn status_code(result: &Result<Response, Rejection>) -> u16 {

@@ -9,35 +9,20 @@ use super::response;
 use crate::store::Kinds;
 use crate::{Resource, Status};
 
-fn document_name(resource: &Resource) -> String {
-    if resource.group.is_empty() {
-        format!("api/{}", resource.version)
-    } else {
-        format!("apis/{}/{}", resource.group, resource.version)
-    }
-}
-
 /// Handles a path under `/openapi/`.
 pub(super) fn handle(kinds: &Kinds, rest: &str, call: &Call) -> Result<Response, Status> {
     let accept = call.header("accept").unwrap_or_default();
     // A client that accepts only protobuf gets the real server's error for an unsupported media type.
     if accept.contains("protobuf") && !accept.contains("json") && !accept.contains("*/*") {
-        return Err(Status::new(
-            406,
-            "NotAcceptable",
-            "only the following media types are accepted: application/json",
-        ));
+        let message = "only the following media types are accepted: application/json";
+        return Err(Status::new(406, "NotAcceptable", message));
     }
     match rest.trim_end_matches('/') {
         "v3" => {
-            let paths: Map<String, Value> = kinds
-                .all()
-                .map(|resource| {
-                    let name = document_name(resource);
-                    let url = format!("/openapi/v3/{name}?hash=0");
-                    (name, json!({ "serverRelativeURL": url }))
-                })
-                .collect();
+            let entry = |name: String| {
+                (name.clone(), json!({ "serverRelativeURL": format!("/openapi/v3/{name}?hash=0") }))
+            };
+            let paths: Map<String, Value> = kinds.all().map(Resource::group_path).map(entry).collect();
             Ok(response::json(200, &json!({ "paths": paths })))
         }
         other => {
@@ -49,7 +34,7 @@ pub(super) fn handle(kinds: &Kinds, rest: &str, call: &Call) -> Result<Response,
 
 fn build_document(kinds: &Kinds, name: &str) -> Result<Value, Status> {
     let mut paths = Map::new();
-    for resource in kinds.all().filter(|resource| document_name(resource) == name) {
+    for resource in kinds.all().filter(|resource| resource.group_path() == name) {
         let parameter = |name: &str| json!({ "name": name, "in": "query", "schema": { "type": "string", "uniqueItems": true } });
         let operation = |verb: &str| {
             json!({
@@ -60,10 +45,8 @@ fn build_document(kinds: &Kinds, name: &str) -> Result<Value, Status> {
                 "x-kubernetes-group-version-kind": { "group": resource.group, "version": resource.version, "kind": resource.kind },
             })
         };
-        paths.insert(
-            resource.path("{namespace}", "{name}"),
-            json!({ "patch": operation("patch"), "put": operation("put") }),
-        );
+        let operations = json!({ "patch": operation("patch"), "put": operation("put") });
+        paths.insert(resource.path("{namespace}", "{name}"), operations);
     }
     if paths.is_empty() {
         return Err(Status::no_such_path());

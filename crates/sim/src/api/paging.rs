@@ -111,22 +111,10 @@ pub(super) fn revision_too_large(requested: u64, current: u64) -> Status {
     .with_retry_after(1)
 }
 
-/// Builds the 422 error for invalid list options.
-pub(super) fn invalid_options(error: &FieldError) -> Status {
-    let message = format!("ListOptions.meta.k8s.io \"\" is invalid: {}: {}", error.field, error.message);
-    let details = json!({
-        "group": "meta.k8s.io", "kind": "ListOptions",
-        "causes": [{ "reason": error.reason, "message": error.message, "field": error.field }],
-    });
-    Status { details: Some(details), ..Status::new(422, "Invalid", message) }
-}
-
-fn validate_version_match(call: &Call) -> Result<(), Status> {
-    let forbidden =
-        |message: &str| Err(invalid_options(&FieldError::forbidden("resourceVersionMatch", message)));
+fn validate_version_match(call: &Call) -> Result<(), FieldError> {
+    let forbidden = |message: &str| Err(FieldError::forbidden("resourceVersionMatch", message));
     if call.has_param("sendInitialEvents") {
-        let message = "sendInitialEvents is forbidden for list";
-        return Err(invalid_options(&FieldError::forbidden("sendInitialEvents", message)));
+        return Err(FieldError::forbidden("sendInitialEvents", "sendInitialEvents is forbidden for list"));
     }
     let Some(mode) = call.param("resourceVersionMatch") else { return Ok(()) };
     match (mode, call.param("resourceVersion")) {
@@ -138,11 +126,9 @@ fn validate_version_match(call: &Call) -> Result<(), Status> {
             forbidden("resourceVersionMatch \"Exact\" is forbidden for resourceVersion \"0\"")
         }
         ("Exact" | "NotOlderThan", _) => Ok(()),
-        (other, _) => Err(invalid_options(&FieldError {
-            reason: "FieldValueNotSupported",
-            field: "resourceVersionMatch".to_owned(),
-            message: format!("Unsupported value: {other:?}: supported values: \"Exact\", \"NotOlderThan\""),
-        })),
+        (other, _) => {
+            Err(FieldError::unsupported("resourceVersionMatch", other, r#""Exact", "NotOlderThan""#))
+        }
     }
 }
 
@@ -153,24 +139,21 @@ pub(super) fn list_page(
     target: &Target,
     selection: &Selection,
 ) -> Result<Page, Status> {
-    validate_version_match(call)?;
-    let limit = match call.param("limit") {
-        Some(text) => text.parse::<usize>().map_err(|_| Status::bad_request("limit: not a number"))?,
-        None => 0,
-    };
+    validate_version_match(call).map_err(|error| Status::invalid_options("ListOptions", &error))?;
+    let limit = call.number("limit")?.unwrap_or(0);
+    let pager = Pager { api, target, selection, limit };
     if let Some(token) = call.param("continue") {
         if call.param("resourceVersion").is_some_and(|rv| rv != "0") {
             return Err(Status::bad_request(
                 "specifying resource version is not allowed when using continue",
             ));
         }
-        return resume(api, target, selection, &ContinueToken::decode(token)?, limit);
+        return pager.resume(&ContinueToken::decode(token)?);
     }
     let (revision, items) = list_at_revision(api, call, target)?;
-    let items = select(items, target, selection);
     // Revision "0" is served from the watch cache, which does not paginate.
     let limit = if call.param("resourceVersion") == Some("0") { 0 } else { limit };
-    Ok(paginate(api, revision, &Arc::new(items), 0, 0, limit, selection))
+    Ok(Pager { limit, ..pager }.first_page(revision, items))
 }
 
 fn list_at_revision(api: &Api, call: &Call, target: &Target) -> Result<(u64, Vec<Object>), Status> {
@@ -193,62 +176,47 @@ fn list_at_revision(api: &Api, call: &Call, target: &Target) -> Result<(u64, Vec
     Ok((requested, items))
 }
 
-fn select(items: Vec<Object>, target: &Target, selection: &Selection) -> Vec<Object> {
-    items.into_iter().filter(|object| selection.matches(target.stored, object)).collect()
-}
-
-fn key(object: &Object) -> (&str, &str) {
-    (meta::namespace(object), meta::name(object))
-}
-
-fn paginate(
-    api: &Api,
-    revision: u64,
-    items: &Arc<Vec<Object>>,
-    id: u64,
-    offset: usize,
+/// Splits a list into pages of at most `limit` objects. A limit of 0 disables pagination.
+struct Pager<'a> {
+    api: &'a Api,
+    target: &'a Target,
+    selection: &'a Selection,
     limit: usize,
-    selection: &Selection,
-) -> Page {
-    let rest = items.get(offset..).unwrap_or_default();
-    if limit == 0 || rest.len() <= limit {
-        return Page { revision, items: rest.to_vec(), continue_token: None, remaining: None };
-    }
-    let part = rest[..limit].to_vec();
-    let remaining = selection.is_everything().then_some(rest.len() - limit);
-    let start = part.last().map(|o| format!("{}/{}", meta::namespace(o), meta::name(o))).unwrap_or_default();
-    let id = if id == 0 { api.list_snapshots.insert(revision, items.clone()) } else { id };
-    let rv = i64::try_from(revision).unwrap_or(i64::MAX);
-    let token = ContinueToken { v: "meta.k8s.io/v1".to_owned(), rv, start, id, offset: offset + limit };
-    Page { revision, items: part, continue_token: Some(token.encode()), remaining }
 }
 
-fn resume(
-    api: &Api,
-    target: &Target,
-    selection: &Selection,
-    token: &ContinueToken,
-    limit: usize,
-) -> Result<Page, Status> {
-    if token.rv < 0 {
-        let (revision, items) = api.store.list_with_revision(target.stored, target.namespace.as_deref());
-        let (namespace, name) = token.start.split_once('/').unwrap_or_default();
-        let items = items.into_iter().filter(|object| key(object) > (namespace, name)).collect();
-        return Ok(paginate(
-            api,
-            revision,
-            &Arc::new(select(items, target, selection)),
-            0,
-            0,
-            limit,
-            selection,
-        ));
+impl Pager<'_> {
+    fn first_page(&self, revision: u64, mut items: Vec<Object>) -> Page {
+        items.retain(|object| self.selection.matches(object));
+        self.page(revision, &Arc::new(items), None, 0)
     }
-    let snapshot =
-        api.list_snapshots.find(token.id).filter(|s| api.store.check_not_compacted(s.revision).is_ok());
-    match snapshot {
-        Some(s) => Ok(paginate(api, s.revision, &s.items, s.id, token.offset, limit, selection)),
-        None => Err(expired_token_error(token)),
+
+    /// Returns the page at `offset`. If more pages follow, saves a snapshot unless `id` already names one.
+    fn page(&self, revision: u64, items: &Arc<Vec<Object>>, id: Option<u64>, offset: usize) -> Page {
+        let (rest, limit) = (items.get(offset..).unwrap_or_default(), self.limit);
+        if limit == 0 || rest.len() <= limit {
+            return Page { revision, items: rest.to_vec(), continue_token: None, remaining: None };
+        }
+        let remaining = self.selection.is_everything().then_some(rest.len() - limit);
+        let start = format!("{}/{}", meta::namespace(&rest[limit - 1]), meta::name(&rest[limit - 1]));
+        let id = id.unwrap_or_else(|| self.api.list_snapshots.insert(revision, items.clone()));
+        let rv = i64::try_from(revision).unwrap_or(i64::MAX);
+        let token = ContinueToken { v: "meta.k8s.io/v1".to_owned(), rv, start, id, offset: offset + limit };
+        Page { revision, items: rest[..limit].to_vec(), continue_token: Some(token.encode()), remaining }
+    }
+
+    fn resume(&self, token: &ContinueToken) -> Result<Page, Status> {
+        let Pager { api, target, .. } = self;
+        if token.rv < 0 {
+            let (revision, mut items) =
+                api.store.list_with_revision(target.stored, target.namespace.as_deref());
+            let start = token.start.split_once('/').unwrap_or_default();
+            items.retain(|object| (meta::namespace(object), meta::name(object)) > start);
+            return Ok(self.first_page(revision, items));
+        }
+        let found =
+            api.list_snapshots.find(token.id).filter(|s| api.store.check_not_compacted(s.revision).is_ok());
+        let snapshot = found.ok_or_else(|| expired_token_error(token))?;
+        Ok(self.page(snapshot.revision, &snapshot.items, Some(snapshot.id), token.offset))
     }
 }
 

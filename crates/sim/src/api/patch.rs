@@ -56,12 +56,8 @@ pub(super) fn apply_patch(
             json_patch::patch(&mut next, &operations)
                 .map_err(|error| rejected(resource, current, &error.to_string()))?;
         }
-        PatchKind::Merge | PatchKind::Apply => {
-            if !patch.is_object() {
-                return Err(bad(&"not an object"));
-            }
-            json_patch::merge(&mut next, &patch);
-        }
+        PatchKind::Merge | PatchKind::Apply if !patch.is_object() => return Err(bad(&"not an object")),
+        PatchKind::Merge | PatchKind::Apply => json_patch::merge(&mut next, &patch),
         PatchKind::Strategic => {
             strategic::merge(&mut next, &patch).map_err(Status::bad_request)?;
             // This is the only map with `patchStrategy: replace`.
@@ -80,8 +76,6 @@ fn rejected(resource: &Resource, current: &Value, message: &str) -> Status {
         "group": resource.group, "kind": resource.plural, "name": current["metadata"]["name"],
         "causes": [{ "reason": "UnexpectedServerResponse", "message": message }],
     });
-    Status {
-        details: Some(details),
-        ..Status::new(422, "Invalid", "the server rejected our request due to an error in our request")
-    }
+    Status::new(422, "Invalid", "the server rejected our request due to an error in our request")
+        .with_details(details)
 }

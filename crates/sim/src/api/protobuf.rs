@@ -5,7 +5,8 @@
 //! Unknown kinds and fields are rejected rather than dropped. Empty strings and zero counts are how Go encodes unset
 //! fields, so they are omitted.
 
-use serde_json::{Map, Value, json};
+use crate::JsonExt;
+use serde_json::{Value, json};
 
 /// The encoding and meaning of a field.
 #[derive(Clone, Copy)]
@@ -19,18 +20,20 @@ enum FieldType {
     Texts,
     TextMap,
     IntOrString,
-    One(&'static Message),
-    Many(&'static Message),
+    One(Message),
+    Many(Message),
     /// A field that the server does not accept from clients, such as a timestamp or the status.
     Ignored,
 }
 
-/// A message schema: the number, JSON name and type of each field.
-struct Message(&'static [(u64, &'static str, FieldType)]);
+/// A field's number, JSON name and type.
+type Field = (u64, &'static str, FieldType);
+/// A message schema.
+type Message = &'static [Field];
 
 use FieldType::{Bool, Count, Ignored, Int, IntOrString, Many, One, Text, TextMap, Texts};
 
-static METADATA: Message = Message(&[
+const METADATA: Message = &[
     (1, "name", Text),
     (2, "generateName", Text),
     (3, "namespace", Text),
@@ -41,58 +44,53 @@ static METADATA: Message = Message(&[
     (8, "creationTimestamp", Ignored),
     (11, "labels", TextMap),
     (12, "annotations", TextMap),
-    (13, "ownerReferences", Many(&OWNER)),
+    (13, "ownerReferences", Many(OWNER)),
     (14, "finalizers", Texts),
     (17, "managedFields", Ignored),
-]);
-static OWNER: Message = Message(&[
+];
+const OBJECT_META: Field = (1, "metadata", One(METADATA));
+
+const OWNER: Message = &[
     (1, "kind", Text),
     (3, "name", Text),
     (4, "uid", Text),
     (5, "apiVersion", Text),
     (6, "controller", Bool),
     (7, "blockOwnerDeletion", Bool),
-]);
-static REQUIREMENT: Message = Message(&[(1, "key", Text), (2, "operator", Text), (3, "values", Texts)]);
-static SELECTOR: Message =
-    Message(&[(1, "matchLabels", TextMap), (2, "matchExpressions", Many(&REQUIREMENT))]);
-static NAMESPACE: Message =
-    Message(&[(1, "metadata", One(&METADATA)), (2, "spec", Ignored), (3, "status", Ignored)]);
-static CONFIG_MAP: Message =
-    Message(&[(1, "metadata", One(&METADATA)), (2, "data", TextMap), (4, "immutable", Bool)]);
-static SERVICE_ACCOUNT: Message = Message(&[(1, "metadata", One(&METADATA))]);
-static BUDGET: Message =
-    Message(&[(1, "metadata", One(&METADATA)), (2, "spec", One(&BUDGET_SPEC)), (3, "status", Ignored)]);
-static BUDGET_SPEC: Message = Message(&[
+];
+const REQUIREMENT: Message = &[(1, "key", Text), (2, "operator", Text), (3, "values", Texts)];
+const SELECTOR: Message = &[(1, "matchLabels", TextMap), (2, "matchExpressions", Many(REQUIREMENT))];
+const NAMESPACE: Message = &[OBJECT_META, (2, "spec", Ignored), (3, "status", Ignored)];
+const CONFIG_MAP: Message = &[OBJECT_META, (2, "data", TextMap), (4, "immutable", Bool)];
+const SERVICE_ACCOUNT: Message = &[OBJECT_META];
+const BUDGET: Message = &[OBJECT_META, (2, "spec", One(BUDGET_SPEC)), (3, "status", Ignored)];
+const BUDGET_SPEC: Message = &[
     (1, "minAvailable", IntOrString),
-    (2, "selector", One(&SELECTOR)),
+    (2, "selector", One(SELECTOR)),
     (3, "maxUnavailable", IntOrString),
     (4, "unhealthyPodEvictionPolicy", Text),
-]);
-static PRIORITY_CLASS: Message = Message(&[
-    (1, "metadata", One(&METADATA)),
+];
+const PRIORITY_CLASS: Message = &[
+    OBJECT_META,
     (2, "value", Int),
     (3, "globalDefault", Bool),
     (4, "description", Text),
     (5, "preemptionPolicy", Text),
-]);
-static EVICTION: Message =
-    Message(&[(1, "metadata", One(&METADATA)), (2, "deleteOptions", One(&DELETE_OPTIONS))]);
-static DELETE_OPTIONS: Message = Message(&[
+];
+const EVICTION: Message = &[OBJECT_META, (2, "deleteOptions", One(DELETE_OPTIONS))];
+const DELETE_OPTIONS: Message = &[
     (1, "gracePeriodSeconds", Int),
-    (2, "preconditions", One(&PRECONDITIONS)),
+    (2, "preconditions", One(PRECONDITIONS)),
     (3, "orphanDependents", Bool),
     (4, "propagationPolicy", Text),
     (5, "dryRun", Texts),
-]);
-static PRECONDITIONS: Message = Message(&[(1, "uid", Text), (2, "resourceVersion", Text)]);
-static ACCESS_REVIEW: Message =
-    Message(&[(1, "metadata", Ignored), (2, "spec", One(&ACCESS_SPEC)), (3, "status", Ignored)]);
-static ACCESS_SPEC: Message = Message(&[
-    (1, "resourceAttributes", One(&ATTRIBUTES)),
-    (2, "nonResourceAttributes", One(&PATH_ATTRIBUTES)),
-]);
-static ATTRIBUTES: Message = Message(&[
+];
+const PRECONDITIONS: Message = &[(1, "uid", Text), (2, "resourceVersion", Text)];
+const ACCESS_REVIEW: Message =
+    &[(1, "metadata", Ignored), (2, "spec", One(ACCESS_SPEC)), (3, "status", Ignored)];
+const ACCESS_SPEC: Message =
+    &[(1, "resourceAttributes", One(ATTRIBUTES)), (2, "nonResourceAttributes", One(PATH_ATTRIBUTES))];
+const ATTRIBUTES: Message = &[
     (1, "namespace", Text),
     (2, "verb", Text),
     (3, "group", Text),
@@ -100,37 +98,35 @@ static ATTRIBUTES: Message = Message(&[
     (5, "resource", Text),
     (6, "subresource", Text),
     (7, "name", Text),
-]);
-static PATH_ATTRIBUTES: Message = Message(&[(1, "path", Text), (2, "verb", Text)]);
-static RULES_REVIEW: Message =
-    Message(&[(1, "metadata", Ignored), (2, "spec", One(&RULES_SPEC)), (3, "status", Ignored)]);
-static RULES_SPEC: Message = Message(&[(1, "namespace", Text)]);
-static SELF_REVIEW: Message = Message(&[(1, "metadata", Ignored), (2, "status", Ignored)]);
-static DEPLOYMENT: Message =
-    Message(&[(1, "metadata", One(&METADATA)), (2, "spec", One(&DEPLOYMENT_SPEC)), (3, "status", Ignored)]);
-static DEPLOYMENT_SPEC: Message = Message(&[
+];
+const PATH_ATTRIBUTES: Message = &[(1, "path", Text), (2, "verb", Text)];
+const RULES_REVIEW: Message =
+    &[(1, "metadata", Ignored), (2, "spec", One(RULES_SPEC)), (3, "status", Ignored)];
+const RULES_SPEC: Message = &[(1, "namespace", Text)];
+const SELF_REVIEW: Message = &[(1, "metadata", Ignored), (2, "status", Ignored)];
+const DEPLOYMENT: Message = &[OBJECT_META, (2, "spec", One(DEPLOYMENT_SPEC)), (3, "status", Ignored)];
+const DEPLOYMENT_SPEC: Message = &[
     (1, "replicas", Int),
-    (2, "selector", One(&SELECTOR)),
-    (3, "template", One(&TEMPLATE)),
-    (4, "strategy", One(&STRATEGY)),
+    (2, "selector", One(SELECTOR)),
+    (3, "template", One(TEMPLATE)),
+    (4, "strategy", One(STRATEGY)),
     (5, "minReadySeconds", Count),
     (6, "revisionHistoryLimit", Int),
     (7, "paused", Bool),
     (9, "progressDeadlineSeconds", Int),
-]);
-static STRATEGY: Message = Message(&[(1, "type", Text)]);
-static JOB: Message =
-    Message(&[(1, "metadata", One(&METADATA)), (2, "spec", One(&JOB_SPEC)), (3, "status", Ignored)]);
-static JOB_SPEC: Message = Message(&[
+];
+const STRATEGY: Message = &[(1, "type", Text)];
+const JOB: Message = &[OBJECT_META, (2, "spec", One(JOB_SPEC)), (3, "status", Ignored)];
+const JOB_SPEC: Message = &[
     (1, "parallelism", Int),
     (2, "completions", Int),
     (3, "activeDeadlineSeconds", Int),
-    (6, "template", One(&TEMPLATE)),
+    (6, "template", One(TEMPLATE)),
     (7, "backoffLimit", Int),
-]);
-static TEMPLATE: Message = Message(&[(1, "metadata", One(&METADATA)), (2, "spec", One(&POD_SPEC))]);
-static POD_SPEC: Message = Message(&[
-    (2, "containers", Many(&CONTAINER)),
+];
+const TEMPLATE: Message = &[OBJECT_META, (2, "spec", One(POD_SPEC))];
+const POD_SPEC: Message = &[
+    (2, "containers", Many(CONTAINER)),
     (3, "restartPolicy", Text),
     (4, "terminationGracePeriodSeconds", Int),
     (6, "dnsPolicy", Text),
@@ -145,47 +141,47 @@ static POD_SPEC: Message = Message(&[
     (17, "subdomain", Text),
     (19, "schedulerName", Text),
     (24, "priorityClassName", Text),
-]);
-static CONTAINER: Message = Message(&[
+];
+const CONTAINER: Message = &[
     (1, "name", Text),
     (2, "image", Text),
     (3, "command", Texts),
     (4, "args", Texts),
     (5, "workingDir", Text),
-    (6, "ports", Many(&PORT)),
-    (7, "env", Many(&VARIABLE)),
-    (8, "resources", One(&RESOURCES)),
+    (6, "ports", Many(PORT)),
+    (7, "env", Many(VARIABLE)),
+    (8, "resources", One(RESOURCES)),
     (13, "terminationMessagePath", Text),
     (14, "imagePullPolicy", Text),
     (16, "stdin", Bool),
     (17, "stdinOnce", Bool),
     (18, "tty", Bool),
     (20, "terminationMessagePolicy", Text),
-]);
-static PORT: Message = Message(&[
+];
+const PORT: Message = &[
     (1, "name", Text),
     (2, "hostPort", Count),
     (3, "containerPort", Int),
     (4, "protocol", Text),
     (5, "hostIP", Text),
-]);
-static VARIABLE: Message = Message(&[(1, "name", Text), (2, "value", Text)]);
-static RESOURCES: Message = Message(&[]);
+];
+const VARIABLE: Message = &[(1, "name", Text), (2, "value", Text)];
+const RESOURCES: Message = &[];
 
-fn schema_for(kind: &str) -> Option<&'static Message> {
+fn schema_for(kind: &str) -> Option<Message> {
     Some(match kind {
-        "Namespace" => &NAMESPACE,
-        "ConfigMap" => &CONFIG_MAP,
-        "ServiceAccount" => &SERVICE_ACCOUNT,
-        "PodDisruptionBudget" => &BUDGET,
-        "PriorityClass" => &PRIORITY_CLASS,
-        "Eviction" => &EVICTION,
-        "DeleteOptions" => &DELETE_OPTIONS,
-        "SelfSubjectAccessReview" => &ACCESS_REVIEW,
-        "SelfSubjectRulesReview" => &RULES_REVIEW,
-        "SelfSubjectReview" => &SELF_REVIEW,
-        "Deployment" => &DEPLOYMENT,
-        "Job" => &JOB,
+        "Namespace" => NAMESPACE,
+        "ConfigMap" => CONFIG_MAP,
+        "ServiceAccount" => SERVICE_ACCOUNT,
+        "PodDisruptionBudget" => BUDGET,
+        "PriorityClass" => PRIORITY_CLASS,
+        "Eviction" => EVICTION,
+        "DeleteOptions" => DELETE_OPTIONS,
+        "SelfSubjectAccessReview" => ACCESS_REVIEW,
+        "SelfSubjectRulesReview" => RULES_REVIEW,
+        "SelfSubjectReview" => SELF_REVIEW,
+        "Deployment" => DEPLOYMENT,
+        "Job" => JOB,
         _ => return None,
     })
 }
@@ -194,25 +190,17 @@ fn schema_for(kind: &str) -> Option<&'static Message> {
 pub(super) fn decode(body: &[u8]) -> Result<Value, String> {
     let unknown =
         body.strip_prefix(b"k8s\0").ok_or("provided data does not appear to be a protobuf message")?;
-    let (mut api_version, mut kind, mut raw) = (String::new(), String::new(), &[][..]);
+    let ([mut api_version, mut kind], mut raw) = (<[String; 2]>::default(), &[][..]);
     for field in parse_fields(unknown)? {
         match field {
-            (1, Wire::Bytes(meta)) => {
-                for field in parse_fields(meta)? {
-                    match field {
-                        (1, Wire::Bytes(text)) => api_version = utf8(text)?,
-                        (2, Wire::Bytes(text)) => kind = utf8(text)?,
-                        _ => {}
-                    }
-                }
-            }
+            (1, Wire::Bytes(meta)) => [api_version, kind] = decode_pair(meta)?,
             (2, Wire::Bytes(bytes)) => raw = bytes,
             _ => {}
         }
     }
     let message =
         schema_for(&kind).ok_or_else(|| format!("{kind} in protobuf is not supported here, send JSON"))?;
-    let mut object = Value::Object(decode_message(message, raw, &kind)?);
+    let mut object = decode_message(message, raw, &kind)?;
     object["apiVersion"] = json!(api_version);
     object["kind"] = json!(kind);
     Ok(object)
@@ -264,81 +252,60 @@ fn utf8(bytes: &[u8]) -> Result<String, String> {
     String::from_utf8(bytes.to_vec()).map_err(|_| "string field contains invalid UTF-8".to_owned())
 }
 
-fn decode_message(message: &Message, data: &[u8], parent_path: &str) -> Result<Map<String, Value>, String> {
-    let mut object = Map::new();
+fn decode_message(message: Message, data: &[u8], parent_path: &str) -> Result<Value, String> {
+    let mut object = json!({});
     for (tag, content) in parse_fields(data)? {
-        let Some((_, name, kind)) = message.0.iter().find(|(number, ..)| *number == tag) else {
+        let Some((_, name, kind)) = message.iter().find(|(number, ..)| *number == tag) else {
             // Go encodes unset fields as empty messages.
             if matches!(content, Wire::Bytes([]) | Wire::Number(0)) {
                 continue;
             }
             return Err(format!("field {tag} of {parent_path} in protobuf is not supported here, send JSON"));
         };
-        decode_field(&mut object, name, *kind, &content, parent_path)?;
+        let path = format!("{parent_path}.{name}");
+        match (kind, content) {
+            (Ignored, _) | (Text, Wire::Bytes([])) | (Count, Wire::Number(0)) => {}
+            (Text, Wire::Bytes(bytes)) => object[name] = json!(utf8(bytes)?),
+            (Bool, Wire::Number(value)) => object[name] = json!(value != 0),
+            (Int | Count, Wire::Number(value)) => object[name] = json!(value.cast_signed()),
+            (Texts, Wire::Bytes(bytes)) => object[name].push_item(json!(utf8(bytes)?)),
+            (Many(inner), Wire::Bytes(bytes)) => object[name].push_item(decode_message(inner, bytes, &path)?),
+            (One(inner), Wire::Bytes(bytes)) => object[name] = decode_message(inner, bytes, &path)?,
+            (TextMap, Wire::Bytes(bytes)) => {
+                let [key, value] = decode_pair(bytes)?;
+                object[name][key] = json!(value);
+            }
+            (IntOrString, Wire::Bytes(bytes)) => object[name] = decode_int_or_string(bytes)?,
+            _ => return Err(format!("{path}: unexpected wire type")),
+        }
     }
     Ok(object)
 }
 
-fn decode_field(
-    object: &mut Map<String, Value>,
-    name: &str,
-    kind: FieldType,
-    content: &Wire<'_>,
-    parent_path: &str,
-) -> Result<(), String> {
-    let path = || format!("{parent_path}.{name}");
-    match (kind, content) {
-        (Ignored, _) | (Text, Wire::Bytes([])) | (Count, Wire::Number(0)) => {}
-        (Text, Wire::Bytes(bytes)) => {
-            object.insert(name.to_owned(), json!(utf8(bytes)?));
+/// Decodes a message of two strings, such as a map entry or a `TypeMeta`.
+fn decode_pair(data: &[u8]) -> Result<[String; 2], String> {
+    let mut pair = <[String; 2]>::default();
+    for field in parse_fields(data)? {
+        match field {
+            (1, Wire::Bytes(text)) => pair[0] = utf8(text)?,
+            (2, Wire::Bytes(text)) => pair[1] = utf8(text)?,
+            _ => {}
         }
-        (Bool, Wire::Number(value)) => {
-            object.insert(name.to_owned(), json!(*value != 0));
-        }
-        (Int | Count, Wire::Number(value)) => {
-            object.insert(name.to_owned(), json!(value.cast_signed()));
-        }
-        (Texts, Wire::Bytes(bytes)) => push(object, name, json!(utf8(bytes)?)),
-        (Many(message), Wire::Bytes(bytes)) => {
-            push(object, name, Value::Object(decode_message(message, bytes, &path())?));
-        }
-        (One(message), Wire::Bytes(bytes)) => {
-            object.insert(name.to_owned(), Value::Object(decode_message(message, bytes, &path())?));
-        }
-        (TextMap, Wire::Bytes(bytes)) => {
-            let (mut key, mut value) = (String::new(), String::new());
-            for field in parse_fields(bytes)? {
-                match field {
-                    (1, Wire::Bytes(text)) => key = utf8(text)?,
-                    (2, Wire::Bytes(text)) => value = utf8(text)?,
-                    _ => {}
-                }
-            }
-            let map = object.entry(name.to_owned()).or_insert_with(|| json!({}));
-            map[key] = json!(value);
-        }
-        (IntOrString, Wire::Bytes(bytes)) => {
-            let (mut is_text, mut int, mut text) = (false, 0, String::new());
-            for field in parse_fields(bytes)? {
-                match field {
-                    (1, Wire::Number(kind)) => is_text = kind == 1,
-                    (2, Wire::Number(value)) => int = value.cast_signed(),
-                    (3, Wire::Bytes(bytes)) => text = utf8(bytes)?,
-                    _ => {}
-                }
-            }
-            object.insert(name.to_owned(), if is_text { json!(text) } else { json!(int) });
-        }
-        _ => return Err(format!("{}: unexpected wire type", path())),
     }
-    Ok(())
+    Ok(pair)
 }
 
-fn push(object: &mut Map<String, Value>, name: &str, value: Value) {
-    let list = object.entry(name.to_owned()).or_insert_with(|| json!([]));
-    if let Some(list) = list.as_array_mut() {
-        list.push(value);
+fn decode_int_or_string(data: &[u8]) -> Result<Value, String> {
+    let (mut is_text, mut int, mut text) = (false, 0, String::new());
+    for field in parse_fields(data)? {
+        match field {
+            (1, Wire::Number(kind)) => is_text = kind == 1,
+            (2, Wire::Number(value)) => int = value.cast_signed(),
+            (3, Wire::Bytes(bytes)) => text = utf8(bytes)?,
+            _ => {}
+        }
     }
+    Ok(if is_text { json!(text) } else { json!(int) })
 }
 
 #[cfg(test)]

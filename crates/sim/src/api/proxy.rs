@@ -3,7 +3,6 @@
 //! Error messages match the API server's (`ResourceLocation` in `pkg/registry/core/service/storage/storage.go`, and
 //! apimachinery's `pkg/util/proxy/transport.go`).
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -14,7 +13,8 @@ use serde_json::Value;
 use super::request::Call;
 use super::{Api, response};
 use crate::store::resources::{ENDPOINT_SLICES, SERVICES};
-use crate::{Object, Status};
+use crate::world::read::text;
+use crate::{JsonExt, Pace, Status};
 
 /// A healthy pod's minimum latency. Jitter adds up to the same amount again.
 const BASE_LATENCY: Duration = Duration::from_millis(4);
@@ -56,26 +56,20 @@ impl ProxyTarget {
 #[derive(Clone)]
 pub struct Network {
     is_reachable: Arc<dyn Fn(&str) -> bool + Send + Sync>,
-    pace: crate::pace::Pace,
+    pace: Pace,
     /// Counts proxied requests, for round-robin balancing and deterministic jitter.
     request_count: Arc<AtomicUsize>,
 }
 
-impl fmt::Debug for Network {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Network")
-    }
-}
-
 impl Default for Network {
     fn default() -> Self {
-        Self::new(|_| true, crate::pace::Pace::default())
+        Self::new(|_| true, Pace::default())
     }
 }
 
 impl Network {
     /// Creates a network in which a node is reachable if `is_reachable` returns `true` for it.
-    pub fn new(is_reachable: impl Fn(&str) -> bool + Send + Sync + 'static, pace: crate::pace::Pace) -> Self {
+    pub fn new(is_reachable: impl Fn(&str) -> bool + Send + Sync + 'static, pace: Pace) -> Self {
         Self { is_reachable: Arc::new(is_reachable), pace, request_count: Arc::default() }
     }
 
@@ -87,21 +81,16 @@ impl Network {
 
 /// Responds as one of the Service's ready pods, chosen round-robin.
 pub(super) async fn handle(api: &Api, call: &Call, target: &ProxyTarget) -> Result<Response, Status> {
-    let service = api
-        .store
-        .get(&SERVICES, &target.namespace, &target.service)
-        .ok_or_else(|| Status::not_found(&SERVICES, &target.service))?;
-    if !has_port(&service, &target.port) {
-        return Err(unavailable(format!(
-            "no service port {:?} found for service {:?}",
-            target.port, target.service
-        )));
+    let ProxyTarget { namespace, service: name, port, .. } = target;
+    let service = api.store.require(&SERVICES, namespace, name)?;
+    if !has_port(&service, port) {
+        return Err(unavailable(format!("no service port {port:?} found for service {name:?}")));
     }
     let endpoints = ready_endpoints(api, target);
     let network = &api.options.network;
     let request_index = network.request_count.fetch_add(1, Ordering::Relaxed);
     let Some(endpoint) = endpoints.get(request_index % endpoints.len().max(1)) else {
-        return Err(unavailable(format!("no endpoints available for service {:?}", target.service)));
+        return Err(unavailable(format!("no endpoints available for service {name:?}")));
     };
     let (node, address) = (text(endpoint, "/nodeName"), text(endpoint, "/addresses/0"));
     if !(network.is_reachable)(node) {
@@ -111,7 +100,7 @@ pub(super) async fn handle(api: &Api, call: &Call, target: &ProxyTarget) -> Resu
             "error trying to reach service: dial tcp {address}:{port}: connect: no route to host"
         )));
     }
-    let fault = api.faults.service_fault(&target.namespace, &target.service);
+    let fault = api.faults.service_fault(namespace, name);
     // The jitter looks random but is the same in every run.
     let jitter = u32::try_from(request_index.wrapping_mul(7919) % 100).unwrap_or_default();
     let latency = network.pace.scale(BASE_LATENCY + BASE_LATENCY * jitter / 100) + fault.latency;
@@ -133,31 +122,18 @@ fn unavailable(message: String) -> Status {
 }
 
 fn has_port(service: &Value, requested: &str) -> bool {
-    let ports = service["spec"]["ports"].as_array().map(Vec::as_slice).unwrap_or_default();
-    match requested {
-        "" => ports.len() == 1,
-        _ => ports
-            .iter()
-            .any(|port| port["name"] == requested || matches_port_number(&port["port"], requested)),
-    }
-}
-
-fn matches_port_number(port: &Value, requested: &str) -> bool {
-    requested.parse::<u64>().is_ok_and(|requested| port.as_u64() == Some(requested))
+    let ports = service["spec"]["ports"].items();
+    let number = requested.parse::<u64>().ok();
+    let is_match =
+        |port: &Value| port["name"] == requested || number.is_some_and(|number| port["port"] == number);
+    if requested.is_empty() { ports.len() == 1 } else { ports.iter().any(is_match) }
 }
 
 fn ready_endpoints(api: &Api, target: &ProxyTarget) -> Vec<Value> {
-    let belongs_to_service = |slice: &&Object| {
-        slice["metadata"]["labels"]["kubernetes.io/service-name"] == target.service.as_str()
-    };
-    let slices = api.store.list(&ENDPOINT_SLICES, Some(&target.namespace));
-    let endpoints =
-        slices.iter().filter(belongs_to_service).filter_map(|slice| slice["endpoints"].as_array().cloned());
-    endpoints.flatten().filter(|endpoint| endpoint["conditions"]["ready"] == true).collect()
-}
-
-fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
-    value.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
+    let mut slices = api.store.list(&ENDPOINT_SLICES, Some(&target.namespace));
+    slices.retain(|slice| slice["metadata"]["labels"]["kubernetes.io/service-name"] == target.service);
+    let endpoints = slices.iter().flat_map(|slice| slice["endpoints"].items());
+    endpoints.filter(|endpoint| endpoint["conditions"]["ready"] == true).cloned().collect()
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::response::Response;
-use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde::ser::{Serialize, Serializer};
 use serde_json::{Value, json};
 
 use super::paging::{self, Page};
@@ -10,15 +10,11 @@ use super::request::{Call, Target};
 use super::response::{self, Representation};
 use super::selector::Selection;
 use super::{Api, events, table};
-use crate::{Object, Status};
+use crate::{JsonExt, Object, Status};
 
 /// Handles a `get` of one object.
 pub(super) fn get(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
-    let object = api
-        .store
-        .get(target.stored, target.namespace(), target.name())
-        .ok_or_else(|| Status::not_found(target.served, target.name()))?;
-    Ok(object_response(api, call, target, 200, &object))
+    Ok(object_response(api, call, target, 200, &*api.get_target(target)?))
 }
 
 /// Builds a response with `object` in the representation that the client requested.
@@ -34,23 +30,16 @@ pub(super) fn object_response(
         Representation::Object => response::json(code, &served),
         Representation::Partial => response::json(code, &response::partial(&served)),
         Representation::Table => {
-            let revision = object["metadata"]["resourceVersion"].clone();
+            let metadata = json!({ "resourceVersion": object["metadata"]["resourceVersion"] });
             let options = table::Options::from_call(call);
-            let table = table::build_table(
-                api,
-                target,
-                std::slice::from_ref(object),
-                &options,
-                &json!({ "resourceVersion": revision }),
-            );
-            response::json(code, &table)
+            response::json(code, &table::build_table(api, target, &[object], &options, &metadata))
         }
     }
 }
 
 /// Handles a `list` request.
 pub(super) fn list(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
-    let selection = Selection::new(call.param("labelSelector"), call.param("fieldSelector"), target)?;
+    let selection = Selection::new(call, target)?;
     let page = paging::list_page(api, call, target, &selection)?;
     Ok(list_response(api, call, target, &page))
 }
@@ -66,10 +55,8 @@ pub(super) fn list_response(api: &Api, call: &Call, target: &Target, page: &Page
     }
     let representation = response::negotiate(call);
     if representation == Representation::Table {
-        return response::json(
-            200,
-            &table::build_table(api, target, &page.items, &table::Options::from_call(call), &metadata),
-        );
+        let options = table::Options::from_call(call);
+        return response::json(200, &table::build_table(api, target, &page.items, &options, &metadata));
     }
     let (kind, api_version) = response::list_kind(target.served, representation);
     let items = page.items.iter().map(|object| Item { object, target, representation }).collect();
@@ -102,12 +89,7 @@ impl Serialize for Item<'_> {
         if self.representation == Representation::Partial {
             return response::partial(&served).serialize(serializer);
         }
-        let mut map = serializer.serialize_map(None)?;
-        for (field, value) in served.as_object().into_iter().flatten() {
-            if field != "kind" && field != "apiVersion" {
-                map.serialize_entry(field, value)?;
-            }
-        }
-        map.end()
+        serializer
+            .collect_map(served.fields().filter(|(field, _)| *field != "kind" && *field != "apiVersion"))
     }
 }

@@ -1,6 +1,6 @@
 //! Parses an HTTP request into its user, verb, target and options.
 
-use axum::extract::Request;
+use axum::extract::{Query, Request};
 use bytes::Bytes;
 use http::{HeaderMap, Method, header};
 use hyper::upgrade::OnUpgrade;
@@ -12,7 +12,7 @@ use super::protobuf;
 use super::proxy::ProxyTarget;
 use crate::store::Kinds;
 use crate::store::resources::{self, EVENTS, EVENTS_V1};
-use crate::{Resource, Status};
+use crate::{FieldError, Resource, Status};
 
 /// The content type of protobuf bodies.
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
@@ -109,15 +109,11 @@ impl Call {
         let upgrade = parts.extensions.remove::<OnUpgrade>().map(|upgrade| (upgrade, guard));
         let path = parts.uri.path().to_owned();
         let raw_query = parts.uri.query().unwrap_or_default().to_owned();
-        let query = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(&parts.uri)
-            .map_err(|error| Status::bad_request(error.to_string()))?
-            .0;
+        let Query(query) =
+            Query::try_from_uri(&parts.uri).map_err(|error| Status::bad_request(error.to_string()))?;
         let body = axum::body::to_bytes(body, MAX_BODY_BYTES).await.map_err(|_| {
-            Status::new(
-                413,
-                "RequestEntityTooLarge",
-                format!("Request entity too large: limit is {MAX_BODY_BYTES}"),
-            )
+            let message = format!("Request entity too large: limit is {MAX_BODY_BYTES}");
+            Status::new(413, "RequestEntityTooLarge", message)
         })?;
         let mut user: UserInfo = parts.extensions.get().cloned().unwrap_or_default();
         if let Some(name) = header(&parts.headers, "impersonate-user") {
@@ -175,12 +171,17 @@ impl Call {
 
     /// Returns the last value of a query parameter, unless it is empty.
     pub(super) fn param(&self, name: &str) -> Option<&str> {
-        self.query
-            .iter()
-            .rev()
-            .find(|(key, _)| key == name)
-            .map(|(_, value)| value.as_str())
-            .filter(|v| !v.is_empty())
+        self.raw_param(name).filter(|value| !value.is_empty())
+    }
+
+    fn raw_param(&self, name: &str) -> Option<&str> {
+        self.query.iter().rfind(|(key, _)| key == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Parses a numeric query parameter, failing with a 400 if it is malformed.
+    pub(super) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Status> {
+        let parsed = self.param(name).map(str::parse).transpose();
+        parsed.map_err(|_| Status::bad_request(format!("{name}: not a number")))
     }
 
     /// Returns `true` if the query parameter is present, even if empty.
@@ -190,10 +191,8 @@ impl Call {
 
     /// Reads a query parameter as a boolean. `watch=1`, `watch=true` and a bare `watch` are all true.
     pub(super) fn flag(&self, name: &str) -> bool {
-        let found = self.query.iter().rev().find(|(key, _)| key == name);
-        found.is_some_and(|(_, value)| {
-            !matches!(value.as_str(), "0" | "false" | "f" | "False" | "F" | "FALSE")
-        })
+        self.raw_param(name)
+            .is_some_and(|value| !matches!(value, "0" | "false" | "f" | "False" | "F" | "FALSE"))
     }
 
     pub(super) fn is_watch(&self) -> bool {
@@ -255,15 +254,16 @@ impl Call {
 
     /// Decodes a JSON or protobuf body. Fails with a 415 for other formats and a 400 for malformed JSON.
     pub(super) fn json(&self) -> Result<Value, Status> {
-        if self.content_type() == PROTOBUF {
-            return protobuf::decode(&self.body).map_err(|error| {
-                Status::new(415, "UnsupportedMediaType", format!("the body could not be read: {error}"))
-            });
+        let unsupported = |message| Status::new(415, "UnsupportedMediaType", message);
+        match self.content_type() {
+            "application/json" => parse_json(&self.body),
+            PROTOBUF => protobuf::decode(&self.body)
+                .map_err(|error| unsupported(format!("the body could not be read: {error}"))),
+            other => Err(unsupported(format!(
+                "the body of the request was in an unknown format - accepted media types include: \
+                application/json (got {other})"
+            ))),
         }
-        if self.content_type() != "application/json" {
-            return Err(unsupported_media(self.content_type()));
-        }
-        parse_json(&self.body)
     }
 }
 
@@ -277,34 +277,9 @@ pub(super) fn parse_json(body: &[u8]) -> Result<Value, Status> {
     })
 }
 
-fn unsupported_media(media_type: &str) -> Status {
-    Status::new(
-        415,
-        "UnsupportedMediaType",
-        format!(
-            "the body of the request was in an unknown format - accepted media types include: application/json (got \
-             {media_type})"
-        ),
-    )
-}
-
 /// Builds the 422 error for a `dryRun` value other than `All`.
 pub(super) fn unsupported_dry_run(options: &str, value: &str) -> Status {
-    Status {
-        details: Some(serde_json::json!({
-            "group": "meta.k8s.io", "kind": options,
-            "causes": [{ "reason": "FieldValueNotSupported", "field": "dryRun",
-                "message": format!("Unsupported value: {value:?}: supported values: \"All\"") }],
-        })),
-        ..Status::new(
-            422,
-            "Invalid",
-            format!(
-                "{options}.meta.k8s.io \"\" is invalid: dryRun: Unsupported value: {value:?}: supported values: \
-                 \"All\""
-            ),
-        )
-    }
+    Status::invalid_options(options, &FieldError::unsupported("dryRun", value, "\"All\""))
 }
 
 fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
@@ -345,8 +320,7 @@ fn percent_decode(segment: &str) -> String {
 }
 
 fn resolve_object_route(kinds: &Kinds, group: &str, version: &str, rest: &[&str]) -> Route {
-    let is_served = kinds.all().any(|r| r.group == group && r.version == version);
-    if !is_served {
+    if !kinds.all().any(|r| r.group == group && r.version == version) {
         return Route::Unknown;
     }
     let (namespace, rest) = match rest {

@@ -2,7 +2,6 @@
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use serde::Serialize;
 
@@ -22,13 +21,10 @@ pub struct RequestCount {
     pub count: u64,
 }
 
-/// Response counts by HTTP status code.
-type CountsByCode = BTreeMap<u16, u64>;
-
-/// Request counts by client, verb and resource. Clones share the same counts.
-#[derive(Debug, Clone, Default)]
+/// Request counts by client, verb, resource and status code.
+#[derive(Debug, Default)]
 pub(super) struct RequestCounter {
-    counts: Arc<Mutex<BTreeMap<[String; 3], CountsByCode>>>,
+    counts: Mutex<BTreeMap<([String; 3], u16), u64>>,
 }
 
 impl RequestCounter {
@@ -37,22 +33,20 @@ impl RequestCounter {
         let attributes = Attributes::from_call(call);
         let agent = call.user_agent().split('/').next().unwrap_or_default().to_owned();
         let resource = if attributes.path.is_empty() { attributes.resource() } else { attributes.path };
-        let mut counts = self.counts.lock();
-        *counts.entry([agent, attributes.verb, resource]).or_default().entry(code).or_default() += 1;
+        *self.counts.lock().entry(([agent, attributes.verb, resource], code)).or_default() += 1;
     }
 
     /// Returns the current counts, sorted by client, verb, resource and code.
     pub(super) fn snapshot(&self) -> Vec<RequestCount> {
-        let counts = self.counts.lock();
-        let entries = counts.iter().flat_map(|([agent, verb, resource], codes)| {
-            codes.iter().map(|(code, count)| RequestCount {
-                agent: agent.clone(),
-                verb: verb.clone(),
-                resource: resource.clone(),
-                code: *code,
-                count: *count,
+        let counts = self.counts.lock().clone().into_iter();
+        counts
+            .map(|(([agent, verb, resource], code), count)| RequestCount {
+                agent,
+                verb,
+                resource,
+                code,
+                count,
             })
-        });
-        entries.collect()
+            .collect()
     }
 }

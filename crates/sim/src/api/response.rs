@@ -28,18 +28,15 @@ pub(super) fn negotiate(call: &Call) -> Representation {
         }
         let params: Vec<(&str, &str)> = parts.filter_map(|p| p.split_once('=')).collect();
         let value = |name: &str| params.iter().find(|(key, _)| *key == name).map(|(_, value)| *value);
-        match (value("as"), value("g"), value("v")) {
-            (None, ..) => return Representation::Object,
-            (Some("Table"), Some("meta.k8s.io"), Some("v1")) => return Representation::Table,
-            (
-                Some("PartialObjectMetadata" | "PartialObjectMetadataList"),
-                Some("meta.k8s.io"),
-                Some("v1"),
-            ) => {
-                return Representation::Partial;
+        let is_meta_v1 = value("g") == Some("meta.k8s.io") && value("v") == Some("v1");
+        return match value("as") {
+            None => Representation::Object,
+            Some("Table") if is_meta_v1 => Representation::Table,
+            Some("PartialObjectMetadata" | "PartialObjectMetadataList") if is_meta_v1 => {
+                Representation::Partial
             }
-            _ => {}
-        }
+            _ => continue,
+        };
     }
     Representation::Object
 }
@@ -72,14 +69,8 @@ fn audit_id() -> HeaderValue {
 /// Builds an error response. `Retry-After` is set only if it is positive (`responsewriters/writers.go`).
 pub(super) fn failure(status: &Status) -> Response {
     let mut response = json(status.code, &status.to_value());
-    let headers = response.headers_mut();
     if status.retry_after > 0 {
-        headers.insert(header::RETRY_AFTER, HeaderValue::from(status.retry_after));
-    }
-    for (name, value) in &status.headers {
-        if let Ok(value) = HeaderValue::from_str(value) {
-            headers.insert(*name, value);
-        }
+        response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(status.retry_after));
     }
     response
 }
@@ -103,9 +94,7 @@ pub(super) fn partial(object: &Value) -> Value {
 pub(super) fn list_kind(resource: &Resource, representation: Representation) -> (String, String) {
     match representation {
         Representation::Partial => ("PartialObjectMetadataList".to_owned(), "meta.k8s.io/v1".to_owned()),
-        Representation::Object | Representation::Table => {
-            (format!("{}List", resource.kind), resource.api_version())
-        }
+        _ => (format!("{}List", resource.kind), resource.api_version()),
     }
 }
 

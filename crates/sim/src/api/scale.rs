@@ -3,31 +3,23 @@
 use axum::response::Response;
 use serde_json::{Value, json};
 
-use super::fields::Writer;
 use super::patch::{PatchKind, apply_patch};
 use super::request::{Call, Target};
-use super::{Api, response, selector, webhook, write};
-use crate::store::meta;
-use crate::{FieldError, Object, Status};
+use super::{Api, response, selector, write};
+use crate::{FieldError, JsonExt, Object, Status};
 
 /// Handles a `get`, `update` or `patch` of a Scale.
 pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
-    let read = || {
-        api.store
-            .get(target.stored, target.namespace(), target.name())
-            .ok_or_else(|| Status::not_found(target.served, target.name()))
-    };
     let written = match call.verb {
-        "get" => read()?,
+        "get" => api.get_target(target)?,
         "update" => {
             let body = call.json()?;
             update_scale(api, call, target, |_| Ok(body))?
         }
         _ => {
             let kind = PatchKind::from_call(call)?;
-            update_scale(api, call, target, |current| {
-                apply_patch(kind, target.served, &to_scale(current), &call.body)
-            })?
+            let patched = |current: &Value| apply_patch(kind, target.served, &to_scale(current), &call.body);
+            update_scale(api, call, target, patched)?
         }
     };
     Ok(response::json(200, &to_scale(&written)))
@@ -40,14 +32,9 @@ fn update_scale(
     next: impl FnOnce(&Value) -> Result<Value, Status>,
 ) -> Result<Object, Status> {
     let dry_run = call.dry_run("UpdateOptions")?;
-    webhook::admit(api, call, target, dry_run)?;
-    let writer = Writer::from_call(call, Some("scale"), api.store.now());
-    write::commit(api, target, dry_run, |current| {
+    write::commit_update(api, call, target, dry_run, |current| {
         let scale = next(current)?;
-        let (version, name) = (meta::text(&scale, "resourceVersion"), target.name());
-        if !version.is_empty() && version != meta::text(current, "resourceVersion") {
-            return Err(Status::modified(target.served, name));
-        }
+        Status::check_version(target.served, current, &scale)?;
         let replicas = &scale["spec"]["replicas"];
         let desired = match replicas {
             Value::Null => 0,
@@ -59,11 +46,11 @@ fn update_scale(
         };
         if desired < 0 {
             let error = FieldError::invalid("spec.replicas", replicas, "must be greater than or equal to 0");
-            return Err(Status::invalid(target.served, name, &[error]));
+            return Err(Status::invalid(target.served, target.name(), &[error]));
         }
         let mut object = current.clone();
         object["spec"]["replicas"] = json!(desired);
-        Ok(write::with_managed_fields(target.stored, current, object, &writer))
+        Ok(object)
     })
 }
 
@@ -83,6 +70,6 @@ fn to_scale(object: &Value) -> Value {
             "resourceVersion": metadata["resourceVersion"], "creationTimestamp": metadata["creationTimestamp"],
         },
         "spec": { "replicas": object["spec"]["replicas"].as_i64().unwrap_or(1) },
-        "status": { "replicas": object["status"]["replicas"].as_i64().unwrap_or(0), "selector": selector },
+        "status": { "replicas": object["status"]["replicas"].int(), "selector": selector },
     })
 }

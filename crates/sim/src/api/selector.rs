@@ -2,11 +2,8 @@
 
 use serde_json::Value;
 
-use super::request::Target;
-use crate::store::resources::{
-    EVENTS, JOBS, NAMESPACES, NODES, PODS, REPLICA_SETS, REPLICATION_CONTROLLERS, SECRETS,
-};
-use crate::{Resource, Status};
+use super::request::{Call, Target};
+use crate::{JsonExt, Resource, Status};
 
 #[derive(Debug, Clone, PartialEq)]
 enum Requirement {
@@ -22,12 +19,8 @@ impl Requirement {
     fn matches(&self, labels: &Value) -> bool {
         let number = |key: &String| labels[key].as_str().and_then(|value| value.parse::<i64>().ok());
         match self {
-            Requirement::In(key, values) => {
-                labels[key].as_str().is_some_and(|v| values.iter().any(|w| w == v))
-            }
-            Requirement::NotIn(key, values) => {
-                !labels[key].as_str().is_some_and(|v| values.iter().any(|w| w == v))
-            }
+            Requirement::In(key, values) => values.iter().any(|value| labels[key] == *value),
+            Requirement::NotIn(key, values) => values.iter().all(|value| labels[key] != *value),
             Requirement::Exists(key) => labels.get(key).is_some(),
             Requirement::DoesNotExist(key) => labels.get(key).is_none(),
             Requirement::GreaterThan(key, bound) => number(key).is_some_and(|value| value > *bound),
@@ -43,14 +36,8 @@ pub struct LabelSelector(Vec<Requirement>);
 impl LabelSelector {
     /// Parses a selector such as `a=b,c in (d,e),!f`. Errors use the API server's messages.
     pub fn parse(text: &str) -> Result<LabelSelector, String> {
-        let mut requirements = Vec::new();
-        for part in split_outside_parentheses(text) {
-            let part = part.trim();
-            if !part.is_empty() {
-                requirements.push(parse_requirement(part)?);
-            }
-        }
-        Ok(LabelSelector(requirements))
+        let parts = split_outside_parentheses(text).map(str::trim).filter(|part| !part.is_empty());
+        parts.map(parse_requirement).collect::<Result<_, _>>().map(LabelSelector)
     }
 
     /// Returns `true` if `labels`, a JSON object or null, satisfies every requirement.
@@ -59,21 +46,12 @@ impl LabelSelector {
     }
 }
 
-fn split_outside_parentheses(text: &str) -> Vec<&str> {
-    let (mut parts, mut start, mut depth) = (Vec::new(), 0, 0_i32);
-    for (index, ch) in text.char_indices() {
-        match ch {
-            '(' => depth += 1,
-            ')' => depth -= 1,
-            ',' if depth == 0 => {
-                parts.push(&text[start..index]);
-                start = index + 1;
-            }
-            _ => {}
-        }
-    }
-    parts.push(&text[start..]);
-    parts
+fn split_outside_parentheses(text: &str) -> impl Iterator<Item = &str> {
+    let mut depth = 0;
+    text.split(move |ch| {
+        depth += i32::from(ch == '(') - i32::from(ch == ')');
+        ch == ',' && depth == 0
+    })
 }
 
 fn parse_requirement(part: &str) -> Result<Requirement, String> {
@@ -91,26 +69,17 @@ fn parse_requirement(part: &str) -> Result<Requirement, String> {
             let bound = value.trim().parse().map_err(|_| {
                 format!("unable to parse requirement: values[0][{}]: Invalid value: {value:?}: for 'Gt', 'Lt' operators, the value must be an integer", key.trim())
             })?;
-            let key = parse_label_key(key)?;
-            return Ok(if above {
-                Requirement::GreaterThan(key, bound)
-            } else {
-                Requirement::LessThan(key, bound)
-            });
+            let requirement = if above { Requirement::GreaterThan } else { Requirement::LessThan };
+            return Ok(requirement(parse_label_key(key)?, bound));
         }
     }
     let mut tokens = part.splitn(2, char::is_whitespace);
     let key = parse_label_key(tokens.next().unwrap_or_default())?;
     let Some(rest) = tokens.next().map(str::trim) else { return Ok(Requirement::Exists(key)) };
-    let (negative, list) = match (rest.strip_prefix("notin"), rest.strip_prefix("in")) {
-        (Some(list), _) => (true, list),
-        (None, Some(list)) => (false, list),
-        (None, None) => {
-            return Err(format!(
-                "unable to parse requirement: found '{rest}', expected: in, notin, =, ==, !=, gt, lt"
-            ));
-        }
-    };
+    let negative = rest.starts_with("notin");
+    let list = rest.strip_prefix(if negative { "notin" } else { "in" }).ok_or_else(|| {
+        format!("unable to parse requirement: found '{rest}', expected: in, notin, =, ==, !=, gt, lt")
+    })?;
     let inner = list.trim().strip_prefix('(').and_then(|l| l.strip_suffix(')'));
     let inner = inner
         .ok_or_else(|| format!("unable to parse requirement: found '{}', expected: '('", list.trim()))?;
@@ -146,18 +115,13 @@ fn parse_label_value(text: &str) -> Result<String, String> {
 /// Returns whether `labels` match a `LabelSelector` object. Null matches nothing and `{}` matches everything. Fails if
 /// the selector is malformed.
 pub fn matches_label_selector(selector: &Value, labels: &Value) -> Result<bool, String> {
-    let Some(selector) = selector.as_object() else { return Ok(false) };
-    let match_labels = selector.get("matchLabels").and_then(Value::as_object);
-    let equal = match_labels
-        .is_none_or(|match_labels| match_labels.iter().all(|(key, value)| labels.get(key) == Some(value)));
-    let mut is_match = equal;
-    for expression in selector.get("matchExpressions").and_then(Value::as_array).into_iter().flatten() {
-        let key = expression["key"].as_str().unwrap_or_default().to_owned();
-        let values: Vec<String> = expression["values"]
-            .as_array()
-            .map(|all| all.iter().filter_map(Value::as_str).map(str::to_owned).collect())
-            .unwrap_or_default();
-        let requirement = match (expression["operator"].as_str().unwrap_or_default(), values.is_empty()) {
+    let mut is_match =
+        selector.is_object() && crate::world::select::contains(labels, &selector["matchLabels"]);
+    for expression in selector["matchExpressions"].items() {
+        let key = expression["key"].text().to_owned();
+        let values = expression["values"].items().iter().filter_map(Value::as_str);
+        let values: Vec<String> = values.map(str::to_owned).collect();
+        let requirement = match (expression["operator"].text(), values.is_empty()) {
             ("In", false) => Requirement::In(key, values),
             ("NotIn", false) => Requirement::NotIn(key, values),
             ("Exists", true) => Requirement::Exists(key),
@@ -172,14 +136,13 @@ pub fn matches_label_selector(selector: &Value, labels: &Value) -> Result<bool, 
 /// Formats a `LabelSelector` object as a string, as shown by `/scale` and in tables.
 pub(super) fn format_label_selector(selector: &Value) -> String {
     let mut parts: Vec<String> = Vec::new();
-    for (key, value) in selector["matchLabels"].as_object().into_iter().flatten() {
-        parts.push(format!("{key}={}", value.as_str().unwrap_or_default()));
+    for (key, value) in selector["matchLabels"].fields() {
+        parts.push(format!("{key}={}", value.text()));
     }
-    for expression in selector["matchExpressions"].as_array().into_iter().flatten() {
-        let key = expression["key"].as_str().unwrap_or_default();
-        let values: Vec<&str> =
-            expression["values"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-        parts.push(match expression["operator"].as_str().unwrap_or_default() {
+    for expression in selector["matchExpressions"].items() {
+        let key = expression["key"].text();
+        let values: Vec<&str> = expression["values"].items().iter().filter_map(Value::as_str).collect();
+        parts.push(match expression["operator"].text() {
             "Exists" => key.to_owned(),
             "DoesNotExist" => format!("!{key}"),
             operator => format!("{key} {} ({})", operator.to_lowercase(), values.join(",")),
@@ -196,15 +159,11 @@ impl FieldSelector {
     fn parse(text: &str, resource: &'static Resource) -> Result<FieldSelector, String> {
         let mut terms = Vec::new();
         for term in text.split(',').filter(|term| !term.is_empty()) {
-            let (field, equal, value) = if let Some((field, value)) = term.split_once("!=") {
-                (field, false, value)
-            } else if let Some((field, value)) = term.split_once("==") {
-                (field, true, value)
-            } else if let Some((field, value)) = term.split_once('=') {
-                (field, true, value)
-            } else {
-                return Err(format!("invalid selector: '{text}'; can't understand '{term}'"));
-            };
+            let split =
+                |(operator, equal)| term.split_once(operator).map(|(field, value)| (field, equal, value));
+            let parsed = [("!=", false), ("==", true), ("=", true)].into_iter().find_map(split);
+            let (field, equal, value) =
+                parsed.ok_or_else(|| format!("invalid selector: '{text}'; can't understand '{term}'"))?;
             if !supports(resource, field) {
                 return Err(unsupported_field_message(resource, field));
             }
@@ -213,15 +172,16 @@ impl FieldSelector {
         Ok(FieldSelector(terms))
     }
 
-    fn matches(&self, resource: &Resource, object: &Value) -> bool {
-        self.0.iter().all(|(field, equal, value)| (field_value(resource, object, field) == *value) == *equal)
+    fn matches(&self, object: &Value) -> bool {
+        self.0.iter().all(|(field, equal, value)| (field_value(object, field) == *value) == *equal)
     }
 }
 
 /// Returns the selectable fields other than name and namespace (see `pkg/apis/core/v1/conversion.go`).
 fn selectable_fields(resource: &Resource) -> &'static [&'static str] {
-    match resource {
-        resource if *resource == PODS => &[
+    match resource.kind {
+        _ if resource.is_custom() => &[],
+        "Pod" => &[
             "spec.nodeName",
             "spec.restartPolicy",
             "spec.schedulerName",
@@ -231,9 +191,9 @@ fn selectable_fields(resource: &Resource) -> &'static [&'static str] {
             "status.podIP",
             "status.nominatedNodeName",
         ],
-        resource if *resource == NODES => &["spec.unschedulable"],
-        resource if *resource == NAMESPACES => &["status.phase"],
-        resource if *resource == EVENTS => &[
+        "Node" => &["spec.unschedulable"],
+        "Namespace" => &["status.phase"],
+        "Event" => &[
             "involvedObject.kind",
             "involvedObject.namespace",
             "involvedObject.name",
@@ -251,9 +211,9 @@ fn selectable_fields(resource: &Resource) -> &'static [&'static str] {
             "regarding.uid",
             "reportingController",
         ],
-        resource if *resource == SECRETS => &["type"],
-        resource if *resource == JOBS => &["status.successful"],
-        resource if *resource == REPLICA_SETS || *resource == REPLICATION_CONTROLLERS => &["status.replicas"],
+        "Secret" => &["type"],
+        "Job" => &["status.successful"],
+        "ReplicaSet" | "ReplicationController" => &["status.replicas"],
         _ => &[],
     }
 }
@@ -272,39 +232,20 @@ fn unsupported_field_message(resource: &Resource, field: &str) -> String {
     }
 }
 
-fn field_value(resource: &Resource, object: &Value, field: &str) -> String {
-    let path = match field {
+fn field_value(object: &Value, field: &str) -> String {
+    let text = |path: &str| path.split('.').fold(object, |value, part| &value[part]).text();
+    let either = |first, second| if text(first).is_empty() { text(second) } else { text(first) };
+    match field {
         "reportingComponent" | "reportingController" => {
-            let primary = object["reportingComponent"].as_str().unwrap_or_default();
-            return if primary.is_empty() { text_at(object, "source.component") } else { primary.to_owned() };
+            either("reportingComponent", "source.component").to_owned()
         }
-        "source" => {
-            let primary = text_at(object, "source.component");
-            return if primary.is_empty() { text_at(object, "reportingComponent") } else { primary };
-        }
-        "status.successful" => return number_text(&object["status"]["succeeded"]),
-        "status.replicas" => return number_text(&object["status"]["replicas"]),
-        "spec.unschedulable" | "spec.hostNetwork" => {
-            let leaf = field.trim_start_matches("spec.");
-            return object["spec"][leaf].as_bool().unwrap_or(false).to_string();
-        }
-        other => other,
-    };
-    if *resource == EVENTS
-        && let Some(rest) = path.strip_prefix("regarding.")
-    {
-        return text_at(object, &format!("involvedObject.{rest}"));
+        "source" => either("source.component", "reportingComponent").to_owned(),
+        "status.successful" => object["status"]["succeeded"].int().to_string(),
+        "status.replicas" => object["status"]["replicas"].int().to_string(),
+        "spec.unschedulable" => (object["spec"]["unschedulable"] == true).to_string(),
+        "spec.hostNetwork" => (object["spec"]["hostNetwork"] == true).to_string(),
+        _ => text(&field.replace("regarding.", "involvedObject.")).to_owned(),
     }
-    text_at(object, path)
-}
-
-fn number_text(value: &Value) -> String {
-    value.as_i64().unwrap_or(0).to_string()
-}
-
-fn text_at(object: &Value, path: &str) -> String {
-    let found = path.split('.').fold(object, |value, part| &value[part]);
-    found.as_str().unwrap_or_default().to_owned()
 }
 
 /// A request's label and field selectors, plus the object name if the path has one.
@@ -317,14 +258,11 @@ pub(super) struct Selection {
 
 impl Selection {
     /// Parses both selectors, failing with a 400 if either is invalid.
-    pub(super) fn new(
-        labels: Option<&str>,
-        fields: Option<&str>,
-        target: &Target,
-    ) -> Result<Selection, Status> {
-        let labels = LabelSelector::parse(labels.unwrap_or_default()).map_err(Status::bad_request)?;
+    pub(super) fn new(call: &Call, target: &Target) -> Result<Selection, Status> {
+        let param = |name| call.param(name).unwrap_or_default();
+        let labels = LabelSelector::parse(param("labelSelector")).map_err(Status::bad_request)?;
         let fields =
-            FieldSelector::parse(fields.unwrap_or_default(), target.stored).map_err(Status::bad_request)?;
+            FieldSelector::parse(param("fieldSelector"), target.stored).map_err(Status::bad_request)?;
         Ok(Selection { labels, fields, name: target.name.clone() })
     }
 
@@ -334,10 +272,10 @@ impl Selection {
     }
 
     /// Returns `true` if `object` matches the name and both selectors.
-    pub(super) fn matches(&self, resource: &Resource, object: &Value) -> bool {
+    pub(super) fn matches(&self, object: &Value) -> bool {
         self.name.as_deref().is_none_or(|name| object["metadata"]["name"] == name)
             && self.labels.matches(&object["metadata"]["labels"])
-            && self.fields.matches(resource, object)
+            && self.fields.matches(object)
     }
 }
 
@@ -346,6 +284,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::store::resources::{EVENTS, NODES, PODS};
 
     fn matches(selector: &str, labels: &Value) -> bool {
         LabelSelector::parse(selector).unwrap().matches(labels)
@@ -397,16 +336,15 @@ mod tests {
     #[test]
     fn field_selectors_depend_on_resource() {
         let pod = json!({ "metadata": { "name": "x", "namespace": "a" }, "spec": { "nodeName": "n" } });
-        let fields = |text: &str| FieldSelector::parse(text, &PODS).unwrap().matches(&PODS, &pod);
+        let fields = |text: &str| FieldSelector::parse(text, &PODS).unwrap().matches(&pod);
         assert!(fields("spec.nodeName=n,metadata.namespace!=b"));
         assert!(!fields("spec.nodeName!=n"));
         assert!(fields("status.phase="));
         assert_eq!(FieldSelector::parse("spec.x=1", &PODS).unwrap_err(), "field label not supported: spec.x");
         let node = json!({ "metadata": { "name": "n" }, "spec": { "unschedulable": true } });
-        assert!(FieldSelector::parse("spec.unschedulable=true", &NODES).unwrap().matches(&NODES, &node));
+        assert!(FieldSelector::parse("spec.unschedulable=true", &NODES).unwrap().matches(&node));
         let event = json!({ "involvedObject": { "name": "x" }, "source": { "component": "kubelet" } });
-        let matches_event =
-            |text: &str| FieldSelector::parse(text, &EVENTS).unwrap().matches(&EVENTS, &event);
+        let matches_event = |text: &str| FieldSelector::parse(text, &EVENTS).unwrap().matches(&event);
         assert!(matches_event("involvedObject.name=x,reportingComponent=kubelet,regarding.name=x"));
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Supports the directives `$patch`, `$retainKeys`, `$setElementOrder` and `$deleteFromPrimitiveList`.
 
+use crate::JsonExt;
 use serde_json::{Map, Value};
 
 /// The merge strategy of a list.
@@ -55,31 +56,16 @@ const DELETE_FROM_PREFIX: &str = "$deleteFromPrimitiveList/";
 
 /// Applies `patch` to `target`. Errors use the API server's messages.
 pub(super) fn merge(target: &mut Value, patch: &Value) -> Result<(), String> {
-    let Some(patch) = patch.as_object() else {
-        return Err("cannot unmarshal patch: not an object".to_owned());
-    };
-    merge_map(ensure_object(target), patch, "")
-}
-
-fn ensure_object(value: &mut Value) -> &mut Map<String, Value> {
-    if !value.is_object() {
-        *value = Value::Object(Map::new());
-    }
-    match value {
-        Value::Object(map) => map,
-        _ => unreachable!("made an object above"),
-    }
+    let patch = patch.as_object().ok_or("cannot unmarshal patch: not an object")?;
+    merge_map(target.ensure_object(), patch, "")
 }
 
 fn merge_map(target: &mut Map<String, Value>, patch: &Map<String, Value>, name: &str) -> Result<(), String> {
     match patch.get(PATCH_DIRECTIVE).and_then(Value::as_str) {
         None | Some("merge") => {}
         Some("replace") => {
-            *target = patch
-                .iter()
-                .filter(|(k, _)| *k != PATCH_DIRECTIVE)
-                .map(|(k, v)| (k.clone(), strip_directives(v)))
-                .collect();
+            let fields = patch.iter().filter(|(key, _)| *key != PATCH_DIRECTIVE);
+            *target = fields.map(|(key, value)| (key.clone(), strip_directives(value))).collect();
             return Ok(());
         }
         Some("delete") => {
@@ -96,7 +82,7 @@ fn merge_map(target: &mut Map<String, Value>, patch: &Map<String, Value>, name: 
             continue;
         }
         if let Some(field) = key.strip_prefix(DELETE_FROM_PREFIX) {
-            let removed = value.as_array().map(Vec::as_slice).unwrap_or_default();
+            let removed = value.items();
             if let Some(list) = target.get_mut(field).and_then(Value::as_array_mut) {
                 list.retain(|element| !removed.contains(element));
             }
@@ -107,13 +93,11 @@ fn merge_map(target: &mut Map<String, Value>, patch: &Map<String, Value>, name: 
                 target.remove(key);
             }
             Value::Object(inner) => {
-                let slot = target.entry(key.clone()).or_insert(Value::Null);
-                merge_map(ensure_object(slot), inner, key)?;
+                merge_map(target.entry(key).or_insert(Value::Null).ensure_object(), inner, key)?;
             }
             Value::Array(inner) => {
-                let old = target.get(key).and_then(Value::as_array).cloned().unwrap_or_default();
-                let order = patch.get(&format!("{ORDER_PREFIX}{key}")).and_then(Value::as_array);
-                let merged = merge_list(&old, inner, name, key, order)?;
+                let old = target.get(key).map_or(&[][..], Value::items);
+                let merged = merge_list(old, inner, name, key, patch.get(&format!("{ORDER_PREFIX}{key}")))?;
                 target.insert(key.clone(), Value::Array(merged));
             }
             other => {
@@ -131,11 +115,8 @@ fn reorder(target: &mut Map<String, Value>, patch: &Map<String, Value>, name: &s
         let Some(field) = key.strip_prefix(ORDER_PREFIX).filter(|field| !patch.contains_key(*field)) else {
             continue;
         };
-        if let (Some(list), Some(order)) =
-            (target.get_mut(field).and_then(Value::as_array_mut), order.as_array())
-        {
-            let before = list.clone();
-            *list = apply_order(std::mem::take(list), &before, order, list_kind(name, field));
+        if let (Some(Value::Array(list)), Value::Array(order)) = (target.get_mut(field), order) {
+            *list = apply_order(list.clone(), list, order, list_kind(name, field));
         }
     }
 }
@@ -145,7 +126,7 @@ fn merge_list(
     patch: &[Value],
     parent: &str,
     field: &str,
-    order: Option<&Vec<Value>>,
+    order: Option<&Value>,
 ) -> Result<Vec<Value>, String> {
     let kind = list_kind(parent, field);
     let replaces = |element: &&Value| element.get(PATCH_DIRECTIVE).is_some_and(|d| d == "replace");
@@ -168,25 +149,22 @@ fn merge_list(
             }
         }
     }
-    Ok(match order {
+    Ok(match order.and_then(Value::as_array) {
         Some(order) => apply_order(list, old, order, kind),
         None => list,
     })
 }
 
 fn merge_element(list: &mut Vec<Value>, element: &Value, key: &str, field: &str) -> Result<(), String> {
-    let Some(map) = element.as_object() else {
-        return Err(format!("expected a map in list {field}, got {element}"));
-    };
-    let Some(id) = map.get(key) else {
-        return Err(format!("map: {element} does not contain declared merge key: {key}"));
-    };
+    let map = element.as_object().ok_or_else(|| format!("expected a map in list {field}, got {element}"))?;
+    let id =
+        map.get(key).ok_or_else(|| format!("map: {element} does not contain declared merge key: {key}"))?;
     if map.get(PATCH_DIRECTIVE).is_some_and(|d| d == "delete") {
         list.retain(|existing| existing.get(key) != Some(id));
         return Ok(());
     }
     if let Some(existing) = list.iter_mut().find(|existing| existing.get(key) == Some(id)) {
-        return merge_map(ensure_object(existing), map, field);
+        return merge_map(existing.ensure_object(), map, field);
     }
     let mut fresh = Map::new();
     merge_map(&mut fresh, map, field)?;

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::request::Call;
-use crate::{Resource, Status};
+use crate::{JsonExt, Resource, Status};
 
 /// Decodes an object as its `k8s_openapi` type and encodes it again, which drops unknown fields.
 type RoundTripFn = fn(&Value) -> Result<Value, serde_json::Error>;
@@ -48,13 +48,11 @@ fn round_trip_for(kind: &str) -> Option<RoundTripFn> {
 /// `fieldValidation=Strict`.
 pub(super) fn check_schema(call: &Call, resource: &Resource, object: &Value) -> Result<(), Status> {
     let Some(decode) = round_trip_for(resource.kind).filter(|_| !resource.is_custom()) else { return Ok(()) };
-    let decoded = decode(object).map_err(|error| {
-        Status::bad_request(format!(
-            "{kind} in version {:?} cannot be handled as a {kind}: json: {error}",
-            resource.version,
-            kind = resource.kind
-        ))
-    })?;
+    let Resource { kind, version, .. } = resource;
+    let reject = |reason: String| {
+        Status::bad_request(format!("{kind} in version {version:?} cannot be handled as a {kind}: {reason}"))
+    };
+    let decoded = decode(object).map_err(|error| reject(format!("json: {error}")))?;
     if call.param("fieldValidation") != Some("Strict") {
         return Ok(());
     }
@@ -64,12 +62,7 @@ pub(super) fn check_schema(call: &Call, resource: &Resource, object: &Value) -> 
         return Ok(());
     }
     let list: Vec<String> = unknown.iter().map(|field| format!("unknown field {field:?}")).collect();
-    Err(Status::bad_request(format!(
-        "{kind} in version {:?} cannot be handled as a {kind}: strict decoding error: {}",
-        resource.version,
-        list.join(", "),
-        kind = resource.kind
-    )))
+    Err(reject(format!("strict decoding error: {}", list.join(", "))))
 }
 
 /// Collects the paths of the fields that decoding dropped. Empty values are ignored because the types omit them.
@@ -80,7 +73,7 @@ fn collect_unknown_fields(original: &Value, decoded: &Value, path: &str, unknown
                 let path = if path.is_empty() { field.clone() } else { format!("{path}.{field}") };
                 match decoded.get(field) {
                     Some(inner) => collect_unknown_fields(value, inner, &path, unknown),
-                    None if is_empty(value) => {}
+                    None if value.is_blank() => {}
                     None => unknown.push(path),
                 }
             }
@@ -91,14 +84,5 @@ fn collect_unknown_fields(original: &Value, decoded: &Value, path: &str, unknown
             }
         }
         _ => {}
-    }
-}
-
-fn is_empty(value: &Value) -> bool {
-    match value {
-        Value::Null => true,
-        Value::Object(map) => map.is_empty(),
-        Value::Array(list) => list.is_empty(),
-        _ => false,
     }
 }

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use super::selector;
 use crate::store::meta;
 use crate::store::resources::{
-    CONFIG_MAPS, DAEMON_SETS, DEPLOYMENTS, EVENTS, JOBS, LEASES, NAMESPACES, POD_DISRUPTION_BUDGETS, PODS,
-    REPLICA_SETS, SERVICES, STATEFUL_SETS, VOLUME_ATTACHMENTS,
+    DAEMON_SETS, DEPLOYMENTS, EVENTS, JOBS, LEASES, NAMESPACES, POD_DISRUPTION_BUDGETS, PODS, REPLICA_SETS,
+    SERVICES, STATEFUL_SETS, VOLUME_ATTACHMENTS,
 };
-use crate::{FieldError, Resource, Status};
+use crate::{FieldError, JsonExt, Resource, Status};
 
 const INVALID_SUBDOMAIN_MESSAGE: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or \
     '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is \
@@ -17,6 +17,10 @@ const INVALID_SUBDOMAIN_MESSAGE: &str = "a lowercase RFC 1123 subdomain must con
 const INVALID_LABEL_MESSAGE: &str = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must \
     start and end with an alphanumeric character (e.g. 'my-name',  or '123-abc', regex used for validation is \
     '[a-z0-9]([-a-z0-9]*[a-z0-9])?')";
+
+const INVALID_PERCENT_MESSAGE: &str = "a valid percent string must be a numeric string followed by an ending '%' \
+(e.g. '1%',  or '93%', regex used for validation is '[0-9]+%')";
+const NEGATIVE_MESSAGE: &str = "must be greater than or equal to 0";
 
 fn is_dns_label(text: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
@@ -30,13 +34,11 @@ fn name_errors(resource: &Resource, name: &str, generate_name: &str) -> Vec<Fiel
     if name.is_empty() {
         return Vec::new();
     }
-    let requires_label = [&NAMESPACES, &SERVICES].iter().any(|k| **k == *resource);
-    let is_valid = if requires_label {
-        is_dns_label(name) && name.len() <= 63
+    let (is_valid, message) = if [&NAMESPACES, &SERVICES].contains(&resource) {
+        (is_dns_label(name) && name.len() <= 63, INVALID_LABEL_MESSAGE)
     } else {
-        name.len() <= 253 && name.split('.').all(is_dns_label)
+        (name.len() <= 253 && name.split('.').all(is_dns_label), INVALID_SUBDOMAIN_MESSAGE)
     };
-    let message = if requires_label { INVALID_LABEL_MESSAGE } else { INVALID_SUBDOMAIN_MESSAGE };
     if is_valid { Vec::new() } else { vec![FieldError::invalid("metadata.name", &json!(name), message)] }
 }
 
@@ -52,26 +54,21 @@ fn template_errors(object: &Value) -> Vec<FieldError> {
         errors.push(FieldError::invalid("spec.template.metadata.labels", labels, message));
     }
     errors.extend(container_errors(&spec["template"]["spec"], "spec.template.spec"));
-    errors.extend(replica_errors(spec));
+    if spec["replicas"].int() < 0 {
+        errors.push(FieldError::invalid("spec.replicas", &spec["replicas"], NEGATIVE_MESSAGE));
+    }
     errors
 }
 
-fn replica_errors(spec: &Value) -> Option<FieldError> {
-    let negative = spec["replicas"].as_i64().is_some_and(|replicas| replicas < 0);
-    negative.then(|| {
-        FieldError::invalid("spec.replicas", &spec["replicas"], "must be greater than or equal to 0")
-    })
-}
-
 fn container_errors(spec: &Value, path: &str) -> Vec<FieldError> {
-    let containers = spec["containers"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let containers = spec["containers"].items();
     if containers.is_empty() {
         return vec![FieldError::required(&format!("{path}.containers"), "")];
     }
     let mut errors = Vec::new();
     for (index, container) in containers.iter().enumerate() {
         for field in ["name", "image"] {
-            if container[field].as_str().unwrap_or_default().is_empty() {
+            if container[field].text().is_empty() {
                 errors.push(FieldError::required(&format!("{path}.containers[{index}].{field}"), ""));
             }
         }
@@ -85,23 +82,16 @@ fn pdb_errors(spec: &Value) -> Vec<FieldError> {
         errors.push(FieldError::invalid("spec", spec, "minAvailable and maxUnavailable cannot be both set"));
     }
     for field in ["minAvailable", "maxUnavailable"] {
-        let path = format!("spec.{field}");
-        match &spec[field] {
-            Value::Number(n) if n.as_i64().is_some_and(|n| n < 0) => {
-                errors.push(FieldError::invalid(&path, &spec[field], "must be greater than or equal to 0"));
-            }
-            Value::String(text) => {
-                let percent = text.strip_suffix('%').and_then(|n| n.parse::<u32>().ok());
-                if percent.is_none() {
-                    let message = "a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  \
-                               or '93%', regex used for validation is '[0-9]+%')";
-                    errors.push(FieldError::invalid(&path, &spec[field], message));
-                } else if percent > Some(100) {
-                    errors.push(FieldError::invalid(&path, &spec[field], "must not be greater than 100%"));
-                }
-            }
-            _ => {}
-        }
+        let message = match &spec[field] {
+            Value::String(text) => match text.strip_suffix('%').and_then(|n| n.parse::<u32>().ok()) {
+                None => INVALID_PERCENT_MESSAGE,
+                Some(101..) => "must not be greater than 100%",
+                Some(_) => continue,
+            },
+            count if count.int() < 0 => NEGATIVE_MESSAGE,
+            _ => continue,
+        };
+        errors.push(FieldError::invalid(&format!("spec.{field}"), &spec[field], message));
     }
     errors
 }
@@ -109,15 +99,12 @@ fn pdb_errors(spec: &Value) -> Vec<FieldError> {
 /// Returns an error if a ConfigMap exceeds 1 MiB. `binaryData` counts by its decoded size.
 fn config_map_size_error(object: &Value) -> Option<FieldError> {
     let length = |field: &str| -> usize {
-        let texts = object[field].as_object().into_iter().flatten();
+        let texts = object[field].fields();
         texts.filter_map(|(_, text)| text.as_str()).map(str::len).sum()
     };
     let is_too_long = length("data") + length("binaryData") / 4 * 3 > 1 << 20;
-    is_too_long.then(|| FieldError {
-        reason: "FieldValueTooLong",
-        field: "[]".to_owned(),
-        message: "Too long: may not be more than 1048576 bytes".to_owned(),
-    })
+    is_too_long
+        .then(|| FieldError::new("FieldValueTooLong", "[]", "Too long: may not be more than 1048576 bytes"))
 }
 
 /// Validates an object that is about to be created. Fails with 422 if it is invalid.
@@ -129,49 +116,34 @@ pub(super) fn validate_create(resource: &Resource, object: &Value) -> Result<(),
 }
 
 fn kind_errors(resource: &Resource, object: &Value) -> Vec<FieldError> {
-    if *resource == PODS {
-        return container_errors(&object["spec"], "spec");
+    match resource.kind {
+        _ if resource.is_custom() => Vec::new(),
+        "Pod" => container_errors(&object["spec"], "spec"),
+        "Deployment" | "ReplicaSet" | "StatefulSet" | "DaemonSet" => template_errors(object),
+        "Job" => container_errors(&object["spec"]["template"]["spec"], "spec.template.spec"),
+        "PodDisruptionBudget" => pdb_errors(&object["spec"]),
+        "ConfigMap" => config_map_size_error(object).into_iter().collect(),
+        "Event" => event_namespace_error(object).into_iter().collect(),
+        _ => Vec::new(),
     }
-    if [&DEPLOYMENTS, &REPLICA_SETS, &STATEFUL_SETS, &DAEMON_SETS].iter().any(|k| **k == *resource) {
-        return template_errors(object);
-    }
-    if *resource == JOBS {
-        return container_errors(&object["spec"]["template"]["spec"], "spec.template.spec");
-    }
-    if *resource == POD_DISRUPTION_BUDGETS {
-        return pdb_errors(&object["spec"]);
-    }
-    if *resource == CONFIG_MAPS {
-        return config_map_size_error(object).into_iter().collect();
-    }
-    if *resource == EVENTS {
-        let involved_namespace = object["involvedObject"]["namespace"].as_str().unwrap_or_default();
-        let event_namespace = meta::namespace(object);
-        let is_valid = if involved_namespace.is_empty() {
-            matches!(event_namespace, "default" | "kube-system")
-        } else {
-            involved_namespace == event_namespace
-        };
-        if !is_valid {
-            let message = "does not match event.namespace";
-            return vec![FieldError::invalid(
-                "involvedObject.namespace",
-                &json!(involved_namespace),
-                message,
-            )];
-        }
-    }
-    Vec::new()
+}
+
+fn event_namespace_error(event: &Value) -> Option<FieldError> {
+    let (involved, own) = (event["involvedObject"]["namespace"].text(), meta::namespace(event));
+    let is_valid =
+        if involved.is_empty() { matches!(own, "default" | "kube-system") } else { involved == own };
+    let message = "does not match event.namespace";
+    (!is_valid).then(|| FieldError::invalid("involvedObject.namespace", &json!(involved), message))
 }
 
 /// Returns `true` if an update must specify a resource version (`AllowUnconditionalUpdate` is false).
 pub(super) fn requires_resource_version(resource: &Resource) -> bool {
-    [&LEASES, &POD_DISRUPTION_BUDGETS, &VOLUME_ATTACHMENTS].iter().any(|k| **k == *resource)
+    [&LEASES, &POD_DISRUPTION_BUDGETS, &VOLUME_ATTACHMENTS].contains(&resource)
 }
 
 /// Returns `true` if updating a missing object creates it (`AllowCreateOnUpdate`).
 pub(super) fn allows_create_on_update(resource: &Resource) -> bool {
-    [&LEASES, &EVENTS].iter().any(|k| **k == *resource) || resource.plural == "endpoints"
+    [&LEASES, &EVENTS].contains(&resource) || resource.plural == "endpoints"
 }
 
 /// Validates an update. Fails with 422 if it changes an immutable field or the result is invalid.
@@ -189,9 +161,8 @@ pub(super) fn validate_update(resource: &Resource, old: &Value, new: &Value) -> 
             errors.push(FieldError::forbidden("metadata.finalizers", &message));
         }
     }
-    let has_selector =
-        [&DEPLOYMENTS, &REPLICA_SETS, &STATEFUL_SETS, &DAEMON_SETS, &JOBS].iter().any(|k| **k == *resource);
-    if has_selector && old["spec"]["selector"] != new["spec"]["selector"] && *resource != STATEFUL_SETS {
+    let has_selector = [&DEPLOYMENTS, &REPLICA_SETS, &DAEMON_SETS, &JOBS].contains(&resource);
+    if has_selector && old["spec"]["selector"] != new["spec"]["selector"] {
         errors.push(FieldError::invalid("spec.selector", &new["spec"]["selector"], "field is immutable"));
     }
     if *resource == STATEFUL_SETS && !is_equal_ignoring(&old["spec"], &new["spec"], STATEFUL_SET_MUTABLE) {
@@ -224,38 +195,27 @@ const STATEFUL_SET_MUTABLE: &[&str] = &[
 ];
 
 fn is_equal_ignoring(old: &Value, new: &Value, mutable: &[&str]) -> bool {
-    let immutable_fields = |spec: &Value| {
-        let mut spec = spec.clone();
-        if let Some(map) = spec.as_object_mut() {
-            map.retain(|field, _| !mutable.contains(&field.as_str()));
-        }
-        spec
-    };
-    immutable_fields(old) == immutable_fields(new)
+    let is_immutable = |(field, _): &(&String, &Value)| !mutable.contains(&field.as_str());
+    old.fields().filter(is_immutable).eq(new.fields().filter(is_immutable))
 }
 
 fn is_pod_update_allowed(old: &Value, new: &Value) -> bool {
-    let immutable_fields = |spec: &Value| {
+    let without_images = |spec: &Value| {
         let mut spec = spec.clone();
-        if let Some(map) = spec.as_object_mut() {
-            map.remove("activeDeadlineSeconds");
-            map.remove("tolerations");
-        }
         for list in ["containers", "initContainers"] {
-            for container in spec[list].as_array_mut().into_iter().flatten() {
+            for container in spec[list].items_mut() {
                 container["image"] = Value::Null;
-            }
-            if spec[list].is_null()
-                && let Some(map) = spec.as_object_mut()
-            {
-                map.remove(list);
             }
         }
         spec
     };
-    let list = |spec: &Value| spec["tolerations"].as_array().cloned().unwrap_or_default();
-    let kept = list(old).iter().all(|toleration| list(new).contains(toleration));
-    immutable_fields(old) == immutable_fields(new) && kept
+    let kept =
+        old["tolerations"].items().iter().all(|toleration| new["tolerations"].items().contains(toleration));
+    kept && is_equal_ignoring(
+        &without_images(old),
+        &without_images(new),
+        &["activeDeadlineSeconds", "tolerations"],
+    )
 }
 
 #[cfg(test)]

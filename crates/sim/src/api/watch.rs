@@ -14,13 +14,13 @@ use tokio::sync::watch as signal;
 use tokio::time::{Instant, sleep_until};
 
 use super::faults::Connection;
-use super::paging::{invalid_options, parse_revision};
+use super::paging::parse_revision;
 use super::request::{Call, Target};
 use super::response::{self, Representation};
 use super::selector::Selection;
 use super::{Api, events, table};
-use crate::store::{Change, Subscription, meta};
-use crate::{ChangeKind, FieldError, Object, Status};
+use crate::store::{Change, Gone, Subscription, meta};
+use crate::{ChangeKind, FieldError, Status};
 
 /// The timeout of a watch whose client does not set one.
 const DEFAULT_TIMEOUT: Duration = Duration::from_mins(30);
@@ -29,16 +29,12 @@ const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
 /// Starts a watch on `target` and returns its streaming response.
 pub(super) fn watch(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
-    let selection = Selection::new(call.param("labelSelector"), call.param("fieldSelector"), target)?;
+    let selection = Selection::new(call, target)?;
     let send_initial_events = parse_send_initial_events(call)?;
-    let timeout = match call.param("timeoutSeconds") {
-        None => DEFAULT_TIMEOUT,
-        Some(text) => {
-            let seconds: u64 =
-                text.parse().map_err(|_| Status::bad_request("timeoutSeconds: not a number"))?;
-            if seconds == 0 { DEFAULT_TIMEOUT } else { Duration::from_secs(seconds) }
-        }
-    };
+    let timeout = call
+        .number("timeoutSeconds")?
+        .filter(|seconds| *seconds > 0)
+        .map_or(DEFAULT_TIMEOUT, Duration::from_secs);
     let revision = call.param("resourceVersion").map(parse_revision).transpose()?.unwrap_or(0);
     let now = Instant::now();
     let mut watcher = Watcher {
@@ -70,24 +66,13 @@ pub(super) fn watch(api: &Api, call: &Call, target: &Target) -> Result<Response,
 /// Returns the `sendInitialEvents` parameter, if set, after validating it against `resourceVersionMatch` as
 /// apimachinery's `validation.ValidateListOptions` does.
 fn parse_send_initial_events(call: &Call) -> Result<Option<bool>, Status> {
-    let forbidden = |field: &str, message: &str| Err(invalid_options(&FieldError::forbidden(field, message)));
-    let version_match = call.param("resourceVersionMatch");
-    if !call.has_param("sendInitialEvents") {
-        return match version_match {
-            None => Ok(None),
-            Some(_) => forbidden(
-                "resourceVersionMatch",
-                "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided",
-            ),
-        };
-    }
-    match version_match {
-        Some("NotOlderThan") => Ok(Some(call.flag("sendInitialEvents"))),
-        _ => forbidden(
-            "resourceVersionMatch",
-            "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan",
-        ),
-    }
+    let message = match (call.has_param("sendInitialEvents"), call.param("resourceVersionMatch")) {
+        (false, None) => return Ok(None),
+        (true, Some("NotOlderThan")) => return Ok(Some(call.flag("sendInitialEvents"))),
+        (false, _) => "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided",
+        (true, _) => "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan",
+    };
+    Err(Status::invalid_options("ListOptions", &FieldError::forbidden("resourceVersionMatch", message)))
 }
 
 /// The server-side state of one open watch.
@@ -122,14 +107,12 @@ impl Watcher {
         let (revision, objects) =
             self.api.store.list_with_revision(self.target.stored, self.target.namespace.as_deref());
         for object in objects {
-            if self.selection.matches(self.target.stored, &object) {
-                let frame = self.encode_object("ADDED", &object);
-                self.pending.push_back(frame);
+            if self.selection.matches(&object) {
+                self.queue_object("ADDED", &object);
             }
         }
         if send_end_bookmark && self.allow_bookmarks {
-            let frame = self.encode_bookmark(revision, true);
-            self.pending.push_back(frame);
+            self.pending.push_back(self.encode_bookmark(revision, true));
         }
         self.start_at(revision);
     }
@@ -137,11 +120,8 @@ impl Watcher {
     fn start_at(&mut self, revision: u64) {
         match self.api.store.subscribe_to(self.target.stored, revision) {
             Ok(subscription) => self.subscription = Some(subscription),
-            Err(compacted) => {
-                self.fail(&Status::expired(format!(
-                    "too old resource version: {revision} ({})",
-                    compacted.oldest
-                )));
+            Err(Gone { oldest }) => {
+                self.fail(&Status::expired(format!("too old resource version: {revision} ({oldest})")));
             }
         }
     }
@@ -164,10 +144,7 @@ impl Watcher {
             match self.wait().await {
                 Wakeup::Disconnected => {
                     self.ended = true;
-                    return Some(Err(io::Error::new(
-                        io::ErrorKind::ConnectionReset,
-                        "connection reset by peer",
-                    )));
+                    return Some(Err(crate::wire::connection_reset()));
                 }
                 Wakeup::TimedOut => {
                     self.ended = true;
@@ -210,40 +187,35 @@ impl Watcher {
         let is_stalled = self.quorum.as_ref().is_some_and(|quorum| !*quorum.borrow())
             || *self.connection.borrow() == Connection::Hanging;
         if let (true, false, Some(subscription)) = (self.allow_bookmarks, is_stalled, &self.subscription) {
-            let frame = self.encode_bookmark(subscription.revision(), false);
-            self.pending.push_back(frame);
+            self.pending.push_back(self.encode_bookmark(subscription.revision(), false));
         }
     }
 
     /// Queues the event for a change. An object that enters the selection is reported as added, and one that leaves it
     /// as deleted.
     fn queue_change(&mut self, change: &Change) {
-        let in_namespace =
-            self.target.namespace.as_deref().is_none_or(|ns| ns == meta::namespace(&change.object));
-        if !in_namespace {
+        if self.target.namespace.as_deref().is_some_and(|ns| ns != meta::namespace(&change.object)) {
             return;
         }
-        let accepts = |object: &Value| self.selection.matches(self.target.stored, object);
+        let accepts = |object: &Value| self.selection.matches(object);
         let is_selected = change.kind != ChangeKind::Deleted && accepts(&change.object);
         let was_selected = change.previous.as_ref().is_some_and(|object| accepts(object));
-        let frame = match (was_selected, is_selected) {
-            (false, true) => self.encode_object("ADDED", &change.object),
-            (true, true) => self.encode_object("MODIFIED", &change.object),
+        match (was_selected, is_selected) {
+            (false, true) => self.queue_object("ADDED", &change.object),
+            (true, true) => self.queue_object("MODIFIED", &change.object),
             (true, false) => {
                 // Send the last state that matched, with the revision of the change.
-                let previous = change.previous.clone().unwrap_or_else(|| change.object.clone());
-                let mut last = Value::clone(&previous);
+                let mut last = Value::clone(change.previous.as_ref().unwrap_or(&change.object));
                 last["metadata"]["resourceVersion"] = json!(change.revision.to_string());
-                self.encode_object("DELETED", &Object::new(last))
+                self.queue_object("DELETED", &last);
             }
-            (false, false) => return,
-        };
-        self.pending.push_back(frame);
+            (false, false) => {}
+        }
     }
 
-    fn encode_object(&mut self, kind: &str, object: &Object) -> Bytes {
+    fn queue_object(&mut self, kind: &str, object: &Value) {
         let served = events::to_served(&self.target, object);
-        match self.form {
+        let frame = match self.form {
             Representation::Object => encode_event(kind, &served),
             Representation::Partial => encode_event(kind, &response::partial(&served)),
             Representation::Table => {
@@ -254,7 +226,8 @@ impl Watcher {
                 self.table.omit_columns = true;
                 encode_event(kind, &table)
             }
-        }
+        };
+        self.pending.push_back(frame);
     }
 
     fn encode_bookmark(&self, revision: u64, initial_end: bool) -> Bytes {
@@ -266,9 +239,7 @@ impl Watcher {
             Representation::Object => json!({
                 "kind": self.target.served.kind, "apiVersion": self.target.served.api_version(), "metadata": metadata,
             }),
-            Representation::Partial => {
-                json!({ "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": metadata })
-            }
+            Representation::Partial => response::partial(&json!({ "metadata": metadata })),
             Representation::Table => {
                 json!({ "kind": "Table", "apiVersion": "meta.k8s.io/v1", "metadata": metadata, "columnDefinitions": [], "rows": [] })
             }
@@ -278,8 +249,5 @@ impl Watcher {
 }
 
 fn encode_event(kind: &str, object: &Value) -> Bytes {
-    let mut text = format!("{{\"type\":\"{kind}\",\"object\":");
-    text.push_str(&object.to_string());
-    text.push_str("}\n");
-    Bytes::from(text)
+    format!("{{\"type\":\"{kind}\",\"object\":{object}}}\n").into()
 }

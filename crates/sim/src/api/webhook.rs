@@ -31,19 +31,15 @@ pub struct Webhook {
     #[serde(default)]
     pub message: String,
     /// The HTTP status code of a denial, at least 400. Defaults to 403 for a webhook and 422 for a policy.
-    #[serde(default)]
     pub code: Option<u16>,
     /// The number of requests to deny before allowing the rest, or `None` to deny all of them.
-    #[serde(default)]
     pub times: Option<u32>,
     /// Whether this is a ValidatingAdmissionPolicy, which the API server evaluates itself.
     #[serde(default)]
     pub policy: bool,
     /// How an operator moves the pod after a matching request, whether or not the request is denied.
-    #[serde(default)]
     pub moves: Option<MoveStrategy>,
     /// How long the operator takes to move the pod.
-    #[serde(default)]
     pub takes: Option<Span>,
     /// Whether to allow the request anyway, which leaves the decision to the PDB.
     #[serde(default)]
@@ -115,14 +111,13 @@ impl Webhook {
 pub(super) fn admit(api: &Api, call: &Call, target: &Target, dry_run: bool) -> Result<(), Status> {
     let attributes = Attributes::from_call(call);
     let object = api.store.get(target.stored, target.namespace(), target.name());
-    let none = Value::Null;
-    let labels = object.as_ref().map_or(&none, |object| &object["metadata"]["labels"]);
+    let labels = object.as_ref().map_or(&Value::Null, |object| &object["metadata"]["labels"]);
     for webhook in api.faults.take_webhooks(&attributes, labels) {
         if let Some(strategy) = webhook.moves {
             match object.as_ref().filter(|pod| *target.stored == PODS && is_running(pod)) {
                 Some(pod) if !dry_run => request_move(api, pod, strategy, webhook.takes),
                 Some(_) => {}
-                None => continue, // it has ended or is about to: there is nothing to move
+                None => continue, // A terminated or terminating pod does not need to move.
             }
         }
         if !webhook.passes {

@@ -13,7 +13,7 @@ use super::progress::CATCH_UP_DURATION;
 use super::state::{Health, MemberState, State};
 use super::{EtcdSpec, MemberFaults};
 use crate::machine::Power;
-use crate::{Machine, Pace};
+use crate::{Machine, Pace, spawn_until};
 use pitstop_etcd_api::AlarmType;
 
 /// The time from a machine's boot until the kubelet has started the etcd static pod, at speed 1.
@@ -53,27 +53,24 @@ impl Ensemble {
         stop: &CancellationToken,
     ) -> Self {
         let state = State::new(&spec, machines);
-        let health = watch::Sender::new(state.health());
-        let serving = watch::Sender::new(state.is_serving());
-        let writable = watch::Sender::new(state.is_writable());
-        let state = Mutex::new(state);
-        let member_machines =
-            machines.iter().map(|(machine, _)| watch::Sender::new(machine.clone())).collect();
         let inner = Inner {
             spec,
             version: version.to_owned(),
             pace,
-            state,
-            health,
-            serving,
-            writable,
-            member_machines,
+            health: watch::Sender::new(state.health()),
+            serving: watch::Sender::new(state.is_serving()),
+            writable: watch::Sender::new(state.is_writable()),
+            state: Mutex::new(state),
+            member_machines: machines
+                .iter()
+                .map(|(machine, _)| watch::Sender::new(machine.clone()))
+                .collect(),
         };
         let ensemble = Self { inner: Arc::new(inner) };
         for (index, home) in ensemble.inner.member_machines.iter().enumerate() {
-            ensemble.spawn(stop, ensemble.clone().follow_machine(index, home.subscribe()));
+            spawn_until(stop, ensemble.clone().follow_machine(index, home.subscribe()));
         }
-        ensemble.spawn(stop, ensemble.clone().hold_elections());
+        spawn_until(stop, ensemble.clone().hold_elections());
         ensemble
     }
 
@@ -92,7 +89,7 @@ impl Ensemble {
         self.inner.serving.subscribe()
     }
 
-    /// Whether etcd accepts writes, now and later: it serves requests and has no NOSPACE alarm.
+    /// Subscribes to whether etcd accepts writes, which requires that it is serving and has no NOSPACE alarm.
     pub fn writable(&self) -> watch::Receiver<bool> {
         self.inner.writable.subscribe()
     }
@@ -105,20 +102,17 @@ impl Ensemble {
 
     /// Returns the nodes of all members that have not been removed.
     pub fn nodes(&self) -> Vec<String> {
-        let state = self.lock();
-        state.members.iter().filter(|member| !member.is_removed).map(|member| member.node.clone()).collect()
+        self.lock().current_members().map(|member| member.node.clone()).collect()
     }
 
     /// Returns `true` if the member on `node` is running, even if it is hung.
     pub fn is_up(&self, node: &str) -> bool {
-        let state = self.lock();
-        state.position(node).is_some_and(|index| state.members[index].up)
+        self.lock().member_on(node).is_some_and(|member| member.up)
     }
 
     /// Returns `true` if the member on `node` accepts connections but never responds.
     pub fn is_hung(&self, node: &str) -> bool {
-        let state = self.lock();
-        state.position(node).is_some_and(|index| state.members[index].faults.hang)
+        self.lock().member_on(node).is_some_and(|member| member.faults.hang)
     }
 
     /// Returns `true` if any member has raised `alarm`.
@@ -128,27 +122,15 @@ impl Ensemble {
 
     /// Returns the ID of the member on `node`.
     pub fn member_id(&self, node: &str) -> Option<u64> {
-        let state = self.lock();
-        state.position(node).map(|index| state.members[index].id)
+        self.lock().member_on(node).map(|member| member.id)
     }
 
     /// Updates the faults of the member on `node`. A change to `stopped` takes effect immediately.
     pub fn update_faults(&self, node: &str, change: impl FnOnce(&mut MemberFaults)) {
         self.update(|state| {
             let Some(index) = state.position(node) else { return };
-            let member = &mut state.members[index];
-            change(&mut member.faults);
-            let (id, faults) = (member.id, member.faults.clone());
-            for (is_raised, alarm) in
-                [(faults.nospace, AlarmType::Nospace), (faults.corrupt, AlarmType::Corrupt)]
-            {
-                let alarm = (id, alarm.into());
-                if is_raised {
-                    state.alarms.insert(alarm);
-                } else {
-                    state.alarms.remove(&alarm);
-                }
-            }
+            change(&mut state.members[index].faults);
+            state.sync_alarms(index);
             self.start_or_stop(state, index);
         });
     }
@@ -216,18 +198,8 @@ impl Ensemble {
         self.inner.writable.send_if_modified(|current| std::mem::replace(current, writable) != writable);
         // Notify even if the summary is unchanged, because a follower may have stopped.
         self.inner.health.send_replace(health);
-        self.inner
-            .serving
-            .send_if_modified(|current| std::mem::replace(current, health.serving) != health.serving);
+        self.inner.serving.send_if_modified(|old| std::mem::replace(old, health.serving) != health.serving);
         result
-    }
-
-    #[expect(clippy::unused_self, reason = "reads as what the ensemble does")]
-    fn spawn(&self, stop: &CancellationToken, task: impl Future<Output = ()> + Send + 'static) {
-        let stop = stop.clone();
-        tokio::spawn(async move {
-            stop.run_until_cancelled(task).await;
-        });
     }
 
     /// Runs a member while its machine is up, starting it `STARTUP_DELAY` after each boot.
@@ -307,14 +279,8 @@ impl Ensemble {
     /// Elects a new leader after the election timeout whenever the current one is lost.
     async fn hold_elections(self) {
         let mut health = self.watch();
-        loop {
-            let needs_election = health
-                .wait_for(|current| !current.serving && (current.quorum || current.leader != 0))
-                .await
-                .is_ok();
-            if !needs_election {
-                return;
-            }
+        let needs_election = |current: &Health| !current.serving && (current.quorum || current.leader != 0);
+        while health.wait_for(needs_election).await.is_ok() {
             tokio::time::sleep(self.pace().scale(ELECTION_TIMEOUT)).await;
             self.update(|state| {
                 if state.is_serving() {

@@ -9,17 +9,14 @@ use std::fmt::Write as _;
 use axum::body::Body;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
 use super::Ensemble;
+use crate::wire::Socket;
 use pitstop_etcd_api::AlarmType;
 
 /// Serves one connection to the member on `node` until it closes.
-pub async fn serve<S>(stream: S, ensemble: Ensemble, node: String)
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
+pub async fn serve(stream: impl Socket, ensemble: Ensemble, node: String) {
     let service = hyper::service::service_fn(move |request: http::Request<Incoming>| {
         let (ensemble, node) = (ensemble.clone(), node.clone());
         async move {
@@ -57,9 +54,7 @@ pub async fn respond(ensemble: &Ensemble, node: &str, path: &str) -> (u16, Strin
     let mut text = String::new();
     if query.contains("verbose") || !is_healthy {
         for (name, passed) in checks {
-            let line = if passed { format!("[+]{name} ok") } else { format!("[-]{name} failed: not well") };
-            text.push_str(&line);
-            text.push('\n');
+            text += &if passed { format!("[+]{name} ok\n") } else { format!("[-]{name} failed: not well\n") };
         }
     }
     text.push_str(if is_healthy { "ok\n" } else { "health check failed\n" });
@@ -89,9 +84,7 @@ pub(super) fn render_metrics(ensemble: &Ensemble, node: &str) -> String {
         member.id,
         ensemble.version()
     );
-    for peer in
-        state.members.iter().filter(|peer| peer.id != member.id && !peer.faults.unstarted && !peer.is_removed)
-    {
+    for peer in state.current_members().filter(|peer| peer.id != member.id && !peer.faults.unstarted) {
         // Writing to a `String` cannot fail.
         let _ = writeln!(text, "etcd_network_peer_sent_bytes_total{{To=\"{:x}\"}} 1.048576e+06", peer.id);
     }

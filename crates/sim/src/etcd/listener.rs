@@ -7,14 +7,13 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use rustls::ServerConfig;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use super::Ensemble;
 use super::service::MemberService;
-use crate::wire::{ResettableStream, connection_refused};
+use crate::wire::{ResettableStream, Socket, connection_refused, run_connection};
 use pitstop_etcd_api::cluster_server::ClusterServer;
 use pitstop_etcd_api::kv_server::KvServer;
 use pitstop_etcd_api::lease_server::LeaseServer;
@@ -42,10 +41,7 @@ impl EtcdListener {
     }
 
     /// Serves `stream` in a new task. Fails with `ConnectionRefused` while the member is not running.
-    pub fn accept<S>(&self, stream: S) -> io::Result<()>
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    pub fn accept(&self, stream: impl Socket) -> io::Result<()> {
         if !self.is_open() {
             return Err(connection_refused());
         }
@@ -53,12 +49,7 @@ impl EtcdListener {
         tokio::spawn(async move {
             let disconnect = listener.stop.child_token();
             let stream = ResettableStream::new(stream, disconnect.clone());
-            tokio::select! {
-                () = listener.serve(stream) => {}
-                () = listener.wait_until_down() => {}
-                () = disconnect.cancelled() => {}
-            }
-            disconnect.cancel();
+            run_connection(listener.serve(stream), listener.wait_until_down(), &disconnect).await;
         });
         Ok(())
     }
@@ -66,17 +57,10 @@ impl EtcdListener {
     /// Waits until the member stops running.
     async fn wait_until_down(&self) {
         let mut health = self.ensemble.watch();
-        while self.ensemble.is_up(&self.node) {
-            if health.changed().await.is_err() {
-                return;
-            }
-        }
+        while self.is_open() && health.changed().await.is_ok() {}
     }
 
-    async fn serve<S>(&self, stream: S)
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    async fn serve(&self, stream: impl Socket) {
         let acceptor = TlsAcceptor::from(Arc::clone(&self.tls));
         let Ok(stream) = acceptor.accept(stream).await else { return };
         let Some(index) = self.ensemble.lock().position(&self.node) else { return };

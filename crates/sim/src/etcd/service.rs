@@ -1,10 +1,8 @@
 //! Implements a member's gRPC services, with etcd's error codes and messages.
 
-use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures::Stream;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -16,18 +14,17 @@ use pitstop_etcd_api::cluster_server::Cluster;
 use pitstop_etcd_api::kv_server::Kv;
 use pitstop_etcd_api::lease_server::Lease;
 use pitstop_etcd_api::maintenance_server::Maintenance;
-use pitstop_etcd_api::{
-    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse,
-    DefragmentRequest, DefragmentResponse, DowngradeInfo, HashKvRequest, HashKvResponse, LeaseGrantRequest,
-    LeaseGrantResponse, Member, MemberListRequest, MemberListResponse, MemberRemoveRequest,
-    MemberRemoveResponse, MoveLeaderRequest, MoveLeaderResponse, RangeRequest, RangeResponse, ResponseHeader,
-    SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
-};
+use pitstop_etcd_api::{self as pb, AlarmMember, AlarmType, DowngradeInfo, Member, ResponseHeader};
 
 /// How long a leadership transfer takes, at speed 1.
 const MOVE_LEADER_DURATION: Duration = Duration::from_millis(110);
 /// How long defragmentation takes, at speed 1.
 const DEFRAGMENT_DURATION: Duration = Duration::from_secs(1);
+
+const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+const FUTURE_REVISION: &str = "etcdserver: mvcc: required revision is a future revision";
+
+type Reply<T> = Result<Response<T>, Status>;
 
 /// The KV, Cluster and Maintenance services of one member.
 #[derive(Clone)]
@@ -60,8 +57,9 @@ impl MemberService {
         Ok(member)
     }
 
-    /// Waits for a leader with quorum.
+    /// Fails like `require_voter`, and otherwise waits for a leader with quorum.
     async fn require_consensus(&self) -> Result<(), Status> {
+        self.require_voter().await?;
         self.ensemble.require_consensus().await
     }
 
@@ -82,7 +80,7 @@ impl MemberService {
         if (major, minor) >= (3, 6) { format!("{major}.{minor}.0") } else { String::new() }
     }
 
-    fn build_status(&self, state: &State) -> StatusResponse {
+    fn build_status(&self, state: &State) -> pb::StatusResponse {
         let now = Instant::now();
         let member = &state.members[self.index];
         let spec = self.ensemble.spec();
@@ -95,7 +93,7 @@ impl MemberService {
             errors.push(format!("memberID:{id} alarm:{name} "));
         }
         let is_at_least_3_6 = !self.storage_version().is_empty();
-        StatusResponse {
+        pb::StatusResponse {
             header: Some(self.header(state)),
             version: self.ensemble.version().to_owned(),
             db_size: i64::try_from(member.db_size).unwrap_or(i64::MAX),
@@ -107,11 +105,7 @@ impl MemberService {
             db_size_in_use: i64::try_from(state.in_use(self.index)).unwrap_or(i64::MAX),
             is_learner: member.faults.learner,
             storage_version: self.storage_version(),
-            db_size_quota: if is_at_least_3_6 {
-                i64::try_from(spec.quota_kib * 1024).unwrap_or(i64::MAX)
-            } else {
-                0
-            },
+            db_size_quota: if is_at_least_3_6 { (spec.quota_kib * 1024).cast_signed() } else { 0 },
             downgrade_info: is_at_least_3_6.then(|| DowngradeInfo {
                 enabled: spec.downgrade_to.is_some(),
                 target_version: spec.downgrade_to.clone().unwrap_or_default(),
@@ -121,7 +115,7 @@ impl MemberService {
 }
 
 fn list_members(state: &State) -> Vec<Member> {
-    state.members.iter().filter(|member| !member.is_removed).map(to_proto_member).collect()
+    state.current_members().map(to_proto_member).collect()
 }
 
 fn to_proto_member(member: &MemberState) -> Member {
@@ -139,7 +133,7 @@ fn to_proto_member(member: &MemberState) -> Member {
 #[tonic::async_trait]
 impl Kv for MemberService {
     /// A single key is never found. A range returns filler keys that add up to the live data.
-    async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
+    async fn range(&self, request: Request<pb::RangeRequest>) -> Reply<pb::RangeResponse> {
         let request = request.into_inner();
         if request.key.is_empty() {
             return Err(Status::invalid_argument("etcdserver: key is not provided"));
@@ -147,93 +141,76 @@ impl Kv for MemberService {
         if request.serializable {
             self.require_running().await?;
         } else {
-            self.require_voter().await?;
             self.require_consensus().await?;
         }
         let state = self.ensemble.lock();
-        let page =
-            if request.range_end.is_empty() { RangeResponse::default() } else { state.space.page(&request) };
-        Ok(Response::new(RangeResponse { header: Some(self.header(&state)), ..page }))
+        let page = if request.range_end.is_empty() {
+            pb::RangeResponse::default()
+        } else {
+            state.space.page(&request)
+        };
+        Ok(Response::new(pb::RangeResponse { header: Some(self.header(&state)), ..page }))
     }
 
-    async fn compact(
-        &self,
-        request: Request<CompactionRequest>,
-    ) -> Result<Response<CompactionResponse>, Status> {
-        self.require_voter().await?;
+    async fn compact(&self, request: Request<pb::CompactionRequest>) -> Reply<pb::CompactionResponse> {
         self.require_consensus().await?;
         let revision = request.into_inner().revision;
         self.ensemble.update(|state| {
             if revision <= state.compacted() {
-                return Err(Status::out_of_range("etcdserver: mvcc: required revision has been compacted"));
+                return Err(Status::out_of_range(COMPACTED));
             }
             if revision > state.revision(self.index, Instant::now()) {
-                return Err(Status::out_of_range("etcdserver: mvcc: required revision is a future revision"));
+                return Err(Status::out_of_range(FUTURE_REVISION));
             }
             state.compact(revision);
-            Ok(Response::new(CompactionResponse { header: Some(self.header(state)) }))
+            Ok(Response::new(pb::CompactionResponse { header: Some(self.header(state)) }))
         })
     }
 }
 
 #[tonic::async_trait]
 impl Lease for MemberService {
-    async fn lease_grant(
-        &self,
-        _: Request<LeaseGrantRequest>,
-    ) -> Result<Response<LeaseGrantResponse>, Status> {
-        self.require_voter().await?;
+    async fn lease_grant(&self, _: Request<pb::LeaseGrantRequest>) -> Reply<pb::LeaseGrantResponse> {
         self.require_consensus().await?;
         self.ensemble.update(|state| {
             if !state.is_writable() {
                 return Err(Status::resource_exhausted("etcdserver: mvcc: database space exceeded"));
             }
             state.append();
-            Ok(Response::new(LeaseGrantResponse { header: Some(self.header(state)) }))
+            Ok(Response::new(pb::LeaseGrantResponse { header: Some(self.header(state)) }))
         })
     }
 }
 
 #[tonic::async_trait]
 impl Cluster for MemberService {
-    async fn member_list(
-        &self,
-        request: Request<MemberListRequest>,
-    ) -> Result<Response<MemberListResponse>, Status> {
+    async fn member_list(&self, request: Request<pb::MemberListRequest>) -> Reply<pb::MemberListResponse> {
         self.require_voter().await?;
         if request.into_inner().linearizable {
-            self.require_consensus().await?;
+            self.ensemble.require_consensus().await?;
         }
         let state = self.ensemble.lock();
-        Ok(Response::new(MemberListResponse {
-            header: Some(self.header(&state)),
-            members: list_members(&state),
-        }))
+        let header = Some(self.header(&state));
+        Ok(Response::new(pb::MemberListResponse { header, members: list_members(&state) }))
     }
 
     async fn member_remove(
         &self,
-        request: Request<MemberRemoveRequest>,
-    ) -> Result<Response<MemberRemoveResponse>, Status> {
+        request: Request<pb::MemberRemoveRequest>,
+    ) -> Reply<pb::MemberRemoveResponse> {
         self.require_voter().await?;
-        let id = request.into_inner().id;
-        self.ensemble.remove(id).await?;
+        self.ensemble.remove(request.into_inner().id).await?;
         let state = self.ensemble.lock();
-        Ok(Response::new(MemberRemoveResponse {
-            header: Some(self.header(&state)),
-            members: list_members(&state),
-        }))
+        let header = Some(self.header(&state));
+        Ok(Response::new(pb::MemberRemoveResponse { header, members: list_members(&state) }))
     }
 }
 
-type BlobStream = Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>>;
-
 #[tonic::async_trait]
 impl Maintenance for MemberService {
-    type SnapshotStream = BlobStream;
+    type SnapshotStream = futures::stream::Iter<SnapshotStream>;
 
-    async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
-        self.require_voter().await?;
+    async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Reply<pb::AlarmResponse> {
         self.require_consensus().await?;
         let request = request.into_inner();
         Ok(Response::new(self.ensemble.update(|state| {
@@ -259,27 +236,24 @@ impl Maintenance for MemberService {
                 AlarmAction::Activate => matched.clear(),
             }
             let alarms = matched.into_iter().map(|(member_id, alarm)| AlarmMember { member_id, alarm });
-            AlarmResponse { header: Some(self.header(state)), alarms: alarms.collect() }
+            pb::AlarmResponse { header: Some(self.header(state)), alarms: alarms.collect() }
         })))
     }
 
-    async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
+    async fn status(&self, _: Request<pb::StatusRequest>) -> Reply<pb::StatusResponse> {
         self.require_running().await?;
         let state = self.ensemble.lock();
         Ok(Response::new(self.build_status(&state)))
     }
 
-    async fn defragment(
-        &self,
-        _: Request<DefragmentRequest>,
-    ) -> Result<Response<DefragmentResponse>, Status> {
+    async fn defragment(&self, _: Request<pb::DefragmentRequest>) -> Reply<pb::DefragmentResponse> {
         self.require_voter().await?;
         tokio::time::sleep(self.ensemble.pace().scale(DEFRAGMENT_DURATION)).await;
         self.ensemble.update(|state| state.defragment(self.index))?;
-        Ok(Response::new(DefragmentResponse { header: None }))
+        Ok(Response::new(pb::DefragmentResponse { header: None }))
     }
 
-    async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
+    async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Reply<pb::HashKvResponse> {
         self.require_voter().await?;
         let state = self.ensemble.lock();
         let newest = state.revision(self.index, Instant::now());
@@ -288,12 +262,12 @@ impl Maintenance for MemberService {
             requested => requested,
         };
         if revision < state.compacted() {
-            return Err(Status::out_of_range("etcdserver: mvcc: required revision has been compacted"));
+            return Err(Status::out_of_range(COMPACTED));
         }
         if revision > newest {
-            return Err(Status::out_of_range("etcdserver: mvcc: required revision is a future revision"));
+            return Err(Status::out_of_range(FUTURE_REVISION));
         }
-        Ok(Response::new(HashKvResponse {
+        Ok(Response::new(pb::HashKvResponse {
             header: Some(self.header(&state)),
             hash: state.hash(self.index, revision),
             compact_revision: state.compacted(),
@@ -301,17 +275,16 @@ impl Maintenance for MemberService {
         }))
     }
 
-    async fn snapshot(&self, _: Request<SnapshotRequest>) -> Result<Response<BlobStream>, Status> {
+    async fn snapshot(&self, _: Request<pb::SnapshotRequest>) -> Reply<Self::SnapshotStream> {
         let member = self.require_running().await?;
         let (seed, revision, mut members) = {
             let state = self.ensemble.lock();
-            let members = state.members.iter().filter(|peer| !peer.is_removed);
-            let members = members.map(|peer| (peer.id, peer.node.clone(), peer.faults.learner));
+            let members =
+                state.current_members().map(|peer| (peer.id, peer.node.clone(), peer.faults.learner));
             (state.cluster_id, state.revision(self.index, Instant::now()), members.collect::<Vec<_>>())
         };
-        let zombies = self.ensemble.spec().zombies.iter();
-        members
-            .extend(zombies.map(|name| (derive_id(&format!("member/{seed}/{name}")), name.clone(), false)));
+        let zombie = |name: &String| (derive_id(&format!("member/{seed}/{name}")), name.clone(), false);
+        members.extend(self.ensemble.spec().zombies.iter().map(zombie));
         let stream = SnapshotStream {
             database: Database::new(seed, revision.unsigned_abs(), member.db_size, &members),
             version: self.storage_version(),
@@ -320,17 +293,10 @@ impl Maintenance for MemberService {
             sent: 0,
             ended: false,
         };
-        let blobs = futures::stream::unfold(stream, |mut stream| async move {
-            let message = stream.next_message()?;
-            Some((message, stream))
-        });
-        Ok(Response::new(Box::pin(blobs)))
+        Ok(Response::new(futures::stream::iter(stream)))
     }
 
-    async fn move_leader(
-        &self,
-        request: Request<MoveLeaderRequest>,
-    ) -> Result<Response<MoveLeaderResponse>, Status> {
+    async fn move_leader(&self, request: Request<pb::MoveLeaderRequest>) -> Reply<pb::MoveLeaderResponse> {
         self.require_voter().await?;
         let target = request.into_inner().target_id;
         let target = {
@@ -351,15 +317,15 @@ impl Maintenance for MemberService {
             can_transfer
         });
         if !moved {
-            self.require_consensus().await?;
+            self.ensemble.require_consensus().await?;
             return Err(Status::unavailable("etcdserver: request timed out, leader transfer took too long"));
         }
-        Ok(Response::new(MoveLeaderResponse { header: None }))
+        Ok(Response::new(pb::MoveLeaderResponse { header: None }))
     }
 }
 
 /// The messages of one snapshot: the database file in blobs, followed by its digest.
-struct SnapshotStream {
+pub struct SnapshotStream {
     database: Database,
     version: String,
     /// The number of bytes after which the stream fails.
@@ -370,8 +336,10 @@ struct SnapshotStream {
     ended: bool,
 }
 
-impl SnapshotStream {
-    fn next_message(&mut self) -> Option<Result<SnapshotResponse, Status>> {
+impl Iterator for SnapshotStream {
+    type Item = Result<pb::SnapshotResponse, Status>;
+
+    fn next(&mut self) -> Option<Self::Item> {
         if self.ended {
             return None;
         }
@@ -385,14 +353,12 @@ impl SnapshotStream {
             self.ended = true;
             self.database.digest()
         };
-        Some(Ok(SnapshotResponse {
-            header: None,
-            remaining_bytes: self.database.remaining(),
-            blob,
-            version: self.version.clone(),
-        }))
+        let (remaining_bytes, version) = (self.database.remaining(), self.version.clone());
+        Some(Ok(pb::SnapshotResponse { header: None, remaining_bytes, blob, version }))
     }
+}
 
+impl SnapshotStream {
     /// Counts `blob` as sent, and flips one bit if it contains the byte to corrupt.
     fn maybe_corrupt(&mut self, blob: Bytes) -> Bytes {
         let start = self.sent;

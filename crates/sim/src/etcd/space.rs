@@ -79,13 +79,11 @@ impl Ensemble {
 
     /// Returns the free KiB on the data disk of the member on `node`, if the scenario limits it.
     pub fn disk_free_kib(&self, node: &str) -> Option<u64> {
-        let state = self.lock();
-        state.members[state.position(node)?].faults.disk_free_kib
+        self.lock().member_on(node)?.faults.disk_free_kib
     }
 
     /// Returns the path of the file that a failed defragmentation left on `node`.
     pub fn temp_file(&self, node: &str) -> Option<&'static str> {
-        let state = self.lock();
-        state.members[state.position(node)?].has_temp_file.then_some(TEMP_FILE)
+        self.lock().member_on(node)?.has_temp_file.then_some(TEMP_FILE)
     }
 }

@@ -107,15 +107,7 @@ impl State {
             progress: Progress::new(INITIAL_INDEX, INITIAL_REVISION, spec.writes_per_second),
             compacted: INITIAL_REVISION - COMPACTION_LAG,
         };
-        for member in &state.members {
-            for (is_raised, alarm) in
-                [(member.faults.nospace, AlarmType::Nospace), (member.faults.corrupt, AlarmType::Corrupt)]
-            {
-                if is_raised {
-                    state.alarms.insert((member.id, alarm.into()));
-                }
-            }
-        }
+        (0..machines.len()).for_each(|index| state.sync_alarms(index));
         let preferred = state.members.iter().position(|member| member.node == spec.leader);
         if state.has_quorum() {
             state.leader = preferred.filter(|index| state.can_lead(*index)).or_else(|| state.candidate());
@@ -129,15 +121,34 @@ impl State {
         self.members.iter().position(|member| member.node == node && !member.is_removed)
     }
 
+    /// Iterates over the members that have not been removed.
+    pub fn current_members(&self) -> impl Iterator<Item = &MemberState> {
+        self.members.iter().filter(|member| !member.is_removed)
+    }
+
+    /// Returns the member on `node`.
+    pub fn member_on(&self, node: &str) -> Option<&MemberState> {
+        self.current_members().find(|member| member.node == node)
+    }
+
+    /// Raises or clears a member's alarms to match its faults.
+    pub fn sync_alarms(&mut self, index: usize) {
+        let MemberState { id, faults, .. } = &self.members[index];
+        for (is_raised, alarm) in [(faults.nospace, AlarmType::Nospace), (faults.corrupt, AlarmType::Corrupt)]
+        {
+            let alarm = (*id, alarm.into());
+            if is_raised {
+                self.alarms.insert(alarm);
+            } else {
+                self.alarms.remove(&alarm);
+            }
+        }
+    }
+
     /// Returns `true` if a majority of the voting members is active. Unstarted members count as voters.
     pub fn has_quorum(&self) -> bool {
         let voters = self.members.iter().filter(|member| member.is_voter());
-        let (mut total, mut active) = (0, 0);
-        for member in voters {
-            total += 1;
-            active += u32::from(member.is_active());
-        }
-        2 * active > total
+        2 * voters.clone().filter(|member| member.is_active()).count() > voters.count()
     }
 
     /// Returns `true` if there is an active leader with quorum.

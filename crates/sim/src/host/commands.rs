@@ -39,6 +39,14 @@ impl Output {
         Self { stderr: (message.into() + "\n").into_bytes(), status, ..Self::default() }
     }
 
+    /// Returns the result of `ls` for paths that exist and paths that do not.
+    pub fn listing(present: &[&str], missing: &[&str]) -> Self {
+        let errors =
+            missing.iter().map(|path| format!("ls: cannot access '{path}': No such file or directory"));
+        let status = if missing.is_empty() { 0 } else { 2 };
+        Self { stderr: join_lines(errors).into_bytes(), status, ..Self::text(join_lines(present)) }
+    }
+
     /// Returns a result with this exit status and no output.
     pub fn status(status: u32) -> Self {
         Self { status, ..Self::default() }
@@ -77,7 +85,8 @@ impl Host {
             }
             let stdin =
                 if command.connector == Connector::Pipe { std::mem::take(&mut piped) } else { Vec::new() };
-            let mut output = Box::pin(self.execute(&command.argv, &Caller { is_root, stdin })).await;
+            let mut output =
+                Box::pin(self.execute(&as_strs(&command.argv), &Caller { is_root, stdin })).await;
             apply_redirections(command, &mut output);
             if commands.get(index + 1).is_some_and(|next| next.connector == Connector::Pipe) {
                 piped = std::mem::take(&mut output.stdout);
@@ -96,8 +105,7 @@ impl Host {
     }
 
     /// Runs one simple command.
-    pub(super) async fn execute(&self, argv: &[String], caller: &Caller) -> Output {
-        let argv: Vec<&str> = argv.iter().map(String::as_str).collect();
+    pub(super) async fn execute(&self, argv: &[&str], caller: &Caller) -> Output {
         let Some((program, arguments)) = argv.split_first() else { return Output::default() };
         let name = program.rsplit('/').next().unwrap_or(program);
         match name {
@@ -133,20 +141,15 @@ impl Host {
             "sleep" => self.sleep(arguments).await,
             "sh" | "bash" => self.subshell(arguments, caller).await,
             "command" | "which" => self.which(arguments),
-            "exec" => {
-                let argv: Vec<String> = arguments.iter().map(|arg| (*arg).to_owned()).collect();
-                Box::pin(self.execute(&argv, caller)).await
-            }
-            "crictl" if self.faults().no_crictl => {
-                Output::failure(127, format!("bash: line 1: {program}: command not found"))
-            }
+            "exec" => Box::pin(self.execute(arguments, caller)).await,
             "systemd-run" => units::systemd_run(self, arguments, caller),
             "ls" | "sed" | "dpkg-query" | "apt-get" | "apt-mark" => {
                 packages::run(self, name, arguments, caller)
             }
             "grep" if caller.stdin.is_empty() => packages::run(self, name, arguments, caller),
             "stat" if arguments.last() == Some(&"/sys/fs/cgroup") => Output::line("cgroup2fs"),
-            "crictl" | "ctr" => kubeadm::pull_image(self, arguments, caller),
+            "crictl" if !self.faults().no_crictl => kubeadm::pull_image(self, arguments, caller),
+            "ctr" => kubeadm::pull_image(self, arguments, caller),
             "kubeadm" => kubeadm::run(self, arguments, caller, &units::Log::default()).await,
             "kubelet" => Output::line(format!("Kubernetes {}", self.inner.software.version("kubelet"))),
             "head" | "tail" | "grep" | "wc" => filter::run(name, arguments, &caller.stdin),
@@ -177,9 +180,8 @@ impl Host {
     /// Implements `pgrep -a` for the programs that modify a host.
     fn pgrep(&self) -> Output {
         let mut processes = vec![UPGRADE_WATCHER.to_owned()];
-        processes.extend(
-            self.faults().upgrading.then(|| "4121 /usr/bin/python3 /usr/bin/unattended-upgrade".to_owned()),
-        );
+        let upgrade = "4121 /usr/bin/python3 /usr/bin/unattended-upgrade";
+        processes.extend(self.faults().upgrading.then(|| upgrade.to_owned()));
         processes.extend(self.inner.software.units.kubeadm_processes(self));
         processes.extend(self.patching_processes());
         Output::text(join_lines(processes))
@@ -187,9 +189,8 @@ impl Host {
 
     /// Implements `env`, ignoring the variable assignments.
     async fn env(&self, arguments: &[&str], caller: &Caller) -> Output {
-        let argv = arguments.iter().skip_while(|arg| arg.contains('='));
-        let argv: Vec<String> = argv.map(|arg| (*arg).to_owned()).collect();
-        Box::pin(self.execute(&argv, caller)).await
+        let assignments = arguments.iter().take_while(|arg| arg.contains('=')).count();
+        Box::pin(self.execute(&arguments[assignments..], caller)).await
     }
 
     async fn subshell(&self, arguments: &[&str], caller: &Caller) -> Output {
@@ -244,13 +245,10 @@ impl Host {
     fn os_release(&self) -> String {
         let os = &self.inner.facts.os;
         let mut parts = os.split(' ');
-        let name = parts.next().unwrap_or("Linux");
-        let version = parts.next().unwrap_or_default();
-        let short: Vec<&str> = version.split('.').take(2).collect();
+        let (name, version) = (parts.next().unwrap_or("Linux"), parts.next().unwrap_or_default());
+        let (id, short) = (name.to_lowercase(), version.split('.').take(2).collect::<Vec<_>>().join("."));
         format!(
-            "PRETTY_NAME=\"{os}\"\nNAME=\"{name}\"\nVERSION_ID=\"{}\"\nVERSION=\"{version}\"\nID={}\n",
-            short.join("."),
-            name.to_lowercase(),
+            "PRETTY_NAME=\"{os}\"\nNAME=\"{name}\"\nVERSION_ID=\"{short}\"\nVERSION=\"{version}\"\nID={id}\n"
         )
     }
 
@@ -261,24 +259,25 @@ impl Host {
             return Output { stdout: caller.stdin.clone(), ..output };
         }
         for path in paths {
-            let error = if let Some(text) = self.system_file(path) {
-                output.stdout.extend_from_slice(text.as_bytes());
-                continue;
-            } else if let Some(file) = self.inner.files.get(path) {
-                if caller.is_root || file.mode & 0o004 != 0 {
-                    output.stdout.extend_from_slice(&file.content);
-                    continue;
+            match self.read_file(path, caller) {
+                Ok(content) => output.stdout.extend(content),
+                Err(error) => {
+                    output.stderr.extend(format!("cat: {path}: {error}\n").bytes());
+                    output.status = 1;
                 }
-                "Permission denied"
-            } else if self.has_directory(path) {
-                "Is a directory"
-            } else {
-                "No such file or directory"
-            };
-            output.stderr.extend_from_slice(format!("cat: {path}: {error}\n").as_bytes());
-            output.status = 1;
+            }
         }
         output
+    }
+
+    fn read_file(&self, path: &str, caller: &Caller) -> Result<Vec<u8>, &'static str> {
+        match (self.system_file(path), self.inner.files.get(path)) {
+            (Some(text), _) => Ok(text.into_bytes()),
+            (_, Some(file)) if caller.is_root || file.mode & 0o004 != 0 => Ok(file.content.clone()),
+            (_, Some(_)) => Err("Permission denied"),
+            _ if self.has_directory(path) => Err("Is a directory"),
+            _ => Err("No such file or directory"),
+        }
     }
 
     fn has_directory(&self, path: &str) -> bool {
@@ -288,10 +287,7 @@ impl Host {
     }
 
     fn test(&self, arguments: &[&str]) -> Output {
-        let arguments = match arguments {
-            [inside @ .., "]"] => inside,
-            all => all,
-        };
+        let arguments = arguments.strip_suffix(&["]"]).unwrap_or(arguments);
         let is_file = |path: &str| self.system_file(path).is_some() || self.inner.files.get(path).is_some();
         let is_true = match arguments {
             ["-e" | "-r", path] => is_file(path) || self.has_directory(path),
@@ -306,17 +302,13 @@ impl Host {
     }
 
     fn uname(&self, arguments: &[&str]) -> Output {
-        match arguments {
-            [] | ["-s"] => Output::line("Linux"),
-            ["-r"] => Output::line(self.kernel()),
-            ["-m"] => Output::line("x86_64"),
-            ["-n"] => Output::line(self.machine().name()),
-            _ => Output::line(format!(
-                "Linux {} {} #1 SMP x86_64 GNU/Linux",
-                self.machine().name(),
-                self.kernel()
-            )),
-        }
+        Output::line(match arguments {
+            [] | ["-s"] => "Linux".to_owned(),
+            ["-r"] => self.kernel(),
+            ["-m"] => "x86_64".to_owned(),
+            ["-n"] => self.machine().name().to_owned(),
+            _ => format!("Linux {} {} #1 SMP x86_64 GNU/Linux", self.machine().name(), self.kernel()),
+        })
     }
 
     fn uptime_command(&self, arguments: &[&str]) -> Output {
@@ -353,12 +345,7 @@ impl Host {
         let paths = arguments.iter().filter(|argument| !argument.starts_with('-'));
         let is_present = |path: &&&str| self.inner.files.get(path).is_some() || self.has_directory(path);
         let (present, missing): (Vec<&str>, Vec<&str>) = paths.partition(is_present);
-        let missing: Vec<String> = missing
-            .iter()
-            .map(|path| format!("ls: cannot access '{path}': No such file or directory"))
-            .collect();
-        let status = if missing.is_empty() { 0 } else { 2 };
-        Output { stderr: join_lines(missing).into_bytes(), status, ..Output::text(join_lines(present)) }
+        Output::listing(&present, &missing)
     }
 
     /// Implements `du -sk PATH`.
@@ -374,9 +361,9 @@ impl Host {
         };
         let mut errors = Vec::new();
         let mut entries: Vec<(String, u32, Option<&[u8]>)> = Vec::new();
+        let prefix = format!("{}/", tar_args.directory.trim_end_matches('/'));
         for path in &tar_args.paths {
-            let from =
-                format!("{}/{}", tar_args.directory.trim_end_matches('/'), path.trim_start_matches('/'));
+            let from = format!("{prefix}{}", path.trim_start_matches('/'));
             let mut found = false;
             for (name, file) in self.inner.files.walk(&from) {
                 found = true;
@@ -384,7 +371,6 @@ impl Host {
                     errors.push(format!("{name}: Cannot open: Permission denied"));
                     continue;
                 }
-                let prefix = format!("{}/", tar_args.directory.trim_end_matches('/'));
                 let stored = name.strip_prefix(&prefix).unwrap_or(name).trim_start_matches('/');
                 if tar_args.excludes.iter().any(|path| stored.starts_with(path)) {
                     continue;
@@ -397,16 +383,11 @@ impl Host {
             }
         }
         let modified = u64::try_from(jiff::Timestamp::now().as_second()).unwrap_or_default();
-        let archive_entries = entries.iter().map(|(path, mode, content)| Entry {
-            path,
-            mode: *mode,
-            modified: modified - modified % 86_400,
-            content: *content,
-        });
-        let (stdout, too_long) = archive::write(archive_entries);
-        for path in too_long {
-            errors.push(format!("{path}: file name is too long; not dumped"));
-        }
+        let modified = modified - modified % 86_400;
+        let entries =
+            entries.iter().map(|&(ref path, mode, content)| Entry { path, mode, modified, content });
+        let (stdout, too_long) = archive::write(entries);
+        errors.extend(too_long.iter().map(|path| format!("{path}: file name is too long; not dumped")));
         if !errors.is_empty() {
             errors.push("Exiting with failure status due to previous errors".to_owned());
         }
@@ -418,18 +399,16 @@ impl Host {
 
 /// Concatenates `texts`, ending each with a newline.
 pub fn join_lines<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> String {
-    let mut joined = String::new();
-    for text in texts {
-        joined.push_str(text.as_ref());
-        joined.push('\n');
-    }
-    joined
+    texts.into_iter().map(|text| format!("{}\n", text.as_ref())).collect()
+}
+
+pub fn as_strs(argv: &[String]) -> Vec<&str> {
+    argv.iter().map(String::as_str).collect()
 }
 
 fn apply_redirections(command: &SimpleCommand, output: &mut Output) {
     if command.merge_stderr {
-        let mut errors = std::mem::take(&mut output.stderr);
-        output.stdout.append(&mut errors);
+        output.stdout.append(&mut output.stderr);
     }
     if command.discard_stdout {
         output.stdout.clear();

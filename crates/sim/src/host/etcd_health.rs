@@ -6,21 +6,18 @@ use crate::etcd::http;
 
 /// Runs `curl`. Supports `-f` to fail on an HTTP error and `-w` to print the status code.
 pub async fn curl(host: &Host, arguments: &[&str]) -> Output {
+    let unreachable = |target| {
+        Output::failure(7, format!("curl: (7) Failed to connect to {target}: Couldn't connect to server"))
+    };
     let url = arguments.iter().find(|argument| argument.starts_with("http")).copied().unwrap_or_default();
     let rest =
         url.strip_prefix("http://127.0.0.1:2381").or_else(|| url.strip_prefix("http://localhost:2381"));
     let Some(path) = rest else {
-        return Output::failure(
-            7,
-            format!("curl: (7) Failed to connect to {url}: Couldn't connect to server"),
-        );
+        return unreachable(url);
     };
     let node = host.machine().name();
     let Some(etcd) = host.inner.etcd.as_ref().filter(|etcd| etcd.is_up(node)) else {
-        return Output::failure(
-            7,
-            "curl: (7) Failed to connect to 127.0.0.1 port 2381 after 0 ms: Couldn't connect to server",
-        );
+        return unreachable("127.0.0.1 port 2381 after 0 ms");
     };
     let (status, mut text) = http::respond(etcd, node, path).await;
     let is_short_flag = |argument: &&&str| argument.starts_with('-') && !argument.starts_with("--");
@@ -28,9 +25,7 @@ pub async fn curl(host: &Host, arguments: &[&str]) -> Output {
     if fail_on_error && status >= 400 {
         return Output::failure(22, format!("curl: (22) The requested URL returned error: {status}"));
     }
-    let write_out =
-        arguments.iter().position(|argument| *argument == "-w").and_then(|index| arguments.get(index + 1));
-    if let Some(template) = write_out {
+    if let Some(template) = arguments.iter().skip_while(|argument| **argument != "-w").nth(1) {
         text.push_str(&template.replace("\\n", "\n").replace("%{http_code}", &status.to_string()));
     }
     Output::text(text)

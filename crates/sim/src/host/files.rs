@@ -112,9 +112,7 @@ impl Files {
         group: Option<&str>,
         server: &str,
     ) -> Result<(), Error> {
-        let subject =
-            Subject { common_name: user, organization: group, names: &[], server: false, client: true };
-        let pair = credentials.api_authority.issue(&subject)?;
+        let pair = credentials.api_authority.issue(&Subject::client(user, group))?;
         let text = format!(
             "apiVersion: v1\nkind: Config\nclusters:\n- name: kubernetes\n  cluster:\n    server: {server}\n    \
              certificate-authority-data: {}\nusers:\n- name: {user}\n  user:\n    client-certificate-data: {}\n    \

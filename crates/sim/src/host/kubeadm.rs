@@ -31,14 +31,12 @@ pub async fn run(host: &Host, arguments: &[&str], caller: &Caller, log: &Log) ->
             return Output::failure(1, "[ERROR IsPrivilegedUser]: user is not running as root");
         }
         (["config", "images", "pull", ..], _) => {
-            let version = arguments.get(4).copied().unwrap_or_default();
+            let image = format!("registry.k8s.io/kube-apiserver:{}", arguments.get(4).unwrap_or(&""));
             if host.faults().upgrade == Some(UpgradeFault::ImagePull) {
-                log.push(format!(
-                    "failed to pull image \"registry.k8s.io/kube-apiserver:{version}\": not found"
-                ));
+                log.push(format!("failed to pull image \"{image}\": not found"));
                 1
             } else {
-                log.push(format!("[config/images] Pulled registry.k8s.io/kube-apiserver:{version}"));
+                log.push(format!("[config/images] Pulled {image}"));
                 0
             }
         }
@@ -77,25 +75,16 @@ fn log_error(log: &Log, message: &str) {
 
 /// Checks the version skew. Logs an error and returns `false` if the upgrade must not start.
 fn run_preflight(host: &Host, infra: &Infrastructure, version: &str, log: &Log) -> bool {
-    let (kubeadm_version, cluster_version) =
-        (host.inner.software.version("kubeadm"), infra.configured_version());
-    let message = if minor_version(version) > minor_version(&kubeadm_version) {
-        format!(
-            "Specified version to upgrade to \"{version}\" is higher than the kubeadm version \"{kubeadm_version}\""
-        )
-    } else if minor_version(version) > minor_version(&cluster_version) + 1 {
-        format!(
-            "Specified version to upgrade to \"{version}\" is too high; kubeadm can upgrade only 1 minor version at a time"
-        )
+    let kubeadm_version = host.inner.software.version("kubeadm");
+    let problem = if minor_version(version) > minor_version(&kubeadm_version) {
+        format!("is higher than the kubeadm version \"{kubeadm_version}\"")
+    } else if minor_version(version) > minor_version(&infra.configured_version()) + 1 {
+        "is too high; kubeadm can upgrade only 1 minor version at a time".to_owned()
     } else {
         return true;
     };
-    log_error(
-        log,
-        &format!(
-            "error execution phase preflight: the version argument is invalid due to these errors:\n\n\t- {message}\n"
-        ),
-    );
+    let summary = "error execution phase preflight: the version argument is invalid due to these errors:";
+    log_error(log, &format!("{summary}\n\n\t- Specified version to upgrade to \"{version}\" {problem}\n"));
     false
 }
 

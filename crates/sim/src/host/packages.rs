@@ -1,6 +1,6 @@
 //! Simulates apt and dpkg for the Kubernetes packages on a Debian-based host.
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -41,13 +41,9 @@ impl Software {
         Self { state: Mutex::new(state), units: Units::default(), patches: Patches::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Returns a package's version with a `v` prefix, or an empty string if it is not installed.
     pub fn version(&self, name: &str) -> String {
-        self.state().installed.get(name).map_or_else(String::new, |version| format!("v{version}"))
+        self.state.lock().installed.get(name).map_or_else(String::new, |version| format!("v{version}"))
     }
 }
 
@@ -72,20 +68,18 @@ impl Host {
 
 /// Runs a package management command, or the `ls`, `grep` or `sed` call that inspects or edits the repository setup.
 pub fn run(host: &Host, program: &str, arguments: &[&str], caller: &Caller) -> Output {
-    let mut state = host.inner.software.state();
+    let mut state = host.inner.software.state.lock();
     match (program, arguments) {
         ("ls", _) if arguments.contains(&"/usr/bin/apt-get") => {
-            let others = arguments.iter().filter(|path| **path != "/usr/bin/apt-get");
-            let missing = others.map(|path| format!("ls: cannot access '{path}': No such file or directory"));
-            Output { stderr: join_lines(missing).into_bytes(), status: 2, ..Output::line("/usr/bin/apt-get") }
+            let missing: Vec<&str> =
+                arguments.iter().copied().filter(|path| *path != "/usr/bin/apt-get").collect();
+            Output { status: 2, ..Output::listing(&["/usr/bin/apt-get"], &missing) }
         }
         ("grep", _)
-            if arguments.contains(&SOURCES_LIST) || arguments.contains(&"/etc/apt/sources.list.d") =>
+            if arguments.iter().any(|path| [SOURCES_LIST, "/etc/apt/sources.list.d"].contains(path)) =>
         {
-            Output::line(format!(
-                "{SOURCES_LIST}:deb https://pkgs.k8s.io/core:/stable:/v1.{}/deb/ /",
-                state.minor
-            ))
+            let minor = &state.minor;
+            Output::line(format!("{SOURCES_LIST}:deb https://pkgs.k8s.io/core:/stable:/v1.{minor}/deb/ /"))
         }
         ("dpkg-query", _) => {
             let format_package = |(name, version): (&String, &String)| {
@@ -128,9 +122,8 @@ pub fn list_available_versions(line: &str) -> Output {
 }
 
 fn install(state: &mut State, arguments: &[&str], fault: Option<UpgradeFault>) -> Output {
-    let requested: Vec<(&str, &str)> = arguments.iter().filter_map(|arg| arg.split_once('=')).collect();
-    let requested: Vec<(&str, &str)> =
-        requested.into_iter().filter(|(name, _)| state.installed.contains_key(*name)).collect();
+    let mut requested: Vec<(&str, &str)> = arguments.iter().filter_map(|arg| arg.split_once('=')).collect();
+    requested.retain(|(name, _)| state.installed.contains_key(*name));
     let mut messages = Vec::new();
     for (name, pattern) in requested {
         let version = pattern.trim_end_matches("-*");

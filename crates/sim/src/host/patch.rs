@@ -1,6 +1,6 @@
 //! Simulates the scripts that start a detached patch command and report its state. They are recognized by name, not interpreted.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Host;
 use super::commands::Output;
@@ -35,10 +35,10 @@ impl Host {
     }
 
     fn patches(&self) -> MutexGuard<'_, Vec<PatchRun>> {
-        self.inner.software.patches.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.software.patches.0.lock()
     }
 
-    fn boots(&self) -> u32 {
+    pub(super) fn boots(&self) -> u32 {
         self.machine().power().borrow().boots
     }
 

@@ -9,13 +9,13 @@ use russh::server::{
     Auth, ChannelOpenHandle, Config, Handler, Msg, PublicKeyOffer, Session, VerifiedPublicKey,
 };
 use russh::{Channel, ChannelId, ChannelOpenFailure, MethodKind, MethodSet, SshId};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
 use super::commands::Output;
 use super::{Host, SESSION_CLOSE_DELAY};
 use crate::credentials::SSH_USER;
-use crate::wire::{ResettableStream, connection_refused};
+use crate::spawn_until;
+use crate::wire::{ResettableStream, Socket, connection_refused, run_connection};
 
 /// The maximum number of output bytes per SSH message.
 const CHUNK_SIZE: usize = 32 * 1024;
@@ -43,30 +43,19 @@ impl Host {
     }
 
     /// Serves `stream` in a new task. Fails with `ConnectionRefused` while the SSH port is closed.
-    pub fn accept<S>(&self, stream: S) -> io::Result<()>
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    pub fn accept(&self, stream: impl Socket) -> io::Result<()> {
         if !self.is_open() {
             return Err(connection_refused());
         }
         let host = self.clone();
         tokio::spawn(async move {
             let disconnect = host.inner.stop.child_token();
-            tokio::select! {
-                () = host.serve(stream, &disconnect) => {}
-                () = host.wait_until_down() => {}
-                () = disconnect.cancelled() => {}
-            }
-            disconnect.cancel();
+            run_connection(host.serve(stream, &disconnect), host.wait_until_down(), &disconnect).await;
         });
         Ok(())
     }
 
-    async fn serve<S>(&self, stream: S, disconnect: &CancellationToken)
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    async fn serve(&self, stream: impl Socket, disconnect: &CancellationToken) {
         let stream = ResettableStream::new(stream, disconnect.clone());
         if self.faults().hang {
             let _held = stream;
@@ -86,13 +75,12 @@ impl Host {
         if power.wait_for(|power| !power.is_serving()).await.is_err() || !self.machine().is_on() {
             return;
         }
-        let _ = tokio::time::timeout(
-            self.inner.pace.scale(SESSION_CLOSE_DELAY),
-            power.wait_for(|power| !power.on),
-        )
-        .await;
+        let delay = self.inner.pace.scale(SESSION_CLOSE_DELAY);
+        let _ = tokio::time::timeout(delay, power.wait_for(|power| !power.on)).await;
     }
 }
+
+type SshResult<T> = Result<T, russh::Error>;
 
 struct SessionHandler {
     host: Host,
@@ -101,10 +89,8 @@ struct SessionHandler {
 
 impl SessionHandler {
     fn authenticate(&self, user: &str, key: &russh::keys::PublicKey) -> Auth {
-        if self.host.machine().power().borrow().stopping {
-            return Auth::reject();
-        }
-        if user == SSH_USER && key.key_data() == self.host.inner.operator.key_data() {
+        let is_operator = user == SSH_USER && key.key_data() == self.host.inner.operator.key_data();
+        if is_operator && !self.host.machine().power().borrow().stopping {
             Auth::Accept
         } else {
             Auth::reject()
@@ -115,17 +101,13 @@ impl SessionHandler {
 impl Handler for SessionHandler {
     type Error = russh::Error;
 
-    async fn auth_publickey_offered(
-        &mut self,
-        user: &str,
-        offer: PublicKeyOffer<'_>,
-    ) -> Result<Auth, Self::Error> {
+    async fn auth_publickey_offered(&mut self, user: &str, offer: PublicKeyOffer<'_>) -> SshResult<Auth> {
         let delay = Duration::from_secs(self.host.faults().slow_login);
         tokio::time::sleep(self.host.inner.pace.scale(delay)).await;
         Ok(self.authenticate(user, offer.public_key))
     }
 
-    async fn auth_publickey(&mut self, user: &str, key: VerifiedPublicKey<'_>) -> Result<Auth, Self::Error> {
+    async fn auth_publickey(&mut self, user: &str, key: VerifiedPublicKey<'_>) -> SshResult<Auth> {
         Ok(self.authenticate(user, key.public_key))
     }
 
@@ -134,7 +116,7 @@ impl Handler for SessionHandler {
         _channel: Channel<Msg>,
         reply: ChannelOpenHandle,
         _session: &mut Session,
-    ) -> Result<(), Self::Error> {
+    ) -> SshResult<()> {
         reply.accept().await;
         Ok(())
     }
@@ -148,7 +130,7 @@ impl Handler for SessionHandler {
         _originator_port: u32,
         reply: ChannelOpenHandle,
         _session: &mut Session,
-    ) -> Result<(), Self::Error> {
+    ) -> SshResult<()> {
         if self.host.faults().forwarding_prohibited {
             reply.reject(ChannelOpenFailure::AdministrativelyProhibited).await;
             return Ok(());
@@ -164,12 +146,9 @@ impl Handler for SessionHandler {
             return Ok(());
         };
         reply.accept().await;
-        let disconnect = self.disconnect.clone();
-        tokio::spawn(async move {
-            let mut remote = channel.into_stream();
-            let copy = tokio::io::copy_bidirectional(&mut remote, &mut local);
+        spawn_until(&self.disconnect, async move {
             // Ignore the error from either side closing abruptly.
-            let _ = disconnect.run_until_cancelled(copy).await;
+            let _ = tokio::io::copy_bidirectional(&mut channel.into_stream(), &mut local).await;
         });
         Ok(())
     }
@@ -179,47 +158,38 @@ impl Handler for SessionHandler {
         channel: ChannelId,
         data: &[u8],
         session: &mut Session,
-    ) -> Result<(), Self::Error> {
+    ) -> SshResult<()> {
         session.channel_success(channel)?;
         let line = String::from_utf8_lossy(data).into_owned();
         let (host, disconnect, handle) = (self.host.clone(), self.disconnect.clone(), session.handle());
-        tokio::spawn(async move {
-            let task = async {
-                let output = host.run(&line).await;
-                if output.drops_connection {
-                    disconnect.cancel();
-                } else {
-                    send_output(&handle, channel, output).await;
-                }
-            };
-            disconnect.run_until_cancelled(task).await;
+        spawn_until(&self.disconnect, async move {
+            let output = host.run(&line).await;
+            if output.drops_connection {
+                disconnect.cancel();
+            } else {
+                send_output(&handle, channel, output).await;
+            }
         });
         Ok(())
     }
 
-    async fn shell_request(&mut self, channel: ChannelId, session: &mut Session) -> Result<(), Self::Error> {
+    async fn shell_request(&mut self, channel: ChannelId, session: &mut Session) -> SshResult<()> {
         session.channel_success(channel)?;
         let handle = session.handle();
-        tokio::spawn(async move {
-            let output =
-                Output::failure(255, "This host is simulated: it runs commands, it has no login shell.");
-            send_output(&handle, channel, output).await;
-        });
+        let output = Output::failure(255, "This host is simulated: it runs commands, it has no login shell.");
+        tokio::spawn(async move { send_output(&handle, channel, output).await });
         Ok(())
     }
 }
 
 /// Sends a command's output and exit status. Returns early if the client has disconnected.
 async fn send_output(handle: &russh::server::Handle, channel: ChannelId, output: Output) {
-    let (mut stdout, mut stderr) = (Bytes::from(output.stdout), Bytes::from(output.stderr));
-    while !stdout.is_empty() {
-        let chunk = stdout.split_to(stdout.len().min(CHUNK_SIZE));
+    for chunk in output.stdout.chunks(CHUNK_SIZE).map(Bytes::copy_from_slice) {
         if handle.data(channel, chunk).await.is_err() {
             return;
         }
     }
-    while !stderr.is_empty() {
-        let chunk = stderr.split_to(stderr.len().min(CHUNK_SIZE));
+    for chunk in output.stderr.chunks(CHUNK_SIZE).map(Bytes::copy_from_slice) {
         if handle.extended_data(channel, 1, chunk).await.is_err() {
             return;
         }

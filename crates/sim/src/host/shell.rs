@@ -1,9 +1,12 @@
 //! Parses the subset of POSIX shell syntax that maintenance commands use: words, quotes, `;`, `&&`, `||`, `|` and
 //! redirections to `/dev/null`.
 
+use std::mem::replace;
+
 /// The operator that connects a command to the previous one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Connector {
+    #[default]
     Always,
     And,
     Or,
@@ -12,7 +15,7 @@ pub enum Connector {
 }
 
 /// A simple command with its arguments and redirections.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SimpleCommand {
     pub connector: Connector,
     /// The program and its arguments, without leading variable assignments.
@@ -39,45 +42,27 @@ const OPERATORS: &[&str] = &["2>&1", "2>", "1>", "&&", "||", ">", "<", ";", "|",
 
 /// Parses a command line into its simple commands.
 pub fn parse(line: &str) -> Result<Vec<SimpleCommand>, SyntaxError> {
-    let new = |connector| SimpleCommand {
-        connector,
-        argv: Vec::new(),
-        discard_stdout: false,
-        discard_stderr: false,
-        merge_stderr: false,
-    };
+    let new = |connector| SimpleCommand { connector, ..SimpleCommand::default() };
     let mut commands = Vec::new();
     let mut command = new(Connector::Always);
     let mut tokens = tokenize(line)?.into_iter();
     while let Some(token) = tokens.next() {
-        let operator = match token {
-            Token::Word(word) if command.argv.is_empty() && is_assignment(&word) => continue,
-            Token::Word(word) => {
-                command.argv.push(word);
-                continue;
-            }
-            Token::Operator(operator) => operator,
-        };
-        let next = match operator {
-            "2>&1" => {
-                command.merge_stderr = true;
-                continue;
-            }
-            "2>" | "1>" | ">" | "<" => {
-                let is_dev_null = tokens.next() == Some(Token::Word("/dev/null".to_owned()));
-                if !is_dev_null {
+        match token {
+            Token::Word(word) if command.argv.is_empty() && is_assignment(&word) => {}
+            Token::Word(word) => command.argv.push(word),
+            Token::Operator("2>&1") => command.merge_stderr = true,
+            Token::Operator(operator @ ("2>" | "1>" | ">" | "<")) => {
+                if tokens.next() != Some(Token::Word("/dev/null".to_owned())) {
                     return Err(SyntaxError("only /dev/null can be redirected to here".to_owned()));
                 }
                 command.discard_stderr |= operator == "2>";
                 command.discard_stdout |= matches!(operator, "1>" | ">");
-                continue;
             }
-            "&&" => Connector::And,
-            "||" => Connector::Or,
-            "|" => Connector::Pipe,
-            _ => Connector::Always,
-        };
-        commands.push(std::mem::replace(&mut command, new(next)));
+            Token::Operator("&&") => commands.push(replace(&mut command, new(Connector::And))),
+            Token::Operator("||") => commands.push(replace(&mut command, new(Connector::Or))),
+            Token::Operator("|") => commands.push(replace(&mut command, new(Connector::Pipe))),
+            Token::Operator(_) => commands.push(replace(&mut command, new(Connector::Always))),
+        }
     }
     commands.push(command);
     commands.retain(|command| !command.argv.is_empty());

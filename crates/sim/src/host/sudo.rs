@@ -27,8 +27,7 @@ pub async fn sudo(host: &Host, arguments: &[&str]) -> Output {
     if command.is_empty() || !is_passwordless(sudo, command) {
         return Output::failure(1, "sudo: a password is required");
     }
-    let argv: Vec<String> = command.iter().map(|arg| (*arg).to_owned()).collect();
-    Box::pin(host.execute(&argv, &Caller { is_root: true, ..Caller::default() })).await
+    Box::pin(host.execute(command, &Caller { is_root: true, ..Caller::default() })).await
 }
 
 /// Returns `true` if `command` may run without a password.

@@ -1,10 +1,10 @@
 //! Transient systemd units, which keep a command running after the SSH connection closes and record its output.
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::commands::{Caller, Output, join_lines};
+use super::commands::{Caller, Output, as_strs, join_lines};
 use super::{Host, kubeadm};
 
 /// The output lines of a command, readable while it runs. Clones share the same lines.
@@ -14,16 +14,12 @@ pub struct Log(Arc<Mutex<Vec<String>>>);
 impl Log {
     /// Appends a line.
     pub fn push(&self, line: impl Into<String>) {
-        self.lines().push(line.into());
+        self.0.lock().push(line.into());
     }
 
     /// Returns all lines so far, each ending with a newline.
     pub fn text(&self) -> String {
-        join_lines(self.lines().iter())
-    }
-
-    fn lines(&self) -> MutexGuard<'_, Vec<String>> {
-        self.0.lock()
+        join_lines(self.0.lock().iter())
     }
 }
 
@@ -49,13 +45,9 @@ pub fn is_invocation_query(arguments: &[&str]) -> bool {
 }
 
 impl Units {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Unit>> {
-        self.by_name.lock()
-    }
-
     /// Implements `journalctl _SYSTEMD_INVOCATION_ID=ID`.
     pub fn journal(&self, arguments: &[&str]) -> Output {
-        let units = self.lock();
+        let units = self.by_name.lock();
         let is_selected = |unit: &&Unit| {
             arguments.iter().any(|arg| arg.strip_prefix("_SYSTEMD_INVOCATION_ID=") == Some(&unit.invocation))
         };
@@ -64,17 +56,17 @@ impl Units {
 
     /// Returns the `pgrep -a` lines of the units that are still running kubeadm.
     pub fn kubeadm_processes(&self, host: &Host) -> Vec<String> {
-        let boots = host.machine().power().borrow().boots;
+        let boots = host.boots();
         let is_running = |unit: &&Unit| unit.boots == boots && unit.status.lock().is_none();
-        let units = self.lock();
+        let units = self.by_name.lock();
         let running = units.values().filter(is_running).filter(|unit| unit.command.starts_with("kubeadm "));
         running.map(|unit| format!("5230 /usr/bin/{}", unit.command)).collect()
     }
 
     /// Implements `systemctl show UNIT`.
     pub fn show(&self, host: &Host, name: &str) -> Output {
-        let boots = host.machine().power().borrow().boots;
-        let mut units = self.lock();
+        let boots = host.boots();
+        let mut units = self.by_name.lock();
         units.retain(|_, unit| unit.boots == boots);
         let Some(unit) = units.get(name) else {
             return Output::text(
@@ -96,7 +88,7 @@ impl Units {
 
     /// Implements `systemctl stop UNIT` and `systemctl reset-failed UNIT` by unloading the unit.
     pub fn unload(&self, name: &str) -> Output {
-        match self.lock().remove(name) {
+        match self.by_name.lock().remove(name) {
             Some(_) => Output::default(),
             None => {
                 Output::failure(5, format!("Failed to stop {name}.service: Unit {name}.service not loaded."))
@@ -107,11 +99,10 @@ impl Units {
 
 /// Implements `systemd-run --unit=NAME COMMAND`, which runs the command in the background.
 pub fn systemd_run(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
+    let failure =
+        |reason: &str| Output::failure(1, format!("Failed to start transient service unit: {reason}"));
     if !caller.is_root {
-        return Output::failure(
-            1,
-            "Failed to start transient service unit: Interactive authentication required.",
-        );
+        return failure("Interactive authentication required.");
     }
     let name = arguments.iter().find_map(|arg| arg.strip_prefix("--unit=")).unwrap_or("run-u1").to_owned();
     let argv = arguments.iter().skip_while(|arg| arg.starts_with('-'));
@@ -119,22 +110,17 @@ pub fn systemd_run(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
     let is_install = argv.iter().any(|arg| arg.contains("apt-get") && arg.contains(" install "));
     let needrestart_suspended = arguments.contains(&"--setenv=NEEDRESTART_SUSPEND=1");
     let (log, status) = (Log::default(), Arc::new(Mutex::new(None)));
-    let boots = host.machine().power().borrow().boots;
-    let mut units = host.inner.software.units.lock();
+    let boots = host.boots();
+    let mut units = host.inner.software.units.by_name.lock();
     if units.contains_key(&name) {
-        return Output::failure(
-            1,
-            format!("Failed to start transient service unit: Unit {name}.service was already loaded."),
-        );
+        return failure(&format!("Unit {name}.service was already loaded."));
     }
     let invocation = format!("{:032x}", crate::world::fingerprint(&format!("{name}{}", units.len())));
-    units.insert(
-        name,
-        Unit { command: argv.join(" "), log: log.clone(), status: status.clone(), invocation, boots },
-    );
+    let unit = Unit { command: argv.join(" "), log: log.clone(), status: status.clone(), invocation, boots };
+    units.insert(name, unit);
     let (host, stop) = (host.clone(), host.inner.stop.clone());
     let task = async move {
-        let exit_status = run_unit_command(&host, &argv, &log).await;
+        let exit_status = run_unit_command(&host, &as_strs(&argv), &log).await;
         if is_install && !needrestart_suspended {
             host.restart_services();
         }
@@ -144,11 +130,10 @@ pub fn systemd_run(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
     Output::default()
 }
 
-async fn run_unit_command(host: &Host, argv: &[String], log: &Log) -> u32 {
+async fn run_unit_command(host: &Host, argv: &[&str], log: &Log) -> u32 {
     let root = Caller { is_root: true, ..Caller::default() };
-    if let Some(("kubeadm", rest)) = argv.split_first().map(|(first, rest)| (first.as_str(), rest)) {
-        let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
-        return kubeadm::run(host, &rest, &root, log).await.status;
+    if let ["kubeadm", rest @ ..] = argv {
+        return kubeadm::run(host, rest, &root, log).await.status;
     }
     let output = host.execute(argv, &root).await;
     for text in [&output.stdout, &output.stderr] {

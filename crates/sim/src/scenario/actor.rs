@@ -13,40 +13,33 @@ use crate::world::name_hash;
 pub struct ActorSpec {
     pub kind: ActorKind,
     /// When the actor starts, relative to the start of the simulation.
-    #[serde(default = "ten_seconds")]
+    #[serde(default = "seconds::<10>")]
     pub at: Span,
     /// The nodes to update, in order. If empty, all nodes are updated in the tool's own order.
     #[serde(default)]
     pub nodes: Vec<String>,
     /// The kubelet version after the update, if it changes.
-    #[serde(default)]
     pub version: Option<String>,
     /// The kernel release after the update, if it changes.
-    #[serde(default)]
     pub kernel: Option<String>,
     /// The operating system's name after the update, if it changes.
-    #[serde(default)]
     pub os: Option<String>,
     /// The delay between two nodes. Defaults to the tool's own setting.
-    #[serde(default)]
     pub interval: Option<Span>,
     /// The delay between two steps of a manual update.
-    #[serde(default = "fifteen_seconds")]
+    #[serde(default = "seconds::<15>")]
     pub pause: Span,
     /// The time from terminating a machine until its replacement is powered on.
-    #[serde(default = "forty_seconds")]
+    #[serde(default = "seconds::<40>")]
     pub launch: Span,
     /// How long a drain may take before the actor gives up. Unlimited by default.
-    #[serde(default)]
     pub drain_timeout: Option<Span>,
     /// How long the actor waits for a node to become healthy before it gives up. Unlimited by default.
-    #[serde(default)]
     pub patience: Option<Span>,
     /// The operation that a manual update performs on each node.
     #[serde(default)]
     pub work: Work,
     /// The intervention to make when evictions stay blocked.
-    #[serde(default)]
     pub relief: Option<Relief>,
 }
 
@@ -107,11 +100,8 @@ impl ActorSpec {
 
     /// Returns the spec of the machine that replaces `old`. It stays off until the actor launches it.
     pub fn replacement_for(&self, old: &NodeSpec) -> NodeSpec {
-        let zone = old
-            .labels
-            .get(super::node::ZONE_LABEL)
-            .map(|zone| format!("-{}", zone.trim_start_matches("zone-")))
-            .unwrap_or_default();
+        let zone = old.labels.get(super::node::ZONE_LABEL);
+        let zone = zone.map(|zone| format!("-{}", zone.trim_start_matches("zone-"))).unwrap_or_default();
         let role = if old.control_plane { "control-plane" } else { "nodes" };
         NodeSpec {
             name: format!("{role}{zone}-{}", name_hash(&format!("successor of {}", old.name), 4)),
@@ -128,14 +118,6 @@ impl ActorSpec {
     }
 }
 
-fn ten_seconds() -> Span {
-    Span(std::time::Duration::from_secs(10))
-}
-
-fn fifteen_seconds() -> Span {
-    Span(std::time::Duration::from_secs(15))
-}
-
-fn forty_seconds() -> Span {
-    Span(std::time::Duration::from_secs(40))
+fn seconds<const N: u64>() -> Span {
+    Span(std::time::Duration::from_secs(N))
 }

@@ -20,18 +20,12 @@ pub fn create_configuration(context: &Context, webhook: &Webhook) {
         }));
         return;
     }
-    let code = webhook.code.unwrap_or(422);
-    context.create(
-        &VALIDATING_POLICIES,
-        json!({
-            "metadata": metadata,
-            "spec": {
-                "failurePolicy": "Fail", "matchConstraints": { "resourceRules": [admission_rule(webhook)] },
-                "validations": [{ "expression": "false", "message": webhook.message,
-                                  "reason": if code == 403 { "Forbidden" } else { "Invalid" } }],
-            },
-        }),
-    );
+    let reason = if webhook.code == Some(403) { "Forbidden" } else { "Invalid" };
+    let spec = json!({
+        "failurePolicy": "Fail", "matchConstraints": { "resourceRules": [admission_rule(webhook)] },
+        "validations": [{ "expression": "false", "message": webhook.message, "reason": reason }],
+    });
+    context.create(&VALIDATING_POLICIES, json!({ "metadata": metadata, "spec": spec }));
     let spec = json!({ "policyName": webhook.name, "validationActions": ["Deny"] });
     context.create(&VALIDATING_POLICY_BINDINGS, json!({ "metadata": metadata, "spec": spec }));
 }

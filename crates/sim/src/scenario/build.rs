@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::workload::{Budget, Kind, Policy, Workload};
+use super::workload::{Budget, Kind, Workload};
 use super::{NamespaceSpec, Scenario, admission, captured, custom, system};
 use crate::store::resources::{
     CRON_JOBS, CSI_NODES, DAEMON_SETS, DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, JOBS, NAMESPACES, NODES,
@@ -14,7 +14,7 @@ use crate::world::context::Context;
 use crate::world::pods::{self, BEHAVIOUR};
 use crate::world::releases::RELEASE;
 use crate::world::{attachments, nodes, settle};
-use crate::{Machine, Store};
+use crate::{JsonExt, Machine, Store};
 
 const PODS_PER_DEPLOYMENT: u32 = 10;
 
@@ -49,11 +49,8 @@ pub fn populate(store: &Store, scenario: &Scenario, machines: &[Machine], on_pro
     for webhook in &scenario.webhooks {
         admission::create_configuration(&context, webhook);
     }
-    for workload in &scenario.workloads {
+    for workload in scenario.workloads.iter().chain(&generate_workloads(scenario.size.pods)) {
         create_workload(&context, workload);
-    }
-    for workload in generate_workloads(scenario.size.pods) {
-        create_workload(&context, &workload);
     }
     for budget in &scenario.budgets {
         create_pdb(&context, budget);
@@ -67,20 +64,12 @@ pub fn populate(store: &Store, scenario: &Scenario, machines: &[Machine], on_pro
 /// Generates Deployments with `pods` pods in total. Each has up to ten pods and a PDB with `maxUnavailable: 1`, and
 /// each namespace has up to ten Deployments.
 fn generate_workloads(pods: u32) -> Vec<Workload> {
-    let count = pods.div_ceil(PODS_PER_DEPLOYMENT);
-    (0..count)
-        .map(|number| {
-            let budget = Budget { max_unavailable: Some(super::Amount::Count(1)), ..Budget::default() };
-            let mut workload = Workload::new(
-                Kind::Deployment,
-                &format!("load-{:02}", number / 10),
-                &format!("app-{number:03}"),
-            );
-            workload.replicas = PODS_PER_DEPLOYMENT.min(pods - number * PODS_PER_DEPLOYMENT);
-            workload.budget = Some(budget);
-            workload
-        })
-        .collect()
+    let workload = |number: u32| Workload {
+        replicas: PODS_PER_DEPLOYMENT.min(pods - number * PODS_PER_DEPLOYMENT),
+        budget: Some(Budget { max_unavailable: Some(super::Amount::Count(1)), ..Budget::default() }),
+        ..Workload::new(Kind::Deployment, &format!("load-{:02}", number / 10), &format!("app-{number:03}"))
+    };
+    (0..pods.div_ceil(PODS_PER_DEPLOYMENT)).map(workload).collect()
 }
 
 /// Creates a namespace unless it already exists.
@@ -170,51 +159,46 @@ fn workload_object(context: &Context, workload: &Workload) -> (&'static Resource
         "name": workload.name, "namespace": workload.namespace, "labels": { "app": workload.name },
     });
     let template = pod_template(workload);
-    let selector = json!({ "matchLabels": { "app": workload.name } });
-    match workload.kind {
-        Kind::Deployment => (
-            &DEPLOYMENTS,
-            json!({ "metadata": metadata, "spec": {
-            "replicas": workload.replicas, "selector": selector, "template": template, "strategy": deployment_strategy(workload),
-            "revisionHistoryLimit": 10, "progressDeadlineSeconds": 600,
-        } }),
-        ),
-        Kind::StatefulSet => (&STATEFUL_SETS, stateful_set(workload, &metadata, &selector, &template)),
-        Kind::DaemonSet => (
-            &DAEMON_SETS,
-            json!({ "metadata": metadata, "spec": {
-            "selector": selector, "template": template, "revisionHistoryLimit": 10,
-            "updateStrategy": { "type": "RollingUpdate", "rollingUpdate": { "maxSurge": 0, "maxUnavailable": 1 } },
-        } }),
-        ),
-        Kind::Job => (
-            &JOBS,
-            json!({ "metadata": metadata, "spec": {
-            "completions": workload.replicas, "parallelism": 1, "backoffLimit": workload.backoff_limit.unwrap_or(6), "template": template,
-            "selector": selector, "completionMode": "NonIndexed", "suspend": false,
-        } }),
-        ),
-        Kind::CronJob => (&CRON_JOBS, cron_job(context, workload, &metadata, &template)),
-        Kind::Pod => {
-            let mut pod = json!({ "metadata": template["metadata"], "spec": template["spec"],
-                                  "status": { "phase": "Pending", "qosClass": "BestEffort" } });
-            pod["metadata"]["name"] = workload.name.clone().into();
-            pod["metadata"]["namespace"] = workload.namespace.clone().into();
-            if let Some(owner) = &workload.owned_by {
-                pod["metadata"]["ownerReferences"] = parse_owner_reference(owner);
-            }
-            pods::apply_defaults(context, &mut pod["spec"]);
-            if workload.claim {
-                let spec = claim_spec();
-                let name = format!("{}-data", workload.name);
-                context.create(
-                    &PERSISTENT_VOLUME_CLAIMS,
-                    attachments::bound_claim(&workload.namespace, &name, &spec),
-                );
-            }
-            (&PODS, pod)
+    let (resource, spec) = match workload.kind {
+        Kind::Deployment => (&DEPLOYMENTS, deployment_spec(workload)),
+        Kind::StatefulSet => (&STATEFUL_SETS, stateful_set_spec(workload)),
+        Kind::DaemonSet => {
+            let update =
+                json!({ "type": "RollingUpdate", "rollingUpdate": { "maxSurge": 0, "maxUnavailable": 1 } });
+            (&DAEMON_SETS, json!({ "revisionHistoryLimit": 10, "updateStrategy": update }))
         }
+        Kind::Job => (&JOBS, job_spec(workload)),
+        Kind::CronJob => return (&CRON_JOBS, cron_job(context, workload, &metadata, &template)),
+        Kind::Pod => return (&PODS, bare_pod(context, workload, template)),
+    };
+    let mut object = json!({ "metadata": metadata, "spec": spec });
+    object["spec"]["selector"] = json!({ "matchLabels": { "app": workload.name } });
+    object["spec"]["template"] = template;
+    (resource, object)
+}
+
+fn job_spec(workload: &Workload) -> Value {
+    json!({
+        "completions": workload.replicas, "parallelism": 1, "backoffLimit": workload.backoff_limit.unwrap_or(6),
+        "completionMode": "NonIndexed", "suspend": false,
+    })
+}
+
+/// Turns a pod template into a pod without a controller, and creates its claim if it has one.
+fn bare_pod(context: &Context, workload: &Workload, mut pod: Value) -> Value {
+    pod["metadata"]["name"] = workload.name.clone().into();
+    pod["metadata"]["namespace"] = workload.namespace.clone().into();
+    pod["status"] = json!({ "phase": "Pending", "qosClass": "BestEffort" });
+    if let Some(owner) = &workload.owned_by {
+        pod["metadata"]["ownerReferences"] = parse_owner_reference(owner);
     }
+    pods::apply_defaults(context, &mut pod["spec"]);
+    if workload.claim {
+        let claim =
+            attachments::bound_claim(&workload.namespace, &format!("{}-data", workload.name), &claim_spec());
+        context.create(&PERSISTENT_VOLUME_CLAIMS, claim);
+    }
+    pod
 }
 
 fn cron_job(context: &Context, workload: &Workload, metadata: &Value, template: &Value) -> Value {
@@ -232,33 +216,35 @@ fn cron_job(context: &Context, workload: &Workload, metadata: &Value, template: 
     cron
 }
 
-fn stateful_set(workload: &Workload, metadata: &Value, selector: &Value, template: &Value) -> Value {
+fn stateful_set_spec(workload: &Workload) -> Value {
     let update = if workload.on_delete {
         json!({ "type": "OnDelete" })
     } else {
         json!({ "type": "RollingUpdate", "rollingUpdate": { "partition": 0 } })
     };
-    let mut set = json!({ "metadata": metadata, "spec": {
-        "replicas": workload.replicas, "selector": selector, "template": template, "serviceName": workload.name,
+    let mut spec = json!({
+        "replicas": workload.replicas, "serviceName": workload.name,
         "podManagementPolicy": if workload.parallel { "Parallel" } else { "OrderedReady" },
         "updateStrategy": update, "revisionHistoryLimit": 10,
-    } });
+    });
     if workload.claim {
-        set["spec"]["volumeClaimTemplates"] =
-            json!([{ "metadata": { "name": "data" }, "spec": claim_spec() }]);
+        spec["volumeClaimTemplates"] = json!([{ "metadata": { "name": "data" }, "spec": claim_spec() }]);
     }
-    set
+    spec
 }
 
 fn claim_spec() -> Value {
     json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "20Gi" } } })
 }
 
-fn deployment_strategy(workload: &Workload) -> Value {
-    let default_limit = || Value::from("25%");
-    let surge = workload.max_surge.as_ref().map_or_else(default_limit, Value::from);
-    let unavailable = workload.max_unavailable.as_ref().map_or_else(default_limit, Value::from);
-    json!({ "type": "RollingUpdate", "rollingUpdate": { "maxSurge": surge, "maxUnavailable": unavailable } })
+fn deployment_spec(workload: &Workload) -> Value {
+    let limit = |amount: &Option<super::Amount>| amount.as_ref().map_or(json!("25%"), |amount| json!(amount));
+    let limits =
+        json!({ "maxSurge": limit(&workload.max_surge), "maxUnavailable": limit(&workload.max_unavailable) });
+    json!({
+        "replicas": workload.replicas, "strategy": { "type": "RollingUpdate", "rollingUpdate": limits },
+        "revisionHistoryLimit": 10, "progressDeadlineSeconds": 600,
+    })
 }
 
 fn pod_template(workload: &Workload) -> Value {
@@ -277,14 +263,9 @@ fn pod_template(workload: &Workload) -> Value {
 }
 
 fn pod_annotations(workload: &Workload) -> Vec<(String, String)> {
-    let mut all: Vec<(String, String)> =
-        workload.annotations.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
-    for (stage, span) in [
-        ("start", workload.start),
-        ("ready", workload.ready),
-        ("stop", workload.stop),
-        ("runs", workload.runs),
-    ] {
+    let mut all: Vec<(String, String)> = workload.annotations.clone().into_iter().collect();
+    let Workload { start, ready, stop, runs, .. } = workload;
+    for (stage, span) in [("start", start), ("ready", ready), ("stop", stop), ("runs", runs)] {
         if let Some(span) = span {
             all.push((format!("{BEHAVIOUR}{stage}"), format!("{}ms", span.0.as_millis())));
         }
@@ -352,19 +333,15 @@ fn pod_spec(workload: &Workload) -> Value {
 
 /// Adds the workload's tolerations, affinities and topology spread constraint to a pod spec.
 fn add_scheduling_constraints(workload: &Workload, spec: &mut Value) {
-    let mut tolerations: Vec<Value> = Vec::new();
     if workload.tolerate_control_plane {
-        tolerations
-            .push(json!({ "key": nodes::CONTROL_PLANE, "operator": "Exists", "effect": "NoSchedule" }));
+        spec["tolerations"] =
+            json!([{ "key": nodes::CONTROL_PLANE, "operator": "Exists", "effect": "NoSchedule" }]);
     }
     for key in &workload.tolerates {
-        tolerations.push(match key.as_str() {
+        spec["tolerations"].push_item(match key.as_str() {
             "*" => json!({ "operator": "Exists" }),
             key => json!({ "key": key, "operator": "Exists" }),
         });
-    }
-    if !tolerations.is_empty() {
-        spec["tolerations"] = tolerations.into();
     }
     let own_pods = json!({ "matchLabels": { "app": workload.name } });
     if workload.spread {
@@ -418,22 +395,17 @@ fn create_pdb(context: &Context, budget: &Budget) {
         if budget.selector.is_empty() { json!({}) } else { json!({ "matchLabels": budget.selector }) };
     let mut spec = if budget.no_selector { json!({}) } else { json!({ "selector": selector }) };
     if let Some(amount) = &budget.min_available {
-        spec["minAvailable"] = amount.into();
+        spec["minAvailable"] = json!(amount);
     }
     if let Some(amount) = &budget.max_unavailable {
-        spec["maxUnavailable"] = amount.into();
+        spec["maxUnavailable"] = json!(amount);
     }
     if let Some(policy) = budget.unhealthy {
-        let policy = match policy {
-            Policy::IfHealthyBudget => "IfHealthyBudget",
-            Policy::AlwaysAllow => "AlwaysAllow",
-        };
-        spec["unhealthyPodEvictionPolicy"] = policy.into();
+        spec["unhealthyPodEvictionPolicy"] = json!(policy);
     }
     let mut metadata = json!({ "name": budget.name, "namespace": budget.namespace });
     if let Some(manager) = &budget.managed_by {
-        let fields: Value =
-            spec.as_object().into_iter().flatten().map(|(key, _)| (format!("f:{key}"), json!({}))).collect();
+        let fields: Value = spec.fields().map(|(key, _)| (format!("f:{key}"), json!({}))).collect();
         metadata["managedFields"] = managed_fields(context, manager, &POD_DISRUPTION_BUDGETS, &fields);
     }
     if let Some(release) = budget.release {

@@ -28,7 +28,7 @@ pub use build::populate;
 pub use captured::Capture;
 pub use custom::CustomObject;
 pub use event::{Action, Event};
-pub use node::{NodeSpec, Reboot, Unsteady, ZONE_LABEL};
+pub use node::{NodeSpec, Unsteady, ZONE_LABEL};
 pub use settings::{ClusterSpec, Size, Span, Timings};
 pub use workload::{Amount, Autoscale, Budget, Kind, Policy, Release, Workload};
 
@@ -58,11 +58,7 @@ pub enum ScenarioError {
     Unknown { name: String, known: String },
     /// The file could not be read.
     #[error("could not read the scenario {path:?}")]
-    Unreadable {
-        path: String,
-        #[source]
-        source: std::io::Error,
-    },
+    Unreadable { path: String, source: std::io::Error },
     #[error("the scenario {name:?} is invalid: {message}")]
     Invalid {
         name: String,
@@ -148,10 +144,8 @@ impl Scenario {
     pub fn from_file_content(reference: &str, text: &str) -> Result<Scenario, ScenarioError> {
         let (name, parameters) = params::split(reference);
         if text.trim().is_empty() {
-            return Err(ScenarioError::Invalid {
-                name: name.to_owned(),
-                message: "the file is empty".to_owned(),
-            });
+            let message = "the file is empty".to_owned();
+            return Err(ScenarioError::Invalid { name: name.to_owned(), message });
         }
         Self::parse_with_parameters(name, text, parameters)
     }
@@ -220,19 +214,14 @@ impl Scenario {
         if !nodes.iter().any(|node| node.control_plane) {
             return Err("at least one control-plane node is required".to_owned());
         }
-        for event in &self.events {
-            if let Some(node) = event.action.node()
-                && !nodes.iter().any(|spec| spec.name == node)
-            {
-                return Err(format!("an event refers to unknown node {node:?}"));
-            }
+        let mut targets = self.events.iter().filter_map(|event| event.action.node());
+        if let Some(node) = targets.find(|node| !nodes.iter().any(|spec| spec.name == *node)) {
+            return Err(format!("an event refers to unknown node {node:?}"));
         }
         self.validate_actors(&nodes)?;
         self.objects.iter().try_for_each(CustomObject::validate)?;
-        for workload in &self.workloads {
-            if workload.name.is_empty() || workload.namespace.is_empty() {
-                return Err("a workload requires a name and a namespace".to_owned());
-            }
+        if self.workloads.iter().any(|workload| workload.name.is_empty() || workload.namespace.is_empty()) {
+            return Err("a workload requires a name and a namespace".to_owned());
         }
         for budget in self.budgets.iter().chain(self.workloads.iter().filter_map(|w| w.budget.as_ref())) {
             if budget.min_available.is_some() && budget.max_unavailable.is_some() {
@@ -246,9 +235,8 @@ impl Scenario {
         let exists = |name: &str| nodes.iter().any(|spec| spec.name == name && !spec.is_spare());
         for actor in &self.actors {
             let relief_node = actor.relief.as_ref().and_then(|relief| relief.action.node());
-            if let Some(name) =
-                actor.nodes.iter().map(String::as_str).chain(relief_node).find(|name| !exists(name))
-            {
+            let mut names = actor.nodes.iter().map(String::as_str).chain(relief_node);
+            if let Some(name) = names.find(|name| !exists(name)) {
                 return Err(format!("an actor refers to unknown node {name:?}"));
             }
         }

@@ -53,7 +53,7 @@ pub struct NodeSpec {
     pub etcd: MemberFaults,
     pub host: HostFaults,
     /// The outcome of a reboot: `normal`, `keeps-boot-id`, `never-returns` or `ignored`.
-    pub reboot: Reboot,
+    pub reboot: RebootOutcome,
     /// Makes the node's readiness flap after a boot.
     pub unsteady: Option<Unsteady>,
     /// The version of the node's static pods after an upgrade. Defaults to the kubelet's version.
@@ -71,21 +71,7 @@ pub struct Unsteady {
     /// The length of one cycle. The node is NotReady for half of it.
     pub every: Span,
     /// The number of cycles. Unlimited by default.
-    #[serde(default)]
     pub times: Option<u32>,
-}
-
-/// How a node's machine reacts to a reboot request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Reboot {
-    /// The machine goes down and comes back with a new boot ID.
-    #[default]
-    Normal,
-    /// Services stop and restart, but the kernel keeps running (a soft reboot).
-    KeepsBootId,
-    NeverReturns,
-    Ignored,
 }
 
 impl NodeSpec {
@@ -101,12 +87,7 @@ impl NodeSpec {
             address: self.address.clone(),
             control_plane: self.control_plane,
             off: self.off,
-            reboot: match self.reboot {
-                Reboot::Normal => RebootOutcome::Normal,
-                Reboot::KeepsBootId => RebootOutcome::KeepsBootId,
-                Reboot::NeverReturns => RebootOutcome::NeverReturns,
-                Reboot::Ignored => RebootOutcome::Ignored,
-            },
+            reboot: self.reboot,
             boot: BOOT_DURATION,
         }
     }

@@ -18,7 +18,9 @@ pub fn create_base_objects(context: &Context) {
     for namespace in SYSTEM_NAMESPACES {
         ensure_namespace(context, namespace);
     }
-    create_service(context, "default", "kubernetes", "127.96.0.1", &Value::Null, 443);
+    let port = json!({ "name": "https", "port": 443, "protocol": "TCP", "targetPort": 6443 });
+    let spec = json!({ "type": "ClusterIP", "clusterIP": "127.96.0.1", "ports": [port] });
+    create_service(context, "default", "kubernetes", &spec);
     create_kubeadm_config(context);
 }
 
@@ -33,32 +35,17 @@ pub fn create_objects(context: &Context) {
             "description": "Used for system critical pods that must not be moved from their current node.",
         }));
     }
-    context.create(
-        &STORAGE_CLASSES,
-        json!({
-            "metadata": { "name": "standard",
-                          "annotations": { "storageclass.kubernetes.io/is-default-class": "true" } },
-            "provisioner": DRIVER, "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
-        }),
-    );
-    create_service(context, "default", "kubernetes", "127.96.0.1", &Value::Null, 443);
-    create_kubeadm_config(context);
+    let class = json!({
+        "metadata": { "name": "standard", "annotations": { "storageclass.kubernetes.io/is-default-class": "true" } },
+        "provisioner": DRIVER, "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
+    });
+    context.create(&STORAGE_CLASSES, class);
+    create_base_objects(context);
     create_coredns(context);
-    let version = context.cluster.version.clone();
-    create_daemon_set(
-        context,
-        KUBE_SYSTEM,
-        "kube-proxy",
-        &format!("registry.k8s.io/kube-proxy:{version}"),
-        "k8s-app",
-    );
-    create_daemon_set(
-        context,
-        "kube-flannel",
-        "kube-flannel-ds",
-        "ghcr.io/flannel-io/flannel:v0.27.4",
-        "app",
-    );
+    let proxy = format!("registry.k8s.io/kube-proxy:{}", context.cluster.version);
+    create_daemon_set(context, KUBE_SYSTEM, "kube-proxy", &proxy, "k8s-app");
+    let flannel = "ghcr.io/flannel-io/flannel:v0.27.4";
+    create_daemon_set(context, "kube-flannel", "kube-flannel-ds", flannel, "app");
 }
 
 fn create_coredns(context: &Context) {
@@ -71,7 +58,11 @@ fn create_coredns(context: &Context) {
     dns.max_unavailable = Some(Amount::Count(1));
     dns.budget = Some(Budget { max_unavailable: Some(Amount::Count(1)), ..Budget::default() });
     create_workload(context, &dns);
-    create_service(context, KUBE_SYSTEM, "kube-dns", "127.96.0.10", &json!({ "k8s-app": "kube-dns" }), 53);
+    let spec = json!({
+        "type": "ClusterIP", "clusterIP": "127.96.0.10", "selector": { "k8s-app": "kube-dns" },
+        "ports": [{ "name": "dns", "port": 53, "protocol": "TCP", "targetPort": 53 }],
+    });
+    create_service(context, KUBE_SYSTEM, "kube-dns", &spec);
 }
 
 /// Creates a DaemonSet that tolerates all taints.
@@ -88,27 +79,10 @@ fn create_daemon_set(context: &Context, namespace: &str, name: &str, image: &str
     });
 }
 
-fn create_service(
-    context: &Context,
-    namespace: &str,
-    name: &str,
-    address: &str,
-    selector: &Value,
-    port: u16,
-) {
-    let mut service = json!({
-        "metadata": { "name": name, "namespace": namespace },
-        "spec": {
-            "type": "ClusterIP", "clusterIP": address,
-            "ports": [{ "name": if port == 443 { "https" } else { "dns" }, "port": port, "protocol": "TCP",
-                        "targetPort": if port == 443 { 6443 } else { port } }],
-        },
-        "status": { "loadBalancer": {} },
-    });
-    if selector.is_object() {
-        service["spec"]["selector"] = selector.clone();
-    }
-    context.create(&SERVICES, service);
+fn create_service(context: &Context, namespace: &str, name: &str, spec: &Value) {
+    let metadata = json!({ "name": name, "namespace": namespace });
+    context
+        .create(&SERVICES, json!({ "metadata": metadata, "spec": spec, "status": { "loadBalancer": {} } }));
 }
 
 /// Derives a Service's cluster IP from its namespace and name.

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::settings::Span;
 
 /// The Kubernetes kind of a workload.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 pub enum Kind {
+    #[default]
     Deployment,
     StatefulSet,
     DaemonSet,
@@ -19,7 +20,7 @@ pub enum Kind {
 }
 
 /// A pod, or a controller that runs pods.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Workload {
     pub kind: Kind,
@@ -29,7 +30,6 @@ pub struct Workload {
     /// The number of replicas, or of completions for a Job. Ignored for a DaemonSet.
     #[serde(default = "one")]
     pub replicas: u32,
-    #[serde(default)]
     pub image: Option<String>,
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
@@ -39,10 +39,8 @@ pub struct Workload {
     #[serde(default)]
     pub node_selector: BTreeMap<String, String>,
     /// The CPU request of each pod, such as `500m`.
-    #[serde(default)]
     pub cpu: Option<String>,
     /// The memory request of each pod, such as `2Gi`.
-    #[serde(default)]
     pub memory: Option<String>,
     /// The required node affinity, as the allowed values for each label.
     #[serde(default)]
@@ -51,7 +49,6 @@ pub struct Workload {
     #[serde(default)]
     pub tolerates: Vec<String>,
     /// The node label to use as the key of a hard topology spread constraint.
-    #[serde(default)]
     pub spread_over: Option<String>,
     /// Whether persistent volumes are local to the node where a pod first starts.
     #[serde(default)]
@@ -61,10 +58,8 @@ pub struct Workload {
     /// Whether each pod must run on a different node (required anti-affinity by hostname).
     #[serde(default)]
     pub spread: bool,
-    #[serde(default)]
     pub priority_class: Option<String>,
     /// The pods' `terminationGracePeriodSeconds`. Defaults to 30.
-    #[serde(default)]
     pub grace: Option<u32>,
     #[serde(default)]
     pub empty_dir: bool,
@@ -74,34 +69,26 @@ pub struct Workload {
     #[serde(default)]
     pub host_network: bool,
     /// A port to expose through a Service of the same name.
-    #[serde(default)]
     pub port: Option<u16>,
     /// Whether the Service (see `port`) backs a validating admission webhook of the same name.
     #[serde(default)]
     pub webhook: bool,
     /// A finalizer to put on each pod.
-    #[serde(default)]
     pub finalizer: Option<String>,
     /// Overrides the time from binding a pod until it runs.
-    #[serde(default)]
     pub start: Option<Span>,
     /// Overrides the time from running until Ready.
-    #[serde(default)]
     pub ready: Option<Span>,
     /// Overrides the time from deleting a pod until it stops.
-    #[serde(default)]
     pub stop: Option<Span>,
     /// Whether the containers crash-loop and never become Ready.
     #[serde(default)]
     pub crash: bool,
     /// How long a Job's containers run.
-    #[serde(default)]
     pub runs: Option<Span>,
     /// A Deployment's `maxSurge`.
-    #[serde(default)]
     pub max_surge: Option<Amount>,
     /// A Deployment's `maxUnavailable`.
-    #[serde(default)]
     pub max_unavailable: Option<Amount>,
     /// Whether a StatefulSet uses the `Parallel` pod management policy.
     #[serde(default)]
@@ -109,22 +96,16 @@ pub struct Workload {
     /// Whether a StatefulSet uses the `OnDelete` update strategy.
     #[serde(default)]
     pub on_delete: bool,
-    #[serde(default)]
     pub autoscale: Option<Autoscale>,
     /// A PDB that selects exactly this workload's pods.
-    #[serde(default)]
     pub budget: Option<Budget>,
     /// The field manager that owns the replica count and the PDB, such as `argocd-controller`.
-    #[serde(default)]
     pub managed_by: Option<String>,
     /// The custom resource that owns a bare pod, as `GROUP/VERSION KIND NAME`.
-    #[serde(default)]
     pub owned_by: Option<String>,
     /// A CronJob's schedule, in cron syntax.
-    #[serde(default)]
     pub schedule: Option<String>,
     /// How long ago a CronJob last succeeded. If absent, it never has.
-    #[serde(default)]
     pub succeeded: Option<Span>,
     #[serde(default)]
     pub command: Vec<String>,
@@ -132,7 +113,6 @@ pub struct Workload {
     #[serde(default)]
     pub log: Vec<String>,
     /// A Job's `backoffLimit`. Defaults to 6.
-    #[serde(default)]
     pub backoff_limit: Option<u32>,
 }
 
@@ -192,7 +172,7 @@ impl Release {
 }
 
 /// A PDB's policy for evicting pods that are not Ready.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub enum Policy {
     /// Evict them only while enough healthy pods remain.
     IfHealthyBudget,
@@ -200,21 +180,12 @@ pub enum Policy {
 }
 
 /// An absolute number of pods or a percentage, like Kubernetes' `IntOrString`.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(untagged)]
 pub enum Amount {
     Count(u32),
     /// A percentage, such as `"25%"`.
     Share(String),
-}
-
-impl From<&Amount> for serde_json::Value {
-    fn from(amount: &Amount) -> Self {
-        match amount {
-            Amount::Count(count) => (*count).into(),
-            Amount::Share(share) => share.clone().into(),
-        }
-    }
 }
 
 fn one() -> u32 {
@@ -224,49 +195,6 @@ fn one() -> u32 {
 impl Workload {
     /// Creates a workload with one replica and default settings.
     pub fn new(kind: Kind, namespace: &str, name: &str) -> Self {
-        Self {
-            kind,
-            namespace: namespace.to_owned(),
-            name: name.to_owned(),
-            replicas: 1,
-            image: None,
-            labels: BTreeMap::new(),
-            annotations: BTreeMap::new(),
-            node_selector: BTreeMap::new(),
-            cpu: None,
-            memory: None,
-            affinity: BTreeMap::new(),
-            tolerates: Vec::new(),
-            spread_over: None,
-            local: false,
-            tolerate_control_plane: false,
-            spread: false,
-            priority_class: None,
-            grace: None,
-            empty_dir: false,
-            claim: false,
-            host_network: false,
-            port: None,
-            webhook: false,
-            finalizer: None,
-            start: None,
-            ready: None,
-            stop: None,
-            crash: false,
-            runs: None,
-            max_surge: None,
-            max_unavailable: None,
-            parallel: false,
-            on_delete: false,
-            autoscale: None,
-            budget: None,
-            managed_by: None,
-            owned_by: None,
-            schedule: None,
-            succeeded: None,
-            command: Vec::new(),
-            log: Vec::new(),
-            backoff_limit: None,
-        }
+        Self { kind, namespace: namespace.to_owned(), name: name.to_owned(), replicas: 1, ..Self::default() }
     }
 }

@@ -1,7 +1,5 @@
 //! The audit log of mutating requests, which tests and `GET /sim/history` read.
 
-use std::collections::VecDeque;
-
 use serde::Serialize;
 use serde_json::Value;
 
@@ -26,25 +24,4 @@ pub struct AuditEntry {
     pub message: String,
     /// The request body, or null if it was empty or not JSON.
     pub body: Value,
-}
-
-/// The most recent audit entries, oldest first.
-#[derive(Debug, Default)]
-pub(super) struct AuditLog {
-    entries: VecDeque<AuditEntry>,
-}
-
-impl AuditLog {
-    /// Appends an entry, dropping the oldest if the log is full.
-    pub(super) fn push(&mut self, entry: AuditEntry) {
-        self.entries.push_back(entry);
-        if self.entries.len() > MAX_ENTRIES {
-            self.entries.pop_front();
-        }
-    }
-
-    /// Returns a copy of all entries.
-    pub(super) fn to_vec(&self) -> Vec<AuditEntry> {
-        self.entries.iter().cloned().collect()
-    }
 }

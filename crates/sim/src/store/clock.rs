@@ -1,9 +1,7 @@
 //! The simulated cluster's wall clock. It starts at the real time and advances with Tokio's clock, so tests with paused
 //! time control it.
 
-use std::time::Duration;
-
-use jiff::{Span, Timestamp, fmt::strtime};
+use jiff::{Span, Timestamp};
 use tokio::time::Instant;
 
 /// A wall-clock time anchored to an instant of Tokio's clock.
@@ -13,34 +11,27 @@ pub struct Clock {
     started: Instant,
 }
 
-impl Clock {
-    pub(super) fn new() -> Clock {
+impl Default for Clock {
+    fn default() -> Clock {
         Clock { wall: Timestamp::now(), started: Instant::now() }
     }
+}
 
+impl Clock {
     /// Returns the current wall-clock time.
     pub fn timestamp(self) -> Timestamp {
-        let elapsed = Instant::now().saturating_duration_since(self.started);
-        self.after(elapsed)
-    }
-
-    fn after(self, elapsed: Duration) -> Timestamp {
-        self.wall.checked_add(elapsed).unwrap_or(Timestamp::MAX)
+        self.wall.checked_add(self.started.elapsed()).unwrap_or(Timestamp::MAX)
     }
 }
 
 /// Formats a time as RFC 3339 with second precision, as in `creationTimestamp`.
 pub fn format_seconds(time: Timestamp) -> String {
-    format_as("%Y-%m-%dT%H:%M:%SZ", time)
+    time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
 /// Formats a time as RFC 3339 with microsecond precision, as in a lease's `renewTime`.
 pub fn format_micros(time: Timestamp) -> String {
-    format_as("%Y-%m-%dT%H:%M:%S.%6fZ", time)
-}
-
-fn format_as(format: &str, time: Timestamp) -> String {
-    strtime::format(format, time).unwrap_or_else(|_| time.to_string())
+    time.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string()
 }
 
 /// Adds `seconds`, which may be negative, to `time`. Returns `time` unchanged on overflow.
@@ -56,6 +47,7 @@ pub fn parse(text: &str) -> Option<Timestamp> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Duration;
 
     #[test]
     fn formats_with_second_and_microsecond_precision() {
@@ -67,7 +59,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn advances_with_paused_tokio_clock() {
-        let clock = Clock::new();
+        let clock = Clock::default();
         let before = clock.timestamp();
         tokio::time::advance(Duration::from_secs(90)).await;
         assert_eq!(clock.timestamp().duration_since(before).as_secs(), 90);

@@ -3,7 +3,6 @@
 //! The work of the garbage collector and namespace controller follows synchronously: dependents of a removed owner are
 //! deleted, and a terminating namespace is emptied and then removed.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -11,7 +10,11 @@ use serde_json::{Value, json};
 
 use super::kinds::is_crd;
 use super::resources::{EVENTS, NAMESPACES, PODS, Resource};
-use super::{Key, Object, State, Status, clock, key, meta};
+use super::{Key, Object, State, Status, clock, key, key_of, meta};
+use crate::JsonExt;
+
+/// The finalizer that keeps an owner until its dependents are gone.
+const FOREGROUND_FINALIZER: &str = "foregroundDeletion";
 
 /// How deleting an owner affects its dependents.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -74,9 +77,8 @@ fn grace_period(resource: &Resource, object: &Value, requested: Option<i64>) -> 
     }
     let pod_default = object["spec"]["terminationGracePeriodSeconds"].as_i64();
     let period = requested.or(pod_default).unwrap_or(30);
-    let phase = object["status"]["phase"].as_str().unwrap_or_default();
-    let is_unscheduled = object["spec"]["nodeName"].as_str().unwrap_or_default().is_empty();
-    if is_unscheduled || matches!(phase, "Failed" | "Succeeded") {
+    let is_unscheduled = object["spec"]["nodeName"].text().is_empty();
+    if is_unscheduled || matches!(object["status"]["phase"].text(), "Failed" | "Succeeded") {
         return Some(0);
     }
     Some(if period < 0 { 1 } else { period })
@@ -99,14 +101,11 @@ fn evaluate_deletion(
     now: Timestamp,
 ) -> DeleteOutcome {
     let mut next = current.clone();
-    let mut finalizers: Vec<String> = meta::finalizers(current).into_iter().map(str::to_owned).collect();
-    if options.propagation == Propagation::Foreground && has_dependents {
-        let finalizer = "foregroundDeletion".to_owned();
-        if !finalizers.contains(&finalizer) {
-            finalizers.push(finalizer);
-            meta::set_finalizers(&mut next, &finalizers);
-        }
+    let is_foreground = options.propagation == Propagation::Foreground && has_dependents;
+    if is_foreground && !meta::finalizers(current).contains(&FOREGROUND_FINALIZER) {
+        meta::add_finalizer(&mut next, FOREGROUND_FINALIZER);
     }
+    let has_finalizers = !meta::finalizers(&next).is_empty();
     let mut grace = grace_period(resource, current, options.grace);
     if meta::is_deleting(current) {
         let current_grace = current["metadata"]["deletionGracePeriodSeconds"].as_i64();
@@ -117,10 +116,10 @@ fn evaluate_deletion(
                 let deadline = clock::parse(meta::text(current, "deletionTimestamp")).unwrap_or(now);
                 mark_deleting(&mut next, clock::add_seconds(deadline, requested - current_grace), requested);
             }
-            (Some(current_grace), _) if current_grace > 0 || !finalizers.is_empty() => {
+            (Some(current_grace), _) if current_grace > 0 || has_finalizers => {
                 return DeleteOutcome::Pending;
             }
-            (None, _) if !finalizers.is_empty() => return DeleteOutcome::Pending,
+            (None, _) if has_finalizers => return DeleteOutcome::Pending,
             _ => grace = Some(0),
         }
     } else {
@@ -130,7 +129,7 @@ fn evaluate_deletion(
             next["metadata"]["generation"] = json!(generation + 1);
         }
     }
-    if finalizers.is_empty() && grace.unwrap_or(0) == 0 {
+    if !has_finalizers && grace.unwrap_or(0) == 0 {
         DeleteOutcome::Removed
     } else {
         DeleteOutcome::Marked(next)
@@ -150,113 +149,91 @@ impl State {
         resource: &'static Resource,
         key: &Key,
         options: &DeleteOptions,
-        now: Timestamp,
     ) -> Result<(Object, bool), Status> {
         let current = self.get(resource, key).cloned().ok_or_else(|| Status::not_found(resource, &key.1))?;
         options.check_preconditions(resource, &current)?;
         if *resource == NAMESPACES {
-            return Ok(self.delete_namespace(&current, options, now));
+            return Ok(self.delete_namespace(&current, options));
         }
         let uid = meta::uid(&current).to_owned();
         if options.propagation == Propagation::Orphan && !options.dry_run {
             self.orphan_dependents(&uid);
         }
-        match evaluate_deletion(resource, &current, options, self.dependents.contains_key(&uid), now) {
+        match evaluate_deletion(resource, &current, options, self.dependents.contains_key(&uid), self.now) {
             DeleteOutcome::Pending => Ok((current, false)),
             DeleteOutcome::Marked(next) if options.dry_run => Ok((Object::new(next), false)),
             DeleteOutcome::Removed if options.dry_run => Ok((current, true)),
             DeleteOutcome::Marked(next) => {
                 let object = if next == *current { current } else { self.put(resource, next) };
                 if options.propagation == Propagation::Foreground {
-                    self.collect_dependents(&uid, now);
+                    self.collect_dependents(&uid);
                 }
-                let is_removed = self.get(resource, key).is_none();
-                Ok((object, is_removed))
+                Ok((object, self.get(resource, key).is_none()))
             }
-            DeleteOutcome::Removed => {
-                let object = self.remove(resource, key, now).unwrap_or(current);
-                Ok((object, true))
-            }
+            DeleteOutcome::Removed => Ok((self.remove(resource, key).unwrap_or(current), true)),
         }
     }
 
     /// Removes an object, then deletes its dependents and finishes any foreground owner or terminating namespace that
     /// was waiting for it.
-    pub(super) fn remove(
-        &mut self,
-        resource: &'static Resource,
-        key: &Key,
-        now: Timestamp,
-    ) -> Option<Object> {
+    pub(super) fn remove(&mut self, resource: &'static Resource, key: &Key) -> Option<Object> {
         let removed = self.take(resource, key)?;
-        self.collect_dependents(meta::uid(&removed), now);
+        self.collect_dependents(meta::uid(&removed));
         for owner in meta::owner_uids(&removed) {
-            self.finish_foreground_deletion(&owner, now);
+            self.finish_foreground_deletion(&owner);
         }
         if is_crd(resource)
             && let Some(kind) = Arc::make_mut(&mut self.kinds).unregister(&removed)
         {
             for object in self.list(kind, None) {
-                self.remove(kind, &super::key(meta::namespace(&object), meta::name(&object)), now);
+                self.remove(kind, &key_of(&object));
             }
         }
         if *resource == NAMESPACES {
-            self.delete_namespace_content(&key.1, now);
+            self.delete_namespace_content(&key.1);
         } else if resource.namespaced {
-            self.finish_namespace(&key.0, now);
+            self.finish_namespace(&key.0);
         }
         Some(removed)
     }
 
+    fn find_by_uid(&self, uid: &str) -> Option<(&'static Resource, Key, Object)> {
+        let (resource, key) = self.uids.get(uid)?;
+        Some((*resource, key.clone(), self.get(resource, key)?.clone()))
+    }
+
     /// Deletes the dependents of `uid` that have no other existing owner.
-    fn collect_dependents(&mut self, uid: &str, now: Timestamp) {
-        let dependents: BTreeSet<String> = self.dependents.get(uid).cloned().unwrap_or_default();
-        for dependent in dependents {
-            let Some((resource, key)) = self.uids.get(&dependent).cloned() else { continue };
-            let Some(object) = self.get(resource, &key).cloned() else { continue };
+    fn collect_dependents(&mut self, uid: &str) {
+        for dependent in self.dependents.get(uid).cloned().unwrap_or_default() {
+            let Some((resource, key, object)) = self.find_by_uid(&dependent) else { continue };
             let owners = meta::owner_uids(&object);
             let has_other_owner = owners.iter().any(|owner| owner != uid && self.uids.contains_key(owner));
             if !has_other_owner {
                 let foreground = self.uids.contains_key(uid);
                 let propagation = if foreground { Propagation::Foreground } else { Propagation::Background };
-                let _ = self.delete(
-                    resource,
-                    &key,
-                    &DeleteOptions { propagation, ..DeleteOptions::default() },
-                    now,
-                );
+                let _ =
+                    self.delete(resource, &key, &DeleteOptions { propagation, ..DeleteOptions::default() });
             }
         }
     }
 
     /// Completes the foreground deletion of an owner once it has no dependents.
-    fn finish_foreground_deletion(&mut self, uid: &str, now: Timestamp) {
-        if self.dependents.contains_key(uid) {
+    fn finish_foreground_deletion(&mut self, uid: &str) {
+        let Some((resource, key, owner)) = self.find_by_uid(uid) else { return };
+        if self.dependents.contains_key(uid) || !meta::finalizers(&owner).contains(&FOREGROUND_FINALIZER) {
             return;
         }
-        let Some((resource, key)) = self.uids.get(uid).cloned() else { return };
-        let Some(owner) = self.get(resource, &key).cloned() else { return };
-        let finalizers = meta::finalizers(&owner);
-        if !finalizers.contains(&"foregroundDeletion") {
-            return;
-        }
-        let remaining: Vec<String> =
-            finalizers.into_iter().filter(|f| *f != "foregroundDeletion").map(str::to_owned).collect();
-        let done = remaining.is_empty();
         let mut next = Value::clone(&owner);
-        meta::set_finalizers(&mut next, &remaining);
-        self.put(resource, next);
-        if done {
-            self.remove(resource, &key, now);
+        meta::remove_finalizer(&mut next, FOREGROUND_FINALIZER);
+        if meta::finalizers(&self.put(resource, next)).is_empty() {
+            self.remove(resource, &key);
         }
     }
 
     /// Removes the owner reference to `uid` from its dependents.
     fn orphan_dependents(&mut self, uid: &str) {
-        let dependents: BTreeSet<String> = self.dependents.get(uid).cloned().unwrap_or_default();
-        for dependent in dependents {
-            let Some((resource, key)) = self.uids.get(&dependent).cloned() else { continue };
-            let Some(object) = self.get(resource, &key).cloned() else { continue };
+        for dependent in self.dependents.get(uid).cloned().unwrap_or_default() {
+            let Some((resource, _, object)) = self.find_by_uid(&dependent) else { continue };
             let mut next = Value::clone(&object);
             if let Some(owners) = next["metadata"]["ownerReferences"].as_array_mut() {
                 owners.retain(|owner| owner["uid"] != uid);
@@ -265,66 +242,48 @@ impl State {
         }
     }
 
-    fn delete_namespace(
-        &mut self,
-        current: &Object,
-        options: &DeleteOptions,
-        now: Timestamp,
-    ) -> (Object, bool) {
+    fn delete_namespace(&mut self, current: &Object, options: &DeleteOptions) -> (Object, bool) {
         let name = meta::name(current).to_owned();
         let mut next = Value::clone(current);
         if !meta::is_deleting(current) {
-            meta::metadata_mut(&mut next)
-                .insert("deletionTimestamp".into(), json!(clock::format_seconds(now)));
+            next["metadata"]["deletionTimestamp"] = json!(clock::format_seconds(self.now));
         }
         next["status"]["phase"] = json!("Terminating");
         if options.dry_run {
             return (Object::new(next), false);
         }
         let marked = if next == **current { current.clone() } else { self.put(&NAMESPACES, next) };
-        self.delete_namespace_content(&name, now);
-        self.finish_namespace(&name, now);
-        let is_removed = self.get(&NAMESPACES, &key("", &name)).is_none();
-        (marked, is_removed)
+        self.delete_namespace_content(&name);
+        self.finish_namespace(&name);
+        (marked, self.get(&NAMESPACES, &key("", &name)).is_none())
     }
 
-    fn delete_namespace_content(&mut self, namespace: &str, now: Timestamp) {
+    fn delete_namespace_content(&mut self, namespace: &str) {
         for resource in Arc::clone(&self.kinds).all().filter(|resource| resource.namespaced) {
             for object in self.list(resource, Some(namespace)) {
-                let _ = self.delete(
-                    resource,
-                    &key(namespace, meta::name(&object)),
-                    &DeleteOptions::default(),
-                    now,
-                );
+                let _ = self.delete(resource, &key_of(&object), &DeleteOptions::default());
             }
         }
     }
 
     /// Removes a terminating namespace if it is empty and has no finalizer other than `kubernetes`.
-    fn finish_namespace(&mut self, name: &str, now: Timestamp) {
+    fn finish_namespace(&mut self, name: &str) {
         let namespace_key = key("", name);
         let Some(namespace) = self.get(&NAMESPACES, &namespace_key) else { return };
         if !meta::is_deleting(namespace) || !meta::finalizers(namespace).is_empty() {
             return;
         }
-        let has_other_finalizer = namespace["spec"]["finalizers"]
-            .as_array()
-            .is_some_and(|finalizers| finalizers.iter().any(|f| f.as_str() != Some("kubernetes")));
+        let has_other_finalizer = namespace["spec"]["finalizers"].items().iter().any(|f| f != "kubernetes");
         // Events emitted during termination do not keep a namespace alive.
-        let events = self.list(&EVENTS, Some(name));
-        let is_empty = self
-            .kinds
-            .all()
-            .filter(|resource| resource.namespaced && resource.plural != EVENTS.plural)
-            .all(|resource| {
-                self.objects.get(&(resource.group, resource.plural)).is_none_or(|t| !has_namespace(t, name))
-            });
-        if is_empty && !has_other_finalizer {
-            for event in events {
+        let is_empty = |resource: &Resource| {
+            let table = self.objects.get(&(resource.group, resource.plural));
+            resource.plural == EVENTS.plural || table.is_none_or(|table| !has_namespace(table, name))
+        };
+        if !has_other_finalizer && self.kinds.all().filter(|resource| resource.namespaced).all(is_empty) {
+            for event in self.list(&EVENTS, Some(name)) {
                 self.take(&EVENTS, &key(name, meta::name(&event)));
             }
-            self.remove(&NAMESPACES, &namespace_key, now);
+            self.remove(&NAMESPACES, &namespace_key);
         }
     }
 }

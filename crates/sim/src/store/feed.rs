@@ -130,34 +130,23 @@ impl History {
 }
 
 /// An ordered stream of changes with no gaps.
-#[derive(Debug)]
 pub struct Subscription {
-    store: Store,
-    resource: Option<&'static Resource>,
-    since: u64,
-    notifier: watch::Receiver<u64>,
+    pub(super) store: Store,
+    /// The only kind to receive, or `None` for all kinds.
+    pub(super) resource: Option<&'static Resource>,
+    pub(super) since: u64,
+    pub(super) notifier: watch::Receiver<u64>,
 }
 
 impl Subscription {
-    /// Creates a subscription to the changes after `since`, optionally limited to one kind.
-    pub(super) fn new(
-        store: Store,
-        resource: Option<&'static Resource>,
-        since: u64,
-        notifier: watch::Receiver<u64>,
-    ) -> Subscription {
-        Subscription { store, resource, since, notifier }
-    }
-
     /// Waits for the next change. Returns `None` if the subscriber fell behind the history, in which case it must list
     /// and subscribe again. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Change> {
         loop {
-            match self.try_next() {
-                Ok(Some(change)) => return Some(change),
-                Err(Gone { .. }) => return None,
-                Ok(None) => self.notifier.changed().await.ok()?,
+            if let Some(change) = self.try_next().ok()? {
+                return Some(change);
             }
+            self.notifier.changed().await.ok()?;
         }
     }
 

@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use super::meta;
 use super::resources::{ALL, CUSTOM_RESOURCE_DEFINITIONS, Resource};
+use crate::JsonExt;
 
 /// The resource kinds that a cluster serves.
 #[derive(Clone, Debug, Default)]
@@ -47,8 +48,8 @@ fn intern_resource(definition: &Value) -> Option<&'static Resource> {
     static INTERNED: Mutex<Vec<&'static Resource>> = Mutex::new(Vec::new());
     let (spec, names) = (&definition["spec"], &definition["spec"]["names"]);
     let version = spec["versions"].as_array()?.iter().find(|version| version["storage"] == true)?;
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let list = |value: &Value| value.as_array().into_iter().flatten().map(text).collect::<Vec<String>>();
+    let text = |value: &Value| value.text().to_owned();
+    let list = |value: &Value| value.items().iter().map(text).collect::<Vec<String>>();
     let (group, plural, kind) = (text(&spec["group"]), text(&names["plural"]), text(&names["kind"]));
     let version_name = text(&version["name"]);
     let has = |subresource: &str| !version["subresources"][subresource].is_null();

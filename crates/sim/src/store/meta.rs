@@ -1,13 +1,14 @@
 //! Accessors for an object's `metadata`.
 
+use crate::JsonExt;
 use std::collections::BTreeSet;
 
 use rand::RngExt;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 /// Returns a string field of `metadata`, or an empty string if it is absent.
 pub fn text<'a>(object: &'a Value, field: &str) -> &'a str {
-    object["metadata"][field].as_str().unwrap_or_default()
+    object["metadata"][field].text()
 }
 
 /// Returns `metadata.name`.
@@ -32,53 +33,41 @@ pub fn is_deleting(object: &Value) -> bool {
 
 /// Returns `metadata` as a mutable map, resetting it if it is absent or not a map.
 pub fn metadata_mut(object: &mut Value) -> &mut Map<String, Value> {
-    child_mut(object, "metadata")
-}
-
-/// Returns `field` as a mutable map, resetting it if it is absent or not a map.
-pub fn child_mut<'a>(object: &'a mut Value, field: &str) -> &'a mut Map<String, Value> {
-    if !object.is_object() {
-        *object = json!({});
-    }
-    let child = &mut object[field];
-    if !child.is_object() {
-        *child = json!({});
-    }
-    match child {
-        Value::Object(map) => map,
-        _ => unreachable!("made an object above"),
-    }
+    object.ensure_object().entry("metadata").or_insert(Value::Null).ensure_object()
 }
 
 /// Returns `metadata.finalizers`.
 pub fn finalizers(object: &Value) -> Vec<&str> {
-    object["metadata"]["finalizers"]
-        .as_array()
-        .map(|items| items.iter().filter_map(Value::as_str).collect())
-        .unwrap_or_default()
+    object["metadata"]["finalizers"].items().iter().filter_map(Value::as_str).collect()
 }
 
-/// Sets the finalizers, removing the field if there are none.
-pub fn set_finalizers(object: &mut Value, finalizers: &[String]) {
-    let metadata = metadata_mut(object);
-    if finalizers.is_empty() {
-        metadata.remove("finalizers");
-    } else {
-        metadata.insert("finalizers".into(), json!(finalizers));
+/// Appends a finalizer.
+pub fn add_finalizer(object: &mut Value, finalizer: &str) {
+    object["metadata"]["finalizers"].push_item(finalizer.into());
+}
+
+/// Removes a finalizer, and the field if that was the last one.
+pub fn remove_finalizer(object: &mut Value, finalizer: &str) {
+    let remaining: Vec<&str> = finalizers(object).into_iter().filter(|other| *other != finalizer).collect();
+    object["metadata"]["finalizers"] = remaining.into();
+    if finalizers(object).is_empty() {
+        object["metadata"].remove_field("finalizers");
     }
 }
 
 /// Returns the UIDs in `metadata.ownerReferences`.
 pub fn owner_uids(object: &Value) -> BTreeSet<String> {
-    object["metadata"]["ownerReferences"]
-        .as_array()
-        .map(|items| items.iter().filter_map(|o| o["uid"].as_str()).map(str::to_owned).collect())
-        .unwrap_or_default()
+    let owners = object["metadata"]["ownerReferences"].items().iter();
+    owners.filter_map(|owner| owner["uid"].as_str()).map(str::to_owned).collect()
 }
 
 /// Generates a random version 4 UUID.
 pub fn new_uid() -> String {
-    let mut bytes: [u8; 16] = rand::rng().random();
+    format_uuid(rand::rng().random())
+}
+
+/// Formats `bytes` as a version 4 UUID, overwriting the version and variant bits.
+pub fn format_uuid(mut bytes: [u8; 16]) -> String {
     bytes[6] = bytes[6] & 0x0f | 0x40;
     bytes[8] = bytes[8] & 0x3f | 0x80;
     let hex = format!("{:032x}", u128::from_be_bytes(bytes));

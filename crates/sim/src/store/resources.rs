@@ -43,21 +43,18 @@ impl Resource {
 
     /// Returns the name used in error messages, such as `pods` or `deployments.apps`.
     pub fn qualified_name(&self) -> String {
-        if self.group.is_empty() { self.plural.to_owned() } else { format!("{}.{}", self.plural, self.group) }
+        super::status::qualify(self.plural, self.group)
+    }
+
+    /// Returns the path of the resource's API group and version, such as `api/v1` or `apis/apps/v1`.
+    pub fn group_path(&self) -> String {
+        format!("{}/{}", if self.group.is_empty() { "api" } else { "apis" }, self.api_version())
     }
 
     /// Returns the API path of one object.
     pub fn path(&self, namespace: &str, name: &str) -> String {
-        let root = if self.group.is_empty() {
-            format!("/api/{}", self.version)
-        } else {
-            format!("/apis/{}/{}", self.group, self.version)
-        };
-        if self.namespaced {
-            format!("{root}/namespaces/{namespace}/{}/{name}", self.plural)
-        } else {
-            format!("{root}/{}/{name}", self.plural)
-        }
+        let scope = if self.namespaced { format!("/namespaces/{namespace}") } else { String::new() };
+        format!("/{}{scope}/{}/{name}", self.group_path(), self.plural)
     }
 }
 

@@ -2,10 +2,17 @@
 
 use serde_json::{Value, json};
 
+use super::meta;
 use super::resources::Resource;
+use crate::JsonExt;
+
+/// The explanation of a conflict on a stale `resourceVersion`.
+pub(crate) const MODIFIED: &str =
+    "the object has been modified; please apply your changes to the latest version and try again";
 
 /// An error response from the API server. The messages match apimachinery's `pkg/api/errors`.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+#[error("{code} {reason}: {message}")]
 pub struct Status {
     pub code: u16,
     /// The reason, such as `NotFound`, or empty if there is none.
@@ -17,8 +24,6 @@ pub struct Status {
     pub details: Option<Value>,
     /// The seconds for `details.retryAfterSeconds` and the `Retry-After` header. Both are omitted if 0.
     pub retry_after: u32,
-    /// Additional response headers, such as those of API Priority and Fairness.
-    pub headers: Vec<(&'static str, String)>,
 }
 
 /// One invalid field in a 422 response.
@@ -33,33 +38,35 @@ pub struct FieldError {
 }
 
 impl FieldError {
+    pub fn new(reason: &'static str, field: &str, message: impl Into<String>) -> FieldError {
+        FieldError { reason, field: field.to_owned(), message: message.into() }
+    }
+
     /// Creates a `FIELD: Invalid value: VALUE: DETAIL` error.
     pub fn invalid(field: &str, value: &Value, detail: &str) -> FieldError {
-        let value = match value {
-            Value::String(text) => format!("{text:?}"),
-            other => other.to_string(),
-        };
-        FieldError {
-            reason: "FieldValueInvalid",
-            field: field.to_owned(),
-            message: format!("Invalid value: {value}: {detail}"),
-        }
+        let value = value.as_str().map_or_else(|| value.to_string(), |text| format!("{text:?}"));
+        FieldError::new("FieldValueInvalid", field, format!("Invalid value: {value}: {detail}"))
+    }
+
+    /// Creates a `FIELD: Unsupported value: VALUE: supported values: SUPPORTED` error.
+    pub fn unsupported(field: &str, value: &str, supported: &str) -> FieldError {
+        let message = format!("Unsupported value: {value:?}: supported values: {supported}");
+        FieldError::new("FieldValueNotSupported", field, message)
     }
 
     /// Creates a `FIELD: Required value: DETAIL` error.
     pub fn required(field: &str, detail: &str) -> FieldError {
-        let message =
-            if detail.is_empty() { "Required value".to_owned() } else { format!("Required value: {detail}") };
-        FieldError { reason: "FieldValueRequired", field: field.to_owned(), message }
+        let separator = if detail.is_empty() { "" } else { ": " };
+        FieldError::new("FieldValueRequired", field, format!("Required value{separator}{detail}"))
     }
 
     /// Creates a `FIELD: Forbidden: DETAIL` error.
     pub fn forbidden(field: &str, detail: &str) -> FieldError {
-        FieldError {
-            reason: "FieldValueForbidden",
-            field: field.to_owned(),
-            message: format!("Forbidden: {detail}"),
-        }
+        FieldError::new("FieldValueForbidden", field, format!("Forbidden: {detail}"))
+    }
+
+    fn to_cause(&self) -> Value {
+        json!({ "reason": self.reason, "message": self.message, "field": self.field })
     }
 
     fn describe(&self) -> String {
@@ -67,114 +74,94 @@ impl FieldError {
     }
 }
 
-fn object_details(resource: &Resource, name: &str) -> Value {
-    let mut details = json!({ "name": name, "kind": resource.plural });
-    if !resource.group.is_empty() {
-        details["group"] = json!(resource.group);
+/// Builds the `details` that identify an object, omitting the core group.
+pub(crate) fn object_details(group: &str, kind: &str, name: &str) -> Value {
+    let mut details = json!({ "name": name, "kind": kind });
+    if !group.is_empty() {
+        details["group"] = json!(group);
     }
     details
+}
+
+/// Returns `NAME.GROUP`, or only `name` in the core group.
+pub(crate) fn qualify(name: &str, group: &str) -> String {
+    if group.is_empty() { name.to_owned() } else { format!("{name}.{group}") }
 }
 
 impl Status {
     /// Creates an error with only a code, reason and message.
     pub fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Status {
-        Status {
-            code,
-            reason,
-            message: message.into(),
-            metadata: None,
-            details: None,
-            retry_after: 0,
-            headers: Vec::new(),
-        }
+        Status { code, reason, message: message.into(), metadata: None, details: None, retry_after: 0 }
+    }
+
+    /// Sets the response's `details`.
+    #[must_use]
+    pub fn with_details(self, details: Value) -> Status {
+        Status { details: Some(details), ..self }
+    }
+
+    fn with_object(self, resource: &Resource, name: &str) -> Status {
+        self.with_details(object_details(resource.group, resource.plural, name))
     }
 
     /// Creates a 404 error for a missing object.
     pub fn not_found(resource: &Resource, name: &str) -> Status {
-        Status {
-            details: Some(object_details(resource, name)),
-            ..Status::new(404, "NotFound", format!("{} {name:?} not found", resource.qualified_name()))
-        }
+        let message = format!("{} {name:?} not found", resource.qualified_name());
+        Status::new(404, "NotFound", message).with_object(resource, name)
     }
 
     /// Creates a 404 error for a path that matches no resource.
     pub fn no_such_path() -> Status {
-        Status {
-            details: Some(json!({})),
-            ..Status::new(404, "NotFound", "the server could not find the requested resource")
-        }
+        Status::new(404, "NotFound", "the server could not find the requested resource")
+            .with_details(json!({}))
     }
 
     /// Creates a 409 error for a name that is already in use.
     pub fn already_exists(resource: &Resource, name: &str) -> Status {
-        Status {
-            details: Some(object_details(resource, name)),
-            ..Status::new(
-                409,
-                "AlreadyExists",
-                format!("{} {name:?} already exists", resource.qualified_name()),
-            )
-        }
+        let message = format!("{} {name:?} already exists", resource.qualified_name());
+        Status::new(409, "AlreadyExists", message).with_object(resource, name)
     }
 
     /// Creates a 409 error for a write or precondition that conflicts with the current state.
     pub fn conflict(resource: &Resource, name: &str, detail: &str) -> Status {
-        Status {
-            details: Some(object_details(resource, name)),
-            ..Status::new(
-                409,
-                "Conflict",
-                format!("Operation cannot be fulfilled on {} {name:?}: {detail}", resource.qualified_name()),
-            )
-        }
+        let message =
+            format!("Operation cannot be fulfilled on {} {name:?}: {detail}", resource.qualified_name());
+        Status::new(409, "Conflict", message).with_object(resource, name)
     }
 
-    /// Creates a 409 error for a stale `resourceVersion`.
-    pub fn modified(resource: &Resource, name: &str) -> Status {
-        Status::conflict(
-            resource,
-            name,
-            "the object has been modified; please apply your changes to the latest version and try again",
-        )
+    /// Fails with 409 if `desired` has a `resourceVersion` other than that of `current`.
+    pub fn check_version(resource: &Resource, current: &Value, desired: &Value) -> Result<(), Status> {
+        let version = meta::text(desired, "resourceVersion");
+        if version.is_empty() || version == meta::text(current, "resourceVersion") {
+            return Ok(());
+        }
+        Err(Status::conflict(resource, meta::name(current), MODIFIED))
     }
 
     /// Creates a 403 error for an object, or for the whole resource if `name` is empty.
     pub fn forbidden(resource: &Resource, name: &str, detail: &str) -> Status {
-        let subject = if name.is_empty() {
-            resource.qualified_name()
-        } else {
-            format!("{} {name:?}", resource.qualified_name())
-        };
-        Status {
-            details: Some(object_details(resource, name)),
-            ..Status::new(403, "Forbidden", format!("{subject} is forbidden: {detail}"))
-        }
+        let kind = resource.qualified_name();
+        let subject = if name.is_empty() { kind } else { format!("{kind} {name:?}") };
+        Status::new(403, "Forbidden", format!("{subject} is forbidden: {detail}")).with_object(resource, name)
     }
 
     /// Creates a 422 error with one cause per field error.
     pub fn invalid(resource: &Resource, name: &str, errors: &[FieldError]) -> Status {
-        let mut details = json!({ "name": name, "kind": resource.kind });
-        if !resource.group.is_empty() {
-            details["group"] = json!(resource.group);
-        }
-        details["causes"] = errors
-            .iter()
-            .map(|e| json!({ "reason": e.reason, "message": e.message, "field": e.field }))
-            .collect();
+        let mut details = object_details(resource.group, resource.kind, name);
+        details["causes"] = errors.iter().map(FieldError::to_cause).collect();
         let lines: Vec<String> = errors.iter().map(FieldError::describe).collect();
         let summary = match lines.as_slice() {
             [only] => only.clone(),
             many => format!("[{}]", many.join(", ")),
         };
-        let kind = if resource.group.is_empty() {
-            resource.kind.to_owned()
-        } else {
-            format!("{}.{}", resource.kind, resource.group)
-        };
-        Status {
-            details: Some(details),
-            ..Status::new(422, "Invalid", format!("{kind} {name:?} is invalid: {summary}"))
-        }
+        let kind = qualify(resource.kind, resource.group);
+        Status::new(422, "Invalid", format!("{kind} {name:?} is invalid: {summary}")).with_details(details)
+    }
+
+    /// Creates a 422 error for invalid request options of the given `kind`, such as `ListOptions`.
+    pub fn invalid_options(kind: &str, error: &FieldError) -> Status {
+        Status::new(422, "Invalid", format!("{kind}.meta.k8s.io \"\" is invalid: {}", error.describe()))
+            .with_details(json!({ "group": "meta.k8s.io", "kind": kind, "causes": [error.to_cause()] }))
     }
 
     /// Creates a 400 error.
@@ -184,10 +171,8 @@ impl Status {
 
     /// Creates a 500 error, wrapping `message` as the API server does for unexpected errors.
     pub fn internal(message: impl std::fmt::Display) -> Status {
-        Status {
-            details: Some(json!({ "causes": [{ "message": message.to_string() }] })),
-            ..Status::new(500, "InternalError", format!("Internal error occurred: {message}"))
-        }
+        Status::new(500, "InternalError", format!("Internal error occurred: {message}"))
+            .with_details(json!({ "causes": [{ "message": message.to_string() }] }))
     }
 
     /// Creates a 410 error for a resource version that is no longer in the history.
@@ -197,9 +182,8 @@ impl Status {
 
     /// Sets `details.retryAfterSeconds` and the `Retry-After` header. A value of 0 omits both.
     #[must_use]
-    pub fn with_retry_after(mut self, seconds: u32) -> Status {
-        self.retry_after = seconds;
-        self
+    pub fn with_retry_after(self, seconds: u32) -> Status {
+        Status { retry_after: seconds, ..self }
     }
 
     /// Appends an entry to `details.causes`.
@@ -209,11 +193,7 @@ impl Status {
         if let Some(field) = field {
             cause["field"] = json!(field);
         }
-        let details = self.details.get_or_insert_with(|| json!({}));
-        match details.get_mut("causes").and_then(Value::as_array_mut) {
-            Some(causes) => causes.push(cause),
-            None => details["causes"] = json!([cause]),
-        }
+        self.details.get_or_insert_default()["causes"].push_item(cause);
         self
     }
 
@@ -228,25 +208,16 @@ impl Status {
         if !self.reason.is_empty() {
             value["reason"] = json!(self.reason);
         }
-        if self.details.is_some() || self.retry_after > 0 {
-            let mut details = self.details.clone().unwrap_or_else(|| json!({}));
-            if self.retry_after > 0 {
-                details["retryAfterSeconds"] = json!(self.retry_after);
-            }
-            value["details"] = details;
+        if let Some(details) = &self.details {
+            value["details"] = details.clone();
+        }
+        if self.retry_after > 0 {
+            value["details"]["retryAfterSeconds"] = json!(self.retry_after);
         }
         value["code"] = json!(self.code);
         value
     }
 }
-
-impl std::fmt::Display for Status {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {}: {}", self.code, self.reason, self.message)
-    }
-}
-
-impl std::error::Error for Status {}
 
 #[cfg(test)]
 mod tests {

@@ -86,7 +86,7 @@ fn finalizer_blocks_removal() {
     held["metadata"]["finalizers"] = json!(["keep"]);
     store.create(&PODS, held).unwrap();
     assert!(!store.delete_with_outcome(&PODS, "a", "x", &DeleteOptions::now()).unwrap().1);
-    store.modify(&PODS, "a", "x", |p| meta::set_finalizers(p, &[])).unwrap();
+    store.modify(&PODS, "a", "x", |p| meta::remove_finalizer(p, "keep")).unwrap();
     assert!(store.get(&PODS, "a", "x").is_none());
 }
 

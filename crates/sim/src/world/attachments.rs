@@ -22,10 +22,6 @@ pub struct Attachments {
 }
 
 impl Controller for Attachments {
-    fn name(&self) -> &'static str {
-        "attachdetach"
-    }
-
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if *change.resource == PODS && has_claims(&change.object) && !node_of(&change.object).is_empty() {
             context.enqueue(Key::cluster(node_of(&change.object)));
@@ -40,13 +36,9 @@ impl Controller for Attachments {
         }
         for volume in present.difference(&desired) {
             let attachment = attachment_name(&key.name, volume);
-            let detach_at = *self
-                .unused_since
-                .entry(attachment.clone())
-                .or_insert_with(|| context.deadline_after(context.timings.detach));
-            if detach_at > Instant::now() {
-                context.enqueue_at(key.clone(), detach_at);
-            } else {
+            let since = self.unused_since.entry(attachment.clone());
+            let detach_at = *since.or_insert_with(|| context.deadline_after(context.timings.detach));
+            if context.is_due(key, detach_at) {
                 self.unused_since.remove(&attachment);
                 context.store.remove(&VOLUME_ATTACHMENTS, "", &attachment);
             }

@@ -17,10 +17,6 @@ const LOAD_ANNOTATION: &str = "sim.pitstop.dev/load";
 pub struct Autoscaler;
 
 impl Controller for Autoscaler {
-    fn name(&self) -> &'static str {
-        "autoscaler"
-    }
-
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if *change.resource == HORIZONTAL_POD_AUTOSCALERS && change.kind == ChangeKind::Added {
             context.enqueue(Key::of(&change.object));
@@ -38,9 +34,7 @@ fn reconcile_scale(context: &mut Context, key: &Key, hpa: &Object) {
     let target = &hpa["spec"]["scaleTargetRef"];
     let target_key = Key::new(&key.namespace, text(target, "/name"));
     let resource = context.store.kinds().find_kind(text(target, "/apiVersion"), text(target, "/kind"));
-    let found = resource
-        .filter(|resource| resource.scale)
-        .and_then(|resource| Some((resource, context.get(resource, &target_key)?)));
+    let found = resource.filter(|r| r.scale).and_then(|r| Some((r, context.get(r, &target_key)?)));
     let now = context.stamp(&key.name);
     let Some((resource, owner)) = found else {
         let state = json!({ "type": "AbleToScale", "status": "False", "reason": "FailedGetScale",

@@ -8,17 +8,18 @@ use tokio::time::Instant;
 
 use super::events::{self, EventRecorder};
 use super::index::Index;
-use super::read::{Key, fingerprint, is_deleting};
+use super::read::{Key, fingerprint, is_deleting, name, namespace, uid};
 use super::settle::PodBatch;
 use super::work_queue::WorkQueue;
 use crate::api::faults::Faults;
 use crate::scenario::{ClusterSpec, Timings, Unsteady};
 use crate::store::resources::{self, Resource};
-use crate::store::{Change, DeleteOptions, clock};
-use crate::{Machine, NodeSpec, Object, Pace, Scenario, Store};
+use crate::store::{DeleteOptions, clock};
+use crate::{JsonExt, Machine, NodeSpec, Object, Pace, Scenario, Store};
 
 /// The environment in which a controller runs. Writes to the store are delivered as changes before the next work item
 /// is processed.
+#[derive(Default)]
 pub struct Context {
     pub store: Store,
     /// An index of pods by namespace, node and owner.
@@ -67,29 +68,16 @@ impl Context {
             machines.iter().map(|machine| (machine.name().to_owned(), machine.clone())).collect();
         Self {
             store,
-            index: Index::default(),
             control_planes: machines.values().filter(|machine| machine.is_control_plane()).cloned().collect(),
             machines,
             node_indexes: specs.keys().cloned().zip(0..).collect(),
             specs,
             cluster: scenario.cluster.clone(),
             timings: scenario.timings.clone(),
-            kubelets: BTreeSet::new(),
-            is_disruption_stalled: false,
-            restarting: BTreeSet::new(),
-            unsteady: Vec::new(),
-            stalled_leaders: BTreeSet::new(),
-            faults: Faults::new(),
-            is_api_down: false,
             has_quorum: true,
-            pending_pods: VecDeque::new(),
-            work: WorkQueue::default(),
-            current: 0,
-            resume_requested: false,
-            events: EventRecorder::default(),
             pace,
             jitter_seed: scenario.jitter_seed,
-            is_settling: false,
+            ..Self::default()
         }
     }
 
@@ -108,11 +96,6 @@ impl Context {
                 self.index.insert(resource, &object);
             }
         }
-    }
-
-    /// Applies a change to the index.
-    pub fn index_change(&mut self, change: &Change) {
-        self.index.apply(change);
     }
 
     /// Returns `true` while a scenario is being populated.
@@ -152,11 +135,18 @@ impl Context {
 
     /// Queues `key` for the current controller at `deadline`, or immediately if that has passed.
     pub fn enqueue_at(&mut self, key: Key, deadline: Instant) {
-        if deadline <= Instant::now() {
+        if self.is_due(&key, deadline) {
             self.enqueue(key);
-        } else {
-            self.work.push_at((self.current, key), deadline);
         }
+    }
+
+    /// Returns `true` if `deadline` has passed. Otherwise queues `key` for that time.
+    pub fn is_due(&mut self, key: &Key, deadline: Instant) -> bool {
+        let is_due = deadline <= Instant::now();
+        if !is_due {
+            self.work.push_at((self.current, key.clone()), deadline);
+        }
+        is_due
     }
 
     /// Queues `key` for the current controller after a simulated delay.
@@ -208,17 +198,9 @@ impl Context {
 
     /// Creates an object. Returns `None` if the name is taken or the namespace is terminating.
     pub fn create(&self, resource: &'static Resource, mut object: Value) -> Option<Object> {
-        let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default();
-        if self
-            .store
-            .get(&resources::NAMESPACES, "", namespace)
-            .is_some_and(|namespace| is_deleting(&namespace))
-        {
+        let namespace = object["metadata"]["namespace"].text();
+        if self.get(&resources::NAMESPACES, &Key::cluster(namespace)).is_some_and(|ns| is_deleting(&ns)) {
             return None;
-        }
-        if object["apiVersion"].is_null() {
-            object["apiVersion"] = resource.api_version().into();
-            object["kind"] = resource.kind.into();
         }
         self.backdate(resource, &mut object);
         self.store.create(resource, object).ok()
@@ -258,16 +240,35 @@ impl Context {
         self.store.modify(resource, &key.namespace, &key.name, change).ok()
     }
 
-    /// Deletes an object with default options, provided that it has this UID.
-    pub fn delete(&self, resource: &'static Resource, key: &Key, uid: &str) {
-        let options = DeleteOptions { uid: Some(uid.to_owned()), ..DeleteOptions::default() };
-        let _ = self.store.delete(resource, &key.namespace, &key.name, &options);
+    /// Deletes `object` with default options, unless another object has taken its name.
+    pub fn delete(&self, resource: &'static Resource, object: &Value) {
+        let options = DeleteOptions { uid: Some(uid(object).to_owned()), ..DeleteOptions::default() };
+        let _ = self.store.delete(resource, namespace(object), name(object), &options);
     }
 
-    /// Deletes the pod with this UID with a zero grace period, which removes it unless it has finalizers.
-    pub fn delete_now(&self, key: &Key, uid: &str) {
-        let options = DeleteOptions { uid: Some(uid.to_owned()), grace: Some(0), ..DeleteOptions::default() };
-        let _ = self.store.delete(&resources::PODS, &key.namespace, &key.name, &options);
+    /// Deletes a pod of `owner` and records a `SuccessfulDelete` event.
+    pub fn delete_owned_pod(&mut self, owner: &Value, pod: &Value, component: &str) {
+        self.delete(&resources::PODS, pod);
+        self.record_normal(owner, "SuccessfulDelete", &format!("Deleted pod: {}", name(pod)), component);
+    }
+
+    /// Creates pods for `owner` like `create_pods`, and records a `SuccessfulCreate` event for each.
+    pub fn create_owned_pods(&mut self, owner: &Value, pod: Value, count: usize, component: &str) {
+        for pod in self.create_pods(pod, count) {
+            self.record_normal(owner, "SuccessfulCreate", &format!("Created pod: {}", name(&pod)), component);
+        }
+    }
+
+    /// Copies `fields` from `object` to the stored object of the same name, or creates `object` if there is none.
+    pub fn upsert(&self, resource: &'static Resource, object: Value, fields: &[&str]) -> Option<Object> {
+        let update = |stored: &mut Value| fields.iter().for_each(|field| stored.copy_field(&object, field));
+        self.modify(resource, &Key::of(&object), update).or_else(|| self.create(resource, object))
+    }
+
+    /// Deletes `pod` with a zero grace period, which removes it unless it has finalizers.
+    pub fn delete_now(&self, pod: &Value) {
+        let options = DeleteOptions { uid: Some(uid(pod).to_owned()), ..DeleteOptions::now() };
+        let _ = self.store.delete(&resources::PODS, namespace(pod), name(pod), &options);
     }
 
     /// Records a Normal event for an object. Does nothing while settling.

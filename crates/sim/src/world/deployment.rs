@@ -10,8 +10,8 @@ use super::read::{
 use super::replicaset::{enqueue_owner, is_owned_by, is_status_only};
 use super::rollout::{self, ReplicaCounts};
 use super::{Change, Controller};
-use crate::Object;
 use crate::store::resources::{DEPLOYMENTS, REPLICA_SETS};
+use crate::{JsonExt, Object};
 
 const COMPONENT: &str = "deployment-controller";
 const REVISION_ANNOTATION: &str = "deployment.kubernetes.io/revision";
@@ -22,10 +22,6 @@ const HASH_LABEL: &str = "pod-template-hash";
 pub struct Deployments;
 
 impl Controller for Deployments {
-    fn name(&self) -> &'static str {
-        "deployment"
-    }
-
     fn only_aggregates(&self, key: &Key, context: &Context) -> bool {
         let deployment = context.get(&DEPLOYMENTS, key);
         deployment.is_some_and(|deployment| context.index.owned_by(uid(&deployment)).next().is_some())
@@ -62,7 +58,7 @@ impl Controller for Deployments {
             advance_rollout(context, &deployment, new, &sets);
             prune_old_replica_sets(context, &deployment, &sets);
             if position.is_none() && context.is_settling() {
-                return; // the next look when its ReplicaSet has pods
+                return; // The status is written once the ReplicaSet has pods.
             }
         }
         write_status(context, key, &deployment, new.as_ref(), &sets);
@@ -84,7 +80,7 @@ fn fields_except<'a>(
     excluded: &'static str,
 ) -> impl Iterator<Item = (&'a String, &'a Value)> {
     let is_empty = |value: &Value| value.is_null() || value.as_object().is_some_and(Map::is_empty);
-    map.as_object().into_iter().flatten().filter(move |(key, value)| *key != excluded && !is_empty(value))
+    map.fields().filter(move |(key, value)| *key != excluded && !is_empty(value))
 }
 
 /// Returns a copy of `template` without empty metadata fields.
@@ -97,9 +93,8 @@ fn strip_empty_metadata(template: &Value) -> Value {
 }
 
 fn create_replica_set(context: &mut Context, deployment: &Object, others: &[Object]) -> Option<Object> {
-    let template = strip_empty_metadata(&deployment["spec"]["template"]);
+    let mut template = strip_empty_metadata(&deployment["spec"]["template"]);
     let hash = name_hash(&template.to_string(), 10);
-    let mut template = template;
     template["metadata"]["labels"][HASH_LABEL] = hash.clone().into();
     let mut selector = deployment["spec"]["selector"].clone();
     selector["matchLabels"][HASH_LABEL] = hash.clone().into();
@@ -112,7 +107,7 @@ fn create_replica_set(context: &mut Context, deployment: &Object, others: &[Obje
         },
         "spec": {
             "replicas": 0, "selector": selector, "template": template,
-            "minReadySeconds": deployment["spec"]["minReadySeconds"].as_i64().unwrap_or_default(),
+            "minReadySeconds": deployment["spec"]["minReadySeconds"].int(),
         },
         "status": { "replicas": 0 },
     });
@@ -159,20 +154,16 @@ fn advance_rollout(context: &mut Context, deployment: &Object, new: &Object, old
     let grown = rollout::scale_up_target(desired, limits, &replica_counts(new), total);
     if grown != replicas(new) {
         scale(context, deployment, new, grown);
-        return; // the next step when this one is seen
+        return; // The rollout continues once this change is observed.
     }
-    for (set, target) in
-        old.iter().zip(rollout::scale_down_targets(desired, limits, &replica_counts(new), &old_sets))
-    {
+    let targets = rollout::scale_down_targets(desired, limits, &replica_counts(new), &old_sets);
+    for (set, target) in old.iter().zip(targets) {
         scale(context, deployment, set, target);
     }
 }
 
 fn replica_counts(set: &Object) -> ReplicaCounts {
-    ReplicaCounts {
-        desired: replicas(set),
-        available: int(set, "/status/availableReplicas").unwrap_or_default(),
-    }
+    ReplicaCounts { desired: replicas(set), available: set["status"]["availableReplicas"].int() }
 }
 
 fn scale(context: &mut Context, deployment: &Object, set: &Object, to: i64) {
@@ -199,17 +190,16 @@ fn prune_old_replica_sets(context: &Context, deployment: &Object, old: &[Object]
     empty.sort_by_key(|set| revision(set));
     let excess = empty.len().saturating_sub(usize::try_from(history_limit).unwrap_or_default());
     for set in &empty[..excess] {
-        context.delete(&REPLICA_SETS, &Key::of(set), uid(set));
+        context.delete(&REPLICA_SETS, set);
     }
 }
 
 fn write_status(context: &mut Context, key: &Key, deployment: &Object, new: Option<&Object>, old: &[Object]) {
     let desired = replicas(deployment);
     let limits = rollout::resolve_limits(&deployment["spec"]["strategy"], desired);
-    let status_count = |set: &Object, field: &str| int(set, &format!("/status/{field}")).unwrap_or_default();
-    let sum = |field: &str| new.into_iter().chain(old).map(|set| status_count(set, field)).sum::<i64>();
+    let sum = |field: &str| new.into_iter().chain(old).map(|set| set["status"][field].int()).sum::<i64>();
     let (total, ready, available) = (sum("replicas"), sum("readyReplicas"), sum("availableReplicas"));
-    let updated = new.map_or(0, |set| status_count(set, "replicas"));
+    let updated = new.map_or(0, |set| set["status"]["replicas"].int());
     let observed = generation(deployment);
     let now = context.stamp(&key.name);
     let is_available = available >= desired - limits.unavailable;
@@ -229,7 +219,7 @@ fn write_status(context: &mut Context, key: &Key, deployment: &Object, new: Opti
                 status[field] = count.into();
             }
         }
-        status["conditions"] = if conditions.is_null() { json!([]) } else { conditions };
+        status["conditions"] = conditions;
         deployment["status"] = status;
         set_condition(deployment, available_condition(is_available), &now);
         set_condition(deployment, progressing_condition(is_complete, &set_name), &now);

@@ -7,12 +7,15 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::context::Context;
-use super::read::{Key, condition, generation, int, is_deleting, is_ready, name, set_condition, text};
+use super::read::{
+    Key, condition, generation, int, is_deleting, is_ready, name, namespace, resolve_int_or_percent,
+    set_condition, text,
+};
 use super::scale::{OwnerLookup, expected_scale};
 use super::select::{labels, matches};
 use super::{Change, Controller};
 use crate::store::resources::{POD_DISRUPTION_BUDGETS, PODS};
-use crate::{ChangeKind, Object};
+use crate::{ChangeKind, JsonExt, Object};
 
 /// How long an evicted pod may stay undeleted before the eviction is forgotten (upstream's `DeletionTimeout`). A stale
 /// `DisruptionTarget` condition is reset after the same time.
@@ -37,10 +40,6 @@ pub struct PodCounts {
 }
 
 impl Controller for Disruption {
-    fn name(&self) -> &'static str {
-        "disruption"
-    }
-
     fn only_aggregates(&self, _key: &Key, _context: &Context) -> bool {
         true
     }
@@ -92,11 +91,9 @@ fn matching_budgets(context: &Context, pod: &Value) -> Vec<Object> {
 }
 
 fn warn_multiple_budgets(context: &mut Context, pod: &Object, budgets: &[Object]) {
+    let (namespace, name, chosen) = (namespace(pod), name(pod), name(&budgets[0]));
     let message = format!(
-        "Pod {:?}/{:?} matches multiple PodDisruptionBudgets.  Chose {:?} arbitrarily.",
-        text(pod, "/metadata/namespace"),
-        name(pod),
-        name(&budgets[0])
+        "Pod {namespace:?}/{name:?} matches multiple PodDisruptionBudgets.  Chose {chosen:?} arbitrarily."
     );
     context.record_warning(pod, "MultiplePodDisruptionBudgets", &message, COMPONENT);
 }
@@ -108,21 +105,19 @@ fn sync_budget(context: &mut Context, key: &Key, budget: &Object) {
     if pods.is_empty() {
         context.record_normal(budget, "NoPods", "No matching pods found", COMPONENT);
     }
-    let counts = match compute_pod_counts(context, budget, &pods) {
+    match compute_pod_counts(context, budget, &pods) {
         Ok((counts, unmanaged)) => {
             if !unmanaged.is_empty() {
                 warn_unmanaged_pods(context, budget);
             }
-            counts
+            write_status(context, key, &counts, &pods);
         }
         Err(error) => {
             let message = format!("Failed to calculate the number of expected pods: {error}");
             context.record_warning(budget, "CalculateExpectedPodCountFailed", &message, COMPONENT);
             fail_safe(context, key, &error);
-            return;
         }
-    };
-    write_status(context, key, &counts, &pods);
+    }
 }
 
 fn warn_unmanaged_pods(context: &mut Context, budget: &Object) {
@@ -146,7 +141,7 @@ pub fn compute_pod_counts(
         (&budget["spec"]["maxUnavailable"], &budget["spec"]["minAvailable"]);
     if !max_unavailable.is_null() {
         let (expected, unmanaged) = expected_scale(scales, pods)?;
-        let allowed_unavailable = super::read::resolve_int_or_percent(max_unavailable, expected, true)?;
+        let allowed_unavailable = resolve_int_or_percent(max_unavailable, expected, true)?;
         return Ok((PodCounts { expected, desired: (expected - allowed_unavailable).max(0) }, unmanaged));
     }
     if let Some(desired) = min_available.as_i64() {
@@ -157,10 +152,7 @@ pub fn compute_pod_counts(
         return Ok((PodCounts { expected: 0, desired: 0 }, Vec::new()));
     }
     let (expected, unmanaged) = expected_scale(scales, pods)?;
-    Ok((
-        PodCounts { expected, desired: super::read::resolve_int_or_percent(min_available, expected, true)? },
-        unmanaged,
-    ))
+    Ok((PodCounts { expected, desired: resolve_int_or_percent(min_available, expected, true)? }, unmanaged))
 }
 
 /// Returns the `disruptedPods` entries that have not timed out, and the time until the first of them does.
@@ -174,14 +166,10 @@ fn disrupted_pods(
     let Some(entries) = budget["status"]["disruptedPods"].as_object() else { return (pending, None) };
     for pod in pods.iter().filter(|pod| !is_deleting(pod)) {
         let Some(since) = entries.get(name(pod)) else { continue };
-        let age = context.age(since.as_str().unwrap_or_default());
+        let age = context.age(since.text());
         if age >= timeout {
-            context.record_warning(
-                pod,
-                "NotDeleted",
-                "Pod was expected by PDB to be deleted but it wasn't",
-                COMPONENT,
-            );
+            let message = "Pod was expected by PDB to be deleted but it wasn't";
+            context.record_warning(pod, "NotDeleted", message, COMPONENT);
             continue;
         }
         let remaining = timeout.saturating_sub(age);
@@ -194,23 +182,16 @@ fn disrupted_pods(
 fn write_status(context: &mut Context, key: &Key, counts: &PodCounts, pods: &[Object]) {
     let Some(budget) = context.get(&POD_DISRUPTION_BUDGETS, key) else { return };
     let (disrupted, recheck) = disrupted_pods(context, &budget, pods);
-    let healthy = pods
-        .iter()
-        .filter(|pod| !is_deleting(pod) && !disrupted.contains_key(name(pod)) && is_ready(pod))
-        .count();
-    let healthy = i64::try_from(healthy).unwrap_or(i64::MAX);
+    let is_healthy = |pod: &Object| !is_deleting(pod) && !disrupted.contains_key(name(pod)) && is_ready(pod);
+    let healthy: i64 = pods.iter().map(|pod| i64::from(is_healthy(pod))).sum();
     let allowed = if counts.expected <= 0 { 0 } else { (healthy - counts.desired).max(0) };
     let now = context.stamp(&key.name);
     let mut updated = (*budget).clone();
     let observed = generation(&budget);
-    let conditions = updated["status"]["conditions"].take();
     updated["status"] = json!({
-        "currentHealthy": healthy, "desiredHealthy": counts.desired, "expectedPods": counts.expected,
-        "disruptionsAllowed": allowed, "observedGeneration": observed,
+    "currentHealthy": healthy, "desiredHealthy": counts.desired, "expectedPods": counts.expected,
+    "disruptionsAllowed": allowed, "observedGeneration": observed, "conditions": budget["status"]["conditions"],
     });
-    if !conditions.is_null() {
-        updated["status"]["conditions"] = conditions;
-    }
     if !disrupted.is_empty() {
         updated["status"]["disruptedPods"] = json!(disrupted);
     }
@@ -224,17 +205,15 @@ fn write_status(context: &mut Context, key: &Key, counts: &PodCounts, pods: &[Ob
         let due = tokio::time::Instant::now() + remaining + Duration::from_millis(10);
         context.enqueue_at(key.clone(), due);
     }
-    if updated["status"] != budget["status"] {
-        replace_or_requeue(context, key, updated);
-    }
+    replace_or_requeue(context, &budget, updated);
 }
 
-/// Replaces the PDB if its resource version is unchanged. A conflict requeues the key, as it does upstream.
-fn replace_or_requeue(context: &mut Context, key: &Key, updated: Value) {
-    if let Err(error) = context.store.replace(&POD_DISRUPTION_BUDGETS, updated)
-        && error.code == 409
+/// Writes a changed status if the PDB's resource version is unchanged. A conflict requeues it, as it does upstream.
+fn replace_or_requeue(context: &mut Context, budget: &Value, updated: Value) {
+    if updated["status"] != budget["status"]
+        && context.store.replace(&POD_DISRUPTION_BUDGETS, updated).is_err_and(|error| error.code == 409)
     {
-        context.enqueue(key.clone());
+        context.enqueue(Key::of(budget));
     }
 }
 
@@ -253,9 +232,7 @@ fn fail_safe(context: &mut Context, key: &Key, error: &str) {
         "observedGeneration": observed,
     });
     set_condition(&mut updated, state, &now);
-    if updated["status"] != budget["status"] {
-        replace_or_requeue(context, key, updated);
-    }
+    replace_or_requeue(context, &budget, updated);
 }
 
 /// Returns the work queue key for a pod. The `pod/` prefix distinguishes it from the key of a PDB.

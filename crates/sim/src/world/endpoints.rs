@@ -4,7 +4,9 @@
 use serde_json::{Value, json};
 
 use super::context::{Context, owner_reference};
-use super::read::{Key, is_deleting, is_ready, is_terminal, items, name, name_hash, node_of, text, uid};
+use super::read::{
+    Key, is_deleting, is_ready, is_terminal, items, name, name_hash, namespace, node_of, text, uid,
+};
 use super::select::{contains, labels};
 use super::{Change, Controller};
 use crate::store::resources::{ENDPOINT_SLICES, ENDPOINTS, PODS, SERVICES};
@@ -14,10 +16,6 @@ use crate::{Machine, Object};
 pub struct Endpoints;
 
 impl Controller for Endpoints {
-    fn name(&self) -> &'static str {
-        "endpointslice"
-    }
-
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if *change.resource == SERVICES {
             context.enqueue(Key::of(&change.object));
@@ -69,39 +67,25 @@ fn write_api_server_endpoints(context: &Context, key: &Key, service: &Object) {
             .map(|ip| json!({ "addresses": [ip], "conditions": { "ready": true } })).collect::<Vec<_>>(),
         "ports": [{ "name": "https", "port": port, "protocol": "TCP" }],
     });
-    upsert_slice(context, key, slice);
+    context.upsert(&ENDPOINT_SLICES, slice, &["endpoints", "ports"]);
     let subsets = json!([{
         "addresses": addresses.iter().map(|ip| json!({ "ip": ip })).collect::<Vec<_>>(),
         "ports": [{ "name": "https", "port": port, "protocol": "TCP" }],
     }]);
-    let updated = context.modify(&ENDPOINTS, key, |endpoints| endpoints["subsets"] = subsets.clone());
-    if updated.is_none() {
-        let metadata = json!({ "name": key.name, "namespace": key.namespace });
-        context.create(&ENDPOINTS, json!({ "metadata": metadata, "subsets": subsets }));
-    }
+    let metadata = json!({ "name": key.name, "namespace": key.namespace });
+    context.upsert(&ENDPOINTS, json!({ "metadata": metadata, "subsets": subsets }), &["subsets"]);
 }
 
 fn write_slice(context: &Context, service: &Object) {
     let selector = &service["spec"]["selector"];
-    let mut pods: Vec<&Object> = context
-        .index
-        .pods_in(text(service, "/metadata/namespace"))
-        .filter(|pod| {
-            contains(labels(pod), selector) && !is_terminal(pod) && !text(pod, "/status/podIP").is_empty()
-        })
-        .collect();
-    pods.sort_by_key(|pod| name(pod).to_owned());
-    let ports: Vec<Value> = items(service, "/spec/ports")
-        .iter()
-        .map(|port| {
-            let target = if port["targetPort"].is_number() { &port["targetPort"] } else { &port["port"] };
-            json!({ "name": text(port, "/name"), "port": target, "protocol": "TCP" })
-        })
-        .collect();
-    let key = Key::new(
-        text(service, "/metadata/namespace"),
-        &format!("{}-{}", name(service), name_hash(uid(service), 5)),
-    );
+    let pods = context.index.pods_in(namespace(service)).filter(|pod| contains(labels(pod), selector));
+    let pods = pods.filter(|pod| !is_terminal(pod) && !text(pod, "/status/podIP").is_empty());
+    let target_port = |port: &Value| {
+        let target = if port["targetPort"].is_number() { &port["targetPort"] } else { &port["port"] };
+        json!({ "name": text(port, "/name"), "port": target, "protocol": "TCP" })
+    };
+    let ports: Vec<Value> = items(service, "/spec/ports").iter().map(target_port).collect();
+    let key = Key::new(namespace(service), &format!("{}-{}", name(service), name_hash(uid(service), 5)));
     let slice = json!({
         "metadata": {
             "name": key.name, "namespace": key.namespace,
@@ -112,9 +96,9 @@ fn write_slice(context: &Context, service: &Object) {
             "ownerReferences": owner_reference(&SERVICES, service),
         },
         "addressType": "IPv4", "ports": ports,
-        "endpoints": pods.iter().map(|pod| endpoint(pod)).collect::<Vec<_>>(),
+        "endpoints": pods.map(|pod| endpoint(pod)).collect::<Vec<_>>(),
     });
-    upsert_slice(context, &key, slice);
+    context.upsert(&ENDPOINT_SLICES, slice, &["endpoints", "ports"]);
 }
 
 /// Builds the endpoint for `pod`. A terminating pod is not `ready`, but is `serving` for as long as it is Ready.
@@ -126,15 +110,4 @@ fn endpoint(pod: &Value) -> Value {
         "nodeName": node_of(pod),
         "targetRef": { "kind": "Pod", "namespace": pod["metadata"]["namespace"], "name": name(pod), "uid": uid(pod) },
     })
-}
-
-fn upsert_slice(context: &Context, key: &Key, slice: Value) {
-    let (endpoints, ports) = (slice["endpoints"].clone(), slice["ports"].clone());
-    let updated = context.modify(&ENDPOINT_SLICES, key, |existing| {
-        existing["endpoints"] = endpoints;
-        existing["ports"] = ports;
-    });
-    if updated.is_none() {
-        context.create(&ENDPOINT_SLICES, slice);
-    }
 }

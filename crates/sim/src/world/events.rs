@@ -5,9 +5,9 @@ use std::collections::{HashMap, VecDeque};
 use serde_json::{Value, json};
 
 use super::read::{fingerprint, name, namespace, text, uid};
-use crate::Store;
+use crate::store::meta;
 use crate::store::resources::{EVENTS, NODES};
-use crate::store::{clock, meta};
+use crate::{JsonExt, Store};
 
 /// The maximum number of Events to keep. A real API server expires them after an hour instead.
 const MAX_EVENTS: usize = 2000;
@@ -35,14 +35,9 @@ impl EventRecorder {
     /// Records an Event about `object`, or increments the count of an identical Event.
     pub fn record(&mut self, store: &Store, object: &Value, new_event: &NewEvent<'_>) {
         let involved = object_reference(store, object);
-        let id = format!(
-            "{}|{}|{}|{}",
-            text(&involved, "/uid"),
-            new_event.reason,
-            new_event.message,
-            new_event.component
-        );
-        let now = clock::format_seconds(store.clock().timestamp());
+        let NewEvent { kind, reason, message, component } = *new_event;
+        let id = format!("{}|{reason}|{message}|{component}", text(&involved, "/uid"));
+        let now = store.now();
         if let Some((namespace, name)) = self.names.get(&id) {
             let result = store.modify(&EVENTS, namespace, name, |event| {
                 event["count"] = (event["count"].as_i64().unwrap_or(1) + 1).into();
@@ -52,32 +47,21 @@ impl EventRecorder {
                 return;
             }
         }
-        self.create_event(store, id, &involved, new_event, &now);
-    }
-
-    fn create_event(
-        &mut self,
-        store: &Store,
-        id: String,
-        involved: &Value,
-        new_event: &NewEvent<'_>,
-        now: &str,
-    ) {
-        let event_namespace = match text(involved, "/namespace") {
+        let event_namespace = match text(&involved, "/namespace") {
             "" => "default",
             namespace => namespace,
         };
-        let name = format!("{}.{:08x}{}", text(involved, "/name"), fingerprint(&id), &meta::new_uid()[..8]);
-        let mut source = json!({ "component": new_event.component });
-        if new_event.component == "kubelet" && involved["kind"] == "Node" {
+        let name = format!("{}.{:08x}{}", text(&involved, "/name"), fingerprint(&id), &meta::new_uid()[..8]);
+        let mut source = json!({ "component": component });
+        if component == "kubelet" && involved["kind"] == "Node" {
             source["host"] = involved["name"].clone();
         }
         let event = json!({
             "apiVersion": "v1", "kind": "Event",
             "metadata": { "name": name, "namespace": event_namespace },
-            "involvedObject": involved, "type": new_event.kind, "reason": new_event.reason, "message": new_event.message,
+            "involvedObject": involved, "type": kind, "reason": reason, "message": message,
             "source": source, "firstTimestamp": now, "lastTimestamp": now, "count": 1, "eventTime": null,
-            "reportingComponent": new_event.component, "reportingInstance": source["host"].as_str().unwrap_or_default(),
+            "reportingComponent": component, "reportingInstance": source["host"].text(),
         });
         if store.create(&EVENTS, event).is_err() {
             return;

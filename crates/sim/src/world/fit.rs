@@ -45,10 +45,8 @@ fn parse_micros(quantity: &Value) -> i128 {
 
 /// Sums the requests for `resource` over the pod's containers.
 fn total_request(pod: &Value, resource: &str) -> i128 {
-    items(pod, "/spec/containers")
-        .iter()
-        .map(|container| parse_micros(&container["resources"]["requests"][resource]))
-        .sum()
+    let containers = items(pod, "/spec/containers").iter();
+    containers.map(|container| parse_micros(&container["resources"]["requests"][resource])).sum()
 }
 
 /// Returns kube-scheduler's message for the first resource that `node` lacks for `pod`, or `None` if the pod fits.
@@ -137,11 +135,6 @@ fn matches_node_affinity(volume: &Value, node: &Value) -> bool {
     required.is_null() || matches_node(&as_pod, node)
 }
 
-/// Returns whether the pod has required pod anti-affinity terms.
-pub fn has_anti_affinity(pod: &Value) -> bool {
-    !items(pod, ANTI_AFFINITY_TERMS).is_empty()
-}
-
 /// Returns the namespaces that the pod's anti-affinity terms apply to.
 pub fn anti_affinity_namespaces(pod: &Value) -> BTreeSet<String> {
     items(pod, ANTI_AFFINITY_TERMS).iter().flat_map(|term| term_namespaces(term, pod)).collect()
@@ -211,14 +204,10 @@ impl SpreadConstraint {
 
     fn new(rule: &Value, pod: &Value, context: &Context, nodes: &BTreeMap<String, Object>) -> Self {
         let key = text(rule, "/topologyKey");
-        let mut counts: BTreeMap<String, i64> = BTreeMap::new();
-        for node in nodes.values().filter(|node| matches_node(&pod["spec"], node)) {
-            if let Some(value) = labels(node)[key].as_str()
-                && !counts.contains_key(value)
-            {
-                counts.insert(value.to_owned(), 0);
-            }
-        }
+        let eligible = nodes.values().filter(|node| matches_node(&pod["spec"], node));
+        let domains: BTreeSet<&str> = eligible.filter_map(|node| labels(node)[key].as_str()).collect();
+        let mut counts: BTreeMap<String, i64> =
+            domains.into_iter().map(|domain| (domain.to_owned(), 0)).collect();
         for other in context.index.pods_in(namespace(pod)) {
             let domain = nodes.get(node_of(other)).and_then(|node| labels(node)[key].as_str());
             if is_active(other)

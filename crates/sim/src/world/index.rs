@@ -152,11 +152,9 @@ impl Index {
 
     /// Iterates over the pods in `namespace`, sorted by name.
     pub fn pods_in(&self, namespace: &str) -> impl Iterator<Item = &Object> {
-        let wanted = namespace.to_owned();
-        self.pods
-            .range(Key::new(namespace, "")..)
-            .take_while(move |(key, _)| key.namespace == wanted)
-            .map(|(_, pod)| pod)
+        let start = Key::new(namespace, "");
+        let from_start = self.pods.range(start.clone()..);
+        from_start.take_while(move |(key, _)| key.namespace == start.namespace).map(|(_, pod)| pod)
     }
 
     /// Iterates over the pods bound to `node`.

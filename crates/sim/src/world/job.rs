@@ -12,9 +12,9 @@ use super::read::{
 };
 use super::replicaset::enqueue_self_or_owner;
 use super::{Change, Controller, pods};
-use crate::Object;
 use crate::store::meta;
 use crate::store::resources::{JOBS, PODS};
+use crate::{JsonExt, Object};
 
 const COMPONENT: &str = "job-controller";
 /// The finalizer that keeps a pod until the controller has counted it.
@@ -32,10 +32,6 @@ struct Progress {
 }
 
 impl Controller for Jobs {
-    fn name(&self) -> &'static str {
-        "job"
-    }
-
     fn observe(&mut self, change: &Change, context: &mut Context) {
         enqueue_self_or_owner(change, context, &JOBS);
     }
@@ -54,21 +50,21 @@ impl Controller for Jobs {
         let pods: Vec<Object> = context.index.pods_of(uid(&job)).cloned().collect();
         let finished: Vec<Object> = pods.iter().filter(|pod| needs_counting(&job, pod)).cloned().collect();
         if !(is_deleting(&job) || has_condition(&job, "Complete") || has_condition(&job, "Failed")) {
-            reconcile_job(context, key, &job, &pods, &finished);
+            reconcile_job(context, &job, &pods, &finished);
         }
         remove_tracking_finalizers(context, &finished);
     }
 }
 
 /// Creates missing pods, or deletes the active ones once the backoff limit is exceeded, and updates the Job's status.
-fn reconcile_job(context: &mut Context, key: &Key, job: &Object, pods: &[Object], finished: &[Object]) {
+fn reconcile_job(context: &mut Context, job: &Object, pods: &[Object], finished: &[Object]) {
     let progress = count_pods(job, pods, finished);
     let completions = int(job, "/spec/completions").unwrap_or(1);
     let limit = int(job, "/spec/backoffLimit").unwrap_or(6);
     let is_failed = progress.failed > limit;
     if is_failed {
         for pod in pods.iter().filter(|pod| is_active(pod)) {
-            context.delete(&PODS, &Key::of(pod), uid(pod));
+            context.delete(&PODS, pod);
         }
     } else if progress.succeeded < completions && job["spec"]["suspend"] != true {
         let parallel = int(job, "/spec/parallelism").unwrap_or(1);
@@ -77,7 +73,7 @@ fn reconcile_job(context: &mut Context, key: &Key, job: &Object, pods: &[Object]
             create_pod(context, job);
         }
     }
-    write_status(context, key, job, &progress, completions, is_failed);
+    write_status(context, job, &progress, progress.succeeded >= completions, is_failed);
 }
 
 /// Returns whether `pod` has finished or is being deleted, and has not been counted yet. If the Job replaces only
@@ -92,37 +88,30 @@ fn needs_counting(job: &Value, pod: &Value) -> bool {
 /// Returns whether an `Ignore` rule in the Job's `podFailurePolicy` matches a condition of the pod, such as
 /// `DisruptionTarget`.
 fn is_failure_ignored(job: &Value, pod: &Value) -> bool {
-    let rules = job["spec"]["podFailurePolicy"]["rules"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let rules = job["spec"]["podFailurePolicy"]["rules"].items();
     rules.iter().filter(|rule| rule["action"] == "Ignore").any(|rule| {
-        let patterns = rule["onPodConditions"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let patterns = rule["onPodConditions"].items();
         patterns.iter().any(|pattern| has_condition(pod, text(pattern, "/type")))
     })
 }
 
 fn count_pods(job: &Value, pods: &[Object], finished: &[Object]) -> Progress {
-    let count = |pods: &[Object], predicate: &dyn Fn(&Object) -> bool| {
-        i64::try_from(pods.iter().filter(|pod| predicate(pod)).count())
+    let count = |pods: &[Object], predicate: &dyn Fn(&Value) -> bool| -> i64 {
+        pods.iter().map(|pod| i64::from(predicate(pod))).sum()
     };
-    let counted = |field: &str| int(job, &format!("/status/{field}")).unwrap_or_default();
-    let has_failed = |pod: &Object| phase(pod) != "Succeeded" && !is_failure_ignored(job, pod);
+    let has_failed = |pod: &Value| phase(pod) != "Succeeded" && !is_failure_ignored(job, pod);
     Progress {
-        active: count(pods, &|pod| is_active(pod)).unwrap_or_default(),
-        ready: count(pods, &|pod| is_active(pod) && is_ready(pod)).unwrap_or_default(),
-        succeeded: counted("succeeded")
-            + count(finished, &|pod| phase(pod) == "Succeeded").unwrap_or_default(),
-        failed: counted("failed") + count(finished, &has_failed).unwrap_or_default(),
+        active: count(pods, &is_active),
+        ready: count(pods, &|pod| is_active(pod) && is_ready(pod)),
+        succeeded: job["status"]["succeeded"].int() + count(finished, &|pod| phase(pod) == "Succeeded"),
+        failed: job["status"]["failed"].int() + count(finished, &has_failed),
     }
 }
 
 /// Removes the tracking finalizer from `pods`.
 fn remove_tracking_finalizers(context: &Context, pods: &[Object]) {
     for pod in pods {
-        let remaining: Vec<String> = finalizers(pod)
-            .into_iter()
-            .filter(|name| *name != TRACKING_FINALIZER)
-            .map(str::to_owned)
-            .collect();
-        context.modify(&PODS, &Key::of(pod), |pod| meta::set_finalizers(pod, &remaining));
+        context.modify(&PODS, &Key::of(pod), |pod| meta::remove_finalizer(pod, TRACKING_FINALIZER));
     }
 }
 
@@ -133,32 +122,23 @@ fn create_pod(context: &mut Context, job: &Object) {
     labels["batch.kubernetes.io/controller-uid"] = uid(job).into();
     labels["job-name"] = name(job).into();
     labels["controller-uid"] = uid(job).into();
-    let all_finalizers: Vec<String> =
-        finalizers(&pod).into_iter().chain([TRACKING_FINALIZER]).map(str::to_owned).collect();
-    meta::set_finalizers(&mut pod, &all_finalizers);
-    if let Some(pod) = context.create_pod(pod) {
-        context.record_normal(job, "SuccessfulCreate", &format!("Created pod: {}", name(&pod)), COMPONENT);
-    }
+    meta::add_finalizer(&mut pod, TRACKING_FINALIZER);
+    context.create_owned_pods(job, pod, 1, COMPONENT);
 }
 
 fn write_status(
     context: &mut Context,
-    key: &Key,
     job: &Object,
     progress: &Progress,
-    completions: i64,
+    is_complete: bool,
     is_failed: bool,
 ) {
-    let now = context.stamp(&key.name);
-    let is_complete = progress.succeeded >= completions;
+    let now = context.stamp(name(job));
     if is_complete {
         context.record_normal(job, "Completed", "Job completed", COMPONENT);
     }
-    context.modify(&JOBS, key, |job| {
+    context.modify(&JOBS, &Key::of(job), |job| {
         let status = &mut job["status"];
-        if !status.is_object() {
-            *status = json!({});
-        }
         if status["startTime"].is_null() {
             status["startTime"] = now.clone().into();
         }
@@ -168,30 +148,24 @@ fn write_status(
         {
             if count > 0 {
                 status[field] = count.into();
-            } else if let Some(fields) = status.as_object_mut() {
-                fields.remove(field);
+            } else {
+                status.remove_field(field);
             }
         }
         if is_complete {
             status["completionTime"] = now.clone().into();
-            set_condition(
-                job,
-                json!({ "type": "SuccessCriteriaMet", "status": "True", "reason": "CompletionsReached" }),
-                &now,
-            );
-            set_condition(
-                job,
-                json!({ "type": "Complete", "status": "True", "reason": "CompletionsReached",
-                "message": "Reached expected number of succeeded pods" }),
-                &now,
-            );
+            let mut state =
+                json!({ "type": "SuccessCriteriaMet", "status": "True", "reason": "CompletionsReached" });
+            set_condition(job, state.clone(), &now);
+            state["type"] = "Complete".into();
+            state["message"] = "Reached expected number of succeeded pods".into();
+            set_condition(job, state, &now);
         } else if is_failed {
-            set_condition(
-                job,
-                json!({ "type": "Failed", "status": "True", "reason": "BackoffLimitExceeded",
-                "message": "Job has reached the specified backoff limit" }),
-                &now,
-            );
+            let state = json!({
+                "type": "Failed", "status": "True", "reason": "BackoffLimitExceeded",
+                "message": "Job has reached the specified backoff limit",
+            });
+            set_condition(job, state, &now);
         }
     });
 }

@@ -12,7 +12,7 @@ use super::read::{
 };
 use super::{Change, Controller, node_status, nodes, pods};
 use crate::store::resources::{NODES, PODS};
-use crate::{ChangeKind, Machine, Object};
+use crate::{ChangeKind, JsonExt, Machine, Object};
 
 const COMPONENT: &str = "kubelet";
 /// How long a crash-looping container runs before it exits.
@@ -42,10 +42,6 @@ struct PodState {
 }
 
 impl Controller for Kubelets {
-    fn name(&self) -> &'static str {
-        "kubelet"
-    }
-
     fn on_start(&mut self, context: &mut Context) {
         for node in context.kubelets.clone() {
             context.enqueue(Key::cluster(&node));
@@ -97,8 +93,7 @@ fn is_steady(pod: &Value) -> bool {
 impl Kubelets {
     fn sync_node(&mut self, name: &str, context: &mut Context) {
         if let Some(due) = self.starting.get(name).copied() {
-            if due > Instant::now() {
-                context.enqueue_at(Key::cluster(name), due);
+            if !context.is_due(&Key::cluster(name), due) {
                 return;
             }
             self.starting.remove(name);
@@ -128,17 +123,11 @@ impl Kubelets {
             if is_deleting(&pod) {
                 state.stop_at = Some(Instant::now());
             } else if phase(&pod) == "Running" {
-                let fails = text(&pod, "/spec/restartPolicy") == "Never";
-                state.is_interrupted = !fails;
-                let key = Key::of(&pod);
-                context.modify(&PODS, &key, |pod| {
-                    if fails {
-                        pods::set_terminated(pod, false, &now);
-                    } else {
-                        pods::set_interrupted(pod, &now);
-                    }
-                });
-                if !fails {
+                if text(&pod, "/spec/restartPolicy") == "Never" {
+                    context.modify(&PODS, &Key::of(&pod), |pod| pods::set_terminated(pod, false, &now));
+                } else {
+                    state.is_interrupted = true;
+                    context.modify(&PODS, &Key::of(&pod), |pod| pods::set_interrupted(pod, &now));
                     let message = "Pod sandbox changed, it will be killed and re-created.";
                     context.record_normal(&pod, "SandboxChanged", message, COMPONENT);
                 }
@@ -170,12 +159,7 @@ impl Kubelets {
 /// expires. An unset timer starts with the duration `after`.
 fn is_due(context: &mut Context, key: &Key, slot: &mut Option<Instant>, after: Duration) -> bool {
     let due = *slot.get_or_insert_with(|| context.deadline_after(after));
-    if due > Instant::now() {
-        context.enqueue_at(key.clone(), due);
-        return false;
-    }
-    *slot = None;
-    true
+    slot.take_if(|_| context.is_due(key, due)).is_some()
 }
 
 /// Returns the duration of a lifecycle stage, based on the pod's annotation or else `default`.
@@ -269,28 +253,20 @@ fn advance_crash_loop(context: &mut Context, key: &Key, pod: &Object, state: &mu
     let now = transition_time(context, pod);
     let is_waiting = !pod["status"]["containerStatuses"][0]["state"]["waiting"].is_null();
     if is_waiting {
-        if context.is_settling() {
-            return;
-        }
-        if is_due(context, key, &mut state.crash_at, back_off) {
-            let (host, address) =
-                (text(pod, "/status/hostIP").to_owned(), text(pod, "/status/podIP").to_owned());
+        if !context.is_settling() && is_due(context, key, &mut state.crash_at, back_off) {
+            let (host, address) = (text(pod, "/status/hostIP"), text(pod, "/status/podIP"));
             context.modify(&PODS, key, |pod| {
-                for status in pod["status"]["containerStatuses"].as_array_mut().into_iter().flatten() {
+                for status in pod["status"]["containerStatuses"].items_mut() {
                     status["restartCount"] = (count + 1).into();
                 }
-                pods::set_running(pod, &host, &address, &now);
+                pods::set_running(pod, host, address, &now);
             });
         }
     } else if is_due(context, key, &mut state.crash_at, CRASH_AFTER) {
         context.modify(&PODS, key, |pod| pods::set_crashed(pod, count, back_off, &now));
         let container = text(pod, "/spec/containers/0/name");
-        let message = format!(
-            "Back-off restarting failed container {container} in pod {}_{}({})",
-            key.name,
-            key.namespace,
-            uid(pod)
-        );
+        let message =
+            format!("Back-off restarting failed container {container} in pod {}", pods::kubelet_name(pod));
         context.record_warning(pod, "BackOff", &message, COMPONENT);
     }
 }
@@ -316,13 +292,12 @@ fn stop_pod(context: &mut Context, key: &Key, pod: &Object, state: &mut PodState
         }
     }
     state.stop_at = Some(due);
-    if due > Instant::now() {
-        context.enqueue_at(key.clone(), due);
+    if !context.is_due(key, due) {
         return;
     }
     if !super::read::finalizers(pod).is_empty() && !is_terminal(pod) {
         let now = context.stamp("");
         context.modify(&PODS, key, |pod| pods::set_terminated(pod, true, &now));
     }
-    context.delete_now(key, uid(pod));
+    context.delete_now(pod);
 }

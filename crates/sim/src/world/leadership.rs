@@ -7,10 +7,9 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::Controller;
 use super::context::{Context, is_serving};
 use super::read::{Key, fingerprint, int, text};
-use super::{Change, Controller};
-use crate::store::clock;
 use crate::store::resources::LEASES;
 use crate::{Machine, Object};
 
@@ -26,17 +25,11 @@ pub struct Leadership {
 }
 
 impl Controller for Leadership {
-    fn name(&self) -> &'static str {
-        "leadership"
-    }
-
     fn on_start(&mut self, context: &mut Context) {
         for lease in LEASE_NAMES {
             context.enqueue(Key::new(NAMESPACE, lease));
         }
     }
-
-    fn observe(&mut self, _change: &Change, _context: &mut Context) {}
 
     /// Gives each holder a full lease duration again, since no candidate could renew or acquire during the outage.
     fn on_resume(&mut self, context: &mut Context) {
@@ -78,11 +71,8 @@ fn can_lead(context: &Context, machine: &Machine) -> bool {
 fn pick_successor(context: &Context, lease: &str) -> Option<String> {
     let candidates: Vec<&str> =
         context.api_servers().filter(|m| can_lead(context, m)).map(Machine::name).collect();
-    if candidates.is_empty() {
-        return None;
-    }
     let index = LEASE_NAMES.iter().position(|name| *name == lease).unwrap_or_default();
-    Some(candidates[index % candidates.len()].to_owned())
+    Some(candidates[index.checked_rem(candidates.len())?].to_owned())
 }
 
 fn holder_identity(node: &str, lease: &str, transitions: i64) -> String {
@@ -92,27 +82,20 @@ fn holder_identity(node: &str, lease: &str, transitions: i64) -> String {
 }
 
 fn renew(context: &Context, key: &Key) {
-    let now = clock::format_micros(context.store.clock().timestamp());
+    let now = context.store.now_micro();
     context.modify(&LEASES, key, |lease| lease["spec"]["renewTime"] = now.into());
 }
 
 fn acquire_lease(context: &mut Context, key: &Key, old: Option<&Object>, node: &str) {
-    let now = clock::format_micros(context.store.clock().timestamp());
+    let now = context.store.now_micro();
     let transitions = old.map_or(0, |lease| int(lease, "/spec/leaseTransitions").unwrap_or_default() + 1);
     let holder = holder_identity(node, &key.name, transitions);
     let spec = json!({
         "holderIdentity": holder, "leaseDurationSeconds": 15, "acquireTime": now, "renewTime": now,
         "leaseTransitions": transitions,
     });
-    let updated = context.modify(&LEASES, key, |lease| lease["spec"] = spec.clone());
-    let lease = match updated {
-        Some(lease) => Some(lease),
-        None => context.create(
-            &LEASES,
-            json!({ "metadata": { "name": key.name, "namespace": NAMESPACE }, "spec": spec }),
-        ),
-    };
-    if let Some(lease) = lease {
+    let lease = json!({ "metadata": { "name": key.name, "namespace": NAMESPACE }, "spec": spec });
+    if let Some(lease) = context.upsert(&LEASES, lease, &["spec"]) {
         context.record_normal(&lease, "LeaderElection", &format!("{holder} became leader"), &key.name);
     }
 }

@@ -16,7 +16,7 @@ use super::select::toleration_covers;
 use super::{Change, Controller};
 use crate::store::clock;
 use crate::store::resources::{LEASES, NODES, PODS};
-use crate::{ChangeKind, Object};
+use crate::{ChangeKind, JsonExt, Object};
 
 const COMPONENT: &str = "node-controller";
 /// How long pods outlive their deleted node (the pod garbage collector's `quarantineTime`).
@@ -36,10 +36,6 @@ pub struct Lifecycle {
 }
 
 impl Controller for Lifecycle {
-    fn name(&self) -> &'static str {
-        "node-lifecycle"
-    }
-
     fn observe(&mut self, change: &Change, context: &mut Context) {
         let object = &change.object;
         if *change.resource == LEASES {
@@ -121,29 +117,21 @@ impl Lifecycle {
         }
         let last_heartbeat = *self.last_heartbeat.entry(key.name.clone()).or_insert_with(Instant::now);
         let until = last_heartbeat + context.delay(context.timings.node_grace);
-        if until > Instant::now() {
-            context.enqueue_at(key.clone(), until);
-        }
-        until <= Instant::now()
+        context.is_due(key, until)
     }
 
     fn sync_pod(&mut self, key: &Key, pod: &Object, context: &mut Context) {
         let Some(node) = context.get(&NODES, &Key::cluster(node_of(pod))) else {
-            let due = *self
-                .orphaned
-                .entry(uid(pod).to_owned())
-                .or_insert_with(|| context.deadline_after(QUARANTINE));
-            if due <= Instant::now() {
-                context.delete_now(key, uid(pod));
-            } else {
-                context.enqueue_at(key.clone(), due);
+            let timer = self.orphaned.entry(uid(pod).to_owned());
+            if context.is_due(key, *timer.or_insert_with(|| context.deadline_after(QUARANTINE))) {
+                context.delete_now(pod);
             }
             return;
         };
         self.orphaned.remove(uid(pod));
         // Like the pod garbage collector, do not wait for the kubelet of a node that was declared out of service.
         if is_out_of_service(&node) && !is_active(pod) {
-            context.delete_now(key, uid(pod));
+            context.delete_now(pod);
             return;
         }
         let tolerated_for = if is_active(pod) { toleration_time(pod, &node) } else { None };
@@ -151,17 +139,12 @@ impl Lifecycle {
             self.evict_at.remove(uid(pod));
             return;
         };
-        let due = *self
-            .evict_at
-            .entry(uid(pod).to_owned())
-            .or_insert_with(|| context.deadline_after(tolerated_for));
-        if due > Instant::now() {
-            context.enqueue_at(key.clone(), due);
-            return;
+        let timer = self.evict_at.entry(uid(pod).to_owned());
+        if context.is_due(key, *timer.or_insert_with(|| context.deadline_after(tolerated_for))) {
+            let message = format!("Marking for deletion Pod {key}");
+            context.record_normal(pod, "TaintManagerEviction", &message, "taint-eviction-controller");
+            context.delete(&PODS, pod);
         }
-        let message = format!("Marking for deletion Pod {key}");
-        context.record_normal(pod, "TaintManagerEviction", &message, "taint-eviction-controller");
-        context.delete(&PODS, key, uid(pod));
     }
 }
 
@@ -218,10 +201,7 @@ fn desired_taints(context: &Context, node: &Value) -> Vec<Value> {
         managed.iter().any(|(key, effect, _)| taint["key"] == *key && taint["effect"] == *effect)
     };
     let mut desired: Vec<Value> = current.iter().filter(|taint| !is_managed(taint)).cloned().collect();
-    for (key, effect, applies) in managed {
-        if !applies {
-            continue;
-        }
+    for (key, effect, _) in managed.into_iter().filter(|(.., applies)| *applies) {
         let existing = current.iter().find(|taint| taint["key"] == key && taint["effect"] == effect);
         let new_taint = || json!({ "key": key, "effect": effect, "timeAdded": context.stamp(name(node)) });
         desired.push(existing.cloned().unwrap_or_else(new_taint));
@@ -236,12 +216,10 @@ fn is_out_of_service(node: &Value) -> bool {
 }
 
 fn set_taints(node: &mut Value, taints: Vec<Value>) {
-    if let Some(spec) = node["spec"].as_object_mut() {
-        if taints.is_empty() {
-            spec.remove("taints");
-        } else {
-            spec.insert("taints".to_owned(), taints.into());
-        }
+    if taints.is_empty() {
+        node["spec"].remove_field("taints");
+    } else if let Some(spec) = node["spec"].as_object_mut() {
+        spec.insert("taints".to_owned(), taints.into());
     }
 }
 

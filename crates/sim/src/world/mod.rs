@@ -54,15 +54,13 @@ use self::context::Context;
 pub use self::read::{Key, fingerprint, name_hash};
 pub use self::settle::settle;
 use self::work_queue::Item;
-use super::api::faults::Faults;
 use super::store::{Change, Subscription};
-use crate::{Action, ChangeKind, Machine, Pace, Scenario, Store};
+use crate::{Action, ChangeKind, Machine, Scenario, spawn_until};
 
 /// A simulated component that reacts to store changes and timers.
 pub trait Controller: Send {
-    fn name(&self) -> &'static str;
     /// Enqueues the objects that `change` affects.
-    fn observe(&mut self, change: &Change, context: &mut Context);
+    fn observe(&mut self, _change: &Change, _context: &mut Context) {}
     /// Reconciles the object identified by `key`.
     fn sync(&mut self, key: &Key, context: &mut Context);
     /// Returns whether syncing `key` would only aggregate the work of other controllers. While the cluster is settling,
@@ -97,21 +95,16 @@ impl World {
     }
 }
 
-/// Spawns the controllers for `store` on the current tokio runtime. API faults injected by the scenario's events are
-/// added to `faults`.
+/// Spawns the controllers in `context` on the current tokio runtime. They run until `stop` is cancelled.
 pub fn start(
-    store: Store,
+    mut context: Context,
     machines: &[Machine],
     scenario: &Scenario,
-    pace: Pace,
     quorum: watch::Receiver<bool>,
-    faults: Faults,
-    cancel: CancellationToken,
+    stop: &CancellationToken,
 ) -> World {
     let (actions, inbox) = mpsc::channel(64);
     let (api_down_sender, api_down) = watch::channel(false);
-    let mut context = Context::new(store, machines, scenario, pace);
-    context.faults = faults;
     context.has_quorum = *quorum.borrow();
     context.kubelets =
         context.machines.values().filter(|m| context::is_serving(m)).map(|m| m.name().to_owned()).collect();
@@ -119,11 +112,8 @@ pub fn start(
     let quorum = Box::pin(WatchStream::new(quorum).chain(stream::pending()));
     let channels =
         Channels { power: power_changes(machines), quorum, actions: inbox, api_down: api_down_sender };
-    tokio::spawn(async move {
-        // Initialize inside the task so that a large cluster can be served while the controllers read it.
-        let engine = Engine::new(context, script);
-        cancel.run_until_cancelled(engine.run(channels)).await;
-    });
+    // Initialize inside the task so that a large cluster can be served while the controllers read it.
+    spawn_until(stop, async move { Engine::new(context, script).run(channels).await });
     World { actions, api_down }
 }
 
@@ -176,17 +166,17 @@ impl Engine {
             Box::new(operated::Operated::default()),
         ];
         let mut engine = Self { context, controllers, script, changes: None, was_up: true };
-        engine.start_controllers();
+        engine.for_each_controller(|controller, context| controller.on_start(context));
+        engine.relist();
         engine
     }
 
-    /// Starts the controllers and replays every object to them, as after a restart.
-    fn start_controllers(&mut self) {
+    /// Calls `hook` on each controller, with the context set to queue work for that controller.
+    fn for_each_controller(&mut self, hook: impl Fn(&mut dyn Controller, &mut Context)) {
         for (index, controller) in self.controllers.iter_mut().enumerate() {
             self.context.current = index;
-            controller.on_start(&mut self.context);
+            hook(controller.as_mut(), &mut self.context);
         }
-        self.relist();
     }
 
     /// Rebuilds the index, resubscribes to the store and replays every object as added.
@@ -197,15 +187,8 @@ impl Engine {
         for resource in self.context.store.kinds().all() {
             for object in self.context.store.list(resource, None) {
                 let change = Change { revision, kind: ChangeKind::Added, resource, object, previous: None };
-                self.notify_controllers(&change);
+                self.for_each_controller(|controller, context| controller.observe(&change, context));
             }
-        }
-    }
-
-    fn notify_controllers(&mut self, change: &Change) {
-        for (index, controller) in self.controllers.iter_mut().enumerate() {
-            self.context.current = index;
-            controller.observe(change, &mut self.context);
         }
     }
 
@@ -221,8 +204,8 @@ impl Engine {
     }
 
     fn apply_change(&mut self, change: &Change) {
-        self.context.index_change(change);
-        self.notify_controllers(change);
+        self.context.index.apply(change);
+        self.for_each_controller(|controller, context| controller.observe(change, context));
     }
 
     /// Runs one controller's sync for one object.
@@ -248,9 +231,8 @@ impl Engine {
                 tokio::task::consume_budget().await;
                 continue;
             }
-            channels
-                .api_down
-                .send_if_modified(|down| std::mem::replace(down, self.context.is_api_down) != *down);
+            let is_down = self.context.is_api_down;
+            channels.api_down.send_if_modified(|down| std::mem::replace(down, is_down) != is_down);
             self.wait(&mut channels).await;
         }
     }
@@ -282,10 +264,7 @@ impl Engine {
 
     fn handle_power_change(&mut self, node: &str) {
         let Some(machine) = self.context.machines.get(node).cloned() else { return };
-        for (index, controller) in self.controllers.iter_mut().enumerate() {
-            self.context.current = index;
-            controller.on_power_change(&machine, &mut self.context);
-        }
+        self.for_each_controller(|controller, context| controller.on_power_change(&machine, context));
     }
 
     /// Updates `was_up`, and resumes the controllers if the control plane has recovered or a fault has ended.
@@ -294,10 +273,7 @@ impl Engine {
         let has_recovered = is_up && !self.was_up;
         self.was_up = is_up;
         if has_recovered || (is_up && std::mem::take(&mut self.context.resume_requested)) {
-            for (index, controller) in self.controllers.iter_mut().enumerate() {
-                self.context.current = index;
-                controller.on_resume(&mut self.context);
-            }
+            self.for_each_controller(|controller, context| controller.on_resume(context));
         }
     }
 }

@@ -12,7 +12,7 @@ use super::read::{Key, annotation, controller_uid, is_active, is_ready, name, te
 use super::{Change, Controller};
 use crate::api::webhook::MoveStrategy;
 use crate::store::resources::PODS;
-use crate::{ChangeKind, Object};
+use crate::{ChangeKind, JsonExt, Object};
 
 /// The annotation on a replacement pod that names the pod it replaces.
 const SUCCESSOR_OF: &str = "sim.pitstop.dev/successor-of";
@@ -29,10 +29,6 @@ pub struct Moves {
 }
 
 impl Controller for Moves {
-    fn name(&self) -> &'static str {
-        "moves"
-    }
-
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if *change.resource != PODS {
             return;
@@ -64,19 +60,13 @@ impl Moves {
     fn has_elapsed(&mut self, key: &Key, pod: &Object, context: &mut Context) -> bool {
         let duration = pods::annotated_duration(pod, "takes").unwrap_or(DEFAULT_DURATION);
         let due = *self.due.entry(uid(pod).to_owned()).or_insert_with(|| context.deadline_after(duration));
-        if due > Instant::now() {
-            context.enqueue_at(key.clone(), due);
-        }
-        due <= Instant::now()
+        context.is_due(key, due)
     }
 
     /// Creates a replacement on another node, and completes and deletes `pod` once the replacement has taken over.
     fn migrate(&mut self, key: &Key, pod: &Object, context: &mut Context) {
-        let successor = context
-            .index
-            .pods_in(&key.namespace)
-            .find(|other| annotation(other, SUCCESSOR_OF) == key.name)
-            .cloned();
+        let is_successor = |other: &&Object| annotation(other, SUCCESSOR_OF) == key.name;
+        let successor = context.index.pods_in(&key.namespace).find(is_successor).cloned();
         match successor {
             None => {
                 context.create_pod(build_successor(pod));
@@ -84,12 +74,10 @@ impl Moves {
             Some(successor) if is_ready(&successor) && self.has_elapsed(key, pod, context) => {
                 let now = context.stamp(&key.name);
                 context.modify(&PODS, &Key::of(&successor), |pod| {
-                    if let Some(annotations) = pod["metadata"]["annotations"].as_object_mut() {
-                        annotations.remove(SUCCESSOR_OF);
-                    }
+                    pod["metadata"]["annotations"].remove_field(SUCCESSOR_OF);
                 });
                 context.modify(&PODS, key, |pod| pods::set_terminated(pod, true, &now));
-                context.delete(&PODS, key, uid(pod));
+                context.delete(&PODS, pod);
             }
             Some(_) => {}
         }
@@ -102,7 +90,7 @@ impl Moves {
         }
         let others = context.index.pods_of(controller_uid(pod)).filter(|other| uid(other) != uid(pod));
         if others.into_iter().all(|other| is_ready(other) && is_active(other)) {
-            context.delete(&PODS, key, uid(pod));
+            context.delete(&PODS, pod);
         } else {
             context.enqueue_after(key.clone(), POLL_INTERVAL);
         }
@@ -126,9 +114,7 @@ fn build_successor(pod: &Value) -> Value {
         annotations.insert(SUCCESSOR_OF.to_owned(), name(pod).into());
     }
     let mut spec = pod["spec"].clone();
-    if let Some(fields) = spec.as_object_mut() {
-        fields.remove("nodeName");
-    }
+    spec.remove_field("nodeName");
     spec["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"] = json!([{
         "labelSelector": { "matchLabels": pod["metadata"]["labels"] }, "topologyKey": "kubernetes.io/hostname",
     }]);

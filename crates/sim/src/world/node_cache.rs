@@ -8,8 +8,7 @@ use serde_json::{Value, json};
 
 use super::context::Context;
 use super::fit::{
-    SpreadConstraint, Volumes, anti_affinity_namespaces, forbidden_domains, has_anti_affinity,
-    insufficient_resource,
+    SpreadConstraint, Volumes, anti_affinity_namespaces, forbidden_domains, insufficient_resource,
 };
 use super::node_status::pod_capacity;
 use super::read::{Key, controller_uid, items, name, text};
@@ -73,21 +72,15 @@ impl NodeCache {
 
     /// Records a bound pod if it has required anti-affinity.
     pub fn insert_pod(&mut self, pod: &Object) {
-        if has_anti_affinity(pod) {
-            for namespace in anti_affinity_namespaces(pod) {
-                self.anti_affinity_pods.entry(namespace).or_default().insert(Key::of(pod));
-            }
+        for namespace in anti_affinity_namespaces(pod) {
+            self.anti_affinity_pods.entry(namespace).or_default().insert(Key::of(pod));
         }
     }
 
     /// Removes a pod recorded by `insert_pod`.
     pub fn remove_pod(&mut self, pod: &Object) {
-        if has_anti_affinity(pod) {
-            for namespace in anti_affinity_namespaces(pod) {
-                if let Some(anti_affinity_pods) = self.anti_affinity_pods.get_mut(&namespace) {
-                    anti_affinity_pods.remove(&Key::of(pod));
-                }
-            }
+        for namespace in anti_affinity_namespaces(pod) {
+            self.anti_affinity_pods.entry(namespace).or_default().remove(&Key::of(pod));
         }
     }
 

@@ -44,14 +44,18 @@ fn report_healthy(context: &mut Context, node: &Object) {
     let now = context.stamp("");
     let was_ready = is_ready(node);
     context.modify(&NODES, &Key::of(node), |node| {
-        for state in super::read::items(&json!({ "all": nodes::healthy_conditions(&now) }), "/all") {
-            set_condition(node, state.clone(), &now);
+        for state in nodes::healthy_conditions(&now) {
+            set_condition(node, state, &now);
         }
     });
     if !was_ready {
-        let name = text(node, "/metadata/name");
-        context.record_normal(node, "NodeReady", &format!("Node {name} status is now: NodeReady"), COMPONENT);
+        record_status(context, node, "NodeReady");
     }
+}
+
+fn record_status(context: &mut Context, node: &Value, status: &str) {
+    let message = format!("Node {} status is now: {status}", text(node, "/metadata/name"));
+    context.record_normal(node, status, &message, COMPONENT);
 }
 
 /// Simulates a kubelet that cannot reach its container runtime. The node and its pods become not Ready.
@@ -64,12 +68,7 @@ pub fn report_runtime_down(context: &mut Context, name: &str) {
         "message": "[container runtime is down, PLEG is not healthy: pleg was last seen active 3m2s ago; threshold is 3m0s]",
     });
     context.modify(&NODES, &Key::cluster(name), |node| set_condition(node, state, &now));
-    context.record_normal(
-        &node,
-        "NodeNotReady",
-        &format!("Node {name} status is now: NodeNotReady"),
-        COMPONENT,
-    );
+    record_status(context, &node, "NodeNotReady");
     let pods: Vec<Key> =
         context.index.pods_on(name).filter(|pod| is_ready(pod)).map(|pod| Key::of(pod)).collect();
     for pod in pods {
@@ -88,10 +87,7 @@ pub fn start_kubelet(context: &mut Context, name: &str) -> Option<Duration> {
     let boot_id = machine.boot_id();
     let existing = context.get(&NODES, &Key::cluster(name));
     let is_joining = existing.is_none() && is_new_machine(context, name);
-    let node = match existing {
-        Some(node) => node,
-        None => register(context, name)?,
-    };
+    let node = existing.or_else(|| register(context, name))?;
     context.record_normal(&node, "Starting", "Starting kubelet.", COMPONENT);
     let has_booted = is_joining || text(&node, "/status/nodeInfo/bootID") != boot_id;
     if has_booted && let Some(unsteady) = context.specs.get_mut(name).and_then(|spec| spec.unsteady.take()) {
@@ -101,20 +97,12 @@ pub fn start_kubelet(context: &mut Context, name: &str) -> Option<Duration> {
         context.modify(&NODES, &Key::cluster(name), |node| {
             node["status"]["nodeInfo"]["bootID"] = boot_id.clone().into();
         });
-        context.record_warning(
-            &node,
-            "Rebooted",
-            &format!("Node {name} has been rebooted, boot id: {boot_id}"),
-            COMPONENT,
-        );
+        let message = format!("Node {name} has been rebooted, boot id: {boot_id}");
+        context.record_warning(&node, "Rebooted", &message, COMPONENT);
     }
     report_software(context, &node);
-    for (reason, status) in [
-        ("NodeHasSufficientMemory", "NodeHasSufficientMemory"),
-        ("NodeHasNoDiskPressure", "NodeHasNoDiskPressure"),
-        ("NodeHasSufficientPID", "NodeHasSufficientPID"),
-    ] {
-        context.record_normal(&node, reason, &format!("Node {name} status is now: {status}"), COMPONENT);
+    for status in ["NodeHasSufficientMemory", "NodeHasNoDiskPressure", "NodeHasSufficientPID"] {
+        record_status(context, &node, status);
     }
     if is_joining {
         return Some(NETWORK_SETUP_TIME);
@@ -191,9 +179,7 @@ pub fn record_cordon_event(context: &mut Context, change: &super::Change) {
     if change.kind != ChangeKind::Modified || before == after {
         return;
     }
-    let reason = if after { "NodeNotSchedulable" } else { "NodeSchedulable" };
-    let message = format!("Node {} status is now: {reason}", text(&change.object, "/metadata/name"));
-    context.record_normal(&change.object, reason, &message, COMPONENT);
+    record_status(context, &change.object, if after { "NodeNotSchedulable" } else { "NodeSchedulable" });
 }
 
 /// Returns the node's allocatable pod count, or 110 if it reports none.

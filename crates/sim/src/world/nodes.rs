@@ -133,14 +133,10 @@ pub fn csi_node(node: &Value, volumes: Option<u32>) -> Value {
 
 /// Returns whether a change to a node can affect which pods may run on it.
 pub fn affects_scheduling(change: &Change) -> bool {
-    fn scheduling_fields(node: &Value) -> (&Value, &Value) {
-        (&node["spec"], &node["metadata"]["labels"])
-    }
-    change.kind != ChangeKind::Modified
-        || change
-            .previous
-            .as_ref()
-            .is_none_or(|previous| scheduling_fields(previous) != scheduling_fields(&change.object))
+    let new = &change.object;
+    let differs =
+        |old: &Value| old["spec"] != new["spec"] || old["metadata"]["labels"] != new["metadata"]["labels"];
+    change.kind != ChangeKind::Modified || change.previous.as_deref().is_none_or(differs)
 }
 
 /// Returns the /24 pod CIDR of the node at `index`.
@@ -154,25 +150,21 @@ pub fn pod_prefix(index: usize) -> String {
 }
 
 /// Returns the conditions that a healthy kubelet reports.
-pub fn healthy_conditions(now: &str) -> Value {
+pub fn healthy_conditions(now: &str) -> [Value; 5] {
     let condition = |kind: &str, status: &str, reason: &str, message: &str| {
         json!({
             "type": kind, "status": status, "reason": reason, "message": message,
             "lastHeartbeatTime": now, "lastTransitionTime": now,
         })
     };
-    json!([
+    let memory = "kubelet has sufficient memory available";
+    [
         condition("NetworkUnavailable", "False", "FlannelIsUp", "Flannel is running on this node"),
-        condition(
-            "MemoryPressure",
-            "False",
-            "KubeletHasSufficientMemory",
-            "kubelet has sufficient memory available"
-        ),
+        condition("MemoryPressure", "False", "KubeletHasSufficientMemory", memory),
         condition("DiskPressure", "False", "KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
         condition("PIDPressure", "False", "KubeletHasSufficientPID", "kubelet has sufficient PID available"),
         condition("Ready", "True", "KubeletReady", "kubelet is posting ready status"),
-    ])
+    ]
 }
 
 /// Builds the heartbeat Lease for `node`.

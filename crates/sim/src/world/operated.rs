@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use super::context::Context;
 use super::read::{Key, annotation, is_terminal, node_of};
 use super::{Change, Controller, pods};
-use crate::ChangeKind;
 use crate::store::resources::PODS;
+use crate::{ChangeKind, JsonExt};
 
 /// The annotation that marks a pod as managed by such an operator.
 pub const OPERATED: &str = "sim.pitstop.dev/operated";
@@ -19,10 +19,6 @@ pub struct Operated {
 }
 
 impl Controller for Operated {
-    fn name(&self) -> &'static str {
-        "operated"
-    }
-
     fn observe(&mut self, change: &Change, context: &mut Context) {
         let pod = &change.object;
         if *change.resource == PODS
@@ -48,9 +44,7 @@ impl Controller for Operated {
 fn build_replacement(pod: &Value) -> Value {
     let metadata = &pod["metadata"];
     let mut spec = pod["spec"].clone();
-    if let Some(fields) = spec.as_object_mut() {
-        fields.remove("nodeName");
-    }
+    spec.remove_field("nodeName");
     json!({
         "metadata": {
             "name": metadata["name"], "namespace": metadata["namespace"], "labels": metadata["labels"],

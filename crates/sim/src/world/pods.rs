@@ -5,9 +5,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::context::{Context, owner_reference};
-use super::read::{Key, annotation, items, set_condition, text};
-use crate::Span;
+use super::read::{Key, annotation, items, name, namespace, set_condition, text, uid};
 use crate::store::resources::{PRIORITY_CLASSES, Resource};
+use crate::{JsonExt, Span};
 
 /// The prefix of the annotations that control a pod's simulated behavior: `start`, `ready`, `stop` and `runs`
 /// (durations), `crash` (`true`) and `restarts` (the initial count).
@@ -26,6 +26,11 @@ pub fn annotated_duration(pod: &Value, stage: &str) -> Option<Duration> {
     Span::parse(annotation(pod, &format!("{BEHAVIOUR}{stage}"))).map(Duration::from)
 }
 
+/// Formats a pod as the kubelet's messages do: `NAME_NAMESPACE(UID)`.
+pub fn kubelet_name(pod: &Value) -> String {
+    format!("{}_{}({})", name(pod), namespace(pod), uid(pod))
+}
+
 /// Returns whether the pod is annotated to crash-loop.
 pub fn is_crash_looping(pod: &Value) -> bool {
     annotation(pod, &format!("{BEHAVIOUR}crash")) == "true"
@@ -37,11 +42,7 @@ pub fn from_template(context: &Context, resource: &Resource, owner: &Value, name
     let mut metadata = json!({
         "namespace": owner["metadata"]["namespace"], "ownerReferences": owner_reference(resource, owner),
     });
-    if name.ends_with('-') {
-        metadata["generateName"] = name.into();
-    } else {
-        metadata["name"] = name.into();
-    }
+    metadata[if name.ends_with('-') { "generateName" } else { "name" }] = name.into();
     for field in ["labels", "annotations", "finalizers"] {
         if !template["metadata"][field].is_null() {
             metadata[field] = template["metadata"][field].clone();
@@ -72,7 +73,7 @@ pub fn apply_defaults(context: &Context, spec: &mut Value) {
             spec[field] = value;
         }
     }
-    let class = spec["priorityClassName"].as_str().unwrap_or_default();
+    let class = spec["priorityClassName"].text();
     if spec["priority"].is_null() {
         let found = context.get(&PRIORITY_CLASSES, &Key::cluster(class));
         spec["priority"] = found.map_or(0.into(), |class| class["value"].clone());
@@ -83,28 +84,23 @@ pub fn apply_defaults(context: &Context, spec: &mut Value) {
         if !super::select::tolerates(items(spec, "/tolerations"), &taint) {
             let toleration =
                 json!({ "key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300 });
-            match spec["tolerations"].as_array_mut() {
-                Some(tolerations) => tolerations.push(toleration),
-                None => spec["tolerations"] = json!([toleration]),
-            }
+            spec["tolerations"].push_item(toleration);
         }
     }
 }
 
 /// Sets the pod's phase to Running, with its containers started but not yet Ready.
 pub fn set_running(pod: &mut Value, host: &str, address: &str, now: &str) {
-    let restarts = restart_count(pod);
-    let statuses: Vec<Value> = items(pod, "/spec/containers")
-        .iter()
-        .map(|container| {
-            let mut status =
-                container_status(container, restarts, &json!({ "running": { "startedAt": now } }));
-            status["started"] = true.into();
-            status
-        })
-        .collect();
-    replace_container_statuses(pod, statuses);
-    self::set_addresses(pod, host, address);
+    let mut statuses =
+        container_statuses(pod, restart_count(pod), &json!({ "running": { "startedAt": now } }));
+    for (index, status) in statuses.iter_mut().enumerate() {
+        status["started"] = true.into();
+        if let Some(previous) = items(pod, "/status/containerStatuses").get(index) {
+            status["lastState"] = previous["lastState"].clone();
+        }
+    }
+    pod["status"]["containerStatuses"] = statuses.into();
+    set_addresses(pod, host, address);
     let status = &mut pod["status"];
     status["phase"] = "Running".into();
     if status["startTime"].is_null() {
@@ -127,7 +123,7 @@ pub fn set_addresses(pod: &mut Value, host: &str, address: &str) {
 
 /// Sets the readiness of the pod and its containers.
 pub fn set_ready(pod: &mut Value, is_ready: bool, now: &str) {
-    for status in pod["status"]["containerStatuses"].as_array_mut().into_iter().flatten() {
+    for status in pod["status"]["containerStatuses"].items_mut() {
         status["ready"] = is_ready.into();
     }
     for kind in ["ContainersReady", "Ready"] {
@@ -147,7 +143,7 @@ pub fn set_ready(pod: &mut Value, is_ready: bool, now: &str) {
 
 /// Removes null fields from the conditions, since those of a Ready pod have no reason or message.
 fn drop_nulls(pod: &mut Value) {
-    for condition in pod["status"]["conditions"].as_array_mut().into_iter().flatten() {
+    for condition in pod["status"]["conditions"].items_mut() {
         if let Some(fields) = condition.as_object_mut() {
             fields.retain(|_, value| !value.is_null());
         }
@@ -167,13 +163,8 @@ pub fn set_interrupted(pod: &mut Value, now: &str) {
 pub fn set_crashed(pod: &mut Value, count: i64, back_off: Duration, now: &str) {
     let (minutes, seconds) = (back_off.as_secs() / 60, back_off.as_secs() % 60);
     let duration = if minutes > 0 { format!("{minutes}m{seconds}s") } else { format!("{seconds}s") };
-    let container = text(pod, "/spec/containers/0/name").to_owned();
-    let message = format!(
-        "back-off {duration} restarting failed container={container} pod={}_{}({})",
-        text(pod, "/metadata/name"),
-        text(pod, "/metadata/namespace"),
-        text(pod, "/metadata/uid")
-    );
+    let (container, name) = (text(pod, "/spec/containers/0/name"), kubelet_name(pod));
+    let message = format!("back-off {duration} restarting failed container={container} pod={name}");
     let terminated =
         json!({ "terminated": { "exitCode": 1, "reason": "Error", "startedAt": now, "finishedAt": now } });
     set_waiting(pod, count, &terminated, &json!({ "reason": "CrashLoopBackOff", "message": message }));
@@ -181,14 +172,10 @@ pub fn set_crashed(pod: &mut Value, count: i64, back_off: Duration, now: &str) {
 }
 
 fn set_waiting(pod: &mut Value, count: i64, terminated: &Value, waiting: &Value) {
-    let statuses: Vec<Value> = items(pod, "/spec/containers")
-        .iter()
-        .map(|container| {
-            let mut status = container_status(container, count, &json!({ "waiting": waiting }));
-            status["lastState"] = terminated.clone();
-            status
-        })
-        .collect();
+    let mut statuses = container_statuses(pod, count, &json!({ "waiting": waiting }));
+    for status in &mut statuses {
+        status["lastState"] = terminated.clone();
+    }
     pod["status"]["containerStatuses"] = statuses.into();
 }
 
@@ -199,14 +186,10 @@ pub fn set_terminated(pod: &mut Value, succeeded: bool, now: &str) {
     let (code, reason) = if succeeded { (0, "Completed") } else { (255, "Unknown") };
     let terminated = json!({ "terminated": {
         "exitCode": code, "reason": reason, "startedAt": started, "finishedAt": now } });
-    let statuses: Vec<Value> = items(pod, "/spec/containers")
-        .iter()
-        .map(|container| container_status(container, count, &terminated))
-        .collect();
-    pod["status"]["containerStatuses"] = statuses.into();
+    pod["status"]["containerStatuses"] = container_statuses(pod, count, &terminated).into();
     set_ready(pod, false, now);
     pod["status"]["phase"] = if succeeded { "Succeeded" } else { "Failed" }.into();
-    for state in pod["status"]["conditions"].as_array_mut().into_iter().flatten() {
+    for state in pod["status"]["conditions"].items_mut() {
         if succeeded && matches!(text(state, "/type"), "Ready" | "ContainersReady") {
             state["reason"] = "PodCompleted".into();
         }
@@ -215,11 +198,16 @@ pub fn set_terminated(pod: &mut Value, succeeded: bool, now: &str) {
 
 /// Returns the highest restart count among the containers, or the `restarts` annotation if they have no status yet.
 pub fn restart_count(pod: &Value) -> i64 {
-    items(pod, "/status/containerStatuses")
+    let statuses = items(pod, "/status/containerStatuses").iter();
+    let highest = statuses.filter_map(|status| status["restartCount"].as_i64()).max();
+    highest.unwrap_or_else(|| annotation(pod, &format!("{BEHAVIOUR}restarts")).parse().unwrap_or_default())
+}
+
+fn container_statuses(pod: &Value, restarts: i64, state: &Value) -> Vec<Value> {
+    items(pod, "/spec/containers")
         .iter()
-        .filter_map(|status| status["restartCount"].as_i64())
-        .max()
-        .unwrap_or_else(|| annotation(pod, &format!("{BEHAVIOUR}restarts")).parse().unwrap_or_default())
+        .map(|container| container_status(container, restarts, state))
+        .collect()
 }
 
 fn container_status(container: &Value, restarts: i64, state: &Value) -> Value {
@@ -230,12 +218,4 @@ fn container_status(container: &Value, restarts: i64, state: &Value) -> Value {
         "containerID": format!("containerd://{}", id.repeat(8)),
         "ready": false, "started": false, "restartCount": restarts, "state": state, "lastState": {},
     })
-}
-
-/// Replaces the container statuses, preserving each container's `lastState`.
-fn replace_container_statuses(pod: &mut Value, mut statuses: Vec<Value>) {
-    for (next, previous) in statuses.iter_mut().zip(items(pod, "/status/containerStatuses")) {
-        next["lastState"] = previous["lastState"].clone();
-    }
-    pod["status"]["containerStatuses"] = statuses.into();
 }

@@ -1,5 +1,6 @@
 //! Accessors and helpers for Kubernetes objects stored as plain JSON.
 
+use crate::JsonExt;
 use std::fmt;
 
 use serde_json::Value;
@@ -69,7 +70,7 @@ pub fn items<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
 
 /// Returns the value of an annotation, or an empty string if it is not set.
 pub fn annotation<'a>(object: &'a Value, key: &str) -> &'a str {
-    object["metadata"]["annotations"][key].as_str().unwrap_or_default()
+    object["metadata"]["annotations"][key].text()
 }
 
 /// Returns the owner reference of the object's controller.
@@ -133,28 +134,17 @@ pub fn generation(object: &Value) -> i64 {
 
 /// Sets a status condition like `meta.SetStatusCondition`, updating `lastTransitionTime` only if the status changes.
 pub fn set_condition(object: &mut Value, mut condition: Value, now: &str) {
-    let kind = condition["type"].clone();
-    let status = &mut object["status"];
-    if !status.is_object() {
-        *status = serde_json::json!({});
+    object["status"].ensure_object();
+    let conditions = &mut object["status"]["conditions"];
+    condition["lastTransitionTime"] = now.into();
+    let Some(existing) = conditions.items_mut().iter_mut().find(|other| other["type"] == condition["type"])
+    else {
+        return conditions.push_item(condition);
+    };
+    if existing["status"] == condition["status"] {
+        condition["lastTransitionTime"] = existing["lastTransitionTime"].clone();
     }
-    let conditions = &mut status["conditions"];
-    if !conditions.is_array() {
-        *conditions = serde_json::json!([]);
-    }
-    let Some(conditions) = conditions.as_array_mut() else { return };
-    if let Some(existing) = conditions.iter_mut().find(|existing| existing["type"] == kind) {
-        let has_changed = existing["status"] != condition["status"];
-        let since = if has_changed { Value::from(now) } else { existing["lastTransitionTime"].clone() };
-        condition["lastTransitionTime"] = since;
-        let Some(fields) = condition.as_object() else { return };
-        for (field, value) in fields {
-            existing[field] = value.clone();
-        }
-    } else {
-        condition["lastTransitionTime"] = now.into();
-        conditions.push(condition);
-    }
+    existing.ensure_object().append(condition.ensure_object());
 }
 
 /// Resolves an integer or a percentage of `total`, like `intstr.GetScaledValueFromIntOrPercent`. Fails if `amount` is
@@ -179,13 +169,12 @@ pub fn fingerprint(text: &str) -> u32 {
 pub fn name_hash(text: &str, count: usize) -> String {
     const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     let mut number = (u64::from(fingerprint(text)) << 32) | u64::from(fingerprint(&format!("{text}.")));
-    (0..count)
-        .map(|_| {
-            let letter = ALPHABET[usize::try_from(number % 27).unwrap_or_default()];
-            number /= 27;
-            char::from(letter)
-        })
-        .collect()
+    let next_letter = || {
+        let letter = ALPHABET[usize::try_from(number % 27).unwrap_or_default()];
+        number /= 27;
+        char::from(letter)
+    };
+    std::iter::repeat_with(next_letter).take(count).collect()
 }
 
 #[cfg(test)]

@@ -25,10 +25,6 @@ pub struct Releases {
 }
 
 impl Controller for Releases {
-    fn name(&self) -> &'static str {
-        "releases"
-    }
-
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if *change.resource == POD_DISRUPTION_BUDGETS && !annotation(&change.object, RELEASE).is_empty() {
             let key = Key::of(&change.object);

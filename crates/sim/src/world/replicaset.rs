@@ -11,8 +11,8 @@ use super::read::{
     name, node_of, phase, replicas, text, uid,
 };
 use super::{Change, Controller, pods};
-use crate::Object;
 use crate::store::resources::{PODS, REPLICA_SETS};
+use crate::{Object, Resource};
 
 const COMPONENT: &str = "replicaset-controller";
 
@@ -20,10 +20,6 @@ const COMPONENT: &str = "replicaset-controller";
 pub struct ReplicaSets;
 
 impl Controller for ReplicaSets {
-    fn name(&self) -> &'static str {
-        "replicaset"
-    }
-
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if *change.resource != REPLICA_SETS || !is_status_only(change) {
             enqueue_self_or_owner(change, context, &REPLICA_SETS);
@@ -37,7 +33,7 @@ impl Controller for ReplicaSets {
         if !is_deleting(&set) {
             manage_replicas(context, &set, &pods);
             if !context.pending_pods.is_empty() {
-                return; // the next look when they are there
+                return; // The status is written once the pods exist.
             }
         }
         write_status(context, key, &set);
@@ -52,11 +48,7 @@ pub fn is_status_only(change: &Change) -> bool {
 }
 
 /// Enqueues the changed object if it is a `resource`, or its controller if it is a pod controlled by a `resource`.
-pub fn enqueue_self_or_owner(
-    change: &Change,
-    context: &mut Context,
-    resource: &'static crate::store::resources::Resource,
-) {
+pub fn enqueue_self_or_owner(change: &Change, context: &mut Context, resource: &Resource) {
     if *change.resource == *resource {
         context.enqueue(Key::of(&change.object));
     } else if *change.resource == PODS {
@@ -76,20 +68,12 @@ fn manage_replicas(context: &mut Context, set: &Object, pods: &[Object]) {
     let desired = usize::try_from(replicas(set)).unwrap_or_default();
     if pods.len() < desired {
         let pod = pods::from_template(context, &REPLICA_SETS, set, &format!("{}-", name(set)));
-        for pod in context.create_pods(pod, desired - pods.len()) {
-            context.record_normal(
-                set,
-                "SuccessfulCreate",
-                &format!("Created pod: {}", name(&pod)),
-                COMPONENT,
-            );
-        }
+        context.create_owned_pods(set, pod, desired - pods.len(), COMPONENT);
     } else if pods.len() > desired {
         let mut ranked = pods.to_vec();
         sort_for_deletion(&mut ranked);
         for pod in &ranked[..pods.len() - desired] {
-            context.delete(&PODS, &Key::of(pod), uid(pod));
-            context.record_normal(set, "SuccessfulDelete", &format!("Deleted pod: {}", name(pod)), COMPONENT);
+            context.delete_owned_pod(set, pod, COMPONENT);
         }
     }
 }
@@ -111,16 +95,9 @@ pub fn sort_for_deletion(pods: &mut [Object]) {
         let colocated = pods_per_node.get(node_of(pod)).copied().unwrap_or_default();
         let ready_since =
             condition(pod, "Ready").map_or("", |ready| text(ready, "/lastTransitionTime")).to_owned();
-        (
-            !node_of(pod).is_empty(),
-            phase_rank,
-            is_ready(pod),
-            cost,
-            std::cmp::Reverse(colocated),
-            std::cmp::Reverse(ready_since),
-            std::cmp::Reverse(pods::restart_count(pod)),
-            std::cmp::Reverse(text(pod, "/metadata/creationTimestamp").to_owned()),
-        )
+        let created = text(pod, "/metadata/creationTimestamp").to_owned();
+        let highest_first = std::cmp::Reverse((colocated, ready_since, pods::restart_count(pod), created));
+        (!node_of(pod).is_empty(), phase_rank, is_ready(pod), cost, highest_first)
     });
 }
 

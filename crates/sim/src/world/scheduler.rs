@@ -11,7 +11,7 @@ use super::nodes::affects_scheduling;
 use super::read::{Key, is_deleting, is_terminal, node_of, set_condition};
 use super::{Change, Controller};
 use crate::store::resources::{CSI_NODES, NODES, PODS, VOLUME_ATTACHMENTS};
-use crate::{ChangeKind, Object};
+use crate::{ChangeKind, JsonExt, Object};
 
 const COMPONENT: &str = "default-scheduler";
 
@@ -23,10 +23,6 @@ pub struct Scheduler {
 }
 
 impl Controller for Scheduler {
-    fn name(&self) -> &'static str {
-        "scheduler"
-    }
-
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if *change.resource == NODES {
             if affects_scheduling(change) {
@@ -52,12 +48,8 @@ impl Controller for Scheduler {
             }
             Err(reasons) => {
                 self.unschedulable.insert(key.clone());
-                mark_unschedulable(
-                    context,
-                    key,
-                    &pod,
-                    &unschedulable_message(context.index.node_cache.nodes().len(), &reasons),
-                );
+                let message = unschedulable_message(context.index.node_cache.nodes().len(), &reasons);
+                mark_unschedulable(context, key, &pod, &message);
             }
         }
     }
@@ -69,7 +61,7 @@ impl Scheduler {
         if change.kind == ChangeKind::Deleted || is_terminal(pod) {
             self.unschedulable.remove(&Key::of(pod));
             if !node_of(pod).is_empty() {
-                self.requeue_unschedulable(context); // there is room now
+                self.requeue_unschedulable(context); // The pod freed capacity on its node.
             }
         } else if is_unbound(pod) && change.kind == ChangeKind::Added {
             context.enqueue(Key::of(pod));
@@ -133,7 +125,7 @@ fn bind(context: &mut Context, key: &Key, pod: &Object, node: &str) {
 pub fn apply_binding(pod: &mut Value, node: &str, now: &str) {
     pod["spec"]["nodeName"] = node.into();
     set_condition(pod, json!({ "type": "PodScheduled", "status": "True" }), now);
-    for state in pod["status"]["conditions"].as_array_mut().into_iter().flatten() {
+    for state in pod["status"]["conditions"].items_mut() {
         if let Some(fields) = state.as_object_mut().filter(|fields| fields["type"] == "PodScheduled") {
             fields.remove("reason");
             fields.remove("message");
@@ -146,9 +138,8 @@ fn mark_unschedulable(context: &mut Context, key: &Key, pod: &Object, message: &
     let state =
         json!({ "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message });
     let updated = context.modify(&PODS, key, |pod| set_condition(pod, state, &now));
-    if updated
-        .is_some_and(|updated| updated["metadata"]["resourceVersion"] != pod["metadata"]["resourceVersion"])
-    {
+    let old_version = &pod["metadata"]["resourceVersion"];
+    if updated.is_some_and(|updated| updated["metadata"]["resourceVersion"] != *old_version) {
         context.record_warning(pod, "FailedScheduling", message, COMPONENT);
     }
 }

@@ -7,14 +7,13 @@ use tokio::time::Instant;
 
 use super::context::{Context, is_serving};
 use super::pods::BEHAVIOUR;
-use super::read::{Key, name, uid};
+use super::read::{Key, name};
 use super::{node_status, static_pods};
 use crate::api::faults::{Rule, ServiceFault};
 use crate::scenario::Event;
 use crate::scenario::event::is_match;
-use crate::store::clock;
 use crate::store::resources::{DAEMON_SETS, DEPLOYMENTS, NODES, PODS, STATEFUL_SETS};
-use crate::{Action, NodeSpec, Scenario, Span};
+use crate::{Action, JsonExt, NodeSpec, Object, Scenario, Span};
 
 /// An entry in the script's schedule.
 #[derive(Clone, Debug)]
@@ -61,10 +60,7 @@ impl Script {
             let task = Task::FailKubelet { node, every: unsteady.every, remaining: unsteady.times };
             self.schedule(context, unsteady.every.0 / 2, task);
         }
-        while let Some(entry) = self.tasks.first_entry() {
-            if entry.key().0 > Instant::now() {
-                return;
-            }
+        while let Some(entry) = self.tasks.first_entry().filter(|entry| entry.key().0 <= Instant::now()) {
             match entry.remove() {
                 Task::Action(action) => self.apply(&action, context),
                 Task::ApiUp => context.is_api_down = false,
@@ -120,12 +116,10 @@ impl Script {
             Action::Flap { node, times, every } => {
                 for cycle in 0..*times {
                     let start = every.0 * cycle;
-                    self.schedule(context, start, Task::Action(Action::MachineOff { node: node.clone() }));
-                    self.schedule(
-                        context,
-                        start + every.0 / 2,
-                        Task::Action(Action::MachineOn { node: node.clone() }),
-                    );
+                    let (off, on) =
+                        (Action::MachineOff { node: node.clone() }, Action::MachineOn { node: node.clone() });
+                    self.schedule(context, start, Task::Action(off));
+                    self.schedule(context, start + every.0 / 2, Task::Action(on));
                 }
             }
             Action::MachineOff { node } | Action::MachineOn { node } | Action::Reboot { node } => {
@@ -169,25 +163,19 @@ fn apply_to_objects(action: &Action, context: &mut Context) {
             context.modify(&NODES, &Key::cluster(node), |node| node["spec"]["unschedulable"] = true.into());
         }
         Action::Uncordon { node } => {
-            context.modify(&NODES, &Key::cluster(node), |node| {
-                if let Some(spec) = node["spec"].as_object_mut() {
-                    spec.remove("unschedulable");
-                }
-            });
+            context.modify(&NODES, &Key::cluster(node), |node| node["spec"].remove_field("unschedulable"));
         }
         Action::DeleteNode { node } => {
             if let Some(found) = context.get(&NODES, &Key::cluster(node)) {
-                context.delete(&NODES, &Key::cluster(node), uid(&found));
+                context.delete(&NODES, &found);
             }
         }
         Action::DeletePod { namespace, name } => {
-            for (key, uid) in matching_pods(context, namespace, name) {
-                context.delete(&PODS, &key, &uid);
-            }
+            matching_pods(context, namespace, name).for_each(|pod| context.delete(&PODS, pod));
         }
         Action::Crash { namespace, name } => {
             let crash = format!("{BEHAVIOUR}crash");
-            for (key, _) in matching_pods(context, namespace, name) {
+            for key in matching_pods(context, namespace, name).map(|pod| Key::of(pod)) {
                 context.modify(&PODS, &key, |pod| pod["metadata"]["annotations"][&crash] = "true".into());
             }
         }
@@ -199,7 +187,7 @@ fn apply_to_objects(action: &Action, context: &mut Context) {
             }
         }
         Action::Restart { namespace, name } => {
-            let now = clock::format_seconds(context.store.clock().timestamp());
+            let now = context.store.now();
             for resource in [&DEPLOYMENTS, &STATEFUL_SETS] {
                 context.modify(resource, &Key::new(namespace, name), |owner| {
                     owner["spec"]["template"]["metadata"]["annotations"]["kubectl.kubernetes.io/restartedAt"] =
@@ -244,11 +232,6 @@ fn change_software(action: &Action, context: &mut Context) {
     }
 }
 
-fn matching_pods(context: &Context, namespace: &str, pattern: &str) -> Vec<(Key, String)> {
-    context
-        .index
-        .pods_in(namespace)
-        .filter(|pod| is_match(pattern, name(pod)))
-        .map(|pod| (Key::of(pod), uid(pod).to_owned()))
-        .collect()
+fn matching_pods<'a>(context: &'a Context, namespace: &str, glob: &str) -> impl Iterator<Item = &'a Object> {
+    context.index.pods_in(namespace).filter(move |pod| is_match(glob, name(pod)))
 }

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::read::{items, text};
+use crate::JsonExt;
 
 /// The JSON pointer to the required node affinity terms in a pod spec.
 const NODE_TERMS: &str =
@@ -11,15 +12,10 @@ const NODE_TERMS: &str =
 /// Returns whether a `LabelSelector` matches `labels`. A missing selector matches nothing and `{}` matches everything.
 /// A selector with an unknown operator is invalid and matches nothing.
 pub fn matches(selector: &Value, labels: &Value) -> bool {
-    let Some(selector) = selector.as_object() else { return false };
-    let by_label = selector
-        .get("matchLabels")
-        .and_then(Value::as_object)
-        .is_none_or(|required| required.iter().all(|(key, value)| labels.get(key) == Some(value)));
-    by_label
-        && selector.get("matchExpressions").and_then(Value::as_array).is_none_or(|expressions| {
-            expressions.iter().all(|expression| matches_expression(expression, labels))
-        })
+    let mut expressions = selector["matchExpressions"].items().iter();
+    selector.is_object()
+        && contains(labels, &selector["matchLabels"])
+        && expressions.all(|expression| matches_expression(expression, labels))
 }
 
 /// Returns the object's labels, or null if it has none.
@@ -30,9 +26,7 @@ pub fn labels(object: &Value) -> &Value {
 /// Returns whether `labels` contains every pair in an equality selector, such as a `nodeSelector` or a Service's
 /// selector.
 pub fn contains(labels: &Value, required: &Value) -> bool {
-    required
-        .as_object()
-        .is_none_or(|required| required.iter().all(|(key, value)| labels.get(key) == Some(value)))
+    required.fields().all(|(key, value)| labels.get(key) == Some(value))
 }
 
 fn matches_expression(expression: &Value, labels: &Value) -> bool {
@@ -100,31 +94,24 @@ pub fn tolerates(tolerations: &[Value], taint: &Value) -> bool {
 
 /// Returns whether `toleration` tolerates `taint`. An empty effect or key matches any.
 pub fn toleration_covers(toleration: &Value, taint: &Value) -> bool {
-    let covers = |field: &str| {
-        let required = toleration[field].as_str().unwrap_or_default();
-        required.is_empty() || required == taint[field].as_str().unwrap_or_default()
-    };
-    let exists = text(toleration, "/operator") == "Exists";
-    let value =
-        toleration["value"].as_str().unwrap_or_default() == taint["value"].as_str().unwrap_or_default();
-    covers("effect") && covers("key") && (exists || value)
+    let is_equal = |field: &str| toleration[field].text() == taint[field].text();
+    let covers = |field: &str| toleration[field].text().is_empty() || is_equal(field);
+    covers("effect") && covers("key") && (toleration["operator"] == "Exists" || is_equal("value"))
 }
 
 /// Returns the node's first `NoSchedule` or `NoExecute` taint that the pod does not tolerate.
 pub fn find_untolerated_taint<'a>(pod_spec: &Value, node: &'a Value) -> Option<&'a Value> {
-    items(node, "/spec/taints")
-        .iter()
-        .filter(|taint| matches!(text(taint, "/effect"), "NoSchedule" | "NoExecute"))
-        .find(|taint| !tolerates(items(pod_spec, "/tolerations"), taint))
+    untolerated_taints(pod_spec, node)
+        .find(|taint| matches!(taint["effect"].text(), "NoSchedule" | "NoExecute"))
+}
+
+fn untolerated_taints<'a>(pod_spec: &Value, node: &'a Value) -> impl Iterator<Item = &'a Value> {
+    items(node, "/spec/taints").iter().filter(|taint| !tolerates(items(pod_spec, "/tolerations"), taint))
 }
 
 /// Counts the node's `PreferNoSchedule` taints that the pod does not tolerate.
 pub fn count_soft_taints(pod_spec: &Value, node: &Value) -> usize {
-    items(node, "/spec/taints")
-        .iter()
-        .filter(|taint| text(taint, "/effect") == "PreferNoSchedule")
-        .filter(|taint| !tolerates(items(pod_spec, "/tolerations"), taint))
-        .count()
+    untolerated_taints(pod_spec, node).filter(|taint| taint["effect"] == "PreferNoSchedule").count()
 }
 
 #[cfg(test)]

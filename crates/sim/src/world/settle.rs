@@ -12,7 +12,7 @@ use super::read::node_of;
 use super::script::Script;
 use super::{Engine, attachments, kubelet, pods, scheduler};
 use crate::store::resources::PODS;
-use crate::{Machine, Pace, Scenario, Store};
+use crate::{JsonExt, Machine, Pace, Scenario, Store};
 
 /// The number of pods created between progress reports.
 const PROGRESS_INTERVAL: usize = 500;
@@ -58,7 +58,7 @@ impl PodBatch {
         context.backdate(&PODS, &mut pod);
         if node_of(&pod).is_empty() {
             let Ok(node) = context.index.node_cache.select_node(&pod, context) else { return pod };
-            let since = pod["metadata"]["creationTimestamp"].as_str().unwrap_or_default().to_owned();
+            let since = pod["metadata"]["creationTimestamp"].text().to_owned();
             scheduler::apply_binding(&mut pod, &node, &since);
             attachments::provision_local_volumes(context, &pod, &node);
         }

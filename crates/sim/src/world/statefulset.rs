@@ -9,8 +9,8 @@ use super::read::{
 };
 use super::replicaset::{count_available, enqueue_self_or_owner};
 use super::{Change, Controller, pods};
-use crate::Object;
 use crate::store::resources::{PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS};
+use crate::{JsonExt, Object};
 
 const COMPONENT: &str = "statefulset-controller";
 const REVISION_LABEL: &str = "controller-revision-hash";
@@ -19,10 +19,6 @@ const REVISION_LABEL: &str = "controller-revision-hash";
 pub struct StatefulSets;
 
 impl Controller for StatefulSets {
-    fn name(&self) -> &'static str {
-        "statefulset"
-    }
-
     fn observe(&mut self, change: &Change, context: &mut Context) {
         enqueue_self_or_owner(change, context, &STATEFUL_SETS);
     }
@@ -63,7 +59,7 @@ fn reconcile_pods(context: &mut Context, set: &Object, pods: &[Object]) {
             Some(pod) if is_terminal(pod) && !is_deleting(pod) => {
                 let message = format!("StatefulSet {} is recreating failed Pod {}", Key::of(set), name(pod));
                 context.record_warning(set, "RecreatingFailedPod", &message, COMPONENT);
-                context.delete(&PODS, &Key::of(pod), uid(pod));
+                context.delete(&PODS, pod);
                 is_settled = false;
             }
             Some(pod) if is_deleting(pod) || !is_ready(pod) => is_settled = false,
@@ -136,14 +132,11 @@ fn add_claim(context: &Context, set: &Object, pod: &mut Value, template: &Value,
         super::attachments::bound_claim(text(set, "/metadata/namespace"), &claim_name, &template["spec"]);
     context.create(&PERSISTENT_VOLUME_CLAIMS, claim);
     let source = json!({ "name": volume, "persistentVolumeClaim": { "claimName": claim_name } });
-    match pod["spec"]["volumes"].as_array_mut() {
-        Some(volumes) => volumes.push(source),
-        None => pod["spec"]["volumes"] = json!([source]),
-    }
+    pod["spec"]["volumes"].push_item(source);
 }
 
 fn delete_pod(context: &mut Context, set: &Object, pod: &Object) {
-    context.delete(&PODS, &Key::of(pod), uid(pod));
+    context.delete(&PODS, pod);
     let message = format!("delete Pod {} in StatefulSet {} successful", name(pod), name(set));
     context.record_normal(set, "SuccessfulDelete", &message, COMPONENT);
 }

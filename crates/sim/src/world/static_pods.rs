@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::context::Context;
-use super::read::{Key, fingerprint, name, text, uid};
+use super::read::{Key, fingerprint, name, text};
 use super::{Change, Controller, node_status, pods};
 use crate::store::resources::{NODES, PODS};
 use crate::{ChangeKind, Object};
@@ -27,23 +27,14 @@ pub struct StaticPods {
 }
 
 impl Controller for StaticPods {
-    fn name(&self) -> &'static str {
-        "static-pods"
-    }
-
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if *change.resource == NODES && change.kind != ChangeKind::Deleted {
-            let is_new = change.kind == ChangeKind::Added;
-            let has_restarted = change
-                .previous
-                .as_ref()
-                .is_some_and(|previous| previous["status"] != change.object["status"]);
-            if change.previous.as_ref().is_some_and(|previous| {
-                kubelet_minor_version(previous) != kubelet_minor_version(&change.object)
-            }) {
-                self.restart_static_pods(&change.object, context);
+            let (node, previous) = (&change.object, change.previous.as_ref());
+            if previous.is_some_and(|previous| kubelet_minor_version(previous) != kubelet_minor_version(node))
+            {
+                self.restart_static_pods(node, context);
             }
-            if is_new || has_restarted {
+            if previous.is_none_or(|previous| previous["status"] != node["status"]) {
                 context.enqueue(Key::of(&change.object));
             }
         } else if *change.resource == PODS
@@ -104,7 +95,7 @@ impl StaticPods {
         for pod in mirror_pods(context, node) {
             let mut replacement = build_mirror_pod(context, node, text(&pod, "/metadata/labels/component"));
             replacement["status"] = pod["status"].clone();
-            context.delete_now(&Key::of(&pod), uid(&pod));
+            context.delete_now(&pod);
             context.create_pod(replacement);
         }
     }
@@ -125,7 +116,7 @@ pub fn recreate_mirror_pods(context: &mut Context, node: &str) {
     for component in COMPONENTS {
         let key = Key::new(NAMESPACE, &format!("{component}-{node}"));
         if let Some(pod) = context.get(&PODS, &key).filter(|_| component != "etcd") {
-            context.delete_now(&key, super::read::uid(&pod));
+            context.delete_now(&pod);
         }
     }
 }
@@ -203,8 +194,8 @@ fn command(context: &Context, component: &str, node: &str, address: &str) -> Vec
     let flags = match component {
         "etcd" => etcd_flags(context, node, address),
         "kube-apiserver" => api_server_flags(address),
-        "kube-controller-manager" => controller_manager_flags(),
-        _ => scheduler_flags(),
+        "kube-controller-manager" => CONTROLLER_MANAGER_FLAGS.map(str::to_owned).to_vec(),
+        _ => SCHEDULER_FLAGS.map(str::to_owned).to_vec(),
     };
     std::iter::once(component.to_owned()).chain(flags).collect()
 }
@@ -265,32 +256,24 @@ fn api_server_flags(address: &str) -> Vec<String> {
     ]
 }
 
-fn controller_manager_flags() -> Vec<String> {
-    [
-        "--allocate-node-cidrs=true",
-        "--authentication-kubeconfig=/etc/kubernetes/controller-manager.conf",
-        "--authorization-kubeconfig=/etc/kubernetes/controller-manager.conf",
-        "--bind-address=127.0.0.1",
-        "--client-ca-file=/etc/kubernetes/pki/ca.crt",
-        "--cluster-cidr=127.244.0.0/13",
-        "--cluster-name=kubernetes",
-        "--kubeconfig=/etc/kubernetes/controller-manager.conf",
-        "--leader-elect=true",
-        "--root-ca-file=/etc/kubernetes/pki/ca.crt",
-        "--use-service-account-credentials=true",
-    ]
-    .map(str::to_owned)
-    .to_vec()
-}
+const CONTROLLER_MANAGER_FLAGS: [&str; 11] = [
+    "--allocate-node-cidrs=true",
+    "--authentication-kubeconfig=/etc/kubernetes/controller-manager.conf",
+    "--authorization-kubeconfig=/etc/kubernetes/controller-manager.conf",
+    "--bind-address=127.0.0.1",
+    "--client-ca-file=/etc/kubernetes/pki/ca.crt",
+    "--cluster-cidr=127.244.0.0/13",
+    "--cluster-name=kubernetes",
+    "--kubeconfig=/etc/kubernetes/controller-manager.conf",
+    "--leader-elect=true",
+    "--root-ca-file=/etc/kubernetes/pki/ca.crt",
+    "--use-service-account-credentials=true",
+];
 
-fn scheduler_flags() -> Vec<String> {
-    [
-        "--authentication-kubeconfig=/etc/kubernetes/scheduler.conf",
-        "--authorization-kubeconfig=/etc/kubernetes/scheduler.conf",
-        "--bind-address=127.0.0.1",
-        "--kubeconfig=/etc/kubernetes/scheduler.conf",
-        "--leader-elect=true",
-    ]
-    .map(str::to_owned)
-    .to_vec()
-}
+const SCHEDULER_FLAGS: [&str; 5] = [
+    "--authentication-kubeconfig=/etc/kubernetes/scheduler.conf",
+    "--authorization-kubeconfig=/etc/kubernetes/scheduler.conf",
+    "--bind-address=127.0.0.1",
+    "--kubeconfig=/etc/kubernetes/scheduler.conf",
+    "--leader-elect=true",
+];

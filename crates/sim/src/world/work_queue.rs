@@ -44,10 +44,7 @@ impl WorkQueue {
 
     /// Queues every item whose timer has expired by `now`.
     pub fn promote_due(&mut self, now: Instant) {
-        while let Some(entry) = self.timers.first_entry() {
-            if entry.key().0 > now {
-                return;
-            }
+        while let Some(entry) = self.timers.first_entry().filter(|entry| entry.key().0 <= now) {
             let item = entry.remove();
             self.timer_keys.remove(&item);
             self.push(item);

@@ -1,167 +1,77 @@
 //! Table rows for Deployments, ReplicaSets, StatefulSets, DaemonSets, Jobs, CronJobs and ControllerRevisions.
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::core::format_elapsed;
-use super::{Column, Layout, age, format_age, format_labels, items, number, text_or};
-use crate::Resource;
-use crate::api::selector::format_label_selector;
-use crate::store::meta;
-use crate::store::resources::{
-    CONTROLLER_REVISIONS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, REPLICA_SETS, STATEFUL_SETS,
+use super::{
+    Cell, age, boolean, format_age, format_duration, format_labels, integer, name, or_none, string, text_or,
 };
+use crate::JsonExt;
+use crate::api::selector::format_label_selector;
+use crate::store::{clock, meta};
+use crate::world::read::{controller_of, has_condition};
 
-/// Returns the table layout for a workload resource, or `None` for any other.
-pub(super) fn layout(resource: &Resource) -> Option<Layout> {
-    let (columns, cells): (&'static [Column], super::CellsFn) = match resource {
-        resource if *resource == DEPLOYMENTS => (DEPLOYMENT, deployment),
-        resource if *resource == REPLICA_SETS => (REPLICA_SET, replica_set),
-        resource if *resource == STATEFUL_SETS => (STATEFUL_SET, stateful_set),
-        resource if *resource == DAEMON_SETS => (DAEMON_SET, daemon_set),
-        resource if *resource == JOBS => (JOB, job),
-        resource if *resource == CRON_JOBS => (CRON_JOB, cron_job),
-        resource if *resource == CONTROLLER_REVISIONS => (REVISION, revision),
-        _ => return None,
-    };
-    Some(Layout { columns, cells })
-}
-
-fn name(object: &Value) -> Value {
-    json!(meta::name(object))
-}
-
-/// Returns the comma-separated names and images of a pod template's containers.
-fn containers(spec: &Value) -> (Value, Value) {
-    let containers = items(&spec["template"]["spec"]["containers"]);
-    let joined = |field: &str| {
-        let texts: Vec<&str> = containers.iter().filter_map(|c| c[field].as_str()).collect();
-        json!(texts.join(","))
-    };
-    (joined("name"), joined("image"))
-}
-
-fn selector(spec: &Value) -> Value {
-    let text = format_label_selector(&spec["selector"]);
-    json!(if text.is_empty() { "<none>".to_owned() } else { text })
-}
-
-const DEPLOYMENT: &[Column] = &[
-    ("Name", "string", 0),
-    ("Ready", "string", 0),
-    ("Up-to-date", "string", 0),
-    ("Available", "string", 0),
-    ("Age", "string", 0),
-    ("Containers", "string", 1),
-    ("Images", "string", 1),
-    ("Selector", "string", 1),
-];
-
-fn deployment(object: &Value, now: Timestamp) -> Vec<Value> {
-    let (spec, status) = (&object["spec"], &object["status"]);
-    let (names, images) = containers(spec);
-    vec![
-        name(object),
-        json!(format!("{}/{}", number(&status["readyReplicas"]), number(&spec["replicas"]))),
-        json!(number(&status["updatedReplicas"])),
-        json!(number(&status["availableReplicas"])),
+/// Builds a workload's row: its name, `cells`, its age, and the containers, images and selector in `spec`.
+fn workload_row(object: &Value, spec: &Value, now: Timestamp, cells: Vec<Cell>) -> Vec<Cell> {
+    let containers = spec["template"]["spec"]["containers"].items();
+    let joined =
+        |field: &str| containers.iter().filter_map(|c| c[field].as_str()).collect::<Vec<_>>().join(",");
+    let rest = [
         age(object, now),
-        names,
-        images,
-        selector(spec),
-    ]
+        string("Containers", joined("name")).wide(),
+        string("Images", joined("image")).wide(),
+        string("Selector", or_none(format_label_selector(&spec["selector"]))).wide(),
+    ];
+    std::iter::once(name(object)).chain(cells).chain(rest).collect()
 }
 
-const REPLICA_SET: &[Column] = &[
-    ("Name", "string", 0),
-    ("Desired", "integer", 0),
-    ("Current", "integer", 0),
-    ("Ready", "integer", 0),
-    ("Age", "string", 0),
-    ("Containers", "string", 1),
-    ("Images", "string", 1),
-    ("Selector", "string", 1),
-];
-
-fn replica_set(object: &Value, now: Timestamp) -> Vec<Value> {
-    let (spec, status) = (&object["spec"], &object["status"]);
-    let (names, images) = containers(spec);
-    vec![
-        name(object),
-        json!(number(&spec["replicas"])),
-        json!(number(&status["replicas"])),
-        json!(number(&status["readyReplicas"])),
-        age(object, now),
-        names,
-        images,
-        selector(spec),
-    ]
+fn ready_replicas(object: &Value) -> Cell {
+    string(
+        "Ready",
+        format!("{}/{}", object["status"]["readyReplicas"].int(), object["spec"]["replicas"].int()),
+    )
 }
 
-const STATEFUL_SET: &[Column] = &[
-    ("Name", "string", 0),
-    ("Ready", "string", 0),
-    ("Age", "string", 0),
-    ("Containers", "string", 1),
-    ("Images", "string", 1),
-];
-
-fn stateful_set(object: &Value, now: Timestamp) -> Vec<Value> {
-    let (spec, status) = (&object["spec"], &object["status"]);
-    let (names, images) = containers(spec);
-    let ready = format!("{}/{}", number(&status["readyReplicas"]), number(&spec["replicas"]));
-    vec![name(object), json!(ready), age(object, now), names, images]
+pub(super) fn deployment(object: &Value, now: Timestamp) -> Vec<Cell> {
+    let cells = vec![
+        ready_replicas(object),
+        string("Up-to-date", object["status"]["updatedReplicas"].int()),
+        string("Available", object["status"]["availableReplicas"].int()),
+    ];
+    workload_row(object, &object["spec"], now, cells)
 }
 
-const DAEMON_SET: &[Column] = &[
-    ("Name", "string", 0),
-    ("Desired", "integer", 0),
-    ("Current", "integer", 0),
-    ("Ready", "integer", 0),
-    ("Up-to-date", "integer", 0),
-    ("Available", "integer", 0),
-    ("Node Selector", "string", 0),
-    ("Age", "string", 0),
-    ("Containers", "string", 1),
-    ("Images", "string", 1),
-    ("Selector", "string", 1),
-];
-
-fn daemon_set(object: &Value, now: Timestamp) -> Vec<Value> {
-    let (spec, status) = (&object["spec"], &object["status"]);
-    let (names, images) = containers(spec);
-    let count = |field: &str| json!(number(&status[field]));
-    vec![
-        name(object),
-        count("desiredNumberScheduled"),
-        count("currentNumberScheduled"),
-        count("numberReady"),
-        count("updatedNumberScheduled"),
-        count("numberAvailable"),
-        json!(format_labels(&spec["template"]["spec"]["nodeSelector"])),
-        age(object, now),
-        names,
-        images,
-        selector(spec),
-    ]
+pub(super) fn replica_set(object: &Value, now: Timestamp) -> Vec<Cell> {
+    let cells = vec![
+        integer("Desired", object["spec"]["replicas"].int()),
+        integer("Current", object["status"]["replicas"].int()),
+        integer("Ready", object["status"]["readyReplicas"].int()),
+    ];
+    workload_row(object, &object["spec"], now, cells)
 }
 
-const JOB: &[Column] = &[
-    ("Name", "string", 0),
-    ("Status", "string", 0),
-    ("Completions", "string", 0),
-    ("Duration", "string", 0),
-    ("Age", "string", 0),
-    ("Containers", "string", 1),
-    ("Images", "string", 1),
-    ("Selector", "string", 1),
-];
+pub(super) fn stateful_set(object: &Value, now: Timestamp) -> Vec<Cell> {
+    let mut row = workload_row(object, &object["spec"], now, vec![ready_replicas(object)]);
+    row.retain(|cell| cell.column != "Selector");
+    row
+}
 
-fn job(object: &Value, now: Timestamp) -> Vec<Value> {
+pub(super) fn daemon_set(object: &Value, now: Timestamp) -> Vec<Cell> {
     let (spec, status) = (&object["spec"], &object["status"]);
-    let (names, images) = containers(spec);
-    let has =
-        |kind: &str| items(&status["conditions"]).iter().any(|c| c["type"] == kind && c["status"] == "True");
+    let cells = vec![
+        integer("Desired", status["desiredNumberScheduled"].int()),
+        integer("Current", status["currentNumberScheduled"].int()),
+        integer("Ready", status["numberReady"].int()),
+        integer("Up-to-date", status["updatedNumberScheduled"].int()),
+        integer("Available", status["numberAvailable"].int()),
+        string("Node Selector", format_labels(&spec["template"]["spec"]["nodeSelector"])),
+    ];
+    workload_row(object, spec, now, cells)
+}
+
+pub(super) fn job(object: &Value, now: Timestamp) -> Vec<Cell> {
+    let (spec, status) = (&object["spec"], &object["status"]);
+    let has = |kind| has_condition(object, kind);
     let state = match () {
         () if has("Complete") => "Complete",
         () if has("Failed") => "Failed",
@@ -171,73 +81,45 @@ fn job(object: &Value, now: Timestamp) -> Vec<Value> {
         () if has("SuccessCriteriaMet") => "SuccessCriteriaMet",
         () => "Running",
     };
-    let succeeded = number(&status["succeeded"]);
-    let completions = match (spec["completions"].as_i64(), number(&spec["parallelism"])) {
+    let succeeded = status["succeeded"].int();
+    let completions = match (spec["completions"].as_i64(), spec["parallelism"].int()) {
         (Some(desired), _) => format!("{succeeded}/{desired}"),
         (None, parallel) if parallel > 1 => format!("{succeeded}/1 of {parallel}"),
         (None, _) => format!("{succeeded}/1"),
     };
-    vec![
-        name(object),
-        json!(state),
-        json!(completions),
-        json!(format_elapsed(&status["startTime"], &status["completionTime"], now)),
-        age(object, now),
-        names,
-        images,
-        selector(spec),
-    ]
+    let time = |field: &str| clock::parse(status[field].text());
+    let elapsed = time("startTime").map(|start| time("completionTime").unwrap_or(now).duration_since(start));
+    let duration = elapsed.map(|elapsed| format_duration(elapsed.as_secs())).unwrap_or_default();
+    let cells =
+        vec![string("Status", state), string("Completions", completions), string("Duration", duration)];
+    workload_row(object, spec, now, cells)
 }
 
-const CRON_JOB: &[Column] = &[
-    ("Name", "string", 0),
-    ("Schedule", "string", 0),
-    ("Timezone", "string", 0),
-    ("Suspend", "boolean", 0),
-    ("Active", "integer", 0),
-    ("Last Schedule", "string", 0),
-    ("Age", "string", 0),
-    ("Containers", "string", 1),
-    ("Images", "string", 1),
-    ("Selector", "string", 1),
-];
-
-fn cron_job(object: &Value, now: Timestamp) -> Vec<Value> {
-    let (spec, status) = (&object["spec"], &object["status"]);
-    let (names, images) = containers(&spec["jobTemplate"]["spec"]);
-    let last = &status["lastScheduleTime"];
-    vec![
-        name(object),
-        text_or(&spec["schedule"], ""),
-        text_or(&spec["timeZone"], "<none>"),
-        json!(if spec["suspend"] == true { "True" } else { "False" }),
-        json!(items(&status["active"]).len()),
-        json!(if last.is_null() { "<none>".to_owned() } else { format_age(last, now) }),
-        age(object, now),
-        names,
-        images,
-        selector(&spec["jobTemplate"]["spec"]),
-    ]
+pub(super) fn cron_job(object: &Value, now: Timestamp) -> Vec<Cell> {
+    let (spec, last) = (&object["spec"], &object["status"]["lastScheduleTime"]);
+    let cells = vec![
+        string("Schedule", spec["schedule"].text()),
+        string("Timezone", text_or(&spec["timeZone"], "<none>")),
+        boolean("Suspend", if spec["suspend"] == true { "True" } else { "False" }),
+        integer("Active", object["status"]["active"].items().len()),
+        string("Last Schedule", if last.is_null() { "<none>".to_owned() } else { format_age(last, now) }),
+    ];
+    workload_row(object, &spec["jobTemplate"]["spec"], now, cells)
 }
 
-const REVISION: &[Column] =
-    &[("Name", "string", 0), ("Controller", "string", 0), ("Revision", "string", 0), ("Age", "string", 0)];
-
-fn revision(object: &Value, now: Timestamp) -> Vec<Value> {
-    let owner = items(&object["metadata"]["ownerReferences"]).iter().find(|o| o["controller"] == true);
-    let owner = owner.map_or_else(
-        || "<none>".to_owned(),
-        |o| {
-            let kind = o["kind"].as_str().unwrap_or_default().to_lowercase();
-            format!("{kind}.apps/{}", o["name"].as_str().unwrap_or_default())
-        },
-    );
-    vec![name(object), json!(owner), json!(number(&object["revision"])), age(object, now)]
+pub(super) fn revision(object: &Value, now: Timestamp) -> Vec<Cell> {
+    let describe =
+        |owner: &Value| format!("{}.apps/{}", owner["kind"].text().to_lowercase(), owner["name"].text());
+    let owner = or_none(controller_of(object).map(describe).unwrap_or_default());
+    let revision = object["revision"].int();
+    vec![name(object), string("Controller", owner), string("Revision", revision), age(object, now)]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::table::values;
+    use serde_json::json;
 
     #[test]
     fn workload_rows_show_counts_and_status() {
@@ -247,10 +129,10 @@ mod tests {
                 "template": { "spec": { "containers": [{ "name": "a", "image": "b" }] } } },
             "status": { "readyReplicas": 2, "updatedReplicas": 3 },
         });
-        let cells = deployment(&object, Timestamp::UNIX_EPOCH);
+        let cells = values(deployment(&object, Timestamp::UNIX_EPOCH));
         assert_eq!(cells[1], "2/3");
         assert_eq!(cells[2], 3);
         assert_eq!(cells[7], "app=web");
-        assert_eq!(job(&json!({ "spec": { "completions": 1 } }), Timestamp::UNIX_EPOCH)[1], "Running");
+        assert_eq!(job(&json!({ "spec": { "completions": 1 } }), Timestamp::UNIX_EPOCH)[1].value, "Running");
     }
 }

@@ -10,20 +10,49 @@ use serde_json::{Value, json};
 
 use super::request::{Call, Target};
 use super::{Api, events, response};
-use crate::Resource;
 use crate::store::{clock, meta};
+use crate::{JsonExt, Resource};
 use jiff::Timestamp;
 
-/// A column's name, type and priority. Priority 1 is shown only with `-o wide`.
-type Column = (&'static str, &'static str, u8);
+/// One value in a row, with the definition of its column.
+struct Cell {
+    column: &'static str,
+    kind: &'static str,
+    /// Priority 1 is shown only with `-o wide`.
+    priority: u8,
+    value: Value,
+}
 
-/// Renders an object's cells, computing ages relative to the given time.
-type CellsFn = fn(&Value, Timestamp) -> Vec<Value>;
+impl Cell {
+    fn wide(self) -> Cell {
+        Cell { priority: 1, ..self }
+    }
 
-/// The table columns of a resource and the function that fills them.
-struct Layout {
-    columns: &'static [Column],
-    cells: CellsFn,
+    fn column_definition(&self) -> Value {
+        let Cell { column, kind, priority, .. } = *self;
+        let format = if column == "Name" && priority == 0 { "name" } else { "" };
+        json!({ "name": column, "type": kind, "format": format, "description": "", "priority": priority })
+    }
+}
+
+fn string(column: &'static str, value: impl Into<Value>) -> Cell {
+    Cell { column, kind: "string", priority: 0, value: value.into() }
+}
+
+fn integer(column: &'static str, value: impl Into<Value>) -> Cell {
+    Cell { kind: "integer", ..string(column, value) }
+}
+
+fn boolean(column: &'static str, value: impl Into<Value>) -> Cell {
+    Cell { kind: "boolean", ..string(column, value) }
+}
+
+fn name(object: &Value) -> Cell {
+    string("Name", meta::name(object))
+}
+
+fn values(row: Vec<Cell>) -> Vec<Value> {
+    row.into_iter().map(|cell| cell.value).collect()
 }
 
 /// The client's options for a Table response.
@@ -43,16 +72,41 @@ impl Options {
     }
 }
 
-const DEFAULT_LAYOUT: Layout = Layout {
-    columns: &[("Name", "string", 0), ("Age", "string", 0)],
-    cells: |object, now| vec![json!(meta::name(object)), age(object, now)],
-};
+/// Renders an object's row, with ages relative to `now`. The columns depend only on `resource`.
+fn render_row(resource: &Resource, object: &Value, now: Timestamp) -> Vec<Cell> {
+    let render = match resource.kind {
+        _ if resource.is_custom() => default_row,
+        "Pod" => pod::cells,
+        "Node" => core::node,
+        "Namespace" => core::namespace,
+        "Event" => core::event,
+        "Service" => core::service,
+        "Endpoints" => core::endpoints,
+        "ConfigMap" => core::config_map,
+        "ServiceAccount" => core::service_account,
+        "Secret" => core::secret,
+        "Deployment" => apps::deployment,
+        "ReplicaSet" => apps::replica_set,
+        "StatefulSet" => apps::stateful_set,
+        "DaemonSet" => apps::daemon_set,
+        "Job" => apps::job,
+        "CronJob" => apps::cron_job,
+        "ControllerRevision" => apps::revision,
+        "PodDisruptionBudget" => other::pdb,
+        "Lease" => other::lease,
+        "HorizontalPodAutoscaler" => other::hpa,
+        "VolumeAttachment" => other::volume_attachment,
+        "PriorityClass" => other::priority_class,
+        "EndpointSlice" => other::endpoint_slice,
+        "StorageClass" => other::storage_class,
+        "CSINode" => other::csi_node,
+        _ => default_row,
+    };
+    render(object, now)
+}
 
-fn layout_for(resource: &Resource) -> Layout {
-    core::layout(resource)
-        .or_else(|| apps::layout(resource))
-        .or_else(|| other::layout(resource))
-        .unwrap_or(DEFAULT_LAYOUT)
+fn default_row(object: &Value, now: Timestamp) -> Vec<Cell> {
+    vec![name(object), age(object, now)]
 }
 
 /// Builds a Table with one row per object and `metadata` as its list metadata.
@@ -63,39 +117,27 @@ pub(super) fn build_table<T: std::borrow::Borrow<Value>>(
     options: &Options,
     metadata: &Value,
 ) -> Value {
-    let layout = layout_for(target.stored);
     let now = api.store().clock().timestamp();
-    let rows: Vec<Value> = objects
-        .iter()
-        .map(|object| {
-            let object = object.borrow();
-            let mut row = json!({ "cells": (layout.cells)(object, now) });
-            match options.include.as_str() {
-                "None" => {}
-                "Object" => row["object"] = events::to_served(target, object).into_owned(),
-                _ => row["object"] = response::partial(object),
-            }
-            row
-        })
-        .collect();
-    let columns: Vec<Value> = if options.omit_columns {
-        Vec::new()
-    } else {
-        layout.columns.iter().map(|column| column_definition(*column)).collect()
-    };
+    let mut rows = Vec::new();
+    for object in objects.iter().map(T::borrow) {
+        let mut row = json!({ "cells": values(render_row(target.stored, object, now)) });
+        match options.include.as_str() {
+            "None" => {}
+            "Object" => row["object"] = events::to_served(target, object).into_owned(),
+            _ => row["object"] = response::partial(object),
+        }
+        rows.push(row);
+    }
+    let header = if options.omit_columns { Vec::new() } else { render_row(target.stored, &Value::Null, now) };
+    let columns: Vec<Value> = header.iter().map(Cell::column_definition).collect();
     json!({
         "kind": "Table", "apiVersion": "meta.k8s.io/v1", "metadata": metadata, "columnDefinitions": columns,
         "rows": rows,
     })
 }
 
-fn column_definition((name, kind, priority): Column) -> Value {
-    let format = if name == "Name" && priority == 0 { "name" } else { "" };
-    json!({ "name": name, "type": kind, "format": format, "description": "", "priority": priority })
-}
-
-fn age(object: &Value, now: Timestamp) -> Value {
-    json!(format_age(&object["metadata"]["creationTimestamp"], now))
+fn age(object: &Value, now: Timestamp) -> Cell {
+    string("Age", format_age(&object["metadata"]["creationTimestamp"], now))
 }
 
 /// Formats the time elapsed since `timestamp` as a kubectl age.
@@ -108,12 +150,9 @@ fn format_age(timestamp: &Value, now: Timestamp) -> String {
 
 /// Formats a duration in seconds like apimachinery's `duration.HumanDuration`.
 fn format_duration(seconds: i64) -> String {
-    let two_units = |major: i64, major_unit: &str, minor: i64, minor_unit: &str| {
-        if minor == 0 {
-            format!("{major}{major_unit}")
-        } else {
-            format!("{major}{major_unit}{minor}{minor_unit}")
-        }
+    let two_units = |major: i64, major_unit: &str, minor: i64, minor_unit: &str| match minor {
+        0 => format!("{major}{major_unit}"),
+        _ => format!("{major}{major_unit}{minor}{minor_unit}"),
     };
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
     match seconds {
@@ -132,30 +171,27 @@ fn format_duration(seconds: i64) -> String {
 }
 
 /// Returns `value` if it is a non-empty string, or `default` otherwise.
-fn text_or(value: &Value, default: &str) -> Value {
-    match value.as_str() {
-        Some(text) if !text.is_empty() => json!(text),
-        _ => json!(default),
+fn text_or<'a>(value: &'a Value, default: &'a str) -> &'a str {
+    value.as_str().filter(|text| !text.is_empty()).unwrap_or(default)
+}
+
+fn or_none(text: String) -> String {
+    if text.is_empty() { "<none>".to_owned() } else { text }
+}
+
+/// Joins the first `limit` values and counts the rest. Returns `empty` if there are none.
+fn join_truncated(values: &[String], limit: usize, separator: &str, empty: &str) -> String {
+    match values.len() {
+        0 => empty.to_owned(),
+        count if count > limit => format!("{} + {} more...", values[..limit].join(separator), count - limit),
+        _ => values.join(separator),
     }
-}
-
-fn number(value: &Value) -> i64 {
-    value.as_i64().unwrap_or(0)
-}
-
-fn items(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
 /// Formats labels as `a=1,b=2`, or `<none>` if there are none.
 fn format_labels(map: &Value) -> String {
-    let parts: Vec<String> = map
-        .as_object()
-        .into_iter()
-        .flatten()
-        .map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default()))
-        .collect();
-    if parts.is_empty() { "<none>".to_owned() } else { parts.join(",") }
+    let parts: Vec<String> = map.fields().map(|(key, value)| format!("{key}={}", value.text())).collect();
+    or_none(parts.join(","))
 }
 
 #[cfg(test)]

@@ -1,23 +1,12 @@
 //! Table rows for pods. The status column follows the API server's `printPod`.
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{Column, age, format_duration, items, number, text_or};
+use super::{Cell, age, format_duration, name, string, text_or};
+use crate::JsonExt;
 use crate::store::{clock, meta};
-
-/// The columns of `kubectl get pods -o wide`.
-pub(super) const COLUMNS: &[Column] = &[
-    ("Name", "string", 0),
-    ("Ready", "string", 0),
-    ("Status", "string", 0),
-    ("Restarts", "string", 0),
-    ("Age", "string", 0),
-    ("IP", "string", 1),
-    ("Node", "string", 1),
-    ("Nominated Node", "string", 1),
-    ("Readiness Gates", "string", 1),
-];
+use crate::world::read::{condition, has_condition, is_ready};
 
 /// A pod's status, aggregated over its containers.
 struct PodSummary {
@@ -40,29 +29,28 @@ fn termination_reason(prefix: &str, terminated: &Value) -> String {
     }
     match terminated["signal"].as_i64() {
         Some(signal) if signal != 0 => format!("{prefix}Signal:{signal}"),
-        _ => format!("{prefix}ExitCode:{}", number(&terminated["exitCode"])),
+        _ => format!("{prefix}ExitCode:{}", terminated["exitCode"].int()),
     }
 }
 
 /// Updates `summary` from the init containers and returns `true` if the pod is still initializing.
 fn summarize_init_containers(pod: &Value, summary: &mut PodSummary) -> bool {
-    let total = items(&pod["spec"]["initContainers"]).len();
-    for (index, status) in items(&pod["status"]["initContainerStatuses"]).iter().enumerate() {
-        summary.restarts += number(&status["restartCount"]);
+    let containers = pod["spec"]["initContainers"].items();
+    for (index, status) in pod["status"]["initContainerStatuses"].items().iter().enumerate() {
+        summary.restarts += status["restartCount"].int();
         let state = &status["state"];
-        let sidecar = items(&pod["spec"]["initContainers"])
-            .iter()
-            .any(|c| c["name"] == status["name"] && c["restartPolicy"] == "Always");
+        let sidecar =
+            containers.iter().any(|c| c["name"] == status["name"] && c["restartPolicy"] == "Always");
         if state["terminated"]["exitCode"] == 0 || (sidecar && status["started"] == true) {
             continue;
         }
-        let waiting = state["waiting"]["reason"].as_str().unwrap_or_default();
+        let waiting = state["waiting"]["reason"].text();
         summary.reason = if state["terminated"].is_object() {
             termination_reason("Init:", &state["terminated"])
         } else if !waiting.is_empty() && waiting != "PodInitializing" {
             format!("Init:{waiting}")
         } else {
-            format!("Init:{index}/{total}")
+            format!("Init:{index}/{}", containers.len())
         };
         return true;
     }
@@ -72,8 +60,8 @@ fn summarize_init_containers(pod: &Value, summary: &mut PodSummary) -> bool {
 fn summarize_containers(pod: &Value, summary: &mut PodSummary) {
     summary.restarts = 0;
     let mut has_running = false;
-    for status in items(&pod["status"]["containerStatuses"]).iter().rev() {
-        summary.restarts += number(&status["restartCount"]);
+    for status in pod["status"]["containerStatuses"].items().iter().rev() {
+        summary.restarts += status["restartCount"].int();
         summary.last_restart = summary.last_restart.max(restart_time(status));
         let state = &status["state"];
         if let Some(reason) = state["waiting"]["reason"].as_str().filter(|reason| !reason.is_empty()) {
@@ -86,21 +74,16 @@ fn summarize_containers(pod: &Value, summary: &mut PodSummary) {
         }
     }
     if summary.reason == "Completed" && has_running {
-        let ready =
-            items(&pod["status"]["conditions"]).iter().any(|c| c["type"] == "Ready" && c["status"] == "True");
-        if ready { "Running" } else { "NotReady" }.clone_into(&mut summary.reason);
+        if is_ready(pod) { "Running" } else { "NotReady" }.clone_into(&mut summary.reason);
     }
 }
 
 fn summarize_pod(pod: &Value) -> PodSummary {
-    let phase = pod["status"]["phase"].as_str().unwrap_or_default();
-    let pod_reason = pod["status"]["reason"].as_str().unwrap_or_default();
+    let phase = pod["status"]["phase"].text();
+    let pod_reason = pod["status"]["reason"].text();
     let reason = if pod_reason.is_empty() { phase } else { pod_reason }.to_owned();
     let mut summary = PodSummary { reason, ready: 0, restarts: 0, last_restart: None };
-    let gated = items(&pod["status"]["conditions"])
-        .iter()
-        .any(|c| c["type"] == "PodScheduled" && c["reason"] == "SchedulingGated");
-    if gated {
+    if condition(pod, "PodScheduled").is_some_and(|scheduled| scheduled["reason"] == "SchedulingGated") {
         "SchedulingGated".clone_into(&mut summary.reason);
     }
     if !summarize_init_containers(pod, &mut summary) {
@@ -117,48 +100,36 @@ fn summarize_pod(pod: &Value) -> PodSummary {
 }
 
 /// Renders the cells of a pod's row.
-pub(super) fn cells(pod: &Value, now: Timestamp) -> Vec<Value> {
-    let summary = summarize_pod(pod);
-    let restarts = match summary.last_restart {
-        Some(restarted_at) if summary.restarts > 0 => {
-            format!(
-                "{} ({} ago)",
-                summary.restarts,
-                format_duration(now.duration_since(restarted_at).as_secs())
-            )
-        }
-        _ => summary.restarts.to_string(),
+pub(super) fn cells(pod: &Value, now: Timestamp) -> Vec<Cell> {
+    let PodSummary { reason, ready, restarts, last_restart } = summarize_pod(pod);
+    let restarts = match last_restart.filter(|_| restarts > 0) {
+        Some(at) => format!("{restarts} ({} ago)", format_duration(now.duration_since(at).as_secs())),
+        None => restarts.to_string(),
     };
-    let gates = items(&pod["spec"]["readinessGates"]);
-    let passed_gates = gates
-        .iter()
-        .filter(|gate| {
-            items(&pod["status"]["conditions"])
-                .iter()
-                .any(|c| c["type"] == gate["conditionType"] && c["status"] == "True")
-        })
-        .count();
-    let gates =
-        if gates.is_empty() { "<none>".to_owned() } else { format!("{passed_gates}/{}", gates.len()) };
+    let gates = pod["spec"]["readinessGates"].items();
+    let passed = gates.iter().filter(|gate| has_condition(pod, gate["conditionType"].text())).count();
+    let gates = if gates.is_empty() { "<none>".to_owned() } else { format!("{passed}/{}", gates.len()) };
     vec![
-        json!(meta::name(pod)),
-        json!(format!("{}/{}", summary.ready, items(&pod["spec"]["containers"]).len())),
-        json!(summary.reason),
-        json!(restarts),
+        name(pod),
+        string("Ready", format!("{ready}/{}", pod["spec"]["containers"].items().len())),
+        string("Status", reason),
+        string("Restarts", restarts),
         age(pod, now),
-        text_or(&pod["status"]["podIP"], "<none>"),
-        text_or(&pod["spec"]["nodeName"], "<none>"),
-        text_or(&pod["status"]["nominatedNodeName"], "<none>"),
-        json!(gates),
+        string("IP", text_or(&pod["status"]["podIP"], "<none>")).wide(),
+        string("Node", text_or(&pod["spec"]["nodeName"], "<none>")).wide(),
+        string("Nominated Node", text_or(&pod["status"]["nominatedNodeName"], "<none>")).wide(),
+        string("Readiness Gates", gates).wide(),
     ]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::table::values;
+    use serde_json::json;
 
     fn ready_and_status(pod: &Value) -> (String, String) {
-        let cells = cells(pod, Timestamp::UNIX_EPOCH);
+        let cells = values(cells(pod, Timestamp::UNIX_EPOCH));
         (cells[1].as_str().unwrap().to_owned(), cells[2].as_str().unwrap().to_owned())
     }
 

@@ -3,56 +3,15 @@
 //! Names are replaced word by word, so `shop-db-0` and its claim `data-shop-db-0` stay related. Versions and the words
 //! that Kubernetes itself uses are kept.
 
+use crate::JsonExt;
 use serde_json::{Map, Value};
 use std::collections::HashMap;
 
 /// The words from Kubernetes component names, which are not sensitive and are kept.
-const PRESERVED_TOKENS: [&str; 44] = [
-    "component",
-    "tier",
-    "app",
-    "name",
-    "pod",
-    "template",
-    "hash",
-    "revision",
-    "role",
-    "job",
-    "addon",
-    "kube",
-    "system",
-    "public",
-    "node",
-    "lease",
-    "default",
-    "etcd",
-    "apiserver",
-    "controller",
-    "manager",
-    "scheduler",
-    "proxy",
-    "coredns",
-    "dns",
-    "kubernetes",
-    "cluster",
-    "critical",
-    "k8s",
-    "io",
-    "registry",
-    "pvc",
-    "csi",
-    "data",
-    "cp",
-    "worker",
-    "master",
-    "control",
-    "plane",
-    "zone",
-    "region",
-    "linux",
-    "amd64",
-    "arm64",
-];
+const PRESERVED_TOKENS: &str = "\
+component tier app name pod template hash revision role job addon kube system public node lease default \
+etcd apiserver controller manager scheduler proxy coredns dns kubernetes cluster critical k8s io registry \
+pvc csi data cp worker master control plane zone region linux amd64 arm64 true false";
 /// The domains whose label and annotation keys are kept. Their values are still anonymized.
 const WELL_KNOWN_DOMAINS: [&str; 5] =
     ["kubernetes.io", "k8s.io", "pitstop.dev", "karpenter.sh", "nvidia.com"];
@@ -107,7 +66,7 @@ impl Anonymizer {
 
     fn anonymize_token(&mut self, token: &str) -> String {
         let is_version = token.trim_start_matches('v').chars().all(|ch| ch.is_ascii_digit());
-        if is_version || PRESERVED_TOKENS.contains(&token) || token == "true" || token == "false" {
+        if is_version || PRESERVED_TOKENS.split(' ').any(|word| word == token) {
             return token.to_owned();
         }
         let next = self.pseudonyms.len();
@@ -136,10 +95,8 @@ impl Anonymizer {
         // A taint, a toleration or a selector expression.
         let is_rule =
             fields.contains_key("key") && (fields.contains_key("operator") || fields.contains_key("effect"));
-        let is_builtin_kind = fields
-            .get("apiVersion")
-            .and_then(Value::as_str)
-            .is_some_and(|version| !is_custom_api_version(version));
+        let version = fields.get("apiVersion").and_then(Value::as_str);
+        let is_builtin_kind = version.is_some_and(|version| !is_custom_api_version(version));
         for (field, value) in fields.iter_mut() {
             match value {
                 Value::Object(labels) if LABEL_FIELDS.contains(&field.as_str()) => {
@@ -165,7 +122,7 @@ impl Anonymizer {
                 }
                 Value::Array(items) if field == "finalizers" => {
                     for text in items {
-                        *text = self.anonymize_key(text.as_str().unwrap_or_default()).into();
+                        *text = self.anonymize_key(text.text()).into();
                     }
                 }
                 other => self.anonymize(other),

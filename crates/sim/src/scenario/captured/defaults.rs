@@ -2,6 +2,7 @@
 //! and controllers add them back.
 
 use super::PodOverrides;
+use crate::JsonExt;
 use serde_json::{Map, Value, json};
 
 /// The taints that an admission plugin makes every pod tolerate for five minutes.
@@ -26,16 +27,17 @@ pub fn strip_spec_defaults(spec: &mut Value, owner: &str) {
     if is_daemon && let Some(affinity) = fields.get_mut("affinity") {
         // This affinity pins a DaemonSet pod to its node.
         if affinity["nodeAffinity"][REQUIRED_AFFINITY]["nodeSelectorTerms"][0]["matchFields"].is_array() {
-            affinity["nodeAffinity"].as_object_mut().map(|affinity| affinity.remove(REQUIRED_AFFINITY));
+            affinity["nodeAffinity"].remove_field(REQUIRED_AFFINITY);
         }
         drop_empty(affinity);
     }
     if let Some(Value::Array(entries)) = fields.get_mut("tolerations") {
         entries.retain(|toleration| {
-            let key = toleration["key"].as_str().unwrap_or_default();
+            let key = toleration["key"].text();
             let is_default = toleration["tolerationSeconds"] == 300 && DEFAULT_TOLERATIONS.contains(&key);
-            !(is_default
-                || is_daemon && toleration["value"].is_null() && DAEMON_SET_TOLERATIONS.contains(&key))
+            let is_added =
+                is_daemon && toleration["value"].is_null() && DAEMON_SET_TOLERATIONS.contains(&key);
+            !is_default && !is_added
         });
     }
     if let Some(Value::Array(entries)) = fields.get_mut("volumes") {
@@ -53,7 +55,7 @@ pub fn strip_spec_defaults(spec: &mut Value, owner: &str) {
         }
     }
     for field in ["containers", "initContainers"] {
-        for container in spec[field].as_array_mut().into_iter().flatten() {
+        for container in spec[field].items_mut() {
             drop_empty(container);
         }
     }
@@ -62,13 +64,8 @@ pub fn strip_spec_defaults(spec: &mut Value, owner: &str) {
 
 /// Removes nulls, empty maps and empty lists from a map. It does not recurse, so an `emptyDir: {}` volume is kept.
 fn drop_empty(value: &mut Value) {
-    let is_empty = |value: &Value| {
-        value.is_null()
-            || value.as_object().is_some_and(Map::is_empty)
-            || value.as_array().is_some_and(Vec::is_empty)
-    };
     if let Some(fields) = value.as_object_mut() {
-        fields.retain(|_, value| !is_empty(value));
+        fields.retain(|_, value| !value.is_blank());
     }
 }
 
@@ -87,9 +84,9 @@ pub fn take_overrides(pod: &mut Value) -> Option<PodOverrides> {
         }
         metadata.retain(|_, value| value.as_object().is_none_or(|map| !map.is_empty()));
     }
-    let conditions = status["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let conditions = status["conditions"].items();
     let is_ready = conditions.iter().any(|entry| entry["type"] == "Ready" && entry["status"] == "True");
-    let containers = status["containerStatuses"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let containers = status["containerStatuses"].items();
     let is_steady = containers.iter().all(|entry| entry["ready"] == true && entry["restartCount"] == 0);
     let is_healthy = status["phase"] == "Running" && is_ready && is_steady;
     let status = if is_healthy { Value::Null } else { status };

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use serde_json::{Value, json};
 
 use super::{Capture, derive_uid, node, object_uid, pod, set_owner_uids};
-use crate::Machine;
 use crate::scenario::build::ensure_namespace;
 use crate::scenario::system;
 use crate::store::kinds::build_crd;
@@ -14,8 +13,9 @@ use crate::store::resources::{
 };
 use crate::world::context::Context;
 use crate::world::operated::OPERATED;
-use crate::world::read::{Key, int, is_deleting, items, name, text};
+use crate::world::read::{Key, int, is_deleting, name, text};
 use crate::world::{daemonset, statefulset};
+use crate::{JsonExt, Machine};
 
 /// The label that identifies the revision of a StatefulSet's or DaemonSet's pod.
 const REVISION_LABEL: &str = "controller-revision-hash";
@@ -45,11 +45,8 @@ pub fn create_objects(context: &Context, capture: &Capture) {
         let spec = resolve_pod_spec(context, &metadata, &capture.specs[pods.spec]);
         // A running kubelet creates its static pods itself.
         let is_static = pod::is_kubeadm_static(pods);
-        for captured in pods
-            .each
-            .iter()
-            .filter(|captured| !(is_static && context.machines.get(&captured.1).is_some_and(Machine::is_on)))
-        {
+        let is_on = |node: &String| context.machines.get(node).is_some_and(Machine::is_on);
+        for captured in pods.each.iter().filter(|captured| !(is_static && is_on(&captured.1))) {
             let count = pods_per_node.entry(&captured.1).or_default();
             *count += 1;
             let object = pod::build_pod(context, &metadata, &spec, captured, *count, capture);
@@ -69,10 +66,8 @@ fn create_object(context: &Context, mut object: Value) {
     let kind = text(&object, "/kind").to_owned();
     let Some(resource) = context.store.kinds().find_kind(text(&object, "/apiVersion"), &kind) else { return };
     object["metadata"]["uid"] = object_uid(&object).into();
-    if *resource == NAMESPACES
-        && let Some(metadata) = object["metadata"].as_object_mut()
-    {
-        metadata.remove("deletionTimestamp");
+    if *resource == NAMESPACES {
+        object["metadata"].remove_field("deletionTimestamp");
     }
     let namespace = text(&object, "/metadata/namespace").to_owned();
     set_owner_uids(&mut object["metadata"], &namespace);
@@ -185,11 +180,10 @@ pub fn restore_restart_counts(context: &Context, capture: &Capture) {
     for pods in capture.pods.iter().filter(|pods| pod::is_kubeadm_static(pods)) {
         for captured in &pods.each {
             let Some(overrides) = &captured.3 else { continue };
-            let captured_status =
-                &items(&overrides.status, "/containerStatuses").first().cloned().unwrap_or_default();
+            let captured_status = &overrides.status["containerStatuses"][0];
             let Some(count) = int(captured_status, "/restartCount") else { continue };
             context.modify(&PODS, &Key::new("kube-system", &captured.0), |pod| {
-                for status in pod["status"]["containerStatuses"].as_array_mut().into_iter().flatten() {
+                for status in pod["status"]["containerStatuses"].items_mut() {
                     status["restartCount"] = count.into();
                     status["lastState"] = captured_status["lastState"].clone();
                 }

@@ -11,6 +11,7 @@ mod pod;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -19,7 +20,9 @@ pub use import::{create_objects, restore_restart_counts};
 pub(super) use node::node_specs;
 
 use super::{ClusterSpec, Scenario, Size, Span};
+use crate::JsonExt;
 use crate::etcd::EtcdSpec;
+use crate::store::clock;
 use crate::world::read::{name, text};
 
 /// The version of the capture format that this program writes, and the newest that it reads.
@@ -145,10 +148,8 @@ impl Capture {
         if lines > 0 && line_count != lines + 1 {
             let problem =
                 if line_count > lines { "the file has extra lines" } else { "the file is truncated" };
-            return Err(format!(
-                "{problem}: expected {lines} lines after the header, found {}",
-                line_count - 1
-            ));
+            let found = line_count - 1;
+            return Err(format!("{problem}: expected {lines} lines after the header, found {found}"));
         }
         // Pods come last and every cluster has some, so a file without pods is truncated.
         if lines == 0 && capture.pods.is_empty() && capture.of_kind("Pod").next().is_none() {
@@ -177,10 +178,8 @@ impl Capture {
                 }
                 self.objects.push(object);
             }
-            Line::Pods(pods) => {
-                self.spec(pods.spec)?;
-                self.pods.push(pods);
-            }
+            Line::Pods(pods) if pods.spec < self.specs.len() => self.pods.push(pods),
+            Line::Pods(pods) => return Err(format!("spec {} is used before it is defined", pods.spec)),
         }
         Ok(())
     }
@@ -196,10 +195,6 @@ impl Capture {
             *slot = Value::clone(spec);
         }
         None
-    }
-
-    fn spec(&self, number: usize) -> Result<&Arc<Value>, String> {
-        self.specs.get(number).ok_or_else(|| format!("spec {number} is used before it is defined"))
     }
 
     /// Returns the objects of the given kind.
@@ -240,6 +235,12 @@ impl Capture {
         }
     }
 
+    /// Returns how long before the capture `time` was, or zero if that is unknown or negative.
+    fn age_of(&self, time: &str) -> Duration {
+        let times = clock::parse(&self.header.taken).zip(clock::parse(time));
+        times.and_then(|(taken, time)| taken.duration_since(time).try_into().ok()).unwrap_or_default()
+    }
+
     /// Returns the etcd version from the image tag of an etcd pod.
     fn etcd_version(&self) -> Option<String> {
         let is_member = |pods: &&PodGroup| text(&pods.metadata, "/labels/component") == "etcd";
@@ -264,17 +265,14 @@ impl Capture {
 /// Derives a UID from an object's kind, namespace and name, so that references in the file do not need one.
 fn derive_uid(kind: &str, namespace: &str, name: &str) -> String {
     use sha2::{Digest, Sha256};
-    let digest: String = Sha256::digest(format!("{kind}/{namespace}/{name}"))
-        .iter()
-        .take(16)
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let digest = Sha256::digest(format!("{kind}/{namespace}/{name}"));
+    let digest: String = digest[..16].iter().map(|byte| format!("{byte:02x}")).collect();
     format!("{}-{}-4{}-a{}-{}", &digest[..8], &digest[8..12], &digest[13..16], &digest[17..20], &digest[20..])
 }
 
 /// Sets the UID of each owner reference in `metadata` to the owner's derived UID.
 fn set_owner_uids(metadata: &mut Value, namespace: &str) {
-    for owner in metadata["ownerReferences"].as_array_mut().into_iter().flatten() {
+    for owner in metadata["ownerReferences"].items_mut() {
         let kind = text(owner, "/kind").to_owned();
         let owner_namespace = if kind == "Node" { "" } else { namespace };
         owner["uid"] = derive_uid(&kind, owner_namespace, text(owner, "/name")).into();

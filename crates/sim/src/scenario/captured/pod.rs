@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{Capture, Pod, PodGroup};
-use crate::store::clock;
+use crate::JsonExt;
 use crate::world::context::Context;
 use crate::world::nodes::pod_prefix;
 use crate::world::pods::{self, BEHAVIOUR};
@@ -61,23 +61,21 @@ pub(super) fn build_pod(
             object["status"]["podIP"] = address.clone().into();
             object["status"]["podIPs"] = json!([{ "ip": address }]);
         }
-        preserve_failure(&mut object, &capture.header.taken);
+        preserve_failure(&mut object, capture);
     }
-    if let Some(extra_metadata) = overrides.as_ref().and_then(|overrides| overrides.metadata.as_object()) {
-        for (field, value) in extra_metadata {
-            object["metadata"][field] = value.clone();
-        }
+    for (field, value) in overrides.iter().flat_map(|overrides| overrides.metadata.fields()) {
+        object["metadata"][field] = value.clone();
     }
     object["status"]["qosClass"] = "Burstable".into();
     object
 }
 
 /// Annotates a crash-looping or long-unready pod so that it does not recover in the simulation.
-fn preserve_failure(pod: &mut Value, taken: &str) {
+fn preserve_failure(pod: &mut Value, capture: &Capture) {
     let is_crash_looping = |status: &Value| text(status, "/state/waiting/reason") == "CrashLoopBackOff";
     let behavior = if items(pod, "/status/containerStatuses").iter().any(is_crash_looping) {
         ("crash", "true")
-    } else if is_ready(pod) || !matches!(phase(pod), "Running" | "Pending") || !is_stuck(pod, taken) {
+    } else if is_ready(pod) || !matches!(phase(pod), "Running" | "Pending") || !is_stuck(pod, capture) {
         return;
     } else if phase(pod) == "Running" {
         ("ready", FOREVER)
@@ -87,11 +85,8 @@ fn preserve_failure(pod: &mut Value, taken: &str) {
     pod["metadata"]["annotations"][format!("{BEHAVIOUR}{}", behavior.0)] = behavior.1.into();
 }
 
-fn is_stuck(pod: &Value, taken: &str) -> bool {
+fn is_stuck(pod: &Value, capture: &Capture) -> bool {
     let changed = condition(pod, "Ready").map_or("", |ready| text(ready, "/lastTransitionTime"));
     let since = if changed.is_empty() { text(pod, "/metadata/creationTimestamp") } else { changed };
-    let elapsed =
-        clock::parse(taken).zip(clock::parse(since)).map(|(taken, since)| taken.duration_since(since));
-    elapsed
-        .is_some_and(|elapsed| elapsed.as_secs() >= STUCK_THRESHOLD.as_secs().try_into().unwrap_or_default())
+    capture.age_of(since) >= STUCK_THRESHOLD
 }

@@ -43,7 +43,9 @@ pub fn start_cluster(scenario: &Scenario, speed: f64) -> Harness {
     populate(&store, scenario, &machines, &|_| ());
     let (quorum, receiver) = watch::channel(true);
     let faults = crate::api::faults::Faults::new();
-    let world = start(store.clone(), &machines, scenario, pace, receiver, faults.clone(), cancel.clone());
+    let mut context = super::Context::new(store.clone(), &machines, scenario, pace);
+    context.faults = faults.clone();
+    let world = start(context, &machines, scenario, receiver, &cancel);
     Harness { store, machines, world, quorum, _cancel_guard: cancel.drop_guard() }
 }
 
