@@ -67,7 +67,7 @@ pub struct Provisioner(Arc<ReplaceFn>);
 
 impl Default for Provisioner {
     fn default() -> Self {
-        Self::new(|_| Err("nobody makes machines here".to_owned()))
+        Self::new(|_| Err("this simulator has no provisioner".to_owned()))
     }
 }
 

@@ -72,7 +72,7 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
     let is_supported = offered.split(',').any(|protocol| protocol.trim() == PROTOCOL);
     let key = call.header("sec-websocket-key").filter(|_| is_supported);
     let (Some(key), Some((upgrade, guard))) = (key, call.take_upgrade()) else {
-        return Err(Status::bad_request(format!("unable to upgrade: only {PROTOCOL} is spoken here")));
+        return Err(Status::bad_request(format!("unable to upgrade: only {PROTOCOL} is supported")));
     };
     let ports_param = call.param("ports").unwrap_or_default();
     let ports: Vec<u16> = ports_param.split(',').filter_map(|port| port.parse().ok()).collect();
@@ -101,7 +101,7 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
         drop(guard);
     });
     let accept = HeaderValue::from_str(&derive_accept_key(key.as_bytes()));
-    let accept = accept.map_err(|_| Status::bad_request("the key of the WebSocket is none"))?;
+    let accept = accept.map_err(|_| Status::bad_request("invalid WebSocket key"))?;
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let headers = response.headers_mut();

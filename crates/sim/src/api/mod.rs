@@ -71,7 +71,7 @@ pub struct Options {
     pub version: String,
     /// Whether etcd has quorum. If `None`, it always does.
     pub quorum: Option<signal::Receiver<bool>>,
-    /// Whether etcd accepts writes; none means always.
+    /// Whether etcd accepts writes. If `None`, it always does.
     pub writable: Option<signal::Receiver<bool>>,
     /// How long a request waits for etcd before it fails.
     pub etcd_timeout: Duration,

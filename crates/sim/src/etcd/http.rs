@@ -54,7 +54,8 @@ pub async fn respond(ensemble: &Ensemble, node: &str, path: &str) -> (u16, Strin
     let mut text = String::new();
     if query.contains("verbose") || !is_healthy {
         for (name, passed) in checks {
-            text += &if passed { format!("[+]{name} ok\n") } else { format!("[-]{name} failed: not well\n") };
+            text +=
+                &if passed { format!("[+]{name} ok\n") } else { format!("[-]{name} failed: unhealthy\n") };
         }
     }
     text.push_str(if is_healthy { "ok\n" } else { "health check failed\n" });

@@ -176,7 +176,7 @@ impl Handler for SessionHandler {
     async fn shell_request(&mut self, channel: ChannelId, session: &mut Session) -> SshResult<()> {
         session.channel_success(channel)?;
         let handle = session.handle();
-        let output = Output::failure(255, "This host is simulated: it runs commands, it has no login shell.");
+        let output = Output::failure(255, "This simulated host runs commands but has no login shell.");
         tokio::spawn(async move { send_output(&handle, channel, output).await });
         Ok(())
     }

@@ -40,7 +40,7 @@ pub fn systemctl(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
             Output::default()
         }
         Some((verb, _)) => Output::failure(1, format!("Unknown command verb '{verb}'.")),
-        None => Output::failure(1, "systemctl: a verb is needed"),
+        None => Output::failure(1, "systemctl: a command is required"),
     }
 }
 

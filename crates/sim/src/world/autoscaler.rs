@@ -49,8 +49,7 @@ fn reconcile_scale(context: &mut Context, key: &Key, hpa: &Object) {
     let desired = if current == 0 { 0 } else { load.clamp(min_replicas, max_replicas.max(min_replicas)) };
     if desired != current {
         context.modify(resource, &target_key, |owner| owner["spec"]["replicas"] = desired.into());
-        let reason =
-            if desired > current { "below Spec.MinReplicas" } else { "above what the load asks for" };
+        let reason = if desired > current { "below Spec.MinReplicas" } else { "above target" };
         let message = format!("New size: {desired}; reason: Current number of replicas {reason}");
         context.record_normal(hpa, "SuccessfulRescale", &message, COMPONENT);
     }
