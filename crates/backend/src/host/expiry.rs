@@ -200,7 +200,7 @@ fn parse_not_after(der: &[u8]) -> Option<Stamp> {
     let digits = text.strip_suffix('Z')?;
     let full = match (tag, digits.len()) {
         // In `UTCTime`, years from 50 on are in the 1900s.
-        (0x17, 12) => format!("{}{digits}", if digits[..2] < *"50" { "20" } else { "19" }),
+        (0x17, 12) => format!("{}{digits}", if digits < "50" { "20" } else { "19" }),
         (0x18, 14) => digits.to_owned(),
         _ => return None,
     };
@@ -290,5 +290,19 @@ mod tests {
         let (blocks, text) = evaluate("garbage PLANTED", KUBEADM).expect("not understood");
         assert!(!blocks && !text.contains("PLANTED"), "{text}");
         assert_eq!(parse_not_after(&[0x30, 0x82, 0xff, 0xff]), None);
+    }
+
+    #[test]
+    fn rejects_expiry_with_multi_byte_character() {
+        let element =
+            |tag: u8, contents: &[u8]| [&[tag, u8::try_from(contents.len()).unwrap()], contents].concat();
+        let parse = |time: &str| {
+            let validity = [element(0x17, b""), element(0x17, time.as_bytes())].concat();
+            let signed = [element(0x02, b"").repeat(3), element(0x30, &validity)].concat();
+            parse_not_after(&element(0x30, &element(0x30, &signed)))
+        };
+        assert_eq!(parse("4é231235959Z"), None);
+        assert_eq!(parse("491231235959Z"), Stamp::parse("2049-12-31T23:59:59Z"));
+        assert_eq!(parse("500101000000Z"), Some(Stamp(-631_152_000_000)));
     }
 }
