@@ -22,6 +22,8 @@ pub(super) const LEASE_NAME: &str = "pitstop";
 /// The timeout for a renewal. A slower one is abandoned, so that it can be retried before the lease expires.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How often a handover request is sent before a conflict is reported.
+const MAX_HANDOVER_ATTEMPTS: u32 = 4;
 /// The namespace of the kubelets' heartbeat Leases.
 pub(super) const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 
@@ -188,7 +190,9 @@ impl Cluster {
     ) -> Result<(), LeaseError> {
         permit.check(&Change::TakeLock).map_err(Error::from)?;
         let namespace = self.maintenance_namespace();
+        let mut attempts = 0;
         loop {
+            attempts += 1;
             let Some(wire) = self.fetch_lease_object(namespace).await? else { return Ok(()) };
             match wire.lock() {
                 Some(row) if row.run.as_ref() != Some(run) => return Err(LeaseError::Held(Box::new(row))),
@@ -203,7 +207,7 @@ impl Cluster {
             let request = ApiRequest::merge_patch("request a run handover via Lease", LEASE_NAME, url, &body);
             match self.inner.execute(&request).await {
                 // The lease was renewed concurrently, so read it again.
-                Err(error) if error.kind == FailureKind::Conflict => {}
+                Err(error) if error.kind == FailureKind::Conflict && attempts < MAX_HANDOVER_ATTEMPTS => {}
                 result => return result.map(drop).map_err(LeaseError::Failed),
             }
         }

@@ -189,3 +189,26 @@ async fn release_is_idempotent() {
     *state.lock().unwrap() = Value::Null;
     api.release_lease(&ann, None, &permit).await.expect("it is not there any more");
 }
+
+#[tokio::test]
+async fn handover_request_retries_a_limited_number_of_conflicts() {
+    for (conflicts, patches) in [(3, 4), (4, 4), (100, 4)] {
+        let lease = lease_body(&claim("a", false), "1", clock::now(), 0);
+        let remaining = Arc::new(Mutex::new(0..conflicts));
+        let (api, log) = mock_cluster(move |request: RecordedRequest| {
+            let is_conflict = request.method == "PATCH" && remaining.lock().unwrap().next().is_some();
+            let response = if is_conflict {
+                error_response(409, "Conflict", "modified")
+            } else {
+                json_response(200, &lease)
+            };
+            async move { response }
+        });
+        match api.request_handover(&"a".into(), "ann@desk", &permit(Kind::Reboot, "cp-1")).await {
+            Ok(()) => assert_eq!(conflicts, 3),
+            Err(LeaseError::Failed(error)) => assert!(conflicts > 3 && error.kind == FailureKind::Conflict),
+            Err(other) => panic!("{other:?}"),
+        }
+        assert_eq!(log.count("PATCH", "/leases/pitstop"), patches);
+    }
+}
