@@ -29,6 +29,7 @@ pub struct Packer {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PackerCheckpoint {
     objects: usize,
+    has_pods: bool,
 }
 
 impl Packer {
@@ -46,14 +47,14 @@ impl Packer {
 
     /// Returns the current position for `rollback`.
     pub(super) fn checkpoint(&self) -> PackerCheckpoint {
-        PackerCheckpoint { objects: self.objects.len() }
+        PackerCheckpoint { objects: self.objects.len(), has_pods: !self.pods.is_empty() }
     }
 
-    /// Discards the objects added since `checkpoint`. Pods are read first, so rolling back to the start also discards
-    /// them.
+    /// Discards the objects added since `checkpoint`. All pods come from one list, so they are discarded only if
+    /// the checkpoint precedes it.
     pub(super) fn rollback(&mut self, checkpoint: PackerCheckpoint) {
         self.objects.truncate(checkpoint.objects);
-        if checkpoint.objects == 0 {
+        if !checkpoint.has_pods {
             self.pods.clear();
             self.group_indexes.clear();
             self.timings = Timings::default();
@@ -204,5 +205,26 @@ fn annotate(metadata: &mut Value, annotations: &[(&'static str, String)]) {
         if metadata["annotations"][key].is_null() {
             metadata["annotations"][key] = value.clone().into();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restarted_list_discards_only_its_own_objects() {
+        let mut packer = Packer::new(Header::default());
+        let pod = json!({"kind": "Pod", "metadata": {"name": "web-1"}, "spec": {}});
+        let before_pods = packer.checkpoint();
+        packer.add(pod.clone());
+        packer.rollback(before_pods);
+        assert_eq!(packer.pod_count(), 0);
+
+        packer.add(pod);
+        let after_pods = packer.checkpoint();
+        packer.add(json!({"kind": "Node", "metadata": {"name": "worker-1"}}));
+        packer.rollback(after_pods);
+        assert_eq!((packer.pod_count(), packer.node_count()), (1, 0));
     }
 }
