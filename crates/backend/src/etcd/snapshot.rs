@@ -8,7 +8,8 @@ use crate::clock;
 use crate::store::part::PartFile;
 use crate::store::verify::{SnapshotVerifier, TRAILER_LEN};
 use crate::store::{MemberMeta, SnapshotFile, SnapshotMeta, format_file_timestamp};
-use pitstop_domain::{Change, EtcdView, FailureKind, MemberHealth, MemberRow, NodeName, Permit};
+use pitstop_domain::etcd::Alarm;
+use pitstop_domain::{Change, EtcdView, FailureKind, MemberRow, NodeName, Permit};
 use pitstop_etcd_api::{SnapshotRequest, SnapshotResponse};
 use std::path::Path;
 use std::time::Duration;
@@ -144,17 +145,22 @@ pub(super) async fn with_idle_timeout<T>(
     }
 }
 
+/// Returns whether the errors in a member's status report corruption of that member or of all members.
+fn is_corrupt(member: u64, errors: &[String]) -> bool {
+    let applies = |error: &String| Alarm::parse(error).is_none_or(|alarm| alarm.applies_to(member));
+    errors.iter().any(|error| error.contains("CORRUPT") && applies(error))
+}
+
 /// Selects the member to take a snapshot from.
 ///
 /// Prefers healthy members to those that merely respond (a snapshot does not need quorum), then followers to the
 /// leader, then the highest applied index. Members with a corruption alarm are excluded.
 fn select_source<'a>(view: &'a EtcdView, not_from: Option<&NodeName>) -> Result<&'a MemberRow, Error> {
-    let is_corrupt = |member: &MemberRow| matches!(&member.health, MemberHealth::Unhealthy(problems) if problems.iter().any(|problem| problem.contains("CORRUPT")));
     let is_only_voter = view.members.iter().filter(|member| !member.learner).count() == 1;
     let may_serve = |member: &&MemberRow| {
         member.is_responsive()
             && !member.learner
-            && !is_corrupt(member)
+            && !member.status.as_ref().is_some_and(|status| is_corrupt(member.id, &status.errors))
             && (is_only_voter || not_from.is_none() || member.node.as_ref() != not_from)
     };
     let rank = |member: &&MemberRow| {
@@ -170,4 +176,16 @@ fn select_source<'a>(view: &'a EtcdView, not_from: Option<&NodeName>) -> Result<
             format!("no member{exclusion} can provide a snapshot"),
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn corruption_applies_to_the_member_that_the_alarm_names() {
+        let errors = ["memberID:1 alarm:CORRUPT".to_owned(), "memberID:2 alarm:NOSPACE".to_owned()];
+        assert!(is_corrupt(1, &errors) && !is_corrupt(2, &errors));
+        assert!(is_corrupt(2, &["alarm:CORRUPT".to_owned()]));
+    }
 }

@@ -82,7 +82,7 @@ impl Cluster {
             let Some(current) = wire.into_row() else {
                 return Err(conflict_error(op, node, "invalid Node object"));
             };
-            ensure_unchanged(op, node, &current)?;
+            ensure_unchanged(op, cordon, node, &current)?;
             if !cordon && !current.cordoned && !has_annotations {
                 return Ok(current);
             }
@@ -151,7 +151,7 @@ fn remove_autoscaler_guards(node: &NodeWire) -> Map<String, Value> {
 }
 
 /// Fails with a conflict if the node was replaced or its cordon changed since `row` was read.
-fn ensure_unchanged(op: &'static str, row: &NodeRow, current: &NodeRow) -> Result<(), Error> {
+fn ensure_unchanged(op: &'static str, cordon: bool, row: &NodeRow, current: &NodeRow) -> Result<(), Error> {
     if current.uid != row.uid {
         return Err(conflict_error(op, row, "the node was replaced"));
     }
@@ -161,7 +161,7 @@ fn ensure_unchanged(op: &'static str, row: &NodeRow, current: &NodeRow) -> Resul
     match (row.cordoned, current.cordoned) {
         (false, true) => Err(conflict_error(op, row, &format!("{} has since cordoned it", holder(current)))),
         // An uncordon has nothing left to do here, but a cordon was confirmed against a state that no longer holds.
-        (true, false) if op == "cordon" => Err(conflict_error(op, row, "it has since been uncordoned")),
+        (true, false) if cordon => Err(conflict_error(op, row, "it has since been uncordoned")),
         (true, true) if cordon_run_id(row) != cordon_run_id(current) => {
             Err(conflict_error(op, row, &format!("{} has since cordoned it again", holder(current))))
         }

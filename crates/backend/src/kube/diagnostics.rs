@@ -31,10 +31,10 @@ impl Cluster {
             .query("fieldSelector", &format!("involvedObject.kind={kind},involvedObject.name={name}"))
             .with_fixed_timeout(REQUEST_TIMEOUT);
         let events: Items<EventWire> = self.inner.fetch(&request).await?;
-        let lines = events.items.into_iter().filter_map(EventWire::into_row).map(|row| row.line);
         // `Scheduled` never explains why a pod is not starting, and a warning is more useful than normal startup
         // Events.
-        let lines = lines.filter(|line| !line.text.starts_with("Scheduled "));
+        let events = events.items.into_iter().filter(|event| event.reason != "Scheduled");
+        let lines = events.filter_map(EventWire::into_row).map(|row| row.line);
         let priority = |line: &LogLine| (kind == "Pod" && line.level == Level::Warn, line.at);
         Ok(lines.max_by_key(priority).map(|line| redact_and_truncate(&line.text)))
     }

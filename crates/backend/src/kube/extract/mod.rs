@@ -20,8 +20,7 @@ const PAGE_SIZE: &str = "500";
 /// A resource kind to export.
 #[derive(Debug, Clone, Copy)]
 pub struct ListSource {
-    /// The operation name for errors, such as `list nodes`.
-    op: &'static str,
+    label: &'static str,
     /// The `apiVersion` of the objects.
     pub api_version: &'static str,
     pub kind: &'static str,
@@ -31,13 +30,13 @@ pub struct ListSource {
 }
 
 const fn list_source(
-    op: &'static str,
+    label: &'static str,
     api_version: &'static str,
     kind: &'static str,
     plural: &'static str,
     fields: &'static str,
 ) -> ListSource {
-    ListSource { op, api_version, kind, plural, fields }
+    ListSource { label, api_version, kind, plural, fields }
 }
 
 const METADATA_FIELDS: &str = "metadata(name namespace labels annotations creationTimestamp deletionTimestamp \
@@ -50,7 +49,7 @@ const POD_SPEC_FIELDS: &str = "spec(containers(name image ports(containerPort ho
 
 /// The source for pods.
 pub const POD_SOURCE: ListSource = list_source(
-    "list pods",
+    "pods",
     "v1",
     "Pod",
     "pods",
@@ -61,7 +60,7 @@ pub const POD_SOURCE: ListSource = list_source(
 
 /// The source for the `Killing` Events of pods.
 pub const EVENT_SOURCE: ListSource = list_source(
-    "list pod events",
+    "pod events",
     "v1",
     "Event",
     "events?fieldSelector=reason%3DKilling",
@@ -71,7 +70,7 @@ pub const EVENT_SOURCE: ListSource = list_source(
 /// The sources for all other kinds, in the order they are written.
 pub const SOURCES: &[ListSource] = &[
     list_source(
-        "list CustomResourceDefinitions",
+        "CustomResourceDefinitions",
         "apiextensions.k8s.io/v1",
         "CustomResourceDefinition",
         "customresourcedefinitions",
@@ -79,7 +78,7 @@ pub const SOURCES: &[ListSource] = &[
          versions(name served storage subresources(status scale(specReplicasPath statusReplicasPath))))",
     ),
     list_source(
-        "list nodes",
+        "nodes",
         "v1",
         "Node",
         "nodes",
@@ -88,29 +87,29 @@ pub const SOURCES: &[ListSource] = &[
          nodeInfo(architecture operatingSystem kernelVersion osImage containerRuntimeVersion kubeletVersion))",
     ),
     list_source(
-        "list CSI nodes",
+        "CSI nodes",
         "storage.k8s.io/v1",
         "CSINode",
         "csinodes",
         "spec(drivers(name allocatable topologyKeys))",
     ),
-    list_source("list namespaces", "v1", "Namespace", "namespaces", "status(phase)"),
+    list_source("namespaces", "v1", "Namespace", "namespaces", "status(phase)"),
     list_source(
-        "list PriorityClasses",
+        "PriorityClasses",
         "scheduling.k8s.io/v1",
         "PriorityClass",
         "priorityclasses",
         "value globalDefault preemptionPolicy",
     ),
     list_source(
-        "list StorageClasses",
+        "StorageClasses",
         "storage.k8s.io/v1",
         "StorageClass",
         "storageclasses",
         "provisioner reclaimPolicy volumeBindingMode allowVolumeExpansion allowedTopologies",
     ),
     list_source(
-        "list PersistentVolumes",
+        "PersistentVolumes",
         "v1",
         "PersistentVolume",
         "persistentvolumes",
@@ -119,35 +118,35 @@ pub const SOURCES: &[ListSource] = &[
          vsphereVolume(none)) status(phase)",
     ),
     list_source(
-        "list PersistentVolumeClaims",
+        "PersistentVolumeClaims",
         "v1",
         "PersistentVolumeClaim",
         "persistentvolumeclaims",
         "spec(accessModes storageClassName volumeName resources(requests)) status(phase capacity accessModes)",
     ),
     list_source(
-        "list Services",
+        "Services",
         "v1",
         "Service",
         "services",
         "spec(type selector ports(name port protocol targetPort))",
     ),
     list_source(
-        "list Deployments",
+        "Deployments",
         "apps/v1",
         "Deployment",
         "deployments",
         "spec(replicas selector strategy minReadySeconds paused revisionHistoryLimit template(metadata(labels annotations) PODS))",
     ),
     list_source(
-        "list ReplicaSets",
+        "ReplicaSets",
         "apps/v1",
         "ReplicaSet",
         "replicasets",
         "spec(replicas selector minReadySeconds template(metadata(labels annotations) PODS)) status(replicas)",
     ),
     list_source(
-        "list StatefulSets",
+        "StatefulSets",
         "apps/v1",
         "StatefulSet",
         "statefulsets",
@@ -156,14 +155,14 @@ pub const SOURCES: &[ListSource] = &[
          template(metadata(labels annotations) PODS)) status(updateRevision)",
     ),
     list_source(
-        "list DaemonSets",
+        "DaemonSets",
         "apps/v1",
         "DaemonSet",
         "daemonsets",
         "spec(selector updateStrategy minReadySeconds template(metadata(labels annotations) PODS))",
     ),
     list_source(
-        "list Jobs",
+        "Jobs",
         "batch/v1",
         "Job",
         "jobs",
@@ -172,7 +171,7 @@ pub const SOURCES: &[ListSource] = &[
          conditions(type status reason lastTransitionTime))",
     ),
     list_source(
-        "list CronJobs",
+        "CronJobs",
         "batch/v1",
         "CronJob",
         "cronjobs",
@@ -180,35 +179,35 @@ pub const SOURCES: &[ListSource] = &[
          status(lastScheduleTime lastSuccessfulTime)",
     ),
     list_source(
-        "list PodDisruptionBudgets",
+        "PodDisruptionBudgets",
         "policy/v1",
         "PodDisruptionBudget",
         "poddisruptionbudgets",
         "spec(minAvailable maxUnavailable selector unhealthyPodEvictionPolicy)",
     ),
     list_source(
-        "list HorizontalPodAutoscalers",
+        "HorizontalPodAutoscalers",
         "autoscaling/v2",
         "HorizontalPodAutoscaler",
         "horizontalpodautoscalers",
         "spec(minReplicas maxReplicas scaleTargetRef)",
     ),
     list_source(
-        "list Leases",
+        "Leases",
         "coordination.k8s.io/v1",
         "Lease",
         "namespaces/kube-system/leases",
         "spec(holderIdentity leaseDurationSeconds acquireTime renewTime leaseTransitions)",
     ),
     list_source(
-        "list validating webhooks",
+        "validating webhooks",
         "admissionregistration.k8s.io/v1",
         "ValidatingWebhookConfiguration",
         "validatingwebhookconfigurations",
         WEBHOOK_FIELDS,
     ),
     list_source(
-        "list mutating webhooks",
+        "mutating webhooks",
         "admissionregistration.k8s.io/v1",
         "MutatingWebhookConfiguration",
         "mutatingwebhookconfigurations",
@@ -267,9 +266,9 @@ impl ListSource {
         format!("/{root}/{}/{}", self.api_version, self.plural)
     }
 
-    /// Returns the display name of the kind, such as `volume claims`.
+    /// Returns the display name of the kind, such as `CSI nodes`.
     pub fn label(&self) -> &'static str {
-        self.op.strip_prefix("list ").unwrap_or(self.op)
+        self.label
     }
 }
 
@@ -291,7 +290,8 @@ impl Cluster {
         let mask = source.field_mask().into_list_mask();
         let (mut token, mut is_paged) = (String::new(), true);
         loop {
-            let mut request = ApiRequest::list(source.op, source.path());
+            let mut request = ApiRequest::list("list", source.path());
+            request.target = source.label.to_owned();
             if is_paged {
                 request = request.query("limit", PAGE_SIZE);
             }
@@ -310,7 +310,7 @@ impl Cluster {
             };
             let page = mask.deserialize(&mut serde_json::Deserializer::from_slice(&response.body));
             let mut page = page.map_err(|error| {
-                Error::new(FailureKind::Unexpected, source.op, "", "invalid response")
+                Error::new(FailureKind::Unexpected, request.op, source.label, "invalid response")
                     .because(error.to_string())
             })?;
             if let Value::Array(items) = page["items"].take() {
@@ -351,5 +351,14 @@ mod tests {
             }
             assert!(!["Secret", "ConfigMap"].contains(&source.kind));
         }
+    }
+
+    #[tokio::test]
+    async fn errors_name_the_kind() {
+        use crate::kube::testing::{error_response, mock_cluster};
+        let (api, _) = mock_cluster(|_| async { error_response(400, "BadRequest", "no") });
+        let error = api.extract(&EVENT_SOURCE, &mut drop).await.unwrap_err();
+        assert_eq!(error.to_failure().message, "could not list pod events");
+        assert_eq!(EVENT_SOURCE.label(), "pod events");
     }
 }

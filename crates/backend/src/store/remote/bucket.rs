@@ -59,7 +59,7 @@ pub(super) fn build_client(bucket: &Bucket, s3: &S3Options) -> Result<Box<dyn Ob
             .build()
             .map(|store| Box::new(store) as _),
     };
-    built.map_err(|error| errors::from_store_error("open", bucket, &error))
+    built.map_err(|error| errors::from_build_error(bucket, &error))
 }
 
 /// Uploads a file, verifies it by reading it back, and only then writes its sidecar.
@@ -125,10 +125,10 @@ impl Transfer<'_> {
         let result = async { self.store.get(key).await?.bytes().await };
         match result.await {
             Ok(text) => Ok(Some(text)),
+            Err(ref error @ object_store::Error::NotFound { .. }) if !errors::is_missing_bucket(error) => {
+                Ok(None)
+            }
             Err(error) => match self.map_error(&error) {
-                error if error.kind == FailureKind::NotFound && !errors::is_missing_bucket(&error) => {
-                    Ok(None)
-                }
                 // Without permission to list the bucket, a missing key is reported as forbidden.
                 error if error.kind == FailureKind::Forbidden => Ok(None),
                 error => Err(error),

@@ -7,13 +7,17 @@ use super::command::CredentialsError;
 use super::location::Scheme;
 use crate::Error;
 use crate::error::{error_chain, root_cause};
-use pitstop_domain::FailureKind;
-
-const NO_BUCKET: &str = "bucket not found";
 
 /// Returns whether `error` reports that the bucket does not exist.
-pub(super) fn is_missing_bucket(error: &Error) -> bool {
-    error.message == NO_BUCKET
+pub(super) fn is_missing_bucket(error: &object_store::Error) -> bool {
+    matches!(extract_code(&full_message(error)).as_deref(), Some("NoSuchBucket" | "ContainerNotFound"))
+}
+
+/// Converts the failure to build a client, which means that its settings or credentials are incomplete.
+pub(super) fn from_build_error(bucket: &Bucket, error: &object_store::Error) -> Error {
+    // Quoted text may be part of a key.
+    let message = root_cause(error).to_string();
+    missing_credentials(bucket, &strip_body(message.split(['"', '`', '\'']).next().unwrap_or_default()))
 }
 
 /// Converts a failed request into an error for the operation `op`.
@@ -42,9 +46,7 @@ pub(super) fn from_store_error(op: &'static str, bucket: &Bucket, error: &object
             fail(FailureKind::Forbidden, &with_code("authenticated, but access was denied"))
                 .hint("grant permission to write, read and delete objects under the prefix")
         }
-        E::NotFound { .. } if matches!(code.as_deref(), Some("NoSuchBucket" | "ContainerNotFound")) => {
-            fail(FailureKind::NotFound, NO_BUCKET)
-        }
+        E::NotFound { .. } if is_missing_bucket(error) => fail(FailureKind::NotFound, "bucket not found"),
         E::NotFound { .. } => fail(FailureKind::NotFound, &with_code("not found")),
         E::AlreadyExists { .. } | E::Precondition { .. } => {
             fail(FailureKind::Conflict, "object already exists; not overwriting")
@@ -69,12 +71,6 @@ fn classify_other_error(
     if let Some(code) = code {
         return fail(FailureKind::Unexpected, format!("object storage returned {code}"));
     }
-    if op == "open" {
-        // Quoted text may be part of a key.
-        let message = root_cause(error).to_string();
-        let message = strip_body(message.split(['"', '`', '\'']).next().unwrap_or_default());
-        return missing_credentials(bucket, &message);
-    }
     let root = root_cause(error);
     if let Some(reason) = root.downcast_ref::<CredentialsError>() {
         return fail(FailureKind::Unauthorized, format!("no credentials: {reason}"))
@@ -87,7 +83,7 @@ fn classify_other_error(
     }
     let is_transport =
         root.downcast_ref::<std::io::Error>().is_some() || root.downcast_ref::<hyper::Error>().is_some();
-    if is_transport || message.contains("no response within") || message.contains("dns error") {
+    if is_transport || message.contains("dns error") {
         return fail(
             FailureKind::Unreachable,
             format!("object storage unreachable or connection lost: {message}"),
@@ -166,6 +162,7 @@ fn credentials_hint(bucket: &Bucket) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pitstop_domain::FailureKind;
 
     fn bucket() -> Bucket {
         Bucket { scheme: Scheme::S3, name: "b".into(), prefix: String::new() }
@@ -198,13 +195,9 @@ mod tests {
 
     #[test]
     fn distinguishes_missing_bucket_from_missing_object() {
-        let not_found = |body: &str| {
-            from_store_error(
-                "copy",
-                &bucket(),
-                &object_store::Error::NotFound { path: "x".into(), source: body.into() },
-            )
-        };
+        let not_found = |body: &str| object_store::Error::NotFound { path: "x".into(), source: body.into() };
+        let error = from_store_error("copy", &bucket(), &not_found("<Code>NoSuchBucket</Code>"));
+        assert_eq!((error.kind, error.message.as_str()), (FailureKind::NotFound, "bucket not found"));
         assert!(is_missing_bucket(&not_found("<Code>NoSuchBucket</Code>")));
         assert!(is_missing_bucket(&not_found("<Code>ContainerNotFound</Code>")));
         assert!(!is_missing_bucket(&not_found("<Code>NoSuchKey</Code>")));
@@ -214,7 +207,7 @@ mod tests {
     fn incomplete_credentials_error_omits_secrets() {
         let message = "invalid type: string \"s3cr3t\", expected a map".to_owned();
         let error = object_store::Error::Generic { store: "GCS", source: message.into() };
-        let error = from_store_error("open", &Bucket { scheme: Scheme::Gs, ..bucket() }, &error);
+        let error = from_build_error(&Bucket { scheme: Scheme::Gs, ..bucket() }, &error);
         assert!(error.to_string().contains("incomplete credentials: invalid type: string"), "{error}");
         assert!(!format!("{error:?}").contains("s3cr3t"), "{error:?}");
         assert!(error.hint.is_some_and(|hint| hint.contains("GOOGLE_APPLICATION_CREDENTIALS")));
@@ -230,5 +223,16 @@ mod tests {
         );
         assert_eq!(error.kind, FailureKind::Unreachable);
         assert!(error.to_string().contains("connection lost"), "{error}");
+    }
+
+    #[test]
+    fn classifies_timeout_by_type_not_by_message() {
+        use object_store::client::{HttpError, HttpErrorKind};
+        let kind = |source| {
+            from_store_error("copy", &bucket(), &object_store::Error::Generic { store: "S3", source }).kind
+        };
+        let timeout = std::io::Error::new(std::io::ErrorKind::TimedOut, "any wording");
+        assert_eq!(kind(HttpError::new(HttpErrorKind::Timeout, timeout).into()), FailureKind::Unreachable);
+        assert_eq!(kind("no response within 5s".into()), FailureKind::Unexpected);
     }
 }
