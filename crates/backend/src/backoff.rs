@@ -1,4 +1,4 @@
-//! Pauses between attempts: doubled up to a limit, with jitter, so that many watches do not come back in step.
+//! Exponential backoff with jitter, which keeps many watches from reconnecting at the same time.
 
 use std::time::Duration;
 

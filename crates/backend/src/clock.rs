@@ -10,7 +10,7 @@ struct ClockOrigin {
     real: StdInstant,
 }
 
-#[expect(clippy::disallowed_types, reason = "the difference to tokio's clock is what this file is about")]
+#[expect(clippy::disallowed_types, reason = "measures the offset from tokio's clock")]
 type StdInstant = std::time::Instant;
 
 static ORIGIN: OnceLock<ClockOrigin> = OnceLock::new();

@@ -2,6 +2,7 @@
 
 pub use super::kube::refusal::RefusalClass;
 use pitstop_domain::text::sanitize;
+use pitstop_domain::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, LoginFailure};
 use std::error::Error as StdError;
 use std::fmt;
@@ -60,9 +61,9 @@ impl Error {
         }
     }
 
-    /// Creates a timeout error with the message `WHAT within N s`.
+    /// Creates a timeout error with the message `MESSAGE within 30s`.
     pub fn timeout(op: &'static str, target: impl AsRef<str>, message: &str, limit: Duration) -> Self {
-        Self::new(FailureKind::Timeout, op, target, format!("{message} within {}s", limit.as_secs()))
+        Self::new(FailureKind::Timeout, op, target, format!("{message} within {}", format_duration(limit)))
     }
 
     /// Appends a sanitized cause.

@@ -65,7 +65,7 @@ async fn finds_removed_flag_in_kubelet_drop_in() {
 async fn reports_missing_package_manager() {
     let host = StubHost::new(&[("ls", "exit 2")]);
     let error = host.server.hosts().fetch_software(&test_node()).await.expect_err("no package manager");
-    assert!(error.to_string().contains("none of apt, dnf, yum and zypper"), "{error}");
+    assert!(error.to_string().contains("no supported package manager found"), "{error}");
 }
 
 #[tokio::test]

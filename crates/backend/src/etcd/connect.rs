@@ -267,7 +267,7 @@ impl Etcd {
                 .map_err(|error| fail(FailureKind::Unreachable, &error.to_string())),
             (EtcdRoute::Ssh, Some(hosts), Some(row)) => hosts.tunnel(row, address).await,
             (EtcdRoute::Ssh, ..) => {
-                let reason = "it is not a node of the cluster, so there is no host to go through";
+                let reason = "not a cluster node, so there is no SSH host to tunnel through";
                 Err(fail(FailureKind::Local, reason))
             }
             (EtcdRoute::PortForward, ..) => match (self.inner.kube.get(), &slot.pod) {

@@ -39,7 +39,7 @@ impl Etcd {
         let location = self.location();
         let port = location.as_ref().map_or(Some(DEFAULT_PORT), |location| location.health_port);
         let Some(port) = port else {
-            let reason = "its etcd has no health port that could be read without one";
+            let reason = "etcd has no health port that works without a certificate";
             return Err(no_certificate.clone().because(reason));
         };
         let slots = self.slots();

@@ -130,7 +130,7 @@ impl Etcd {
             })
             .await?;
         let Some(header) = &response.header else {
-            let reason = "its answer has no header";
+            let reason = "the response has no header";
             return Err(Error::new(FailureKind::Unexpected, "get the status of", &slot.label, reason));
         };
         Ok(MemberResponse {

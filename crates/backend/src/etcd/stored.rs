@@ -7,6 +7,7 @@ use crate::Error;
 use crate::store::pages::MemberScanner;
 use futures::future::join_all;
 use pitstop_domain::etcd::stored::StoredMembers;
+use pitstop_domain::time::format_duration;
 use pitstop_domain::{EtcdView, FailureKind};
 use pitstop_etcd_api::SnapshotRequest;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ impl Etcd {
             let slot = self.slot_for_member(member);
             let slot = slot.ok_or_else(|| fail(FailureKind::NotFound, "not on a known node".to_owned()))?;
             let timed_out =
-                |_| fail(FailureKind::Timeout, format!("timed out after {}s", time_limit.as_secs()));
+                |_| fail(FailureKind::Timeout, format!("timed out after {}", format_duration(time_limit)));
             timeout(time_limit, self.read_stored_members(&slot)).await.map_err(timed_out)?
         }))
         .await

@@ -35,7 +35,7 @@ impl Hosts {
             self.run_in_c_locale(&target, &["cat", "/etc/os-release"])
         )?;
         let Some(manager) = PackageManager::detect(&installed.stdout, &os_release.stdout) else {
-            let reason = "it has none of apt, dnf, yum and zypper";
+            let reason = "no supported package manager found (apt, dnf, yum or zypper)";
             return Err(Error::new(FailureKind::Refused, "inspect packages on", target.label(), reason)
                 .hint(format!(
                     "see the OS documentation, or configure [cluster.CONTEXT.command.NAME] and run {}",

@@ -104,7 +104,7 @@ fn parse_unit(text: &str) -> Option<Unit> {
 impl Unit {
     /// Returns the error for a unit that disappeared from the host while it was being polled.
     pub fn missing_error(node: &NodeRow) -> Error {
-        let reason = "the host does not know of it any more: it was perhaps rebooted meanwhile";
+        let reason = "the unit no longer exists; the host may have rebooted";
         Error::new(FailureKind::Unexpected, "monitor the systemd unit on", node.name.as_str(), reason)
             .hint("retry; completed work is skipped")
     }

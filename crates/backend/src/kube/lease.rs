@@ -80,8 +80,8 @@ impl Cluster {
         if !is_new {
             url.push_str("/pitstop");
         }
-        let request = build_request("acquire the maintenance lock", LEASE_NAME, url, body)
-            .query("fieldManager", FIELD_MANAGER);
+        let request =
+            build_request("acquire the maintenance lock", "", url, body).query("fieldManager", FIELD_MANAGER);
         match self.inner.execute(&request).await {
             Ok(response) => {
                 let wire: LeaseWire = decode(&request, &response.body)?;
@@ -176,7 +176,7 @@ impl Cluster {
         }
         let body = release_patch(&wire.metadata.uid, &wire.metadata.resource_version);
         let url = format!("{}/pitstop", leases_path(namespace));
-        let request = ApiRequest::merge_patch("clear the maintenance lock", LEASE_NAME, url, &body);
+        let request = ApiRequest::merge_patch("clear the maintenance lock", "", url, &body);
         self.inner.execute(&request).await?;
         Ok(())
     }
@@ -224,7 +224,7 @@ impl Cluster {
         let mut body = body.clone();
         let mut is_retry = false;
         loop {
-            let request = ApiRequest::merge_patch(op, LEASE_NAME, url.clone(), &body);
+            let request = ApiRequest::merge_patch(op, "", url.clone(), &body);
             let request = request.with_fixed_timeout(RENEW_TIMEOUT).with_hedge_delay(Some(READ_HEDGE_DELAY));
             let error = match self.inner.execute(&request).await {
                 Ok(response) => {
@@ -268,11 +268,8 @@ impl Cluster {
     }
 
     async fn fetch_lease_object(&self, namespace: &str) -> Result<Option<LeaseWire>, Error> {
-        let request = ApiRequest::get(
-            "read the maintenance lock",
-            LEASE_NAME,
-            format!("{}/pitstop", leases_path(namespace)),
-        );
+        let request =
+            ApiRequest::get("read the maintenance lock", "", format!("{}/pitstop", leases_path(namespace)));
         ignore_not_found(self.inner.fetch(&request).await)
     }
 }

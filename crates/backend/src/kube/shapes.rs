@@ -165,7 +165,7 @@ pub(super) struct WebhookWire {
     pub rules: Vec<WebhookRule>,
 }
 
-/// A webhook that is called by its URL has no Service: what serves it is not known to the cluster.
+/// A webhook that is called by URL has no Service, so its pods are unknown.
 #[derive(Default, Deserialize)]
 pub(super) struct ClientConfig {
     pub service: Option<ServiceName>,

@@ -46,7 +46,7 @@ impl FromStr for Recipient {
     }
 }
 
-#[expect(deprecated, reason = "keys of the older kinds are what most people have")]
+#[expect(deprecated, reason = "X25519 keys are still the most common")]
 fn parse_key(text: &str) -> Result<Arc<dyn age::Recipient + Send + Sync>, &'static str> {
     let (kind, _) = text.rsplit_once('1').ok_or("invalid format")?;
     Ok(match kind {

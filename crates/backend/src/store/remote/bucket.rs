@@ -84,7 +84,7 @@ pub(super) async fn copy(
             return Ok(VerifiedCopy { location: url, size: source.expected.size });
         }
         Some(_) => {
-            let reason = "another object of that name exists already; it is not overwritten";
+            let reason = "a different object with that name already exists; not overwriting";
             return Err(Error::new(FailureKind::Conflict, OP, url, reason));
         }
     }
@@ -220,7 +220,7 @@ impl Transfer<'_> {
             return Ok(());
         }
         let _ = timeout(CLEANUP_TIMEOUT, self.store.delete(key)).await;
-        let reason = "the sidecar that came back is not the one that was sent";
+        let reason = "the metadata file read back differs from the one uploaded";
         Err(Error::new(FailureKind::Unexpected, OP, self.bucket.to_string(), reason))
     }
 }

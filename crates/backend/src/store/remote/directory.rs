@@ -41,7 +41,7 @@ async fn copy_and_verify(
         if is_same && hash_file(&target).await.map_err(local_error)? == source.expected.sha256 {
             return Ok(VerifiedCopy { location, size });
         }
-        let reason = "another file of that name exists already; it is not overwritten";
+        let reason = "a different file with that name already exists; not overwriting";
         return Err(Error::new(FailureKind::Conflict, OP, location, reason));
     }
     let mut part = PartFile::create(dir, &source.name).await?;

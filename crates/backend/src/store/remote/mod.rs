@@ -87,7 +87,7 @@ impl<'a> SourceFile<'a> {
     }
 
     fn mismatch_error(&self) -> Error {
-        let reason = "the file is not the one that its sidecar describes";
+        let reason = "the file does not match its metadata file";
         Error::new(FailureKind::Local, OP, self.path.display().to_string(), reason)
     }
 }
