@@ -5,11 +5,15 @@ use pitstop_domain::text::sanitize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, LoginFailure};
 use std::error::Error as StdError;
-use std::fmt;
+use std::fmt::{self, Display};
 use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 
 /// Bounds the walk over an error's sources, which could form a cycle.
 const MAX_CHAIN: usize = 17;
+
+/// The result of a call to an external system.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// A failed call to an external system.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,17 +43,12 @@ pub struct Error {
 
 impl Error {
     /// Creates an error, sanitizing `target` and `message` for display.
-    pub fn new(
-        kind: FailureKind,
-        op: &'static str,
-        target: impl AsRef<str>,
-        message: impl AsRef<str>,
-    ) -> Self {
+    pub fn new(kind: FailureKind, op: &'static str, target: impl Display, message: impl Display) -> Self {
         Self {
             kind,
             op,
-            target: sanitize(target.as_ref()),
-            message: sanitize(message.as_ref()),
+            target: sanitize(&target.to_string()),
+            message: sanitize(&message.to_string()),
             causes: Vec::new(),
             hint: None,
             retry_after: None,
@@ -61,15 +60,30 @@ impl Error {
         }
     }
 
+    /// Creates an error of the kind [`FailureKind::Local`].
+    pub fn local(op: &'static str, target: impl Display, message: impl Display) -> Self {
+        Self::new(FailureKind::Local, op, target, message)
+    }
+
+    /// Creates an error of the kind [`FailureKind::Unexpected`].
+    pub fn unexpected(op: &'static str, target: impl Display, message: impl Display) -> Self {
+        Self::new(FailureKind::Unexpected, op, target, message)
+    }
+
+    /// Creates an error of the kind [`FailureKind::Unreachable`].
+    pub fn unreachable(op: &'static str, target: impl Display, message: impl Display) -> Self {
+        Self::new(FailureKind::Unreachable, op, target, message)
+    }
+
     /// Creates a timeout error with the message `MESSAGE within 30s`.
-    pub fn timeout(op: &'static str, target: impl AsRef<str>, message: &str, limit: Duration) -> Self {
+    pub fn timeout(op: &'static str, target: impl Display, message: &str, limit: Duration) -> Self {
         Self::new(FailureKind::Timeout, op, target, format!("{message} within {}", format_duration(limit)))
     }
 
     /// Appends a sanitized cause.
     #[must_use]
-    pub fn because(mut self, cause: impl AsRef<str>) -> Self {
-        self.causes.push(sanitize(cause.as_ref()));
+    pub fn because(mut self, cause: impl Display) -> Self {
+        self.causes.push(sanitize(&cause.to_string()));
         self
     }
 
@@ -99,20 +113,18 @@ impl Error {
         }
         let others = groups.split_off(1.min(groups.len()));
         let first = groups.pop()?;
-        Some(others.iter().fold(first, |first, other| first.because(other.to_string())))
+        Some(others.iter().fold(first, Self::because))
     }
 
     /// Returns the target names, message and hint as one line, without the operation or the causes.
     pub fn summary(&self) -> String {
         let names = self.target.split(", ").map(|target| target.split(" (").next().unwrap_or(target));
-        let names = names.collect::<Vec<_>>().join(", ");
-        let separator = if names.is_empty() { "" } else { ": " };
+        let names = affix("", &names.collect::<Vec<_>>().join(", "), ": ");
         let mut hint = self.hint.clone().unwrap_or_default();
         if let Some(first) = hint.get_mut(..1) {
             first.make_ascii_uppercase();
         }
-        let hint_separator = if hint.is_empty() { "" } else { ". " };
-        format!("{names}{separator}{}{hint_separator}{hint}", self.message)
+        format!("{names}{}{}", self.message, affix(". ", &hint, ""))
     }
 
     /// Records why an SSH login was not possible.
@@ -131,12 +143,8 @@ impl Error {
 
     /// Converts the error into a user-facing failure.
     pub fn to_failure(&self) -> Failure {
-        let message = if self.target.is_empty() {
-            format!("could not {}", self.op)
-        } else {
-            format!("could not {} {}", self.op, self.target)
-        };
-        let mut failure = Failure::new(self.kind, message);
+        let target = affix(" ", &self.target, "");
+        let mut failure = Failure::new(self.kind, format!("could not {}{target}", self.op));
         if !self.message.is_empty() {
             failure = failure.with_cause(&self.message);
         }
@@ -150,11 +158,27 @@ impl Error {
 }
 
 /// Turns a [`FailureKind::NotFound`] error into `Ok(None)`.
-pub(super) fn ignore_not_found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+pub(super) fn ignore_not_found<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.kind == FailureKind::NotFound => Ok(None),
         result => result.map(Some),
     }
+}
+
+/// Awaits `work`, or drops it and fails with [`FailureKind::Cancelled`] once `cancel` is cancelled.
+pub(super) async fn cancellable<T>(
+    cancel: &CancellationToken,
+    op: &'static str,
+    target: impl Display,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let result = cancel.run_until_cancelled(work).await;
+    result.unwrap_or_else(|| Err(Error::new(FailureKind::Cancelled, op, target, "cancelled")))
+}
+
+/// Formats an optional part of a message: `text` between `prefix` and `suffix`, or nothing if `text` is empty.
+pub(super) fn affix(prefix: &str, text: &str, suffix: &str) -> String {
+    if text.is_empty() { String::new() } else { format!("{prefix}{text}{suffix}") }
 }
 
 /// Iterates over an error and its sources, outermost first.
@@ -169,7 +193,7 @@ pub(super) fn root_cause<'a>(error: &'a (dyn StdError + 'static)) -> &'a (dyn St
     error_chain(error).last().unwrap_or(error)
 }
 
-impl fmt::Display for Error {
+impl Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.to_failure().to_line())
     }
@@ -186,11 +210,8 @@ impl From<Error> for Failure {
 /// Converts a refusal by pitstop itself, such as a missing permit, into an error of the refused call.
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
-        let mut error = Error::new(failure.kind, "continue", "", failure.message);
-        error.causes = failure.causes;
-        error.hint = failure.hint;
-        error.no_login = failure.no_login;
-        error
+        let Failure { kind, message, causes, hint, no_login, .. } = failure;
+        Self { causes, hint, no_login, ..Self::new(kind, "continue", "", message) }
     }
 }
 

@@ -21,7 +21,7 @@ pub mod user;
 pub mod webhook;
 
 pub use dial::{Dialer, Stream};
-pub use error::Error;
+pub use error::{Error, Result};
 pub use etcd::Etcd;
 pub use host::{CommandOutput, Hosts};
 pub use kube::{Cluster, KubeOptions};

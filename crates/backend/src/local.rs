@@ -1,7 +1,7 @@
 //! Runs local commands without a shell, streaming their output line by line and enforcing a timeout.
 
 use super::process;
-use crate::Error;
+use crate::{Error, Result};
 use futures::FutureExt;
 use futures::future::FusedFuture;
 use pitstop_domain::FailureKind;
@@ -28,7 +28,7 @@ const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 ///
 /// Fails if the template is empty or a substituted value is not a valid host name, which rules out values that look
 /// like options.
-pub fn expand_template(template: &[String], node: &str, address: Option<&str>) -> Result<Vec<String>, Error> {
+pub fn expand_template(template: &[String], node: &str, address: Option<&str>) -> Result<Vec<String>> {
     let refuse = |reason: &str| Error::new(FailureKind::Denied, "expand the command for", node, reason);
     if template.is_empty() {
         return Err(refuse("the command is empty"));
@@ -56,7 +56,7 @@ pub async fn run(
     argv: &[String],
     limit: impl Fn() -> Duration + Send,
     output_tx: mpsc::Sender<String>,
-) -> Result<i32, Error> {
+) -> Result<i32> {
     let (program, mut command) = process::from_argv(argv)?;
     let fail = |kind, reason: String| Error::new(kind, "run", program, reason);
     // `ProcessGroup` sends SIGTERM on drop instead
@@ -99,7 +99,7 @@ pub async fn run(
 const TAIL_LINES: usize = 5;
 
 /// Runs a read-only check command and returns its exit code and last non-empty lines, with secrets redacted.
-pub async fn run_check(argv: &[String], limit: Duration) -> Result<(i32, Vec<String>), Error> {
+pub async fn run_check(argv: &[String], limit: Duration) -> Result<(i32, Vec<String>)> {
     let (output_tx, mut output_rx) = mpsc::channel::<String>(64);
     let collect_tail = async {
         let mut lines = Vec::new();
@@ -221,7 +221,7 @@ impl<R: AsyncRead + Unpin> OutputLines<R> {
 }
 
 /// Runs a command and returns the first line of its output as a secret. The output never appears in an error.
-pub async fn read_secret(argv: &[String], limit: Duration) -> Result<Zeroizing<String>, Error> {
+pub async fn read_secret(argv: &[String], limit: Duration) -> Result<Zeroizing<String>> {
     let (program, mut command) = process::from_argv(argv)?;
     let fail = |kind, reason: String| Error::new(kind, "get a password from", program, reason);
     let mut child =

@@ -1,11 +1,10 @@
 //! Streams carried by another transport, such as a subprocess's stdin and stdout, that report why they closed.
 
 use super::process;
-use crate::{Error, Stream};
+use crate::{Error, Result, Stream};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use pitstop_domain::FailureKind;
 use pitstop_domain::text::sanitize;
 use std::io;
 use std::pin::Pin;
@@ -85,10 +84,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ExplainedStream<S> {
 ///
 /// The process is killed when the stream is dropped. It runs in its own process group, so it cannot read from the
 /// terminal. A read that reaches the end of the stream fails with the last line written to stderr.
-pub(super) fn spawn_stream(argv: &[String]) -> Result<Stream, Error> {
+pub(super) fn spawn_stream(argv: &[String]) -> Result<Stream> {
     let (program, mut command) = process::from_argv(argv)?;
     let (child, input, output, stderr) = process::spawn_piped(command.process_group(0))
-        .map_err(|error| Error::new(FailureKind::Local, "run", program, error.to_string()))?;
+        .map_err(|error| Error::local("run", program, error))?;
     let name = program.rsplit('/').next().unwrap_or(program).to_owned();
     let last_line = Arc::new(Mutex::new(String::new()));
     let stderr_task = tokio::spawn(track_last_line(stderr, Arc::clone(&last_line)));
@@ -117,6 +116,7 @@ async fn track_last_line(stderr: ChildStderr, last_line: Arc<Mutex<String>>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pitstop_domain::FailureKind;
     use tokio::io::AsyncWriteExt;
 
     fn argv(args: &[&str]) -> Vec<String> {

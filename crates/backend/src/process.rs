@@ -3,8 +3,7 @@
 //! Arguments go to the program unchanged, without a shell. Other users can read them, so pass secrets in the environment or on
 //! standard input. Output is returned raw: the caller must sanitize it and remove secrets before showing it.
 
-use crate::Error;
-use pitstop_domain::FailureKind;
+use crate::{Error, Result};
 use std::ffi::OsStr;
 use std::io;
 use std::process::{Output, Stdio};
@@ -27,9 +26,9 @@ pub(super) fn command(program: impl AsRef<OsStr>) -> Command {
 }
 
 /// Builds a [`command`] from a program and its arguments, and returns the program's name with it. Fails if `argv` is empty.
-pub(super) fn from_argv(argv: &[String]) -> Result<(&str, Command), Error> {
+pub(super) fn from_argv(argv: &[String]) -> Result<(&str, Command)> {
     let Some((program, arguments)) = argv.split_first() else {
-        return Err(Error::new(FailureKind::Local, "run", "", "the command is empty"));
+        return Err(Error::local("run", "", "the command is empty"));
     };
     let mut command = command(program);
     command.args(arguments);

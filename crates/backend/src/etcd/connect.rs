@@ -6,7 +6,7 @@ use super::options::EtcdRoute;
 use super::slots::MemberEndpoint;
 use super::{Etcd, MemberSlot, fault};
 use crate::host::split_address;
-use crate::{Error, Stream};
+use crate::{Error, Result, Stream};
 use crate::{local, pipe};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
@@ -39,7 +39,7 @@ const TLS_ALERT_TIMEOUT: Duration = Duration::from_millis(500);
 const WINDOW_SIZE: u32 = 4 * 1024 * 1024;
 
 /// A connection attempt in progress. Clones await the same attempt.
-pub(super) type PendingConnection = Shared<BoxFuture<'static, Result<MemberConnection, Error>>>;
+pub(super) type PendingConnection = Shared<BoxFuture<'static, Result<MemberConnection>>>;
 
 /// An open connection to one member. Clones share the channel.
 #[derive(Clone)]
@@ -88,7 +88,7 @@ impl Etcd {
         op: &'static str,
         time_limit: Duration,
         call: impl Fn(MemberConnection) -> F,
-    ) -> Result<T, Error>
+    ) -> Result<T>
     where
         F: Future<Output = Result<T, Status>>,
     {
@@ -129,7 +129,7 @@ impl Etcd {
     }
 
     /// Returns the member's connection, opening it if necessary. The flag is set if it was just opened.
-    pub(super) async fn connection(&self, slot: &Arc<MemberSlot>) -> Result<(MemberConnection, bool), Error> {
+    pub(super) async fn connection(&self, slot: &Arc<MemberSlot>) -> Result<(MemberConnection, bool)> {
         let cached = slot.connection.lock().clone();
         match cached {
             Some(connection) => Ok((connection, false)),
@@ -150,15 +150,14 @@ impl Etcd {
         let task = tokio::spawn(async move { etcd.connect_and_cache(&task_slot).await });
         let label = slot.label.clone();
         let attempt = async move {
-            let on_join_error = |error: tokio::task::JoinError| {
-                Err(Error::new(FailureKind::Unexpected, "connect to", label, error.to_string()))
-            };
+            let on_join_error =
+                |error: tokio::task::JoinError| Err(Error::unexpected("connect to", label, error));
             task.await.unwrap_or_else(on_join_error)
         };
         cached.insert(attempt.boxed().shared()).clone()
     }
 
-    async fn connect_and_cache(&self, slot: &MemberSlot) -> Result<MemberConnection, Error> {
+    async fn connect_and_cache(&self, slot: &MemberSlot) -> Result<MemberConnection> {
         let tls = if slot.is_plaintext() { None } else { Some(self.tls_config().await?) };
         let endpoint_count = u32::try_from(slot.endpoints.len()).unwrap_or(1);
         let time_limit = TUNNEL_CONNECT_TIMEOUT + STAGGER * endpoint_count;
@@ -174,7 +173,7 @@ impl Etcd {
         &self,
         slot: &MemberSlot,
         tls: Option<&Arc<ClientConfig>>,
-    ) -> Result<MemberConnection, Error> {
+    ) -> Result<MemberConnection> {
         let mut attempts: FuturesUnordered<_> = slot
             .endpoints
             .iter()
@@ -210,7 +209,7 @@ impl Etcd {
         slot: &MemberSlot,
         endpoint: &MemberEndpoint,
         tls: Option<&Arc<ClientConfig>>,
-    ) -> Result<MemberConnection, Error> {
+    ) -> Result<MemberConnection> {
         let stream = self.open_stream(slot, endpoint.route, endpoint.authority()).await?;
         let stream: Stream = match tls.filter(|_| !endpoint.is_plaintext()) {
             None => stream,
@@ -228,11 +227,7 @@ impl Etcd {
     }
 
     /// Opens a connection to a member's client port for HTTP/1.1 requests.
-    pub(super) async fn http_stream(
-        &self,
-        slot: &MemberSlot,
-        endpoint: &MemberEndpoint,
-    ) -> Result<Stream, Error> {
+    pub(super) async fn http_stream(&self, slot: &MemberSlot, endpoint: &MemberEndpoint) -> Result<Stream> {
         let stream = self.open_stream(slot, endpoint.route, endpoint.authority()).await?;
         if endpoint.is_plaintext() {
             return Ok(stream);
@@ -255,7 +250,7 @@ impl Etcd {
         slot: &MemberSlot,
         route: EtcdRoute,
         address: &str,
-    ) -> Result<Stream, Error> {
+    ) -> Result<Stream> {
         let fail = |kind, reason: &str| Error::new(kind, "connect to", &slot.label, reason);
         let (host, port) = split_address(address, 0);
         match (route, &self.inner.hosts, &slot.row) {
@@ -334,15 +329,15 @@ async fn tls_handshake(
     tls: &Arc<ClientConfig>,
     name: &str,
     label: &str,
-) -> Result<tokio_rustls::client::TlsStream<Stream>, Error> {
+) -> Result<tokio_rustls::client::TlsStream<Stream>> {
     let server_name = ServerName::try_from(name.to_owned())
-        .map_err(|error| Error::new(FailureKind::Local, "connect to", label, format!("{name}: {error}")))?;
+        .map_err(|error| Error::local("connect to", label, format!("{name}: {error}")))?;
     let connector = tokio_rustls::TlsConnector::from(Arc::clone(tls));
     connector.connect(server_name, stream).await.map_err(|error| fault::from_tls_error(label, name, &error))
 }
 
 /// Builds a gRPC channel over `stream`. The channel cannot reconnect, so it must be replaced if the stream breaks.
-async fn grpc_channel(stream: Stream, label: &str) -> Result<Channel, Error> {
+async fn grpc_channel(stream: Stream, label: &str) -> Result<Channel> {
     let mut unused_stream = Some(stream);
     let connector = tower::service_fn(move |_: Uri| {
         let stream = unused_stream.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected));
@@ -354,5 +349,5 @@ async fn grpc_channel(stream: Stream, label: &str) -> Result<Channel, Error> {
         .initial_connection_window_size(WINDOW_SIZE)
         .connect_with_connector(connector)
         .await
-        .map_err(|error| Error::new(FailureKind::Unreachable, "connect to", label, error.to_string()))
+        .map_err(|error| Error::unreachable("connect to", label, error))
 }

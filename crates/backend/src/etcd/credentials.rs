@@ -2,9 +2,9 @@
 
 use super::options::CertFiles;
 use crate::http::tls::config_builder;
-use crate::{Error, Hosts};
+use crate::{Error, Hosts, Result};
 use pitstop_domain::etcd::discovery::EtcdLocation;
-use pitstop_domain::{FailureKind, NodeName, NodeRow};
+use pitstop_domain::{NodeName, NodeRow};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
@@ -97,8 +97,8 @@ impl fmt::Debug for Credentials {
     }
 }
 
-fn credentials_error(target: impl AsRef<str>, reason: impl AsRef<str>) -> Error {
-    Error::new(FailureKind::Local, "use the etcd certificate", target, reason)
+fn credentials_error(target: impl fmt::Display, reason: impl fmt::Display) -> Error {
+    Error::local("use the etcd certificate", target, reason)
 }
 
 /// Returns the certificate paths to try: the discovered ones first, then the known locations.
@@ -118,7 +118,7 @@ fn candidate_paths(node: &NodeName, location: Option<&EtcdLocation>) -> Vec<[Str
 
 impl Credentials {
     /// Reads the credentials from local files.
-    pub(super) fn from_files(files: CertFiles<'_>) -> Result<Self, Error> {
+    pub(super) fn from_files(files: CertFiles<'_>) -> Result<Self> {
         let read = |path: &Path| {
             std::fs::read(path)
                 .map_err(|error| credentials_error(path.display().to_string(), error.to_string()))
@@ -131,7 +131,7 @@ impl Credentials {
         hosts: &Hosts,
         node: &NodeRow,
         location: Option<&EtcdLocation>,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self> {
         let mut first_error = None;
         for paths in candidate_paths(&node.name, location) {
             match Self::from_paths(hosts, node, &paths).await {
@@ -146,7 +146,7 @@ impl Credentials {
         ))
     }
 
-    async fn from_paths(hosts: &Hosts, node: &NodeRow, paths: &[String; 3]) -> Result<Self, Error> {
+    async fn from_paths(hosts: &Hosts, node: &NodeRow, paths: &[String; 3]) -> Result<Self> {
         let [ca, cert, key] = paths;
         Ok(Self {
             ca: hosts.read_as_root(node, ca).await?,
@@ -156,8 +156,8 @@ impl Credentials {
     }
 
     /// Builds a TLS client configuration for HTTP/2 from the credentials.
-    pub(super) fn client_config(&self) -> Result<Arc<ClientConfig>, Error> {
-        let certs = |pem: &[u8], target: &str| -> Result<Vec<CertificateDer<'static>>, Error> {
+    pub(super) fn client_config(&self) -> Result<Arc<ClientConfig>> {
+        let certs = |pem: &[u8], target: &str| -> Result<Vec<CertificateDer<'static>>> {
             let certs: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
             match certs {
                 Ok(certs) if !certs.is_empty() => Ok(certs),

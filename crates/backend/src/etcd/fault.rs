@@ -16,8 +16,7 @@ pub(super) fn is_transport_error(status: &Status) -> bool {
 /// Converts a gRPC status into an error. The kind depends on the status code, never on the message.
 pub(super) fn from_grpc_status(op: &'static str, label: &str, status: &Status) -> Error {
     if is_transport_error(status) {
-        return Error::new(FailureKind::Unreachable, op, label, "connection lost")
-            .because(root_cause(status).to_string());
+        return Error::unreachable(op, label, "connection lost").because(root_cause(status));
     }
     let kind = match status.code() {
         Code::Unavailable | Code::Aborted => FailureKind::Unreachable,

@@ -11,10 +11,10 @@ use super::slots::with_port;
 use super::status::query_all;
 use super::view::MemberReply;
 use super::{Etcd, MemberSlot};
-use crate::Error;
 use crate::clock;
 use crate::error::root_cause;
 use crate::http::send;
+use crate::{Error, Result};
 use bytes::Bytes;
 use pitstop_domain::{EtcdView, FailureKind};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ impl Etcd {
     /// Builds a view from the members' health ports, as a fallback when there is no certificate.
     ///
     /// If no port responds, the error includes `no_certificate`.
-    pub(super) async fn fetch_from_health_ports(&self, no_certificate: &Error) -> Result<EtcdView, Error> {
+    pub(super) async fn fetch_from_health_ports(&self, no_certificate: &Error) -> Result<EtcdView> {
         let location = self.location();
         let port = location.as_ref().map_or(Some(DEFAULT_PORT), |location| location.health_port);
         let Some(port) = port else {
@@ -84,7 +84,7 @@ impl Etcd {
     }
 
     /// Reads one member's health port over the first route that works.
-    async fn read_health_port(&self, slot: &Arc<MemberSlot>, port: u16) -> Result<HealthResponse, Error> {
+    async fn read_health_port(&self, slot: &Arc<MemberSlot>, port: u16) -> Result<HealthResponse> {
         let mut first_error: Option<Error> = None;
         for endpoint in slot.endpoints.iter().filter(|endpoint| endpoint.route != EtcdRoute::Direct) {
             let address = with_port(&endpoint.address, port);
@@ -98,19 +98,13 @@ impl Etcd {
                 }
                 Ok(_) => {
                     let reason = format!("the server on port {port} reports no etcd member ID");
-                    first_error =
-                        first_error.or(Some(Error::new(FailureKind::Unexpected, OP, &slot.label, reason)));
+                    first_error = first_error.or(Some(Error::unexpected(OP, &slot.label, reason)));
                 }
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
         Err(first_error.unwrap_or_else(|| {
-            Error::new(
-                FailureKind::Local,
-                OP,
-                &slot.label,
-                "it listens only on the host's loopback interface",
-            )
+            Error::local(OP, &slot.label, "it listens only on the host's loopback interface")
         }))
     }
 
@@ -119,15 +113,10 @@ impl Etcd {
         slot: &MemberSlot,
         route: EtcdRoute,
         address: &str,
-    ) -> Result<MemberMetrics, Error> {
+    ) -> Result<MemberMetrics> {
         let (status, text) = self.get_health_path(slot, route, address, "/metrics").await?;
         if status != 200 {
-            return Err(Error::new(
-                FailureKind::Unexpected,
-                OP,
-                &slot.label,
-                format!("it returned HTTP {status}"),
-            ));
+            return Err(Error::unexpected(OP, &slot.label, format!("it returned HTTP {status}")));
         }
         let mut metrics = MemberMetrics::parse(&text);
         // Without quorum, etcd 3.5 and later block a readiness request for six seconds.
@@ -154,11 +143,11 @@ impl Etcd {
         route: EtcdRoute,
         address: &str,
         path: &str,
-    ) -> Result<(u16, String), Error> {
+    ) -> Result<(u16, String)> {
         match (self.open_stream(slot, route, address).await, route, &self.inner.hosts, &slot.row) {
-            (Ok(stream), ..) => http_get(stream, path).await.map_err(|reason| {
-                Error::new(FailureKind::Unreachable, OP, &slot.label, "connection lost").because(reason)
-            }),
+            (Ok(stream), ..) => http_get(stream, path)
+                .await
+                .map_err(|reason| Error::unreachable(OP, &slot.label, "connection lost").because(reason)),
             (Err(error), EtcdRoute::Ssh, Some(hosts), Some(row)) if error.kind == FailureKind::Forbidden => {
                 hosts.curl(row, &format!("http://{address}{path}")).await
             }

@@ -2,7 +2,7 @@
 
 use super::status::REQUEST_TIMEOUT;
 use super::{Etcd, MemberSlot};
-use crate::Error;
+use crate::{Error, Result};
 use pitstop_domain::etcd::{HashReading, KeyspaceHash};
 use pitstop_domain::{Change, EtcdView, FailureKind, MemberRow, NodeName, Permit};
 use pitstop_etcd_api::{HashKvRequest, MoveLeaderRequest, RangeRequest};
@@ -36,7 +36,7 @@ pub(super) fn successors<'a>(view: &'a EtcdView, node: &'a NodeName) -> impl Ite
 
 impl Etcd {
     /// Transfers leadership off a node in every etcd cluster that it leads. Returns the names of the resulting leaders.
-    pub async fn move_leader(&self, from_node: &NodeName, permit: &Permit) -> Result<String, Error> {
+    pub async fn move_leader(&self, from_node: &NodeName, permit: &Permit) -> Result<String> {
         let mut leaders = vec![self.move_cluster_leader(from_node, permit).await?];
         for other in self.extra_clusters() {
             leaders.push(other.move_cluster_leader(from_node, permit).await?);
@@ -47,7 +47,7 @@ impl Etcd {
 
     /// Transfers leadership of this cluster off a node and returns the name of the resulting leader. Sends no request
     /// if another member already leads.
-    async fn move_cluster_leader(&self, from_node: &NodeName, permit: &Permit) -> Result<String, Error> {
+    async fn move_cluster_leader(&self, from_node: &NodeName, permit: &Permit) -> Result<String> {
         permit.check(&Change::MoveLeader(from_node.clone()))?;
         let view = self.fetch_full_view("transfer leadership of").await?;
         let applied = |member: &&MemberRow| member.status.as_ref().map(|status| status.applied);
@@ -62,9 +62,9 @@ impl Etcd {
         from_node: &NodeName,
         view: &EtcdView,
         target: Option<&MemberRow>,
-    ) -> Result<String, Error> {
+    ) -> Result<String> {
         let fail = |kind: FailureKind, reason: String| {
-            Error::new(kind, "transfer etcd leadership from", from_node.as_str(), reason)
+            Error::new(kind, "transfer etcd leadership from", from_node, reason)
         };
         let Some(leader) = view.leader() else {
             return Err(fail(FailureKind::Unreachable, "no leader is recognized by a majority".to_owned()));
@@ -120,7 +120,7 @@ impl Etcd {
     }
 
     /// Hashes the keyspace of this cluster and of every additional one.
-    pub async fn hash_all(&self) -> Result<Vec<KeyspaceHash>, Error> {
+    pub async fn hash_all(&self) -> Result<Vec<KeyspaceHash>> {
         let others = self.extra_clusters();
         let clusters = std::iter::once(self).chain(&others);
         futures::future::join_all(clusters.map(Self::hash_kv)).await.into_iter().collect()
@@ -129,17 +129,12 @@ impl Etcd {
     /// Hashes the keyspace on every responding voter of this cluster, at the lowest revision that they all have.
     ///
     /// This reads the whole keyspace, so use it to verify a change, not for regular polling.
-    pub async fn hash_kv(&self) -> Result<KeyspaceHash, Error> {
+    pub async fn hash_kv(&self) -> Result<KeyspaceHash> {
         let view = self.fetch_full_view("hash the keyspace of").await?;
         let voters = || view.members.iter().filter(|member| !member.learner && member.is_responsive());
         let revision = voters().filter_map(|member| Some(member.status.as_ref()?.revision)).min();
         let Some(revision) = revision else {
-            return Err(Error::new(
-                FailureKind::Unreachable,
-                "hash the keyspace of",
-                "etcd",
-                "no voting member is reachable",
-            ));
+            return Err(Error::unreachable("hash the keyspace of", "etcd", "no voting member is reachable"));
         };
         let requests = voters().filter_map(|member| Some((member, self.slot_for_member(member)?))).map(
             |(member, slot)| async move {
@@ -159,7 +154,7 @@ impl Etcd {
                 })
             },
         );
-        let readings: Result<Vec<HashReading>, Error> =
+        let readings: Result<Vec<HashReading>> =
             futures::future::join_all(requests).await.into_iter().collect();
         Ok(KeyspaceHash { revision, readings: readings? })
     }
@@ -167,7 +162,7 @@ impl Etcd {
     /// Performs a linearizable read in every cluster and returns the highest latency.
     ///
     /// When reading through the node's own members, clusters without one are skipped, but at least one must exist.
-    pub async fn linearizable_read(&self, node: &NodeName, via: ReadVia) -> Result<Duration, Error> {
+    pub async fn linearizable_read(&self, node: &NodeName, via: ReadVia) -> Result<Duration> {
         let others = self.extra_clusters();
         let clusters = std::iter::once(self).chain(&others);
         let latencies =
@@ -175,14 +170,14 @@ impl Etcd {
         let latencies: Vec<Option<Duration>> = latencies.into_iter().collect::<Result<_, _>>()?;
         latencies.into_iter().flatten().max().ok_or_else(|| {
             let reason = format!("no known member on {node}");
-            Error::new(FailureKind::Unreachable, "read from", "etcd", reason)
+            Error::unreachable("read from", "etcd", reason)
         })
     }
 
     /// Reads one key from this cluster using `ReadIndex`, which adds no log entry, and returns the latency.
     ///
     /// Returns `None` if the read must use the node's own member and there is none.
-    async fn read_from_cluster(&self, node: &NodeName, via: ReadVia) -> Result<Option<Duration>, Error> {
+    async fn read_from_cluster(&self, node: &NodeName, via: ReadVia) -> Result<Option<Duration>> {
         let view = self.fetch_full_view("read from").await?;
         let is_elsewhere = |member: &&MemberRow| {
             !member.learner
@@ -196,7 +191,7 @@ impl Etcd {
         };
         let Some(slot) = chosen.and_then(|member| self.slot_for_member(member)) else {
             let reason = format!("no healthy voting member other than {node}");
-            return Err(Error::new(FailureKind::Unreachable, "read from", "etcd", reason));
+            return Err(Error::unreachable("read from", "etcd", reason));
         };
         self.call_with_reconnect(&slot, "read from", REQUEST_TIMEOUT, |connection| async move {
             let started = Instant::now();

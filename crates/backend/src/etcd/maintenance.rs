@@ -2,7 +2,7 @@
 
 use super::leader::successors;
 use super::{Etcd, MemberSlot};
-use crate::Error;
+use crate::{Error, Result};
 use pitstop_domain::etcd::AlarmKind;
 use pitstop_domain::undo::defrag::disarm;
 use pitstop_domain::{Change, EtcdView, FailureKind, MemberRow, NodeName, Permit};
@@ -31,9 +31,9 @@ pub struct DatabaseSize {
 impl Etcd {
     /// Defragments this cluster's member on `node`, which blocks the member meanwhile. A leader first transfers
     /// leadership if another voter can take it. Fails without a change if the quorum cannot spare the member.
-    pub async fn defragment(&self, node: &NodeName, permit: &Permit) -> Result<DatabaseSize, Error> {
+    pub async fn defragment(&self, node: &NodeName, permit: &Permit) -> Result<DatabaseSize> {
         permit.check(&Change::Defragment(format!("defragment etcd on {node}")))?;
-        let fail = |kind, reason: String| Error::new(kind, OP, node.as_str(), reason);
+        let fail = |kind, reason: String| Error::new(kind, OP, node, reason);
         let mut view = self.fetch_full_view(OP).await?;
         if view.leader().is_some_and(|leader| leader.node.as_ref() == Some(node)) {
             // Members are defragmented in name order. Prefer one that is done, else the last, to move leadership least.
@@ -73,7 +73,7 @@ impl Etcd {
     }
 
     /// Compacts this cluster's key history, which the API servers cannot do while etcd is full.
-    pub async fn compact(&self, permit: &Permit) -> Result<(), Error> {
+    pub async fn compact(&self, permit: &Permit) -> Result<()> {
         permit.check(&Change::Defragment("compact the history of etcd".to_owned()))?;
         let (view, slot) = self.find_leader("compact").await?;
         let revision =
@@ -90,7 +90,7 @@ impl Etcd {
     }
 
     /// Disarms this cluster's NOSPACE alarms and returns their number.
-    pub async fn disarm(&self, permit: &Permit) -> Result<usize, Error> {
+    pub async fn disarm(&self, permit: &Permit) -> Result<usize> {
         const OP: &str = "disarm the alarms of";
         permit.check(&disarm())?;
         let (view, slot) = self.find_leader(OP).await?;
@@ -111,7 +111,7 @@ impl Etcd {
 
     /// Tests that this cluster accepts writes by granting a lease that expires after five seconds. Every member
     /// stores the lease and checks its quota, as for a key. A rejected write fails with [`FailureKind::Denied`].
-    pub async fn test_write(&self, permit: &Permit) -> Result<(), Error> {
+    pub async fn test_write(&self, permit: &Permit) -> Result<()> {
         permit.check(&Change::Defragment("test a write to etcd".to_owned()))?;
         let (_, slot) = self.find_leader("write to").await?;
         let rejection = self.call_with_reconnect(&slot, "write to", WRITE, |connection| async move {
@@ -126,7 +126,7 @@ impl Etcd {
         }
     }
 
-    async fn find_leader(&self, op: &'static str) -> Result<(EtcdView, Arc<MemberSlot>), Error> {
+    async fn find_leader(&self, op: &'static str) -> Result<(EtcdView, Arc<MemberSlot>)> {
         let view = self.fetch_full_view(op).await?;
         match view
             .leader()
@@ -134,7 +134,7 @@ impl Etcd {
             .and_then(|leader| self.slot_for_member(leader))
         {
             Some(slot) => Ok((view, slot)),
-            None => Err(Error::new(FailureKind::Unreachable, op, "etcd", "no leader is reachable")),
+            None => Err(Error::unreachable(op, "etcd", "no leader is reachable")),
         }
     }
 }

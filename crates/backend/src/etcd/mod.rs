@@ -28,12 +28,12 @@ pub use options::{Access, EtcdOptions};
 pub use space::{EtcdCluster, LiveData};
 pub use status::observe_etcd;
 
-use crate::{Cluster, Dialer, Error, Hosts};
+use crate::{Cluster, Dialer, Error, Hosts, Result};
 use connect::{MemberConnection, PendingConnection};
 use options::{EtcdRoute, Transports};
 use parking_lot::{Mutex, MutexGuard};
 use pitstop_domain::etcd::discovery::{Discovery, Distribution, EtcdLocation};
-use pitstop_domain::{FailureKind, NodeName, NodeRow, PodKey};
+use pitstop_domain::{NodeName, NodeRow, PodKey};
 use slots::MemberEndpoint;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -256,11 +256,11 @@ impl Etcd {
         }
     }
 
-    fn routes(&self) -> Result<Vec<EtcdRoute>, Error> {
+    fn routes(&self) -> Result<Vec<EtcdRoute>> {
         let absent = self.discovery().filter(|_| self.is_absent());
         if let Some(Discovery::NotAvailable { reason, hint, .. }) = absent {
             let reason = format!("not available: {reason}");
-            return Err(Error::new(FailureKind::Local, "connect to etcd", "", reason).hint(hint));
+            return Err(Error::local("connect to etcd", "", reason).hint(hint));
         }
         let transports =
             Transports { ssh: self.inner.hosts.is_some(), port_forward: self.inner.kube.get().is_some() };

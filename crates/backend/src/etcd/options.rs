@@ -1,7 +1,7 @@
 //! Options for reaching etcd: the available routes, their order and the certificates.
 
-use crate::Error;
-use pitstop_domain::{FailureKind, NodeName};
+use crate::{Error, Result};
+use pitstop_domain::NodeName;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -87,10 +87,8 @@ impl EtcdOptions {
     }
 
     /// Returns the routes to try, in order, or an error that explains why there are none.
-    pub(super) fn routes(&self, transports: Transports) -> Result<Vec<EtcdRoute>, Error> {
-        let no_route = |reason: &str, hint: &str| {
-            Err(Error::new(FailureKind::Local, "connect to etcd", "", reason).hint(hint))
-        };
+    pub(super) fn routes(&self, transports: Transports) -> Result<Vec<EtcdRoute>> {
+        let no_route = |reason: &str, hint: &str| Err(Error::local("connect to etcd", "", reason).hint(hint));
         let can_connect_directly = self.cert_files().is_some() || self.is_plaintext();
         match self.access {
             Access::None => no_route("etcd access is disabled", "set etcd.access in the configuration"),

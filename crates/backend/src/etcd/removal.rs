@@ -1,7 +1,7 @@
 //! Removes a lost member by ID, through a healthy member.
 
 use super::{Etcd, MemberSlot};
-use crate::Error;
+use crate::{Error, Result};
 use pitstop_domain::{Change, FailureKind, MemberRow, NodeName, Permit};
 use pitstop_etcd_api::{MemberListRequest, MemberRemoveRequest};
 use std::sync::Arc;
@@ -35,10 +35,10 @@ impl Etcd {
         lost: &NodeName,
         id: u64,
         permit: &Permit,
-        before_send: impl Future<Output = Result<(), Error>> + Send,
-    ) -> Result<Option<String>, Error> {
+        before_send: impl Future<Output = Result<()>> + Send,
+    ) -> Result<Option<String>> {
         permit.check(&Change::RemoveMember { node: lost.clone(), member: id })?;
-        let fail = |kind: FailureKind, reason: String| Error::new(kind, OP, lost.as_str(), reason);
+        let fail = |kind: FailureKind, reason: String| Error::new(kind, OP, lost, reason);
         let view = self.fetch_full_view(OP).await?;
         let Some(member) = view.members.iter().find(|member| member.id == id) else { return Ok(None) };
         if member.node.as_ref() != Some(lost) {

@@ -3,11 +3,11 @@
 
 use super::connect::MemberConnection;
 use super::{Etcd, MemberSlot, fault};
-use crate::Error;
 use crate::clock;
 use crate::store::part::PartFile;
 use crate::store::verify::{SnapshotVerifier, TRAILER_LEN};
 use crate::store::{MemberMeta, SnapshotFile, SnapshotMeta, format_file_timestamp};
+use crate::{Error, Result};
 use pitstop_domain::etcd::Alarm;
 use pitstop_domain::{Change, EtcdView, FailureKind, MemberRow, NodeName, Permit};
 use pitstop_etcd_api::{SnapshotRequest, SnapshotResponse};
@@ -37,7 +37,7 @@ impl Etcd {
         progress: impl Fn(u64, u64) + Send + Sync,
         cancel: &CancellationToken,
         permit: &Permit,
-    ) -> Result<SnapshotFile, Error> {
+    ) -> Result<SnapshotFile> {
         permit.check(&Change::File("store an etcd snapshot".to_owned()))?;
         match cancel.run_until_cancelled(self.download_snapshot(not_from, dir, progress)).await {
             Some(result) => result,
@@ -50,7 +50,7 @@ impl Etcd {
         not_from: Option<&NodeName>,
         dir: &Path,
         progress: impl Fn(u64, u64) + Send + Sync,
-    ) -> Result<SnapshotFile, Error> {
+    ) -> Result<SnapshotFile> {
         let view = self.fetch_full_view(OP).await?;
         let member = select_source(&view, not_from)?;
         let (Some(slot), Some(status), Some(cluster_id)) =
@@ -97,7 +97,7 @@ fn to_member_meta(member: &MemberRow) -> MemberMeta {
 }
 
 fn invalid_snapshot_error(slot: &MemberSlot, reason: String) -> Error {
-    Error::new(FailureKind::Unexpected, OP, &slot.label, reason)
+    Error::unexpected(OP, &slot.label, reason)
 }
 
 /// Streams a snapshot into `part` and checks its length.
@@ -108,7 +108,7 @@ async fn receive_snapshot(
     slot: &MemberSlot,
     part: &mut PartFile,
     progress: impl Fn(u64, u64),
-) -> Result<(), Error> {
+) -> Result<()> {
     let mut client = connection.maintenance();
     let opened = with_idle_timeout(slot, client.snapshot(SnapshotRequest {})).await?;
     let mut stream: Streaming<SnapshotResponse> = opened.into_inner();
@@ -133,7 +133,7 @@ async fn receive_snapshot(
 pub(super) async fn with_idle_timeout<T>(
     slot: &MemberSlot,
     future: impl Future<Output = Result<T, Status>>,
-) -> Result<T, Error> {
+) -> Result<T> {
     match timeout(IDLE_TIMEOUT, future).await {
         Ok(Ok(message)) => Ok(message),
         Ok(Err(status)) => Err(fault::from_grpc_status(OP, &slot.label, &status)),
@@ -155,7 +155,7 @@ fn is_corrupt(member: u64, errors: &[String]) -> bool {
 ///
 /// Prefers healthy members to those that merely respond (a snapshot does not need quorum), then followers to the
 /// leader, then the highest applied index. Members with a corruption alarm are excluded.
-fn select_source<'a>(view: &'a EtcdView, not_from: Option<&NodeName>) -> Result<&'a MemberRow, Error> {
+fn select_source<'a>(view: &'a EtcdView, not_from: Option<&NodeName>) -> Result<&'a MemberRow> {
     let is_only_voter = view.members.iter().filter(|member| !member.learner).count() == 1;
     let may_serve = |member: &&MemberRow| {
         member.is_responsive()
@@ -169,12 +169,7 @@ fn select_source<'a>(view: &'a EtcdView, not_from: Option<&NodeName>) -> Result<
     };
     view.members.iter().filter(may_serve).max_by_key(rank).ok_or_else(|| {
         let exclusion = not_from.map(|node| format!(" other than the one on {node}")).unwrap_or_default();
-        Error::new(
-            FailureKind::Unreachable,
-            OP,
-            "etcd",
-            format!("no member{exclusion} can provide a snapshot"),
-        )
+        Error::unreachable(OP, "etcd", format!("no member{exclusion} can provide a snapshot"))
     })
 }
 

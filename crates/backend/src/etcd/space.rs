@@ -1,9 +1,9 @@
 //! Read-only measurements for a defragmentation: quotas, live data and disk space.
 
 use super::Etcd;
-use crate::{Error, Hosts};
+use crate::{Error, Hosts, Result};
 use futures::future::join_all;
-use pitstop_domain::{EtcdView, FailureKind, MemberRow, NodeRow};
+use pitstop_domain::{EtcdView, MemberRow, NodeRow};
 use pitstop_etcd_api::RangeRequest;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -36,7 +36,7 @@ impl Etcd {
     ///
     /// Quotas come from the members' metrics if possible. The flags of an etcd pod can be outdated, because the kubelet
     /// cannot update a mirror pod while etcd is full.
-    pub async fn clusters(&self) -> Result<Vec<EtcdCluster>, Error> {
+    pub async fn clusters(&self) -> Result<Vec<EtcdCluster>> {
         let mut clusters = Vec::new();
         for client in std::iter::once(self.clone()).chain(self.extra_clusters()) {
             let mut view =
@@ -87,19 +87,19 @@ impl EtcdCluster {
     }
 
     /// Returns the free bytes on the file system of `member`'s data directory.
-    pub async fn free_disk_space(&self, member: &MemberRow) -> Result<u64, Error> {
+    pub async fn free_disk_space(&self, member: &MemberRow) -> Result<u64> {
         let (hosts, node, data_dir) = self.host(member)?;
         hosts.free_space(&node, &data_dir).await
     }
 
     /// Lists the temporary database files of a running or failed defragmentation on `member`'s host.
-    pub async fn temp_files(&self, member: &MemberRow) -> Result<Vec<String>, Error> {
+    pub async fn temp_files(&self, member: &MemberRow) -> Result<Vec<String>> {
         let (hosts, node, _) = self.host(member)?;
         hosts.find_files(&node, &self.database_dir(), "db.tmp*").await
     }
 
-    fn host(&self, member: &MemberRow) -> Result<(&Hosts, NodeRow, String), Error> {
-        let fail = |why: &str| Error::new(FailureKind::Local, "inspect the disk of", member.label(), why);
+    fn host(&self, member: &MemberRow) -> Result<(&Hosts, NodeRow, String)> {
+        let fail = |why: &str| Error::local("inspect the disk of", member.label(), why);
         let hosts = self.client.inner.hosts.as_ref().ok_or_else(|| fail("SSH is disabled"))?;
         // The slot of an external member holds the node that it is reached through, not its own host.
         let node = self

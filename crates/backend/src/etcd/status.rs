@@ -4,8 +4,8 @@ use super::connect::connect_timeout_error;
 use super::options::EtcdRoute;
 use super::view::{MemberReply, MemberResponse};
 use super::{Etcd, MemberSlot};
-use crate::Error;
 use crate::clock;
+use crate::{Error, Result};
 use futures::FutureExt as _;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use pitstop_domain::etcd::{EtcdUpdate, parse_version};
@@ -30,7 +30,7 @@ impl Etcd {
     /// Neither request needs a quorum or adds a log entry, since alarms are taken from `Status`. A member that does not
     /// respond stays in the view with its last known status. Fails only if no member has ever responded or there is no
     /// route to etcd.
-    pub async fn fetch_status(&self) -> Result<EtcdView, Error> {
+    pub async fn fetch_status(&self) -> Result<EtcdView> {
         let (own, others) = futures::join!(self.fetch_cluster_view(), async {
             let others = self.extra_clusters();
             let fetches = others.iter().map(|other| async move { (other, other.fetch_cluster_view().await) });
@@ -44,7 +44,7 @@ impl Etcd {
     }
 
     /// Labels the view of an additional cluster with its name. An error becomes an empty view that records the reason.
-    fn named_view(&self, view: Result<EtcdView, Error>) -> EtcdView {
+    fn named_view(&self, view: Result<EtcdView>) -> EtcdView {
         let empty_view = |error: Error| EtcdView {
             at: clock::now(),
             unseen: Some(format!("could not query etcd {}: {error}", self.name())),
@@ -59,7 +59,7 @@ impl Etcd {
     }
 
     /// Fetches the view of this cluster only, falling back to the health ports if no certificate is available.
-    pub(super) async fn fetch_cluster_view(&self) -> Result<EtcdView, Error> {
+    pub(super) async fn fetch_cluster_view(&self) -> Result<EtcdView> {
         let routes = self.routes()?;
         let slots = self.slots();
         if slots.is_empty() {
@@ -100,15 +100,15 @@ impl Etcd {
 
     /// Fetches the view of this cluster, failing if it is only partial. For operations that need gRPC access to the
     /// members.
-    pub(super) async fn fetch_full_view(&self, op: &'static str) -> Result<EtcdView, Error> {
+    pub(super) async fn fetch_full_view(&self, op: &'static str) -> Result<EtcdView> {
         let view = self.fetch_cluster_view().await?;
         match view.unseen {
-            Some(unseen) => Err(Error::new(FailureKind::Local, op, "etcd", unseen)),
+            Some(unseen) => Err(Error::local(op, "etcd", unseen)),
             None => Ok(view),
         }
     }
 
-    async fn query_member(&self, slot: &Arc<MemberSlot>) -> Result<MemberResponse, Error> {
+    async fn query_member(&self, slot: &Arc<MemberSlot>) -> Result<MemberResponse> {
         let status = self.fetch_member_status(slot).await?;
         let list = self
             .call_with_reconnect(slot, "list the members of", REQUEST_TIMEOUT, |connection| async move {
@@ -121,7 +121,7 @@ impl Etcd {
     }
 
     /// Fetches one member's status, without the member list.
-    pub(super) async fn fetch_member_status(&self, slot: &Arc<MemberSlot>) -> Result<MemberResponse, Error> {
+    pub(super) async fn fetch_member_status(&self, slot: &Arc<MemberSlot>) -> Result<MemberResponse> {
         let (response, latency) = self
             .call_with_reconnect(slot, "get the status of", REQUEST_TIMEOUT, |connection| async move {
                 let started = Instant::now();
@@ -131,7 +131,7 @@ impl Etcd {
             .await?;
         let Some(header) = &response.header else {
             let reason = "the response has no header";
-            return Err(Error::new(FailureKind::Unexpected, "get the status of", &slot.label, reason));
+            return Err(Error::unexpected("get the status of", &slot.label, reason));
         };
         Ok(MemberResponse {
             cluster_id: header.cluster_id,
@@ -149,11 +149,11 @@ impl Etcd {
 pub(super) async fn query_all<'a, T, F>(
     slots: &'a [Arc<MemberSlot>],
     query: impl Fn(&'a Arc<MemberSlot>) -> F,
-) -> Vec<Result<T, Error>>
+) -> Vec<Result<T>>
 where
-    F: Future<Output = Result<T, Error>>,
+    F: Future<Output = Result<T>>,
 {
-    let mut results: Vec<Result<T, Error>> =
+    let mut results: Vec<Result<T>> =
         slots.iter().map(|slot| Err(connect_timeout_error(slot, STRAGGLER_TIMEOUT))).collect();
     let mut pending: FuturesUnordered<_> = slots
         .iter()
@@ -256,10 +256,7 @@ pub fn observe_etcd(etcd: Etcd, period: Duration, cancel: CancellationToken) -> 
     receiver
 }
 
-fn liveness_of(
-    result: &Result<EtcdView, Error>,
-    last_seen: &mut Option<pitstop_domain::time::Stamp>,
-) -> Liveness {
+fn liveness_of(result: &Result<EtcdView>, last_seen: &mut Option<pitstop_domain::time::Stamp>) -> Liveness {
     match result {
         Err(error) if error.kind == FailureKind::Local => Liveness::Absent(error.to_failure().to_line()),
         Err(error) if error.kind == FailureKind::NotFound && last_seen.is_none() => Liveness::Connecting,

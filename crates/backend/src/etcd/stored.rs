@@ -3,8 +3,8 @@
 
 use super::snapshot::with_idle_timeout;
 use super::{Etcd, MemberSlot};
-use crate::Error;
 use crate::store::pages::MemberScanner;
+use crate::{Error, Result};
 use futures::future::join_all;
 use pitstop_domain::etcd::stored::StoredMembers;
 use pitstop_domain::time::format_duration;
@@ -24,7 +24,7 @@ impl Etcd {
         &self,
         view: &EtcdView,
         time_limit: Duration,
-    ) -> Vec<Result<StoredMembers, Error>> {
+    ) -> Vec<Result<StoredMembers>> {
         join_all(view.members.iter().map(|member| async move {
             let fail = |kind, reason: String| Error::new(kind, OP, member.label(), reason);
             let slot = self.slot_for_member(member);
@@ -36,8 +36,8 @@ impl Etcd {
         .await
     }
 
-    async fn read_stored_members(&self, slot: &Arc<MemberSlot>) -> Result<StoredMembers, Error> {
-        let fail = |reason: &str| Error::new(FailureKind::Unexpected, OP, &slot.label, reason);
+    async fn read_stored_members(&self, slot: &Arc<MemberSlot>) -> Result<StoredMembers> {
+        let fail = |reason: &str| Error::unexpected(OP, &slot.label, reason);
         let (connection, _) = self.connection(slot).await?;
         let mut client = connection.maintenance();
         let mut stream = with_idle_timeout(slot, client.snapshot(SnapshotRequest {})).await?.into_inner();

@@ -4,7 +4,7 @@
 use super::Etcd;
 use super::connect::STAGGER;
 use super::credentials::Credentials;
-use crate::{Error, Hosts};
+use crate::{Error, Hosts, Result};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use pitstop_domain::{FailureKind, NodeRow};
 use rustls::ClientConfig;
@@ -29,7 +29,7 @@ pub(super) enum TlsState {
 impl Etcd {
     /// Returns the TLS client configuration, loading it on first use and again after it was rejected, since
     /// certificates are renewed in place.
-    pub(super) async fn tls_config(&self) -> Result<Arc<ClientConfig>, Error> {
+    pub(super) async fn tls_config(&self) -> Result<Arc<ClientConfig>> {
         let mut state = self.inner.tls.lock().await;
         match &*state {
             TlsState::Ready(tls) => return Ok(Arc::clone(tls)),
@@ -62,7 +62,7 @@ impl Etcd {
 
     /// Reads credentials from the hosts, starting them a second apart, and returns the first success. A host that is
     /// down does not block the others.
-    async fn fetch_credentials(&self, hosts: &Hosts) -> Result<Credentials, Error> {
+    async fn fetch_credentials(&self, hosts: &Hosts) -> Result<Credentials> {
         let location = self.location();
         let rows: Vec<NodeRow> = self.slots().iter().filter_map(|slot| slot.row.clone()).collect();
         let mut attempts: FuturesUnordered<_> = rows
@@ -103,6 +103,6 @@ impl Etcd {
 
 fn no_certificates_error() -> Error {
     let reason = "no certificates are configured, and none could be read from a host";
-    Error::new(FailureKind::Local, "connect to etcd", "", reason)
+    Error::local("connect to etcd", "", reason)
         .hint("set etcd.ca, etcd.cert and etcd.key, or ssh, in the configuration")
 }

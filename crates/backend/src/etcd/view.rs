@@ -1,7 +1,7 @@
 //! Merges the responses of individual members into one view of the cluster, without I/O.
 
-use crate::Error;
 use crate::host::split_address;
+use crate::{Error, Result};
 use pitstop_domain::etcd::Alarm;
 use pitstop_domain::text::sanitize;
 use pitstop_domain::{
@@ -25,7 +25,7 @@ pub(super) struct MemberReply<A = MemberResponse> {
     pub(super) node: NodeName,
     pub(super) row: Option<NodeRow>,
     pub(super) address: String,
-    pub(super) response: Result<A, Error>,
+    pub(super) response: Result<A>,
 }
 
 /// State kept between polls so that an unreachable member stays in the view.
@@ -44,7 +44,7 @@ impl MemberCache {
         replies: &[MemberReply],
         access: &str,
         now: Stamp,
-    ) -> Result<EtcdView, Error> {
+    ) -> Result<EtcdView> {
         let disagreement = self.reconcile(replies);
         if self.members.is_empty() {
             return Err(no_members_error(replies));

@@ -4,10 +4,10 @@
 use super::exec::OutputChunk;
 use super::tar::{self, TarValidator};
 use super::{CommandOutput, HostTarget, Hosts};
-use crate::Error;
 use crate::clock;
 use crate::store::part::{PartFile, hex};
 use crate::store::{ArchiveFile, ArchiveMeta, format_file_timestamp, sanitize_file_name};
+use crate::{Error, Result};
 use pitstop_domain::{Change, FailureKind, NodeRow, Permit};
 use ring::digest::{Context, SHA256};
 use std::path::Path;
@@ -52,11 +52,11 @@ impl Hosts {
         progress: impl Fn(u64) + Send + Sync,
         cancel: &CancellationToken,
         permit: &Permit,
-    ) -> Result<ArchiveFile, Error> {
+    ) -> Result<ArchiveFile> {
         permit.check(&Change::File(format!("archive files on {}", node.name)))?;
         match cancel.run_until_cancelled(self.download_archive(node, contents, dir, progress)).await {
             Some(result) => result,
-            None => Err(Error::new(FailureKind::Cancelled, OP, node.name.as_str(), "cancelled")),
+            None => Err(Error::new(FailureKind::Cancelled, OP, &node.name, "cancelled")),
         }
     }
 
@@ -76,7 +76,7 @@ impl Hosts {
         contents: &ArchiveContents,
         dir: &Path,
         progress: impl Fn(u64) + Send + Sync,
-    ) -> Result<ArchiveFile, Error> {
+    ) -> Result<ArchiveFile> {
         let target = self.target(node);
         let taken = clock::now();
         let boot_id = self.read_boot_id(&target).await?;
@@ -97,7 +97,7 @@ impl Hosts {
         }
         let sink = Sink { part: &mut part, check: &mut check, hash: &mut hash };
         self.stream_tar(&target, &paths, sink, progress).await?;
-        let fail = |reason: String| Error::new(FailureKind::Unexpected, OP, target.label(), reason);
+        let fail = |reason: String| Error::unexpected(OP, target.label(), reason);
         let (entries, files) = check.finish().map_err(fail)?;
         let objects = contents.objects.iter().map(|(name, _)| name.clone());
         let describe = |size, sha256| ArchiveMeta {
@@ -116,11 +116,7 @@ impl Hosts {
     }
 
     /// Returns those of `paths` that exist on the host. A single path is returned unchecked.
-    async fn existing_paths<'a>(
-        &self,
-        target: &HostTarget,
-        paths: &'a [String],
-    ) -> Result<Vec<&'a str>, Error> {
+    async fn existing_paths<'a>(&self, target: &HostTarget, paths: &'a [String]) -> Result<Vec<&'a str>> {
         let all: Vec<&str> = paths.iter().map(String::as_str).collect();
         if all.len() <= 1 {
             // tar reports a missing path itself.
@@ -143,7 +139,7 @@ impl Hosts {
         paths: &[&str],
         sink: Sink<'_>,
         progress: impl Fn(u64) + Send + Sync,
-    ) -> Result<(), Error> {
+    ) -> Result<()> {
         let tar = [&["tar", "-C", "/", EXCLUDE_KUBEADM_BACKUPS, "-cf", "-", "--"], paths].concat();
         let argv = self.as_root(target, &tar).await?;
         let mut running = self.start(target, &argv).await?;

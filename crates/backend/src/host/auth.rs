@@ -4,8 +4,8 @@ use super::keys::{self, KeyFile, KeyUnavailable, fingerprint, is_same_key};
 use super::prompts::PromptState;
 use super::route::Hop;
 use super::trust::HostKeyVerifier;
-use crate::Error;
 use crate::clock::now;
+use crate::{Error, Result};
 use pitstop_domain::{FailureKind, SshPrompt};
 use russh::Signer;
 use russh::client::{AuthResult, Handle};
@@ -30,7 +30,7 @@ pub(super) async fn authenticate(
     handle: &mut Handle<HostKeyVerifier>,
     hop: &Hop,
     prompts: &PromptState,
-) -> Result<(), Error> {
+) -> Result<()> {
     let mut login = SshLogin {
         handle,
         user: &hop.user,

@@ -6,7 +6,7 @@
 
 use super::readiness::finding;
 use super::{HostTarget, Hosts};
-use crate::Error;
+use crate::Result;
 use pitstop_domain::text::sanitize;
 use pitstop_domain::{HostFinding, NodeRow};
 
@@ -36,7 +36,7 @@ fn node_units(node: &NodeRow) -> Vec<&'static str> {
 
 impl Hosts {
     /// Describes the state of the node's kubelet and container runtime units, such as `kubelet is active`.
-    pub async fn describe_unit_states(&self, node: &NodeRow) -> Result<String, Error> {
+    pub async fn describe_unit_states(&self, node: &NodeRow) -> Result<String> {
         let units = node_units(node);
         let argv = [&["systemctl", "is-active"], &units[..]].concat();
         let stdout = self.run_in_c_locale(&self.target(node), &argv).await?.stdout;
@@ -57,7 +57,7 @@ impl Hosts {
         target: &HostTarget,
         node: &NodeRow,
         as_root: bool,
-    ) -> Result<Vec<HostFinding>, Error> {
+    ) -> Result<Vec<HostFinding>> {
         let units = node_units(node);
         let disabled_units = units.iter().map(|unit| self.check_unit_enabled(target, unit));
         let (disabled_units, fstab, mounts, swaps) = tokio::join!(
@@ -111,11 +111,7 @@ impl Hosts {
     }
 
     /// Returns `unit` if it is active but would not be started at the next boot, either directly or by another unit.
-    async fn check_unit_enabled<'a>(
-        &self,
-        target: &HostTarget,
-        unit: &'a str,
-    ) -> Result<Option<&'a str>, Error> {
+    async fn check_unit_enabled<'a>(&self, target: &HostTarget, unit: &'a str) -> Result<Option<&'a str>> {
         let state = self.run_in_c_locale(target, &["systemctl", "is-enabled", unit]).await?;
         if !matches!(state.stdout.trim(), "disabled" | "masked" | "masked-runtime" | "enabled-runtime") {
             return Ok(None);
@@ -132,7 +128,7 @@ impl Hosts {
     }
 
     /// Returns whether a swap entry is harmless, because `failSwapOn` is false or `swap.target` is masked.
-    async fn tolerates_swap(&self, target: &HostTarget, as_root: bool) -> Result<bool, Error> {
+    async fn tolerates_swap(&self, target: &HostTarget, as_root: bool) -> Result<bool> {
         let grep = [&["grep", "-hisE", "fail-?swap-?on"], &KUBELET_CONFIG_FILES[..]].concat();
         let grep = if as_root { self.as_root(target, &grep).await? } else { grep };
         let stdout = self.run_in_c_locale(target, &grep).await?.stdout;

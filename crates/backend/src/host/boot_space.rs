@@ -4,7 +4,7 @@
 //! into 128 MB.
 
 use super::{CommandOutput, HostTarget, Hosts};
-use crate::Error;
+use crate::Result;
 use pitstop_domain::HostFinding;
 use pitstop_domain::text::format_bytes;
 
@@ -19,7 +19,7 @@ const IMAGE_BASED_IDS: [&str; 4] = ["flatcar", "coreos", "cos", "bottlerocket"];
 
 impl Hosts {
     /// Returns a finding if `/boot` is low on space or its free space is unknown.
-    pub(super) async fn check_boot_space(&self, target: &HostTarget) -> Result<Option<HostFinding>, Error> {
+    pub(super) async fn check_boot_space(&self, target: &HostTarget) -> Result<Option<HostFinding>> {
         let (df, os_release, ostree) = tokio::join!(
             self.run_in_c_locale(target, &["df", "-Pk", "/boot"]),
             self.run_in_c_locale(target, &["cat", "/etc/os-release"]),

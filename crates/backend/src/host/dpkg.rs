@@ -5,9 +5,9 @@
 
 use super::readiness::finding;
 use super::{HostTarget, Hosts};
-use crate::Error;
+use crate::{Error, Result};
+use pitstop_domain::HostFinding;
 use pitstop_domain::text::sanitize;
-use pitstop_domain::{FailureKind, HostFinding};
 
 const CHECK: &str = "package-state";
 const QUERY: [&str; 4] = ["dpkg-query", "-W", "-f", r"${Package} ${Version} ${db:Status-Abbrev}\n"];
@@ -17,10 +17,7 @@ const MAX_NAMES: usize = 5;
 
 impl Hosts {
     /// Returns a blocking finding if packages are half-configured, and nothing on a host without dpkg.
-    pub(super) async fn unfinished_packages(
-        &self,
-        target: &HostTarget,
-    ) -> Result<Option<HostFinding>, Error> {
+    pub(super) async fn unfinished_packages(&self, target: &HostTarget) -> Result<Option<HostFinding>> {
         let output = self.run_in_c_locale(target, &QUERY).await?;
         match output.status {
             Some(0) => Ok(unfinished(&output.stdout)),
@@ -31,12 +28,7 @@ impl Hosts {
                     format!("cannot read the package database: {}", sanitize(&output.failure_reason()));
                 Ok(Some(finding(CHECK, true, format!("{text}; run sudo dpkg --audit on the host"))))
             }
-            None => Err(Error::new(
-                FailureKind::Unreachable,
-                "check the packages of",
-                target.label(),
-                output.failure_reason(),
-            )),
+            None => Err(Error::unreachable("check the packages of", target.label(), output.failure_reason())),
         }
     }
 }

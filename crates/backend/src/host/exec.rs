@@ -2,7 +2,7 @@
 
 use super::session::{HostSession, map_ssh_error};
 use super::{CommandOutput, HostTarget, Hosts, quote};
-use crate::Error;
+use crate::{Error, Result};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use pitstop_domain::text::sanitize;
@@ -28,7 +28,7 @@ pub(super) async fn verify_machine_id(
     session: &Arc<HostSession>,
     target: &HostTarget,
     id: &str,
-) -> Result<(), Error> {
+) -> Result<()> {
     let reject = |kind, message: &str| {
         Error::new(kind, "connect to", target.label(), message)
             .hint("set the node's address in ssh.addresses")
@@ -71,7 +71,7 @@ pub(super) struct RunningCommand {
 }
 
 impl RunningCommand {
-    async fn start(session: Arc<HostSession>, target: &HostTarget, argv: &[&str]) -> Result<Self, Error> {
+    async fn start(session: Arc<HostSession>, target: &HostTarget, argv: &[&str]) -> Result<Self> {
         let opened = session.open_command_channel(target).await?;
         Self::send((session, opened), target, quote::join_args(argv)?).await
     }
@@ -80,7 +80,7 @@ impl RunningCommand {
         (session, (channel, permit)): OpenChannel,
         target: &HostTarget,
         line: String,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self> {
         let sent = channel.exec(true, line).await;
         sent.map_err(|error| map_ssh_error("run a command on", target, &error))?;
         // Close stdin so that a prompt fails at once. The command is already sent, so `next` reports a lost connection.
@@ -139,7 +139,7 @@ impl Hosts {
     /// Runs a command with a 30s timeout, quoting its arguments for the remote shell.
     ///
     /// A non-zero exit status is not an error. A lost connection yields an output without a status.
-    pub async fn run(&self, node: &NodeRow, argv: &[&str]) -> Result<CommandOutput, Error> {
+    pub async fn run(&self, node: &NodeRow, argv: &[&str]) -> Result<CommandOutput> {
         self.run_on(&self.target(node), argv).await
     }
 
@@ -148,7 +148,7 @@ impl Hosts {
         &'a self,
         target: &'a HostTarget,
         argv: &'a [&'a str],
-    ) -> BoxFuture<'a, Result<CommandOutput, Error>> {
+    ) -> BoxFuture<'a, Result<CommandOutput>> {
         self.run_with_hook(target, argv, async { Ok(()) })
     }
 
@@ -157,7 +157,7 @@ impl Hosts {
         &'a self,
         target: &'a HostTarget,
         argv: &'a [&'a str],
-    ) -> BoxFuture<'a, Result<CommandOutput, Error>> {
+    ) -> BoxFuture<'a, Result<CommandOutput>> {
         Box::pin(async move { self.run_on(target, &[&["env", "LC_ALL=C"], argv].concat()).await })
     }
 
@@ -166,8 +166,8 @@ impl Hosts {
         &'a self,
         target: &'a HostTarget,
         argv: &'a [&'a str],
-        before_send: impl Future<Output = Result<(), Error>> + Send + 'a,
-    ) -> BoxFuture<'a, Result<CommandOutput, Error>> {
+        before_send: impl Future<Output = Result<()>> + Send + 'a,
+    ) -> BoxFuture<'a, Result<CommandOutput>> {
         Box::pin(async move {
             let running = self.start_with_hook(target, argv, before_send).await?;
             let Ok((output, refused)) = timeout(COMMAND_TIMEOUT, running.collect()).await else {
@@ -184,7 +184,7 @@ impl Hosts {
 
     /// Starts a long-running command on a dedicated connection, because a server may allow only one session per
     /// connection.
-    pub(super) async fn start(&self, target: &HostTarget, argv: &[&str]) -> Result<RunningCommand, Error> {
+    pub(super) async fn start(&self, target: &HostTarget, argv: &[&str]) -> Result<RunningCommand> {
         let session = Box::pin(self.connect(target, &target.address())).await?;
         RunningCommand::start(session, target, argv).await
     }
@@ -195,15 +195,15 @@ impl Hosts {
         &self,
         target: &HostTarget,
         argv: &[&str],
-        before_send: impl Future<Output = Result<(), Error>> + Send,
-    ) -> Result<RunningCommand, Error> {
+        before_send: impl Future<Output = Result<()>> + Send,
+    ) -> Result<RunningCommand> {
         let line = quote::join_args(argv)?;
         let opened = self.open_channel(target).await?;
         before_send.await?;
         RunningCommand::send(opened, target, line).await
     }
 
-    async fn open_channel(&self, target: &HostTarget) -> Result<OpenChannel, Error> {
+    async fn open_channel(&self, target: &HostTarget) -> Result<OpenChannel> {
         let (session, is_new) = self.session(target).await?;
         match session.open_command_channel(target).await {
             Ok(channel) => Ok((session, channel)),
@@ -218,7 +218,7 @@ impl Hosts {
     }
 
     /// Runs a command that must succeed and returns its stdout without trailing whitespace.
-    pub(super) async fn read_stdout(&self, target: &HostTarget, argv: &[&str]) -> Result<String, Error> {
+    pub(super) async fn read_stdout(&self, target: &HostTarget, argv: &[&str]) -> Result<String> {
         let output = self.run_on(target, argv).await?;
         if output.status == Some(0) {
             return Ok(output.stdout.trim_end().to_owned());
@@ -229,61 +229,49 @@ impl Hosts {
     /// Runs a command that prints one line and returns it, sanitized.
     ///
     /// Fails on additional lines, which come from the shell's startup files and would corrupt every command's output.
-    pub(super) async fn read_single_line(&self, target: &HostTarget, argv: &[&str]) -> Result<String, Error> {
+    pub(super) async fn read_single_line(&self, target: &HostTarget, argv: &[&str]) -> Result<String> {
         let text = self.read_stdout(target, argv).await?;
         let Some((noise, _)) = text.trim().split_once('\n') else { return Ok(sanitize(text.trim())) };
         let message = format!("the SSH user's shell startup files print output: {noise}");
-        Err(Error::new(FailureKind::Unexpected, "query", target.label(), message)
+        Err(Error::unexpected("query", target.label(), message)
             .hint("make ~/.bashrc and similar files print only to a terminal: [ -t 1 ] && echo ..."))
     }
 
     /// Reads a file as root. Its contents never appear in an error or a log.
-    pub(crate) async fn read_as_root(&self, node: &NodeRow, path: &str) -> Result<Vec<u8>, Error> {
+    pub(crate) async fn read_as_root(&self, node: &NodeRow, path: &str) -> Result<Vec<u8>> {
         let target = self.target(node);
         let argv = self.as_root(&target, &["cat", path]).await?;
         self.read_stdout(&target, &argv).await.map(String::into_bytes)
     }
 
     /// Runs `curl` on the host to fetch `url`, and returns the HTTP status and body.
-    pub(crate) async fn curl(&self, node: &NodeRow, url: &str) -> Result<(u16, String), Error> {
+    pub(crate) async fn curl(&self, node: &NodeRow, url: &str) -> Result<(u16, String)> {
         let target = self.target(node);
         let argv = ["curl", "-sS", "--max-time", "5", "-w", "\\n%{http_code}", url];
         let text = self.read_stdout(&target, &argv).await?;
         let (body, status) = text.rsplit_once('\n').unwrap_or(("", &text));
         match status.trim().parse() {
             Ok(status) => Ok((status, body.to_owned())),
-            Err(_) => Err(Error::new(
-                FailureKind::Unexpected,
-                "run `curl` on",
-                target.label(),
-                "its output has no HTTP status",
-            )),
+            Err(_) => {
+                Err(Error::unexpected("run `curl` on", target.label(), "its output has no HTTP status"))
+            }
         }
     }
 
     /// Returns the UID of the SSH user, cached per session.
-    pub(super) async fn uid(&self, target: &HostTarget) -> Result<u32, Error> {
+    pub(super) async fn uid(&self, target: &HostTarget) -> Result<u32> {
         let (session, _) = self.session(target).await?;
         let uid = session.uid.get_or_try_init(|| async {
             let text = self.read_single_line(target, &["id", "-u"]).await?;
             text.parse().map_err(|_| {
-                Error::new(
-                    FailureKind::Unexpected,
-                    "run `id` on",
-                    target.label(),
-                    format!("unexpected output {text:?}"),
-                )
+                Error::unexpected("run `id` on", target.label(), format!("unexpected output {text:?}"))
             })
         });
         uid.await.copied()
     }
 
     /// Prefixes `argv` with `sudo -n` unless the SSH user is root.
-    pub(super) async fn as_root<'a>(
-        &self,
-        target: &HostTarget,
-        argv: &[&'a str],
-    ) -> Result<Vec<&'a str>, Error> {
+    pub(super) async fn as_root<'a>(&self, target: &HostTarget, argv: &[&'a str]) -> Result<Vec<&'a str>> {
         let prefix: &[&str] = if self.uid(target).await? == 0 { &[] } else { &["sudo", "-n"] };
         Ok([prefix, argv].concat())
     }

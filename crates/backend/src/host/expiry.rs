@@ -7,7 +7,7 @@
 //! k0s `pkg/certificate/manager.go`, MicroK8s `refresh-certs`.
 
 use super::{HostTarget, Hosts};
-use crate::Error;
+use crate::Result;
 use pitstop_domain::text::sanitize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{HostFinding, NodeRow, Stamp};
@@ -119,7 +119,7 @@ impl Hosts {
         node: &NodeRow,
         as_root: bool,
         now: Stamp,
-    ) -> Result<Vec<HostFinding>, Error> {
+    ) -> Result<Vec<HostFinding>> {
         let prefix = if as_root { self.as_root(target, &[]).await? } else { Vec::new() };
         let (mut findings, mut unreadable) = (Vec::new(), Vec::new());
         for batch in certificates_for(&node.version).chunks(READ_CONCURRENCY) {

@@ -1,10 +1,10 @@
 //! Reads a host's boot ID, machine ID, uptime, kernel version and operating system.
 
 use super::{HostTarget, Hosts};
-use crate::Error;
 use crate::clock;
+use crate::{Error, Result};
 use pitstop_domain::text::sanitize;
-use pitstop_domain::{FailureKind, HostFacts, NodeRow};
+use pitstop_domain::{HostFacts, NodeRow};
 use std::time::Duration;
 
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
@@ -13,16 +13,15 @@ impl Hosts {
     /// Reads `/proc/sys/kernel/random/boot_id`, which changes with every kernel start.
     ///
     /// Unlike uptime or a lost connection, a changed boot ID proves that the host rebooted.
-    pub async fn boot_id(&self, node: &NodeRow) -> Result<String, Error> {
+    pub async fn boot_id(&self, node: &NodeRow) -> Result<String> {
         self.read_boot_id(&self.target(node)).await
     }
 
     /// Reads the boot ID of `target`. Fails if it is empty.
-    pub(super) async fn read_boot_id(&self, target: &HostTarget) -> Result<String, Error> {
+    pub(super) async fn read_boot_id(&self, target: &HostTarget) -> Result<String> {
         let id = self.read_single_line(target, &["cat", BOOT_ID_PATH]).await?;
         if id.is_empty() {
-            return Err(Error::new(
-                FailureKind::Unexpected,
+            return Err(Error::unexpected(
                 "read the boot ID of",
                 target.label(),
                 format!("{BOOT_ID_PATH} is empty"),
@@ -33,7 +32,7 @@ impl Hosts {
 
     /// Reads the host's identity and uptime. Fields other than the boot ID and uptime are left empty if they cannot be
     /// read.
-    pub async fn fetch_facts(&self, node: &NodeRow) -> Result<HostFacts, Error> {
+    pub async fn fetch_facts(&self, node: &NodeRow) -> Result<HostFacts> {
         let target = self.target(node);
         let boot_id = self.read_boot_id(&target).await?;
         let (uptime, machine_id, kernel, os) = tokio::join!(
@@ -45,7 +44,7 @@ impl Hosts {
         let uptime = uptime?;
         let Some(uptime) = parse_uptime(&uptime) else {
             let message = format!("unexpected /proc/uptime content {uptime:?}");
-            return Err(Error::new(FailureKind::Unexpected, "read the uptime of", target.label(), message));
+            return Err(Error::unexpected("read the uptime of", target.label(), message));
         };
         Ok(HostFacts {
             at: clock::now(),

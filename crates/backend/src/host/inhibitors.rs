@@ -4,7 +4,7 @@
 
 use super::CommandOutput;
 use super::readiness::{finding, successful_stdout};
-use crate::Error;
+use crate::Result;
 use pitstop_domain::HostFinding;
 use pitstop_domain::text::sanitize;
 
@@ -22,7 +22,7 @@ const LOCK_TYPES: [&str; 8] = [
 
 /// Returns a finding for each inhibitor that blocks shutdown. If `systemd-inhibit` failed, reports the state as
 /// unknown.
-pub(super) fn evaluate(output: &CommandOutput) -> Result<Vec<HostFinding>, Error> {
+pub(super) fn evaluate(output: &CommandOutput) -> Result<Vec<HostFinding>> {
     let blocking = shutdown_inhibitors(successful_stdout(output)?.unwrap_or_default(), "block");
     let mut findings: Vec<HostFinding> = blocking
         .iter()

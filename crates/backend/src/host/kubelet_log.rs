@@ -1,7 +1,7 @@
 //! Reads the tail of a host's kubelet log, to diagnose a node that does not become Ready.
 
 use super::Hosts;
-use crate::Error;
+use crate::Result;
 use pitstop_domain::NodeRow;
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
@@ -30,7 +30,7 @@ impl Hosts {
     /// Returns the last lines of the kubelet log, with secrets redacted.
     ///
     /// Reads the log as root, and falls back to the SSH user if that fails.
-    pub async fn kubelet_log(&self, node: &NodeRow) -> Result<Vec<String>, Error> {
+    pub async fn kubelet_log(&self, node: &NodeRow) -> Result<Vec<String>> {
         let target = self.target(node);
         let journal = [&JOURNAL_COMMAND[..], &KUBELET_UNITS.map(|unit| ["-u", unit]).concat()].concat();
         let argv: &[&str] = if node.version.contains("+rke2") { &RKE2_LOG_COMMAND } else { &journal };

@@ -1,7 +1,7 @@
 //! Builds an `ssh` command line that connects to a host with pitstop's SSH settings.
 
 use super::{Hosts, is_host_name};
-use crate::Error;
+use crate::{Error, Result};
 use pitstop_domain::{FailureKind, NodeRow};
 use std::path::Path;
 
@@ -9,7 +9,7 @@ impl Hosts {
     /// Returns the `ssh` command and arguments that open a shell on the node's host.
     ///
     /// Options that are not set in pitstop's configuration are left for `ssh` to resolve.
-    pub fn ssh_command(&self, node: &NodeRow) -> Result<Vec<String>, Error> {
+    pub fn ssh_command(&self, node: &NodeRow) -> Result<Vec<String>> {
         let target = self.target(node);
         if !is_host_name(&target.host) {
             let args = "invalid address";

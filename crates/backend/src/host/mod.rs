@@ -50,7 +50,7 @@ pub(crate) use ssh_config::is_host_name;
 pub use unit::{Unit, unit_name};
 
 use super::dial::{joined, split_port};
-use crate::{Dialer, Error, Stream};
+use crate::{Dialer, Error, Result, Stream};
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use pitstop_domain::{FailureKind, NodeName, NodeRow, SshPrompt};
@@ -210,7 +210,7 @@ impl Hosts {
     }
 
     /// Opens a stream to `address` (such as `127.0.0.1:2379`) that is forwarded through the node's host.
-    pub async fn tunnel(&self, node: &NodeRow, address: &str) -> Result<Stream, Error> {
+    pub async fn tunnel(&self, node: &NodeRow, address: &str) -> Result<Stream> {
         let target = self.target(node);
         let (host, port) = split_address(address, 0);
         let (session, is_new) = self.session(&target).await?;
@@ -256,7 +256,7 @@ impl Hosts {
     }
 
     /// Returns the session for a host, connecting if necessary, and whether it was newly opened.
-    async fn session(&self, target: &HostTarget) -> Result<(Arc<HostSession>, bool), Error> {
+    async fn session(&self, target: &HostTarget) -> Result<(Arc<HostSession>, bool)> {
         let slot = self.slot(target.node.as_str());
         let mut slot = slot.lock().await;
         let cache_key = target.address();
@@ -275,7 +275,7 @@ impl Hosts {
     }
 
     /// Connects over the first route that succeeds. Attempts overlap, so a slow route does not delay the others.
-    async fn connect(&self, target: &HostTarget, cache_key: &str) -> Result<Arc<HostSession>, Error> {
+    async fn connect(&self, target: &HostTarget, cache_key: &str) -> Result<Arc<HostSession>> {
         let routes = route::resolve_all(&self.inner.options, target).await?;
         let (mut remaining, mut attempts, mut failures) =
             (routes.iter(), FuturesUnordered::new(), Vec::new());
@@ -318,7 +318,7 @@ impl Hosts {
         target: &HostTarget,
         (via, stream): (Option<Arc<HostSession>>, Stream),
         cache_key: &str,
-    ) -> Result<Arc<HostSession>, Error> {
+    ) -> Result<Arc<HostSession>> {
         let session =
             HostSession::open(&route.host, cache_key.to_owned(), via, stream, &self.inner.prompts).await?;
         let session = Arc::new(session);
@@ -331,7 +331,7 @@ impl Hosts {
     /// Opens a stream to the host through the route's jump hosts, and returns it with the innermost jump session.
     ///
     /// Jump host sessions are cached and shared by all nodes behind them.
-    async fn dial_route(&self, route: &HostRoute) -> Result<(Option<Arc<HostSession>>, Stream), Error> {
+    async fn dial_route(&self, route: &HostRoute) -> Result<(Option<Arc<HostSession>>, Stream)> {
         let HostsInner { dialer, prompts, .. } = &*self.inner;
         let (mut via, mut name) = (None, String::from("jump"));
         for hop in &route.jumps {

@@ -9,7 +9,7 @@
 
 use super::readiness::{finding, successful_stdout};
 use super::{CommandOutput, HostTarget, Hosts};
-use crate::Error;
+use crate::Result;
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
 use pitstop_domain::{HostFinding, NodeRow};
@@ -42,7 +42,7 @@ const MAX_COMMAND_CHARS: usize = 100;
 
 impl Hosts {
     /// Describes the package manager or kubeadm process that is changing the host, if there is one.
-    pub async fn package_activity(&self, node: &NodeRow) -> Result<Option<String>, Error> {
+    pub async fn package_activity(&self, node: &NodeRow) -> Result<Option<String>> {
         let findings = self.check_running_updates(&self.target(node), false).await?;
         Ok(findings.into_iter().find(|finding| finding.blocks).map(|finding| finding.text))
     }
@@ -52,7 +52,7 @@ impl Hosts {
         &self,
         target: &HostTarget,
         as_root: bool,
-    ) -> Result<Vec<HostFinding>, Error> {
+    ) -> Result<Vec<HostFinding>> {
         let files = [&["stat", "-L", "-c", "%D %i %n"], &LOCK_FILES[..]].concat();
         let pgrep = ["pgrep", "-x", "-a", &format!("{PACKAGE_MANAGERS}|kubeadm")];
         let (programs, proc_locks, files, image) = tokio::join!(
@@ -85,11 +85,7 @@ impl Hosts {
     /// Checks whether Flatcar's update engine is writing an update. Returns `None` on other systems.
     ///
     /// Only root and the `core` user may query the engine.
-    async fn check_update_engine(
-        &self,
-        target: &HostTarget,
-        as_root: bool,
-    ) -> Result<Option<HostFinding>, Error> {
+    async fn check_update_engine(&self, target: &HostTarget, as_root: bool) -> Result<Option<HostFinding>> {
         let argv = ["sudo", "-n", "update_engine_client", "-status"];
         let mut output = self.run_in_c_locale(target, &argv[2..]).await?;
         if as_root && !matches!(output.status, Some(0 | 127)) {

@@ -14,7 +14,7 @@
 //! The scripts are single lines so that any login shell can pass them on.
 
 use super::{CommandOutput, HostTarget, Hosts, quote, unit};
-use crate::Error;
+use crate::{Error, Result};
 use pitstop_domain::{Change, FailureKind, NodeRow, Permit};
 
 /// Arguments: the directory, [`RUN`], the command line, and the `systemd-run` command if there is one.
@@ -107,8 +107,8 @@ impl Hosts {
         name: &str,
         argv: &[&str],
         permit: &Permit,
-        go: impl Future<Output = Result<(), Error>> + Send,
-    ) -> Result<PatchLaunch, Error> {
+        go: impl Future<Output = Result<()>> + Send,
+    ) -> Result<PatchLaunch> {
         permit.check(&Change::Patch { node: node.name.clone(), command: argv.join(" ") })?;
         let target = self.target(node);
         // a unit starts in the root directory
@@ -131,23 +131,19 @@ impl Hosts {
     }
 
     /// Returns the state of the patch command with this unit name, and its output from a byte offset. Changes nothing.
-    pub async fn patch_status(&self, node: &NodeRow, name: &str, offset: u64) -> Result<PatchStatus, Error> {
+    pub async fn patch_status(&self, node: &NodeRow, name: &str, offset: u64) -> Result<PatchStatus> {
         let (target, operation) = (self.target(node), "check the patch command on");
         let script = ["sh", "-c", STATUS, "pitstop-status", &patch_directory(name), &offset.to_string()];
         let stdout = stdout_of(operation, &target, self.run_on(&target, &script).await)?;
         parse_status(&stdout).ok_or_else(|| {
-            Error::new(FailureKind::Unexpected, operation, target.label(), "unexpected response")
+            Error::unexpected(operation, target.label(), "unexpected response")
                 .hint(format!("inspect {} on the host, then retry", patch_directory(name)))
         })
     }
 }
 
 /// Returns the output of a script that succeeded. Errors omit its arguments, which are long and may contain secrets.
-fn stdout_of(
-    operation: &'static str,
-    target: &HostTarget,
-    result: Result<CommandOutput, Error>,
-) -> Result<String, Error> {
+fn stdout_of(operation: &'static str, target: &HostTarget, result: Result<CommandOutput>) -> Result<String> {
     let (kind, message) = match result {
         Ok(output) if output.status == Some(0) => return Ok(output.stdout),
         Ok(output) if output.status.is_some() => (FailureKind::Refused, output.failure_reason()),

@@ -4,7 +4,7 @@
 
 use super::readiness::REBOOT_COMMAND;
 use super::{CommandOutput, HostTarget, Hosts};
-use crate::Error;
+use crate::Result;
 use pitstop_domain::NodeRow;
 use pitstop_domain::host::Privilege;
 use pitstop_domain::text::{matches_glob, sanitize};
@@ -51,7 +51,7 @@ impl Hosts {
     /// No single sudo query is sufficient: `sudo -n true` fails if a rule covers only the reboot command, `sudo -n -l
     /// COMMAND` succeeds even if the rule requires a password, and the rule list contains several kinds of unexpanded
     /// patterns.
-    pub(super) async fn check_privilege(&self, target: &HostTarget) -> Result<Privilege, Error> {
+    pub(super) async fn check_privilege(&self, target: &HostTarget) -> Result<Privilege> {
         if self.uid(target).await? == 0 {
             return Ok(Privilege::Root);
         }

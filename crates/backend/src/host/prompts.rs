@@ -6,8 +6,8 @@
 use super::Hosts;
 use super::keys;
 use super::known_hosts::{HostKey, KeyVerdict, KnownHosts};
-use crate::Error;
 use crate::state_file::create_private_dir;
+use crate::{Error, Result};
 use parking_lot::Mutex;
 use pitstop_domain::{FailureKind, SshPrompt, UnknownHost};
 use russh::keys::{PrivateKey, PublicKey};
@@ -72,7 +72,7 @@ impl Hosts {
 
     /// Decrypts a key file and keeps the key in memory until the process exits. The passphrase is zeroized on return
     /// and never appears in an error.
-    pub async fn unlock(&self, path: &Path, passphrase: Zeroizing<String>) -> Result<(), Error> {
+    pub async fn unlock(&self, path: &Path, passphrase: Zeroizing<String>) -> Result<()> {
         let display_path = path.display().to_string();
         let fail = |reason: &str| Error::new(FailureKind::Unauthorized, "decrypt key", &display_path, reason);
         let file = path.to_owned();
@@ -93,7 +93,7 @@ impl Hosts {
     /// Adds a host key from a pending prompt to pitstop's own known hosts file (`record` in the options).
     ///
     /// Only a key that the host presented and that conflicts with no entry is accepted, never a changed or revoked one.
-    pub fn trust(&self, host: &UnknownHost) -> Result<(), Error> {
+    pub fn trust(&self, host: &UnknownHost) -> Result<()> {
         let fail = |kind, reason: &str| Error::new(kind, "save the host key of", &host.name, reason);
         let prompt = SshPrompt::HostKey(host.clone());
         if !self.inner.prompts.prompts.borrow().contains(&prompt) {

@@ -1,14 +1,13 @@
 //! Quotes arguments into a command line for the shell that sshd starts.
 
-use crate::Error;
-use pitstop_domain::FailureKind;
+use crate::{Error, Result};
 use pitstop_domain::shell;
 
 /// Joins `argv` so that a POSIX shell splits it back into the same arguments. Fails if it is empty or contains a NUL
 /// byte.
-pub(super) fn join_args(argv: &[&str]) -> Result<String, Error> {
+pub(super) fn join_args(argv: &[&str]) -> Result<String> {
     if argv.is_empty() || argv.iter().any(|arg| arg.contains('\0')) {
-        return Err(Error::new(FailureKind::Local, "run", "", "command is empty or contains a NUL byte"));
+        return Err(Error::local("run", "", "command is empty or contains a NUL byte"));
     }
     Ok(shell::join(argv))
 }

@@ -4,11 +4,11 @@
 //! systemd-logind's `/run/systemd/shutdown/scheduled`.
 
 use super::{CommandOutput, HostTarget, Hosts, inhibitors};
-use crate::Error;
 use crate::clock;
+use crate::{Error, Result};
 use pitstop_domain::host::{HostReadiness, Privilege};
 use pitstop_domain::text::sanitize;
-use pitstop_domain::{FailureKind, HostFinding, NodeRow};
+use pitstop_domain::{HostFinding, NodeRow};
 use std::time::Duration;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
@@ -30,7 +30,7 @@ const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 impl Hosts {
     /// Checks whether the host can be rebooted and reports any obstacles. Checks whose program is not installed are
     /// skipped.
-    pub async fn check_readiness(&self, node: &NodeRow) -> Result<HostReadiness, Error> {
+    pub async fn check_readiness(&self, node: &NodeRow) -> Result<HostReadiness> {
         let target = self.target(node);
         let privilege = self.check_privilege(&target).await?;
         let as_root = privilege.can_read_as_root();
@@ -82,7 +82,7 @@ impl Hosts {
 
     /// Describes what is delaying the host's shutdown, or returns `None` if the host does not report that it is
     /// shutting down.
-    pub async fn describe_shutdown_delay(&self, node: &NodeRow) -> Result<Option<String>, Error> {
+    pub async fn describe_shutdown_delay(&self, node: &NodeRow) -> Result<Option<String>> {
         let target = self.target(node);
         let (state, jobs, preparing, inhibitors) = tokio::join!(
             self.run_in_c_locale(&target, &["systemctl", "is-system-running"]),
@@ -108,7 +108,7 @@ impl Hosts {
     }
 
     /// Checks whether a reboot would become a kexec or a soft reboot.
-    async fn check_reboot_mode(&self, target: &HostTarget) -> Result<Vec<HostFinding>, Error> {
+    async fn check_reboot_mode(&self, target: &HostTarget) -> Result<Vec<HostFinding>> {
         let (kexec, next_root) = tokio::join!(
             self.run_in_c_locale(target, &["cat", "/sys/kernel/kexec_loaded"]),
             self.run_in_c_locale(target, &["test", "-e", "/run/nextroot"]),
@@ -127,7 +127,7 @@ impl Hosts {
     }
 
     /// Checks for scheduled or running shutdowns, inhibitor locks and a degraded system.
-    async fn check_shutdown_state(&self, target: &HostTarget) -> Result<Vec<HostFinding>, Error> {
+    async fn check_shutdown_state(&self, target: &HostTarget) -> Result<Vec<HostFinding>> {
         let (scheduled, inhibitors, state, jobs) = tokio::join!(
             self.run_in_c_locale(target, &["cat", "/run/systemd/shutdown/scheduled"]),
             self.run_in_c_locale(target, &["systemd-inhibit", "--list", "--no-pager", "--mode=block"]),
@@ -169,15 +169,10 @@ fn describe_scheduled_shutdown(text: &str) -> String {
 }
 
 /// Returns the stdout of a command regardless of its exit status. Fails if the connection was lost before it exited.
-fn completed_stdout(output: &CommandOutput) -> Result<&str, Error> {
+fn completed_stdout(output: &CommandOutput) -> Result<&str> {
     match output.status {
         Some(_) => Ok(output.stdout.as_str()),
-        None => Err(Error::new(
-            FailureKind::Unreachable,
-            "check the host",
-            "",
-            sanitize(&output.failure_reason()),
-        )),
+        None => Err(Error::unreachable("check the host", "", sanitize(&output.failure_reason()))),
     }
 }
 
@@ -200,24 +195,17 @@ pub(super) fn finding(check: &str, blocks: bool, text: impl Into<String>) -> Hos
 }
 
 /// Returns the stdout of a command that exited 0 and printed something. Fails unless the exit status is 0, 1 or 127.
-pub(super) fn successful_stdout(output: &CommandOutput) -> Result<Option<&str>, Error> {
+pub(super) fn successful_stdout(output: &CommandOutput) -> Result<Option<&str>> {
     check_exit_status(output)?;
     Ok((output.status == Some(0) && !output.stdout.trim().is_empty()).then_some(output.stdout.as_str()))
 }
 
 /// Fails unless a check exited 0 (found), 1 (not found) or 127 (program not installed).
-fn check_exit_status(output: &CommandOutput) -> Result<(), Error> {
+fn check_exit_status(output: &CommandOutput) -> Result<()> {
     match output.status {
         Some(0 | 1 | 127) => Ok(()),
-        Some(_) => {
-            Err(Error::new(FailureKind::Unexpected, "check the host", "", sanitize(&output.failure_reason())))
-        }
-        None => Err(Error::new(
-            FailureKind::Unreachable,
-            "check the host",
-            "",
-            sanitize(&output.failure_reason()),
-        )),
+        Some(_) => Err(Error::unexpected("check the host", "", sanitize(&output.failure_reason()))),
+        None => Err(Error::unreachable("check the host", "", sanitize(&output.failure_reason()))),
     }
 }
 

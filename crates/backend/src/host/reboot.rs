@@ -2,7 +2,7 @@
 
 use super::readiness::REBOOT_COMMAND;
 use super::{CommandOutput, HostTarget, Hosts};
-use crate::Error;
+use crate::{Error, Result};
 use pitstop_domain::{Change, FailureKind, NodeRow, Permit};
 
 /// A host's response to a reboot request. A rejected request is reported as an error instead.
@@ -28,8 +28,8 @@ impl Hosts {
         &self,
         node: &NodeRow,
         permit: &Permit,
-        before_send: impl Future<Output = Result<(), Error>> + Send,
-    ) -> Result<RebootResponse, Error> {
+        before_send: impl Future<Output = Result<()>> + Send,
+    ) -> Result<RebootResponse> {
         permit.check(&Change::Reboot(node.name.clone()))?;
         let target = self.target(node);
         let boot_id = self.read_boot_id(&target).await?;
@@ -63,11 +63,7 @@ impl Hosts {
 ///
 /// Exit status 0 and a dropped connection count as accepted. Any other status is a rejection that carries the host's
 /// message. A signal leaves the outcome unknown, because the request may already have been submitted.
-fn interpret_output(
-    output: &CommandOutput,
-    argv: &[&str],
-    target: &HostTarget,
-) -> Result<RebootResponse, Error> {
+fn interpret_output(output: &CommandOutput, argv: &[&str], target: &HostTarget) -> Result<RebootResponse> {
     match (output.status, &output.signal) {
         (Some(0), _) | (None, None) => Ok(RebootResponse::Requested { status: output.status }),
         (None, Some(signal)) => {

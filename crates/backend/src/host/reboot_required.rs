@@ -6,16 +6,16 @@
 //! of the exit status.
 
 use super::{CommandOutput, Hosts};
-use crate::Error;
 use crate::clock;
+use crate::{Error, Result};
+use pitstop_domain::NodeRow;
 use pitstop_domain::host::{RebootNeed, RebootRequirement};
 use pitstop_domain::text::{pluralize, sanitize};
-use pitstop_domain::{FailureKind, NodeRow};
 use std::cmp::Ordering;
 
 impl Hosts {
     /// Checks whether the host needs a reboot. An inconclusive check is reported as unknown, never as not needed.
-    pub async fn check_reboot_required(&self, node: &NodeRow) -> Result<RebootNeed, Error> {
+    pub async fn check_reboot_required(&self, node: &NodeRow) -> Result<RebootNeed> {
         let target = self.target(node);
         let run = |argv: &'static [&'static str]| self.run_on(&target, argv);
         let (marker, packages, suse, ostree, restarting, dnf, running, on_disk) = tokio::join!(
@@ -64,15 +64,10 @@ impl Hosts {
 }
 
 /// Returns `output`, or an `Unreachable` error if the command has no exit status.
-fn require_exit_status(output: CommandOutput) -> Result<CommandOutput, Error> {
+fn require_exit_status(output: CommandOutput) -> Result<CommandOutput> {
     match output.status {
         Some(_) => Ok(output),
-        None => Err(Error::new(
-            FailureKind::Unreachable,
-            "check the host",
-            "",
-            sanitize(&output.failure_reason()),
-        )),
+        None => Err(Error::unreachable("check the host", "", sanitize(&output.failure_reason()))),
     }
 }
 

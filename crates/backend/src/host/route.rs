@@ -8,9 +8,9 @@ use super::prompts::PromptState;
 use super::ssh_config::{HostConfig, IdentityAgent, is_host_name, is_user_name};
 use super::tokens::SshTokens;
 use super::{HostTarget, SshOptions, split_address};
-use crate::Error;
 use crate::state_file::with_suffix;
 use crate::user::current_username;
+use crate::{Error, Result};
 use pitstop_domain::{FailureKind, LoginFailure, NodeName, SshPrompt};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -92,7 +92,7 @@ impl Destination<'_> {
 ///
 /// The node's name comes first if the SSH configuration or a known hosts file mentions it, followed by the node's
 /// addresses. Otherwise the name depends on DNS alone and comes last.
-pub(super) async fn resolve_all(options: &SshOptions, target: &HostTarget) -> Result<Vec<HostRoute>, Error> {
+pub(super) async fn resolve_all(options: &SshOptions, target: &HostTarget) -> Result<Vec<HostRoute>> {
     let destination = |host: &String, address_override: Option<&String>| Destination {
         host: host.clone(),
         address_override: address_override.cloned(),
@@ -151,7 +151,7 @@ async fn resolve_route(
     options: &SshOptions,
     target: &HostTarget,
     destination: Destination<'_>,
-) -> Result<(HostRoute, HostConfig), Error> {
+) -> Result<(HostRoute, HostConfig)> {
     let is_by_name = destination.address_override.is_none() && destination.host == *target.node.0;
     let (mut host, config) = resolve_hop(options, destination).await?;
     let mut pending: Vec<String> = options.jump_hosts.clone().unwrap_or_else(|| config.jump.clone());
@@ -160,7 +160,7 @@ async fn resolve_route(
     while let Some(name) = pending.pop() {
         if jumps.len() >= MAX_JUMPS {
             let message = format!("more than {MAX_JUMPS} jump hosts");
-            return Err(Error::new(FailureKind::Local, "resolve the SSH route to", target.label(), message));
+            return Err(Error::local("resolve the SSH route to", target.label(), message));
         }
         let (jump, config) = resolve_hop(options, Destination::parse_jump(&name)).await?;
         jumps.push(jump);
@@ -199,12 +199,7 @@ pub(super) fn select_error(
         (score, !route.is_by_name)
     };
     let Some((route, error)) = failures.into_iter().max_by_key(rank) else {
-        return Error::new(
-            FailureKind::Unexpected,
-            "resolve the SSH route to",
-            target.label(),
-            "no route found",
-        );
+        return Error::unexpected("resolve the SSH route to", target.label(), "no route found");
     };
     prompts.remove_where(|prompt| {
         matches!(prompt, SshPrompt::HostKey(host)
@@ -217,7 +212,7 @@ pub(super) fn select_error(
 }
 
 /// Validates a destination and resolves its connection settings.
-async fn resolve_hop(options: &SshOptions, destination: Destination<'_>) -> Result<(Hop, HostConfig), Error> {
+async fn resolve_hop(options: &SshOptions, destination: Destination<'_>) -> Result<(Hop, HostConfig)> {
     let label = destination
         .node
         .map_or_else(|| format!("jump host {}", destination.host), |node| node.0.clone().into());

@@ -6,7 +6,7 @@ use super::prompts::PromptState;
 use super::route::Hop;
 use super::trust::{HostKeyVerifier, RejectedKey, untrusted_key_error};
 use super::{HostTarget, known_hosts_command, proxy_command};
-use crate::{Dialer, Error, Stream};
+use crate::{Dialer, Error, Result, Stream};
 use pitstop_domain::{FailureKind, LoginFailure};
 use russh::client::{self, Config, Handle, Msg};
 use russh::keys::Algorithm;
@@ -56,7 +56,7 @@ impl HostSession {
         via: Option<Arc<Self>>,
         stream: Stream,
         prompts: &PromptState,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self> {
         match timeout(LOGIN_TIMEOUT, Self::handshake(hop, cache_key, via, stream, prompts)).await {
             Ok(result) => result,
             Err(_) => Err(timeout_error(hop, "login did not complete", LOGIN_TIMEOUT)),
@@ -69,17 +69,17 @@ impl HostSession {
         via: Option<Arc<Self>>,
         stream: Stream,
         prompts: &PromptState,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self> {
         let target = &hop.target;
         let known_hosts = KnownHosts::load(&hop.known_hosts).map_err(|(path, error)| {
             let message = format!("{}: {error}", path.display());
-            Error::new(FailureKind::Local, "connect to", target.label(), message)
+            Error::local("connect to", target.label(), message)
         })?;
         let mut all_known_hosts = known_hosts.clone();
         if let Some(command) = &hop.known_hosts_command {
             let lines = known_hosts_command::run(command, &hop.names, None).await.map_err(|reason| {
                 let message = format!("{}: {reason}", known_hosts_command::OPTION_NAME);
-                Error::new(FailureKind::Local, "connect to", target.label(), message)
+                Error::local("connect to", target.label(), message)
             })?;
             all_known_hosts.add(known_hosts_command::OPTION_NAME, lines);
         }
@@ -131,7 +131,7 @@ impl HostSession {
     pub(super) async fn open_command_channel(
         &self,
         target: &HostTarget,
-    ) -> Result<(Channel<Msg>, OwnedSemaphorePermit), Error> {
+    ) -> Result<(Channel<Msg>, OwnedSemaphorePermit)> {
         loop {
             let permit = Arc::clone(&self.channel_permits).acquire_owned().await;
             let permit =
@@ -157,7 +157,7 @@ impl HostSession {
     }
 
     /// Opens a stream to `host:port` that is forwarded through this session.
-    pub(super) async fn tunnel(&self, target: &HostTarget, host: &str, port: u16) -> Result<Stream, Error> {
+    pub(super) async fn tunnel(&self, target: &HostTarget, host: &str, port: u16) -> Result<Stream> {
         let opened = self.handle.channel_open_direct_tcpip(host, u32::from(port), "127.0.0.1", 0);
         let channel = map_channel_result(target, timeout(CHANNEL_OPEN_TIMEOUT, opened).await)?;
         self.carries_tunnels.store(true, Ordering::Relaxed);
@@ -171,11 +171,7 @@ impl HostSession {
 }
 
 /// Opens a stream to a hop through the jump session `via`, through its `ProxyCommand`, or over TCP.
-pub(super) async fn dial(
-    hop: &Hop,
-    via: Option<&Arc<HostSession>>,
-    dialer: &Dialer,
-) -> Result<Stream, Error> {
+pub(super) async fn dial(hop: &Hop, via: Option<&Arc<HostSession>>, dialer: &Dialer) -> Result<Stream> {
     let target = &hop.target;
     if let Some(jump) = via {
         return jump.tunnel(target, &target.host, target.port).await;
@@ -189,7 +185,7 @@ pub(super) async fn dial(
     };
     match timeout(connect_timeout, dialed).await {
         Ok(dialed) => dialed.map_err(|error| {
-            Error::new(FailureKind::Unreachable, "connect to", target.label(), error.to_string())
+            Error::unreachable("connect to", target.label(), &error)
                 .with_login_problem(classify_dial_error(&error))
         }),
         Err(_) => Err(timeout_error(hop, "no connection", connect_timeout)),
@@ -214,10 +210,7 @@ fn classify_dial_error(error: &std::io::Error) -> Option<LoginFailure> {
     }
 }
 
-fn map_channel_result<T>(
-    target: &HostTarget,
-    opened: Result<Result<T, russh::Error>, Elapsed>,
-) -> Result<T, Error> {
+fn map_channel_result<T>(target: &HostTarget, opened: Result<Result<T, russh::Error>, Elapsed>) -> Result<T> {
     match opened {
         Ok(opened) => opened.map_err(|error| map_ssh_error("open a channel to", target, &error)),
         Err(_) => {

@@ -1,7 +1,7 @@
 //! Read-only inspection of a host's Kubernetes packages and package repositories.
 
 use super::{CommandOutput, HostTarget, Hosts};
-use crate::Error;
+use crate::{Error, Result};
 use pitstop_domain::text::sanitize;
 use pitstop_domain::upgrade::{HostSoftware, Image, PACKAGE_MANAGERS, PackageManager, RepositoryFile};
 use pitstop_domain::{FailureKind, NodeRow, Version};
@@ -27,7 +27,7 @@ impl Hosts {
     /// Fetches the packages, repositories, disk usage and kubelet settings that an upgrade depends on.
     ///
     /// Fails if the host has no supported package manager or the SSH user cannot run commands as root.
-    pub async fn fetch_software(&self, node: &NodeRow) -> Result<HostSoftware, Error> {
+    pub async fn fetch_software(&self, node: &NodeRow) -> Result<HostSoftware> {
         let target = self.target(node);
         let programs: Vec<&str> = [&["ls"], &PACKAGE_MANAGERS.map(|(path, _)| path)[..]].concat();
         let (installed, os_release) = tokio::try_join!(
@@ -77,11 +77,7 @@ impl Hosts {
     }
 
     /// Lists the kubeadm versions of the given minor releases that the host's repositories provide.
-    pub async fn list_available_versions(
-        &self,
-        node: &NodeRow,
-        minors: [u32; 2],
-    ) -> Result<Vec<Version>, Error> {
+    pub async fn list_available_versions(&self, node: &NodeRow, minors: [u32; 2]) -> Result<Vec<Version>> {
         let task = self.fetch_software(node).await?.list_versions_task(minors);
         let argv: Vec<&str> = task.argv.iter().map(String::as_str).collect();
         Ok(HostSoftware::parse_versions(&self.run_in_c_locale(&self.target(node), &argv).await?.stdout))
@@ -89,7 +85,7 @@ impl Hosts {
 
     /// Lists the images that the host's kubeadm uses for a Kubernetes version. Returns an empty list if kubeadm is from
     /// another minor release.
-    pub async fn list_kubeadm_images(&self, node: &NodeRow, version: Version) -> Result<Vec<Image>, Error> {
+    pub async fn list_kubeadm_images(&self, node: &NodeRow, version: Version) -> Result<Vec<Image>> {
         let target = self.target(node);
         let kubeadm_version = self.run_in_c_locale(&target, &["kubeadm", "version", "-o", "short"]).await?;
         if Version::parse_lenient(&kubeadm_version.stdout)
@@ -107,7 +103,7 @@ impl Hosts {
         Ok(Image::parse_list(&clean_lines(&list.stdout)))
     }
 
-    async fn require_root(&self, target: &HostTarget) -> Result<(), Error> {
+    async fn require_root(&self, target: &HostTarget) -> Result<()> {
         let argv = self.as_root(target, &["true"]).await?;
         let output: CommandOutput = self.run_in_c_locale(target, &argv).await?;
         if output.status == Some(0) {

@@ -4,8 +4,8 @@
 //! shell, and names that are invalid or could be mistaken for an option are rejected beforehand.
 
 use super::tokens::{Connection, SshTokens};
-use crate::Error;
 use crate::process::{self, ProcessError};
+use crate::{Error, Result};
 use pitstop_domain::FailureKind;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -81,7 +81,7 @@ impl OpenSsh {
         host: &str,
         port: Option<u16>,
         user: Option<&str>,
-    ) -> Result<Option<HostConfig>, Error> {
+    ) -> Result<Option<HostConfig>> {
         let fail = |kind, reason: &str| Error::new(kind, "read the SSH configuration for", host, reason);
         let mut command = process::command(&self.program);
         command.arg("-G");

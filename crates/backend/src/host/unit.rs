@@ -4,10 +4,10 @@
 
 use super::output::display_line;
 use super::{CommandOutput, Hosts};
-use crate::Error;
+use crate::{Error, Result};
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
-use pitstop_domain::{Change, FailureKind, NodeRow, Permit, RunId};
+use pitstop_domain::{Change, NodeRow, Permit, RunId};
 
 /// The state of a transient systemd unit.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl Hosts {
         unit: &str,
         argv: &[String],
         permit: &Permit,
-    ) -> Result<(), Error> {
+    ) -> Result<()> {
         permit.check(&Change::Patch { node: node.name.clone(), command: redact(&argv.join(" ")) })?;
         let options = [
             "--remain-after-exit",
@@ -52,14 +52,14 @@ impl Hosts {
     }
 
     /// Fetches the state of a unit, or `None` if it does not exist.
-    pub async fn fetch_unit(&self, node: &NodeRow, unit: &str) -> Result<Option<Unit>, Error> {
+    pub async fn fetch_unit(&self, node: &NodeRow, unit: &str) -> Result<Option<Unit>> {
         let properties = "LoadState,ActiveState,SubState,ExecMainStatus,Result,InvocationID";
         let output = self.run_as_root_checked(node, &["systemctl", "show", "-p", properties, unit]).await?;
         Ok(parse_unit(&output.stdout))
     }
 
     /// Fetches the unit's journal lines, with secrets redacted.
-    pub async fn fetch_unit_log(&self, node: &NodeRow, unit: &Unit) -> Result<Vec<String>, Error> {
+    pub async fn fetch_unit_log(&self, node: &NodeRow, unit: &Unit) -> Result<Vec<String>> {
         let filter = format!("_SYSTEMD_INVOCATION_ID={}", unit.invocation_id);
         let output =
             self.run_as_root_checked(node, &["journalctl", "--no-pager", "-q", "-o", "cat", &filter]).await?;
@@ -68,13 +68,13 @@ impl Hosts {
     }
 
     /// Unloads a finished unit so that its name can be reused.
-    pub async fn remove_unit(&self, node: &NodeRow, unit: &Unit, name: &str) -> Result<(), Error> {
+    pub async fn remove_unit(&self, node: &NodeRow, unit: &Unit, name: &str) -> Result<()> {
         let verb = if unit.exit_code == Some(0) { "stop" } else { "reset-failed" };
         self.run_as_root_checked(node, &["systemctl", verb, name]).await.map(drop)
     }
 
     /// Runs `argv` as root and fails unless it exits 0.
-    async fn run_as_root_checked(&self, node: &NodeRow, argv: &[&str]) -> Result<CommandOutput, Error> {
+    async fn run_as_root_checked(&self, node: &NodeRow, argv: &[&str]) -> Result<CommandOutput> {
         let target = self.target(node);
         let argv = self.as_root(&target, argv).await?;
         let output = self.run_on(&target, &argv).await?;
@@ -105,7 +105,7 @@ impl Unit {
     /// Returns the error for a unit that disappeared from the host while it was being polled.
     pub fn missing_error(node: &NodeRow) -> Error {
         let reason = "the unit no longer exists; the host may have rebooted";
-        Error::new(FailureKind::Unexpected, "monitor the systemd unit on", node.name.as_str(), reason)
+        Error::unexpected("monitor the systemd unit on", &node.name, reason)
             .hint("retry; completed work is skipped")
     }
 }

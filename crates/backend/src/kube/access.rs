@@ -1,35 +1,17 @@
 //! Checks RBAC permissions up front, so that a run does not fail midway on a missing one.
 
 use super::Cluster;
+use super::lease::LEASE_NAME;
 use super::request::ApiRequest;
 use super::shapes::KubeObject;
-use crate::Error;
+use crate::Result;
+use crate::error::affix;
+use k8s_openapi::api::authentication::v1::SelfSubjectReviewStatus;
+use k8s_openapi::api::authorization::v1::SubjectAccessReviewStatus;
 use pitstop_domain::access::{AccessReview, Permission};
 use pitstop_domain::text::sanitize;
-use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct AccessStatus {
-    allowed: bool,
-    reason: String,
-    evaluation_error: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct SubjectReviewStatus {
-    user_info: UserInfo,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct UserInfo {
-    username: String,
-    groups: Vec<String>,
-}
 
 /// The superuser group, which bypasses RBAC.
 const SUPERUSER_GROUP: &str = "system:masters";
@@ -37,38 +19,35 @@ const SUPERUSER_GROUP: &str = "system:masters";
 impl Cluster {
     /// Returns the authenticated user name from a SelfSubjectReview, with a warning appended if the user is in
     /// `system:masters`.
-    pub async fn whoami(&self) -> Result<String, Error> {
+    pub async fn whoami(&self) -> Result<String> {
         let body = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
         let url = "/apis/authentication.k8s.io/v1/selfsubjectreviews".to_owned();
-        let review: KubeObject<IgnoredAny, SubjectReviewStatus> =
-            self.inner.fetch(&ApiRequest::review("identify the current user", url, &body)).await?;
-        let UserInfo { username, groups } = review.status.user_info;
-        let warning = if groups.iter().any(|group| group == SUPERUSER_GROUP) {
-            format!("; in group {SUPERUSER_GROUP}, which bypasses RBAC (prefer a personal user)")
-        } else {
-            String::new()
-        };
-        Ok(format!("{}{warning}", sanitize(&username)))
+        let review: KubeObject<IgnoredAny, SelfSubjectReviewStatus> =
+            self.fetch(&ApiRequest::review("identify the current user", url, &body)).await?;
+        let user = review.status.user_info.unwrap_or_default();
+        let mut name = sanitize(&user.username.unwrap_or_default());
+        if user.groups.iter().flatten().any(|group| group == SUPERUSER_GROUP) {
+            name.push_str(&format!(
+                "; in group {SUPERUSER_GROUP}, which bypasses RBAC (prefer a personal user)"
+            ));
+        }
+        Ok(name)
     }
 
     /// Checks one permission with a SelfSubjectAccessReview. Returns `None` if it is allowed, or a description of the
     /// missing rule.
     ///
     /// An empty group means the core group.
-    pub async fn review_permission(&self, permission: &Permission) -> Result<Option<String>, Error> {
+    pub async fn review_permission(&self, permission: &Permission) -> Result<Option<String>> {
         let namespace = if permission.in_namespace { self.maintenance_namespace() } else { "" };
         // A role may be restricted to the maintenance lease by name, except for `create`.
-        let name = if permission.is_for_lease() && permission.verb != "create" {
-            super::lease::LEASE_NAME
-        } else {
-            ""
-        };
+        let name = if permission.is_for_lease() && permission.verb != "create" { LEASE_NAME } else { "" };
         let Permission { verb, group, resource, subresource, .. } = permission;
         self.submit_access_review([verb, group, resource, subresource, namespace, name]).await
     }
 
     /// Checks several permissions concurrently and pairs each with its denial reason, if any.
-    pub async fn review_permissions(&self, permissions: Vec<Permission>) -> Result<Vec<AccessReview>, Error> {
+    pub async fn review_permissions(&self, permissions: Vec<Permission>) -> Result<Vec<AccessReview>> {
         let reviews = permissions.into_iter().map(|permission| async move {
             let denial = self.review_permission(&permission).await?;
             Ok((permission, denial))
@@ -87,11 +66,11 @@ impl Cluster {
         resource: &str,
         subresource: &str,
         namespace: &str,
-    ) -> Result<Option<String>, Error> {
+    ) -> Result<Option<String>> {
         self.submit_access_review([verb, group, resource, subresource, namespace, ""]).await
     }
 
-    async fn submit_access_review(&self, attributes: [&str; 6]) -> Result<Option<String>, Error> {
+    async fn submit_access_review(&self, attributes: [&str; 6]) -> Result<Option<String>> {
         let [verb, group, resource, subresource, namespace, name] = attributes;
         let body = json!({
             "apiVersion": "authorization.k8s.io/v1",
@@ -102,23 +81,17 @@ impl Cluster {
             }},
         });
         let url = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews".to_owned();
-        let review: KubeObject<IgnoredAny, AccessStatus> =
-            self.inner.fetch(&ApiRequest::review("check RBAC permissions", url, &body)).await?;
+        let review: KubeObject<IgnoredAny, SubjectAccessReviewStatus> =
+            self.fetch(&ApiRequest::review("check RBAC permissions", url, &body)).await?;
         if review.status.allowed {
             return Ok(None);
         }
-        let group_suffix = if group.is_empty() { String::new() } else { format!(".{group}") };
-        let subresource_suffix =
-            if subresource.is_empty() { String::new() } else { format!("/{subresource}") };
-        let scope = if namespace.is_empty() { String::new() } else { format!(" in namespace {namespace}") };
-        let mut message =
-            format!("no permission to {verb} {resource}{subresource_suffix}{group_suffix}{scope}");
-        for reason in [review.status.reason, review.status.evaluation_error] {
-            if !reason.is_empty() {
-                message.push_str(": ");
-                message.push_str(&sanitize(&reason));
-            }
-        }
-        Ok(Some(message))
+        let resource = format!("{resource}{}{}", affix("/", subresource, ""), affix(".", group, ""));
+        let reasons = [review.status.reason, review.status.evaluation_error].into_iter().flatten();
+        let reasons: String = reasons.map(|reason| affix(": ", &sanitize(&reason), "")).collect();
+        Ok(Some(format!(
+            "no permission to {verb} {resource}{}{reasons}",
+            affix(" in namespace ", namespace, "")
+        )))
     }
 }

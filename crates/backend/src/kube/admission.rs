@@ -1,13 +1,12 @@
 //! Finds the pods that serve admission webhooks. Pod creation can fail while all of a webhook's pods are down.
 
 use super::Cluster;
-use super::request::{ApiRequest, path};
-use super::rows::sanitize_owned;
+use super::request::{core_path, path};
 use super::shapes::{ConfigurationWire, Items, KubeObject};
-use crate::Error;
-use crate::error::ignore_not_found;
+use crate::{Error, Result};
 use futures::future::try_join_all;
 use pitstop_domain::WebhookBackends;
+use pitstop_domain::text::sanitize;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
@@ -17,8 +16,8 @@ type WebhookService = (String, String);
 
 impl Cluster {
     /// Fetches the selectors of the Services behind admission webhooks. The result is cached for 20 seconds.
-    pub async fn fetch_admission(&self) -> Result<WebhookBackends, Error> {
-        if let Some(cached) = self.inner.cache.admission() {
+    pub async fn fetch_admission(&self) -> Result<WebhookBackends> {
+        if let Some(cached) = self.inner.cache.admission.get() {
             return Ok(cached);
         }
         let started = Instant::now();
@@ -27,10 +26,16 @@ impl Cluster {
             self.list_webhook_services("list mutating webhooks", "mutatingwebhookconfigurations"),
         )?;
         services.extend(mutating);
-        let selectors =
-            try_join_all(services.iter().map(|services| self.fetch_service_selector(services))).await?;
-        let admission = WebhookBackends::new(selectors.into_iter().flatten());
-        self.inner.cache.store_admission(started, &admission);
+        let selectors = services.iter().map(|(namespace, name)| async move {
+            let (target, url) = (format!("{namespace}/{name}"), core_path(namespace, &["services", name]));
+            let service =
+                self.get_opt::<KubeObject<ServiceSpec>>("read webhook Service", target, url).await?;
+            Ok::<_, Error>(
+                service.map(|service| (sanitize(namespace), service.spec.selector.unwrap_or_default())),
+            )
+        });
+        let admission = WebhookBackends::new(try_join_all(selectors).await?.into_iter().flatten());
+        self.inner.cache.admission.set(started, Some(admission.clone()));
         Ok(admission)
     }
 
@@ -38,32 +43,13 @@ impl Cluster {
         &self,
         op: &'static str,
         plural: &str,
-    ) -> Result<BTreeSet<WebhookService>, Error> {
+    ) -> Result<BTreeSet<WebhookService>> {
         let url = path(&["apis", "admissionregistration.k8s.io", "v1", plural]);
-        let configurations =
-            self.inner.fetch::<Items<ConfigurationWire>>(&ApiRequest::get(op, "", url)).await;
-        // The API is not served, so there are no webhooks.
-        let configurations = ignore_not_found(configurations)?.into_iter().flat_map(|list| list.items);
-        Ok(configurations.flat_map(ConfigurationWire::services).collect())
-    }
-
-    /// Fetches the namespace and selector of a Service, or `None` if it does not exist.
-    async fn fetch_service_selector(
-        &self,
-        (namespace, name): &WebhookService,
-    ) -> Result<Option<(String, BTreeMap<String, String>)>, Error> {
-        let url = path(&["api", "v1", "namespaces", namespace, "services", name]);
-        let request = ApiRequest::get("read webhook Service", format!("{namespace}/{name}"), url);
-        let configurations = ignore_not_found(self.inner.fetch::<KubeObject<ServiceSpec>>(&request).await)?;
-        Ok(configurations
-            .map(|wire| (sanitize_owned(namespace.clone()), wire.spec.selector.unwrap_or_default())))
-    }
-}
-
-impl ConfigurationWire {
-    fn services(self) -> impl Iterator<Item = WebhookService> {
-        let services = self.webhooks.into_iter().filter_map(|webhook| webhook.client_config.service);
-        services.map(|service| (service.namespace, service.name))
+        let list = self.get_opt::<Items<ConfigurationWire>>(op, "", url).await?;
+        // If the API is not served, there are no webhooks.
+        let webhooks = list.into_iter().flat_map(|list| list.items).flat_map(|item| item.webhooks);
+        let services = webhooks.filter_map(|webhook| webhook.client_config.service);
+        Ok(services.map(|service| (service.namespace, service.name)).collect())
     }
 }
 

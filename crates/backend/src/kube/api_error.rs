@@ -5,11 +5,13 @@ use super::refusal;
 use super::request::ApiRequest;
 use super::transport::retry_delay;
 use crate::Error;
+use crate::error::affix;
 use crate::error::{error_chain, root_cause};
 use pitstop_domain::FailureKind;
 use pitstop_domain::text::sanitize;
 use serde::Deserialize;
 use std::error::Error as StdError;
+use std::io::ErrorKind;
 use std::time::Duration;
 
 /// The `Status` object in an API error response.
@@ -100,13 +102,8 @@ pub(super) fn from_status(
 ) -> Error {
     let status_delay = status.details.as_ref().and_then(|details| retry_delay(details.retry_after_seconds));
     let code = status.code;
-    let mut error = Error::new(
-        failure_kind(status, request.is_write()),
-        request.op,
-        &request.target,
-        status_message(code, status),
-    )
-    .with_code(code);
+    let mut error =
+        request.error(failure_kind(status, request.is_write()), status_message(status)).with_code(code);
     error.retry_after = retry_after.or(status_delay);
     for cause in status.causes() {
         if !cause.message.is_empty() && !status.message.contains(&cause.message) {
@@ -127,15 +124,13 @@ pub(super) fn from_status(
         FailureKind::Unauthorized => describe_unauthorized(error, identity),
         FailureKind::Forbidden => {
             let rule = request.rbac_rule().map_or_else(String::new, |rule| format!(": {rule}"));
-            match &identity.impersonating {
-                Some(name) => error.hint(format!(
+            error.hint(match &identity.impersonating {
+                Some(name) => format!(
                     "pitstop is impersonating {name} (--as); grant that user the RBAC permission{rule}"
-                )),
-                None if status.message.contains("\"system:anonymous\"") => {
-                    error.hint(anonymous_hint(identity))
-                }
-                None => error.hint(format!("grant this user the RBAC permission{rule}")),
-            }
+                ),
+                None if status.message.contains("\"system:anonymous\"") => anonymous_hint(identity),
+                None => format!("grant this user the RBAC permission{rule}"),
+            })
         }
         _ => error,
     }
@@ -145,24 +140,18 @@ fn anonymous_hint(identity: &ClientIdentity) -> String {
     format!("context {} has no user, so no credentials were sent; add one", identity.context)
 }
 
-fn describe_unauthorized(error: Error, identity: &ClientIdentity) -> Error {
+fn describe_unauthorized(mut error: Error, identity: &ClientIdentity) -> Error {
     if identity.user.is_empty() && identity.credentials.is_empty() {
         return error.hint(anonymous_hint(identity));
     }
     let credentials = if identity.credentials.is_empty() { "credentials" } else { identity.credentials };
-    let user =
-        if identity.user.is_empty() { String::new() } else { format!(" of user \"{}\"", identity.user) };
-    let mut error = error;
+    let user = affix(" of user \"", &identity.user, "\"");
     error.message = format!("the server rejected the {credentials}{user} (401)");
     error.hint(format!("log in again for context {}, then retry", identity.context))
 }
 
-fn status_message(code: u16, status: &ApiStatus) -> String {
-    if status.message.is_empty() {
-        format!("the server returned HTTP {code}")
-    } else {
-        status.message.clone()
-    }
+fn status_message(ApiStatus { code, message, .. }: &ApiStatus) -> String {
+    if message.is_empty() { format!("the server returned HTTP {code}") } else { message.clone() }
 }
 
 /// Message fragments that the API server relays from an etcd that has no leader, has lost quorum or is shutting down.
@@ -193,56 +182,39 @@ fn failure_kind(status: &ApiStatus, is_write: bool) -> FailureKind {
 }
 
 /// Converts an error that occurred before any response. The flag is `true` if no connection was established, so another
-/// endpoint may be tried.
-pub(super) fn from_transport(request: &ApiRequest, server: &str, error: &::kube::Error) -> (Error, bool) {
+/// endpoint may be tried. Such a failure is attributed to `proxy`, if the server is behind one.
+pub(super) fn from_transport(
+    request: &ApiRequest,
+    server: &str,
+    proxy: Option<String>,
+    error: &::kube::Error,
+) -> (Error, bool) {
     if let Some(auth) = find_source::<::kube::client::AuthError>(error) {
         return (from_auth(request.op, auth), false);
     }
     if let Some(tls) = find_source::<rustls::Error>(error) {
         return (from_tls(request, server, tls), false);
     }
-    let is_connect = find_source::<hyper_util::client::legacy::Error>(error)
-        .is_some_and(hyper_util::client::legacy::Error::is_connect);
-    let error_kind = find_source::<std::io::Error>(error).map(std::io::Error::kind);
-    let new_error = |kind, message: String| Error::new(kind, request.op, &request.target, message);
-    if is_connect {
-        let (kind, reason) = match error_kind {
-            Some(std::io::ErrorKind::ConnectionRefused) => {
-                (FailureKind::Unreachable, "refused the connection")
-            }
-            Some(std::io::ErrorKind::TimedOut) => (FailureKind::Unreachable, "is not responding"),
-            _ => (FailureKind::Unreachable, "is unreachable"),
-        };
-        let failure = new_error(kind, format!("{server} {reason}"))
-            .because(root_cause(error).to_string())
-            .hint(format!(
-                "check the address with {}; if it is correct, check the API server's host",
-                crate::cmd!("kubectl config view")
-            ));
-        return (failure, true);
+    let failure =
+        |message: String| request.error(FailureKind::Unreachable, message).because(root_cause(error));
+    if !find_source::<hyper_util::client::legacy::Error>(error).is_some_and(|error| error.is_connect()) {
+        return (
+            Error { is_connection_lost: true, ..failure(format!("lost connection to {server}")) },
+            false,
+        );
     }
-    let failure = new_error(FailureKind::Unreachable, format!("lost connection to {server}"));
-    (Error { is_connection_lost: true, ..failure.because(root_cause(error).to_string()) }, false)
-}
-
-/// Like `from_transport`, but attributes a connection failure to the proxy in front of the server.
-pub(super) fn from_proxy_transport(
-    request: &ApiRequest,
-    server: &str,
-    proxy: &str,
-    error: &::kube::Error,
-) -> (Error, bool) {
-    let (failure, is_unconnected) = from_transport(request, server, error);
-    if !is_unconnected {
-        return (failure, false);
+    if let Some(proxy) = proxy {
+        let hint = "check proxy-url in the kubeconfig, or HTTPS_PROXY; use NO_PROXY to bypass the proxy";
+        return (failure(format!("no connection to {server} through proxy {proxy}")).hint(hint), true);
     }
-    let message = format!("no connection to {server} through proxy {proxy}");
-    let proxy_error = failure
-        .causes
-        .iter()
-        .fold(Error::new(failure.kind, request.op, &request.target, message), Error::because);
-    let hint = "check proxy-url in the kubeconfig, or HTTPS_PROXY; use NO_PROXY to bypass the proxy";
-    (proxy_error.hint(hint), true)
+    let reason = match find_source::<std::io::Error>(error).map(std::io::Error::kind) {
+        Some(ErrorKind::ConnectionRefused) => "refused the connection",
+        Some(ErrorKind::TimedOut) => "is not responding",
+        _ => "is unreachable",
+    };
+    let command = crate::cmd!("kubectl config view");
+    let hint = format!("check the address with {command}; if it is correct, check the API server's host");
+    (failure(format!("{server} {reason}")).hint(hint), true)
 }
 
 /// Converts a failure to obtain credentials. A plugin's stdout is omitted because it may contain a token.
@@ -257,17 +229,15 @@ pub(super) fn from_auth(op: &'static str, error: &::kube::client::AuthError) -> 
             failure.hint("pitstop runs the plugin without a terminal; log in with kubectl, then retry")
         }
         AuthError::ReadTokenFile(cause, path) => {
-            failure(format!("could not read token file {}", path.display())).because(cause.to_string())
+            failure(format!("could not read token file {}", path.display())).because(cause)
         }
-        other => failure("could not get credentials".into()).because(other.to_string()),
+        other => failure("could not get credentials".into()).because(other),
     }
 }
 
 fn from_tls(request: &ApiRequest, server: &str, error: &rustls::Error) -> Error {
     use rustls::CertificateError as Bad;
-    let failure = |kind, message: String| {
-        Error::new(kind, request.op, &request.target, message).because(error.to_string())
-    };
+    let failure = |kind, message: String| request.error(kind, message).because(error);
     match error {
         rustls::Error::InvalidCertificate(problem) => {
             let (reason, hint) = match problem {
@@ -305,18 +275,14 @@ fn from_tls(request: &ApiRequest, server: &str, error: &rustls::Error) -> Error 
 /// Finds an error of type `T` in the source chain. Also descends into `io::Error`, whose `source` skips the error it
 /// wraps.
 fn find_source<'a, T: StdError + 'static>(error: &'a (dyn StdError + 'static)) -> Option<&'a T> {
-    let mut next = Some(error);
-    for _ in 0..16 {
-        let current = next?;
-        if let Some(found) = current.downcast_ref::<T>() {
-            return Some(found);
-        }
-        next = match current.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
-            Some(inner) => Some(inner),
-            None => current.source(),
-        };
-    }
-    None
+    let next = |&current: &&'a (dyn StdError + 'static)| match current
+        .downcast_ref::<std::io::Error>()
+        .and_then(std::io::Error::get_ref)
+    {
+        Some(inner) => Some(inner as &dyn StdError),
+        None => current.source(),
+    };
+    std::iter::successors(Some(error), next).take(16).find_map(|error| error.downcast_ref())
 }
 
 /// Joins the messages of the source chain, outermost first, skipping repeats.

@@ -1,26 +1,21 @@
 //! Discovers the CronJobs and Jobs that back up etcd, and when they last succeeded.
 
 use super::Cluster;
-use super::request::{ApiRequest, path};
-use super::rows::{Meta, nullable, sanitize_owned};
+use super::rows::{Meta, nullable};
 use super::shapes::{Items, KubeObject, ObjectStatus, WorkloadObject, WorkloadSpec};
-use crate::Error;
+use crate::Result;
 use pitstop_domain::Stamp;
 use pitstop_domain::etcd::scheduled::{BackupJobSummary, ScheduledBackup};
+use pitstop_domain::text::sanitize;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
 impl Cluster {
     /// Lists the CronJobs and standalone Jobs, in all namespaces, that appear to back up etcd.
-    pub async fn list_etcd_backups(&self) -> Result<Vec<ScheduledBackup>, Error> {
-        let list = |plural: &str| path(&["apis", "batch", "v1", plural]);
-        let (cron_jobs, jobs) = (
-            ApiRequest::get("list CronJobs", "", list("cronjobs")),
-            ApiRequest::get("list Jobs", "", list("jobs")),
-        );
+    pub async fn list_etcd_backups(&self) -> Result<Vec<ScheduledBackup>> {
         let (cron_jobs, jobs) = futures::join!(
-            self.inner.fetch::<Items<CronWire>>(&cron_jobs),
-            self.inner.fetch::<Items<WorkloadObject>>(&jobs)
+            self.get::<Items<CronWire>>("list CronJobs", "", "/apis/batch/v1/cronjobs".into()),
+            self.get::<Items<WorkloadObject>>("list Jobs", "", "/apis/batch/v1/jobs".into())
         );
         Ok(collect_backups(cron_jobs?.items, jobs?.items))
     }
@@ -28,60 +23,42 @@ impl Cluster {
 
 /// Returns one row per backup CronJob, including the results of its Jobs, and one per backup Job that no CronJob owns.
 fn collect_backups(cron_jobs: Vec<CronWire>, jobs: Vec<WorkloadObject>) -> Vec<ScheduledBackup> {
-    let mut backups: BTreeMap<(String, String), ScheduledBackup> = BTreeMap::new();
+    let mut backups = BTreeMap::new();
+    let key = |namespace: &str, name: &str| (sanitize(namespace), sanitize(name));
+    let new_row = |kind: &str, metadata: &Meta| {
+        let (namespace, name) = key(&metadata.namespace, &metadata.name);
+        ScheduledBackup { kind: kind.to_owned(), namespace, name, ..ScheduledBackup::default() }
+    };
     for cron_job in cron_jobs {
         let template = &cron_job.spec.job_template;
         if !summarize_job(&cron_job.metadata, &[&template.metadata.labels], &template.spec).backs_up_etcd() {
             continue;
         }
-        let (namespace, name): (String, String) =
-            (sanitize_owned(cron_job.metadata.namespace), sanitize_owned(cron_job.metadata.name));
         let row = ScheduledBackup {
-            kind: "CronJob".to_owned(),
-            namespace: namespace.clone(),
-            name: name.clone(),
-            schedule: sanitize_owned(cron_job.spec.schedule),
+            schedule: sanitize(&cron_job.spec.schedule),
             is_suspended: cron_job.spec.suspend,
             succeeded: cron_job.status.last_successful_time,
-            failed: None,
+            ..new_row("CronJob", &cron_job.metadata)
         };
-        backups.insert((namespace, name), row);
+        backups.insert(key(&cron_job.metadata.namespace, &cron_job.metadata.name), row);
     }
-    for job in jobs {
-        let owner = job.metadata.owner_references.iter().find(|owner| owner.kind == "CronJob");
-        let namespace: String = sanitize_owned(job.metadata.namespace.clone());
-        let owned =
-            owner.and_then(|owner| backups.get_mut(&(namespace.clone(), sanitize_owned(owner.name.clone()))));
-        if owner.is_none() && !summarize_job(&job.metadata, &[], &job.spec).backs_up_etcd() {
-            continue;
-        }
-        let (succeeded, failed) = (job.status.ended("Complete"), job.status.ended("Failed"));
-        if let Some(row) = owned {
-            row.succeeded = row.succeeded.max(succeeded);
-            row.failed = row.failed.max(failed);
-        } else if owner.is_none() {
-            let name: String = sanitize_owned(job.metadata.name);
-            let kind = "Job".to_owned();
-            let row = ScheduledBackup {
-                kind,
-                namespace: namespace.clone(),
-                name: name.clone(),
-                succeeded,
-                failed,
-                ..ScheduledBackup::default()
-            };
-            backups.insert((namespace, name), row);
+    for KubeObject { metadata, spec, status } in jobs {
+        let (succeeded, failed) = (status.ended("Complete"), status.ended("Failed"));
+        if let Some(owner) = metadata.owner_references.iter().find(|owner| owner.kind == "CronJob") {
+            if let Some(row) = backups.get_mut(&key(&metadata.namespace, &owner.name)) {
+                row.succeeded = row.succeeded.max(succeeded);
+                row.failed = row.failed.max(failed);
+            }
+        } else if summarize_job(&metadata, &[], &spec).backs_up_etcd() {
+            let row = ScheduledBackup { succeeded, failed, ..new_row("Job", &metadata) };
+            backups.insert(key(&metadata.namespace, &metadata.name), row);
         }
     }
     backups.into_values().collect()
 }
 
 /// Extracts the name, labels, images and arguments by which a backup job is recognized.
-fn summarize_job(
-    metadata: &Meta,
-    labels: &[&BTreeMap<String, String>],
-    spec: &WorkloadSpec,
-) -> BackupJobSummary {
+fn summarize_job(metadata: &Meta, labels: &[&Labels], spec: &WorkloadSpec) -> BackupJobSummary {
     let pod = &spec.template;
     let labels = labels.iter().copied().chain([&metadata.labels, &pod.metadata.labels]);
     let containers = pod.spec.init_containers.iter().chain(&pod.spec.containers);
@@ -89,13 +66,11 @@ fn summarize_job(
         name: metadata.name.to_string(),
         labels: labels.flat_map(BTreeMap::values).cloned().collect(),
         images: containers.clone().map(|container| container.image.clone()).collect(),
-        args: containers
-            .flat_map(|container| container.command.iter().chain(&container.args))
-            .cloned()
-            .collect(),
+        args: containers.flat_map(|item| item.command.iter().chain(&item.args)).cloned().collect(),
     }
 }
 
+type Labels = BTreeMap<String, String>;
 type CronWire = KubeObject<CronJobSpec, ObjectStatus>;
 
 #[derive(Default, Deserialize)]

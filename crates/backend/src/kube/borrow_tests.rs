@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::kube::testing::{error_response, json_response, mock_cluster, permit, pod_key};
+use pitstop_domain::FailureKind;
 use pitstop_domain::{Amount, BudgetConstraint, BudgetKey, Kind, Remedy, TemporaryChange};
 
 fn budget_json(min: &Value) -> Value {

@@ -6,10 +6,11 @@
 //!
 //! Predictions are snapshots anyway, and share the cached nodes and admission webhooks.
 
-use crate::Error;
+use crate::Result;
 use parking_lot::Mutex;
 use pitstop_domain::{BudgetRow, NodeName, NodeRow, PodRow, Pods, Shared, Table, WebhookBackends};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -20,167 +21,113 @@ const PATCHED_NODE_TTL: Duration = Duration::from_millis(500);
 const NODE_LIST_TTL: Duration = Duration::from_secs(2);
 const NAMESPACES_TTL: Duration = Duration::from_mins(10);
 /// How long a cached list is used. An object that it lacks is always fetched by name.
-const DAEMONSETS: Duration = Duration::from_mins(1);
+const DAEMONSETS_TTL: Duration = Duration::from_mins(1);
 const MAX_CACHED_ROWS: usize = 5_000;
 
-type PodPrefetch = AbortOnDropHandle<Result<Pods, Error>>;
+type PodPrefetch = AbortOnDropHandle<Result<Pods>>;
 
-#[derive(Debug)]
-struct CachedRows<R> {
-    fetched_at: Instant,
-    rows: Vec<R>,
-    version: String,
+/// Rows and the resource version from which a watch can resume.
+type Snapshot<R> = (Vec<R>, String);
+
+/// A value that expires `ttl` after it was requested.
+pub(super) struct Cached<T> {
+    ttl: Duration,
+    entry: Mutex<Option<(Instant, T)>>,
 }
 
-impl<R> CachedRows<R> {
-    fn into_fresh(self) -> Option<(Vec<R>, String)> {
-        (self.fetched_at.elapsed() < LIST_TTL).then_some((self.rows, self.version))
+impl<T: Clone> Cached<T> {
+    fn new(ttl: Duration) -> Self {
+        Self { ttl, entry: Mutex::new(None) }
+    }
+
+    /// Replaces the value, or clears it if `value` is `None`.
+    pub(super) fn set(&self, requested_at: Instant, value: Option<T>) {
+        *self.entry.lock() = value.map(|value| (requested_at, value));
+    }
+
+    /// Returns a copy of the value, unless it has expired.
+    pub(super) fn get(&self) -> Option<T> {
+        self.entry.lock().as_ref().filter(|(at, _)| at.elapsed() < self.ttl).map(|(_, value)| value.clone())
+    }
+
+    /// Removes the value and returns it, unless it has expired.
+    pub(super) fn take(&self) -> Option<T> {
+        self.entry.lock().take().filter(|(at, _)| at.elapsed() <= self.ttl).map(|(_, value)| value)
     }
 }
 
-#[derive(Debug, Default)]
-struct CacheState {
-    pods: Option<CachedRows<Shared<PodRow>>>,
-    prefetch: Option<PodPrefetch>,
-    /// When a node was last cordoned or uncordoned. Earlier pod lists may be incomplete.
-    invalidated_at: Option<Instant>,
-    pod_count: Option<usize>,
-    namespaces: Option<(Instant, BTreeSet<String>)>,
-    budgets: Option<CachedRows<BudgetRow>>,
-    node: Option<CachedRows<NodeRow>>,
-    nodes: Option<(Instant, Vec<NodeRow>)>,
-    admission: Option<(Instant, WebhookBackends)>,
-    /// The namespaces and names from the last list, and when it was fetched.
-    daemonsets: Option<(Instant, BTreeSet<(String, String)>)>,
+/// The cached list results of one cluster.
+pub(super) struct ListCache {
+    pods: Cached<Snapshot<Shared<PodRow>>>,
+    /// When a node was last cordoned or uncordoned. Earlier pod lists may be incomplete. Locked while `pods` changes.
+    invalidated_at: Mutex<Option<Instant>>,
+    /// A pod list that is still in flight.
+    pub prefetch: Mutex<Option<PodPrefetch>>,
+    /// The size of the last full pod list.
+    pub pod_count: Mutex<Option<usize>>,
+    /// The namespaces that contain relevant pods.
+    pub namespaces: Cached<BTreeSet<String>>,
+    pub budgets: Cached<Snapshot<BudgetRow>>,
+    /// The node that was just patched, and its resource version. An older one may have changed again.
+    pub node: Cached<(NodeRow, String)>,
+    pub nodes: Cached<Vec<NodeRow>>,
+    /// The admission webhook selectors.
+    pub admission: Cached<WebhookBackends>,
+    /// The namespaces and names from the last list.
+    pub daemonsets: Cached<Arc<BTreeSet<(String, String)>>>,
 }
 
-/// The cached list results of one cluster.
-#[derive(Debug, Default)]
-pub(super) struct ListCache(Mutex<CacheState>);
+impl Default for ListCache {
+    fn default() -> Self {
+        Self {
+            pods: Cached::new(LIST_TTL),
+            invalidated_at: Mutex::default(),
+            prefetch: Mutex::default(),
+            pod_count: Mutex::default(),
+            namespaces: Cached::new(NAMESPACES_TTL),
+            budgets: Cached::new(LIST_TTL),
+            node: Cached::new(PATCHED_NODE_TTL),
+            nodes: Cached::new(NODE_LIST_TTL),
+            admission: Cached::new(LIST_TTL),
+            daemonsets: Cached::new(DAEMONSETS_TTL),
+        }
+    }
+}
 
 impl ListCache {
     /// Records the pod count, and caches the list unless it is too large or was requested before the last cordon.
     pub(super) fn store_pods(&self, fetched_at: Instant, rows: &Table<PodRow>, version: String) {
-        let mut state = self.0.lock();
-        state.pod_count = Some(rows.len());
-        let is_current = state.invalidated_at.is_none_or(|invalidated_at| fetched_at > invalidated_at);
-        state.pods = (is_current && rows.len() <= MAX_CACHED_ROWS).then(|| CachedRows {
-            fetched_at,
-            rows: rows.shared_values().cloned().collect(),
-            version,
-        });
-    }
-
-    /// Stores a pod list that is still in flight.
-    pub(super) fn store_prefetch(&self, pods: PodPrefetch) {
-        self.0.lock().prefetch = Some(pods);
-    }
-
-    /// Takes the prefetched pod list, if there is one.
-    pub(super) fn take_prefetch(&self) -> Option<PodPrefetch> {
-        self.0.lock().prefetch.take()
-    }
-
-    /// Caches a PDB list unless it is too large.
-    pub(super) fn store_budgets(&self, fetched_at: Instant, rows: &[BudgetRow], version: String) {
-        self.0.lock().budgets =
-            (rows.len() <= MAX_CACHED_ROWS).then(|| CachedRows { fetched_at, rows: rows.to_vec(), version });
-    }
-
-    /// Returns the size of the last full pod list.
-    pub(super) fn pod_count(&self) -> Option<usize> {
-        self.0.lock().pod_count
-    }
-
-    /// Caches the namespaces that contain relevant pods.
-    pub(super) fn store_namespaces(&self, namespaces: BTreeSet<String>) {
-        self.0.lock().namespaces = Some((Instant::now(), namespaces));
-    }
-
-    /// Returns the cached namespaces, unless they are older than `NAMESPACES_TTL`.
-    pub(super) fn namespaces(&self) -> Option<BTreeSet<String>> {
-        let state = self.0.lock();
-        state
-            .namespaces
-            .as_ref()
-            .filter(|(fetched_at, _)| fetched_at.elapsed() < NAMESPACES_TTL)
-            .map(|(_, cached)| cached.clone())
+        *self.pod_count.lock() = Some(rows.len());
+        let invalidated_at = self.invalidated_at.lock();
+        let is_cached = invalidated_at.is_none_or(|time| fetched_at > time) && rows.len() <= MAX_CACHED_ROWS;
+        self.pods.set(fetched_at, is_cached.then(|| (rows.shared_values().cloned().collect(), version)));
     }
 
     /// Takes the cached pods and their resource version, unless they have expired.
-    pub(super) fn take_pods(&self) -> Option<(Vec<PodRow>, String)> {
-        let (rows, version) = self.0.lock().pods.take()?.into_fresh()?;
+    pub(super) fn take_pods(&self) -> Option<Snapshot<PodRow>> {
+        let (rows, version) = self.pods.take()?;
         Some((rows.iter().map(|row| PodRow::clone(row)).collect(), version))
     }
 
     /// Invalidates the cached pods. Call this before and after a cordon or uncordon, because an earlier list misses
     /// pods scheduled since.
     pub(super) fn invalidate_pods(&self) {
-        let mut state = self.0.lock();
-        (state.pods, state.prefetch) = (None, None);
-        state.invalidated_at = Some(Instant::now());
+        let mut invalidated_at = self.invalidated_at.lock();
+        *invalidated_at = Some(Instant::now());
+        self.pods.take();
+        self.prefetch.lock().take();
     }
 
-    /// Caches a node that was just patched.
-    pub(super) fn store_node(&self, row: &NodeRow, version: String) {
-        self.0.lock().node =
-            Some(CachedRows { fetched_at: Instant::now(), rows: vec![row.clone()], version });
+    /// Takes the patched node if it has this name.
+    pub(super) fn take_node(&self, name: &NodeName) -> Option<Snapshot<NodeRow>> {
+        self.node.get().filter(|(row, _)| row.name == *name)?;
+        self.node.take().filter(|(row, _)| row.name == *name).map(|(row, version)| (vec![row], version))
     }
+}
 
-    /// Takes the cached node if it was patched within `PATCHED_NODE_TTL`. An older one may have changed again.
-    pub(super) fn take_node(&self, name: &NodeName) -> Option<(Vec<NodeRow>, String)> {
-        let mut state = self.0.lock();
-        let is_match =
-            state.node.as_ref().is_some_and(|cached| cached.rows.iter().all(|row| row.name == *name));
-        let cached = state.node.take_if(|_| is_match)?;
-        (cached.fetched_at.elapsed() <= PATCHED_NODE_TTL).then_some((cached.rows, cached.version))
-    }
-
-    /// Caches a node list unless it is too large.
-    pub(super) fn store_nodes(&self, fetched_at: Instant, rows: &[NodeRow]) {
-        self.0.lock().nodes = (rows.len() <= MAX_CACHED_ROWS).then(|| (fetched_at, rows.to_vec()));
-    }
-
-    /// Takes the cached node list if it was requested within `NODE_LIST_TTL`.
-    pub(super) fn take_nodes(&self) -> Option<Vec<NodeRow>> {
-        self.0
-            .lock()
-            .nodes
-            .take()
-            .filter(|(fetched_at, _)| fetched_at.elapsed() <= NODE_LIST_TTL)
-            .map(|(_, rows)| rows)
-    }
-
-    /// Caches the admission webhook selectors.
-    pub(super) fn store_admission(&self, fetched_at: Instant, admission: &WebhookBackends) {
-        self.0.lock().admission = Some((fetched_at, admission.clone()));
-    }
-
-    /// Returns the cached admission webhook selectors, unless they have expired.
-    pub(super) fn admission(&self) -> Option<WebhookBackends> {
-        let state = self.0.lock();
-        state
-            .admission
-            .as_ref()
-            .filter(|(fetched_at, _)| fetched_at.elapsed() < LIST_TTL)
-            .map(|(_, cached)| cached.clone())
-    }
-
-    pub(super) fn keep_daemonsets(&self, fetched_at: Instant, names: BTreeSet<(String, String)>) {
-        self.0.lock().daemonsets = Some((fetched_at, names));
-    }
-
-    /// Whether it is known to exist; `None` = there is no fresh list.
-    pub(super) fn has_daemonset(&self, namespace: &str, name: &str) -> Option<bool> {
-        let state = self.0.lock();
-        let (fetched_at, names) = state.daemonsets.as_ref()?;
-        (fetched_at.elapsed() < DAEMONSETS).then(|| names.contains(&(namespace.to_owned(), name.to_owned())))
-    }
-
-    /// Takes the cached PDBs and their resource version, unless they have expired.
-    pub(super) fn take_budgets(&self) -> Option<(Vec<BudgetRow>, String)> {
-        self.0.lock().budgets.take()?.into_fresh()
-    }
+/// Returns a copy of `rows` to cache, unless they are too many.
+pub(super) fn cacheable<R: Clone>(rows: &[R]) -> Option<Vec<R>> {
+    (rows.len() <= MAX_CACHED_ROWS).then(|| rows.to_vec())
 }
 
 #[cfg(test)]

@@ -1,10 +1,9 @@
 //! Reads the control-plane pods with their arguments, and ConfigMaps such as kubeadm's configuration.
 
 use super::Cluster;
-use super::request::{ApiRequest, path};
-use super::shapes::{ConfigMapWire, Items, PodObject};
-use crate::Error;
-use crate::error::ignore_not_found;
+use super::request::{ApiRequest, core_path};
+use super::shapes::{ConfigMapWire, KubeObject, PodObject};
+use crate::Result;
 use pitstop_domain::NodeName;
 use pitstop_domain::etcd::discovery::ControlPod;
 use pitstop_domain::text::sanitize;
@@ -19,22 +18,18 @@ const POD_SELECTORS: [(&str, &str); 3] = [
 
 impl From<PodObject> for ControlPod {
     fn from(wire: PodObject) -> Self {
-        let env = wire.spec.containers.iter().flat_map(|item| &item.env);
+        let KubeObject { metadata, spec, .. } = wire;
+        let env = spec.containers.iter().flat_map(|item| &item.env);
         // Keep only etcd's quota settings, because other variables may contain secrets.
         let env = env.filter(|item| item.name.starts_with("ETCD_QUOTA"));
         let env = env.map(|item| (sanitize(&item.name), sanitize(&item.value))).collect();
-        let args = wire.spec.containers.into_iter().flat_map(|item| [item.command, item.args].concat());
+        let args = spec.containers.into_iter().flat_map(|item| [item.command, item.args].concat());
         Self {
-            namespace: sanitize(&wire.metadata.namespace),
-            name: sanitize(&wire.metadata.name),
-            uid: sanitize(&wire.metadata.uid),
-            node: wire.spec.node_name.map(|name| NodeName(sanitize(&name).into())),
-            labels: wire
-                .metadata
-                .labels
-                .iter()
-                .map(|(key, value)| (sanitize(key), sanitize(value)))
-                .collect(),
+            namespace: sanitize(&metadata.namespace),
+            name: sanitize(&metadata.name),
+            uid: sanitize(&metadata.uid),
+            node: spec.node_name.map(|name| NodeName(sanitize(&name).into())),
+            labels: metadata.labels.iter().map(|(key, value)| (sanitize(key), sanitize(value))).collect(),
             args: args.map(|arg| sanitize(&arg)).collect(),
             env,
         }
@@ -43,13 +38,12 @@ impl From<PodObject> for ControlPod {
 
 impl Cluster {
     /// Lists the etcd and kube-apiserver pods.
-    pub async fn list_control_plane_pods(&self) -> Result<Vec<ControlPod>, Error> {
+    pub async fn list_control_plane_pods(&self) -> Result<Vec<ControlPod>> {
         let mut pods = Vec::new();
         for (namespace, labels) in POD_SELECTORS {
-            let url = path(&["api", "v1", "namespaces", namespace, "pods"]);
-            let request = ApiRequest::list("list control-plane pods", url).query("labelSelector", labels);
-            let wire: Items<PodObject> = self.inner.fetch(&request).await?;
-            pods.extend(wire.items.into_iter().map(ControlPod::from));
+            let request = ApiRequest::list("list control-plane pods", core_path(namespace, &["pods"]));
+            let found = self.fetch_items::<PodObject>(&request.query("labelSelector", labels)).await?;
+            pods.extend(found.into_iter().map(ControlPod::from));
         }
         Ok(pods)
     }
@@ -59,10 +53,9 @@ impl Cluster {
         &self,
         namespace: &str,
         name: &str,
-    ) -> Result<Option<BTreeMap<String, String>>, Error> {
-        let url = path(&["api", "v1", "namespaces", namespace, "configmaps", name]);
-        let found = self.inner.fetch::<ConfigMapWire>(&ApiRequest::get("read ConfigMap", name, url)).await;
-        ignore_not_found(found.map(|wire| wire.data))
+    ) -> Result<Option<BTreeMap<String, String>>> {
+        let url = core_path(namespace, &["configmaps", name]);
+        Ok(self.get_opt::<ConfigMapWire>("read ConfigMap", name, url).await?.map(|wire| wire.data))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests for etcd discovery, using the pods that each distribution creates.
 
 use super::*;
+use crate::kube::shapes::Items;
 use pitstop_domain::NodeRow;
 use pitstop_domain::etcd::discovery::{Discovery, EtcdLocation, discover};
 use pitstop_domain::node::sample;

@@ -1,17 +1,17 @@
 //! Cordons and uncordons nodes with a single conditional patch, and verifies the response.
 
 use super::Cluster;
-use super::request::{ApiRequest, path};
+use super::request::{ApiRequest, node_path};
 use super::rows::{NodeWire, Wire as _};
-use super::transport::decode;
-use crate::Error;
+use super::temporary::not_applied_error;
+use super::transport::retry_on_conflict;
 use crate::clock;
+use crate::{Error, Result};
 use pitstop_domain::node::{CordonNote, annotation};
 use pitstop_domain::{Change, FailureKind, Kind, NodeRow, Permit};
 use serde_json::{Map, Value, json};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-const MAX_ATTEMPTS: u32 = 4;
 
 impl Cluster {
     /// Marks a node unschedulable and records who did so, in one patch. Returns the updated node.
@@ -24,7 +24,7 @@ impl Cluster {
         note: &CordonNote,
         permit: &Permit,
         cancel: &CancellationToken,
-    ) -> Result<NodeRow, Error> {
+    ) -> Result<NodeRow> {
         permit.check(&Change::Cordon(node.name.clone()))?;
         let since = note.since.unwrap_or_else(clock::now);
         let prior = if note.prior_cordoned.unwrap_or(node.cordoned) { "cordoned" } else { "schedulable" };
@@ -35,9 +35,11 @@ impl Cluster {
             annotation::REASON: note.reason,
             annotation::PRIOR: prior,
         });
-        let guard: AutoscalerGuard =
-            if permit.kind() == Kind::Reboot { add_autoscaler_guards } else { |_: &NodeWire| Map::new() };
-        self.patch_cordon("cordon", node, (true, &cordon_annotations, guard), cancel).await
+        let annotations = |wire: &NodeWire| {
+            let guards = if permit.kind() == Kind::Reboot { add_autoscaler_guards(wire) } else { Map::new() };
+            merged(&cordon_annotations, guards)
+        };
+        retry_on_conflict(|| self.patch_cordon(node, true, annotations, cancel)).await
     }
 
     /// Marks a node schedulable and removes pitstop's annotations. Fails with a conflict if it has since been cordoned
@@ -47,7 +49,7 @@ impl Cluster {
         node: &NodeRow,
         permit: &Permit,
         cancel: &CancellationToken,
-    ) -> Result<NodeRow, Error> {
+    ) -> Result<NodeRow> {
         permit.check(&Change::Uncordon(node.name.clone()))?;
         let cordon_annotations = json!({
             annotation::RUN: null,
@@ -56,75 +58,56 @@ impl Cluster {
             annotation::REASON: null,
             annotation::PRIOR: null,
         });
-        self.patch_cordon("uncordon", node, (false, &cordon_annotations, remove_autoscaler_guards), cancel)
-            .await
+        let annotations = |wire: &NodeWire| merged(&cordon_annotations, remove_autoscaler_guards(wire));
+        retry_on_conflict(|| self.patch_cordon(node, false, annotations, cancel)).await
     }
 
     /// Reads the node, compares it with `node`, patches that exact version and verifies the response.
     ///
-    /// Only a patch that fails with a conflict (409) is retried, after reading and comparing again.
+    /// `annotations` computes the annotations to patch from the node's current state.
     async fn patch_cordon(
         &self,
-        op: &'static str,
         node: &NodeRow,
-        (cordon, cordon_annotations, guard): (bool, &Value, AutoscalerGuard),
+        cordon: bool,
+        annotations: impl Fn(&NodeWire) -> Map<String, Value>,
         cancel: &CancellationToken,
-    ) -> Result<NodeRow, Error> {
-        let url = path(&["api", "v1", "nodes", node.name.as_str()]);
-        let mut last_conflict = None;
-        for _ in 0..MAX_ATTEMPTS {
-            let get = ApiRequest::get(op, node.name.as_str(), url.clone());
-            let wire: NodeWire = self.inner.fetch(&get).await?;
-            let (version, has_annotations) =
-                (wire.resource_version().to_owned(), wire.has_pitstop_annotations());
-            let mut annotations = cordon_annotations.as_object().cloned().unwrap_or_default();
-            annotations.extend(guard(&wire));
-            let Some(current) = wire.into_row() else {
-                return Err(conflict_error(op, node, "invalid Node object"));
-            };
-            ensure_unchanged(op, cordon, node, &current)?;
-            if !cordon && !current.cordoned && !has_annotations {
-                return Ok(current);
-            }
-            let body = json!({
-                "metadata": {"uid": node.uid, "resourceVersion": version, "annotations": annotations},
-                "spec": {"unschedulable": if cordon { Value::Bool(true) } else { Value::Null }},
-            });
-            let request = ApiRequest::merge_patch(op, node.name.as_str(), url.clone(), &body);
-            if cancel.is_cancelled() {
-                return Err(Error::new(
-                    FailureKind::Cancelled,
-                    op,
-                    node.name.as_str(),
-                    "cancelled before sending",
-                ));
-            }
-            self.inner.cache.invalidate_pods();
-            let result = self.inner.execute(&request).await;
-            self.inner.cache.invalidate_pods();
-            match result {
-                Ok(response) => {
-                    let updated = decode::<NodeWire>(&request, &response.body)?;
-                    let version = updated.resource_version().to_owned();
-                    let updated = updated.into_row().inspect(|row| self.inner.cache.store_node(row, version));
-                    return updated.filter(|row| row.cordoned == cordon && row.uid == node.uid).ok_or_else(
-                        || {
-                            let message = "the server accepted the patch, but returned the node unchanged";
-                            Error::new(FailureKind::Unexpected, op, node.name.as_str(), message)
-                                .hint("an admission webhook may have reverted it")
-                        },
-                    );
-                }
-                Err(error) if error.kind == FailureKind::Conflict => last_conflict = Some(error),
-                Err(error) => return Err(error),
-            }
+    ) -> Result<NodeRow> {
+        let (op, name) = (if cordon { "cordon" } else { "uncordon" }, &node.name);
+        let conflict = |message: String| {
+            Error::new(FailureKind::Conflict, op, name, message).hint("check the node before retrying")
+        };
+        let wire: NodeWire = self.get(op, name, node_path(name)).await?;
+        let (version, annotations) = (wire.resource_version(), annotations(&wire));
+        let body = json!({
+            "metadata": {"uid": node.uid, "resourceVersion": version, "annotations": annotations},
+            "spec": {"unschedulable": cordon.then_some(true)},
+        });
+        let has_annotations = wire.has_pitstop_annotations();
+        let current = wire.into_row().ok_or_else(|| conflict("invalid Node object".to_owned()))?;
+        ensure_unchanged(cordon, node, &current).map_err(conflict)?;
+        if !cordon && !current.cordoned && !has_annotations {
+            return Ok(current);
         }
-        Err(last_conflict.unwrap_or_else(|| conflict_error(op, node, "too many update conflicts")))
+        let request = ApiRequest::merge_patch(op, name, node_path(name), &body);
+        if cancel.is_cancelled() {
+            return Err(request.error(FailureKind::Cancelled, "cancelled before sending"));
+        }
+        self.inner.cache.invalidate_pods();
+        let updated = self.fetch::<NodeWire>(&request).await;
+        self.inner.cache.invalidate_pods();
+        let updated = updated?;
+        let version = updated.resource_version().to_owned();
+        let updated = updated.into_row();
+        self.inner.cache.node.set(Instant::now(), updated.clone().map(|row| (row, version)));
+        updated
+            .filter(|row| row.cordoned == cordon && row.uid == node.uid)
+            .ok_or_else(|| not_applied_error(&request, "node"))
     }
 }
 
-/// Computes the autoscaler annotations to patch, given the node's current state.
-type AutoscalerGuard = fn(&NodeWire) -> Map<String, Value>;
+fn merged(annotations: &Value, guards: Map<String, Value>) -> Map<String, Value> {
+    annotations.as_object().cloned().into_iter().flatten().chain(guards).collect()
+}
 
 /// Returns the annotations that disable autoscaler disruption, leaving alone any that someone else has set.
 fn add_autoscaler_guards(node: &NodeWire) -> Map<String, Value> {
@@ -143,38 +126,24 @@ fn add_autoscaler_guards(node: &NodeWire) -> Map<String, Value> {
 /// Returns the patch that removes the autoscaler annotations that pitstop added.
 fn remove_autoscaler_guards(node: &NodeWire) -> Map<String, Value> {
     let Some(owned_keys) = node.annotation(annotation::KEPT_FROM_AUTOSCALERS) else { return Map::new() };
-    let keys = annotation::AUTOSCALER_GUARDS
-        .into_iter()
-        .filter(|key| owned_keys.split(',').any(|owned| owned == *key));
-    let keys = keys.filter(|key| node.annotation(key) == Some("true"));
+    let is_owned = |key: &&str| owned_keys.split(',').any(|owned| owned == *key);
+    let is_set = |key: &&str| node.annotation(key) == Some("true");
+    let keys = annotation::AUTOSCALER_GUARDS.into_iter().filter(is_owned).filter(is_set);
     keys.chain([annotation::KEPT_FROM_AUTOSCALERS]).map(|key| (key.to_owned(), Value::Null)).collect()
 }
 
-/// Fails with a conflict if the node was replaced or its cordon changed since `row` was read.
-fn ensure_unchanged(op: &'static str, cordon: bool, row: &NodeRow, current: &NodeRow) -> Result<(), Error> {
-    if current.uid != row.uid {
-        return Err(conflict_error(op, row, "the node was replaced"));
-    }
-    let holder = |row: &NodeRow| {
-        row.cordon.as_ref().map_or("another user or tool", |note| note.holder.as_str()).to_owned()
-    };
+/// Describes the conflict if the node was replaced or its cordon changed since `row` was read.
+fn ensure_unchanged(cordon: bool, row: &NodeRow, current: &NodeRow) -> Result<(), String> {
+    let holder = current.cordon.as_ref().map_or("another user or tool", |note| note.holder.as_str());
+    let run = |row: &NodeRow| row.cordon.as_ref().and_then(|note| note.run.clone());
     match (row.cordoned, current.cordoned) {
-        (false, true) => Err(conflict_error(op, row, &format!("{} has since cordoned it", holder(current)))),
+        _ if current.uid != row.uid => Err("the node was replaced".to_owned()),
+        (false, true) => Err(format!("{holder} has since cordoned it")),
         // An uncordon has nothing left to do here, but a cordon was confirmed against a state that no longer holds.
-        (true, false) if cordon => Err(conflict_error(op, row, "it has since been uncordoned")),
-        (true, true) if cordon_run_id(row) != cordon_run_id(current) => {
-            Err(conflict_error(op, row, &format!("{} has since cordoned it again", holder(current))))
-        }
+        (true, false) if cordon => Err("it has since been uncordoned".to_owned()),
+        (true, true) if run(row) != run(current) => Err(format!("{holder} has since cordoned it again")),
         _ => Ok(()),
     }
-}
-
-fn cordon_run_id(row: &NodeRow) -> Option<&pitstop_domain::ids::RunId> {
-    row.cordon.as_ref().and_then(|note| note.run.as_ref())
-}
-
-fn conflict_error(op: &'static str, node: &NodeRow, message: &str) -> Error {
-    Error::new(FailureKind::Conflict, op, node.name.as_str(), message).hint("check the node before retrying")
 }
 
 #[cfg(test)]

@@ -1,10 +1,9 @@
 //! Fetches an object's newest Event and a pod's last log line. These are for display only and never affect a decision.
 
 use super::Cluster;
-use super::request::{ApiRequest, path};
+use super::request::{ApiRequest, core_path};
 use super::rows::{EventWire, Wire as _};
-use super::shapes::Items;
-use crate::Error;
+use crate::Result;
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
 use pitstop_domain::{Level, LogLine};
@@ -17,46 +16,33 @@ const MAX_LINE_CHARS: usize = 200;
 impl Cluster {
     /// Fetches the newest Event for an object as one line, such as `BackOff shop/web-1: restarting failed container
     /// (x12)`. For pods, warnings take precedence.
-    pub async fn fetch_last_event(
-        &self,
-        kind: &str,
-        namespace: &str,
-        name: &str,
-    ) -> Result<Option<String>, Error> {
-        let url = match namespace {
-            "" => path(&["api", "v1", "events"]),
-            namespace => path(&["api", "v1", "namespaces", namespace, "events"]),
-        };
+    pub async fn fetch_last_event(&self, kind: &str, namespace: &str, name: &str) -> Result<Option<String>> {
+        let url =
+            if namespace.is_empty() { "/api/v1/events".into() } else { core_path(namespace, &["events"]) };
         let request = ApiRequest::get("list events for", name, url)
             .query("fieldSelector", &format!("involvedObject.kind={kind},involvedObject.name={name}"))
             .with_fixed_timeout(REQUEST_TIMEOUT);
-        let events: Items<EventWire> = self.inner.fetch(&request).await?;
+        let events: Vec<EventWire> = self.fetch_items(&request).await?;
         // `Scheduled` never explains why a pod is not starting, and a warning is more useful than normal startup
         // Events.
-        let events = events.items.into_iter().filter(|event| event.reason != "Scheduled");
+        let events = events.into_iter().filter(|event| event.reason != "Scheduled");
         let lines = events.filter_map(EventWire::into_row).map(|row| row.line);
         let priority = |line: &LogLine| (kind == "Pod" && line.level == Level::Warn, line.at);
         Ok(lines.max_by_key(priority).map(|line| redact_and_truncate(&line.text)))
     }
 
     /// Fetches the last log line of a pod's current container, falling back to its previous one. Secrets are redacted.
-    pub async fn fetch_last_log_line(&self, namespace: &str, name: &str) -> Result<Option<String>, Error> {
-        let url = path(&["api", "v1", "namespaces", namespace, "pods", name, "log"]);
-        let request = |previous: bool| {
-            let request = ApiRequest::get("read logs of pod", name, url.clone());
-            let request = request
-                .query("tailLines", "1")
-                .query("limitBytes", "4096")
-                .with_fixed_timeout(REQUEST_TIMEOUT);
-            if previous { request.query("previous", "true") } else { request }
-        };
-        let current = self.inner.execute(&request(false)).await;
+    pub async fn fetch_last_log_line(&self, namespace: &str, name: &str) -> Result<Option<String>> {
+        let request = ApiRequest::get("read logs of pod", name, core_path(namespace, &["pods", name, "log"]));
+        let request =
+            request.query("tailLines", "1").query("limitBytes", "4096").with_fixed_timeout(REQUEST_TIMEOUT);
+        let current = self.inner.execute(&request).await;
         if let Ok(response) = &current
             && let Some(line) = last_line(&response.body)
         {
             return Ok(Some(line));
         }
-        match self.inner.execute(&request(true)).await {
+        match self.inner.execute(&request.query("previous", "true")).await {
             Ok(response) => Ok(last_line(&response.body)),
             Err(error) => current.and(Err(error)),
         }

@@ -3,21 +3,22 @@
 //! Failover happens when the preferred endpoint cannot be reached. Another endpoint's certificate must be signed by the
 //! same CA and be valid for the original server's name, or for `kubernetes` if the original is an IP address.
 
+use super::Cluster;
+use super::connect::{AuthenticatedClient, ClientFactory, CredentialOrigin, build_client};
 use super::hedge::AttemptVia;
-use super::request::{ApiRequest, path};
-use super::shapes::{Items, Slice};
+use super::request::ApiRequest;
+use super::shapes::Slice;
 use super::transport::timed;
-use super::{Cluster, connect};
-use crate::Error;
 use crate::dial::joined;
 use crate::store::part::hex;
+use crate::{Error, Result};
 use ::kube::{Client, Config};
 use futures::future::join_all;
 use parking_lot::RwLock;
-use pitstop_domain::FailureKind;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -32,20 +33,20 @@ pub(super) struct Route {
     address: String,
     /// The configuration for building clients, or `None` if the client was supplied and cannot be rebuilt.
     config: Option<Config>,
-    origin: Option<Arc<connect::CredentialOrigin>>,
+    origin: Option<Arc<CredentialOrigin>>,
     slot: tokio::sync::Mutex<ClientSlot>,
 }
 
 #[derive(Default)]
 struct ClientSlot {
-    current: Option<connect::AuthenticatedClient>,
+    current: Option<AuthenticatedClient>,
     /// The number of times the client was rebuilt after its credentials were rejected.
     generation: u64,
     last_renewal: Option<Instant>,
 }
 
-impl From<connect::AuthenticatedClient> for ClientSlot {
-    fn from(authenticated: connect::AuthenticatedClient) -> Self {
+impl From<AuthenticatedClient> for ClientSlot {
+    fn from(authenticated: AuthenticatedClient) -> Self {
         Self { current: Some(authenticated), ..Self::default() }
     }
 }
@@ -54,18 +55,17 @@ impl Route {
     /// Creates a route whose clients come from `connect` instead of a kubeconfig.
     pub(super) fn from_factory(connect: Arc<dyn Fn() -> Client + Send + Sync>) -> Self {
         let (client, created_at) = (connect(), Instant::now());
-        let factory: connect::ClientFactory = Arc::new(move || Ok(connect()));
+        let factory: ClientFactory = Arc::new(move || Ok(connect()));
         let slot =
-            ClientSlot::from(connect::AuthenticatedClient { client, factory, expires_at: None, created_at })
-                .into();
+            ClientSlot::from(AuthenticatedClient { client, factory, expires_at: None, created_at }).into();
         Self { address: "the API server".into(), config: None, origin: None, slot }
     }
 
     /// Creates the route to the kubeconfig's server.
     pub(super) fn primary(
         config: Config,
-        authenticated: connect::AuthenticatedClient,
-        origin: connect::CredentialOrigin,
+        authenticated: AuthenticatedClient,
+        origin: CredentialOrigin,
     ) -> Self {
         let address = host_port(&config.cluster_url);
         let slot = ClientSlot::from(authenticated).into();
@@ -91,22 +91,19 @@ impl Route {
     }
 
     /// Returns the client and its generation, building it on first use or when its credentials are about to expire.
-    pub(super) async fn client(&self) -> Result<(Client, u64), Error> {
+    pub(super) async fn client(&self) -> Result<(Client, u64)> {
         let mut slot = self.slot.lock().await;
         let threshold = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(10);
-        if let Some(authenticated) = slot
-            .current
-            .as_ref()
-            .filter(|authenticated| authenticated.expires_at.is_none_or(|expiry| expiry > threshold))
+        if let Some(current) = &slot.current
+            && current.expires_at.is_none_or(|expiry| expiry > threshold)
         {
-            return Ok((authenticated.client.clone(), slot.generation));
+            return Ok((current.client.clone(), slot.generation));
         }
-        let Some(config) = self.config.clone() else {
-            return Err(Error::new(FailureKind::Local, "connect", "", "the client cannot be recreated"));
-        };
-        let authenticated = connect::build_client(config, None).await?;
-        let client = authenticated.client.clone();
-        slot.current = Some(authenticated);
+        let config = self
+            .config
+            .clone()
+            .ok_or_else(|| Error::local("connect", "", "the client cannot be recreated"))?;
+        let client = slot.current.insert(build_client(config, None).await?).client.clone();
         Ok((client, slot.generation))
     }
 
@@ -120,7 +117,7 @@ impl Route {
     ///
     /// Reloads the kubeconfig's user, token and certificate files, and plugin. Returns `None` if that was tried within
     /// `RENEWAL_INTERVAL` or the client cannot be rebuilt.
-    pub(super) async fn renew_credentials(&self, generation: u64) -> Result<Option<Client>, Error> {
+    pub(super) async fn renew_credentials(&self, generation: u64) -> Result<Option<Client>> {
         let mut slot = self.slot.lock().await;
         if slot.generation != generation {
             return Ok(slot.current.as_ref().map(|authenticated| authenticated.client.clone()));
@@ -134,10 +131,8 @@ impl Route {
             config.auth_info = user;
         }
         let created_at = slot.current.as_ref().map(|authenticated| authenticated.created_at);
-        let authenticated = connect::build_client(config, created_at).await?;
-        let client = authenticated.client.clone();
+        let client = slot.current.insert(build_client(config, created_at).await?).client.clone();
         tracing::info!(server = self.address(), "credentials rejected; reloading");
-        slot.current = Some(authenticated);
         slot.generation += 1;
         Ok(Some(client))
     }
@@ -151,7 +146,7 @@ pub(super) struct Routes {
 
 struct RouteState {
     all: Vec<Arc<Route>>,
-    preferred: usize,
+    preferred: Arc<Route>,
     /// The result of the last probe: its time, and the non-preferred routes that accepted a connection.
     reachable: Option<(Instant, Vec<Arc<Route>>)>,
     /// The warning about the last endpoint that accepted a request but did not respond.
@@ -160,15 +155,17 @@ struct RouteState {
 
 impl Routes {
     pub(super) fn new(primary: Route) -> Self {
-        let state =
-            RouteState { all: vec![Arc::new(primary)], preferred: 0, reachable: None, stall_warning: None };
-        Self { state: state.into(), restarts: watch::Sender::default() }
+        let primary = Arc::new(primary);
+        Self::with_preferred(vec![primary.clone()], primary)
     }
 
     /// Creates a set that shares the routes of `other` but tracks its own preference from now on.
     pub(super) fn fork(other: &Self) -> Self {
         let state = other.state.read();
-        let (all, preferred) = (state.all.clone(), state.preferred);
+        Self::with_preferred(state.all.clone(), state.preferred.clone())
+    }
+
+    fn with_preferred(all: Vec<Arc<Route>>, preferred: Arc<Route>) -> Self {
         let state = RouteState { all, preferred, reachable: None, stall_warning: None };
         Self { state: state.into(), restarts: watch::Sender::default() }
     }
@@ -228,37 +225,27 @@ impl Routes {
     /// Returns all routes, starting with the preferred one.
     pub(super) fn by_preference(&self) -> Vec<Arc<Route>> {
         let state = self.state.read();
-        let first = state.all.get(state.preferred).cloned();
-        let others = state.all.iter().enumerate().filter(|(i, _)| *i != state.preferred);
-        first.into_iter().chain(others.map(|(_, route)| route.clone())).collect()
+        let others = state.all.iter().filter(|route| !Arc::ptr_eq(route, &state.preferred));
+        std::iter::once(&state.preferred).chain(others).cloned().collect()
     }
 
     /// Returns the preferred route.
     pub(super) fn current(&self) -> Arc<Route> {
-        let state = self.state.read();
-        state.all[state.preferred.min(state.all.len() - 1)].clone()
+        self.state.read().preferred.clone()
     }
 
     /// Returns the cluster's identifier, based on the kubeconfig's server.
     pub(super) fn identity(&self) -> String {
-        let state = self.state.read();
-        state.all.first().map(|primary| primary.identity()).unwrap_or_default()
+        self.state.read().all[0].identity()
     }
 
     /// Makes `route` the preferred route.
     pub(super) fn prefer(&self, route: &Arc<Route>) {
-        let current = self.current();
-        if Arc::ptr_eq(&current, route) {
-            return;
-        }
         let mut state = self.state.write();
-        if let Some(index) = state.all.iter().position(|other| Arc::ptr_eq(other, route)) {
-            tracing::info!(
-                from = current.address(),
-                to = route.address(),
-                "switched to another API endpoint"
-            );
-            state.preferred = index;
+        if !Arc::ptr_eq(&state.preferred, route) && state.all.iter().any(|other| Arc::ptr_eq(other, route)) {
+            let (from, to) = (state.preferred.address(), route.address());
+            tracing::info!(from, to, "switched to another API endpoint");
+            state.preferred = route.clone();
             state.reachable = None;
         }
     }
@@ -267,36 +254,23 @@ impl Routes {
     ///
     /// The routes are probed concurrently, so an unreachable network costs one second instead of a request timeout.
     pub(super) async fn reachable(&self) -> Vec<Arc<Route>> {
-        let others = {
-            let state = self.state.read();
-            if let Some((time, cached)) = &state.reachable
-                && time.elapsed() < REACHABILITY_TTL
-            {
-                return cached.clone();
-            }
-            let preferred = state.all.get(state.preferred);
-            let is_other = |route: &&Arc<Route>| preferred.is_none_or(|cached| !Arc::ptr_eq(cached, route));
-            state.all.iter().filter(is_other).cloned().collect::<Vec<_>>()
-        };
-        if others.is_empty() {
-            return others;
+        if let Some((time, cached)) = &self.state.read().reachable
+            && time.elapsed() < REACHABILITY_TTL
+        {
+            return cached.clone();
         }
-        let results = join_all(others.iter().map(|route| async {
-            let connected = tokio::net::TcpStream::connect(route.address());
-            matches!(tokio::time::timeout(PROBE_TIMEOUT, connected).await, Ok(Ok(_)))
-        }))
-        .await;
-        let reachable: Vec<_> =
-            others.into_iter().zip(results).filter(|(_, is_open)| *is_open).map(|(route, _)| route).collect();
-        let mut state = self.state.write();
-        state.reachable = Some((Instant::now(), reachable.clone()));
+        let probes = self.by_preference().into_iter().skip(1).map(|route| async move {
+            let connected = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(route.address())).await;
+            matches!(connected, Ok(Ok(_))).then_some(route)
+        });
+        let reachable: Vec<_> = join_all(probes).await.into_iter().flatten().collect();
+        self.state.write().reachable = Some((Instant::now(), reachable.clone()));
         reachable
     }
 
     /// Returns all routes except the kubeconfig's server.
     fn alternates(&self) -> Vec<Arc<Route>> {
-        let state = self.state.read();
-        state.all.iter().skip(1).cloned().collect()
+        self.state.read().all[1..].to_vec()
     }
 
     /// Replaces the alternate routes with `addresses`. Existing routes keep their clients.
@@ -304,18 +278,17 @@ impl Routes {
         let mut state = self.state.write();
         let primary = state.all[0].clone();
         let Some(config) = primary.config.as_ref().filter(|config| supports_failover(config)) else { return };
-        let preferred = state.all[state.preferred.min(state.all.len() - 1)].clone();
         let mut all = vec![primary.clone()];
         for address in addresses.iter().filter(|address| **address != primary.address) {
             let existing = state.all.iter().find(|route| route.address == *address).cloned();
-            let origin = || primary.origin.clone();
-            if let Some(route) = existing.or_else(|| alternate_route(config, address, origin()).map(Arc::new))
-            {
-                all.push(route);
-            }
+            all.extend(
+                existing.or_else(|| alternate_route(config, address, primary.origin.clone()).map(Arc::new)),
+            );
         }
         state.reachable = None;
-        state.preferred = all.iter().position(|route| Arc::ptr_eq(route, &preferred)).unwrap_or(0);
+        if !all.iter().any(|route| Arc::ptr_eq(route, &state.preferred)) {
+            state.preferred = primary;
+        }
         state.all = all;
     }
 }
@@ -331,11 +304,7 @@ fn supports_failover(config: &Config) -> bool {
         && matches!(config.cluster_url.path(), "" | "/")
 }
 
-fn alternate_route(
-    config: &Config,
-    address: &str,
-    origin: Option<Arc<connect::CredentialOrigin>>,
-) -> Option<Route> {
+fn alternate_route(config: &Config, address: &str, origin: Option<Arc<CredentialOrigin>>) -> Option<Route> {
     let mut other = config.clone();
     other.cluster_url = format!("https://{address}").parse().ok()?;
     if other.tls_server_name.is_none() {
@@ -356,27 +325,22 @@ pub(super) fn host_port(url: &http::Uri) -> String {
 impl Slice {
     fn addresses(&self) -> impl Iterator<Item = String> {
         let port = self.ports.iter().find_map(|port| port.port).unwrap_or(443);
-        self.endpoints
-            .iter()
-            .flat_map(|endpoint| &endpoint.addresses)
-            .map(move |address| joined(address, port))
+        let addresses = self.endpoints.iter().flat_map(|endpoint| &endpoint.addresses);
+        addresses.map(move |address| joined(address, port))
     }
 }
 
 /// An API server's address and its `/readyz` latency or error.
-pub type ServerReadiness = (String, Result<Duration, Error>);
+pub type ServerReadiness = (String, Result<Duration>);
 
 impl Cluster {
     /// Lists the API server addresses from the `default/kubernetes` EndpointSlices and registers them for failover.
-    pub async fn discover_endpoints(&self) -> Result<Vec<String>, Error> {
-        let request = ApiRequest::get(
-            "read endpoints",
-            "default/kubernetes",
-            path(&["apis", "discovery.k8s.io", "v1", "namespaces", "default", "endpointslices"]),
-        )
-        .query("labelSelector", "kubernetes.io/service-name=kubernetes");
-        let slices: Items<Slice> = self.inner.fetch(&request).await?;
-        let mut addresses: Vec<String> = slices.items.iter().flat_map(Slice::addresses).collect();
+    pub async fn discover_endpoints(&self) -> Result<Vec<String>> {
+        let url = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices".into();
+        let request = ApiRequest::get("read endpoints", "default/kubernetes", url)
+            .query("labelSelector", "kubernetes.io/service-name=kubernetes");
+        let slices: Vec<Slice> = self.fetch_items(&request).await?;
+        let mut addresses: Vec<String> = slices.iter().flat_map(Slice::addresses).collect();
         addresses.sort();
         addresses.dedup();
         self.inner.routes.set_alternates(&addresses);
@@ -386,41 +350,26 @@ impl Cluster {
     /// Returns the API server addresses that the cluster lists, and the `/readyz` result of each.
     ///
     /// If none of them is directly reachable, as behind a load balancer, only the current server is probed.
-    pub async fn probe_api_servers(
-        &self,
-    ) -> (Result<Vec<String>, Error>, Result<Vec<ServerReadiness>, Error>) {
+    pub async fn probe_api_servers(&self) -> (Result<Vec<String>>, Result<Vec<ServerReadiness>>) {
         let listed = self.discover_endpoints().await;
-        let ready = self.probe_endpoints(&listed).await;
-        (listed, ready)
+        let ready = self.probe_endpoints(listed.as_deref().unwrap_or_default()).await;
+        (listed, Ok(ready))
     }
 
-    async fn probe_endpoints(
-        &self,
-        listed: &Result<Vec<String>, Error>,
-    ) -> Result<Vec<ServerReadiness>, Error> {
+    async fn probe_endpoints(&self, listed: &[String]) -> Vec<ServerReadiness> {
         let others = self.inner.routes.alternates();
-        let results = join_all(others.iter().map(|route| self.probe_route(route))).await;
+        let mut results = join_all(others.iter().map(|route| self.probe_route(route))).await;
         if results.iter().any(|(_, result)| has_responded(result)) {
-            let primary = self
-                .inner
-                .routes
-                .by_preference()
-                .into_iter()
-                .find(|route| !others.iter().any(|o| Arc::ptr_eq(o, route)));
-            let mut all = results;
             // Include the kubeconfig's server if it is an API server rather than a load balancer.
-            if let Some(primary) = primary
-                && listed.as_ref().is_ok_and(|addresses| addresses.contains(&primary.address))
-            {
-                all.insert(0, self.probe_route(&primary).await);
+            let primary = self.inner.routes.state.read().all[0].clone();
+            if listed.contains(&primary.address) {
+                results.insert(0, self.probe_route(&primary).await);
             }
-            return Ok(all);
+            return results;
         }
         let request =
             ApiRequest::get("query /readyz", "", "/readyz".into()).with_fixed_timeout(READYZ_TIMEOUT);
-        let address = self.inner.routes.current().address().to_owned();
-        let result = timed(self.inner.execute(&request)).await;
-        Ok(vec![(address, result)])
+        vec![(self.server(), timed(self.inner.execute(&request)).await)]
     }
 
     async fn probe_route(&self, route: &Arc<Route>) -> ServerReadiness {
@@ -431,7 +380,7 @@ impl Cluster {
     }
 }
 
-fn has_responded(result: &Result<Duration, Error>) -> bool {
+fn has_responded(result: &Result<Duration>) -> bool {
     result.as_ref().map_or_else(|error| error.code.is_some(), |_| true)
 }
 

@@ -1,72 +1,30 @@
 //! Evicts and deletes pods with a UID precondition, preserving the details of the server's response.
 
-use super::request::{ApiRequest, WRITE_HEDGE_DELAY, path};
+use super::request::{ApiRequest, WRITE_HEDGE_DELAY, core_path};
+use super::shapes::KubeObject;
 use super::{Cluster, Eviction, RefusalClass};
-use crate::Error;
-use crate::error::ignore_not_found;
+use crate::{Error, Result};
 use pitstop_domain::{Change, FailureKind, NodeName, Permit, PodKey};
-use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
-/// The body of `POST …/pods/NAME/eviction` (`policy/v1`).
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct EvictionBody<'a> {
-    api_version: &'static str,
-    kind: &'static str,
-    metadata: EvictedPod<'a>,
-    delete_options: DeleteOptions<'a>,
-}
-
-#[derive(Debug, Serialize)]
-struct EvictedPod<'a> {
-    name: &'a str,
-    namespace: &'a str,
-}
-
-/// The `DeleteOptions` of a removal. The UID is always a precondition. The resource version changes with every status
-/// update, so it is only set if the exact state matters.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct DeleteOptions<'a> {
-    api_version: &'static str,
-    kind: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    grace_period_seconds: Option<i64>,
-    preconditions: Preconditions<'a>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Preconditions<'a> {
-    uid: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    resource_version: Option<&'a str>,
-}
-
-impl<'a> DeleteOptions<'a> {
-    fn new(pod: &'a PodKey, grace_period: Option<i64>) -> Self {
-        Self {
-            api_version: "v1",
-            kind: "DeleteOptions",
-            grace_period_seconds: grace_period.filter(|seconds| *seconds >= 0),
-            preconditions: Preconditions { uid: &pod.uid, resource_version: None },
-        }
+/// Returns the `DeleteOptions` of a removal. The UID is always a precondition. The resource version changes with every
+/// status update, so callers only add it if the exact state matters.
+fn delete_options(pod: &PodKey, grace_period: Option<i64>) -> Value {
+    let mut options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": pod.uid}});
+    if let Some(seconds @ 0..) = grace_period {
+        options["gracePeriodSeconds"] = seconds.into();
     }
+    options
 }
 
-impl<'a> EvictionBody<'a> {
-    fn new(pod: &'a PodKey, grace_period: Option<i64>) -> Self {
-        Self {
-            api_version: "policy/v1",
-            kind: "Eviction",
-            metadata: EvictedPod { name: &pod.name, namespace: &pod.namespace },
-            delete_options: DeleteOptions::new(pod, grace_period),
-        }
-    }
-}
-
-fn delete_change(pod: &PodKey, node: &NodeName) -> Change {
-    Change::Delete { node: Some(node.clone()), pod: pod.clone(), why: String::new() }
+/// Returns the body of `POST …/pods/NAME/eviction`.
+fn eviction_body(pod: &PodKey, grace_period: Option<i64>) -> Value {
+    json!({
+        "apiVersion": "policy/v1",
+        "kind": "Eviction",
+        "metadata": {"name": pod.name, "namespace": pod.namespace},
+        "deleteOptions": delete_options(pod, grace_period),
+    })
 }
 
 impl Cluster {
@@ -77,13 +35,11 @@ impl Cluster {
         node: &NodeName,
         grace_period: Option<i64>,
         permit: &Permit,
-    ) -> Result<Eviction, Error> {
+    ) -> Result<Eviction> {
         permit.check(&Change::Evict { node: Some(node.clone()), pod: pod.clone() })?;
-        let url = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name, "eviction"]);
-        let request = ApiRequest::post("evict", pod.to_string(), url, &EvictionBody::new(pod, grace_period));
-        let mut request = request.with_hedge_delay(Some(WRITE_HEDGE_DELAY));
-        request.eviction = Some(pod.clone());
-        self.interpret_removal(pod, self.inner.execute(&request).await.map(drop)).await
+        let url = core_path(&pod.namespace, &["pods", &pod.name, "eviction"]);
+        let request = ApiRequest::post("evict", pod, url, &eviction_body(pod, grace_period));
+        self.remove(pod, request.with_hedge_delay(WRITE_HEDGE_DELAY)).await
     }
 
     /// Deletes the pod with this UID, bypassing its PDB like `--disable-eviction`.
@@ -93,13 +49,8 @@ impl Cluster {
         node: &NodeName,
         grace_period: Option<i64>,
         permit: &Permit,
-    ) -> Result<Eviction, Error> {
-        permit.check(&delete_change(pod, node))?;
-        let url = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name]);
-        let mut request =
-            ApiRequest::delete("delete pod", pod.to_string(), url, &DeleteOptions::new(pod, grace_period));
-        request.eviction = Some(pod.clone());
-        self.interpret_removal(pod, self.inner.execute(&request).await.map(drop)).await
+    ) -> Result<Eviction> {
+        self.delete(pod, node, &delete_options(pod, grace_period), permit).await
     }
 
     /// Deletes a pod only if its UID and resource version are unchanged, so that a pod that has since become Ready is
@@ -110,48 +61,42 @@ impl Cluster {
         version: &str,
         node: &NodeName,
         permit: &Permit,
-    ) -> Result<Eviction, Error> {
-        permit.check(&delete_change(pod, node))?;
-        let mut options = DeleteOptions::new(pod, None);
-        options.preconditions.resource_version = Some(version);
-        let url = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name]);
-        let mut request = ApiRequest::delete("delete pod", pod.to_string(), url, &options);
-        request.eviction = Some(pod.clone());
-        self.interpret_removal(pod, self.inner.execute(&request).await.map(drop)).await
+    ) -> Result<Eviction> {
+        let mut options = delete_options(pod, None);
+        options["preconditions"]["resourceVersion"] = version.into();
+        self.delete(pod, node, &options, permit).await
     }
 
-    /// Interprets the result of a removal. After a 404 or 409, fetches the pod to determine whether it is gone or was
+    async fn delete(
+        &self,
+        pod: &PodKey,
+        node: &NodeName,
+        options: &Value,
+        permit: &Permit,
+    ) -> Result<Eviction> {
+        permit.check(&Change::Delete { node: Some(node.clone()), pod: pod.clone(), why: String::new() })?;
+        let url = core_path(&pod.namespace, &["pods", &pod.name]);
+        self.remove(pod, ApiRequest::delete("delete pod", pod, url, options)).await
+    }
+
+    /// Sends an eviction or deletion. After a 404 or 409, fetches the pod to determine whether it is gone or was
     /// replaced.
-    async fn interpret_removal(&self, pod: &PodKey, result: Result<(), Error>) -> Result<Eviction, Error> {
-        let error = match result {
-            Ok(()) => return Ok(Eviction::Accepted),
-            Err(error) if matches!(error.kind, FailureKind::NotFound | FailureKind::Conflict) => error,
-            Err(error) => return Err(error),
-        };
-        match (error.kind, self.fetch_pod_uid(pod).await) {
-            (_, Ok(None)) => Ok(Eviction::Gone),
-            (FailureKind::Conflict, Ok(Some(uid))) if uid != pod.uid => {
-                let mut error = error.because("replaced by a new pod with the same name");
-                error.refusal = Some(RefusalClass::Replaced);
-                Err(error)
+    async fn remove(&self, pod: &PodKey, mut request: ApiRequest) -> Result<Eviction> {
+        request.eviction = Some(pod.clone());
+        let Err(error) = self.inner.execute(&request).await else { return Ok(Eviction::Accepted) };
+        if !matches!(error.kind, FailureKind::NotFound | FailureKind::Conflict) {
+            return Err(error);
+        }
+        let url = core_path(&pod.namespace, &["pods", &pod.name]);
+        let is_replaced = |uid: &str| !uid.is_empty() && uid != pod.uid.as_str();
+        match self.get_opt::<KubeObject>("read pod", pod, url).await {
+            Ok(None) => Ok(Eviction::Gone),
+            Ok(Some(found)) if error.kind == FailureKind::Conflict && is_replaced(&found.metadata.uid) => {
+                let error = error.because("replaced by a new pod with the same name");
+                Err(Error { refusal: Some(RefusalClass::Replaced), ..error })
             }
             _ => Err(error),
         }
-    }
-
-    /// Fetches the UID of the pod with this name, or `None` if it does not exist.
-    async fn fetch_pod_uid(&self, pod: &PodKey) -> Result<Option<String>, Error> {
-        #[derive(Deserialize)]
-        struct PodMetadataWire {
-            metadata: UidWire,
-        }
-        #[derive(Deserialize)]
-        struct UidWire {
-            uid: String,
-        }
-        let url = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name]);
-        let request = ApiRequest::get("read pod", pod.to_string(), url);
-        ignore_not_found(self.inner.fetch::<PodMetadataWire>(&request).await.map(|wire| wire.metadata.uid))
     }
 }
 

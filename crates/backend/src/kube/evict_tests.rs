@@ -10,16 +10,14 @@ use std::time::Duration;
 #[test]
 fn eviction_body_includes_delete_options() {
     let key = pod_key("web-1", "0b0c");
-    let bytes = serde_json::to_string(&EvictionBody::new(&key, Some(7))).unwrap();
-    assert_eq!(
-        bytes,
-        r#"{"apiVersion":"policy/v1","kind":"Eviction","metadata":{"name":"web-1","namespace":"shop"},"deleteOptions":{"apiVersion":"v1","kind":"DeleteOptions","gracePeriodSeconds":7,"preconditions":{"uid":"0b0c"}}}"#
-    );
+    let bytes = eviction_body(&key, Some(7)).to_string();
+    let expected = r#"{"apiVersion":"policy/v1","kind":"Eviction","metadata":{"name":"web-1","namespace":"shop"},"deleteOptions":{"apiVersion":"v1","kind":"DeleteOptions","gracePeriodSeconds":7,"preconditions":{"uid":"0b0c"}}}"#;
+    assert_eq!(bytes.parse::<Value>().unwrap(), expected.parse::<Value>().unwrap());
     let typed: k8s_openapi::api::policy::v1::Eviction = serde_json::from_str(&bytes).unwrap();
     let options = typed.delete_options.unwrap();
     assert_eq!(options.grace_period_seconds, Some(7));
     assert_eq!(options.preconditions.unwrap().uid.as_deref(), Some("0b0c"));
-    let default_grace = serde_json::to_value(EvictionBody::new(&key, Some(-1))).unwrap();
+    let default_grace = eviction_body(&key, Some(-1));
     assert!(default_grace["deleteOptions"].get("gracePeriodSeconds").is_none());
 }
 

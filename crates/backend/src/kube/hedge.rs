@@ -8,7 +8,7 @@ use super::endpoints::Route;
 use super::request::ApiRequest;
 use super::transport::{ApiResponse, read_body, send_on_route, send_once};
 use super::{ClusterInner, api_error};
-use crate::Error;
+use crate::Result;
 use ::kube::Client;
 use ::kube::client::Body;
 use futures::future::BoxFuture;
@@ -36,7 +36,7 @@ pub(super) enum AttemptVia {
     NewConnection(Client),
 }
 
-type HedgedAttempt<'a> = BoxFuture<'a, (AttemptVia, Result<Response<Body>, Error>)>;
+type HedgedAttempt<'a> = BoxFuture<'a, (AttemptVia, Result<Response<Body>>)>;
 
 /// Tracks which auth errors are final, so that they are returned without waiting for a server to start.
 pub(super) struct AuthErrorState {
@@ -60,16 +60,15 @@ impl ClusterInner {
     pub(super) fn send_request<'a>(
         &'a self,
         request: &'a ApiRequest,
-    ) -> BoxFuture<'a, Result<Response<Body>, Error>> {
+    ) -> BoxFuture<'a, Result<Response<Body>>> {
         Box::pin(self.send_with_startup_retry(request))
     }
 
     /// Rejects writes in read-only mode, and retries a 401 or 403 while the server may still be starting.
-    async fn send_with_startup_retry(&self, request: &ApiRequest) -> Result<Response<Body>, Error> {
+    async fn send_with_startup_retry(&self, request: &ApiRequest) -> Result<Response<Body>> {
         if self.read_only && request.is_write() {
-            let message = "pitstop is in read-only mode";
-            return Err(Error::new(FailureKind::Denied, request.op, &request.target, message)
-                .hint("start pitstop without --read-only"));
+            let error = request.error(FailureKind::Denied, "pitstop is in read-only mode");
+            return Err(error.hint("start pitstop without --read-only"));
         }
         let started = Instant::now();
         loop {
@@ -96,11 +95,8 @@ impl ClusterInner {
 
     /// Returns whether an auth error may be caused by a server that is still starting, based on `/readyz`.
     async fn may_be_starting(&self, is_unauthorized: bool, since: Instant) -> bool {
-        let is_final = if is_unauthorized {
-            &self.auth_errors.unauthorized_is_final
-        } else {
-            &self.auth_errors.forbidden_is_final
-        };
+        let AuthErrorState { forbidden_is_final, unauthorized_is_final } = &self.auth_errors;
+        let is_final = if is_unauthorized { unauthorized_is_final } else { forbidden_is_final };
         if is_final.load(Ordering::Relaxed) {
             return false;
         }
@@ -119,7 +115,7 @@ impl ClusterInner {
     }
 
     /// Executes a request over a new connection to the current endpoint.
-    pub(super) async fn execute_on_new_connection(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
+    pub(super) async fn execute_on_new_connection(&self, request: &ApiRequest) -> Result<ApiResponse> {
         let exchange = async {
             let response = start_attempt(request, self.routes.current(), None).await.1?;
             self.read_response(request, response).await
@@ -129,7 +125,7 @@ impl ClusterInner {
 
     /// Returns the first usable response. If the original is slow, also tries the other API servers and then new
     /// connections.
-    async fn send_hedged(&self, request: &ApiRequest) -> Result<Response<Body>, Error> {
+    async fn send_hedged(&self, request: &ApiRequest) -> Result<Response<Body>> {
         let Some(mut delay) = request.hedge_delay else { return self.send_with_failover(request).await };
         let (restart_count, current) = (self.routes.restart_count(), self.routes.current());
         let mut attempts: FuturesUnordered<HedgedAttempt<'_>> = FuturesUnordered::new();
@@ -184,12 +180,7 @@ fn start_attempt(
             return (AttemptVia::Alternate(route), result.map_err(|(error, _)| error));
         }
         let Some(client) = current.fresh_client().await else {
-            let failure = Error::new(
-                FailureKind::Unreachable,
-                request.op,
-                &request.target,
-                "could not open a new connection",
-            );
+            let failure = request.error(FailureKind::Unreachable, "could not open a new connection");
             return (AttemptVia::Alternate(current), Err(failure));
         };
         let result = send_once(request, &current, client.clone()).await;

@@ -1,11 +1,14 @@
 //! Fetches the details of one pod: its containers, Events and logs.
 
 use super::Cluster;
-use super::request::{ApiRequest, path};
-use super::rows::{Annotations, EventWire, WireCondition, nullable, time};
-use super::shapes::{ContainerWire, Items, KubeObject, PodSpec};
+use super::request::{ApiRequest, core_path};
+use super::rows::{Annotations, EventWire, WireCondition, nullable};
+use super::shapes::{ContainerWire, KubeObject, PodSpec};
 use super::transport::{connection_lost_error, next_chunk};
-use crate::Error;
+use crate::error::affix;
+use crate::{Error, Result};
+use k8s_openapi::api::core::v1::ContainerState;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pitstop_domain::detail::{ContainerDetails, PodDetail, PodEvent};
 use pitstop_domain::text::sanitize;
 use pitstop_domain::{FailureKind, PodKey, Stamp};
@@ -51,63 +54,38 @@ struct ContainerStatus {
     last_state: ContainerState,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ContainerState {
-    waiting: Option<StateDetails>,
-    running: Option<StateDetails>,
-    terminated: Option<StateDetails>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct StateDetails {
-    #[serde(deserialize_with = "nullable")]
-    reason: String,
-    #[serde(deserialize_with = "nullable")]
-    message: String,
-    exit_code: i64,
-    #[serde(deserialize_with = "time")]
-    started_at: Option<Stamp>,
-    #[serde(deserialize_with = "time")]
-    finished_at: Option<Stamp>,
-}
-
-impl ContainerState {
-    /// Returns a description of the state and the time it was entered, if known.
-    fn describe(&self) -> (String, Option<Stamp>) {
-        let with_message = |head: String, message: &str| {
-            sanitize(&if message.trim().is_empty() { head } else { format!("{head}: {}", message.trim()) })
-        };
-        match self {
-            Self { running: Some(state), .. } => ("running".to_owned(), state.started_at),
-            Self { terminated: Some(state), .. } => {
-                let reason =
-                    if state.reason.is_empty() { String::new() } else { format!(" ({})", state.reason) };
-                (
-                    with_message(format!("exited with status {}{reason}", state.exit_code), &state.message),
-                    state.finished_at,
-                )
-            }
-            Self { waiting: Some(state), .. } => {
-                (with_message(format!("waiting: {}", state.reason), &state.message), None)
-            }
-            _ => ("not started yet".to_owned(), None),
+/// Returns a description of the state and the time it was entered, if known.
+fn describe_state(state: &ContainerState) -> (String, Option<Stamp>) {
+    let stamp = |time: Option<&Time>| time.map(|time| Stamp(time.0.as_millisecond()));
+    let (head, message, since) = match state {
+        ContainerState { running: Some(state), .. } => {
+            ("running".to_owned(), None, state.started_at.as_ref())
         }
-    }
+        ContainerState { terminated: Some(state), .. } => {
+            let reason = affix(" (", state.reason.as_deref().unwrap_or_default(), ")");
+            let head = format!("exited with status {}{reason}", state.exit_code);
+            (head, state.message.as_deref(), state.finished_at.as_ref())
+        }
+        ContainerState { waiting: Some(state), .. } => (
+            format!("waiting: {}", state.reason.as_deref().unwrap_or_default()),
+            state.message.as_deref(),
+            None,
+        ),
+        _ => ("not started yet".to_owned(), None, None),
+    };
+    (sanitize(&(head + &affix(": ", message.unwrap_or_default().trim(), ""))), stamp(since))
 }
 
 impl PodWithContainers {
     fn into_detail(self) -> PodDetail {
         let main = self.metadata.annotations.get(DEFAULT_CONTAINER_ANNOTATION).map(|name| sanitize(name));
-        let exists = |name: &String| self.spec.containers.iter().any(|describe| describe.name == *name);
-        let main = main
-            .filter(exists)
-            .or_else(|| self.spec.containers.first().map(|describe| sanitize(&describe.name)));
+        let mut names = self.spec.containers.iter().map(|container| &container.name);
+        let main = main.filter(|main| names.clone().any(|name| name == main));
+        let main = main.or_else(|| names.next().map(|name| sanitize(name)));
         let describe = |container: &ContainerWire, statuses: &[ContainerStatus], is_init: bool| {
             let empty = ContainerStatus::default();
             let status = statuses.iter().find(|status| status.name == container.name).unwrap_or(&empty);
-            let (state, since) = status.state.describe();
+            let (state, since) = describe_state(&status.state);
             ContainerDetails {
                 name: sanitize(&container.name),
                 is_init,
@@ -116,7 +94,7 @@ impl PodWithContainers {
                 state,
                 since,
                 restarts: status.restart_count,
-                last: status.last_state.terminated.is_some().then(|| status.last_state.describe().0),
+                last: status.last_state.terminated.is_some().then(|| describe_state(&status.last_state).0),
             }
         };
         let init = self.spec.init_containers.iter();
@@ -124,17 +102,14 @@ impl PodWithContainers {
         let regular = self.spec.containers.iter();
         let regular = regular.map(|container| describe(container, &self.status.container_statuses, false));
         let unmet = self.status.conditions.iter().filter(|condition| condition.status != "True");
+        let unmet = unmet.map(|condition| {
+            let parts = [condition.kind.trim(), condition.reason.trim(), condition.message.trim()];
+            sanitize(&parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": "))
+        });
         PodDetail {
             containers: init.chain(regular).collect(),
             main: main.unwrap_or_default(),
-            unmet: unmet
-                .map(|describe| {
-                    let parts = [describe.kind.trim(), describe.reason.trim(), describe.message.trim()];
-                    sanitize(
-                        &parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": "),
-                    )
-                })
-                .collect(),
+            unmet: unmet.collect(),
             events: Vec::new(),
             no_events: None,
         }
@@ -151,21 +126,19 @@ impl Cluster {
     ///
     /// Fails if the pod was replaced by another with the same name. A failure to list Events is reported in the result
     /// instead.
-    pub async fn fetch_pod_detail(&self, pod: &PodKey) -> Result<PodDetail, Error> {
-        let url = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name]);
-        let request = ApiRequest::get("read pod", pod.to_string(), url);
-        let wire: PodWithContainers = self.inner.fetch(&request).await?;
+    pub async fn fetch_pod_detail(&self, pod: &PodKey) -> Result<PodDetail> {
+        let wire: PodWithContainers =
+            self.get("read pod", pod, core_path(&pod.namespace, &["pods", &pod.name])).await?;
         if wire.metadata.uid != pod.uid {
             let message = "replaced by a new pod with the same name";
-            return Err(Error::new(FailureKind::NotFound, request.op, &request.target, message));
+            return Err(Error::new(FailureKind::NotFound, "read pod", pod, message));
         }
         let mut detail = wire.into_detail();
-        let url = path(&["api", "v1", "namespaces", &pod.namespace, "events"]);
-        let events = ApiRequest::list("list pod events", url)
+        let events = ApiRequest::list("list pod events", core_path(&pod.namespace, &["events"]))
             .query("fieldSelector", &format!("involvedObject.uid={}", pod.uid));
-        match self.inner.fetch::<Items<EventWire>>(&events).await {
+        match self.fetch_items(&events).await {
             Ok(events) => {
-                detail.events = events.items.iter().map(to_pod_event).collect();
+                detail.events = events.iter().map(to_pod_event).collect();
                 detail.events.sort_by_key(|event| std::cmp::Reverse(event.at));
                 detail.events.truncate(MAX_EVENTS);
             }
@@ -179,14 +152,13 @@ impl Cluster {
         &self,
         log_request: &LogRequest,
         tx: mpsc::Sender<Vec<String>>,
-    ) -> Result<(), Error> {
+    ) -> Result<()> {
         let LogRequest { pod, container, previous } = log_request;
-        let url = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name, "log"]);
+        let url = core_path(&pod.namespace, &["pods", &pod.name, "log"]);
         let request = ApiRequest::get("read logs of", format!("{pod}, container {container}"), url)
             .query("container", container)
-            .query("tailLines", TAIL_LINES);
-        let request =
-            if *previous { request.query("previous", "true") } else { request.query("follow", "true") };
+            .query("tailLines", TAIL_LINES)
+            .query(if *previous { "previous" } else { "follow" }, "true");
         let response = self.inner.with_timeout(&request, self.inner.send_request(&request)).await?;
         if !response.status().is_success() {
             return self.inner.read_response(&request, response).await.map(drop);

@@ -5,10 +5,10 @@
 
 use super::Cluster;
 use super::lease::LEASE_NAME;
-use super::request::{ApiRequest, path};
+use super::request::{ApiRequest, core_path};
 use super::rows::FIELD_MANAGER;
 use super::shapes::ConfigMapWire;
-use crate::Error;
+use crate::Result;
 use crate::error::ignore_not_found;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -29,17 +29,13 @@ pub struct JournalCopies {
     pub entries: BTreeMap<String, Vec<u8>>,
 }
 
-fn config_maps_path(namespace: &str) -> String {
-    path(&["api", "v1", "namespaces", namespace, "configmaps"])
-}
-
 impl Cluster {
     /// Fetches the journal copies. Returns an empty set if the ConfigMap does not exist.
-    pub async fn fetch_journal_copies(&self) -> Result<JournalCopies, Error> {
-        let url = format!("{}/{LEASE_NAME}", config_maps_path(self.maintenance_namespace()));
+    pub async fn fetch_journal_copies(&self) -> Result<JournalCopies> {
+        let url = core_path(self.maintenance_namespace(), &["configmaps", LEASE_NAME]);
         let request = ApiRequest::get("read run journals from ConfigMap", LEASE_NAME, url)
             .with_fixed_timeout(REQUEST_TIMEOUT);
-        let found = ignore_not_found(self.inner.fetch::<ConfigMapWire>(&request).await)?;
+        let found = ignore_not_found(self.fetch::<ConfigMapWire>(&request).await)?;
         let Some(wire) = found else { return Ok(JournalCopies::default()) };
         let decoded = |(name, text): (String, String)| (name, STANDARD.decode(text).unwrap_or_default());
         let entries = wire.binary_data.into_iter().map(decoded).collect();
@@ -55,29 +51,24 @@ impl Cluster {
         version: Option<&str>,
         entries: &BTreeMap<String, Option<Vec<u8>>>,
         permit: &Permit,
-    ) -> Result<Option<String>, Error> {
+    ) -> Result<Option<String>> {
         permit.check(&Change::TakeLock)?;
         let data: BTreeMap<&String, Value> = entries
             .iter()
             .filter(|(_, bytes)| version.is_some() || bytes.is_some())
             .map(|(name, bytes)| (name, json!(bytes.as_ref().map(|bytes| STANDARD.encode(bytes)))))
             .collect();
-        let url = config_maps_path(self.maintenance_namespace());
+        let op = "save the run journal to ConfigMap";
+        let url = core_path(self.maintenance_namespace(), &["configmaps"]);
         let mut body = json!({"metadata": {"resourceVersion": version}, "binaryData": data});
         let request = if version.is_some() {
-            ApiRequest::merge_patch(
-                "save the run journal to ConfigMap",
-                LEASE_NAME,
-                format!("{url}/{LEASE_NAME}"),
-                &body,
-            )
+            ApiRequest::merge_patch(op, LEASE_NAME, format!("{url}/{LEASE_NAME}"), &body)
         } else {
             body["metadata"] =
                 json!({"name": LEASE_NAME, "labels": {"app.kubernetes.io/managed-by": LEASE_NAME}});
-            ApiRequest::post("save the run journal to ConfigMap", LEASE_NAME, url, &body)
-                .query("fieldManager", FIELD_MANAGER)
+            ApiRequest::post(op, LEASE_NAME, url, &body).query("fieldManager", FIELD_MANAGER)
         };
-        let wire: ConfigMapWire = self.inner.fetch(&request.with_fixed_timeout(REQUEST_TIMEOUT)).await?;
+        let wire: ConfigMapWire = self.fetch(&request.with_fixed_timeout(REQUEST_TIMEOUT)).await?;
         Ok(Some(wire.metadata.resource_version.into()))
     }
 }

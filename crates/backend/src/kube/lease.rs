@@ -7,12 +7,11 @@
 
 use super::request::{ApiRequest, READ_HEDGE_DELAY, path};
 use super::rows::{FIELD_MANAGER, LeaseWire, lease_step};
-use super::transport::decode;
+use super::transport::retry_on_conflict;
 use super::{Cluster, HeldLease, LeaseClaim, LeaseError};
-use crate::Error;
 use crate::clock;
-use crate::error::ignore_not_found;
-use pitstop_domain::{Change, FailureKind, LeaseRow, Permit, RunId, Stamp};
+use crate::{Error, Result};
+use pitstop_domain::{Change, Failure, FailureKind, LeaseRow, Permit, RunId, Stamp};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -22,14 +21,22 @@ pub(super) const LEASE_NAME: &str = "pitstop";
 /// The timeout for a renewal. A slower one is abandoned, so that it can be retried before the lease expires.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often a handover request is sent before a conflict is reported.
-const MAX_HANDOVER_ATTEMPTS: u32 = 4;
 /// The namespace of the kubelets' heartbeat Leases.
 pub(super) const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 
 /// Returns the API path of the Leases in a namespace.
 pub(super) fn leases_path(namespace: &str) -> String {
     path(&["apis", "coordination.k8s.io", "v1", "namespaces", namespace, "leases"])
+}
+
+fn lease_path(namespace: &str) -> String {
+    format!("{}/{LEASE_NAME}", leases_path(namespace))
+}
+
+impl From<Failure> for LeaseError {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure.into())
+    }
 }
 
 impl From<Error> for LeaseError {
@@ -44,63 +51,32 @@ impl Cluster {
     /// A lease that is stale or left by a failed run is only taken over if `claim.adopt` is set. A matching run ID is
     /// not sufficient, because another user may have resumed that run.
     pub async fn acquire_lease(&self, claim: &LeaseClaim, permit: &Permit) -> Result<HeldLease, LeaseError> {
-        permit.check(&Change::TakeLock).map_err(Error::from)?;
-        let now = clock::now();
-        let Some(wire) = self.fetch_lease_object(&claim.namespace).await? else {
-            return self.create_lease(claim, now).await;
-        };
-        let holder = wire.lock();
-        if let Some(row) = &holder
+        permit.check(&Change::TakeLock)?;
+        let (op, since) = ("acquire the maintenance lock", clock::now());
+        let found = self.fetch_lease_object(&claim.namespace).await?;
+        let adopted = found.as_ref().and_then(LeaseWire::lock);
+        if let Some(row) = &adopted
             && !(claim.adopt && is_adoptable(row, claim))
         {
             return Err(LeaseError::Held(Box::new(row.clone())));
         }
-        let body = lease_body(claim, &wire.metadata.resource_version, now, wire.spec.lease_transitions + 1);
-        self.write_lease(claim.clone(), &body, ApiRequest::put, (holder, now)).await
-    }
-
-    async fn create_lease(&self, claim: &LeaseClaim, now: Stamp) -> Result<HeldLease, LeaseError> {
-        let mut body = lease_body(claim, "", now, 0);
-        if let Some(metadata) = body["metadata"].as_object_mut() {
-            metadata.remove("resourceVersion");
-        }
-        self.write_lease(claim.clone(), &body, ApiRequest::post, (None, now)).await
-    }
-
-    /// Creates or replaces the lease. If another writer wins the race, the error identifies the new holder.
-    async fn write_lease(
-        &self,
-        claim: LeaseClaim,
-        body: &Value,
-        build_request: fn(&'static str, &'static str, String, &Value) -> ApiRequest,
-        (adopted, since): (Option<LeaseRow>, Stamp),
-    ) -> Result<HeldLease, LeaseError> {
-        let is_new = body["metadata"].get("resourceVersion").is_none();
-        let mut url = leases_path(&claim.namespace);
-        if !is_new {
-            url.push_str("/pitstop");
-        }
-        let request =
-            build_request("acquire the maintenance lock", "", url, body).query("fieldManager", FIELD_MANAGER);
-        match self.inner.execute(&request).await {
-            Ok(response) => {
-                let wire: LeaseWire = decode(&request, &response.body)?;
-                let (uid, version) = (wire.metadata.uid.into(), wire.metadata.resource_version.into());
-                Ok(HeldLease {
-                    claim,
-                    adopted,
-                    since,
-                    handover_requested_by: None,
-                    uid,
-                    resource_version: version,
-                })
+        let request = if let Some(wire) = found {
+            let mut body = lease_body(claim, since, wire.spec.lease_transitions + 1);
+            body["metadata"]["resourceVersion"] = wire.metadata.resource_version.as_str().into();
+            ApiRequest::put(op, "", lease_path(&claim.namespace), &body)
+        } else {
+            ApiRequest::post(op, "", leases_path(&claim.namespace), &lease_body(claim, since, 0))
+        };
+        match self.fetch::<LeaseWire>(&request.query("fieldManager", FIELD_MANAGER)).await {
+            Ok(LeaseWire { metadata, .. }) => {
+                let (claim, uid, resource_version) =
+                    (claim.clone(), metadata.uid.into(), metadata.resource_version.into());
+                Ok(HeldLease { claim, adopted, since, handover_requested_by: None, uid, resource_version })
             }
-            // A 409 means either a concurrent update or that the lease already exists.
+            // A 409 means either a concurrent update or that the lease already exists. Identify the new holder.
             Err(error) if error.kind == FailureKind::Conflict => {
-                match self.fetch_lease(&claim.namespace).await? {
-                    Some(row) => Err(LeaseError::Held(Box::new(row))),
-                    None => Err(LeaseError::Failed(error)),
-                }
+                let holder = self.fetch_lease(&claim.namespace).await?;
+                Err(holder.map_or(LeaseError::Failed(error), |row| LeaseError::Held(Box::new(row))))
             }
             Err(error) => Err(LeaseError::Failed(error)),
         }
@@ -113,15 +89,9 @@ impl Cluster {
         step: &str,
         permit: &Permit,
     ) -> Result<(), LeaseError> {
-        permit.check(&Change::TakeLock).map_err(Error::from)?;
+        permit.check(&Change::TakeLock)?;
         step.clone_into(&mut held.claim.step);
-        let body = json!({
-            "metadata": {
-                "uid": held.uid, "resourceVersion": held.resource_version,
-                "annotations": {lease_step::STEP: step, lease_step::FAILURE_NOTE: null},
-            },
-            "spec": {"renewTime": clock::rfc3339_micro(clock::now())},
-        });
+        let body = renewal_patch(held, &json!({lease_step::STEP: step, lease_step::FAILURE_NOTE: null}));
         self.patch_lease(held, "renew the maintenance lock", &body).await
     }
 
@@ -135,28 +105,20 @@ impl Cluster {
         failure_note: Option<&str>,
         permit: &Permit,
     ) -> Result<(), LeaseError> {
-        permit.check(&Change::ReturnLock).map_err(Error::from)?;
+        permit.check(&Change::ReturnLock)?;
         let body = match failure_note {
-            Some(note) => json!({
-                "metadata": {
-                    "uid": held.uid, "resourceVersion": held.resource_version,
-                    "annotations": {lease_step::FAILURE_NOTE: note, lease_step::WANTED_BY: null},
-                },
-                "spec": {"renewTime": clock::rfc3339_micro(clock::now())},
-            }),
+            Some(note) => {
+                renewal_patch(held, &json!({lease_step::FAILURE_NOTE: note, lease_step::WANTED_BY: null}))
+            }
             None => release_patch(&held.uid, &held.resource_version),
         };
-        match self.patch_lease(&mut held.clone(), "release the maintenance lock", &body).await {
-            Err(LeaseError::Failed(error))
-                if error.kind == FailureKind::NotFound && failure_note.is_none() =>
-            {
-                match self.fetch_lease(&held.claim.namespace).await? {
-                    None => Ok(()),
-                    Some(_) => Err(LeaseError::Failed(error)),
-                }
-            }
-            result => result,
+        let result = self.patch_lease(&mut held.clone(), "release the maintenance lock", &body).await;
+        let is_gone =
+            matches!(&result, Err(LeaseError::Failed(error)) if error.kind == FailureKind::NotFound);
+        if is_gone && failure_note.is_none() && self.fetch_lease(&held.claim.namespace).await?.is_none() {
+            return Ok(());
         }
+        result
     }
 
     /// Clears a lease left by another run, provided that it still matches `observed`. The caller must have verified
@@ -167,7 +129,7 @@ impl Cluster {
         observed: &LeaseRow,
         permit: &Permit,
     ) -> Result<(), LeaseError> {
-        permit.check(&Change::ClearLock).map_err(Error::from)?;
+        permit.check(&Change::ClearLock)?;
         let Some(wire) = self.fetch_lease_object(namespace).await? else { return Ok(()) };
         match wire.lock() {
             None => return Ok(()),
@@ -175,8 +137,7 @@ impl Cluster {
             Some(_) => {}
         }
         let body = release_patch(&wire.metadata.uid, &wire.metadata.resource_version);
-        let url = format!("{}/pitstop", leases_path(namespace));
-        let request = ApiRequest::merge_patch("clear the maintenance lock", "", url, &body);
+        let request = ApiRequest::merge_patch("clear the maintenance lock", "", lease_path(namespace), &body);
         self.inner.execute(&request).await?;
         Ok(())
     }
@@ -188,29 +149,23 @@ impl Cluster {
         requester: &str,
         permit: &Permit,
     ) -> Result<(), LeaseError> {
-        permit.check(&Change::TakeLock).map_err(Error::from)?;
+        permit.check(&Change::TakeLock)?;
         let namespace = self.maintenance_namespace();
-        let mut attempts = 0;
-        loop {
-            attempts += 1;
-            let Some(wire) = self.fetch_lease_object(namespace).await? else { return Ok(()) };
-            match wire.lock() {
-                Some(row) if row.run.as_ref() != Some(run) => return Err(LeaseError::Held(Box::new(row))),
-                None => return Ok(()),
-                Some(_) => {}
+        // A conflict means that the lease was renewed concurrently.
+        let other_holder = retry_on_conflict(|| async {
+            let Some(wire) = self.fetch_lease_object(namespace).await? else { return Ok(None) };
+            let holder = wire.lock();
+            if holder.as_ref().is_none_or(|row| row.run.as_ref() != Some(run)) {
+                return Ok(holder);
             }
             let body = json!({"metadata": {
                 "uid": wire.metadata.uid, "resourceVersion": wire.metadata.resource_version,
                 "annotations": {lease_step::WANTED_BY: requester},
             }});
-            let url = format!("{}/pitstop", leases_path(namespace));
-            let request = ApiRequest::merge_patch("request a run handover via Lease", LEASE_NAME, url, &body);
-            match self.inner.execute(&request).await {
-                // The lease was renewed concurrently, so read it again.
-                Err(error) if error.kind == FailureKind::Conflict && attempts < MAX_HANDOVER_ATTEMPTS => {}
-                result => return result.map(drop).map_err(LeaseError::Failed),
-            }
-        }
+            let (op, url) = ("request a run handover via Lease", lease_path(namespace));
+            self.inner.execute(&ApiRequest::merge_patch(op, LEASE_NAME, url, &body)).await.map(|_| None)
+        });
+        other_holder.await?.map_or(Ok(()), |row| Err(LeaseError::Held(Box::new(row))))
     }
 
     /// Patches the lease at the version last written. After a conflict, retries once if this process still holds it.
@@ -220,15 +175,13 @@ impl Cluster {
         op: &'static str,
         body: &Value,
     ) -> Result<(), LeaseError> {
-        let url = format!("{}/pitstop", leases_path(&held.claim.namespace));
         let mut body = body.clone();
         let mut is_retry = false;
         loop {
-            let request = ApiRequest::merge_patch(op, "", url.clone(), &body);
-            let request = request.with_fixed_timeout(RENEW_TIMEOUT).with_hedge_delay(Some(READ_HEDGE_DELAY));
-            let error = match self.inner.execute(&request).await {
-                Ok(response) => {
-                    let wire: LeaseWire = decode(&request, &response.body)?;
+            let request = ApiRequest::merge_patch(op, "", lease_path(&held.claim.namespace), &body);
+            let request = request.with_fixed_timeout(RENEW_TIMEOUT).with_hedge_delay(READ_HEDGE_DELAY);
+            let error = match self.fetch::<LeaseWire>(&request).await {
+                Ok(wire) => {
                     held.handover_requested_by = wire.handover_requester();
                     held.resource_version = wire.metadata.resource_version.into();
                     return Ok(());
@@ -253,24 +206,20 @@ impl Cluster {
                     is_retry = true;
                 }
                 _ => {
-                    let error = Error { kind: FailureKind::NotFound, ..error };
-                    return Err(LeaseError::Failed(
-                        error.because("the lock has since been deleted or released"),
-                    ));
+                    let error = error.because("the lock has since been deleted or released");
+                    return Err(LeaseError::Failed(Error { kind: FailureKind::NotFound, ..error }));
                 }
             }
         }
     }
 
     /// Fetches the current holder of the maintenance lease, or `None` if it is free.
-    pub async fn fetch_lease(&self, namespace: &str) -> Result<Option<LeaseRow>, Error> {
+    pub async fn fetch_lease(&self, namespace: &str) -> Result<Option<LeaseRow>> {
         Ok(self.fetch_lease_object(namespace).await?.and_then(|wire| wire.lock()))
     }
 
-    async fn fetch_lease_object(&self, namespace: &str) -> Result<Option<LeaseWire>, Error> {
-        let request =
-            ApiRequest::get("read the maintenance lock", "", format!("{}/pitstop", leases_path(namespace)));
-        ignore_not_found(self.inner.fetch(&request).await)
+    async fn fetch_lease_object(&self, namespace: &str) -> Result<Option<LeaseWire>> {
+        self.get_opt("read the maintenance lock", "", lease_path(namespace)).await
     }
 }
 
@@ -278,6 +227,13 @@ impl Cluster {
 fn is_adoptable(row: &LeaseRow, claim: &LeaseClaim) -> bool {
     row.failure_note.is_some()
         || claim.observed.as_ref().is_some_and(|observed| row.is_unchanged_since(observed))
+}
+
+fn renewal_patch(held: &HeldLease, annotations: &Value) -> Value {
+    json!({
+        "metadata": {"uid": held.uid, "resourceVersion": held.resource_version, "annotations": annotations},
+        "spec": {"renewTime": clock::rfc3339_micro(clock::now())},
+    })
 }
 
 fn release_patch(uid: &str, version: &str) -> Value {
@@ -291,7 +247,7 @@ fn release_patch(uid: &str, version: &str) -> Value {
     })
 }
 
-fn lease_body(claim: &LeaseClaim, version: &str, now: Stamp, transitions: i64) -> Value {
+fn lease_body(claim: &LeaseClaim, now: Stamp, transitions: i64) -> Value {
     let mut annotations = json!({lease_step::RUN: claim.run.0, lease_step::STEP: claim.step});
     if let Some(node) = &claim.node {
         annotations[lease_step::NODE] = json!(node.0);
@@ -299,9 +255,7 @@ fn lease_body(claim: &LeaseClaim, version: &str, now: Stamp, transitions: i64) -
     json!({
         "apiVersion": "coordination.k8s.io/v1",
         "kind": "Lease",
-        "metadata": {
-            "name": LEASE_NAME, "namespace": claim.namespace, "resourceVersion": version, "annotations": annotations,
-        },
+        "metadata": {"name": LEASE_NAME, "namespace": claim.namespace, "annotations": annotations},
         "spec": {
             "holderIdentity": claim.holder,
             "leaseDurationSeconds": claim.duration.as_secs().max(1),

@@ -193,7 +193,7 @@ async fn release_is_idempotent() {
 #[tokio::test]
 async fn handover_request_retries_a_limited_number_of_conflicts() {
     for (conflicts, patches) in [(3, 4), (4, 4), (100, 4)] {
-        let lease = lease_body(&claim("a", false), "1", clock::now(), 0);
+        let lease = lease_body(&claim("a", false), clock::now(), 0);
         let remaining = Arc::new(Mutex::new(0..conflicts));
         let (api, log) = mock_cluster(move |request: RecordedRequest| {
             let is_conflict = request.method == "PATCH" && remaining.lock().unwrap().next().is_some();

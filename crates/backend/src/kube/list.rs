@@ -6,7 +6,7 @@ use super::request::ApiRequest;
 use super::rows::{PageMeta, ParsedPage, Wire};
 use super::transport::decode_error;
 use super::watch::ListScope;
-use crate::Error;
+use crate::{Error, Result};
 use parking_lot::Mutex;
 use pitstop_domain::FailureKind;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const MAX_PREFETCH: usize = 4;
 
 /// The rows of a list and the resource version to start watching from.
 pub(super) type ListSnapshot<W> = (Vec<<W as Wire>::Row>, String);
-type PendingPage<W> = AbortOnDropHandle<Result<ParsedPage<<W as Wire>::Row>, Error>>;
+type PendingPage<W> = AbortOnDropHandle<Result<ParsedPage<<W as Wire>::Row>>>;
 
 /// Delivers a page's continue token as soon as it appears in the partial response.
 ///
@@ -49,7 +49,7 @@ impl ContinueTokenSender {
 
 impl ClusterInner {
     /// Lists all objects in `scope`, and returns their rows with the list's resource version.
-    pub(super) async fn list<W: Wire>(self: &Arc<Self>, scope: &ListScope) -> Result<ListSnapshot<W>, Error> {
+    pub(super) async fn list<W: Wire>(self: &Arc<Self>, scope: &ListScope) -> Result<ListSnapshot<W>> {
         let (mut rows, version): ListSnapshot<W> = self.list_into::<W, _>(scope).await?;
         rows.shrink_to_fit();
         Ok((rows, version))
@@ -59,7 +59,7 @@ impl ClusterInner {
     pub(super) async fn list_into<W: Wire, Rows: Default + Extend<W::Row>>(
         self: &Arc<Self>,
         scope: &ListScope,
-    ) -> Result<(Rows, String), Error> {
+    ) -> Result<(Rows, String)> {
         let request = scope.apply_selectors(ApiRequest::list(scope.list_op, scope.path.clone()));
         match self.fetch_pages::<W, Rows>(request.clone().query("limit", &PAGE_SIZE.to_string())).await {
             // The continue token expired, so list again without pagination.
@@ -72,7 +72,7 @@ impl ClusterInner {
     async fn fetch_pages<W: Wire, Rows: Default + Extend<W::Row>>(
         self: &Arc<Self>,
         first: ApiRequest,
-    ) -> Result<(Rows, String), Error> {
+    ) -> Result<(Rows, String)> {
         let (mut rows, op) = (Rows::default(), first.op);
         let (mut page, mut meta) = self.clone().fetch_page::<W>(first.clone()).await?;
         let (tx, mut pending) = mpsc::channel(MAX_PREFETCH);
@@ -99,16 +99,14 @@ impl ClusterInner {
             && let Ok(slot) = pending.reserve().await
         {
             let (tx, rx) = oneshot::channel();
-            let request = first
-                .clone()
-                .query("continue", &token)
-                .with_continue_sender(ContinueTokenSender(Arc::new(Mutex::new(Some(tx)))));
+            let mut request = first.clone().query("continue", &token);
+            request.continue_sender = Some(ContinueTokenSender(Arc::new(Mutex::new(Some(tx)))));
             slot.send(AbortOnDropHandle::new(tokio::spawn(self.clone().fetch_page::<W>(request))));
             token = rx.await.unwrap_or_default();
         }
     }
 
-    async fn fetch_page<W: Wire>(self: Arc<Self>, request: ApiRequest) -> Result<ParsedPage<W::Row>, Error> {
+    async fn fetch_page<W: Wire>(self: Arc<Self>, request: ApiRequest) -> Result<ParsedPage<W::Row>> {
         let body = self.execute(&request).await?.body;
         let (op, next) = (request.op, request.continue_sender.clone());
         let parse = move || W::parse_page(&body).map_err(|error| decode_error(&request, &error));
@@ -120,6 +118,6 @@ impl ClusterInner {
 }
 
 /// Returns the error for a page whose task failed or never delivered it.
-pub(super) fn page_task_error(op: &'static str, error: impl ToString) -> Error {
-    Error::new(FailureKind::Local, op, "", "could not read the response").because(error.to_string())
+pub(super) fn page_task_error(op: &'static str, error: impl std::fmt::Display) -> Error {
+    Error::local(op, "", "could not read the response").because(error)
 }

@@ -1,8 +1,8 @@
 //! Exports a pod as a manifest from which it can be recreated.
 
 use super::Cluster;
-use super::request::{ApiRequest, path};
-use crate::Error;
+use super::request::core_path;
+use crate::Result;
 use pitstop_domain::PodKey;
 use pitstop_domain::secret::{REDACTED, is_secret_name, redact};
 use serde_json::{Value, json};
@@ -17,10 +17,9 @@ pub struct Manifest {
 
 impl Cluster {
     /// Fetches a pod's manifest, without server-populated fields and with likely secrets redacted.
-    pub async fn fetch_manifest(&self, key: &PodKey) -> Result<Manifest, Error> {
-        let url = path(&["api", "v1", "namespaces", &key.namespace, "pods", &key.name]);
-        let pod: Value = self.inner.fetch(&ApiRequest::get("read pod", key.to_string(), url)).await?;
-        let (pod, redacted) = sanitize_pod(pod);
+    pub async fn fetch_manifest(&self, key: &PodKey) -> Result<Manifest> {
+        let url = core_path(&key.namespace, &["pods", &key.name]);
+        let (pod, redacted) = sanitize_pod(self.get("read pod", key, url).await?);
         Ok(Manifest { text: format!("{pod:#}\n"), redacted })
     }
 }

@@ -72,7 +72,7 @@ pub use refusal::RefusalClass;
 pub use survey::NotReadyCount;
 pub use temporary::{AutoscalerMinimum, ScaleObject};
 
-use crate::Error;
+use crate::{Error, Result};
 use api_error::ClientIdentity;
 use endpoints::{Route, Routes};
 use futures::stream::BoxStream;
@@ -80,11 +80,10 @@ use pitstop_domain::cluster::infer_control_plane_roles;
 use pitstop_domain::job::JobRow;
 use pitstop_domain::placement::SlotRow;
 use pitstop_domain::{
-    BudgetRow, CommandTarget, Delta, FailureKind, LeaseRow, NodeName, NodeRow, PodRow, RunId, Stamp,
-    VolumeRow,
+    BudgetRow, CommandTarget, Delta, LeaseRow, NodeName, NodeRow, PodRow, RunId, Stamp, VolumeRow,
 };
 use pitstop_rows as rows;
-use request::{ApiRequest, path};
+use request::{core_path, node_path};
 use rows::{BudgetWire, HeartbeatWire, NodeWire, PodWire, Wire as _};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -132,7 +131,7 @@ pub struct KubeOptions {
 /// An endless stream of changes to a resource, which reconnects and relists automatically.
 ///
 /// An `Err` reports a failed attempt and does not end the stream. The next successful item is a `Delta::Reset`.
-pub type WatchStream<R> = BoxStream<'static, Result<Delta<R>, Error>>;
+pub type WatchStream<R> = BoxStream<'static, Result<Delta<R>>>;
 
 /// A client for one cluster. Clones share their connections and caches.
 #[derive(Clone)]
@@ -143,13 +142,24 @@ pub struct Cluster {
 }
 
 struct ClusterInner {
-    context: String,
     routes: Routes,
     identity: ClientIdentity,
     request_timeout: Option<Duration>,
     read_only: bool,
     cache: cache::ListCache,
     auth_errors: hedge::AuthErrorState,
+}
+
+impl ClusterInner {
+    fn new(
+        routes: Routes,
+        identity: ClientIdentity,
+        timeout: Option<Duration>,
+        read_only: bool,
+    ) -> Arc<Self> {
+        let (cache, auth_errors) = Default::default();
+        Arc::new(Self { routes, identity, request_timeout: timeout, read_only, cache, auth_errors })
+    }
 }
 
 /// The outcome of a successful eviction or deletion.
@@ -219,36 +229,28 @@ impl Cluster {
         Self {
             maintenance_namespace: options.maintenance_namespace.as_deref().unwrap_or("kube-system").into(),
             target: CommandTarget::current(),
-            inner: Arc::new(ClusterInner {
-                context: identity.context.clone(),
-                routes: Routes::new(route),
+            inner: ClusterInner::new(
+                Routes::new(route),
                 identity,
-                request_timeout: options.request_timeout,
-                read_only: options.read_only,
-                cache: cache::ListCache::default(),
-                auth_errors: hedge::AuthErrorState::default(),
-            }),
+                options.request_timeout,
+                options.read_only,
+            ),
         }
     }
 
     /// Returns a handle to the same cluster that rejects all writes.
     #[must_use]
     pub fn read_only(&self) -> Self {
-        let inner = ClusterInner {
-            context: self.inner.context.clone(),
-            routes: Routes::fork(&self.inner.routes),
-            identity: self.inner.identity.clone(),
-            request_timeout: self.inner.request_timeout,
-            read_only: true,
-            cache: cache::ListCache::default(),
-            auth_errors: hedge::AuthErrorState::default(),
-        };
-        Self { inner: Arc::new(inner), ..self.clone() }
+        let ClusterInner { routes, identity, request_timeout, .. } = &*self.inner;
+        Self {
+            inner: ClusterInner::new(Routes::fork(routes), identity.clone(), *request_timeout, true),
+            ..self.clone()
+        }
     }
 
     /// Returns the name of the kubeconfig context.
     pub fn context(&self) -> &str {
-        &self.inner.context
+        &self.inner.identity.context
     }
 
     /// Returns the target that printed commands need in order to reach this cluster.
@@ -284,30 +286,28 @@ impl Cluster {
     }
 
     /// Fetches the server version, such as `v1.34.2`.
-    pub async fn version(&self) -> Result<String, Error> {
+    pub async fn version(&self) -> Result<String> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
         struct VersionInfo {
             git_version: String,
         }
-        let version: VersionInfo =
-            self.inner.fetch(&ApiRequest::get("read the server version", "", "/version".into())).await?;
+        let version: VersionInfo = self.get("read the server version", "", "/version".into()).await?;
         Ok(pitstop_domain::text::sanitize(&version.git_version))
     }
 
     /// Lists all nodes without reading their Leases. Heartbeats come from the node status and may be minutes old.
-    pub async fn list_node_objects(&self) -> Result<Vec<NodeRow>, Error> {
+    pub async fn list_node_objects(&self) -> Result<Vec<NodeRow>> {
         let started = Instant::now();
         let rows = self.infer_control_plane_roles(self.inner.list::<NodeWire>(&nodes_scope()).await?.0).await;
-        self.inner.cache.store_nodes(started, &rows);
+        self.inner.cache.nodes.set(started, cache::cacheable(&rows));
         Ok(rows)
     }
 
     /// If no node is labeled as a control plane, infers the role from the API endpoints and control-plane pods.
     async fn infer_control_plane_roles(&self, mut rows: Vec<NodeRow>) -> Vec<NodeRow> {
         if !rows.iter().any(NodeRow::is_control_plane) {
-            let url = path(&["api", "v1", "namespaces", "kube-system", "pods"]);
-            let scope = ListScope::new("list pods", "watch pods", url).labels("tier=control-plane");
+            let scope = namespace_pods_scope("kube-system").labels("tier=control-plane");
             let (addresses, pods) =
                 futures::join!(self.discover_endpoints(), self.inner.list::<PodWire>(&scope));
             // Missing permissions are reported by the checks, so ignore errors here.
@@ -318,8 +318,8 @@ impl Cluster {
     }
 
     /// Like `list_node_objects`, but reuses a list that is at most two seconds old. Intended for predictions.
-    pub async fn list_node_objects_cached(&self) -> Result<Vec<NodeRow>, Error> {
-        match self.inner.cache.take_nodes() {
+    pub async fn list_node_objects_cached(&self) -> Result<Vec<NodeRow>> {
+        match self.inner.cache.nodes.take() {
             Some(rows) => Ok(rows),
             None => self.list_node_objects().await,
         }
@@ -329,25 +329,22 @@ impl Cluster {
     ///
     /// Kubelets renew their Lease every 10 seconds, but rewrite an unchanged status only every 5 minutes. If the Leases
     /// cannot be read, the status heartbeat is used.
-    pub async fn list_nodes(&self) -> Result<Vec<NodeRow>, Error> {
+    pub async fn list_nodes(&self) -> Result<Vec<NodeRow>> {
         Ok(self.list_nodes_with_leases().await?.0)
     }
 
     /// Like `list_nodes`, but also returns whether the node Leases could be read. Without them, the heartbeats are
     /// stale.
-    pub async fn list_nodes_with_leases(&self) -> Result<(Vec<NodeRow>, Result<(), Error>), Error> {
+    pub async fn list_nodes_with_leases(&self) -> Result<(Vec<NodeRow>, Result<()>)> {
         let (node_scope, lease_scope) = (nodes_scope(), node_leases_scope());
         let (nodes, heartbeats) = futures::join!(
             self.inner.list::<NodeWire>(&node_scope),
             self.inner.list::<HeartbeatWire>(&lease_scope)
         );
         let mut rows = self.infer_control_plane_roles(nodes?.0).await;
-        let (heartbeats, lease_result) = match heartbeats {
-            Ok((heartbeats, _)) => (heartbeats, Ok(())),
-            Err(error) => (Vec::new(), Err(error)),
-        };
-        let heartbeats: BTreeMap<NodeName, Stamp> =
-            heartbeats.into_iter().map(|heartbeat| (heartbeat.node, heartbeat.at)).collect();
+        let lease_result = heartbeats.as_ref().map(drop).map_err(Error::clone);
+        let heartbeats = heartbeats.into_iter().flat_map(|(heartbeats, _)| heartbeats);
+        let heartbeats: BTreeMap<_, _> = heartbeats.map(|heartbeat| (heartbeat.node, heartbeat.at)).collect();
         for row in &mut rows {
             row.heartbeat = row.heartbeat.max(heartbeats.get(&row.name).copied());
         }
@@ -355,21 +352,16 @@ impl Cluster {
     }
 
     /// Fetches a node without reading its Lease. The heartbeat comes from the node status and may be minutes old.
-    pub async fn fetch_node_object(&self, name: &NodeName) -> Result<NodeRow, Error> {
-        let request =
-            ApiRequest::get("read node", name.as_str(), path(&["api", "v1", "nodes", name.as_str()]));
-        let wire: NodeWire = self.inner.fetch(&request).await?;
-        wire.into_row().ok_or_else(|| {
-            Error::new(FailureKind::Unexpected, "read node", name.as_str(), "invalid Node object")
-        })
+    pub async fn fetch_node_object(&self, name: &NodeName) -> Result<NodeRow> {
+        let wire: NodeWire = self.get("read node", name, node_path(name)).await?;
+        wire.into_row().ok_or_else(|| Error::unexpected("read node", name, "invalid Node object"))
     }
 
     /// Fetches a node, with the later of its status and Lease heartbeats.
-    pub async fn fetch_node(&self, name: &NodeName) -> Result<NodeRow, Error> {
+    pub async fn fetch_node(&self, name: &NodeName) -> Result<NodeRow> {
         let lease = format!("{}/{name}", lease::leases_path(lease::NODE_LEASE_NAMESPACE));
-        let heartbeat = ApiRequest::get("read the Lease of node", name.as_str(), lease);
-        let (row, heartbeat) =
-            futures::join!(self.fetch_node_object(name), self.inner.fetch::<HeartbeatWire>(&heartbeat));
+        let heartbeat = self.get::<HeartbeatWire>("read the Lease of node", name, lease);
+        let (row, heartbeat) = futures::join!(self.fetch_node_object(name), heartbeat);
         let mut row = row?;
         row.heartbeat =
             row.heartbeat.max(heartbeat.ok().and_then(HeartbeatWire::into_row).map(|heartbeat| heartbeat.at));
@@ -377,52 +369,44 @@ impl Cluster {
     }
 
     /// Lists the pods in a namespace.
-    pub async fn list_pods_in_namespace(&self, namespace: &str) -> Result<Vec<PodRow>, Error> {
-        let url = path(&["api", "v1", "namespaces", namespace, "pods"]);
-        Ok(self.inner.list::<PodWire>(&ListScope::new("list pods", "watch pods", url)).await?.0)
+    pub async fn list_pods_in_namespace(&self, namespace: &str) -> Result<Vec<PodRow>> {
+        Ok(self.inner.list::<PodWire>(&namespace_pods_scope(namespace)).await?.0)
     }
 
     /// Lists the pods bound to a node.
-    pub async fn list_pods_on_node(&self, node: &NodeName) -> Result<Vec<PodRow>, Error> {
+    pub async fn list_pods_on_node(&self, node: &NodeName) -> Result<Vec<PodRow>> {
         Ok(self.inner.list::<PodWire>(&pods_scope().fields(format!("spec.nodeName={node}"))).await?.0)
     }
 
     /// Lists the PDBs in all namespaces.
-    pub async fn list_budgets(&self) -> Result<Vec<BudgetRow>, Error> {
+    pub async fn list_budgets(&self) -> Result<Vec<BudgetRow>> {
         let started = Instant::now();
         let (rows, version) = self.inner.list::<BudgetWire>(&budgets_scope()).await?;
-        self.inner.cache.store_budgets(started, &rows, version);
+        self.inner.cache.budgets.set(started, cache::cacheable(&rows).map(|rows| (rows, version)));
         Ok(rows)
     }
 
     /// Lists the volume attachment limits of each node, from CSINode objects.
-    pub async fn list_csi_nodes(&self) -> Result<Vec<SlotRow>, Error> {
+    pub async fn list_csi_nodes(&self) -> Result<Vec<SlotRow>> {
         Ok(self.inner.list::<rows::CsiNodeWire>(&csi_nodes_scope()).await?.0)
     }
 
     /// Lists the Jobs in all namespaces.
-    pub async fn list_jobs(&self) -> Result<Vec<JobRow>, Error> {
+    pub async fn list_jobs(&self) -> Result<Vec<JobRow>> {
         Ok(self.inner.list::<rows::JobWire>(&jobs_scope()).await?.0)
     }
 
     /// Lists the PersistentVolumes that constrain scheduling: local, zonal and attachable ones.
-    pub async fn list_volumes(&self) -> Result<Vec<VolumeRow>, Error> {
+    pub async fn list_volumes(&self) -> Result<Vec<VolumeRow>> {
         Ok(self.inner.list::<rows::VolumeWire>(&volumes_scope()).await?.0)
     }
 
     /// Lists the volumes attached to a node. An attachment without a volume name is listed under its own name.
-    pub async fn list_attachments(&self, node: &NodeName) -> Result<Vec<String>, Error> {
-        let scope = ListScope::new(
-            "list VolumeAttachments",
-            "watch VolumeAttachments",
-            path(&["apis", "storage.k8s.io", "v1", "volumeattachments"]),
-        );
+    pub async fn list_attachments(&self, node: &NodeName) -> Result<Vec<String>> {
+        let url = "/apis/storage.k8s.io/v1/volumeattachments".into();
+        let scope = ListScope::new("list VolumeAttachments", "watch VolumeAttachments", url);
         let (attachments, _) = self.inner.list::<rows::AttachmentWire>(&scope).await?;
-        Ok(attachments
-            .into_iter()
-            .filter(|attachment| attachment.node == *node)
-            .map(|attachment| attachment.volume)
-            .collect())
+        Ok(attachments.into_iter().filter(|row| row.node == *node).map(|row| row.volume).collect())
     }
 
     /// Watches the pods bound to a node. A dead connection is detected within 25 seconds.
@@ -434,17 +418,14 @@ impl Cluster {
     /// Watches all pods, resuming from a recently cached list if there is one. A dead connection is detected within 25
     /// seconds.
     pub fn watch_pods(&self) -> WatchStream<PodRow> {
-        watch::spawn_watcher::<PodWire>(
-            &self.inner,
-            pods_scope().with_short_timeouts(),
-            self.inner.cache.take_pods(),
-        )
+        let start = self.inner.cache.take_pods();
+        watch::spawn_watcher::<PodWire>(&self.inner, pods_scope().with_short_timeouts(), start)
     }
 
     /// Watches all PDBs, resuming from a recently cached list if there is one. A dead connection is detected within 25
     /// seconds.
     pub fn watch_budgets(&self) -> WatchStream<BudgetRow> {
-        let start = self.inner.cache.take_budgets();
+        let start = self.inner.cache.budgets.take();
         watch::spawn_watcher::<BudgetWire>(&self.inner, budgets_scope().with_short_timeouts(), start)
     }
 
@@ -471,6 +452,10 @@ fn node_leases_scope() -> ListScope {
 
 fn pods_scope() -> ListScope {
     ListScope::new("list pods", "watch pods", "/api/v1/pods".into())
+}
+
+fn namespace_pods_scope(namespace: &str) -> ListScope {
+    ListScope { path: core_path(namespace, &["pods"]), ..pods_scope() }
 }
 
 fn budgets_scope() -> ListScope {

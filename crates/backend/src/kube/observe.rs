@@ -5,12 +5,12 @@
 
 use super::events::EventReader;
 use super::rows::{
-    BudgetWire, CsiNodeWire, EventWire, Heartbeat, HeartbeatWire, JobWire, Lock, LockWire, NodeWire,
-    SharedPodWire, VolumeWire,
+    BudgetWire, CsiNodeWire, EventRow, EventWire, Heartbeat, HeartbeatWire, JobWire, Lock, LockWire,
+    NodeWire, SharedPodWire, VolumeWire,
 };
 use super::watch::{self, ListScope};
 use super::{Cluster, lease, probe};
-use crate::Error;
+use crate::Result;
 use crate::clock;
 use futures::StreamExt as _;
 use pitstop_domain::{
@@ -42,11 +42,10 @@ pub fn observe(
     let cluster = cluster.clone();
     tokio::spawn(async move {
         tracing::debug!(generation = generation.0, context = cluster.context(), "starting watches");
-        let out = ObservationSender { tx: tx.clone() };
         tokio::select! {
             () = cancel.cancelled() => {}
             () = tx.closed() => {}
-            () = run(&cluster, out) => {}
+            () = run(&cluster, tx.clone()) => {}
         }
         tracing::debug!(generation = generation.0, "stopping watches");
     });
@@ -59,7 +58,7 @@ fn events_scope(kind: &str) -> ListScope {
 }
 
 /// Runs the observer until the future is dropped.
-async fn run(cluster: &Cluster, out: ObservationSender) {
+async fn run(cluster: &Cluster, tx: mpsc::Sender<Observation>) {
     let inner = &cluster.inner;
     let mut nodes = watch::spawn_watcher::<NodeWire>(inner, super::nodes_scope(), None);
     let mut pods =
@@ -69,16 +68,10 @@ async fn run(cluster: &Cluster, out: ObservationSender) {
     let mut slots = watch::spawn_watcher::<CsiNodeWire>(inner, super::csi_nodes_scope(), None);
     let mut jobs = watch::spawn_watcher::<JobWire>(inner, super::jobs_scope(), None);
     let mut heartbeats = watch::spawn_watcher::<HeartbeatWire>(inner, super::node_leases_scope(), None);
-    let lock = ListScope::new(
-        "read the maintenance lock",
-        "watch the maintenance lock",
-        lease::leases_path(cluster.maintenance_namespace()),
-    );
-    let mut lock = watch::spawn_watcher::<LockWire>(
-        inner,
-        lock.fields(format!("metadata.name={}", lease::LEASE_NAME)),
-        None,
-    );
+    let leases = lease::leases_path(cluster.maintenance_namespace());
+    let lock = ListScope::new("read the maintenance lock", "watch the maintenance lock", leases)
+        .fields(format!("metadata.name={}", lease::LEASE_NAME));
+    let mut lock = watch::spawn_watcher::<LockWire>(inner, lock, None);
     let mut node_events = watch::spawn_watcher::<EventWire>(inner, events_scope("Node"), None);
     let mut pod_events = watch::spawn_watcher::<EventWire>(inner, events_scope("Pod"), None);
     let mut probes = probe::spawn(inner);
@@ -86,33 +79,29 @@ async fn run(cluster: &Cluster, out: ObservationSender) {
     flush_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut endpoint_timer = tokio::time::interval(ENDPOINT_REFRESH_INTERVAL);
     endpoint_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut state = ObserverState::new(out);
-    state.out.send(Observation::Liveness(Liveness::Connecting)).await;
+    let mut state = ObserverState { tx: Some(tx), ..ObserverState::default() };
+    state.send(Observation::Liveness(Liveness::Connecting)).await;
     loop {
         tokio::select! {
             Some(result) = probes.recv() => state.handle_probe(cluster, result).await,
             Some(item) = nodes.next() => state.handle_nodes(item).await,
             Some(items) = pods.next() => state.handle_pods(items).await,
             Some(item) = budgets.next() => if let Some(delta) = state.report_errors("PDBs", TableKind::Budgets, item).await {
-                state.out.send(Observation::Budgets(delta)).await;
+                state.send(Observation::Budgets(delta)).await;
             },
             Some(item) = volumes.next() => if let Some(delta) = state.report_errors("PersistentVolumes", TableKind::Volumes, item).await {
-                state.out.send(Observation::Volumes(delta)).await;
+                state.send(Observation::Volumes(delta)).await;
             },
             Some(item) = slots.next() => if let Some(delta) = state.report_errors("CSI nodes", TableKind::Slots, item).await {
-                state.out.send(Observation::Slots(delta)).await;
+                state.send(Observation::Slots(delta)).await;
             },
             Some(item) = jobs.next() => if let Some(delta) = state.report_errors("Jobs", TableKind::Jobs, item).await {
-                state.out.send(Observation::Jobs(delta)).await;
+                state.send(Observation::Jobs(delta)).await;
             },
             Some(item) = heartbeats.next() => state.handle_heartbeats(item).await,
             Some(item) = lock.next() => state.handle_lock(item).await,
-            Some(item) = node_events.next() => if let Some(delta) = state.report_errors("node events", TableKind::Events, item).await {
-                state.handle_events(true, delta).await;
-            },
-            Some(item) = pod_events.next() => if let Some(delta) = state.report_errors("pod events", TableKind::Events, item).await {
-                state.handle_events(false, delta).await;
-            },
+            Some(item) = node_events.next() => state.handle_events("node events", item).await,
+            Some(item) = pod_events.next() => state.handle_events("pod events", item).await,
             _ = flush_timer.tick() => {
                 state.flush_heartbeats().await;
                 state.log_stall_warning(cluster).await;
@@ -122,28 +111,19 @@ async fn run(cluster: &Cluster, out: ObservationSender) {
     }
 }
 
-struct ObservationSender {
-    tx: mpsc::Sender<Observation>,
-}
-
-impl ObservationSender {
-    async fn send(&self, observation: Observation) {
-        // If the receiver was dropped, `closed` ends the task.
-        let _ = self.tx.send(observation).await;
-    }
-}
-
 /// The observer's state between observations.
+#[derive(Default)]
 struct ObserverState {
-    out: ObservationSender,
+    /// The receiver of the observations. Without one, they are discarded.
+    tx: Option<mpsc::Sender<Observation>>,
     /// The latest heartbeat of each node.
     heartbeats: BTreeMap<NodeName, Stamp>,
     /// The heartbeats that have not been sent yet.
     pending_heartbeats: BTreeMap<NodeName, Stamp>,
     /// Each node's boot ID, and when it was seen to change.
     boots: BTreeMap<NodeName, (String, Option<Stamp>)>,
-    node_events: EventReader,
-    pod_events: EventReader,
+    /// The reader of each Event watch.
+    events: BTreeMap<&'static str, EventReader>,
     /// The current error message of each failing watch, and whether it was logged.
     watch_errors: BTreeMap<&'static str, (String, bool)>,
     last_live: Option<Stamp>,
@@ -153,23 +133,14 @@ struct ObserverState {
 }
 
 impl ObserverState {
-    fn new(out: ObservationSender) -> Self {
-        Self {
-            out,
-            heartbeats: BTreeMap::new(),
-            pending_heartbeats: BTreeMap::new(),
-            boots: BTreeMap::new(),
-            node_events: EventReader::default(),
-            pod_events: EventReader::default(),
-            watch_errors: BTreeMap::new(),
-            last_live: None,
-            has_failed: false,
-            version: None,
-            stall_warning: None,
+    async fn send(&self, observation: Observation) {
+        if let Some(tx) = &self.tx {
+            // If the receiver was dropped, `closed` ends the task.
+            let _ = tx.send(observation).await;
         }
     }
 
-    async fn handle_probe(&mut self, cluster: &Cluster, result: Result<(), Error>) {
+    async fn handle_probe(&mut self, cluster: &Cluster, result: Result<()>) {
         let now = clock::now();
         let liveness = match result {
             Ok(()) => {
@@ -185,7 +156,7 @@ impl ObserverState {
                 Liveness::Failing { last: self.last_live, report: error.to_failure() }
             }
         };
-        self.out.send(Observation::Liveness(liveness)).await;
+        self.send(Observation::Liveness(liveness)).await;
         if !self.has_failed && self.version.is_none() {
             self.refresh_version(cluster).await;
         }
@@ -194,7 +165,7 @@ impl ObserverState {
     async fn refresh_endpoints(&mut self, cluster: &Cluster) {
         // Without permission to list endpoints, there is simply no failover.
         if let Ok(addresses) = cluster.discover_endpoints().await {
-            self.out.send(Observation::ApiServers(addresses)).await;
+            self.send(Observation::ApiServers(addresses)).await;
         }
         // An upgrade changes the version without an outage, because other API servers keep responding.
         if !self.has_failed {
@@ -206,7 +177,7 @@ impl ObserverState {
         let Ok(version) = cluster.version().await else { return };
         if self.version.as_ref() != Some(&version) {
             self.version = Some(version.clone());
-            self.out.send(Observation::Version(version)).await;
+            self.send(Observation::Version(version)).await;
         }
     }
 
@@ -218,12 +189,12 @@ impl ObserverState {
         &mut self,
         source: &'static str,
         table: TableKind,
-        item: Result<Delta<R>, Error>,
+        item: Result<Delta<R>>,
     ) -> Option<Delta<R>> {
         match item {
             Ok(delta) => {
                 if let Some((_, is_logged)) = self.watch_errors.remove(source) {
-                    self.out.send(Observation::TableFailure(table, None)).await;
+                    self.send(Observation::TableFailure(table, None)).await;
                     if is_logged {
                         self.log(Level::Info, format!("resumed reading {source}")).await;
                     }
@@ -236,7 +207,7 @@ impl ObserverState {
                 let is_logged = !report.kind.is_transient();
                 if self.watch_errors.get(source).is_none_or(|(previous, _)| *previous != message) {
                     self.watch_errors.insert(source, (message.clone(), is_logged));
-                    self.out.send(Observation::TableFailure(table, Some(report))).await;
+                    self.send(Observation::TableFailure(table, Some(report))).await;
                     if is_logged {
                         self.log(Level::Warn, message).await;
                     }
@@ -248,10 +219,10 @@ impl ObserverState {
 
     async fn log(&self, level: Level, text: String) {
         let line = LogLine { at: clock::now(), level, origin: Origin::System, op: None, node: None, text };
-        self.out.send(Observation::Event(line)).await;
+        self.send(Observation::Event(line)).await;
     }
 
-    async fn handle_nodes(&mut self, item: Result<Delta<NodeRow>, Error>) {
+    async fn handle_nodes(&mut self, item: Result<Delta<NodeRow>>) {
         let Some(delta) = self.report_errors("nodes", TableKind::Nodes, item).await else { return };
         let delta = match delta {
             Delta::Reset(rows) => {
@@ -267,7 +238,7 @@ impl ObserverState {
                 Delta::Remove(row)
             }
         };
-        self.out.send(Observation::Nodes(delta)).await;
+        self.send(Observation::Nodes(delta)).await;
     }
 
     /// Adds the Lease heartbeat and observed boot time, which the Node object lacks.
@@ -283,38 +254,32 @@ impl ObserverState {
         row
     }
 
-    async fn handle_pods(&mut self, items: Vec<Result<Delta<Shared<PodRow>>, Error>>) {
+    async fn handle_pods(&mut self, items: Vec<Result<Delta<Shared<PodRow>>>>) {
         let mut batch = Vec::with_capacity(items.len());
         for item in items {
-            if let Some(delta) = self.report_errors("pods", TableKind::Pods, item).await {
-                let Delta::Reset(mut rows) = delta else {
-                    batch.push(delta);
-                    continue;
-                };
+            let Some(mut delta) = self.report_errors("pods", TableKind::Pods, item).await else { continue };
+            if let Delta::Reset(rows) = &mut delta {
                 batch.clear();
                 // Send a long list in chunks, so that the receiver can keep drawing.
                 while rows.len() > POD_CHUNK_SIZE {
                     let rest = rows.split_off(POD_CHUNK_SIZE);
-                    self.out.send(Observation::PodsArriving(std::mem::replace(&mut rows, rest))).await;
+                    self.send(Observation::PodsArriving(std::mem::replace(rows, rest))).await;
                 }
-                batch.push(Delta::Reset(rows));
             }
+            batch.push(delta);
         }
         if !batch.is_empty() {
-            self.out.send(Observation::Pods(batch)).await;
+            self.send(Observation::Pods(batch)).await;
         }
     }
 
-    async fn handle_heartbeats(&mut self, item: Result<Delta<Heartbeat>, Error>) {
-        let Some(delta) = self.report_errors("node leases", TableKind::Heartbeats, item).await else {
-            return;
-        };
-        let is_reset = matches!(delta, Delta::Reset(_));
-        let heartbeats = match delta {
-            Delta::Reset(heartbeats) => heartbeats,
-            Delta::Upsert(beat) => vec![beat],
-            Delta::Remove(_) => Vec::new(),
-        };
+    async fn handle_heartbeats(&mut self, item: Result<Delta<Heartbeat>>) {
+        let (heartbeats, is_reset) =
+            match self.report_errors("node leases", TableKind::Heartbeats, item).await {
+                Some(Delta::Reset(heartbeats)) => (heartbeats, true),
+                Some(Delta::Upsert(heartbeat)) => (vec![heartbeat], false),
+                Some(Delta::Remove(_)) | None => return,
+            };
         for Heartbeat { node, at } in heartbeats {
             self.heartbeats.insert(node.clone(), at);
             self.pending_heartbeats.insert(node, at);
@@ -335,28 +300,26 @@ impl ObserverState {
     async fn flush_heartbeats(&mut self) {
         if !self.pending_heartbeats.is_empty() {
             let heartbeats = std::mem::take(&mut self.pending_heartbeats).into_iter().collect();
-            self.out.send(Observation::Heartbeats(heartbeats)).await;
+            self.send(Observation::Heartbeats(heartbeats)).await;
         }
     }
 
-    async fn handle_lock(&mut self, item: Result<Delta<Lock>, Error>) {
-        let Some(delta) = self.report_errors("the maintenance lock", TableKind::Lock, item).await else {
-            return;
-        };
-        let lock = match delta {
-            Delta::Reset(rows) => rows.into_iter().next().and_then(|lock| lock.0),
-            Delta::Upsert(lock) => lock.0,
-            Delta::Remove(_) => None,
+    async fn handle_lock(&mut self, item: Result<Delta<Lock>>) {
+        let lock = match self.report_errors("the maintenance lock", TableKind::Lock, item).await {
+            Some(Delta::Reset(rows)) => rows.into_iter().next().and_then(|lock| lock.0),
+            Some(Delta::Upsert(lock)) => lock.0,
+            Some(Delta::Remove(_)) => None,
+            None => return,
         };
         let observed = Some(crate::clock::now());
         let lock = lock.map(|row| pitstop_domain::lock::LeaseRow { observed, ..row });
-        self.out.send(Observation::Lock(lock)).await;
+        self.send(Observation::Lock(lock)).await;
     }
 
-    async fn handle_events(&mut self, is_node_event: bool, delta: Delta<super::rows::EventRow>) {
-        let reader = if is_node_event { &mut self.node_events } else { &mut self.pod_events };
-        for line in reader.process(delta, clock::now()) {
-            self.out.send(Observation::Event(line)).await;
+    async fn handle_events(&mut self, source: &'static str, item: Result<Delta<EventRow>>) {
+        let Some(delta) = self.report_errors(source, TableKind::Events, item).await else { return };
+        for line in self.events.entry(source).or_default().process(delta, clock::now()) {
+            self.send(Observation::Event(line)).await;
         }
     }
 }

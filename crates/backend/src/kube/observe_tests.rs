@@ -148,8 +148,7 @@ async fn stops_when_cancelled_or_receiver_is_dropped() {
 
 #[tokio::test(start_paused = true)]
 async fn records_time_of_observed_reboot() {
-    let (tx, _rx) = mpsc::channel(1);
-    let mut state = ObserverState::new(ObservationSender { tx });
+    let mut state = ObserverState::default();
     let row = |boot: &str| {
         use crate::kube::rows::Wire as _;
         let wire: NodeWire = serde_json::from_value(

@@ -2,18 +2,16 @@
 //! individually, and only to diagnose a blocked eviction.
 
 use super::Cluster;
-use super::request::{ApiRequest, path};
+use super::request::{ApiRequest, core_path, path};
 use super::rows::{BudgetWire, HeartbeatWire, PodWire, Wire as _, sanitize_owned};
-use crate::Error;
 use crate::clock;
 use crate::error::ignore_not_found;
+use crate::{Error, Result};
 use pitstop_domain::change::ObjectKey;
 use pitstop_domain::pod::Owner;
 use pitstop_domain::remedy::facts::{Autoscaler, Rollout, Strategy, Workload};
 use pitstop_domain::remedy::managers::{DeployTool, Ownership};
-use pitstop_domain::{
-    Amount, BudgetKey, BudgetRow, BudgetSpec, FailureKind, PodKey, PodRow, Text, UnhealthyPolicy,
-};
+use pitstop_domain::{Amount, BudgetKey, BudgetRow, BudgetSpec, PodKey, PodRow, Text, UnhealthyPolicy};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,29 +26,17 @@ pub struct BudgetDetail {
     pub resource_version: String,
 }
 
-/// Returns the API path prefix and plural name of a supported built-in kind.
-pub(super) fn api_resource(api_version: &str, kind: &str) -> Option<(&'static [&'static str], &'static str)> {
-    Some(match (api_version, kind) {
-        ("apps/v1", "Deployment") => (&["apis", "apps", "v1"], "deployments"),
-        ("apps/v1", "ReplicaSet") => (&["apis", "apps", "v1"], "replicasets"),
-        ("apps/v1", "StatefulSet") => (&["apis", "apps", "v1"], "statefulsets"),
-        ("apps/v1", "DaemonSet") => (&["apis", "apps", "v1"], "daemonsets"),
-        ("batch/v1", "Job") => (&["apis", "batch", "v1"], "jobs"),
-        ("v1", "ReplicationController") => (&["api", "v1"], "replicationcontrollers"),
-        ("autoscaling/v2", "HorizontalPodAutoscaler") => {
-            (&["apis", "autoscaling", "v2"], "horizontalpodautoscalers")
-        }
-        _ => return None,
-    })
-}
-
 /// Returns the API path of an object or its subresource, or `None` if its kind is not supported.
 pub(super) fn object_path(key: &ObjectKey, subresource: &[&str]) -> Option<String> {
-    let (root, plural) = api_resource(&key.api_version, &key.kind)?;
-    let mut segments = root.to_vec();
-    segments.extend(["namespaces", &key.namespace, plural, &key.name]);
-    segments.extend(subresource);
-    Some(path(&segments))
+    let root = match (key.api_version.as_str(), key.kind.as_str()) {
+        ("apps/v1", "Deployment" | "ReplicaSet" | "StatefulSet" | "DaemonSet")
+        | ("batch/v1", "Job")
+        | ("autoscaling/v2", "HorizontalPodAutoscaler") => "apis",
+        ("v1", "ReplicationController") => "api",
+        _ => return None,
+    };
+    let object = path(&["namespaces", &key.namespace, &format!("{}s", key.kind.to_lowercase()), &key.name]);
+    Some(format!("/{root}/{}{object}{}", key.api_version, path(subresource)))
 }
 
 /// Returns the API path of a PDB.
@@ -60,34 +46,28 @@ pub(super) fn budget_path(key: &BudgetKey) -> String {
 
 impl Cluster {
     /// Fetches a PDB with its field managers and resource version.
-    pub async fn fetch_budget(&self, key: &BudgetKey) -> Result<BudgetDetail, Error> {
-        let request = ApiRequest::get("read PDB", key.to_string(), budget_path(key));
-        let object: Value = self.inner.fetch(&request).await?;
-        parse_budget_detail(&object).ok_or_else(|| {
-            Error::new(FailureKind::Unexpected, "read PDB", key.to_string(), "invalid PDB object")
-        })
+    pub async fn fetch_budget(&self, key: &BudgetKey) -> Result<BudgetDetail> {
+        let object: Value = self.get("read PDB", key, budget_path(key)).await?;
+        parse_budget_detail(&object).ok_or_else(|| Error::unexpected("read PDB", key, "invalid PDB object"))
     }
 
     /// Fetches a pod and its `resourceVersion`, or `None` if it does not exist.
-    pub async fn fetch_pod(&self, namespace: &str, name: &str) -> Result<Option<(PodRow, String)>, Error> {
-        let url = path(&["api", "v1", "namespaces", namespace, "pods", name]);
-        let request = ApiRequest::get("read pod", format!("{namespace}/{name}"), url);
-        let Some(wire) = ignore_not_found(self.inner.fetch::<PodWire>(&request).await)? else {
-            return Ok(None);
-        };
+    pub async fn fetch_pod(&self, namespace: &str, name: &str) -> Result<Option<(PodRow, String)>> {
+        let (target, url) = (format!("{namespace}/{name}"), core_path(namespace, &["pods", name]));
+        let Some(wire) = self.get_opt::<PodWire>("read pod", target, url).await? else { return Ok(None) };
         let version = wire.resource_version().to_owned();
         Ok(wire.into_row().map(|row| (row, version)))
     }
 
     /// Like `fetch_pod`, but returns `None` unless the UID also matches.
-    pub async fn fetch_pod_by_uid(&self, key: &PodKey) -> Result<Option<(PodRow, String)>, Error> {
+    pub async fn fetch_pod_by_uid(&self, key: &PodKey) -> Result<Option<(PodRow, String)>> {
         let found = self.fetch_pod(&key.namespace, &key.name).await?;
         Ok(found.filter(|(row, _)| row.key.uid == key.uid))
     }
 
     /// Follows a pod's owner references to its top-level workload, such as the Deployment behind a ReplicaSet. For a
     /// custom kind, only the reference is returned.
-    pub async fn fetch_workload(&self, namespace: &str, owner: &Owner) -> Result<Workload, Error> {
+    pub async fn fetch_workload(&self, namespace: &str, owner: &Owner) -> Result<Workload> {
         let mut uids = Vec::new();
         let mut owner = owner.clone();
         // The longest built-in chain is a ReplicaSet owned by a Deployment.
@@ -95,8 +75,7 @@ impl Cluster {
             uids.push(owner.uid.clone());
             let key = owner_key(namespace, &owner);
             let Some(url) = object_path(&key, &[]) else { return Ok(custom_workload(key, &owner, uids)) };
-            let request = ApiRequest::get("read pod owner", key.to_string(), url);
-            let object: Value = self.inner.fetch(&request).await?;
+            let object: Value = self.get("read pod owner", &key, url).await?;
             let management = parse_management(&object);
             match &management.controller {
                 Some(parent) if parent.is_builtin() => owner = parent.clone(),
@@ -106,48 +85,28 @@ impl Cluster {
                 }
             }
         }
-        Err(Error::new(
-            FailureKind::Unexpected,
-            "read pod owner",
-            &owner.name,
-            "ownerReferences chain is too long",
-        ))
+        Err(Error::unexpected("read pod owner", &owner.name, "ownerReferences chain is too long"))
     }
 
-    async fn find_autoscaler(&self, workload: &ObjectKey) -> Result<Option<Autoscaler>, Error> {
-        let url = path(&[
-            "apis",
-            "autoscaling",
-            "v2",
-            "namespaces",
-            &workload.namespace,
-            "horizontalpodautoscalers",
-        ]);
-        let list = self.inner.fetch::<Value>(&ApiRequest::list("list HPAs", url)).await;
-        // The API group is not served, so there are no autoscalers.
-        let Some(list) = ignore_not_found(list)? else { return Ok(None) };
-        Ok(list["items"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .find_map(|object| parse_autoscaler(object, workload)))
+    async fn find_autoscaler(&self, workload: &ObjectKey) -> Result<Option<Autoscaler>> {
+        let namespace = &workload.namespace;
+        let url = path(&["apis", "autoscaling", "v2", "namespaces", namespace, "horizontalpodautoscalers"]);
+        let list = self.fetch_items::<Value>(&ApiRequest::list("list HPAs", url)).await;
+        // If the API group is not served, there are no autoscalers.
+        Ok(ignore_not_found(list)?.iter().flatten().find_map(|object| parse_autoscaler(object, workload)))
     }
 
     /// Returns the time since the kube-controller-manager, which computes PDB status, last renewed its leader Lease.
-    pub async fn controller_lease_age(&self) -> Result<Duration, Error> {
+    pub async fn controller_lease_age(&self) -> Result<Duration> {
         let url = format!("{}/kube-controller-manager", super::lease::leases_path("kube-system"));
-        let request = ApiRequest::get("read Lease", "kube-system/kube-controller-manager", url);
-        let lease = self.inner.fetch::<HeartbeatWire>(&request).await?.into_row();
-        lease.map(|lease| clock::now().since(lease.at)).ok_or_else(|| {
-            Error::new(FailureKind::Unexpected, "read Lease", "kube-controller-manager", "never renewed")
-        })
+        let lease: HeartbeatWire = self.get("read Lease", "kube-system/kube-controller-manager", url).await?;
+        let age = lease.into_row().map(|lease| clock::now().since(lease.at));
+        age.ok_or_else(|| Error::unexpected("read Lease", "kube-controller-manager", "never renewed"))
     }
 
     /// Returns whether the namespace is being deleted.
-    pub async fn is_namespace_terminating(&self, namespace: &str) -> Result<bool, Error> {
-        let request =
-            ApiRequest::get("read namespace", namespace, path(&["api", "v1", "namespaces", namespace]));
-        let object: Value = self.inner.fetch(&request).await?;
+    pub async fn is_namespace_terminating(&self, namespace: &str) -> Result<bool> {
+        let object: Value = self.get("read namespace", namespace, core_path(namespace, &[])).await?;
         Ok(object["status"]["phase"] == "Terminating")
     }
 }

@@ -3,7 +3,7 @@
 use super::list::{PAGE_SIZE, page_task_error};
 use super::rows::SharedPodWire;
 use super::{Cluster, pods_scope};
-use crate::Error;
+use crate::Result;
 use futures::{StreamExt, TryStreamExt};
 use pitstop_domain::{PodRow, Pods};
 use std::collections::BTreeSet;
@@ -14,8 +14,9 @@ const MAX_CONCURRENT_LISTS: usize = 4;
 
 impl Cluster {
     /// Lists all pods, using the result of `prefetch_pods` if one is pending.
-    pub async fn list_pods(&self) -> Result<Pods, Error> {
-        match self.inner.cache.take_prefetch() {
+    pub async fn list_pods(&self) -> Result<Pods> {
+        let prefetch = self.inner.cache.prefetch.lock().take();
+        match prefetch {
             Some(prefetch) => prefetch.await.map_err(|error| page_task_error("list pods", error))?,
             None => self.clone().fetch_all_pods().await,
         }
@@ -24,10 +25,11 @@ impl Cluster {
     /// Starts listing all pods in the background for the next `list_pods` call. This is the slowest request on a large
     /// cluster.
     pub fn prefetch_pods(&self) {
-        self.inner.cache.store_prefetch(AbortOnDropHandle::new(tokio::spawn(self.clone().fetch_all_pods())));
+        let task = tokio::spawn(self.clone().fetch_all_pods());
+        *self.inner.cache.prefetch.lock() = Some(AbortOnDropHandle::new(task));
     }
 
-    async fn fetch_all_pods(self) -> Result<Pods, Error> {
+    async fn fetch_all_pods(self) -> Result<Pods> {
         let started = Instant::now();
         let (pods, version) = self.inner.list_into::<SharedPodWire, Pods>(&pods_scope()).await?;
         self.inner.cache.store_pods(started, pods.rows(), version);
@@ -36,7 +38,7 @@ impl Cluster {
 
     /// Returns the number of pods in the last full list, or `None` if there has been none.
     pub fn last_pod_count(&self) -> Option<usize> {
-        self.inner.cache.pod_count()
+        *self.inner.cache.pod_count.lock()
     }
 
     /// Lists the pods in `extra_namespaces` and in every namespace where the last full list had a pod matching
@@ -47,21 +49,17 @@ impl Cluster {
         &self,
         is_relevant: impl Fn(&PodRow) -> bool,
         extra_namespaces: BTreeSet<String>,
-    ) -> Result<Pods, Error> {
-        let cached =
-            self.inner.cache.namespaces().map(|cached| cached.into_iter().chain(extra_namespaces).collect());
-        let cached = cached.filter(|cached: &BTreeSet<String>| {
-            cached.len() < self.last_pod_count().unwrap_or_default().div_ceil(PAGE_SIZE)
-        });
-        let Some(namespaces) = cached else {
+    ) -> Result<Pods> {
+        let cached = self.inner.cache.namespaces.get().map(|cached| &cached | &extra_namespaces);
+        let pages = self.last_pod_count().unwrap_or_default().div_ceil(PAGE_SIZE);
+        let Some(namespaces) = cached.filter(|cached| cached.len() < pages) else {
             let all = self.list_pods().await?;
             let relevant = all.all().filter(|pod| is_relevant(pod)).map(|pod| pod.key.namespace.to_string());
-            self.inner.cache.store_namespaces(relevant.collect());
+            self.inner.cache.namespaces.set(Instant::now(), Some(relevant.collect()));
             return Ok(all);
         };
-        let lists = namespaces
-            .into_iter()
-            .map(|namespace| async move { self.list_pods_in_namespace(&namespace).await });
+        let list = |namespace: String| async move { self.list_pods_in_namespace(&namespace).await };
+        let lists = namespaces.into_iter().map(list);
         let lists: Vec<Vec<PodRow>> =
             futures::stream::iter(lists).buffer_unordered(MAX_CONCURRENT_LISTS).try_collect().await?;
         Ok(lists.into_iter().flatten().collect())

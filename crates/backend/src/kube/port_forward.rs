@@ -2,9 +2,9 @@
 
 use super::Cluster;
 use super::api_error;
-use super::request::{ApiRequest, path};
+use super::request::{ApiRequest, core_path};
 use crate::pipe::ExplainedStream;
-use crate::{Error, Stream};
+use crate::{Error, Result, Stream};
 use ::kube::Api;
 use k8s_openapi::api::core::v1::Pod;
 use pitstop_domain::{FailureKind, PodKey};
@@ -22,11 +22,10 @@ impl Cluster {
     /// Opens a stream to a port of a pod. For a host-network pod, this reaches the host's loopback interface.
     ///
     /// The stream runs through the currently preferred API server and breaks if that server goes down.
-    pub async fn port_forward(&self, pod: &PodKey, port: u16) -> Result<Stream, Error> {
+    pub async fn port_forward(&self, pod: &PodKey, port: u16) -> Result<Stream> {
         let route = self.inner.routes.current();
         let (mut client, _) = route.client().await?;
-        let timeout_error =
-            || Error::new(FailureKind::Timeout, OP, pod.to_string(), "the API server is not responding");
+        let timeout_error = || Error::new(FailureKind::Timeout, OP, pod, "the API server is not responding");
         let mut opened = Err(timeout_error());
         for timeout in ATTEMPT_TIMEOUTS {
             let pods: Api<Pod> = Api::namespaced(client.clone(), &pod.namespace);
@@ -38,7 +37,7 @@ impl Cluster {
             client = route.fresh_client().await.ok_or_else(timeout_error)?;
         }
         let mut forwarder = opened?;
-        let no_stream = || Error::new(FailureKind::Unexpected, OP, pod.to_string(), "no stream was opened");
+        let no_stream = || Error::unexpected(OP, pod, "no stream was opened");
         let stream = forwarder.take_stream(port).ok_or_else(no_stream)?;
         let error = forwarder.take_error(port).ok_or_else(no_stream)?;
         let reason = async move { error.await.map(|message| pitstop_domain::text::sanitize(message.trim())) };
@@ -46,26 +45,22 @@ impl Cluster {
     }
 
     fn port_forward_error(&self, pod: &PodKey, server: &str, error: &::kube::Error) -> Error {
-        let segments = ["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name, "portforward"];
-        let request = ApiRequest::get(OP, pod.to_string(), path(&segments));
+        let request =
+            ApiRequest::get(OP, pod, core_path(&pod.namespace, &["pods", &pod.name, "portforward"]));
         match error {
             ::kube::Error::Api(status) => {
                 let body = serde_json::to_vec(&**status).unwrap_or_default();
-                let error =
+                let mut error =
                     api_error::from_response(&request, status.code, None, &body, &self.inner.identity);
                 if error.kind == FailureKind::Forbidden {
-                    error.hint(format!("grant the RBAC permission {RBAC_RULE}"))
-                } else {
-                    error
+                    error.hint = Some(format!("grant the RBAC permission {RBAC_RULE}"));
                 }
+                error
             }
-            ::kube::Error::UpgradeConnection(reason) => Error::new(
-                FailureKind::Refused,
-                OP,
-                pod.to_string(),
-                format!("WebSocket upgrade failed on {server}: {reason}"),
-            ),
-            other => api_error::from_transport(&request, server, other).0,
+            ::kube::Error::UpgradeConnection(reason) => {
+                request.error(FailureKind::Refused, format!("WebSocket upgrade failed on {server}: {reason}"))
+            }
+            other => api_error::from_transport(&request, server, None, other).0,
         }
     }
 }

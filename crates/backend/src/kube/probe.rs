@@ -5,7 +5,7 @@
 
 use super::ClusterInner;
 use super::request::ApiRequest;
-use crate::Error;
+use crate::Result;
 use pitstop_domain::FailureKind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const FAILING_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Spawns a task that sends the result of each probe until the receiver is dropped.
-pub(super) fn spawn(inner: &Arc<ClusterInner>) -> mpsc::Receiver<Result<(), Error>> {
+pub(super) fn spawn(inner: &Arc<ClusterInner>) -> mpsc::Receiver<Result<()>> {
     let (tx, rx) = mpsc::channel(1);
     let inner = inner.clone();
     tokio::spawn(async move {
@@ -40,22 +40,18 @@ pub(super) fn spawn(inner: &Arc<ClusterInner>) -> mpsc::Receiver<Result<(), Erro
 }
 
 /// Probes `/readyz`. If that is forbidden or missing, switches `path` to `/version`, which every user can read.
-async fn probe_once(inner: &ClusterInner, path: &mut &'static str) -> Result<(), Error> {
-    let mut request =
-        ApiRequest::get("reach the API server", "", (*path).to_owned()).with_fixed_timeout(PROBE_TIMEOUT);
+async fn probe_once(inner: &ClusterInner, path: &mut &'static str) -> Result<()> {
+    let get = |path: &str| {
+        ApiRequest::get("reach the API server", "", path.into()).with_fixed_timeout(PROBE_TIMEOUT)
+    };
+    let mut request = get(path);
     request.close_connection = true;
     let (code, body) = inner.execute_raw(&request).await?;
     match code {
         200..=299 => Ok(()),
         403 | 404 if *path == "/readyz" => {
             *path = "/version";
-            inner
-                .execute(
-                    &ApiRequest::get("reach the API server", "", (*path).to_owned())
-                        .with_fixed_timeout(PROBE_TIMEOUT),
-                )
-                .await
-                .map(drop)
+            inner.execute(&get(path)).await.map(drop)
         }
         // Repeat as a regular request to get the usual error for rejected credentials.
         401 => inner.execute(&request).await.map(drop),
@@ -66,7 +62,7 @@ async fn probe_once(inner: &ClusterInner, path: &mut &'static str) -> Result<(),
             } else {
                 format!("not ready: {failed}")
             };
-            Err(Error::new(FailureKind::Unreachable, request.op, &request.target, message).with_code(code))
+            Err(request.error(FailureKind::Unreachable, message).with_code(code))
         }
     }
 }

@@ -100,33 +100,27 @@ fn classify(pod: &PodKey, permission: &str, status: &ApiStatus, error: &Error) -
     let cause = |reason: &str| status.causes().iter().find(|cause| cause.reason == reason);
     let is_about_budget =
         status.details.as_ref().is_some_and(|details| details.kind.starts_with("poddisruptionbudget"));
-    let denial = Denial::parse(&status.message);
-    match denial {
-        Some(Denial::Webhook { name, message }) => return RefusalClass::Webhook { name, message },
-        Some(Denial::WebhookUnavailable { name }) => return RefusalClass::WebhookUnavailable(name),
-        _ => {}
-    }
-    match status.code {
-        429 => match cause("DisruptionBudget") {
+    match (status.code, Denial::parse(&status.message)) {
+        (_, Some(Denial::Webhook { name, message })) => RefusalClass::Webhook { name, message },
+        (_, Some(Denial::WebhookUnavailable { name })) => RefusalClass::WebhookUnavailable(name),
+        (429, _) => match cause("DisruptionBudget") {
             Some(cause) => classify_budget_cause(pod, cause, error.retry_after.is_some()),
             None => RefusalClass::Throttled,
         },
-        403 if cause("NamespaceTerminating").is_some() => RefusalClass::NamespaceTerminating,
-        403 if is_about_budget => RefusalClass::BudgetBroken {
+        (403, _) if cause("NamespaceTerminating").is_some() => RefusalClass::NamespaceTerminating,
+        (403, _) if is_about_budget => RefusalClass::BudgetBroken {
             budget: status.details.as_ref().map(|details| budget_key(pod, &details.name)),
             reason: sanitize(&status.message),
         },
-        409 => RefusalClass::Conflict,
-        500 if status.reason.is_empty() && status.message.contains("more than one PodDisruptionBudget") => {
+        (409, _) => RefusalClass::Conflict,
+        (500, _)
+            if status.reason.is_empty() && status.message.contains("more than one PodDisruptionBudget") =>
+        {
             RefusalClass::MultipleBudgets
         }
-        code => match denial {
-            Some(Denial::Policy { name, message }) => RefusalClass::Policy { name, message },
-            _ if code == 403 => {
-                RefusalClass::Forbidden(format!("{permission} in namespace {}", pod.namespace))
-            }
-            _ => RefusalClass::Other,
-        },
+        (_, Some(Denial::Policy { name, message })) => RefusalClass::Policy { name, message },
+        (403, _) => RefusalClass::Forbidden(format!("{permission} in namespace {}", pod.namespace)),
+        _ => RefusalClass::Other,
     }
 }
 

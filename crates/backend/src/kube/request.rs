@@ -2,11 +2,13 @@
 
 use super::list::ContinueTokenSender;
 use super::rows::FIELD_MANAGER;
-use crate::Error;
+use crate::{Error, Result};
 use ::kube::client::Body;
 use http::{Method, Request};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use pitstop_domain::{FailureKind, PodKey};
+use pitstop_domain::{FailureKind, NodeName, PodKey};
+use serde_json::Value;
+use std::fmt::Display;
 use std::time::Duration;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
@@ -45,13 +47,7 @@ pub(super) struct ApiRequest {
 }
 
 impl ApiRequest {
-    fn new(
-        op: &'static str,
-        target: impl Into<String>,
-        method: Method,
-        path: String,
-        timeout: Duration,
-    ) -> Self {
+    fn new(op: &'static str, target: impl Display, method: Method, path: String, timeout: Duration) -> Self {
         let hedge_delay = match method {
             Method::GET => Some(READ_HEDGE_DELAY),
             Method::POST => None,
@@ -60,7 +56,7 @@ impl ApiRequest {
         Self {
             hedge_delay,
             op,
-            target: target.into(),
+            target: target.to_string(),
             eviction: None,
             method,
             path,
@@ -74,7 +70,7 @@ impl ApiRequest {
     }
 
     /// Creates a GET request with the read timeout.
-    pub(super) fn get(op: &'static str, target: impl Into<String>, path: String) -> Self {
+    pub(super) fn get(op: &'static str, target: impl Display, path: String) -> Self {
         Self::new(op, target, Method::GET, path, READ_TIMEOUT)
     }
 
@@ -84,79 +80,68 @@ impl ApiRequest {
     }
 
     /// Creates a POST request, which is not hedged by default.
-    pub(super) fn post(
-        op: &'static str,
-        target: impl Into<String>,
-        path: String,
-        body: &impl serde::Serialize,
-    ) -> Self {
+    pub(super) fn post(op: &'static str, target: impl Display, path: String, body: &Value) -> Self {
         Self::new(op, target, Method::POST, path, WRITE_TIMEOUT).json("application/json", body)
     }
 
     /// Creates a PUT request.
-    pub(super) fn put(
-        op: &'static str,
-        target: impl Into<String>,
-        path: String,
-        body: &impl serde::Serialize,
-    ) -> Self {
+    pub(super) fn put(op: &'static str, target: impl Display, path: String, body: &Value) -> Self {
         Self::new(op, target, Method::PUT, path, WRITE_TIMEOUT).json("application/json", body)
     }
 
     /// Builds a JSON merge patch that names pitstop as the field manager.
-    pub(super) fn merge_patch(
-        op: &'static str,
-        target: impl Into<String>,
-        path: String,
-        body: &impl serde::Serialize,
-    ) -> Self {
+    pub(super) fn merge_patch(op: &'static str, target: impl Display, path: String, body: &Value) -> Self {
         Self::new(op, target, Method::PATCH, path, WRITE_TIMEOUT)
             .json("application/merge-patch+json", body)
             .query("fieldManager", FIELD_MANAGER)
     }
 
     /// Creates a DELETE request with `DeleteOptions` as its body.
-    pub(super) fn delete(
-        op: &'static str,
-        target: impl Into<String>,
-        path: String,
-        body: &impl serde::Serialize,
-    ) -> Self {
+    pub(super) fn delete(op: &'static str, target: impl Display, path: String, body: &Value) -> Self {
         Self::new(op, target, Method::DELETE, path, WRITE_TIMEOUT).json("application/json", body)
     }
 
-    fn json(mut self, content_type: &'static str, body: &impl serde::Serialize) -> Self {
-        // Serializing plain maps and strings cannot fail.
-        self.body = Some((content_type, serde_json::to_vec(body).unwrap_or_default()));
+    fn json(mut self, content_type: &'static str, body: &Value) -> Self {
+        self.body = Some((content_type, body.to_string().into_bytes()));
         self
     }
 
     /// Appends a query parameter, percent-encoding its value.
     pub(super) fn query(mut self, key: &str, value: &str) -> Self {
-        self.path.push(if self.path.contains('?') { '&' } else { '?' });
-        self.path.push_str(key);
-        self.path.push('=');
-        self.path.push_str(&percent_encode(value));
+        let separator = if self.path.contains('?') { '&' } else { '?' };
+        self.path.push_str(&format!("{separator}{key}={}", percent_encode(value)));
         self
+    }
+
+    /// Appends a query parameter unless its value is empty.
+    pub(super) fn query_if_set(self, key: &str, value: &str) -> Self {
+        if value.is_empty() { self } else { self.query(key, value) }
+    }
+
+    /// Returns an error that names this request's operation and target.
+    pub(super) fn error(&self, kind: FailureKind, message: impl Display) -> Error {
+        Error::new(kind, self.op, &self.target, message)
+    }
+
+    /// Returns the error for a response that makes no sense.
+    pub(super) fn unexpected(&self, message: impl Display) -> Error {
+        self.error(FailureKind::Unexpected, message)
     }
 
     /// Sets a timeout that `--request-timeout` does not override.
-    pub(super) fn with_fixed_timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
-        self.is_timeout_fixed = true;
-        self
+    pub(super) fn with_fixed_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, is_timeout_fixed: true, ..self }
     }
 
-    /// Sets how long to wait before hedging. `None` disables hedging.
-    pub(super) fn with_hedge_delay(mut self, hedge_delay: Option<Duration>) -> Self {
-        self.hedge_delay = hedge_delay;
-        self
+    /// Sets how long to wait before hedging.
+    pub(super) fn with_hedge_delay(self, delay: Duration) -> Self {
+        Self { hedge_delay: Some(delay), ..self }
     }
 
     /// Creates a POST request for an authentication or authorization review, which has no side effects and is hedged
     /// like a read.
-    pub(super) fn review(op: &'static str, path: String, body: &impl serde::Serialize) -> Self {
-        Self::post(op, "", path, body).with_hedge_delay(Some(READ_HEDGE_DELAY))
+    pub(super) fn review(op: &'static str, path: String, body: &Value) -> Self {
+        Self::post(op, "", path, body).with_hedge_delay(READ_HEDGE_DELAY)
     }
 
     /// Returns whether the request modifies the cluster. Reviews do not.
@@ -201,11 +186,6 @@ impl ApiRequest {
         Some(format!("apiGroups: [\"{group}\"], resources: [\"{resource}\"], verbs: [\"{verb}\"]"))
     }
 
-    /// Reports the continue token to `sender` as soon as it appears in the response.
-    pub fn with_continue_sender(self, sender: ContinueTokenSender) -> Self {
-        Self { continue_sender: Some(sender), ..self }
-    }
-
     /// Returns `configured` (from `--request-timeout`) if it applies, or else the request's own timeout. Zero means no
     /// timeout.
     pub fn effective_timeout(&self, configured: Option<Duration>) -> Duration {
@@ -213,7 +193,7 @@ impl ApiRequest {
     }
 
     /// Builds the HTTP request.
-    pub fn to_http(&self) -> Result<Request<Body>, Error> {
+    pub fn to_http(&self) -> Result<Request<Body>> {
         let mut builder = Request::builder().method(self.method.clone()).uri(&self.path);
         builder = builder.header(http::header::ACCEPT, "application/json");
         if self.close_connection {
@@ -226,16 +206,25 @@ impl ApiRequest {
             }
             None => Body::empty(),
         };
-        builder.body(body).map_err(|error| {
-            Error::new(FailureKind::Local, self.op, &self.target, "could not build the request")
-                .because(error.to_string())
-        })
+        builder
+            .body(body)
+            .map_err(|error| self.error(FailureKind::Local, "could not build the request").because(error))
     }
 }
 
 /// Joins segments into an absolute path, percent-encoding each one.
 pub(super) fn path(segments: &[&str]) -> String {
     segments.iter().map(|segment| format!("/{}", percent_encode(segment))).collect()
+}
+
+/// Returns the path of a namespaced resource of the core API group, such as `["pods", NAME, "log"]`.
+pub(super) fn core_path(namespace: &str, segments: &[&str]) -> String {
+    path(&["api", "v1", "namespaces", namespace]) + &path(segments)
+}
+
+/// Returns the path of a node.
+pub(super) fn node_path(node: &NodeName) -> String {
+    path(&["api", "v1", "nodes", node.as_str()])
 }
 
 /// Percent-encodes all but the unreserved characters of `text`.

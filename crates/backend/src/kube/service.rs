@@ -3,7 +3,7 @@
 use super::Cluster;
 use super::request::ApiRequest;
 use super::transport::next_chunk;
-use crate::Error;
+use crate::Result;
 use std::time::Duration;
 
 impl Cluster {
@@ -16,12 +16,12 @@ impl Cluster {
         path: &str,
         timeout: Duration,
         max_bytes: usize,
-    ) -> Result<(u16, String), Error> {
+    ) -> Result<(u16, String)> {
         // The separators in the Service name and path must not be percent-encoded.
         let url = format!("/api/v1/namespaces/{namespace}/services/{service}/proxy{path}");
         let request = ApiRequest::get("query Service", format!("{namespace}/{service}"), url)
             .with_fixed_timeout(timeout);
-        let mut request = request.with_hedge_delay(Some(timeout / 2));
+        let mut request = request.with_hedge_delay(timeout / 2);
         request.is_proxied = true;
         let exchange = async {
             let (parts, mut body) = self.inner.send_request(&request).await?.into_parts();

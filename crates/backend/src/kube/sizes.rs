@@ -3,8 +3,8 @@
 use super::Cluster;
 use super::request::{ApiRequest, path};
 use super::rows::sanitize_owned;
-use super::shapes::{Items, KubeObject, ObjectStatus};
-use crate::Error;
+use super::shapes::{KubeObject, ObjectStatus};
+use crate::Result;
 use pitstop_domain::apps::{AppSize, Application};
 use serde::Deserialize;
 
@@ -19,7 +19,7 @@ struct WorkloadSpec {
 impl Cluster {
     /// Lists the desired replicas and any `ReplicaFailure` of each Deployment and StatefulSet, in one namespace or in
     /// all.
-    pub async fn list_app_sizes(&self, namespace: Option<&str>) -> Result<Vec<AppSize>, Error> {
+    pub async fn list_app_sizes(&self, namespace: Option<&str>) -> Result<Vec<AppSize>> {
         let (deployments, stateful_sets) = futures::join!(
             self.list_sizes_of_kind("Deployment", namespace),
             self.list_sizes_of_kind("StatefulSet", namespace)
@@ -27,32 +27,23 @@ impl Cluster {
         Ok(deployments?.into_iter().chain(stateful_sets?).collect())
     }
 
-    async fn list_sizes_of_kind(
-        &self,
-        kind: &'static str,
-        namespace: Option<&str>,
-    ) -> Result<Vec<AppSize>, Error> {
+    async fn list_sizes_of_kind(&self, kind: &str, namespace: Option<&str>) -> Result<Vec<AppSize>> {
         let plural = format!("{}s", kind.to_lowercase());
         let mut segments = vec!["apis", "apps", "v1"];
         segments.extend(namespace.iter().flat_map(|namespace| ["namespaces", namespace]));
         segments.push(&plural);
-        let list: Items<SizeWire> =
-            self.inner.fetch(&ApiRequest::list("list workloads", path(&segments))).await?;
-        let row = |wire: SizeWire| {
-            let failure = wire
-                .status
-                .true_condition("ReplicaFailure")
-                .map(|condition| sanitize_owned(condition.message.clone()));
+        let list: Vec<SizeWire> =
+            self.fetch_items(&ApiRequest::list("list workloads", path(&segments))).await?;
+        let row = |KubeObject { metadata, spec, status }: SizeWire| {
+            let (namespace, name) = (sanitize_owned(metadata.namespace), sanitize_owned(metadata.name));
             AppSize {
-                app: Application {
-                    namespace: sanitize_owned(wire.metadata.namespace),
-                    kind: kind.into(),
-                    name: sanitize_owned(wire.metadata.name),
-                },
-                desired: wire.spec.replicas.unwrap_or(1),
-                failure,
+                app: Application { namespace, kind: kind.into(), name },
+                desired: spec.replicas.unwrap_or(1),
+                failure: status
+                    .true_condition("ReplicaFailure")
+                    .map(|item| sanitize_owned(item.message.clone())),
             }
         };
-        Ok(list.items.into_iter().map(row).collect())
+        Ok(list.into_iter().map(row).collect())
     }
 }

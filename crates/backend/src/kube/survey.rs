@@ -5,9 +5,8 @@ use super::rows::{Annotations, EventWire, LeaseWire, sanitize_owned};
 use super::shapes::{EndpointWire, Items, KubeObject, Slice, WorkloadObject};
 use super::transport::decode;
 use super::{Cluster, kured, lease};
-use crate::Error;
+use crate::Result;
 use crate::clock;
-use crate::error::ignore_not_found;
 use pitstop_domain::actor::{DaemonRow, Leader};
 use pitstop_domain::{Actor, NodeName, Stamp};
 use std::collections::BTreeMap;
@@ -22,7 +21,7 @@ impl Cluster {
     /// Returns the API server's time from the `Date` header, in whole seconds. Falls back to the local clock.
     ///
     /// Compare timestamps written by servers and kubelets against this rather than the local clock.
-    pub async fn server_time(&self) -> Result<Stamp, Error> {
+    pub async fn server_time(&self) -> Result<Stamp> {
         let request = ApiRequest::get("read the server time", "", "/version".into())
             .with_fixed_timeout(Duration::from_secs(10));
         let response = self.inner.execute(&request).await?;
@@ -30,41 +29,35 @@ impl Cluster {
     }
 
     /// Fetches the leaders of the controller manager and the scheduler. A component without a Lease is omitted.
-    pub async fn fetch_leaders(&self) -> Result<Vec<Leader>, Error> {
-        let (controller_manager, scheduler) = futures::join!(
-            self.fetch_leader(LEADER_ELECTED_COMPONENTS[0]),
-            self.fetch_leader(LEADER_ELECTED_COMPONENTS[1])
-        );
+    pub async fn fetch_leaders(&self) -> Result<Vec<Leader>> {
+        let [controller_manager, scheduler] = LEADER_ELECTED_COMPONENTS.map(|name| self.fetch_leader(name));
+        let (controller_manager, scheduler) = futures::join!(controller_manager, scheduler);
         Ok([controller_manager?, scheduler?].into_iter().flatten().collect())
     }
 
     /// Fetches a component's leader from its Lease in `kube-system`, or else from the newest Lease of that name in any
     /// namespace. OpenShift's scheduler uses its own namespace.
-    async fn fetch_leader(&self, component: &'static str) -> Result<Option<Leader>, Error> {
-        let request = |url| ApiRequest::get("read the leader Lease of", component, url);
-        let usual = self
-            .inner
-            .fetch::<LeaseWire>(&request(format!("{}/{component}", lease::leases_path(SYSTEM_NAMESPACE))))
-            .await;
-        if let Some(wire) = ignore_not_found(usual)? {
+    async fn fetch_leader(&self, component: &'static str) -> Result<Option<Leader>> {
+        let op = "read the leader Lease of";
+        let usual = format!("{}/{component}", lease::leases_path(SYSTEM_NAMESPACE));
+        if let Some(wire) = self.get_opt::<LeaseWire>(op, component, usual).await? {
             return Ok(Some(wire.leader(component)));
         }
-        let all = path(&["apis", "coordination.k8s.io", "v1", "leases"]);
-        let request = request(all).query("fieldSelector", &format!("metadata.name={component}"));
-        let list: Items<LeaseWire> = self.inner.fetch(&request).await?;
-        let matching = list.items.iter().filter(|wire| wire.metadata.name == component);
+        let all = ApiRequest::get(op, component, "/apis/coordination.k8s.io/v1/leases".into());
+        let list: Vec<LeaseWire> =
+            self.fetch_items(&all.query("fieldSelector", &format!("metadata.name={component}"))).await?;
+        let matching = list.iter().filter(|wire| wire.metadata.name == component);
         Ok(matching.map(|wire| wire.leader(component)).max_by_key(|leader| leader.renewed))
     }
 
     /// Returns the ready and total endpoint counts of the cluster DNS, or `None` if no DNS Service is found.
-    pub async fn count_dns_endpoints(&self) -> Result<Option<(usize, usize)>, Error> {
+    pub async fn count_dns_endpoints(&self) -> Result<Option<(usize, usize)>> {
         if let Some(list) = self.count_endpoints(SYSTEM_NAMESPACE, DNS_SERVICE).await? {
             return Ok(Some(list));
         }
         for labels in DNS_SELECTORS {
-            let request =
-                ApiRequest::get("find the cluster DNS Service", "", path(&["api", "v1", "services"]));
-            let list: Items<KubeObject> = self.inner.fetch(&request.query("labelSelector", labels)).await?;
+            let request = ApiRequest::get("find the cluster DNS Service", "", "/api/v1/services".into());
+            let list: Items<KubeObject> = self.fetch(&request.query("labelSelector", labels)).await?;
             if let Some(service) = list.items.first() {
                 let (namespace, name) = (&service.metadata.namespace, &service.metadata.name);
                 return Ok(Some(self.count_endpoints(namespace, name).await?.unwrap_or_default()));
@@ -74,23 +67,20 @@ impl Cluster {
     }
 
     /// Returns the ready and total endpoint counts of a Service, or `None` if it has no EndpointSlices.
-    async fn count_endpoints(&self, namespace: &str, name: &str) -> Result<Option<(usize, usize)>, Error> {
+    async fn count_endpoints(&self, namespace: &str, name: &str) -> Result<Option<(usize, usize)>> {
         let slices = path(&["apis", "discovery.k8s.io", "v1", "namespaces", namespace, "endpointslices"]);
         let request = ApiRequest::get("read endpoints of DNS Service", name, slices)
             .query("labelSelector", &format!("kubernetes.io/service-name={name}"));
-        let list: Items<Slice> = self.inner.fetch(&request).await?;
+        let list: Items<Slice> = self.fetch(&request).await?;
         let endpoints: Vec<&EndpointWire> = list.items.iter().flat_map(|slice| &slice.endpoints).collect();
         let ready = endpoints.iter().filter(|endpoint| endpoint.conditions.ready != Some(false)).count();
         Ok((!list.items.is_empty()).then_some((ready, endpoints.len())))
     }
 
     /// Returns the node of each ready endpoint in a namespace, by Service name.
-    pub async fn list_ready_endpoints(
-        &self,
-        namespace: &str,
-    ) -> Result<BTreeMap<String, Vec<NodeName>>, Error> {
+    pub async fn list_ready_endpoints(&self, namespace: &str) -> Result<BTreeMap<String, Vec<NodeName>>> {
         let slices = path(&["apis", "discovery.k8s.io", "v1", "namespaces", namespace, "endpointslices"]);
-        let list: Items<Slice> = self.inner.fetch(&ApiRequest::list("list endpoints", slices)).await?;
+        let list: Items<Slice> = self.fetch(&ApiRequest::list("list endpoints", slices)).await?;
         let mut ready: BTreeMap<String, Vec<NodeName>> = BTreeMap::new();
         for slice in &list.items {
             let Some(service) = slice.metadata.labels.get("kubernetes.io/service-name") else { continue };
@@ -103,7 +93,7 @@ impl Cluster {
     }
 
     /// Lists all DaemonSets, and the holders of any kured locks on them.
-    pub async fn list_daemonsets_and_locks(&self) -> Result<(Vec<DaemonRow>, Vec<Actor>), Error> {
+    pub async fn list_daemonsets_and_locks(&self) -> Result<(Vec<DaemonRow>, Vec<Actor>)> {
         let request = ApiRequest::get("list DaemonSets", "", path(&["apis", "apps", "v1", "daemonsets"]));
         let response = self.inner.execute(&request).await?;
         let list: Items<DaemonWire> = decode(&request, &response.body)?;
@@ -114,13 +104,10 @@ impl Cluster {
     }
 
     /// Counts how often each node became NotReady according to the retained Events, in total and after `since`.
-    pub async fn count_not_ready_events(
-        &self,
-        since: Stamp,
-    ) -> Result<BTreeMap<NodeName, NotReadyCount>, Error> {
+    pub async fn count_not_ready_events(&self, since: Stamp) -> Result<BTreeMap<NodeName, NotReadyCount>> {
         let request = ApiRequest::get("list node events", "", "/api/v1/events".into())
             .query("fieldSelector", "involvedObject.kind=Node,reason=NodeNotReady");
-        let list: Items<EventWire> = self.inner.fetch(&request).await?;
+        let list: Items<EventWire> = self.fetch(&request).await?;
         Ok(count_transitions(&list.items, since))
     }
 }

@@ -6,9 +6,9 @@
 use super::Cluster;
 use super::owners::{BudgetDetail, as_i32, budget_path, object_path, parse_budget_detail};
 use super::request::ApiRequest;
-use crate::Error;
+use crate::{Error, Result};
 use pitstop_domain::change::ObjectKey;
-use pitstop_domain::{BudgetSpec, Change, FailureKind, Permit};
+use pitstop_domain::{BudgetSpec, Change, Permit};
 use serde_json::{Value, json};
 
 /// The `/scale` subresource of a workload.
@@ -32,19 +32,23 @@ pub struct AutoscalerMinimum {
 }
 
 /// Returns the API path of an object or one of its subresources. Fails if the kind is not built in.
-fn builtin_path(op: &'static str, key: &ObjectKey, subresource: &[&str]) -> Result<String, Error> {
-    object_path(key, subresource)
-        .ok_or_else(|| Error::new(FailureKind::Unexpected, op, key.to_string(), "not a built-in kind"))
+fn builtin_path(op: &'static str, key: &ObjectKey, subresource: &[&str]) -> Result<String> {
+    object_path(key, subresource).ok_or_else(|| Error::unexpected(op, key, "not a built-in kind"))
+}
+
+/// Returns a patch of `spec` that only applies to this version of the object.
+fn conditional_patch(uid: &str, version: &str, spec: Value) -> Value {
+    json!({"metadata": {"uid": uid, "resourceVersion": version}, "spec": spec})
 }
 
 fn string_or_empty(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-fn not_applied_error(request: &ApiRequest) -> Error {
-    let message = "the server accepted the patch, but returned the object unchanged";
-    Error::new(FailureKind::Unexpected, request.op, &request.target, message)
-        .hint("an admission webhook may have reverted it")
+/// Returns the error for a patch that had no effect. `noun` says what was patched, such as `node`.
+pub(super) fn not_applied_error(request: &ApiRequest, noun: &str) -> Error {
+    let message = format!("the server accepted the patch, but returned the {noun} unchanged");
+    request.unexpected(message).hint("an admission webhook may have reverted it")
 }
 
 impl Cluster {
@@ -55,27 +59,21 @@ impl Cluster {
         spec: &BudgetSpec,
         change: &Change,
         permit: &Permit,
-    ) -> Result<BudgetDetail, Error> {
+    ) -> Result<BudgetDetail> {
         permit.check(change)?;
         let key = &current.row.key;
-        let body = json!({
-            "metadata": {"uid": current.row.uid, "resourceVersion": current.resource_version},
-            "spec": spec.patch_from(&current.spec),
-        });
-        let request = ApiRequest::merge_patch("patch PDB", key.to_string(), budget_path(key), &body);
-        let response: Value = self.inner.fetch(&request).await?;
-        parse_budget_detail(&response)
-            .filter(|updated| updated.spec == *spec)
-            .ok_or_else(|| not_applied_error(&request))
+        let body =
+            conditional_patch(&current.row.uid, &current.resource_version, spec.patch_from(&current.spec));
+        let request = ApiRequest::merge_patch("patch PDB", key, budget_path(key), &body);
+        let updated = parse_budget_detail(&self.fetch(&request).await?);
+        updated.filter(|updated| updated.spec == *spec).ok_or_else(|| not_applied_error(&request, "object"))
     }
 
     /// Fetches the `/scale` subresource of a built-in workload.
-    pub async fn fetch_scale(&self, key: &ObjectKey) -> Result<ScaleObject, Error> {
+    pub async fn fetch_scale(&self, key: &ObjectKey) -> Result<ScaleObject> {
         let op = "read the scale of";
-        let url = builtin_path(op, key, &["scale"])?;
-        let object: Value = self.inner.fetch(&ApiRequest::get(op, key.to_string(), url)).await?;
-        parse_scale(&object)
-            .ok_or_else(|| Error::new(FailureKind::Unexpected, op, key.to_string(), "invalid Scale object"))
+        let object = self.get(op, key, builtin_path(op, key, &["scale"])?).await?;
+        parse_scale(&object).ok_or_else(|| Error::unexpected(op, key, "invalid Scale object"))
     }
 
     /// Sets a workload's replica count. Fails with a conflict if the workload changed since it was read.
@@ -86,26 +84,19 @@ impl Cluster {
         replicas: i32,
         change: &Change,
         permit: &Permit,
-    ) -> Result<ScaleObject, Error> {
+    ) -> Result<ScaleObject> {
         permit.check(change)?;
-        let op = "scale";
-        let url = builtin_path(op, key, &["scale"])?;
-        let body = json!({
-            "metadata": {"uid": current.uid, "resourceVersion": current.resource_version},
-            "spec": {"replicas": replicas},
-        });
-        let request = ApiRequest::merge_patch(op, key.to_string(), url, &body);
-        let response: Value = self.inner.fetch(&request).await?;
-        parse_scale(&response)
+        let body = conditional_patch(&current.uid, &current.resource_version, json!({"replicas": replicas}));
+        let request = ApiRequest::merge_patch("scale", key, builtin_path("scale", key, &["scale"])?, &body);
+        let updated = parse_scale(&self.fetch(&request).await?);
+        updated
             .filter(|updated| updated.replicas == replicas)
-            .ok_or_else(|| not_applied_error(&request))
+            .ok_or_else(|| not_applied_error(&request, "object"))
     }
 
     /// Fetches the minimum replica count of a HorizontalPodAutoscaler.
-    pub async fn fetch_min_replicas(&self, key: &ObjectKey) -> Result<AutoscalerMinimum, Error> {
-        let op = "read HPA";
-        let url = builtin_path(op, key, &[])?;
-        Ok(parse_min_replicas(&self.inner.fetch(&ApiRequest::get(op, key.to_string(), url)).await?))
+    pub async fn fetch_min_replicas(&self, key: &ObjectKey) -> Result<AutoscalerMinimum> {
+        Ok(parse_min_replicas(&self.get("read HPA", key, builtin_path("read HPA", key, &[])?).await?))
     }
 
     /// Sets or clears an autoscaler's `minReplicas`. Fails with a conflict if the autoscaler changed since it was read.
@@ -116,19 +107,14 @@ impl Cluster {
         min: Option<i32>,
         change: &Change,
         permit: &Permit,
-    ) -> Result<AutoscalerMinimum, Error> {
+    ) -> Result<AutoscalerMinimum> {
         permit.check(change)?;
-        let op = "patch HPA";
-        let url = builtin_path(op, key, &[])?;
-        let body = json!({
-            "metadata": {"uid": current.uid, "resourceVersion": current.resource_version},
-            "spec": {"minReplicas": min},
-        });
-        let request = ApiRequest::merge_patch(op, key.to_string(), url, &body);
-        let updated = parse_min_replicas(&self.inner.fetch(&request).await?);
+        let body = conditional_patch(&current.uid, &current.resource_version, json!({"minReplicas": min}));
+        let request = ApiRequest::merge_patch("patch HPA", key, builtin_path("patch HPA", key, &[])?, &body);
+        let updated = parse_min_replicas(&self.fetch(&request).await?);
         // The server may default a removed field to 1.
         let is_set = updated.min == min || (min.is_none() && updated.min == Some(1));
-        if is_set { Ok(updated) } else { Err(not_applied_error(&request)) }
+        if is_set { Ok(updated) } else { Err(not_applied_error(&request, "object")) }
     }
 
     /// Restarts a Deployment's rollout, as `kubectl rollout restart` does.
@@ -138,7 +124,7 @@ impl Cluster {
         stamp: &str,
         change: &Change,
         permit: &Permit,
-    ) -> Result<(), Error> {
+    ) -> Result<()> {
         permit.check(change)?;
         let op = "restart the rollout of";
         let url = builtin_path(op, key, &[])?;
@@ -147,7 +133,7 @@ impl Cluster {
             "metadata": {"uid": key.uid},
             "spec": {"template": {"metadata": {"annotations": annotations}}},
         });
-        let request = ApiRequest::merge_patch(op, key.to_string(), url, &body);
+        let request = ApiRequest::merge_patch(op, key, url, &body);
         self.inner.execute(&request).await.map(drop)
     }
 }
@@ -156,9 +142,7 @@ fn parse_scale(object: &Value) -> Option<ScaleObject> {
     let metadata = &object["metadata"];
     Some(ScaleObject {
         // The server omits a replica count of zero.
-        replicas: object["spec"]
-            .as_object()
-            .map(|spec| spec.get("replicas").and_then(as_i32).unwrap_or(0))?,
+        replicas: object["spec"].as_object()?.get("replicas").and_then(as_i32).unwrap_or(0),
         uid: string_or_empty(&metadata["uid"]),
         resource_version: string_or_empty(&metadata["resourceVersion"]),
     })

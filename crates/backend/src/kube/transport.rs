@@ -5,16 +5,20 @@
 
 use super::endpoints::Route;
 use super::request::ApiRequest;
-use super::{ClusterInner, api_error};
-use crate::Error;
+use super::shapes::Items;
+use super::{Cluster, ClusterInner, api_error};
+use crate::error::ignore_not_found;
+use crate::{Error, Result};
 use ::kube::Client;
 use ::kube::client::Body;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Response};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Frame};
+use pitstop_domain::time::format_duration;
 use pitstop_domain::{FailureKind, Stamp};
 use serde::de::DeserializeOwned;
+use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -24,6 +28,7 @@ const MAX_BODY_BYTES: usize = 512 << 20;
 const MAX_PREALLOC_BYTES: usize = 16 << 20;
 /// How often a read is retried, at one-second intervals, after its connection is lost.
 const MAX_READ_RETRIES: usize = 5;
+const MAX_UPDATE_ATTEMPTS: usize = 4;
 
 /// A successful (2xx) response with its complete body.
 #[derive(Debug)]
@@ -33,9 +38,53 @@ pub(super) struct ApiResponse {
     pub date: Option<Stamp>,
 }
 
+impl Cluster {
+    /// Executes a request and deserializes the JSON response.
+    pub(super) async fn fetch<T: DeserializeOwned>(&self, request: &ApiRequest) -> Result<T> {
+        decode(request, &self.inner.execute(request).await?.body)
+    }
+
+    /// Executes an unpaginated list request and returns its items.
+    pub(super) async fn fetch_items<T: DeserializeOwned>(&self, request: &ApiRequest) -> Result<Vec<T>> {
+        Ok(self.fetch::<Items<T>>(request).await?.items)
+    }
+
+    /// Fetches the object at `url`.
+    pub(super) async fn get<T: DeserializeOwned>(
+        &self,
+        op: &'static str,
+        target: impl Display,
+        url: String,
+    ) -> Result<T> {
+        self.fetch(&ApiRequest::get(op, target, url)).await
+    }
+
+    /// Fetches the object at `url`, or `None` if it does not exist.
+    pub(super) async fn get_opt<T: DeserializeOwned>(
+        &self,
+        op: &'static str,
+        target: impl Display,
+        url: String,
+    ) -> Result<Option<T>> {
+        ignore_not_found(self.get(op, target, url).await)
+    }
+}
+
+/// Runs `update`, which reads an object and patches that version, and repeats it after a conflict (409) from
+/// the server. Returns the last conflict after `MAX_UPDATE_ATTEMPTS`.
+pub(super) async fn retry_on_conflict<T, F: Future<Output = Result<T>>>(update: impl Fn() -> F) -> Result<T> {
+    for _ in 1..MAX_UPDATE_ATTEMPTS {
+        match update().await {
+            Err(error) if error.kind == FailureKind::Conflict && error.code.is_some() => {}
+            result => return result,
+        }
+    }
+    update().await
+}
+
 impl ClusterInner {
     /// Sends a request to the preferred endpoint, failing over to the others if it cannot connect.
-    pub(super) async fn send_with_failover(&self, request: &ApiRequest) -> Result<Response<Body>, Error> {
+    pub(super) async fn send_with_failover(&self, request: &ApiRequest) -> Result<Response<Body>> {
         let first_error = match send_on_route(request, &self.routes.current()).await {
             Ok(response) => return Ok(response),
             Err((error, false)) => return Err(error),
@@ -59,7 +108,7 @@ impl ClusterInner {
     ///
     /// Reads are retried after a lost connection, because an API server that shuts down drops its connections before
     /// the load balancer notices.
-    pub(super) async fn execute(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
+    pub(super) async fn execute(&self, request: &ApiRequest) -> Result<ApiResponse> {
         let exchange = Box::pin(async {
             let (mut is_lost, mut retries_left) =
                 (false, if request.is_write() { 0 } else { MAX_READ_RETRIES });
@@ -79,19 +128,13 @@ impl ClusterInner {
     }
 
     /// Executes a request on the given endpoint, without failover or retries.
-    pub(super) async fn execute_on(&self, request: &ApiRequest, route: &Route) -> Result<ApiResponse, Error> {
+    pub(super) async fn execute_on(&self, request: &ApiRequest, route: &Route) -> Result<ApiResponse> {
         let opened = async { send_on_route(request, route).await.map_err(|(error, _)| error) };
         self.with_timeout(request, async { self.read_response(request, opened.await?).await }).await
     }
 
-    /// Executes a request and deserializes the JSON response.
-    pub(super) async fn fetch<T: DeserializeOwned>(&self, request: &ApiRequest) -> Result<T, Error> {
-        let response = self.execute(request).await?;
-        decode(request, &response.body)
-    }
-
     /// Sends a request and returns the status code and body, without treating any status as an error.
-    pub(super) async fn execute_raw(&self, request: &ApiRequest) -> Result<(u16, Vec<u8>), Error> {
+    pub(super) async fn execute_raw(&self, request: &ApiRequest) -> Result<(u16, Vec<u8>)> {
         let exchange = async {
             let (parts, body) = self.send_request(request).await?.into_parts();
             Ok((parts.status.as_u16(), read_body(request, body).await?))
@@ -104,48 +147,32 @@ impl ClusterInner {
         &self,
         request: &ApiRequest,
         response: Response<Body>,
-    ) -> Result<ApiResponse, Error> {
+    ) -> Result<ApiResponse> {
         let (parts, body) = response.into_parts();
         let body = read_body(request, body).await?;
         if parts.status.is_success() {
             return Ok(ApiResponse { body, date: parse_date_header(&parts.headers) });
         }
-        Err(api_error::from_response(
-            request,
-            parts.status.as_u16(),
-            retry_after(&parts.headers),
-            &body,
-            &self.identity,
-        ))
+        let (code, delay) = (parts.status.as_u16(), retry_after(&parts.headers));
+        Err(api_error::from_response(request, code, delay, &body, &self.identity))
     }
 
     /// Runs `call` with the request's timeout. A timeout of zero disables the limit.
     pub(super) async fn with_timeout<T>(
         &self,
         request: &ApiRequest,
-        call: impl Future<Output = Result<T, Error>>,
-    ) -> Result<T, Error> {
+        call: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
         let timeout = request.effective_timeout(self.request_timeout);
         if timeout.is_zero() {
             return call.await;
         }
-        tokio::time::timeout(timeout, call)
-            .await
-            .unwrap_or_else(|_| Err(self.timeout_error(request, timeout)))
-    }
-
-    fn timeout_error(&self, request: &ApiRequest, timeout: Duration) -> Error {
-        let server = self.routes.current().address().to_owned();
-        let mut error = Error::new(
-            FailureKind::Timeout,
-            request.op,
-            &request.target,
-            format!("{server} did not respond within {}", pitstop_domain::time::format_duration(timeout)),
-        );
-        if request.is_write() {
-            error = error.because("the request may still have taken effect");
-        }
-        error
+        tokio::time::timeout(timeout, call).await.map_err(|_| {
+            let (route, timeout) = (self.routes.current(), format_duration(timeout));
+            let message = format!("{} did not respond within {timeout}", route.address());
+            let error = request.error(FailureKind::Timeout, message);
+            if request.is_write() { error.because("the request may still have taken effect") } else { error }
+        })?
     }
 }
 
@@ -178,37 +205,31 @@ pub(super) async fn send_once(
     client: Client,
 ) -> Result<Response<Body>, (Error, bool)> {
     let http_request = request.to_http().map_err(|error| (error, false))?;
-    client.send(http_request).await.map_err(|error| match route.proxy() {
-        Some(proxy) => api_error::from_proxy_transport(request, route.address(), &proxy, &error),
-        None => api_error::from_transport(request, route.address(), &error),
-    })
+    client
+        .send(http_request)
+        .await
+        .map_err(|error| api_error::from_transport(request, route.address(), route.proxy(), &error))
 }
 
 /// Deserializes a JSON response body.
-pub(super) fn decode<T: DeserializeOwned>(request: &ApiRequest, body: &[u8]) -> Result<T, Error> {
+pub(super) fn decode<T: DeserializeOwned>(request: &ApiRequest, body: &[u8]) -> Result<T> {
     serde_json::from_slice(body).map_err(|error| decode_error(request, &error))
 }
 
 /// Returns the error for a response body that cannot be deserialized.
 pub(super) fn decode_error(request: &ApiRequest, error: &serde_json::Error) -> Error {
-    Error::new(FailureKind::Unexpected, request.op, &request.target, "invalid response")
-        .because(error.to_string())
-        .hint("the endpoint is not a Kubernetes API server; check the server URL in the kubeconfig")
+    let hint = "the endpoint is not a Kubernetes API server; check the server URL in the kubeconfig";
+    request.unexpected("invalid response").because(error).hint(hint)
 }
 
 /// Reads a body to its end. Fails if it exceeds `MAX_BODY_BYTES`.
-pub(super) async fn read_body(request: &ApiRequest, mut body: Body) -> Result<Vec<u8>, Error> {
+pub(super) async fn read_body(request: &ApiRequest, mut body: Body) -> Result<Vec<u8>> {
     let mut bytes =
         Vec::with_capacity(usize::try_from(body.size_hint().lower()).unwrap_or(0).min(MAX_PREALLOC_BYTES));
     while let Some(chunk) = next_chunk(&mut body).await {
         let chunk = chunk.map_err(|error| connection_lost_error(request, &error))?;
         if bytes.len() + chunk.len() > MAX_BODY_BYTES {
-            return Err(Error::new(
-                FailureKind::Unexpected,
-                request.op,
-                &request.target,
-                "response too large",
-            ));
+            return Err(request.unexpected("response too large"));
         }
         bytes.extend_from_slice(&chunk);
         if let Some(next) = &request.continue_sender {
@@ -219,11 +240,8 @@ pub(super) async fn read_body(request: &ApiRequest, mut body: Body) -> Result<Ve
 }
 
 /// Returns the error for a connection that was lost while reading a response.
-pub(super) fn connection_lost_error(
-    request: &ApiRequest,
-    error: &(dyn std::error::Error + 'static),
-) -> Error {
-    let failure = Error::new(FailureKind::Unreachable, request.op, &request.target, "connection lost");
+pub(super) fn connection_lost_error(request: &ApiRequest, error: &::kube::Error) -> Error {
+    let failure = request.error(FailureKind::Unreachable, "connection lost");
     Error { is_connection_lost: true, ..failure.because(api_error::format_chain(error)) }
 }
 
@@ -258,7 +276,7 @@ fn parse_date_header(headers: &HeaderMap) -> Option<Stamp> {
 }
 
 /// Awaits `call` and returns how long it took.
-pub(super) async fn timed<T>(call: impl Future<Output = Result<T, Error>>) -> Result<Duration, Error> {
+pub(super) async fn timed<T>(call: impl Future<Output = Result<T>>) -> Result<Duration> {
     let started = Instant::now();
     call.await.map(|_| started.elapsed())
 }

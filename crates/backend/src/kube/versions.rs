@@ -1,15 +1,13 @@
 //! Collects the component versions and API usage that an upgrade depends on.
 
 use super::Cluster;
-use super::request::{ApiRequest, path};
+use super::request::{ApiRequest, core_path, path};
 use super::rows::sanitize_owned;
 use super::shapes::{
-    ConfigMapWire, ConfigurationWire, ContainerWire, Items, PodObject, WebhookRule, WebhookWire,
-    WorkloadObject,
+    ConfigMapWire, ConfigurationWire, ContainerWire, PodObject, WebhookRule, WebhookWire, WorkloadObject,
 };
 use super::transport::ApiResponse;
-use crate::Error;
-use crate::error::ignore_not_found;
+use crate::Result;
 use pitstop_domain::NodeRow;
 use pitstop_domain::upgrade::{Component, DeprecatedApi, KubeadmConfig, Versions};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,7 +35,7 @@ fn image_tag(containers: &[ContainerWire]) -> String {
 impl Cluster {
     /// Fetches the component versions, kubeadm's configured version, version-specific webhooks and deprecated API
     /// usage.
-    pub async fn fetch_versions(&self, nodes: &[NodeRow]) -> Result<Versions, Error> {
+    pub async fn fetch_versions(&self, nodes: &[NodeRow]) -> Result<Versions> {
         let (components, dns, configured, webhooks, deprecated) = futures::join!(
             self.list_components(nodes),
             self.fetch_addon("deployments", "coredns"),
@@ -58,7 +56,7 @@ impl Cluster {
     }
 
     /// Lists the versions of the control-plane components, the kubelets and kube-proxy.
-    pub async fn list_components(&self, nodes: &[NodeRow]) -> Result<Vec<Component>, Error> {
+    pub async fn list_components(&self, nodes: &[NodeRow]) -> Result<Vec<Component>> {
         let (control_plane, proxy) = futures::join!(
             self.list_control_plane_components(),
             self.fetch_addon("daemonsets", "kube-proxy")
@@ -81,11 +79,9 @@ impl Cluster {
     }
 
     /// Lists the control-plane pods with their versions and readiness.
-    pub async fn list_control_plane_components(&self) -> Result<Vec<Component>, Error> {
-        let pods = path(&["api", "v1", "namespaces", SYSTEM_NAMESPACE, "pods"]);
-        let request =
-            ApiRequest::list("list control-plane pods", pods).query("labelSelector", "tier=control-plane");
-        let found: Items<PodObject> = self.inner.fetch(&request).await?;
+    pub async fn list_control_plane_components(&self) -> Result<Vec<Component>> {
+        let request = ApiRequest::list("list control-plane pods", core_path(SYSTEM_NAMESPACE, &["pods"]));
+        let pods = self.fetch_items(&request.query("labelSelector", "tier=control-plane")).await?;
         let component = |pod: PodObject| {
             let name = pod.metadata.labels.get("component")?.clone();
             Some(Component {
@@ -95,44 +91,32 @@ impl Cluster {
                 is_running: pod.status.true_condition("Ready").is_some(),
             })
         };
-        Ok(found.items.into_iter().filter_map(component).collect())
+        Ok(pods.into_iter().filter_map(component).collect())
     }
 
-    async fn fetch_addon(&self, plural: &str, name: &str) -> Result<Option<Component>, Error> {
+    async fn fetch_addon(&self, plural: &str, name: &str) -> Result<Option<Component>> {
         let url = path(&["apis", "apps", "v1", "namespaces", SYSTEM_NAMESPACE, plural, name]);
-        let found = self.inner.fetch::<WorkloadObject>(&ApiRequest::get("read add-on", name, url)).await;
-        let to_component = |owner: WorkloadObject| Component {
-            name: name.to_owned(),
-            node: None,
-            version: image_tag(&owner.spec.template.spec.containers),
-            is_running: true,
-        };
-        ignore_not_found(found.map(to_component))
+        Ok(self.get_opt::<WorkloadObject>("read add-on", name, url).await?.map(|owner| {
+            let version = image_tag(&owner.spec.template.spec.containers);
+            Component { name: name.to_owned(), node: None, version, is_running: true }
+        }))
     }
 
     /// Fetches kubeadm's `ClusterConfiguration`, or `None` if kubeadm does not manage the cluster.
-    pub async fn fetch_kubeadm_config(&self) -> Result<Option<KubeadmConfig>, Error> {
-        let url = path(&["api", "v1", "namespaces", SYSTEM_NAMESPACE, "configmaps", "kubeadm-config"]);
-        let found = self
-            .inner
-            .fetch::<ConfigMapWire>(&ApiRequest::get("read the kubeadm configuration", "", url))
-            .await;
-        let parse = |map: ConfigMapWire| KubeadmConfig::parse(map.data.get("ClusterConfiguration")?);
-        Ok(ignore_not_found(found)?.and_then(parse))
+    pub async fn fetch_kubeadm_config(&self) -> Result<Option<KubeadmConfig>> {
+        let url = core_path(SYSTEM_NAMESPACE, &["configmaps", "kubeadm-config"]);
+        let found = self.get_opt::<ConfigMapWire>("read the kubeadm configuration", "", url).await?;
+        Ok(found.and_then(|map| KubeadmConfig::parse(map.data.get("ClusterConfiguration")?)))
     }
 
-    async fn list_version_specific_webhooks(&self) -> Result<Vec<String>, Error> {
+    async fn list_version_specific_webhooks(&self) -> Result<Vec<String>> {
         let mut names = Vec::new();
         for plural in ["validatingwebhookconfigurations", "mutatingwebhookconfigurations"] {
-            let request = ApiRequest::list(
-                "list webhooks",
-                path(&["apis", "admissionregistration.k8s.io", "v1", plural]),
-            );
-            let found: Items<ConfigurationWire> = self.inner.fetch(&request).await?;
-            let is_exact = |item: &ConfigurationWire| item.webhooks.iter().any(WebhookWire::is_exact);
-            names.extend(
-                found.items.into_iter().filter(is_exact).map(|item| sanitize_owned(item.metadata.name)),
-            );
+            let url = path(&["apis", "admissionregistration.k8s.io", "v1", plural]);
+            let found: Vec<ConfigurationWire> =
+                self.fetch_items(&ApiRequest::list("list webhooks", url)).await?;
+            let exact = found.into_iter().filter(|item| item.webhooks.iter().any(WebhookWire::is_exact));
+            names.extend(exact.map(|item| sanitize_owned(item.metadata.name)));
         }
         Ok(names)
     }
@@ -142,7 +126,7 @@ impl Cluster {
     ///
     /// Each server only counts its own requests since it started. Behind a load balancer, new connections are used to
     /// reach the other servers.
-    async fn fetch_deprecated_apis(&self) -> Result<(Vec<DeprecatedApi>, usize), Error> {
+    async fn fetch_deprecated_apis(&self) -> Result<(Vec<DeprecatedApi>, usize)> {
         let request = ApiRequest::get("read API server metrics", "", "/metrics".to_owned())
             .with_fixed_timeout(METRICS_TIMEOUT);
         let count = self.discover_endpoints().await.map_or(1, |listed| listed.len().max(1));

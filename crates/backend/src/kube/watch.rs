@@ -11,8 +11,8 @@ use super::list::ListSnapshot;
 use super::request::ApiRequest;
 use super::rows::Wire;
 use super::transport::{connection_lost_error, next_chunk};
-use crate::Error;
 use crate::backoff::Backoff;
+use crate::{Error, Result};
 use pitstop_domain::{Delta, FailureKind};
 use serde::Deserialize;
 use std::sync::Arc;
@@ -57,15 +57,14 @@ impl ListScope {
     /// Creates a scope for a long-running watch, which is renewed every few minutes and considered dead if it misses a
     /// bookmark.
     pub(super) fn new(list_op: &'static str, watch_op: &'static str, path: String) -> Self {
-        let (watch_timeout, idle_timeout) = (Duration::from_secs(270), Duration::from_secs(75));
         Self {
             list_op,
             watch_op,
             path,
             field_selector: String::new(),
             label_selector: "",
-            watch_timeout,
-            idle_timeout,
+            watch_timeout: Duration::from_secs(270),
+            idle_timeout: Duration::from_secs(75),
             poll_interval: POLL_INTERVAL,
         }
     }
@@ -78,29 +77,19 @@ impl ListScope {
     }
 
     /// Sets the field selector.
-    pub(super) fn fields(mut self, fields: String) -> Self {
-        self.field_selector = fields;
-        self
+    pub(super) fn fields(self, field_selector: String) -> Self {
+        Self { field_selector, ..self }
     }
 
     /// Sets the label selector.
-    pub(super) fn labels(mut self, labels: &'static str) -> Self {
-        self.label_selector = labels;
-        self
+    pub(super) fn labels(self, label_selector: &'static str) -> Self {
+        Self { label_selector, ..self }
     }
 
     /// Adds the scope's selectors to a request.
     pub(super) fn apply_selectors(&self, request: ApiRequest) -> ApiRequest {
-        let request = if self.field_selector.is_empty() {
-            request
-        } else {
-            request.query("fieldSelector", &self.field_selector)
-        };
-        if self.label_selector.is_empty() {
-            request
-        } else {
-            request.query("labelSelector", self.label_selector)
-        }
+        let request = request.query_if_set("fieldSelector", &self.field_selector);
+        request.query_if_set("labelSelector", self.label_selector)
     }
 }
 
@@ -144,7 +133,7 @@ enum WatchEnd {
 struct Watcher<W: Wire> {
     inner: Arc<ClusterInner>,
     scope: ListScope,
-    tx: mpsc::Sender<Result<Delta<W::Row>, Error>>,
+    tx: mpsc::Sender<Result<Delta<W::Row>>>,
     restarts: watch::Receiver<u64>,
     retries: u32,
     /// Whether the last watch ended in a relist and no progress has been made since.
@@ -215,7 +204,7 @@ impl<W: Wire> Watcher<W> {
         }
     }
 
-    async fn watch(&mut self, version: &mut String) -> Result<WatchEnd, Error> {
+    async fn watch(&mut self, version: &mut String) -> Result<WatchEnd> {
         let request = self
             .scope
             .apply_selectors(ApiRequest::get(self.scope.watch_op, "", self.scope.path.clone()))
@@ -229,9 +218,8 @@ impl<W: Wire> Watcher<W> {
             if response.status().is_success() {
                 return Ok(response);
             }
-            Err(self.inner.read_response(&request, response).await.err().unwrap_or_else(|| {
-                Error::new(FailureKind::Unexpected, request.op, "", "unexpected response")
-            }))
+            self.inner.read_response(&request, response).await?;
+            Err(request.unexpected("unexpected response"))
         };
         let response = match self.inner.with_timeout(&request, opened).await {
             Err(error) if error.kind == FailureKind::Gone => return Ok(WatchEnd::Relist),
@@ -244,11 +232,9 @@ impl<W: Wire> Watcher<W> {
                 chunk = tokio::time::timeout(self.scope.idle_timeout, next_chunk(&mut body)) => chunk,
                 () = wait_for_restart(&mut self.restarts) => return Ok(WatchEnd::Resume),
             };
-            let Ok(chunk) = chunk else {
-                tracing::debug!(op = self.scope.watch_op, "reopening an idle watch");
-                return Ok(WatchEnd::Resume);
-            };
-            let Some(chunk) = chunk else { return Ok(WatchEnd::Resume) };
+            let chunk =
+                chunk.inspect_err(|_| tracing::debug!(op = self.scope.watch_op, "reopening an idle watch"));
+            let Ok(Some(chunk)) = chunk else { return Ok(WatchEnd::Resume) };
             lines.push(&chunk.map_err(|error| connection_lost_error(&request, &error))?);
             while let Some(line) = lines.next_line() {
                 if let Some(end) = self.handle_event(&request, &line, version).await? {
@@ -256,7 +242,7 @@ impl<W: Wire> Watcher<W> {
                 }
             }
             if lines.buffered_len() > MAX_EVENT_BYTES {
-                return Err(Error::new(FailureKind::Unexpected, request.op, "", "watch event too large"));
+                return Err(request.unexpected("watch event too large"));
             }
         }
     }
@@ -266,11 +252,9 @@ impl<W: Wire> Watcher<W> {
         request: &ApiRequest,
         line: &[u8],
         version: &mut String,
-    ) -> Result<Option<WatchEnd>, Error> {
-        let decode_error = |error: serde_json::Error| {
-            Error::new(FailureKind::Unexpected, request.op, "", "invalid watch event")
-                .because(error.to_string())
-        };
+    ) -> Result<Option<WatchEnd>> {
+        let decode_error =
+            |error: serde_json::Error| request.unexpected("invalid watch event").because(error);
         let kind: WatchEventType<'_> = serde_json::from_slice(line).map_err(decode_error)?;
         if kind.r#type == "ERROR" {
             let status: ApiStatus =
@@ -312,7 +296,7 @@ impl<W: Wire> Watcher<W> {
         }
     }
 
-    async fn emit(&self, item: Result<Delta<W::Row>, Error>) {
+    async fn emit(&self, item: Result<Delta<W::Row>>) {
         // If the receiver was dropped, `closed` ends this task.
         let _ = self.tx.send(item).await;
     }

@@ -2,8 +2,8 @@
 //! line.
 
 use super::{Bmc, PowerAction, Protocol, authentication_error};
-use crate::Error;
 use crate::process::{self, ProcessError};
+use crate::{Error, Result};
 use pitstop_domain::power::PowerState;
 use pitstop_domain::text::sanitize;
 use pitstop_domain::{FailureKind, NextBoot, NodeName};
@@ -20,7 +20,7 @@ const UNSUPPORTED_ACTION_ERRORS: [&str; 3] =
     ["Invalid data field", "Invalid command", "Command not supported"];
 
 /// Fetches the chassis power state.
-pub(super) async fn fetch_power_state(bmc: &Bmc, node: &NodeName) -> Result<PowerState, Error> {
+pub(super) async fn fetch_power_state(bmc: &Bmc, node: &NodeName) -> Result<PowerState> {
     let stdout = execute(bmc, node, "read the power state from", &["chassis", "power", "status"]).await?;
     let stdout = stdout.to_lowercase();
     if stdout.contains("power is on") {
@@ -34,7 +34,7 @@ pub(super) async fn fetch_power_state(bmc: &Bmc, node: &NodeName) -> Result<Powe
 
 /// Requests a power action. Returns `false` if the BMC does not support it, as is allowed for a power cycle (IPMI 2.0,
 /// section 28.3).
-pub(super) async fn request_action(bmc: &Bmc, node: &NodeName, action: PowerAction) -> Result<bool, Error> {
+pub(super) async fn request_action(bmc: &Bmc, node: &NodeName, action: PowerAction) -> Result<bool> {
     let verb = match action {
         PowerAction::On => "on",
         PowerAction::Off => "off",
@@ -54,7 +54,7 @@ pub(super) async fn request_action(bmc: &Bmc, node: &NodeName, action: PowerActi
 }
 
 /// Sets the device for the next boot.
-pub(super) async fn set_boot_device(bmc: &Bmc, node: &NodeName, device: NextBoot) -> Result<(), Error> {
+pub(super) async fn set_boot_device(bmc: &Bmc, node: &NodeName, device: NextBoot) -> Result<()> {
     execute(bmc, node, "set the next boot device on", &["chassis", "bootdev", device.as_str()])
         .await
         .map(drop)
@@ -64,7 +64,7 @@ pub(super) async fn set_boot_device(bmc: &Bmc, node: &NodeName, device: NextBoot
 ///
 /// Uses the OPERATOR privilege level, which is sufficient for power control, and falls back to ADMINISTRATOR if that
 /// level is unavailable.
-async fn execute(bmc: &Bmc, node: &NodeName, op: &'static str, args: &[&str]) -> Result<String, Error> {
+async fn execute(bmc: &Bmc, node: &NodeName, op: &'static str, args: &[&str]) -> Result<String> {
     let mut output = run_ipmitool(bmc, node, op, "OPERATOR", args).await?;
     if !output.status.success() && stderr_text(&output).contains(UNAUTHORIZED_ROLE) {
         output = run_ipmitool(bmc, node, op, "ADMINISTRATOR", args).await?;
@@ -83,9 +83,9 @@ async fn run_ipmitool(
     op: &'static str,
     level: &str,
     args: &[&str],
-) -> Result<Output, Error> {
+) -> Result<Output> {
     let Protocol::Ipmi { program, interface } = &bmc.protocol else {
-        return Err(Error::new(FailureKind::Unexpected, op, bmc.label(node), "not configured for IPMI"));
+        return Err(Error::unexpected(op, bmc.label(node), "not configured for IPMI"));
     };
     let fail = |kind, reason: String| Error::new(kind, op, bmc.label(node), reason);
     let password = bmc.read_password(node).await?;

@@ -9,7 +9,7 @@ mod redfish;
 mod tls;
 
 use super::local;
-use crate::Error;
+use crate::{Error, Result};
 use pitstop_domain::power::PowerState;
 use pitstop_domain::{Change, FailureKind, NextBoot, NodeName, Permit};
 use std::fmt;
@@ -72,7 +72,7 @@ impl Bmc {
     }
 
     /// Fetches the machine's power state.
-    pub async fn fetch_power_state(&self, node: &NodeName) -> Result<PowerState, Error> {
+    pub async fn fetch_power_state(&self, node: &NodeName) -> Result<PowerState> {
         match &self.protocol {
             Protocol::Ipmi { .. } => ipmi::fetch_power_state(self, node).await,
             Protocol::Redfish { .. } => redfish::fetch_power_state(self, node).await,
@@ -87,8 +87,8 @@ impl Bmc {
         node: &NodeName,
         permit: &Permit,
         boot_device: Option<NextBoot>,
-        before_send: impl Future<Output = Result<(), Error>> + Send,
-    ) -> Result<PowerState, Error> {
+        before_send: impl Future<Output = Result<()>> + Send,
+    ) -> Result<PowerState> {
         permit.check(&Change::PowerCycle(node.clone()))?;
         let previous = self.fetch_power_state(node).await?;
         before_send.await?;
@@ -109,8 +109,8 @@ impl Bmc {
         node: &NodeName,
         permit: &Permit,
         boot_device: Option<NextBoot>,
-        before_send: impl Future<Output = Result<(), Error>> + Send,
-    ) -> Result<PowerState, Error> {
+        before_send: impl Future<Output = Result<()>> + Send,
+    ) -> Result<PowerState> {
         permit.check(&Change::PowerOff(node.clone()))?;
         let previous = self.fetch_power_state(node).await?;
         before_send.await?;
@@ -123,7 +123,7 @@ impl Bmc {
 
     /// Sets the device for the next boot, if one is given. Call this right before changing power, because many BMCs
     /// discard the setting if no power change follows.
-    async fn set_boot_device(&self, node: &NodeName, boot_device: Option<NextBoot>) -> Result<(), Error> {
+    async fn set_boot_device(&self, node: &NodeName, boot_device: Option<NextBoot>) -> Result<()> {
         let Some(boot_device) = boot_device else { return Ok(()) };
         match &self.protocol {
             Protocol::Ipmi { .. } => ipmi::set_boot_device(self, node, boot_device).await,
@@ -132,7 +132,7 @@ impl Bmc {
     }
 
     /// Requests a power action. Returns `false`, with no effect, if the BMC does not support it.
-    async fn request_action(&self, node: &NodeName, action: PowerAction) -> Result<bool, Error> {
+    async fn request_action(&self, node: &NodeName, action: PowerAction) -> Result<bool> {
         match &self.protocol {
             Protocol::Ipmi { .. } => ipmi::request_action(self, node, action).await,
             Protocol::Redfish { .. } => redfish::request_action(self, node, action).await,
@@ -140,7 +140,7 @@ impl Bmc {
     }
 
     /// Requests a power action and fails if the BMC does not support it.
-    async fn apply_action(&self, node: &NodeName, action: PowerAction) -> Result<(), Error> {
+    async fn apply_action(&self, node: &NodeName, action: PowerAction) -> Result<()> {
         if self.request_action(node, action).await? {
             return Ok(());
         }
@@ -148,7 +148,7 @@ impl Bmc {
         Err(Error::new(FailureKind::Refused, "send a power command to", self.label(node), message))
     }
 
-    async fn power_off_and_wait(&self, node: &NodeName) -> Result<(), Error> {
+    async fn power_off_and_wait(&self, node: &NodeName) -> Result<()> {
         self.apply_action(node, PowerAction::Off).await?;
         let powered_off = async {
             while self.fetch_power_state(node).await.ok() != Some(PowerState::Off) {
@@ -168,7 +168,7 @@ impl Bmc {
     }
 
     /// Emulates a power cycle by powering off and then on. Powering on is retried for up to `POWER_CHANGE_TIMEOUT`.
-    async fn emulate_power_cycle(&self, node: &NodeName) -> Result<(), Error> {
+    async fn emulate_power_cycle(&self, node: &NodeName) -> Result<()> {
         self.power_off_and_wait(node).await?;
         let deadline = Instant::now() + POWER_CHANGE_TIMEOUT;
         loop {
@@ -184,14 +184,14 @@ impl Bmc {
                         self.label(node),
                         message,
                     )
-                    .because(error.to_string())
+                    .because(error)
                     .hint("retry the power cycle to power it on"));
                 }
             }
         }
     }
 
-    async fn read_password(&self, node: &NodeName) -> Result<Zeroizing<String>, Error> {
+    async fn read_password(&self, node: &NodeName) -> Result<Zeroizing<String>> {
         match &self.password {
             PasswordSource::Command(argv) => local::read_secret(argv, PASSWORD_COMMAND_TIMEOUT).await,
             PasswordSource::File(path) => {
@@ -202,7 +202,7 @@ impl Bmc {
 
     /// Verifies that the password file, if there is one, is readable and not empty. A pipe is not read, because that
     /// would consume the password.
-    pub fn check_password_file(&self, node: &NodeName) -> Result<(), Error> {
+    pub fn check_password_file(&self, node: &NodeName) -> Result<()> {
         match &self.password {
             PasswordSource::File(path) if path.is_file() || path.is_dir() || !path.exists() => {
                 self.parse_password(node, path, std::fs::read_to_string(path)).map(drop)
@@ -216,10 +216,9 @@ impl Bmc {
         node: &NodeName,
         path: &Path,
         content: std::io::Result<String>,
-    ) -> Result<Zeroizing<String>, Error> {
+    ) -> Result<Zeroizing<String>> {
         let fail = |reason: &str| {
-            Error::new(FailureKind::Local, "read the password for", self.label(node), reason)
-                .because(path.display().to_string())
+            Error::local("read the password for", self.label(node), reason).because(path.display())
         };
         let text = Zeroizing::new(content.map_err(|error| fail(&error.to_string()))?);
         match text.lines().next().filter(|line| !line.is_empty()) {

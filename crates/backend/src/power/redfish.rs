@@ -2,8 +2,8 @@
 //! invokes `ComputerSystem.Reset`.
 
 use super::{Bmc, PowerAction, Protocol, authentication_error, tls};
-use crate::Error;
 use crate::http::send;
+use crate::{Error, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{Method, Request, StatusCode, header};
@@ -25,7 +25,7 @@ const SYSTEMS_PATH: &str = "/redfish/v1/Systems";
 const SESSIONS_PATH: &str = "/redfish/v1/SessionService/Sessions";
 
 /// Fetches the system's power state.
-pub(super) async fn fetch_power_state(bmc: &Bmc, node: &NodeName) -> Result<PowerState, Error> {
+pub(super) async fn fetch_power_state(bmc: &Bmc, node: &NodeName) -> Result<PowerState> {
     let mut client = RedfishClient::connect(bmc, node).await?;
     let result = client.fetch_system().await;
     client.close().await;
@@ -33,7 +33,7 @@ pub(super) async fn fetch_power_state(bmc: &Bmc, node: &NodeName) -> Result<Powe
 }
 
 /// Requests a power action. Returns `false` if the system does not support it.
-pub(super) async fn request_action(bmc: &Bmc, node: &NodeName, action: PowerAction) -> Result<bool, Error> {
+pub(super) async fn request_action(bmc: &Bmc, node: &NodeName, action: PowerAction) -> Result<bool> {
     let mut client = RedfishClient::connect(bmc, node).await?;
     let result = client.reset(action).await;
     client.close().await;
@@ -41,7 +41,7 @@ pub(super) async fn request_action(bmc: &Bmc, node: &NodeName, action: PowerActi
 }
 
 /// Overrides the boot source for the next boot only.
-pub(super) async fn set_boot_device(bmc: &Bmc, node: &NodeName, device: NextBoot) -> Result<(), Error> {
+pub(super) async fn set_boot_device(bmc: &Bmc, node: &NodeName, device: NextBoot) -> Result<()> {
     let target = match device {
         NextBoot::Pxe => "Pxe",
         NextBoot::Disk => "Hdd",
@@ -122,15 +122,10 @@ fn format_authority(host: &str, port: u16) -> String {
 }
 
 impl<'a> RedfishClient<'a> {
-    async fn connect(bmc: &'a Bmc, node: &'a NodeName) -> Result<Self, Error> {
+    async fn connect(bmc: &'a Bmc, node: &'a NodeName) -> Result<Self> {
         let password = bmc.read_password(node).await?;
         let Protocol::Redfish { session, .. } = &bmc.protocol else {
-            return Err(Error::new(
-                FailureKind::Unexpected,
-                "connect to",
-                bmc.label(node),
-                "not configured for Redfish",
-            ));
+            return Err(Error::unexpected("connect to", bmc.label(node), "not configured for Redfish"));
         };
         let basic = Zeroizing::new(format!("{}:{}", bmc.user, password.as_str()));
         let basic = Zeroizing::new(format!("Basic {}", BASE64.encode(basic.as_bytes())));
@@ -142,7 +137,7 @@ impl<'a> RedfishClient<'a> {
     }
 
     /// Creates a session and uses its token instead of the password from then on.
-    async fn log_in(&mut self, password: &str) -> Result<(), Error> {
+    async fn log_in(&mut self, password: &str) -> Result<()> {
         self.credentials = ("x-pitstop-none", Zeroizing::new(String::new()));
         let login = json!({"UserName": self.bmc.user, "Password": password});
         let response = self.send("log in to", Method::POST, SESSIONS_PATH, Some(&login)).await?;
@@ -166,7 +161,7 @@ impl<'a> RedfishClient<'a> {
     }
 
     /// Fetches the configured system, or the only one, and returns its path and body.
-    async fn fetch_system(&mut self) -> Result<(String, Value), Error> {
+    async fn fetch_system(&mut self) -> Result<(String, Value)> {
         const OP: &str = "read the power state from";
         let Protocol::Redfish { system, .. } = &self.bmc.protocol else {
             return Err(self.error(FailureKind::Unexpected, OP, "not configured for Redfish"));
@@ -196,7 +191,7 @@ impl<'a> RedfishClient<'a> {
         Ok((path, body))
     }
 
-    async fn reset(&mut self, power_action: PowerAction) -> Result<bool, Error> {
+    async fn reset(&mut self, power_action: PowerAction) -> Result<bool> {
         const OP: &str = "send a power command to";
         let (path, system) = self.fetch_system().await?;
         let action = &system["Actions"]["#ComputerSystem.Reset"];
@@ -240,7 +235,7 @@ impl<'a> RedfishClient<'a> {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<RedfishResponse, Error> {
+    ) -> Result<RedfishResponse> {
         let mut path = path.to_owned();
         for _ in 0..=MAX_REDIRECTS {
             let exchange = self.send_once(op, method.clone(), &path, body);
@@ -259,7 +254,7 @@ impl<'a> RedfishClient<'a> {
         Err(self.error(FailureKind::Unexpected, op, "too many redirects"))
     }
 
-    fn check_status(&self, op: &'static str, response: RedfishResponse) -> Result<RedfishResponse, Error> {
+    fn check_status(&self, op: &'static str, response: RedfishResponse) -> Result<RedfishResponse> {
         match response.status {
             status if status.is_success() => Ok(response),
             StatusCode::UNAUTHORIZED => Err(authentication_error(self.bmc, self.node)),
@@ -284,7 +279,7 @@ impl<'a> RedfishClient<'a> {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<RedfishResponse, Error> {
+    ) -> Result<RedfishResponse> {
         let Protocol::Redfish { ca, fingerprint, .. } = &self.bmc.protocol else {
             return Err(self.error(FailureKind::Unexpected, op, "not configured for Redfish"));
         };

@@ -3,9 +3,8 @@
 //! BMC certificates are rarely signed by a CA that the system trusts, so the configuration must provide either a CA or
 //! a certificate fingerprint.
 
-use crate::Error;
 use crate::http::tls::{config_builder, load_roots};
-use pitstop_domain::FailureKind;
+use crate::{Error, Result};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -20,8 +19,8 @@ pub(super) fn client_config(
     ca: Option<&Path>,
     fingerprint: Option<&str>,
     label: &str,
-) -> Result<ClientConfig, Error> {
-    let fail = |reason: String| Error::new(FailureKind::Local, "configure TLS for", label, reason);
+) -> Result<ClientConfig> {
+    let fail = |reason: String| Error::local("configure TLS for", label, reason);
     let builder = config_builder().map_err(|error| fail(error.to_string()))?;
     if let Some(expected) = fingerprint {
         let expected = normalize_fingerprint(expected);

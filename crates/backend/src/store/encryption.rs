@@ -4,10 +4,10 @@
 
 use super::part::{PartFile, hex, read_sidecar};
 use super::retention;
-use crate::Error;
+use crate::{Error, Result};
 use age::stream::StreamWriter;
 use parking_lot::Mutex;
-use pitstop_domain::{Change, FailureKind, Permit};
+use pitstop_domain::{Change, Permit};
 use ring::digest::{Context, SHA256};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -113,9 +113,9 @@ pub fn plaintext_path(path: &Path) -> PathBuf {
 ///
 /// The encrypted file is readable only by its owner, is flushed and read back, and has its own sidecar. If encryption
 /// fails, the plaintext is kept.
-pub async fn encrypt_file(file: &Path, recipients: &[Recipient], permit: &Permit) -> Result<PathBuf, Error> {
+pub async fn encrypt_file(file: &Path, recipients: &[Recipient], permit: &Permit) -> Result<PathBuf> {
     permit.check(&Change::File(format!("encrypt {}", file.display())))?;
-    let fail = |reason: String| Error::new(FailureKind::Local, OP, file.display().to_string(), reason);
+    let fail = |reason: String| Error::local(OP, file.display(), reason);
     let mut meta: Value = read_sidecar(file).map_err(fail)?;
     let dir = file.parent().unwrap_or(Path::new("."));
     let name = file.file_name().unwrap_or_default().to_string_lossy();

@@ -2,8 +2,7 @@
 
 use super::part::read_sidecar;
 use super::{SnapshotFile, SnapshotMeta, verify};
-use crate::Error;
-use pitstop_domain::FailureKind;
+use crate::{Error, Result};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -30,10 +29,8 @@ impl SnapshotEntry {
 
 /// Lists the snapshots in `dir`, newest first, followed by invalid files. Partial (`.part`) files are skipped, and a
 /// missing directory is treated as empty.
-pub fn list(dir: &Path) -> Result<Vec<SnapshotEntry>, Error> {
-    let fail = |error: io::Error| {
-        Error::new(FailureKind::Local, "list", dir.display().to_string(), error.to_string())
-    };
+pub fn list(dir: &Path) -> Result<Vec<SnapshotEntry>> {
+    let fail = |error: io::Error| Error::local("list", dir.display(), error);
     let entries = match std::fs::read_dir(dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -63,7 +60,7 @@ pub fn list(dir: &Path) -> Result<Vec<SnapshotEntry>, Error> {
 /// Returns the newest snapshot that passes verification, limited to `cluster_id` if given.
 ///
 /// This blocks while it reads entire files, so do not call it on a thread that must stay responsive.
-pub fn newest_verified(dir: &Path, cluster_id: Option<&str>) -> Result<Option<SnapshotFile>, Error> {
+pub fn newest_verified(dir: &Path, cluster_id: Option<&str>) -> Result<Option<SnapshotFile>> {
     let files = list(dir)?.into_iter().filter_map(|item| match item {
         SnapshotEntry::Snapshot(file) if cluster_id.is_none_or(|id| id == file.meta.cluster_id) => {
             Some(file.path)

@@ -2,7 +2,7 @@
 
 use super::part::{PartFile, hex};
 use super::{ArchiveFile, ArchiveMeta, format_file_timestamp, sanitize_file_name};
-use crate::Error;
+use crate::Result;
 use crate::clock;
 use pitstop_domain::{Change, NodeName, Permit};
 use ring::digest::{SHA256, digest};
@@ -33,7 +33,7 @@ pub async fn store(
     (namespace, name): (&str, &str),
     text: &str,
     permit: &Permit,
-) -> Result<ArchiveFile, Error> {
+) -> Result<ArchiveFile> {
     permit.check(&Change::File("save an API object".to_owned()))?;
     let taken = clock::now();
     let file = format!(

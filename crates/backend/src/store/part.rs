@@ -3,9 +3,8 @@
 
 use super::verify::{DigestOnly, Verifier};
 use super::writer::Writer;
-use crate::Error;
 use crate::state_file::{create_private_dir, with_suffix};
-use pitstop_domain::FailureKind;
+use crate::{Error, Result};
 use pitstop_domain::text::format_bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -43,7 +42,7 @@ impl Drop for RemoveOnDrop {
 }
 
 fn write_error(path: &Path, error: &io::Error) -> Error {
-    Error::new(FailureKind::Local, "write", path.display().to_string(), error.to_string())
+    Error::local("write", path.display(), error)
 }
 
 /// Returns the path of the metadata sidecar for `path`.
@@ -136,7 +135,7 @@ impl PartFile {
     ///
     /// An existing file, complete or partial, is never overwritten; the new name gets a number instead. Stale partial
     /// files of the same kind (`KIND-STAMP.EXTENSION`) left by a killed process are removed.
-    pub(crate) async fn create(dir: &Path, name: &str) -> Result<Self, Error> {
+    pub(crate) async fn create(dir: &Path, name: &str) -> Result<Self> {
         Self::create_with_verifier(dir, name, Box::new(DigestOnly::default())).await
     }
 
@@ -145,7 +144,7 @@ impl PartFile {
         dir: &Path,
         name: &str,
         verifier: Box<dyn Verifier>,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self> {
         let target = dir.join(name);
         let kind = name.rsplit_once('-').map_or(name, |(kind, _)| kind);
         let (dir, kind) = (dir.to_owned(), kind.to_owned());
@@ -163,7 +162,7 @@ impl PartFile {
     }
 
     /// Fails unless the disk has `size` bytes free in addition to `RESERVED_BYTES`.
-    pub(crate) fn ensure_free_space(&self, size: u64) -> Result<(), Error> {
+    pub(crate) fn ensure_free_space(&self, size: u64) -> Result<()> {
         let dir = self.path.parent().unwrap_or(Path::new("."));
         let stats = rustix::fs::statvfs(dir).map_err(|error| write_error(dir, &error.into()))?;
         let free = stats.f_bavail.saturating_mul(stats.f_frsize);
@@ -172,17 +171,16 @@ impl PartFile {
             return Ok(());
         }
         let (needed, free) = (format_bytes(needed), format_bytes(free));
-        Err(Error::new(
-            FailureKind::Local,
+        Err(Error::local(
             "write",
-            self.path.display().to_string(),
+            self.path.display(),
             format!("{needed} required, only {free} free in {}", dir.display()),
         )
         .hint("free up space, or use another directory"))
     }
 
     /// Appends `bytes` to the file.
-    pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
+    pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<()> {
         self.size += bytes.len() as u64;
         self.file.write(bytes).await.map_err(|error| write_error(&self.path, &error))
     }
@@ -193,7 +191,7 @@ impl PartFile {
     }
 
     /// Flushes the file and finishes reading it back. Fails if the size read differs from the size written.
-    pub(crate) async fn close(self) -> Result<WrittenFile, Error> {
+    pub(crate) async fn close(self) -> Result<WrittenFile> {
         let Self { path, file, size, cleanup, lock } = self;
         let (read, verdict) = file.finish().await.map_err(|error| write_error(&path, &error))?;
         if read != size {
@@ -207,7 +205,7 @@ impl PartFile {
         self,
         sha256: String,
         describe: impl FnOnce(u64, String) -> M,
-    ) -> Result<(PathBuf, M), Error> {
+    ) -> Result<(PathBuf, M)> {
         let written = self.close().await?;
         if written.verdict.as_ref() != Ok(&sha256) {
             return Err(write_error(&written.path, &readback_mismatch()));
@@ -233,7 +231,7 @@ impl WrittenFile {
         self,
         sha256: String,
         describe: impl FnOnce(u64, String) -> M,
-    ) -> Result<(PathBuf, M), Error> {
+    ) -> Result<(PathBuf, M)> {
         let meta = describe(self.size, sha256);
         let text =
             serde_json::to_vec_pretty(&meta).map_err(|error| write_error(&self.path, &error.into()))?;
@@ -252,7 +250,7 @@ fn readback_mismatch() -> io::Error {
 async fn run_blocking<T: Send + 'static>(
     path: &Path,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> Result<T, Error> {
+) -> Result<T> {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result.map_err(|error| write_error(path, &error)),
         Err(error) => Err(write_error(path, &io::Error::other(error.to_string()))),

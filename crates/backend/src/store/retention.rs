@@ -2,8 +2,8 @@
 
 use super::part::{read_sidecar, sidecar_path};
 use super::{ArchiveMeta, SnapshotEntry, list, verify};
-use crate::Error;
-use pitstop_domain::{Change, FailureKind, Permit};
+use crate::{Error, Result};
+use pitstop_domain::{Change, Permit};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -20,7 +20,7 @@ pub fn surplus_snapshots(
     cluster_id: &str,
     keep: usize,
     verified: Option<&Path>,
-) -> Result<Vec<PathBuf>, Error> {
+) -> Result<Vec<PathBuf>> {
     if keep == 0 {
         return Ok(Vec::new());
     }
@@ -42,7 +42,7 @@ pub fn surplus_snapshots(
 }
 
 /// Returns a node's archives beyond the newest `keep`. A `keep` of 0 retains all of them.
-pub fn surplus_archives(dir: &Path, node: &str, keep: usize) -> Result<Vec<PathBuf>, Error> {
+pub fn surplus_archives(dir: &Path, node: &str, keep: usize) -> Result<Vec<PathBuf>> {
     if keep == 0 {
         return Ok(Vec::new());
     }
@@ -61,7 +61,7 @@ pub fn surplus_archives(dir: &Path, node: &str, keep: usize) -> Result<Vec<PathB
 }
 
 /// Removes a stored file and then its sidecar, so that a file is never left without one.
-pub fn remove(path: &Path, permit: &Permit) -> Result<(), Error> {
+pub fn remove(path: &Path, permit: &Permit) -> Result<()> {
     permit.check(&Change::File(format!("remove {}", path.display())))?;
     for path in [path.to_owned(), sidecar_path(path)] {
         match std::fs::remove_file(&path) {
@@ -74,7 +74,7 @@ pub fn remove(path: &Path, permit: &Permit) -> Result<(), Error> {
     Ok(())
 }
 
-fn list_files(dir: &Path) -> Result<Vec<PathBuf>, Error> {
+fn list_files(dir: &Path) -> Result<Vec<PathBuf>> {
     match std::fs::read_dir(dir) {
         Ok(entries) => Ok(entries.filter_map(|entry| Some(entry.ok()?.path())).collect()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -83,7 +83,7 @@ fn list_files(dir: &Path) -> Result<Vec<PathBuf>, Error> {
 }
 
 fn cleanup_error(path: &Path, error: &io::Error) -> Error {
-    Error::new(FailureKind::Local, "clean up", path.display().to_string(), error.to_string())
+    Error::local("clean up", path.display(), error)
 }
 
 #[cfg(test)]

@@ -7,8 +7,7 @@
 use super::part::{hex, read_sidecar};
 use super::writer::drop_page_cache;
 use super::{SnapshotFile, SnapshotMeta};
-use crate::Error;
-use pitstop_domain::FailureKind;
+use crate::{Error, Result};
 use ring::digest::{Context, SHA256};
 use std::io::Read;
 use std::path::Path;
@@ -118,10 +117,8 @@ impl Verifier for SnapshotVerifier {
 /// Verifies a snapshot on disk against its trailing digest and its sidecar.
 ///
 /// This blocks while it reads the entire file, so do not call it on a thread that must stay responsive.
-pub fn verify(path: &Path) -> Result<SnapshotFile, Error> {
-    let fail = |message: String| {
-        Error::new(FailureKind::Local, "verify snapshot", path.display().to_string(), message)
-    };
+pub fn verify(path: &Path) -> Result<SnapshotFile> {
+    let fail = |message: String| Error::local("verify snapshot", path.display(), message);
     let io = |error: std::io::Error| fail(error.to_string());
     let meta: SnapshotMeta = read_sidecar(path).map_err(fail)?;
     let mut file = std::fs::File::open(path).map_err(io)?;

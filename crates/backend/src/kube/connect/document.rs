@@ -1,6 +1,7 @@
 //! Parses one kubeconfig file as leniently as kubectl does: unused entries may be incomplete, and the last of duplicate
 //! keys wins.
 
+use super::oidc::KUBECONFIG_PATH_KEY;
 use ::kube::config::Kubeconfig;
 use pitstop_domain::decode::{decode, diagnose_paste_artifact};
 use serde_json::Value;
@@ -23,13 +24,8 @@ pub(super) fn load(path: &Path) -> Result<Option<Kubeconfig>, String> {
 
 /// Parses and merges all YAML documents in `text`. Earlier documents take precedence.
 fn parse(text: &str) -> Result<Kubeconfig, String> {
-    let documents = match serde_saphyr::from_multiple_with_options::<Kubeconfig>(
-        text,
-        yaml_options(DuplicateKeyPolicy::Error),
-    ) {
-        Ok(documents) => documents,
-        Err(_) => parse_lenient(text)?,
-    };
+    let strict = serde_saphyr::from_multiple_with_options(text, yaml_options(DuplicateKeyPolicy::Error));
+    let documents: Vec<Kubeconfig> = strict.or_else(|_| parse_lenient(text))?;
     if let Some(message) = documents.iter().find_map(find_duplicate_name) {
         return Err(message);
     }
@@ -57,13 +53,10 @@ fn yaml_options(duplicate_keys: DuplicateKeyPolicy) -> serde_saphyr::Options {
 /// Parses `text`, allowing duplicate keys and incomplete entries.
 fn parse_lenient(text: &str) -> Result<Vec<Kubeconfig>, String> {
     let options = yaml_options(DuplicateKeyPolicy::LastWins);
-    let documents: Vec<Value> =
-        serde_saphyr::from_multiple_with_options(text, options).map_err(|error| match error.location() {
-            Some(location) => {
-                describe_syntax_error(text, usize::try_from(location.line()).unwrap_or(usize::MAX))
-            }
-            None => "invalid YAML".to_owned(),
-        })?;
+    let documents: Vec<Value> = serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
+        let line = error.location().map(|location| usize::try_from(location.line()).unwrap_or(usize::MAX));
+        line.map_or_else(|| "invalid YAML".to_owned(), |line| describe_syntax_error(text, line))
+    })?;
     let deserialize = |mut document: Value| {
         fill_defaults(&mut document);
         serde_path_to_error::deserialize(document).map_err(|error| {
@@ -81,16 +74,11 @@ fn parse_lenient(text: &str) -> Result<Vec<Kubeconfig>, String> {
 fn describe_syntax_error(text: &str, line_number: usize) -> String {
     let cause = |line: &str| {
         let indent = &line[..line.len() - line.trim_start().len()];
-        if indent.contains('\t') {
-            Some("indent with spaces, not tabs".to_owned())
-        } else {
-            diagnose_paste_artifact(line)
-        }
+        let tabs = indent.contains('\t').then(|| "indent with spaces, not tabs".to_owned());
+        tabs.or_else(|| diagnose_paste_artifact(line))
     };
-    let lines = text.lines().enumerate().skip(line_number.saturating_sub(2)).take(3);
-    let found =
-        lines.map(|(index, line)| (index + 1, line)).find_map(|(index, line)| Some((index, cause(line)?)));
-    match found {
+    let mut lines = text.lines().zip(1..).skip(line_number.saturating_sub(2)).take(3);
+    match lines.find_map(|(line, index)| Some((index, cause(line)?))) {
         Some((index, cause)) => format!("invalid YAML at line {index}: {cause}"),
         None => format!("invalid YAML at line {line_number}"),
     }
@@ -123,10 +111,8 @@ fn drop_incomplete_extensions(extensions: Option<&mut Value>) {
 fn resolve_paths(config: &mut Kubeconfig, file: &Path) {
     let dir = file.parent().unwrap_or(file);
     let resolve = |path: &mut Option<String>| {
-        *path = path
-            .take()
-            .filter(|path| !path.is_empty())
-            .map(|path| dir.join(path).to_string_lossy().into_owned());
+        let relative = path.take().filter(|path| !path.is_empty());
+        *path = relative.map(|path| dir.join(path).to_string_lossy().into_owned());
     };
     for cluster in config.clusters.iter_mut().filter_map(|named| named.cluster.as_mut()) {
         resolve(&mut cluster.certificate_authority);
@@ -136,9 +122,7 @@ fn resolve_paths(config: &mut Kubeconfig, file: &Path) {
         resolve(&mut user.client_key);
         resolve(&mut user.token_file);
         if let Some(provider) = &mut user.auth_provider {
-            provider
-                .config
-                .insert(super::oidc::KUBECONFIG_PATH_KEY.to_owned(), file.to_string_lossy().into_owned());
+            provider.config.insert(KUBECONFIG_PATH_KEY.to_owned(), file.to_string_lossy().into_owned());
         }
         // A bare command name is searched for on `PATH`.
         if let Some(exec) = &mut user.exec

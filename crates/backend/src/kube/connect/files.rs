@@ -1,10 +1,9 @@
 //! Finds and merges kubeconfig files, and selects the context, cluster and user from them.
 
 use super::{OP, document};
-use crate::Error;
 use crate::kube::KubeOptions;
+use crate::{Error, Result};
 use ::kube::config::{AuthInfo, Cluster, Kubeconfig};
-use pitstop_domain::FailureKind;
 use pitstop_domain::typo::did_you_mean;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -26,7 +25,7 @@ pub(super) enum KubeconfigSource {
 
 /// Loads the configuration from `--kubeconfig`, `$KUBECONFIG`, `~/.kube/config` or the pod's service account, in that
 /// order.
-pub(super) fn find(options: &KubeOptions) -> Result<KubeconfigSource, Error> {
+pub(super) fn find(options: &KubeOptions) -> Result<KubeconfigSource> {
     let home = std::env::home_dir().map(|home| home.join(".kube").join("config"));
     find_in(options, std::env::var_os("KUBECONFIG"), home, is_running_in_pod())
 }
@@ -37,16 +36,14 @@ pub(super) fn find_in(
     list: Option<OsString>,
     default: Option<PathBuf>,
     is_pod: bool,
-) -> Result<KubeconfigSource, Error> {
+) -> Result<KubeconfigSource> {
     if let Some(file) = &options.kubeconfig {
         return load_merged(std::slice::from_ref(file), true);
     }
-    if let Some(list) = list {
-        let files: Vec<PathBuf> =
-            std::env::split_paths(&list).filter(|file| !file.as_os_str().is_empty()).collect();
-        if !files.is_empty() {
-            return load_merged(&files, false);
-        }
+    let files = list.iter().flat_map(std::env::split_paths);
+    let files: Vec<PathBuf> = files.filter(|file| !file.as_os_str().is_empty()).collect();
+    if !files.is_empty() {
+        return load_merged(&files, false);
     }
     if let Some(file) = default.filter(|file| file.exists()) {
         return load_merged(&[file], true);
@@ -54,7 +51,7 @@ pub(super) fn find_in(
     if is_pod {
         return Ok(KubeconfigSource::InCluster);
     }
-    Err(Error::new(FailureKind::Local, OP, "", "$KUBECONFIG is not set and ~/.kube/config does not exist")
+    Err(Error::local(OP, "", "$KUBECONFIG is not set and ~/.kube/config does not exist")
         .hint("use --kubeconfig FILE, or try `pitstop demo`"))
 }
 
@@ -65,12 +62,12 @@ fn is_running_in_pod() -> bool {
 
 /// Reads and merges kubeconfig files. As in kubectl, missing files are skipped unless `must_exist` is set, but at least
 /// one must exist.
-fn load_merged(files: &[PathBuf], must_exist: bool) -> Result<KubeconfigSource, Error> {
+fn load_merged(files: &[PathBuf], must_exist: bool) -> Result<KubeconfigSource> {
     let mut merged: Option<Kubeconfig> = None;
     let mut names = Vec::new();
     for file in files {
         let name = file.display().to_string();
-        let unreadable = |reason: String| Error::new(FailureKind::Local, OP, &name, reason);
+        let unreadable = |reason: String| Error::local(OP, &name, reason);
         let Some(config) = document::load(file).map_err(unreadable)? else {
             if must_exist {
                 return Err(unreadable("no such file".to_owned()).hint("check --kubeconfig or $KUBECONFIG"));
@@ -88,7 +85,7 @@ fn load_merged(files: &[PathBuf], must_exist: bool) -> Result<KubeconfigSource, 
     }
     let Some(config) = merged else {
         let list: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
-        return Err(Error::new(FailureKind::Local, OP, list.join(", "), "no such file")
+        return Err(Error::local(OP, list.join(", "), "no such file")
             .hint("check $KUBECONFIG, or use --kubeconfig FILE"));
     };
     Ok(KubeconfigSource::Files { config: Box::new(config), source: names.join(", ") })
@@ -103,7 +100,7 @@ pub struct KubeconfigNames {
 }
 
 /// Lists the contexts, clusters and users in the kubeconfig. All lists are empty for an in-cluster configuration.
-pub fn kubeconfig_names(options: &KubeOptions) -> Result<KubeconfigNames, Error> {
+pub fn kubeconfig_names(options: &KubeOptions) -> Result<KubeconfigNames> {
     let KubeconfigSource::Files { config, .. } = find(options)? else {
         return Ok(KubeconfigNames::default());
     };
@@ -137,11 +134,8 @@ pub(super) fn select_context(
     let context = match &requested {
         Some(name) => {
             let found = config.contexts.iter().find(|context| context.name == *name);
-            Some(
-                found
-                    .and_then(|context| context.context.as_ref())
-                    .ok_or_else(|| not_found("context", name, &contexts))?,
-            )
+            let found = found.and_then(|context| context.context.as_ref());
+            Some(found.ok_or_else(|| not_found("context", name, &contexts))?)
         }
         None if options.cluster.is_some() => None,
         None if contexts.is_empty() => {
@@ -149,28 +143,20 @@ pub(super) fn select_context(
             return Err(("no contexts are defined".to_owned(), hint.to_owned()));
         }
         None => {
-            return Err((
-                "no current context is set".to_owned(),
-                format!("use --context; {}", describe_choices("", &contexts)),
-            ));
+            let hint = format!("use --context; {}", describe_choices("", &contexts));
+            return Err(("no current context is set".to_owned(), hint));
         }
     };
-    let cluster_name = options
-        .cluster
-        .clone()
-        .or_else(|| context.map(|context| context.cluster.clone()))
-        .unwrap_or_default();
+    let cluster_name = options.cluster.as_ref().or(context.map(|context| &context.cluster));
+    let cluster_name = cluster_name.cloned().unwrap_or_default();
     if cluster_name.is_empty() {
         let name = requested.unwrap_or_default();
         let hint = format!("use --cluster; {}", describe_choices("", &clusters));
         return Err((format!("context \"{name}\" has no cluster"), hint));
     }
-    let cluster = config
-        .clusters
-        .iter()
-        .find(|cluster| cluster.name == cluster_name)
-        .and_then(|cluster| cluster.cluster.clone())
-        .ok_or_else(|| not_found("cluster", &cluster_name, &clusters))?;
+    let cluster = config.clusters.iter().find(|cluster| cluster.name == cluster_name);
+    let cluster = cluster.and_then(|cluster| cluster.cluster.clone());
+    let cluster = cluster.ok_or_else(|| not_found("cluster", &cluster_name, &clusters))?;
     let user_name =
         options.user.clone().or_else(|| context.and_then(|context| context.user.clone())).unwrap_or_default();
     let user = match config.auth_infos.iter().find(|user| user.name == user_name) {

@@ -10,19 +10,12 @@ use secrecy::ExposeSecret;
 /// Reads a field from its inline base64 data, which may span lines, or else from its file. Returns `None` if neither is
 /// set.
 fn read_field(field: &str, data: Option<&str>, file: Option<&str>) -> Result<Option<Vec<u8>>, String> {
-    match (data.filter(|data| !data.trim().is_empty()), file.filter(|file| !file.is_empty())) {
-        (Some(data), _) => {
-            let data: String = data.split_whitespace().collect();
-            let bytes = STANDARD.decode(data).map_err(|_| format!("{field}-data is not valid base64"))?;
-            Ok(Some(bytes))
-        }
-        (None, Some(file)) => {
-            let bytes =
-                std::fs::read(file).map_err(|error| format!("could not read {field} {file}: {error}"))?;
-            Ok(Some(bytes))
-        }
-        (None, None) => Ok(None),
+    if let Some(data) = data.filter(|data| !data.trim().is_empty()) {
+        let data: String = data.split_whitespace().collect();
+        return STANDARD.decode(data).map(Some).map_err(|_| format!("{field}-data is not valid base64"));
     }
+    let Some(file) = file.filter(|file| !file.is_empty()) else { return Ok(None) };
+    std::fs::read(file).map(Some).map_err(|error| format!("could not read {field} {file}: {error}"))
 }
 
 /// Loads the cluster's CA certificates as DER, or `None` if none are configured.
@@ -46,11 +39,8 @@ pub(super) fn load_ca_certificates(cluster: &Cluster) -> Result<Option<Vec<Vec<u
 
 /// Validates the user's client certificate and key, and replaces file references with inline data.
 pub(super) fn inline_client_certificate(user: &mut AuthInfo) -> Result<(), String> {
-    let certificate = read_field(
-        "client-certificate",
-        user.client_certificate_data.as_deref(),
-        user.client_certificate.as_deref(),
-    )?;
+    let (data, file) = (user.client_certificate_data.as_deref(), user.client_certificate.as_deref());
+    let certificate = read_field("client-certificate", data, file)?;
     let secret = user.client_key_data.as_ref().map(ExposeSecret::expose_secret);
     let key = read_field("client-key", secret, user.client_key.as_deref())?;
     if let (Some(_), None) = (&certificate, &key) {

@@ -17,13 +17,12 @@ pub use target::command_target;
 use super::api_error::{self, ClientIdentity};
 use super::endpoints::Route;
 use super::{Cluster, KubeOptions};
-use crate::Error;
 use crate::error::root_cause;
 use crate::proxy;
+use crate::{Error, Result};
 use ::kube::config::{AuthInfo, Config, Kubeconfig};
 use ::kube::{Client, client::ClientBuilder};
-use files::KubeconfigSource;
-use pitstop_domain::FailureKind;
+use files::{KubeconfigSource, SelectedContext};
 use secrecy::ExposeSecret as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,22 +34,20 @@ const OP: &str = "read the kubeconfig";
 impl Cluster {
     /// Loads the kubeconfig and creates a client. Does not contact the API server, although obtaining credentials may
     /// use the network.
-    pub async fn connect(options: &KubeOptions) -> Result<Self, Error> {
+    pub async fn connect(options: &KubeOptions) -> Result<Self> {
         // The crypto provider is process-wide. If one is already installed, it is this one.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let (config, user_name) = load_config(options)?;
+        let (config, identity) = load_config(options)?;
         let target = command_target(options);
         let authenticated = build_client(config.clone(), None).await?;
-        let origin = CredentialOrigin::new(options, &user_name, &config);
+        let origin = CredentialOrigin::new(options, &identity, &config);
 
-        Ok(Self {
-            target,
-            ..Self::from_route(Route::primary(config, authenticated, origin), user_name, options)
-        })
+        let route = Route::primary(config, authenticated, origin);
+        Ok(Self { target, ..Self::from_route(route, identity, options) })
     }
 }
 
-fn load_config(options: &KubeOptions) -> Result<(Config, ClientIdentity), Error> {
+fn load_config(options: &KubeOptions) -> Result<(Config, ClientIdentity)> {
     match files::find(options)? {
         KubeconfigSource::Files { config, source } => resolve_config(&config, &source, options),
         KubeconfigSource::InCluster => load_in_cluster(options),
@@ -64,10 +61,9 @@ pub(super) struct CredentialOrigin {
 }
 
 impl CredentialOrigin {
-    fn new(options: &KubeOptions, user_name: &ClientIdentity, config: &Config) -> Self {
+    fn new(options: &KubeOptions, identity: &ClientIdentity, config: &Config) -> Self {
         // Pin the context, because the current one may later point to another cluster.
-        let context =
-            options.cluster.is_none().then(|| user_name.context.clone()).or(options.context.clone());
+        let context = options.cluster.is_none().then(|| identity.context.clone()).or(options.context.clone());
         let options = KubeOptions { context, ..options.clone() };
         Self { options, server: config.cluster_url.clone() }
     }
@@ -99,12 +95,12 @@ pub(super) struct AuthenticatedClient {
 pub(super) async fn build_client(
     mut config: Config,
     rejected_since: Option<Instant>,
-) -> Result<AuthenticatedClient, Error> {
+) -> Result<AuthenticatedClient> {
     // By default kube retries any request on 429, 503 and 504, including evictions.
     config.default_retry = false;
     config.connect_timeout = Some(CONNECT_TIMEOUT);
     config.read_timeout = None;
-    let local_error = |message| Error::new(FailureKind::Local, "connect", "", message);
+    let local_error = |message| Error::local("connect", "", message);
     prefer_token_file(&mut config.auth_info);
     let mut expires_at = None;
     if let Some(credential) = plugin::obtain_credential(&config.auth_info, rejected_since).await? {
@@ -114,9 +110,8 @@ pub(super) async fn build_client(
     if let Some(token) = &config.auth_info.token {
         let text = token.expose_secret().trim().to_owned();
         if http::HeaderValue::from_str(&text).is_err() {
-            return Err(
-                local_error("the token contains an invalid character").hint("copy it again as a single line")
-            );
+            let error = local_error("the token contains an invalid character");
+            return Err(error.hint("copy it again as a single line"));
         }
         config.auth_info.token = Some(text.into());
     }
@@ -127,7 +122,7 @@ pub(super) async fn build_client(
     match build.await {
         Ok(Ok(client)) => Ok(AuthenticatedClient { client, factory, expires_at, created_at: Instant::now() }),
         Ok(Err(::kube::Error::Auth(error))) => Err(api_error::from_auth("connect", &error)),
-        Ok(Err(error)) => Err(local_error("invalid kubeconfig").because(root_cause(&error).to_string())),
+        Ok(Err(error)) => Err(local_error("invalid kubeconfig").because(root_cause(&error))),
         Err(_) => Err(local_error("client creation failed")),
     }
 }
@@ -145,80 +140,69 @@ fn prefer_token_file(user: &mut AuthInfo) {
     }
 }
 
-fn load_in_cluster(options: &KubeOptions) -> Result<(Config, ClientIdentity), Error> {
-    let mut config = Config::incluster().map_err(|error| {
-        Error::new(FailureKind::Local, OP, "", "could not load the pod's service account")
-            .because(error.to_string())
-    })?;
+fn load_in_cluster(options: &KubeOptions) -> Result<(Config, ClientIdentity)> {
+    let mut config = Config::incluster()
+        .map_err(|error| Error::local(OP, "", "could not load the pod's service account").because(error))?;
     apply_impersonation(&mut config.auth_info, options);
-    let user_name = ClientIdentity {
+    let identity = ClientIdentity {
         user: "service account".into(),
         context: "in-cluster".into(),
         credentials: "token",
         impersonating: options.as_user.clone(),
     };
-    Ok((config, user_name))
+    Ok((config, identity))
 }
 
 fn resolve_config(
     kubeconfig: &Kubeconfig,
     source: &str,
     options: &KubeOptions,
-) -> Result<(Config, ClientIdentity), Error> {
-    let invalid = |message: String| Error::new(FailureKind::Local, OP, source, message);
+) -> Result<(Config, ClientIdentity)> {
+    let invalid = |message: String| Error::local(OP, source, message);
     let mut selection =
         files::select_context(kubeconfig, options).map_err(|(message, hint)| invalid(message).hint(hint))?;
     options.overrides.apply(&mut selection);
-    let server = selection.cluster.server.clone().unwrap_or_default();
+    let SelectedContext { context_name, cluster_name, user_name, namespace, cluster, mut user } = selection;
+    let server = cluster.server.as_deref().unwrap_or_default();
     if server.is_empty() {
-        return Err(invalid(format!("cluster \"{}\" has no server", selection.cluster_name)));
+        return Err(invalid(format!("cluster \"{cluster_name}\" has no server")));
     }
-    let is_plain = selection.cluster.certificate_authority.is_none()
-        && selection.cluster.certificate_authority_data.is_none()
-        && !selection.cluster.insecure_skip_tls_verify.unwrap_or(false);
-    let url = match (server.contains("://"), is_plain) {
-        (true, _) => server.clone(),
-        (false, true) => format!("http://{server}"),
-        (false, false) => format!("https://{server}"),
+    let is_insecure = cluster.insecure_skip_tls_verify.unwrap_or(false);
+    let has_ca = cluster.certificate_authority.is_some() || cluster.certificate_authority_data.is_some();
+    let scheme = if has_ca || is_insecure { "https" } else { "http" };
+    let url = if server.contains("://") { server.to_owned() } else { format!("{scheme}://{server}") };
+    let is_valid =
+        |uri: &http::Uri| uri.host().is_some() && matches!(uri.scheme_str(), Some("http" | "https"));
+    let Some(uri) = url.parse().ok().filter(is_valid) else {
+        return Err(invalid(format!("invalid server URL \"{server}\" for cluster \"{cluster_name}\"")));
     };
-    let uri: http::Uri = url
-        .parse()
-        .ok()
-        .filter(|uri: &http::Uri| uri.host().is_some() && matches!(uri.scheme_str(), Some("http" | "https")))
-        .ok_or_else(|| {
-            invalid(format!("invalid server URL \"{server}\" for cluster \"{}\"", selection.cluster_name))
-        })?;
+
     let mut config = Config::new(uri);
-    config.default_namespace = selection.namespace.unwrap_or_else(|| "default".into());
-    config.accept_invalid_certs = selection.cluster.insecure_skip_tls_verify.unwrap_or(false);
-    config.tls_server_name = selection.cluster.tls_server_name.clone().filter(|name| !name.is_empty());
-    config.root_cert = identity::load_ca_certificates(&selection.cluster)
-        .map_err(|reason| invalid(format!("cluster \"{}\": {reason}", selection.cluster_name)))?;
-    let configured = selection.cluster.proxy_url.clone().filter(|proxy| !proxy.is_empty());
+    config.default_namespace = namespace.unwrap_or_else(|| "default".into());
+    config.accept_invalid_certs = is_insecure;
+    config.tls_server_name = cluster.tls_server_name.clone().filter(|name| !name.is_empty());
+    config.root_cert = identity::load_ca_certificates(&cluster)
+        .map_err(|reason| invalid(format!("cluster \"{cluster_name}\": {reason}")))?;
+    let configured = cluster.proxy_url.clone().filter(|proxy| !proxy.is_empty());
     if let Some(proxy) = configured.or_else(|| proxy::ProxyEnv::from_env().proxy_for(&config.cluster_url)) {
-        let uri =
-            proxy::normalize_proxy_url(&proxy).parse().map_err(|_| invalid("invalid proxy URL".into()))?;
-        config.proxy_url = Some(uri);
+        let uri = proxy::normalize_proxy_url(&proxy).parse();
+        config.proxy_url = Some(uri.map_err(|_| invalid("invalid proxy URL".into()))?);
     }
-    let mut user = selection.user;
     identity::inline_client_certificate(&mut user)
-        .map_err(|reason| invalid(format!("user \"{}\": {reason}", selection.user_name)))?;
+        .map_err(|reason| invalid(format!("user \"{user_name}\": {reason}")))?;
     if let Some(exec) = user.exec.as_mut().filter(|exec| exec.provide_cluster_info) {
-        exec.cluster =
-            Some((&selection.cluster).try_into().map_err(|error: ::kube::config::KubeconfigError| {
-                invalid("could not pass the cluster info to the credential plugin".into())
-                    .because(error.to_string())
-            })?);
+        let message = "could not pass the cluster info to the credential plugin";
+        exec.cluster = Some((&cluster).try_into().map_err(|error| invalid(message.into()).because(error))?);
     }
     apply_impersonation(&mut user, options);
-    let user_name = ClientIdentity {
-        user: selection.user_name,
-        context: selection.context_name,
+    let identity = ClientIdentity {
+        user: user_name,
+        context: context_name,
         credentials: describe_credentials(&user),
         impersonating: user.impersonate.clone(),
     };
     config.auth_info = user;
-    Ok((config, user_name))
+    Ok((config, identity))
 }
 
 fn apply_impersonation(user: &mut AuthInfo, options: &KubeOptions) {

@@ -5,9 +5,9 @@
 
 use super::plugin::{Credential, EXPIRY_MARGIN, OP};
 use super::{identity, proxy};
-use crate::Error;
 use crate::error::root_cause;
 use crate::kube::request::percent_encode;
+use crate::{Error, Result};
 use ::kube::Client;
 use ::kube::client::Body;
 use ::kube::config::{AuthProviderConfig, Cluster, Config};
@@ -30,12 +30,6 @@ type OidcSettings = HashMap<String, String>;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct ProviderMetadata {
-    token_endpoint: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
 struct OidcTokens {
     id_token: String,
     refresh_token: String,
@@ -46,7 +40,7 @@ struct Claims {
     exp: serde_json::Number,
 }
 
-fn login_error(issuer: &str, message: impl AsRef<str>) -> Error {
+fn login_error(issuer: &str, message: impl std::fmt::Display) -> Error {
     Error::new(FailureKind::Unauthorized, OP, format!("to {issuer}"), message)
         .hint("log in again as you would for kubectl, then retry")
 }
@@ -62,7 +56,7 @@ pub(super) async fn authenticate(
     provider: &AuthProviderConfig,
     refresh_token: Option<String>,
     was_rejected: bool,
-) -> Result<Credential, Error> {
+) -> Result<Credential> {
     let settings = &provider.config;
     let (id_token, issuer) = (setting(settings, "id-token"), setting(settings, "idp-issuer-url"));
     let expires_at = token_expiry(id_token)
@@ -76,28 +70,19 @@ pub(super) async fn authenticate(
     }
     let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
     let (_, body) = send_request(settings, &url, None).await?;
-    let metadata: ProviderMetadata = serde_json::from_slice(&body).unwrap_or_default();
-    let tokens = refresh_tokens(settings, &metadata.token_endpoint, &old_refresh_token).await?;
+    let metadata: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+    let url = metadata["token_endpoint"].as_str().unwrap_or_default();
+    let tokens = refresh_tokens(settings, url, &old_refresh_token).await?;
     if tokens.id_token.is_empty() {
-        return Err(login_error(
-            issuer,
-            "the provider returned no id-token; check that the login requested the openid scope",
-        ));
+        let message = "the provider returned no id-token; check that the login requested the openid scope";
+        return Err(login_error(issuer, message));
     }
-    persist_tokens(
-        settings,
-        [
-            ("id-token", id_token, &tokens.id_token),
-            ("refresh-token", &old_refresh_token, &tokens.refresh_token),
-        ],
-    );
-    let next_refresh_token =
-        if tokens.refresh_token.is_empty() { old_refresh_token } else { tokens.refresh_token };
+    let id_change = ("id-token", id_token, tokens.id_token.as_str());
+    persist_tokens(settings, [id_change, ("refresh-token", &old_refresh_token, &tokens.refresh_token)]);
+    let refresh_token =
+        Some(if tokens.refresh_token.is_empty() { old_refresh_token } else { tokens.refresh_token });
     let expires_at = token_expiry(&tokens.id_token);
-    Ok(Credential {
-        refresh_token: Some(next_refresh_token),
-        ..Credential::from_token(tokens.id_token, expires_at)
-    })
+    Ok(Credential { refresh_token, ..Credential::from_token(tokens.id_token, expires_at) })
 }
 
 /// Returns the `exp` claim of a JWT, without verifying its signature.
@@ -111,11 +96,7 @@ fn token_expiry(token: &str) -> Option<jiff::Timestamp> {
 /// Exchanges a refresh token for new tokens.
 ///
 /// A client secret is sent with basic authentication first, then in the form. A public client sends only its ID.
-async fn refresh_tokens(
-    settings: &OidcSettings,
-    url: &str,
-    refresh_token: &str,
-) -> Result<OidcTokens, Error> {
+async fn refresh_tokens(settings: &OidcSettings, url: &str, refresh_token: &str) -> Result<OidcTokens> {
     let (id, secret) =
         (percent_encode(setting(settings, "client-id")), percent_encode(setting(settings, "client-secret")));
     let form = format!("grant_type=refresh_token&refresh_token={}", percent_encode(refresh_token));
@@ -141,13 +122,10 @@ async fn send_request(
     settings: &OidcSettings,
     url: &str,
     form: Option<(String, Option<String>)>,
-) -> Result<(StatusCode, Vec<u8>), Error> {
+) -> Result<(StatusCode, Vec<u8>)> {
     let failed = |message: String| login_error(url, message);
-    let uri: Uri = url
-        .parse()
-        .ok()
-        .filter(|uri: &Uri| uri.host().is_some())
-        .ok_or_else(|| failed("invalid URL".into()))?;
+    let uri = url.parse().ok().filter(|uri: &Uri| uri.host().is_some());
+    let uri = uri.ok_or_else(|| failed("invalid URL".into()))?;
     let mut config = Config::new(uri.clone());
     let authority = |key: &str| Some(setting(settings, key).to_owned()).filter(|value| !value.is_empty());
     let trusted = Cluster {
@@ -156,14 +134,12 @@ async fn send_request(
         ..Cluster::default()
     };
     config.root_cert = identity::load_ca_certificates(&trusted).map_err(failed)?;
-    config.proxy_url = proxy::ProxyEnv::from_env()
-        .proxy_for(&uri)
-        .and_then(|proxy| proxy::normalize_proxy_url(&proxy).parse().ok());
+    let proxy = proxy::ProxyEnv::from_env().proxy_for(&uri);
+    config.proxy_url = proxy.and_then(|proxy| proxy::normalize_proxy_url(&proxy).parse().ok());
     // The base URL must not include the path, which is set on the request.
-    config.cluster_url =
-        format!("{}://{}", uri.scheme_str().unwrap_or("https"), uri.authority().map_or("", |a| a.as_str()))
-            .parse()
-            .map_err(|_| failed("invalid URL".into()))?;
+    let base =
+        format!("{}://{}", uri.scheme_str().unwrap_or("https"), uri.authority().map_or("", |a| a.as_str()));
+    config.cluster_url = base.parse().map_err(|_| failed("invalid URL".into()))?;
     let mut request = Request::builder().uri(uri.path_and_query().map_or("/", |path| path.as_str()));
     let mut body = Body::empty();
     if let Some((form, authorization)) = form {
@@ -179,10 +155,9 @@ async fn send_request(
         let (parts, body) = client.send(request).await?.into_parts();
         Ok::<_, ::kube::Error>((parts.status, body.collect().await?.to_bytes().to_vec()))
     };
-    let result = tokio::time::timeout(REQUEST_TIMEOUT, exchange)
-        .await
-        .map_err(|_| failed("request timed out".into()))?;
-    result.map_err(|error| failed("provider unreachable".into()).because(root_cause(&error).to_string()))
+    let result = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
+    let result = result.map_err(|_| failed("request timed out".into()))?;
+    result.map_err(|error| failed("provider unreachable".into()).because(root_cause(&error)))
 }
 
 /// Replaces tokens in the kubeconfig, leaving the rest of the file untouched. Each entry is a key, its old value and

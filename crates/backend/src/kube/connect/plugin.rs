@@ -5,8 +5,8 @@
 //! the console is open.
 
 use super::oidc;
-use crate::Error;
 use crate::process;
+use crate::{Error, Result};
 use ::kube::config::{AuthInfo, ExecConfig, ExecInteractiveMode};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -77,11 +77,6 @@ pub fn capture_plugin_output() -> mpsc::Receiver<String> {
     rx
 }
 
-fn output_sender() -> Option<mpsc::Sender<String>> {
-    let sender = OUTPUT_SENDER.lock();
-    sender.clone().filter(|tx| !tx.is_closed())
-}
-
 /// Returns a cached or new credential from the user's plugin or OIDC provider.
 ///
 /// Returns `None` if the user has neither, or has a static credential that takes precedence. `rejected_since` is when a
@@ -89,7 +84,7 @@ fn output_sender() -> Option<mpsc::Sender<String>> {
 pub(super) async fn obtain_credential(
     user: &AuthInfo,
     rejected_since: Option<Instant>,
-) -> Result<Option<Credential>, Error> {
+) -> Result<Option<Credential>> {
     if let Some(provider) = &user.auth_provider
         && provider.name == "gcp"
         && !provider.config.contains_key("cmd-path")
@@ -121,9 +116,10 @@ pub(super) async fn obtain_credential(
         return Ok(Some(cached.clone()));
     }
     let refresh_token = slot.as_ref().and_then(|cached| cached.refresh_token.clone());
+    let sender = OUTPUT_SENDER.lock().clone().filter(|tx| !tx.is_closed());
     let credential = match (provider, exec) {
         (Some(provider), _) => oidc::authenticate(provider, refresh_token, rejected_since.is_some()).await?,
-        (None, Some(exec)) => run_plugin(exec, output_sender()).await?,
+        (None, Some(exec)) => run_plugin(exec, sender).await?,
         (None, None) => return Ok(None),
     };
     *slot = Some(credential.clone());
@@ -144,10 +140,12 @@ struct ExecCredentialStatus {
     client_key_data: Option<String>,
 }
 
-async fn run_plugin(exec: &ExecConfig, sender: Option<mpsc::Sender<String>>) -> Result<Credential, Error> {
-    let name = exec.command.as_deref().filter(|name| !name.is_empty()).ok_or_else(|| {
-        Error::new(FailureKind::Local, OP, "", "exec.command is not set for the kubeconfig user")
-    })?;
+async fn run_plugin(exec: &ExecConfig, sender: Option<mpsc::Sender<String>>) -> Result<Credential> {
+    let name = exec
+        .command
+        .as_deref()
+        .filter(|name| !name.is_empty())
+        .ok_or_else(|| Error::local(OP, "", "exec.command is not set for the kubeconfig user"))?;
     let failure = |message: &str| Error::new(FailureKind::Unauthorized, OP, format!("with {name}"), message);
     let mode = exec.interactive_mode.as_ref();
     let is_interactive =
@@ -182,8 +180,7 @@ async fn run_plugin(exec: &ExecConfig, sender: Option<mpsc::Sender<String>>) -> 
         }
         _ => child.wait_with_output().await,
     };
-    let output =
-        output.map_err(|error| failure("could not read the plugin's output").because(error.to_string()))?;
+    let output = output.map_err(|error| failure("could not read the plugin's output").because(error))?;
     if !output.status.success() {
         let failed = failure(&format!("the credential plugin failed ({})", output.status));
         let failed = collected().iter().fold(failed, Error::because);
@@ -203,9 +200,8 @@ fn build_command(exec: &ExecConfig, name: &str, is_interactive: bool) -> Command
             command.env(name, value);
         }
     }
-    let cluster = exec.cluster.as_ref().filter(|_| exec.provide_cluster_info);
     let mut spec = serde_json::json!({ "interactive": is_interactive });
-    if let Some(cluster) = cluster {
+    if let Some(cluster) = exec.cluster.as_ref().filter(|_| exec.provide_cluster_info) {
         spec["cluster"] = serde_json::json!(cluster);
     }
     let info = serde_json::json!({ "apiVersion": exec.api_version, "kind": "ExecCredential", "spec": spec });
@@ -217,7 +213,7 @@ fn build_command(exec: &ExecConfig, name: &str, is_interactive: bool) -> Command
 fn spawn_error(failure: impl Fn(&str) -> Error, exec: &ExecConfig, error: &std::io::Error) -> Error {
     let failed = match error.kind() {
         std::io::ErrorKind::NotFound => failure("the credential plugin is not installed or not on PATH"),
-        _ => failure("could not start the credential plugin").because(error.to_string()),
+        _ => failure("could not start the credential plugin").because(error),
     };
     match exec.install_hint.as_deref().map(sanitize).filter(|hint| !hint.trim().is_empty()) {
         Some(hint) => failed.hint(hint.trim()),
@@ -257,16 +253,12 @@ fn parse_credential(output: &[u8]) -> Result<Credential, &'static str> {
     let response: ExecCredential =
         serde_saphyr::from_slice(output).map_err(|_| "invalid response from the credential plugin")?;
     let status = response.status.ok_or("the credential plugin's response has no status")?;
-    let expires_at = match status.expiration_timestamp.as_deref().filter(|text| !text.is_empty()) {
-        Some(text) => {
-            Some(text.parse().map_err(|_| "the credential plugin returned an invalid expirationTimestamp")?)
-        }
-        None => None,
-    };
-    let mut user = AuthInfo {
-        token: status.token.filter(|token| !token.is_empty()).map(Into::into),
-        ..AuthInfo::default()
-    };
+    let expires_at = status.expiration_timestamp.filter(|text| !text.is_empty()).map(|text| text.parse());
+    let expires_at = expires_at
+        .transpose()
+        .map_err(|_| "the credential plugin returned an invalid expirationTimestamp")?;
+    let token = status.token.filter(|token| !token.is_empty()).map(Into::into);
+    let mut user = AuthInfo { token, ..AuthInfo::default() };
     if let (Some(certificate), Some(key)) = (status.client_certificate_data, status.client_key_data) {
         user.client_certificate_data = Some(STANDARD.encode(certificate));
         user.client_key_data = Some(STANDARD.encode(key).into());

@@ -24,22 +24,18 @@ pub fn command_target(options: &KubeOptions) -> Arc<CommandTarget> {
         ("--as", options.as_user.clone()),
     ];
     let groups = options.as_groups.iter().map(|group| ("--as-group", Some(group.clone())));
-    let kubeconfig = options
-        .kubeconfig
-        .as_deref()
-        .map(absolute)
-        .filter(|path| Some(path) != default_kubeconfig().as_ref());
+    let kubeconfig = options.kubeconfig.as_deref().map(absolute);
+    let kubeconfig = kubeconfig.filter(|path| Some(path) != default_kubeconfig().as_ref());
+    let overrides = overrides.into_iter().chain(groups);
+    let overrides =
+        overrides.filter_map(|(flag, value)| Some((flag, value.filter(|value| !value.is_empty())?)));
     Arc::new(CommandTarget {
         kubeconfig: kubeconfig.map(|path| path.display().to_string()),
         context: options.context.clone().or_else(|| current_context.clone()).unwrap_or_default(),
         current_context,
         known_contexts,
         config: options.config_file.as_deref().map(|path| absolute(path).display().to_string()),
-        overrides: overrides
-            .into_iter()
-            .chain(groups)
-            .filter_map(|(flag, value)| Some((flag, value.filter(|value| !value.is_empty())?)))
-            .collect(),
+        overrides: overrides.collect(),
     })
 }
 

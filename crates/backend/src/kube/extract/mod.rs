@@ -10,7 +10,7 @@ pub use field_mask::FieldMask;
 
 use super::Cluster;
 use super::request::ApiRequest;
-use crate::Error;
+use crate::Result;
 use pitstop_domain::FailureKind;
 use serde::de::DeserializeSeed;
 use serde_json::Value;
@@ -24,19 +24,14 @@ pub struct ListSource {
     /// The `apiVersion` of the objects.
     pub api_version: &'static str,
     pub kind: &'static str,
-    pub plural: &'static str,
+    /// The path below the API version, if it is not the lowercase plural of `kind`.
+    resource: Option<&'static str>,
     /// The fields to keep in addition to `metadata`, in `FieldMask` syntax. `PODS` is a placeholder for the pod spec.
     fields: &'static str,
 }
 
-const fn list_source(
-    label: &'static str,
-    api_version: &'static str,
-    kind: &'static str,
-    plural: &'static str,
-    fields: &'static str,
-) -> ListSource {
-    ListSource { label, api_version, kind, plural, fields }
+const fn source(label: &'static str, api_version: &'static str, kind: &'static str) -> ListSource {
+    ListSource { label, api_version, kind, resource: None, fields: "" }
 }
 
 const METADATA_FIELDS: &str = "metadata(name namespace labels annotations creationTimestamp deletionTimestamp \
@@ -48,171 +43,79 @@ const POD_SPEC_FIELDS: &str = "spec(containers(name image ports(containerPort ho
                     volumes(name emptyDir(medium) persistentVolumeClaim(claimName) ephemeral(none)))";
 
 /// The source for pods.
-pub const POD_SOURCE: ListSource = list_source(
-    "pods",
-    "v1",
-    "Pod",
-    "pods",
+pub const POD_SOURCE: ListSource = source("pods", "v1", "Pod").keep(
     "PODS status(phase reason startTime conditions(type status reason lastTransitionTime) \
-     containerStatuses(name ready started restartCount state(running waiting(reason) terminated(reason exitCode finishedAt)) \
-     lastState(terminated(reason exitCode finishedAt))))",
+     containerStatuses(name ready started restartCount state(running waiting(reason) \
+     terminated(reason exitCode finishedAt)) lastState(terminated(reason exitCode finishedAt))))",
 );
 
 /// The source for the `Killing` Events of pods.
-pub const EVENT_SOURCE: ListSource = list_source(
-    "pod events",
-    "v1",
-    "Event",
-    "events?fieldSelector=reason%3DKilling",
-    "involvedObject(kind namespace name) lastTimestamp eventTime",
-);
+pub const EVENT_SOURCE: ListSource = source("pod events", "v1", "Event")
+    .at("events?fieldSelector=reason%3DKilling")
+    .keep("involvedObject(kind namespace name) lastTimestamp eventTime");
 
 /// The sources for all other kinds, in the order they are written.
 pub const SOURCES: &[ListSource] = &[
-    list_source(
-        "CustomResourceDefinitions",
-        "apiextensions.k8s.io/v1",
-        "CustomResourceDefinition",
-        "customresourcedefinitions",
-        "spec(group scope names(plural singular kind listKind shortNames categories) \
-         versions(name served storage subresources(status scale(specReplicasPath statusReplicasPath))))",
+    source("CustomResourceDefinitions", "apiextensions.k8s.io/v1", "CustomResourceDefinition").keep(
+        "spec(group scope names(plural singular kind listKind shortNames categories) versions(name \
+         served storage subresources(status scale(specReplicasPath statusReplicasPath))))",
     ),
-    list_source(
-        "nodes",
-        "v1",
-        "Node",
-        "nodes",
+    source("nodes", "v1", "Node").keep(
         "spec(taints(key value effect timeAdded) unschedulable) status(capacity allocatable \
-         conditions(type status reason lastHeartbeatTime lastTransitionTime) \
-         nodeInfo(architecture operatingSystem kernelVersion osImage containerRuntimeVersion kubeletVersion))",
+         conditions(type status reason lastHeartbeatTime lastTransitionTime) nodeInfo(architecture \
+         operatingSystem kernelVersion osImage containerRuntimeVersion kubeletVersion))",
     ),
-    list_source(
-        "CSI nodes",
-        "storage.k8s.io/v1",
-        "CSINode",
-        "csinodes",
-        "spec(drivers(name allocatable topologyKeys))",
+    source("CSI nodes", "storage.k8s.io/v1", "CSINode").keep("spec(drivers(name allocatable topologyKeys))"),
+    source("namespaces", "v1", "Namespace").keep("status(phase)"),
+    source("PriorityClasses", "scheduling.k8s.io/v1", "PriorityClass")
+        .keep("value globalDefault preemptionPolicy"),
+    source("StorageClasses", "storage.k8s.io/v1", "StorageClass")
+        .keep("provisioner reclaimPolicy volumeBindingMode allowVolumeExpansion allowedTopologies"),
+    source("PersistentVolumes", "v1", "PersistentVolume").keep(
+        "spec(capacity accessModes storageClassName persistentVolumeReclaimPolicy claimRef(namespace \
+         name) nodeAffinity csi(driver) local(none) awsElasticBlockStore(none) azureDisk(none) \
+         cinder(none) gcePersistentDisk(none) vsphereVolume(none)) status(phase)",
     ),
-    list_source("namespaces", "v1", "Namespace", "namespaces", "status(phase)"),
-    list_source(
-        "PriorityClasses",
-        "scheduling.k8s.io/v1",
-        "PriorityClass",
-        "priorityclasses",
-        "value globalDefault preemptionPolicy",
+    source("PersistentVolumeClaims", "v1", "PersistentVolumeClaim").keep(
+        "spec(accessModes storageClassName volumeName resources(requests)) status(phase capacity \
+         accessModes)",
     ),
-    list_source(
-        "StorageClasses",
-        "storage.k8s.io/v1",
-        "StorageClass",
-        "storageclasses",
-        "provisioner reclaimPolicy volumeBindingMode allowVolumeExpansion allowedTopologies",
+    source("Services", "v1", "Service").keep("spec(type selector ports(name port protocol targetPort))"),
+    source("Deployments", "apps/v1", "Deployment").keep(
+        "spec(replicas selector strategy minReadySeconds paused revisionHistoryLimit \
+         template(metadata(labels annotations) PODS))",
     ),
-    list_source(
-        "PersistentVolumes",
-        "v1",
-        "PersistentVolume",
-        "persistentvolumes",
-        "spec(capacity accessModes storageClassName persistentVolumeReclaimPolicy claimRef(namespace name) nodeAffinity \
-         csi(driver) local(none) awsElasticBlockStore(none) azureDisk(none) cinder(none) gcePersistentDisk(none) \
-         vsphereVolume(none)) status(phase)",
+    source("ReplicaSets", "apps/v1", "ReplicaSet").keep(
+        "spec(replicas selector minReadySeconds template(metadata(labels annotations) PODS)) \
+         status(replicas)",
     ),
-    list_source(
-        "PersistentVolumeClaims",
-        "v1",
-        "PersistentVolumeClaim",
-        "persistentvolumeclaims",
-        "spec(accessModes storageClassName volumeName resources(requests)) status(phase capacity accessModes)",
-    ),
-    list_source(
-        "Services",
-        "v1",
-        "Service",
-        "services",
-        "spec(type selector ports(name port protocol targetPort))",
-    ),
-    list_source(
-        "Deployments",
-        "apps/v1",
-        "Deployment",
-        "deployments",
-        "spec(replicas selector strategy minReadySeconds paused revisionHistoryLimit template(metadata(labels annotations) PODS))",
-    ),
-    list_source(
-        "ReplicaSets",
-        "apps/v1",
-        "ReplicaSet",
-        "replicasets",
-        "spec(replicas selector minReadySeconds template(metadata(labels annotations) PODS)) status(replicas)",
-    ),
-    list_source(
-        "StatefulSets",
-        "apps/v1",
-        "StatefulSet",
-        "statefulsets",
+    source("StatefulSets", "apps/v1", "StatefulSet").keep(
         "spec(replicas selector serviceName podManagementPolicy updateStrategy minReadySeconds ordinals \
          volumeClaimTemplates(metadata(name) spec(accessModes storageClassName resources(requests))) \
          template(metadata(labels annotations) PODS)) status(updateRevision)",
     ),
-    list_source(
-        "DaemonSets",
-        "apps/v1",
-        "DaemonSet",
-        "daemonsets",
-        "spec(selector updateStrategy minReadySeconds template(metadata(labels annotations) PODS))",
+    source("DaemonSets", "apps/v1", "DaemonSet")
+        .keep("spec(selector updateStrategy minReadySeconds template(metadata(labels annotations) PODS))"),
+    source("Jobs", "batch/v1", "Job").keep(
+        "spec(completions parallelism backoffLimit completionMode suspend selector podReplacementPolicy \
+         podFailurePolicy template(metadata(labels annotations) PODS)) status(active ready succeeded \
+         failed startTime completionTime conditions(type status reason lastTransitionTime))",
     ),
-    list_source(
-        "Jobs",
-        "batch/v1",
-        "Job",
-        "jobs",
-        "spec(completions parallelism backoffLimit completionMode suspend selector podReplacementPolicy podFailurePolicy \
-         template(metadata(labels annotations) PODS)) status(active ready succeeded failed startTime completionTime \
-         conditions(type status reason lastTransitionTime))",
+    source("CronJobs", "batch/v1", "CronJob").keep(
+        "spec(schedule timeZone suspend concurrencyPolicy jobTemplate(spec(template(metadata(labels) \
+         PODS)))) status(lastScheduleTime lastSuccessfulTime)",
     ),
-    list_source(
-        "CronJobs",
-        "batch/v1",
-        "CronJob",
-        "cronjobs",
-        "spec(schedule timeZone suspend concurrencyPolicy jobTemplate(spec(template(metadata(labels) PODS)))) \
-         status(lastScheduleTime lastSuccessfulTime)",
-    ),
-    list_source(
-        "PodDisruptionBudgets",
-        "policy/v1",
-        "PodDisruptionBudget",
-        "poddisruptionbudgets",
-        "spec(minAvailable maxUnavailable selector unhealthyPodEvictionPolicy)",
-    ),
-    list_source(
-        "HorizontalPodAutoscalers",
-        "autoscaling/v2",
-        "HorizontalPodAutoscaler",
-        "horizontalpodautoscalers",
-        "spec(minReplicas maxReplicas scaleTargetRef)",
-    ),
-    list_source(
-        "Leases",
-        "coordination.k8s.io/v1",
-        "Lease",
-        "namespaces/kube-system/leases",
-        "spec(holderIdentity leaseDurationSeconds acquireTime renewTime leaseTransitions)",
-    ),
-    list_source(
-        "validating webhooks",
-        "admissionregistration.k8s.io/v1",
-        "ValidatingWebhookConfiguration",
-        "validatingwebhookconfigurations",
-        WEBHOOK_FIELDS,
-    ),
-    list_source(
-        "mutating webhooks",
-        "admissionregistration.k8s.io/v1",
-        "MutatingWebhookConfiguration",
-        "mutatingwebhookconfigurations",
-        WEBHOOK_FIELDS,
-    ),
+    source("PodDisruptionBudgets", "policy/v1", "PodDisruptionBudget")
+        .keep("spec(minAvailable maxUnavailable selector unhealthyPodEvictionPolicy)"),
+    source("HorizontalPodAutoscalers", "autoscaling/v2", "HorizontalPodAutoscaler")
+        .keep("spec(minReplicas maxReplicas scaleTargetRef)"),
+    source("Leases", "coordination.k8s.io/v1", "Lease")
+        .at("namespaces/kube-system/leases")
+        .keep("spec(holderIdentity leaseDurationSeconds acquireTime renewTime leaseTransitions)"),
+    source("validating webhooks", "admissionregistration.k8s.io/v1", "ValidatingWebhookConfiguration")
+        .keep(WEBHOOK_FIELDS),
+    source("mutating webhooks", "admissionregistration.k8s.io/v1", "MutatingWebhookConfiguration")
+        .keep(WEBHOOK_FIELDS),
 ];
 
 const WEBHOOK_FIELDS: &str = "webhooks(name rules failurePolicy namespaceSelector objectSelector timeoutSeconds sideEffects \
@@ -257,13 +160,22 @@ fn is_allowed_annotation(key: &str) -> bool {
 }
 
 impl ListSource {
+    const fn at(self, resource: &'static str) -> Self {
+        Self { resource: Some(resource), ..self }
+    }
+
+    const fn keep(self, fields: &'static str) -> Self {
+        Self { fields, ..self }
+    }
+
     fn field_mask(&self) -> FieldMask {
         FieldMask::parse(&format!("{METADATA_FIELDS} {}", self.fields.replace("PODS", POD_SPEC_FIELDS)))
     }
 
     fn path(&self) -> String {
         let root = if self.api_version.contains('/') { "apis" } else { "api" };
-        format!("/{root}/{}/{}", self.api_version, self.plural)
+        let plural = self.kind.to_lowercase() + if self.kind.ends_with('s') { "es" } else { "s" };
+        format!("/{root}/{}/{}", self.api_version, self.resource.unwrap_or(&plural))
     }
 
     /// Returns the display name of the kind, such as `CSI nodes`.
@@ -282,37 +194,26 @@ pub enum Extracted {
 impl Cluster {
     /// Lists all objects of a kind in pages and passes each to `sink`. A kind that the server does not serve yields
     /// nothing.
-    pub async fn extract(
-        &self,
-        source: &ListSource,
-        sink: &mut (dyn FnMut(Extracted) + Send),
-    ) -> Result<(), Error> {
+    pub async fn extract(&self, source: &ListSource, sink: &mut (dyn FnMut(Extracted) + Send)) -> Result<()> {
         let mask = source.field_mask().into_list_mask();
-        let (mut token, mut is_paged) = (String::new(), true);
+        let (mut token, mut limit) = (String::new(), PAGE_SIZE);
         loop {
-            let mut request = ApiRequest::list("list", source.path());
+            let mut request = ApiRequest::list("list", source.path())
+                .query_if_set("limit", limit)
+                .query_if_set("continue", &token);
             request.target = source.label.to_owned();
-            if is_paged {
-                request = request.query("limit", PAGE_SIZE);
-            }
-            if !token.is_empty() {
-                request = request.query("continue", &token);
-            }
             let response = match self.inner.execute(&request).await {
                 Ok(response) => response,
                 Err(error) if error.kind == FailureKind::NotFound => return Ok(()),
                 Err(error) if error.kind == FailureKind::Gone && !token.is_empty() => {
                     sink(Extracted::Restart);
-                    (token, is_paged) = (String::new(), false);
+                    (token, limit) = (String::new(), "");
                     continue;
                 }
                 Err(error) => return Err(error),
             };
             let page = mask.deserialize(&mut serde_json::Deserializer::from_slice(&response.body));
-            let mut page = page.map_err(|error| {
-                Error::new(FailureKind::Unexpected, request.op, source.label, "invalid response")
-                    .because(error.to_string())
-            })?;
+            let mut page = page.map_err(|error| request.unexpected("invalid response").because(error))?;
             if let Value::Array(items) = page["items"].take() {
                 for mut item in items {
                     item["apiVersion"] = source.api_version.into();

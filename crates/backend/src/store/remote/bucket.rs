@@ -3,8 +3,8 @@
 use super::client::Connector;
 use super::location::Scheme;
 use super::{Bucket, OP, S3Options, SourceFile, VerifiedCopy, aws, azure, errors, google};
-use crate::Error;
 use crate::store::part::hex;
+use crate::{Error, Result};
 use bytes::{Bytes, BytesMut};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
@@ -37,7 +37,7 @@ fn retry_config() -> RetryConfig {
 }
 
 /// Builds a client for `bucket` without sending any request.
-pub(super) fn build_client(bucket: &Bucket, s3: &S3Options) -> Result<Box<dyn ObjectStore>, Error> {
+pub(super) fn build_client(bucket: &Bucket, s3: &S3Options) -> Result<Box<dyn ObjectStore>> {
     let connector = Connector { ca: aws::ca_bundle(s3) };
     let missing_credentials = |reason: &str| errors::missing_credentials(bucket, reason);
     let built: object_store::Result<Box<dyn ObjectStore>> = match bucket.scheme {
@@ -69,11 +69,11 @@ pub(super) async fn copy(
     store: &dyn ObjectStore,
     progress: &(dyn Fn(u64, u64) + Send + Sync),
     cancel: &CancellationToken,
-) -> Result<VerifiedCopy, Error> {
+) -> Result<VerifiedCopy> {
     let key = Key::from(bucket.key(&source.name));
     let sidecar = Key::from(bucket.key(&format!("{}.json", source.name)));
     let transfer = Transfer { source, bucket, store, progress };
-    let cancelled = || Error::new(FailureKind::Cancelled, OP, bucket.to_string(), "cancelled");
+    let cancelled = || Error::new(FailureKind::Cancelled, OP, bucket, "cancelled");
     let url = format!("{bucket}/{}", source.name);
     match cancel.run_until_cancelled(transfer.fetch_sidecar(&sidecar)).await.ok_or_else(cancelled)?? {
         None => {}
@@ -121,7 +121,7 @@ impl Transfer<'_> {
     /// Fetches an existing sidecar, or returns `None` if it is missing or access is denied.
     ///
     /// Uses GET rather than HEAD, because a failed HEAD has no body that explains the error.
-    async fn fetch_sidecar(&self, key: &Key) -> Result<Option<Bytes>, Error> {
+    async fn fetch_sidecar(&self, key: &Key) -> Result<Option<Bytes>> {
         let result = async { self.store.get(key).await?.bytes().await };
         match result.await {
             Ok(text) => Ok(Some(text)),
@@ -137,9 +137,9 @@ impl Transfer<'_> {
     }
 
     /// Performs a multipart upload and aborts it on failure.
-    async fn upload(&self, key: &Key, cancel: &CancellationToken) -> Result<(), Error> {
+    async fn upload(&self, key: &Key, cancel: &CancellationToken) -> Result<()> {
         let opening = self.store.put_multipart(key);
-        let cancelled = || Error::new(FailureKind::Cancelled, OP, self.bucket.to_string(), "cancelled");
+        let cancelled = || Error::new(FailureKind::Cancelled, OP, self.bucket, "cancelled");
         let opened = cancel.run_until_cancelled(opening).await.ok_or_else(cancelled)?;
         let mut upload = opened.map_err(|error| self.map_error(&error))?;
         let sent = cancel.run_until_cancelled(self.upload_parts(upload.as_mut())).await;
@@ -150,10 +150,8 @@ impl Transfer<'_> {
         sent
     }
 
-    async fn upload_parts(&self, upload: &mut dyn MultipartUpload) -> Result<(), Error> {
-        let local_error = |error: std::io::Error| {
-            Error::new(FailureKind::Local, OP, self.source.path.display().to_string(), error.to_string())
-        };
+    async fn upload_parts(&self, upload: &mut dyn MultipartUpload) -> Result<()> {
+        let local_error = |error: std::io::Error| Error::local(OP, self.source.path.display(), error);
         let mut file = tokio::fs::File::open(self.source.path).await.map_err(local_error)?;
         let (mut hash, mut size, mut sent) = (Context::new(&SHA256), 0, 0);
         let mut in_flight = FuturesUnordered::new();
@@ -184,7 +182,7 @@ impl Transfer<'_> {
         upload.complete().await.map(|_| ()).map_err(|error| self.map_error(&error))
     }
 
-    async fn verify_object(&self, key: &Key) -> Result<(), Error> {
+    async fn verify_object(&self, key: &Key) -> Result<()> {
         let expected = &self.source.expected;
         let response = self.store.get(key).await.map_err(|error| self.map_error(&error))?;
         let mut stream = response.into_stream();
@@ -192,7 +190,7 @@ impl Transfer<'_> {
         loop {
             let Ok(next) = timeout(READ_IDLE_TIMEOUT, stream.next()).await else {
                 let reason = format!("read-back stalled for {}s", READ_IDLE_TIMEOUT.as_secs());
-                return Err(Error::new(FailureKind::Timeout, OP, self.bucket.to_string(), reason));
+                return Err(Error::new(FailureKind::Timeout, OP, self.bucket, reason));
             };
             let Some(bytes) = next else { break };
             let bytes = bytes.map_err(|error| self.map_error(&error))?;
@@ -208,10 +206,10 @@ impl Transfer<'_> {
             "read-back mismatch: got {size} bytes with SHA-256 {sha256}, expected {} with {}",
             expected.size, expected.sha256
         );
-        Err(Error::new(FailureKind::Unexpected, OP, self.bucket.to_string(), reason))
+        Err(Error::unexpected(OP, self.bucket, reason))
     }
 
-    async fn write_sidecar(&self, key: &Key) -> Result<(), Error> {
+    async fn write_sidecar(&self, key: &Key) -> Result<()> {
         let text = Bytes::from(self.source.sidecar.clone());
         self.store.put(key, text.clone().into()).await.map_err(|error| self.map_error(&error))?;
         let stored = async { self.store.get(key).await?.bytes().await };
@@ -221,7 +219,7 @@ impl Transfer<'_> {
         }
         let _ = timeout(CLEANUP_TIMEOUT, self.store.delete(key)).await;
         let reason = "the metadata file read back differs from the one uploaded";
-        Err(Error::new(FailureKind::Unexpected, OP, self.bucket.to_string(), reason))
+        Err(Error::unexpected(OP, self.bucket, reason))
     }
 }
 

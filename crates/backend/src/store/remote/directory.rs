@@ -1,8 +1,8 @@
 //! Copies a file to another directory, flushing and verifying it like any other stored file.
 
 use super::{OP, SourceFile, VerifiedCopy};
-use crate::Error;
 use crate::store::part::{PartFile, hex, sidecar_path};
+use crate::{Error, Result};
 use pitstop_domain::FailureKind;
 use ring::digest::{Context, SHA256};
 use std::path::Path;
@@ -16,21 +16,20 @@ pub(super) async fn copy(
     dir: &Path,
     progress: &(dyn Fn(u64, u64) + Send + Sync),
     cancel: &CancellationToken,
-) -> Result<VerifiedCopy, Error> {
+) -> Result<VerifiedCopy> {
     let copying = copy_and_verify(source, dir, progress);
-    cancel.run_until_cancelled(copying).await.unwrap_or_else(|| {
-        Err(Error::new(FailureKind::Cancelled, OP, source.path.display().to_string(), "cancelled"))
-    })
+    cancel
+        .run_until_cancelled(copying)
+        .await
+        .unwrap_or_else(|| Err(Error::new(FailureKind::Cancelled, OP, source.path.display(), "cancelled")))
 }
 
 async fn copy_and_verify(
     source: &SourceFile<'_>,
     dir: &Path,
     progress: &(dyn Fn(u64, u64) + Send + Sync),
-) -> Result<VerifiedCopy, Error> {
-    let local_error = |error: std::io::Error| {
-        Error::new(FailureKind::Local, OP, source.path.display().to_string(), error.to_string())
-    };
+) -> Result<VerifiedCopy> {
+    let local_error = |error: std::io::Error| Error::local(OP, source.path.display(), error);
     let size = source.expected.size;
     let target = dir.join(&source.name);
     if let Ok(existing) = tokio::fs::read(sidecar_path(&target)).await {

@@ -7,6 +7,7 @@ use super::command::CredentialsError;
 use super::location::Scheme;
 use crate::Error;
 use crate::error::{error_chain, root_cause};
+use pitstop_domain::FailureKind;
 
 /// Returns whether `error` reports that the bucket does not exist.
 pub(super) fn is_missing_bucket(error: &object_store::Error) -> bool {
@@ -23,7 +24,7 @@ pub(super) fn from_build_error(bucket: &Bucket, error: &object_store::Error) -> 
 /// Converts a failed request into an error for the operation `op`.
 pub(super) fn from_store_error(op: &'static str, bucket: &Bucket, error: &object_store::Error) -> Error {
     use object_store::Error as E;
-    let fail = |kind, message: &str| Error::new(kind, op, bucket.to_string(), message);
+    let fail = |kind, message: &str| Error::new(kind, op, bucket, message);
     let text = full_message(error);
     let code = extract_code(&text);
     let with_code = |message: &str| {
@@ -67,7 +68,7 @@ fn classify_other_error(
     error: &object_store::Error,
     code: Option<String>,
 ) -> Error {
-    let fail = |kind, message: String| Error::new(kind, op, bucket.to_string(), message);
+    let fail = |kind, message: String| Error::new(kind, op, bucket, message);
     if let Some(code) = code {
         return fail(FailureKind::Unexpected, format!("object storage returned {code}"));
     }
@@ -96,7 +97,7 @@ fn classify_other_error(
 /// Returns the error for missing or incomplete credentials.
 pub(super) fn missing_credentials(bucket: &Bucket, reason: &str) -> Error {
     let message = format!("incomplete credentials: {reason}");
-    Error::new(FailureKind::Local, "open", bucket.to_string(), message).hint(credentials_hint(bucket))
+    Error::local("open", bucket, message).hint(credentials_hint(bucket))
 }
 
 /// Returns the first line of an external message, cut off before any XML or JSON response body.

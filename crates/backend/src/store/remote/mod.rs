@@ -17,8 +17,8 @@ mod machine;
 pub use location::{Bucket, Location, Scheme};
 
 use super::part::sidecar_path;
-use crate::Error;
-use pitstop_domain::{Change, FailureKind, Permit};
+use crate::{Error, Result};
+use pitstop_domain::{Change, Permit};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;
@@ -73,8 +73,8 @@ struct SourceFile<'a> {
 const OP: &str = "copy";
 
 impl<'a> SourceFile<'a> {
-    fn read(path: &'a Path) -> Result<Self, Error> {
-        let fail = |reason: String| Error::new(FailureKind::Local, OP, path.display().to_string(), reason);
+    fn read(path: &'a Path) -> Result<Self> {
+        let fail = |reason: String| Error::local(OP, path.display(), reason);
         let name = path
             .file_name()
             .and_then(|name| name.to_str())
@@ -88,7 +88,7 @@ impl<'a> SourceFile<'a> {
 
     fn mismatch_error(&self) -> Error {
         let reason = "the file does not match its metadata file";
-        Error::new(FailureKind::Local, OP, self.path.display().to_string(), reason)
+        Error::local(OP, self.path.display(), reason)
     }
 }
 
@@ -103,7 +103,7 @@ impl Upload {
         progress: impl Fn(u64, u64) + Send + Sync,
         cancel: &CancellationToken,
         permit: &Permit,
-    ) -> Result<VerifiedCopy, Error> {
+    ) -> Result<VerifiedCopy> {
         permit.check(&Change::File(format!("copy {} to another location", file.display())))?;
         let source = SourceFile::read(file)?;
         match &self.destination {
