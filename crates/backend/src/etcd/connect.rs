@@ -32,7 +32,7 @@ const DIRECT_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a connection through a tunnel, which may have to be opened first.
 const TUNNEL_CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
 /// Delay between the starts of concurrent attempts.
-pub(super) const STAGGER: Duration = Duration::from_secs(1);
+const STAGGER: Duration = Duration::from_secs(1);
 /// How long to wait for a TLS alert after the handshake.
 const TLS_ALERT_TIMEOUT: Duration = Duration::from_millis(500);
 /// HTTP/2 flow-control window in bytes. A snapshot through a tunnel needs more than the default of 64 KiB.
@@ -82,33 +82,38 @@ impl Etcd {
     /// Sends a request to one member with a timeout.
     ///
     /// If a cached connection turns out to be dead, the request is retried once on a new one, so it must be idempotent.
-    pub(super) async fn call_with_reconnect<T, F>(
+    pub(super) async fn call_with_reconnect<T, F: Future<Output = Result<T, Status>>>(
         &self,
         slot: &Arc<MemberSlot>,
         op: &'static str,
         time_limit: Duration,
         call: impl Fn(MemberConnection) -> F,
-    ) -> Result<T>
-    where
-        F: Future<Output = Result<T, Status>>,
-    {
+    ) -> Result<T> {
         let (connection, is_new) = self.connection(slot).await?;
         let route = connection.route;
-        match self.call_once(slot, op, time_limit, call(connection)).await {
+        match self.try_call(slot, op, time_limit, call(connection)).await {
             Err((error, true)) if is_new => Err(self.diagnose_early_failure(slot, route, error).await),
-            Err((_, true)) => {
-                let (connection, _) = self.connection(slot).await?;
-                self.call_once(slot, op, time_limit, call(connection)).await.map_err(|(error, _)| error)
-            }
-            Err((error, false)) => Err(error),
-            Ok(response) => Ok(response),
+            Err((_, true)) => self.call_once(slot, op, time_limit, call).await,
+            result => result.map_err(|(error, _)| error),
         }
+    }
+
+    /// Sends a request to one member with a timeout, and never repeats it.
+    pub(super) async fn call_once<T, F: Future<Output = Result<T, Status>>>(
+        &self,
+        slot: &Arc<MemberSlot>,
+        op: &'static str,
+        time_limit: Duration,
+        call: impl FnOnce(MemberConnection) -> F,
+    ) -> Result<T> {
+        let (connection, _) = self.connection(slot).await?;
+        self.try_call(slot, op, time_limit, call(connection)).await.map_err(|(error, _)| error)
     }
 
     /// Makes one call without retrying. The flag in the error is set if the transport failed.
     ///
     /// Drops the cached connection after a transport failure or a timeout.
-    pub(super) async fn call_once<T>(
+    pub(super) async fn try_call<T>(
         &self,
         slot: &MemberSlot,
         op: &'static str,
@@ -149,11 +154,8 @@ impl Etcd {
         let (etcd, task_slot) = (self.clone(), Arc::clone(slot));
         let task = tokio::spawn(async move { etcd.connect_and_cache(&task_slot).await });
         let label = slot.label.clone();
-        let attempt = async move {
-            let on_join_error =
-                |error: tokio::task::JoinError| Err(Error::unexpected("connect to", label, error));
-            task.await.unwrap_or_else(on_join_error)
-        };
+        let attempt =
+            task.map(|joined| joined.map_err(|error| Error::unexpected("connect to", label, error))?);
         cached.insert(attempt.boxed().shared()).clone()
     }
 
@@ -174,19 +176,11 @@ impl Etcd {
         slot: &MemberSlot,
         tls: Option<&Arc<ClientConfig>>,
     ) -> Result<MemberConnection> {
-        let mut attempts: FuturesUnordered<_> = slot
-            .endpoints
-            .iter()
-            .zip(0..)
-            .map(|(endpoint, index)| async move {
-                if index > 0 {
-                    tokio::time::sleep(STAGGER * index).await;
-                }
-                let time_limit = endpoint.route.connect_timeout();
-                let opened = timeout(time_limit, self.connect_endpoint(slot, endpoint, tls)).await;
-                (endpoint.route, opened.unwrap_or_else(|_| Err(connect_timeout_error(slot, time_limit))))
-            })
-            .collect();
+        let mut attempts = staggered(slot.endpoints.iter().map(|endpoint| async move {
+            let time_limit = endpoint.route.connect_timeout();
+            let opened = timeout(time_limit, self.connect_endpoint(slot, endpoint, tls)).await;
+            (endpoint.route, opened.unwrap_or_else(|_| Err(connect_timeout_error(slot, time_limit))))
+        }));
         let mut failed = Vec::new();
         let mut opened = None;
         while let Some((route, result)) = attempts.next().await {
@@ -221,9 +215,7 @@ impl Etcd {
                 }
             },
         };
-        grpc_channel(stream, &slot.label)
-            .await
-            .map(|channel| MemberConnection { channel, route: endpoint.route })
+        Ok(MemberConnection { channel: grpc_channel(stream, &slot.label).await?, route: endpoint.route })
     }
 
     /// Opens a connection to a member's client port for HTTP/1.1 requests.
@@ -251,23 +243,20 @@ impl Etcd {
         route: EtcdRoute,
         address: &str,
     ) -> Result<Stream> {
-        let fail = |kind, reason: &str| Error::new(kind, "connect to", &slot.label, reason);
+        let fail = |reason: &str| Error::local("connect to", &slot.label, reason);
         let (host, port) = split_address(address, 0);
         match (route, &self.inner.hosts, &slot.row) {
-            (EtcdRoute::Direct, ..) => self
-                .inner
-                .dialer
-                .dial(address)
-                .await
-                .map_err(|error| fail(FailureKind::Unreachable, &error.to_string())),
+            (EtcdRoute::Direct, ..) => {
+                let dialed = self.inner.dialer.dial(address).await;
+                dialed.map_err(|error| Error::unreachable("connect to", &slot.label, error))
+            }
             (EtcdRoute::Ssh, Some(hosts), Some(row)) => hosts.tunnel(row, address).await,
             (EtcdRoute::Ssh, ..) => {
-                let reason = "not a cluster node, so there is no SSH host to tunnel through";
-                Err(fail(FailureKind::Local, reason))
+                Err(fail("not a cluster node, so there is no SSH host to tunnel through"))
             }
             (EtcdRoute::PortForward, ..) => match (self.inner.kube.get(), &slot.pod) {
                 (Some(cluster), Some(pod)) => cluster.port_forward(pod, port).await,
-                _ => Err(fail(FailureKind::Local, "no etcd pod found to port-forward to")),
+                _ => Err(fail("no etcd pod found to port-forward to")),
             },
             (EtcdRoute::Command, ..) => {
                 let args = self.inner.options.command.iter();
@@ -303,6 +292,19 @@ impl Etcd {
         self.invalidate_tls_if_rejected(&diagnosis).await;
         diagnosis
     }
+}
+
+/// Runs `attempts` concurrently, starting them `STAGGER` apart, and yields their results as they finish.
+pub(super) fn staggered<F: Future>(
+    attempts: impl Iterator<Item = F>,
+) -> FuturesUnordered<impl Future<Output = F::Output>> {
+    let delayed = attempts.zip(0..).map(|(attempt, index)| async move {
+        if index > 0 {
+            tokio::time::sleep(STAGGER * index).await;
+        }
+        attempt.await
+    });
+    delayed.collect()
 }
 
 /// Returns the error for a member that could not be connected to in time.

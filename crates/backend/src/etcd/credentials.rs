@@ -103,26 +103,16 @@ fn credentials_error(target: impl fmt::Display, reason: impl fmt::Display) -> Er
 
 /// Returns the certificate paths to try: the discovered ones first, then the known locations.
 fn candidate_paths(node: &NodeName, location: Option<&EtcdLocation>) -> Vec<[String; 3]> {
-    let discovered = location
-        .map(|location| location.certs.clone())
-        .filter(|paths| paths.iter().all(|path| !path.is_empty()));
-    let defaults = KNOWN_CERT_PATHS.map(|paths| paths.map(str::to_owned));
-    let mut all: Vec<[String; 3]> = discovered.into_iter().chain(defaults).collect();
-    for paths in &mut all {
-        for path in paths {
-            *path = path.replace("{node}", node.as_str());
-        }
-    }
-    all
+    let discovered = location.map(|location| location.certs.each_ref().map(String::as_str));
+    let all = discovered.filter(|paths| !paths.contains(&"")).into_iter().chain(KNOWN_CERT_PATHS);
+    all.map(|paths| paths.map(|path| path.replace("{node}", node.as_str()))).collect()
 }
 
 impl Credentials {
     /// Reads the credentials from local files.
     pub(super) fn from_files(files: CertFiles<'_>) -> Result<Self> {
-        let read = |path: &Path| {
-            std::fs::read(path)
-                .map_err(|error| credentials_error(path.display().to_string(), error.to_string()))
-        };
+        let read =
+            |path: &Path| std::fs::read(path).map_err(|error| credentials_error(path.display(), error));
         Ok(Self { ca: read(files.ca)?, cert: read(files.cert)?, key: Zeroizing::new(read(files.key)?) })
     }
 
@@ -157,12 +147,11 @@ impl Credentials {
 
     /// Builds a TLS client configuration for HTTP/2 from the credentials.
     pub(super) fn client_config(&self) -> Result<Arc<ClientConfig>> {
-        let certs = |pem: &[u8], target: &str| -> Result<Vec<CertificateDer<'static>>> {
-            let certs: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-            match certs {
-                Ok(certs) if !certs.is_empty() => Ok(certs),
-                _ => Err(credentials_error(target, "contains no PEM certificate")),
-            }
+        let certs = |pem: &[u8], target: &str| {
+            let certs = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>().ok();
+            certs
+                .filter(|certs| !certs.is_empty())
+                .ok_or_else(|| credentials_error(target, "contains no PEM certificate"))
         };
         let mut roots = RootCertStore::empty();
         for cert in certs(&self.ca, "etcd.ca")? {

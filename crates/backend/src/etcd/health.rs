@@ -9,7 +9,6 @@ use super::metrics::MemberMetrics;
 use super::options::EtcdRoute;
 use super::slots::with_port;
 use super::status::query_all;
-use super::view::MemberReply;
 use super::{Etcd, MemberSlot};
 use crate::clock;
 use crate::error::root_cause;
@@ -43,17 +42,7 @@ impl Etcd {
             return Err(no_certificate.clone().because(reason));
         };
         let slots = self.slots();
-        let responses = query_all(&slots, |slot| self.read_health_port(slot, port)).await;
-        let replies: Vec<MemberReply<HealthResponse>> = slots
-            .iter()
-            .zip(responses)
-            .map(|(slot, response)| MemberReply {
-                node: slot.node.clone(),
-                row: slot.row.clone(),
-                address: String::new(),
-                response,
-            })
-            .collect();
+        let replies = query_all(&slots, |slot| self.read_health_port(slot, port)).await;
         if replies.iter().all(|reply| reply.response.is_err()) {
             let reason = replies.into_iter().filter_map(|reply| reply.response.err());
             let merged = Error::merge(std::iter::once(no_certificate.clone()).chain(reason));
@@ -75,11 +64,8 @@ impl Etcd {
         }
         let port = self.location()?.health_port.filter(|_| endpoint.route != EtcdRoute::Direct)?;
         let address = with_port(&endpoint.address, port);
-        let (_, text) =
-            timeout(ROUTE_TIMEOUT, self.get_health_path(slot, endpoint.route, &address, "/metrics"))
-                .await
-                .ok()?
-                .ok()?;
+        let health_port = self.get_health_path(slot, endpoint.route, &address, "/metrics");
+        let (_, text) = timeout(ROUTE_TIMEOUT, health_port).await.ok()?.ok()?;
         MemberMetrics::parse(&text).quota
     }
 
@@ -103,9 +89,8 @@ impl Etcd {
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        Err(first_error.unwrap_or_else(|| {
-            Error::local(OP, &slot.label, "it listens only on the host's loopback interface")
-        }))
+        let reason = "it listens only on the host's loopback interface";
+        Err(first_error.unwrap_or_else(|| Error::local(OP, &slot.label, reason)))
     }
 
     async fn fetch_metrics(

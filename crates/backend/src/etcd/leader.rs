@@ -3,6 +3,7 @@
 use super::status::REQUEST_TIMEOUT;
 use super::{Etcd, MemberSlot};
 use crate::{Error, Result};
+use futures::future::join_all;
 use pitstop_domain::etcd::{HashReading, KeyspaceHash};
 use pitstop_domain::{Change, EtcdView, FailureKind, MemberRow, NodeName, Permit};
 use pitstop_etcd_api::{HashKvRequest, MoveLeaderRequest, RangeRequest};
@@ -37,9 +38,9 @@ pub(super) fn successors<'a>(view: &'a EtcdView, node: &'a NodeName) -> impl Ite
 impl Etcd {
     /// Transfers leadership off a node in every etcd cluster that it leads. Returns the names of the resulting leaders.
     pub async fn move_leader(&self, from_node: &NodeName, permit: &Permit) -> Result<String> {
-        let mut leaders = vec![self.move_cluster_leader(from_node, permit).await?];
-        for other in self.extra_clusters() {
-            leaders.push(other.move_cluster_leader(from_node, permit).await?);
+        let mut leaders = Vec::new();
+        for cluster in self.all_clusters() {
+            leaders.push(cluster.move_cluster_leader(from_node, permit).await?);
         }
         leaders.dedup();
         Ok(leaders.join(", "))
@@ -63,50 +64,43 @@ impl Etcd {
         view: &EtcdView,
         target: Option<&MemberRow>,
     ) -> Result<String> {
-        let fail = |kind: FailureKind, reason: String| {
-            Error::new(kind, "transfer etcd leadership from", from_node, reason)
-        };
+        let op = "transfer etcd leadership from";
+        let fail = |kind, reason: &str| Error::new(kind, op, from_node, reason);
         let Some(leader) = view.leader() else {
-            return Err(fail(FailureKind::Unreachable, "no leader is recognized by a majority".to_owned()));
+            return Err(fail(FailureKind::Unreachable, "no leader is recognized by a majority"));
         };
         if leader.node.as_ref() != Some(from_node) {
             return Ok(leader.label());
         }
         let Some(target) = target else {
-            return Err(fail(FailureKind::Denied, "no other healthy voting member is available".to_owned()));
+            return Err(fail(FailureKind::Denied, "no other healthy voting member is available"));
         };
         let slot = self.slot_for_member(leader).ok_or_else(|| {
-            fail(FailureKind::NotFound, format!("leader {} is not on a known node", leader.label()))
+            fail(FailureKind::NotFound, &format!("leader {} is not on a known node", leader.label()))
         })?;
         let (connection, _) = self.connection(&slot).await?;
         let request = MoveLeaderRequest { target_id: target.id };
         let transfer = async move { connection.maintenance().move_leader(request).await };
-        let response =
-            self.call_once(&slot, "transfer etcd leadership from", MOVE_LEADER_TIMEOUT, transfer).await;
+        let response = self.try_call(&slot, op, MOVE_LEADER_TIMEOUT, transfer).await;
         // What the members report is authoritative, whatever the response was.
         match (self.confirm_leader(view, target.id).await, response) {
             (true, _) => Ok(target.label()),
             (false, Err((error, _))) => Err(error),
             (false, Ok(_)) => Err(fail(
                 FailureKind::Timeout,
-                format!("members do not report {} as the leader", target.label()),
+                &format!("members do not report {} as the leader", target.label()),
             )),
         }
     }
 
     /// Polls the members until enough of them report `leader`. Returns `false` on timeout.
     async fn confirm_leader(&self, view: &EtcdView, leader: u64) -> bool {
-        let slots: Vec<Arc<MemberSlot>> = view
-            .members
-            .iter()
-            .filter(|member| member.is_responsive())
-            .filter_map(|m| self.slot_for_member(m))
-            .collect();
+        let responsive = view.members.iter().filter(|member| member.is_responsive());
+        let slots: Vec<_> = responsive.filter_map(|member| self.slot_for_member(member)).collect();
         let (time_limit, interval) = CONFIRM_TIMING;
         let polling = async {
             loop {
-                let responses =
-                    futures::future::join_all(slots.iter().map(|slot| self.fetch_member_status(slot))).await;
+                let responses = join_all(slots.iter().map(|slot| self.fetch_member_status(slot))).await;
                 let responded = responses.iter().filter(|response| response.is_ok()).count();
                 let agree =
                     responses.iter().flatten().filter(|response| response.status.leader == leader).count();
@@ -121,57 +115,43 @@ impl Etcd {
 
     /// Hashes the keyspace of this cluster and of every additional one.
     pub async fn hash_all(&self) -> Result<Vec<KeyspaceHash>> {
-        let others = self.extra_clusters();
-        let clusters = std::iter::once(self).chain(&others);
-        futures::future::join_all(clusters.map(Self::hash_kv)).await.into_iter().collect()
+        join_all(self.all_clusters().iter().map(Self::hash_kv)).await.into_iter().collect()
     }
 
     /// Hashes the keyspace on every responding voter of this cluster, at the lowest revision that they all have.
     ///
     /// This reads the whole keyspace, so use it to verify a change, not for regular polling.
     pub async fn hash_kv(&self) -> Result<KeyspaceHash> {
-        let view = self.fetch_full_view("hash the keyspace of").await?;
+        const OP: &str = "hash the keyspace of";
+        let view = self.fetch_full_view(OP).await?;
         let voters = || view.members.iter().filter(|member| !member.learner && member.is_responsive());
         let revision = voters().filter_map(|member| Some(member.status.as_ref()?.revision)).min();
-        let Some(revision) = revision else {
-            return Err(Error::unreachable("hash the keyspace of", "etcd", "no voting member is reachable"));
-        };
-        let requests = voters().filter_map(|member| Some((member, self.slot_for_member(member)?))).map(
-            |(member, slot)| async move {
-                let response = self.call_with_reconnect(
-                    &slot,
-                    "hash the keyspace of",
-                    HASH_TIMEOUT,
-                    |connection| async move {
-                        Ok(connection.maintenance().hash_kv(HashKvRequest { revision }).await?.into_inner())
-                    },
-                );
-                let response = response.await?;
-                Ok(HashReading {
-                    member: member.label(),
-                    hash: response.hash,
-                    compacted: response.compact_revision,
-                })
-            },
-        );
-        let readings: Result<Vec<HashReading>> =
-            futures::future::join_all(requests).await.into_iter().collect();
-        Ok(KeyspaceHash { revision, readings: readings? })
+        let revision =
+            revision.ok_or_else(|| Error::unreachable(OP, "etcd", "no voting member is reachable"))?;
+        let slots = voters().filter_map(|member| Some((member, self.slot_for_member(member)?)));
+        let readings = slots.map(|(member, slot)| async move {
+            let response = self.call_with_reconnect(&slot, OP, HASH_TIMEOUT, |connection| async move {
+                connection.maintenance().hash_kv(HashKvRequest { revision }).await
+            });
+            let response = response.await?.into_inner();
+            Ok(HashReading {
+                member: member.label(),
+                hash: response.hash,
+                compacted: response.compact_revision,
+            })
+        });
+        Ok(KeyspaceHash { revision, readings: join_all(readings).await.into_iter().collect::<Result<_>>()? })
     }
 
     /// Performs a linearizable read in every cluster and returns the highest latency.
     ///
     /// When reading through the node's own members, clusters without one are skipped, but at least one must exist.
     pub async fn linearizable_read(&self, node: &NodeName, via: ReadVia) -> Result<Duration> {
-        let others = self.extra_clusters();
-        let clusters = std::iter::once(self).chain(&others);
-        let latencies =
-            futures::future::join_all(clusters.map(|etcd| etcd.read_from_cluster(node, via))).await;
+        let clusters = self.all_clusters();
+        let latencies = join_all(clusters.iter().map(|etcd| etcd.read_from_cluster(node, via))).await;
         let latencies: Vec<Option<Duration>> = latencies.into_iter().collect::<Result<_, _>>()?;
-        latencies.into_iter().flatten().max().ok_or_else(|| {
-            let reason = format!("no known member on {node}");
-            Error::unreachable("read from", "etcd", reason)
-        })
+        let highest = latencies.into_iter().flatten().max();
+        highest.ok_or_else(|| Error::unreachable("read from", "etcd", format!("no known member on {node}")))
     }
 
     /// Reads one key from this cluster using `ReadIndex`, which adds no log entry, and returns the latency.

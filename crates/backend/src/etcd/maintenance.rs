@@ -1,5 +1,6 @@
 //! Reclaims space in etcd's databases and disarms the NOSPACE alarm.
 
+use super::connect::MemberConnection;
 use super::leader::successors;
 use super::{Etcd, MemberSlot};
 use crate::{Error, Result};
@@ -33,7 +34,7 @@ impl Etcd {
     /// leadership if another voter can take it. Fails without a change if the quorum cannot spare the member.
     pub async fn defragment(&self, node: &NodeName, permit: &Permit) -> Result<DatabaseSize> {
         permit.check(&Change::Defragment(format!("defragment etcd on {node}")))?;
-        let fail = |kind, reason: String| Error::new(kind, OP, node, reason);
+        let fail = |kind, reason: &str| Error::new(kind, OP, node, reason);
         let mut view = self.fetch_full_view(OP).await?;
         if view.leader().is_some_and(|leader| leader.node.as_ref() == Some(node)) {
             // Members are defragmented in name order. Prefer one that is done, else the last, to move leadership least.
@@ -43,17 +44,16 @@ impl Etcd {
                 view = self.fetch_full_view(OP).await?;
             }
         }
-        let member =
-            view.member_on(node).ok_or_else(|| fail(FailureKind::NotFound, "no such member".to_owned()))?;
-        view.check_can_block(member).map_err(|reason| fail(FailureKind::Denied, reason))?;
-        let slot = self
-            .slot_for_member(member)
-            .ok_or_else(|| fail(FailureKind::NotFound, "not on a known node".to_owned()))?;
+        let member = view.member_on(node).ok_or_else(|| fail(FailureKind::NotFound, "no such member"))?;
+        view.check_can_block(member).map_err(|reason| fail(FailureKind::Denied, &reason))?;
+        let slot = self.slot_for_member(member);
+        let slot = slot.ok_or_else(|| fail(FailureKind::NotFound, "not on a known node"))?;
         let size = |view: &EtcdView| Some(view.member_on(node)?.status.as_ref()?.db_size);
         let before = size(&view).unwrap_or_default();
-        let (connection, _) = self.connection(&slot).await?;
-        let call = async move { connection.maintenance().defragment(DefragmentRequest {}).await };
-        self.call_once(&slot, OP, DEFRAGMENT_TIMEOUT, call).await.map_err(|(error, _)| error)?;
+        let call = |connection: MemberConnection| async move {
+            connection.maintenance().defragment(DefragmentRequest {}).await
+        };
+        self.call_once(&slot, OP, DEFRAGMENT_TIMEOUT, call).await?;
         let deadline = Instant::now() + RECOVERY_TIMING.0;
         loop {
             let view = self.fetch_full_view(OP).await?;
@@ -63,10 +63,8 @@ impl Etcd {
                 return Ok(DatabaseSize { member: member.label(), before, after });
             }
             if Instant::now() >= deadline {
-                return Err(fail(
-                    FailureKind::Timeout,
-                    "defragmentation finished, but the member is not serving requests yet".to_owned(),
-                ));
+                let reason = "defragmentation finished, but the member is not serving requests yet";
+                return Err(fail(FailureKind::Timeout, reason));
             }
             sleep(RECOVERY_TIMING.1).await;
         }
@@ -78,15 +76,14 @@ impl Etcd {
         let (view, slot) = self.find_leader("compact").await?;
         let revision =
             view.leader().and_then(|leader| leader.status.as_ref()).map_or(0, |status| status.revision);
-        let (connection, _) = self.connection(&slot).await?;
-        let call = async move {
+        let call = |connection: MemberConnection| async move {
             match connection.kv().compact(CompactionRequest { revision, physical: true }).await {
                 // This revision is already compacted.
                 Err(status) if status.code() == Code::OutOfRange => Ok(()),
                 response => response.map(|_| ()),
             }
         };
-        self.call_once(&slot, "compact", COMPACT_TIMEOUT, call).await.map_err(|(error, _)| error)
+        self.call_once(&slot, "compact", COMPACT_TIMEOUT, call).await
     }
 
     /// Disarms this cluster's NOSPACE alarms and returns their number.
@@ -101,9 +98,9 @@ impl Etcd {
                 member_id: alarm.member.unwrap_or_default(),
                 alarm: AlarmType::Nospace.into(),
             };
-            let (connection, _) = self.connection(&slot).await?;
-            let call = async move { connection.maintenance().alarm(request).await };
-            self.call_once(&slot, OP, COMPACT_TIMEOUT, call).await.map_err(|(error, _)| error)?;
+            let call =
+                |connection: MemberConnection| async move { connection.maintenance().alarm(request).await };
+            self.call_once(&slot, OP, COMPACT_TIMEOUT, call).await?;
             disarmed += 1;
         }
         Ok(disarmed)
@@ -128,13 +125,8 @@ impl Etcd {
 
     async fn find_leader(&self, op: &'static str) -> Result<(EtcdView, Arc<MemberSlot>)> {
         let view = self.fetch_full_view(op).await?;
-        match view
-            .leader()
-            .filter(|leader| leader.is_responsive())
-            .and_then(|leader| self.slot_for_member(leader))
-        {
-            Some(slot) => Ok((view, slot)),
-            None => Err(Error::unreachable(op, "etcd", "no leader is reachable")),
-        }
+        let leader = view.leader().filter(|leader| leader.is_responsive());
+        let slot = leader.and_then(|leader| self.slot_for_member(leader));
+        Ok((view, slot.ok_or_else(|| Error::unreachable(op, "etcd", "no leader is reachable"))?))
     }
 }

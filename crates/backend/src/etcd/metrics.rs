@@ -93,10 +93,8 @@ impl MemberMetrics {
         }
         let failed = body.lines().filter_map(|line| line.strip_prefix("[-]"));
         let checks: Vec<String> = failed.map(|line| sanitize(line.trim())).collect();
-        self.problems.push(format!(
-            "is not ready: {}",
-            if checks.is_empty() { status.to_string() } else { checks.join(", ") }
-        ));
+        let detail = if checks.is_empty() { status.to_string() } else { checks.join(", ") };
+        self.problems.push(format!("is not ready: {detail}"));
     }
 
     /// Records that the given probe timed out.

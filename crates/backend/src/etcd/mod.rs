@@ -148,11 +148,11 @@ impl Etcd {
     /// port.
     fn new_extra_cluster(&self, location: &EtcdLocation) -> Self {
         let EtcdInner { options, dialer, hosts, kube, .. } = &*self.inner;
-        let endpoints = options.endpoints.iter();
-        let endpoints = endpoints
-            .map(|(node, address)| (node.clone(), slots::with_port(address, location.port)))
-            .collect();
-        let options = EtcdOptions { endpoints, ..options.clone() };
+        let mut options = options.clone();
+        options
+            .endpoints
+            .values_mut()
+            .for_each(|address| *address = slots::with_port(address, location.port));
         let other = Self::new(options, dialer.clone(), hosts.clone());
         other.set_discovery(Discovery::Found(location.clone()));
         match kube.get() {
@@ -168,6 +168,11 @@ impl Etcd {
 
     fn extra_clusters(&self) -> Vec<Self> {
         self.inner.extra_clusters.lock().clone()
+    }
+
+    /// Returns the client of this cluster, followed by those of the additional ones.
+    fn all_clusters(&self) -> Vec<Self> {
+        std::iter::once(self.clone()).chain(self.extra_clusters()).collect()
     }
 
     /// Returns the result of discovery, or `None` if it has not been set.

@@ -116,11 +116,8 @@ impl EtcdOptions {
                     (EtcdRoute::PortForward, transports.port_forward),
                     (EtcdRoute::Direct, self.cert_files().is_some()),
                 ];
-                let available: Vec<EtcdRoute> = candidates
-                    .into_iter()
-                    .filter(|(_, is_available)| *is_available)
-                    .map(|(route, _)| route)
-                    .collect();
+                let available: Vec<_> =
+                    candidates.into_iter().filter_map(|(route, is_on)| is_on.then_some(route)).collect();
                 if available.is_empty() {
                     return no_route(
                         "no etcd certificates or SSH access configured",

@@ -3,7 +3,7 @@
 use super::{Etcd, MemberSlot};
 use crate::{Error, Result};
 use pitstop_domain::{Change, FailureKind, MemberRow, NodeName, Permit};
-use pitstop_etcd_api::{MemberListRequest, MemberRemoveRequest};
+use pitstop_etcd_api::MemberRemoveRequest;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -16,13 +16,7 @@ const OP: &str = "remove the etcd member on";
 impl Etcd {
     /// Returns the client for the etcd cluster called `name`, which may be this one.
     pub fn cluster_by_name(&self, name: &str) -> Option<Self> {
-        if self.name() == name {
-            return Some(self.clone());
-        }
-        self.named_extra_clusters()
-            .into_iter()
-            .find(|(cluster_name, _)| cluster_name == name)
-            .map(|(_, etcd)| etcd)
+        self.all_clusters().into_iter().find(|cluster| cluster.name() == name)
     }
 
     /// Removes the member `id`, which must be on the node `lost` and must not respond. Nothing is sent until
@@ -52,30 +46,26 @@ impl Etcd {
             let reason = format!("member {id:x} is the leader, so it is not lost");
             return Err(fail(FailureKind::Denied, reason));
         }
-        let quorum = view.quorum().filter(|quorum| quorum.can_remove(member));
-        if quorum.is_none() {
-            let quorum_summary = view.quorum().map(|quorum| quorum.describe_removal(member));
-            let reason = quorum_summary.unwrap_or_else(|| "quorum status is unknown".to_owned());
+        if !view.quorum().is_some_and(|quorum| quorum.can_remove(member)) {
+            let summary = view.quorum().map(|quorum| quorum.describe_removal(member));
+            let summary = summary.unwrap_or_else(|| "quorum status is unknown".to_owned());
             return Err(fail(
                 FailureKind::Denied,
-                format!("the remaining members would have no quorum: {reason}"),
+                format!("the remaining members would have no quorum: {summary}"),
             ));
         }
         let can_serve = |row: &&MemberRow| row.id != id && !row.learner && row.health.is_healthy();
         let mut others =
             view.members.iter().filter(can_serve).filter_map(|row| Some((row, self.slot_for_member(row)?)));
         let Some((first, slot)) = others.next() else {
-            return Err(fail(
-                FailureKind::Unreachable,
-                "no other healthy voting member is reachable".to_owned(),
-            ));
+            return Err(Error::unreachable(OP, lost, "no other healthy voting member is reachable"));
         };
         // Prefer to confirm the removal with a member other than the one that handled it.
         let (witness, other) = others.next().unwrap_or_else(|| (first, Arc::clone(&slot)));
         let (connection, _) = self.connection(&slot).await?;
         before_send.await?;
         let removal = async move { connection.cluster().member_remove(MemberRemoveRequest { id }).await };
-        let response = self.call_once(&slot, OP, REMOVE_TIMEOUT, removal).await;
+        let response = self.try_call(&slot, OP, REMOVE_TIMEOUT, removal).await;
         match (self.confirm_removed(&other, id).await, response) {
             (true, _) => Ok(Some(witness.label())),
             (false, Err((error, _))) => Err(error),
@@ -90,16 +80,7 @@ impl Etcd {
     async fn confirm_removed(&self, slot: &Arc<MemberSlot>, id: u64) -> bool {
         let deadline = Instant::now() + CONFIRM_TIMING.0;
         loop {
-            let listing = self.call_with_reconnect(
-                slot,
-                "list the members of",
-                super::status::REQUEST_TIMEOUT,
-                |connection| async move {
-                    let request = MemberListRequest { linearizable: false };
-                    Ok(connection.cluster().member_list(request).await?.into_inner())
-                },
-            );
-            if listing.await.is_ok_and(|list| !list.members.iter().any(|member| member.id == id)) {
+            if self.list_members(slot).await.is_ok_and(|list| list.iter().all(|member| member.id != id)) {
                 return true;
             }
             if Instant::now() >= deadline {

@@ -76,16 +76,9 @@ pub(super) fn slot_specs<'a>(
     for (index, address) in external.iter().enumerate().filter(|_| options.endpoints.is_empty()) {
         let row = control_planes.get(index % control_planes.len().max(1)).copied();
         let to_endpoint = |route: &EtcdRoute| MemberEndpoint { route: *route, address: address.clone() };
-        let endpoints = routes
-            .iter()
-            .filter(|route| **route != EtcdRoute::PortForward || routes.len() == 1)
-            .map(to_endpoint);
-        specs.push(SlotSpec {
-            name: NodeName(address.clone().into()),
-            row,
-            endpoints: endpoints.collect(),
-            pod: None,
-        });
+        let usable = routes.iter().filter(|route| **route != EtcdRoute::PortForward || routes.len() == 1);
+        let endpoints = usable.map(to_endpoint).collect();
+        specs.push(SlotSpec { name: address.as_str().into(), row, endpoints, pod: None });
     }
     specs
 }

@@ -1,9 +1,9 @@
 //! Takes etcd snapshots. A snapshot is streamed from one member, synced, read back and verified before it gets its
 //! final name.
 
-use super::connect::MemberConnection;
 use super::{Etcd, MemberSlot, fault};
 use crate::clock;
+use crate::error::cancellable;
 use crate::store::part::PartFile;
 use crate::store::verify::{SnapshotVerifier, TRAILER_LEN};
 use crate::store::{MemberMeta, SnapshotFile, SnapshotMeta, format_file_timestamp};
@@ -12,6 +12,7 @@ use pitstop_domain::etcd::Alarm;
 use pitstop_domain::{Change, EtcdView, FailureKind, MemberRow, NodeName, Permit};
 use pitstop_etcd_api::{SnapshotRequest, SnapshotResponse};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -39,10 +40,13 @@ impl Etcd {
         permit: &Permit,
     ) -> Result<SnapshotFile> {
         permit.check(&Change::File("store an etcd snapshot".to_owned()))?;
-        match cancel.run_until_cancelled(self.download_snapshot(not_from, dir, progress)).await {
-            Some(result) => result,
-            None => Err(Error::new(FailureKind::Cancelled, OP, "etcd", "cancelled")),
-        }
+        cancellable(cancel, OP, "etcd", self.download_snapshot(not_from, dir, progress)).await
+    }
+
+    /// Starts streaming a member's database.
+    pub(super) async fn open_snapshot(&self, slot: &Arc<MemberSlot>) -> Result<Streaming<SnapshotResponse>> {
+        let mut client = self.connection(slot).await?.0.maintenance();
+        Ok(with_idle_timeout(slot, client.snapshot(SnapshotRequest {})).await?.into_inner())
     }
 
     async fn download_snapshot(
@@ -62,11 +66,10 @@ impl Etcd {
         let name = format!("etcd-{cluster_id:016x}-{}.db", format_file_timestamp(taken));
         let mut part =
             PartFile::create_with_verifier(dir, &name, Box::new(SnapshotVerifier::default())).await?;
-        let (connection, _) = self.connection(&slot).await?;
-        receive_snapshot(&connection, &slot, &mut part, progress).await?;
+        receive_snapshot(self.open_snapshot(&slot).await?, &slot, &mut part, progress).await?;
         let written = part.close().await?;
         let sha256 = written.verdict.clone().map_err(|reason| {
-            invalid_snapshot_error(&slot, format!("received an invalid snapshot: {reason}"))
+            Error::unexpected(OP, &slot.label, format!("received an invalid snapshot: {reason}"))
         })?;
         let describe = |size, sha256| SnapshotMeta {
             cluster_id: format!("{cluster_id:016x}"),
@@ -96,22 +99,15 @@ fn to_member_meta(member: &MemberRow) -> MemberMeta {
     }
 }
 
-fn invalid_snapshot_error(slot: &MemberSlot, reason: String) -> Error {
-    Error::unexpected(OP, &slot.label, reason)
-}
-
 /// Streams a snapshot into `part` and checks its length.
 ///
 /// The digest is verified later, when the file is read back, so a single pass covers both the network and the disk.
 async fn receive_snapshot(
-    connection: &MemberConnection,
+    mut stream: Streaming<SnapshotResponse>,
     slot: &MemberSlot,
     part: &mut PartFile,
     progress: impl Fn(u64, u64),
 ) -> Result<()> {
-    let mut client = connection.maintenance();
-    let opened = with_idle_timeout(slot, client.snapshot(SnapshotRequest {})).await?;
-    let mut stream: Streaming<SnapshotResponse> = opened.into_inner();
     let mut announced = None;
     while let Some(message) = with_idle_timeout(slot, stream.message()).await? {
         let remaining = message.remaining_bytes.saturating_add(message.blob.len() as u64);
@@ -126,7 +122,7 @@ async fn receive_snapshot(
     if part.size() == expected {
         return Ok(());
     }
-    Err(invalid_snapshot_error(slot, format!("received {} bytes, expected {expected}", part.size())))
+    Err(Error::unexpected(OP, &slot.label, format!("received {} bytes, expected {expected}", part.size())))
 }
 
 /// Awaits one step of a snapshot stream. On timeout, drops the member's connection and fails.

@@ -38,7 +38,7 @@ impl Etcd {
     /// cannot update a mirror pod while etcd is full.
     pub async fn clusters(&self) -> Result<Vec<EtcdCluster>> {
         let mut clusters = Vec::new();
-        for client in std::iter::once(self.clone()).chain(self.extra_clusters()) {
+        for client in self.all_clusters() {
             let mut view =
                 EtcdView { name: client.name(), ..client.fetch_full_view("get the status of").await? };
             join_all(view.members.iter_mut().map(|member| client.refresh_quota(member))).await;
@@ -102,10 +102,8 @@ impl EtcdCluster {
         let fail = |why: &str| Error::local("inspect the disk of", member.label(), why);
         let hosts = self.client.inner.hosts.as_ref().ok_or_else(|| fail("SSH is disabled"))?;
         // The slot of an external member holds the node that it is reached through, not its own host.
-        let node = self
-            .client
-            .slot_for_member(member)
-            .and_then(|slot| slot.row.clone().filter(|row| row.name == slot.node));
+        let slot = self.client.slot_for_member(member);
+        let node = slot.and_then(|slot| slot.row.clone().filter(|row| row.name == slot.node));
         let node = node.ok_or_else(|| fail("its host is not a node"))?;
         let place = self.client.location().ok_or_else(|| fail("its data directory is unknown"))?;
         Ok((hosts, node, place.data_dir))

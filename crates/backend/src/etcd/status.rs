@@ -1,6 +1,6 @@
 //! Fetches the status of all etcd members concurrently, with a separate timeout for each request.
 
-use super::connect::connect_timeout_error;
+use super::connect::{MemberConnection, connect_timeout_error};
 use super::options::EtcdRoute;
 use super::view::{MemberReply, MemberResponse};
 use super::{Etcd, MemberSlot};
@@ -10,8 +10,8 @@ use futures::FutureExt as _;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use pitstop_domain::etcd::{EtcdUpdate, parse_version};
 use pitstop_domain::text::sanitize;
-use pitstop_domain::{EtcdView, FailureKind, Liveness, MemberStatus};
-use pitstop_etcd_api::{MemberListRequest, StatusRequest, StatusResponse};
+use pitstop_domain::{EtcdView, Failure, FailureKind, Liveness, MemberHealth, MemberStatus, Stamp};
+use pitstop_etcd_api::{Member, MemberListRequest, StatusRequest, StatusResponse};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,16 +31,11 @@ impl Etcd {
     /// respond stays in the view with its last known status. Fails only if no member has ever responded or there is no
     /// route to etcd.
     pub async fn fetch_status(&self) -> Result<EtcdView> {
-        let (own, others) = futures::join!(self.fetch_cluster_view(), async {
-            let others = self.extra_clusters();
-            let fetches = others.iter().map(|other| async move { (other, other.fetch_cluster_view().await) });
-            let views = futures::future::join_all(fetches).await;
-            views.into_iter().map(|(other, view)| other.named_view(view)).collect::<Vec<_>>()
-        });
-        let mut view = own?;
-        view.name = self.name();
-        view.others = others;
-        Ok(view)
+        let others = self.extra_clusters();
+        let others =
+            others.iter().map(|other| async move { other.named_view(other.fetch_cluster_view().await) });
+        let (own, others) = futures::join!(self.fetch_cluster_view(), futures::future::join_all(others));
+        Ok(EtcdView { name: self.name(), others, ..own? })
     }
 
     /// Labels the view of an additional cluster with its name. An error becomes an empty view that records the reason.
@@ -82,12 +77,6 @@ impl Etcd {
             };
         }
         let replies = query_all(&slots, |slot| self.query_member(slot)).await;
-        let locations =
-            slots.iter().map(|slot| (slot.node.clone(), slot.row.clone(), slot.address().to_owned()));
-        let replies: Vec<MemberReply> = locations
-            .zip(replies)
-            .map(|((node, row, address), response)| MemberReply { node, row, address, response })
-            .collect();
         let (access, tried) = describe_routes(&routes, &slots);
         let mut view = self.lock_cache().build_view(&replies, &access, clock::now())?;
         view.tried = tried;
@@ -110,14 +99,17 @@ impl Etcd {
 
     async fn query_member(&self, slot: &Arc<MemberSlot>) -> Result<MemberResponse> {
         let status = self.fetch_member_status(slot).await?;
-        let list = self
-            .call_with_reconnect(slot, "list the members of", REQUEST_TIMEOUT, |connection| async move {
-                let request = MemberListRequest { linearizable: false };
-                Ok(connection.cluster().member_list(request).await?.into_inner())
-            })
-            .await;
         // Learners do not serve the member list.
-        Ok(MemberResponse { members: list.ok().map(|list| list.members), ..status })
+        Ok(MemberResponse { members: self.list_members(slot).await.ok(), ..status })
+    }
+
+    /// Fetches the member list as one member sees it, which needs no quorum.
+    pub(super) async fn list_members(&self, slot: &Arc<MemberSlot>) -> Result<Vec<Member>> {
+        let list = |connection: MemberConnection| async move {
+            let request = MemberListRequest { linearizable: false };
+            Ok(connection.cluster().member_list(request).await?.into_inner().members)
+        };
+        self.call_with_reconnect(slot, "list the members of", REQUEST_TIMEOUT, list).await
     }
 
     /// Fetches one member's status, without the member list.
@@ -143,24 +135,23 @@ impl Etcd {
     }
 }
 
-/// Runs `query` on all slots concurrently and returns the results in slot order.
+/// Runs `query` on all slots concurrently and returns the replies in slot order.
 ///
 /// After the first success, the rest get `STRAGGLER_TIMEOUT` so that a host that is down does not hold up the others.
-pub(super) async fn query_all<'a, T, F>(
+pub(super) async fn query_all<'a, T, F: Future<Output = Result<T>>>(
     slots: &'a [Arc<MemberSlot>],
     query: impl Fn(&'a Arc<MemberSlot>) -> F,
-) -> Vec<Result<T>>
-where
-    F: Future<Output = Result<T>>,
-{
-    let mut results: Vec<Result<T>> =
-        slots.iter().map(|slot| Err(connect_timeout_error(slot, STRAGGLER_TIMEOUT))).collect();
-    let mut pending: FuturesUnordered<_> = slots
-        .iter()
-        .map(&query)
-        .enumerate()
-        .map(|(index, pending)| pending.map(move |response| (index, response)))
-        .collect();
+) -> Vec<MemberReply<T>> {
+    let no_reply = |slot: &Arc<MemberSlot>| MemberReply {
+        node: slot.node.clone(),
+        row: slot.row.clone(),
+        address: slot.address().to_owned(),
+        response: Err(connect_timeout_error(slot, STRAGGLER_TIMEOUT)),
+    };
+    let mut replies: Vec<_> = slots.iter().map(no_reply).collect();
+    let queries = slots.iter().map(&query).enumerate();
+    let mut pending: FuturesUnordered<_> =
+        queries.map(|(index, query)| query.map(move |response| (index, response))).collect();
     let mut deadline: Option<Instant> = None;
     while let Some((index, response)) = match deadline {
         None => pending.next().await,
@@ -169,9 +160,9 @@ where
         if response.is_ok() {
             deadline.get_or_insert_with(|| Instant::now() + STRAGGLER_TIMEOUT);
         }
-        results[index] = response;
+        replies[index].response = response;
     }
-    results
+    replies
 }
 
 /// Returns the routes in use and the failed connection attempts, for display.
@@ -230,20 +221,15 @@ pub fn observe_etcd(etcd: Etcd, period: Duration, cancel: CancellationToken) -> 
                 ticks.tick().await;
                 let result = etcd.fetch_status().await;
                 let current_hosts = etcd.hosts();
-                if current_hosts != hosts {
-                    hosts.clone_from(&current_hosts);
-                    if sender.send(EtcdUpdate::Hosts(current_hosts)).await.is_err() {
+                let has_new_hosts = std::mem::replace(&mut hosts, current_hosts) != hosts;
+                let new_hosts = has_new_hosts.then(|| EtcdUpdate::Hosts(hosts.clone()));
+                let liveness = EtcdUpdate::Liveness(liveness_of(&result, &mut last_seen));
+                for update in
+                    [new_hosts, result.ok().map(EtcdUpdate::View), Some(liveness)].into_iter().flatten()
+                {
+                    if sender.send(update).await.is_err() {
                         return;
                     }
-                }
-                let liveness = liveness_of(&result, &mut last_seen);
-                if let Ok(view) = result
-                    && sender.send(EtcdUpdate::View(view)).await.is_err()
-                {
-                    return;
-                }
-                if sender.send(EtcdUpdate::Liveness(liveness)).await.is_err() {
-                    return;
                 }
             }
         };
@@ -256,29 +242,23 @@ pub fn observe_etcd(etcd: Etcd, period: Duration, cancel: CancellationToken) -> 
     receiver
 }
 
-fn liveness_of(result: &Result<EtcdView>, last_seen: &mut Option<pitstop_domain::time::Stamp>) -> Liveness {
+fn liveness_of(result: &Result<EtcdView>, last_seen: &mut Option<Stamp>) -> Liveness {
     match result {
         Err(error) if error.kind == FailureKind::Local => Liveness::Absent(error.to_failure().to_line()),
         Err(error) if error.kind == FailureKind::NotFound && last_seen.is_none() => Liveness::Connecting,
         Err(error) => Liveness::Failing { last: *last_seen, report: error.to_failure() },
         Ok(view) => {
-            let newest = view
-                .members
-                .iter()
-                .filter(|member| member.is_responsive())
-                .filter_map(|member| Some(member.status.as_ref()?.at))
-                .max();
-            if let Some(timestamp) = newest {
+            let responsive = view.members.iter().filter(|member| member.is_responsive());
+            if let Some(timestamp) = responsive.filter_map(|member| Some(member.status.as_ref()?.at)).max() {
                 *last_seen = Some(timestamp);
                 return Liveness::Live(timestamp);
             }
             let first_failure = view.members.iter().find_map(|member| match &member.health {
-                pitstop_domain::etcd::MemberHealth::Silent(failure) => Some(failure.clone()),
+                MemberHealth::Silent(failure) => Some(failure.clone()),
                 _ => None,
             });
-            let failure = first_failure.unwrap_or_else(|| {
-                pitstop_domain::failure::Failure::new(FailureKind::Unreachable, "no etcd member is reachable")
-            });
+            let failure = first_failure
+                .unwrap_or_else(|| Failure::new(FailureKind::Unreachable, "no etcd member is reachable"));
             Liveness::Failing { last: *last_seen, report: failure }
         }
     }

@@ -9,7 +9,6 @@ use futures::future::join_all;
 use pitstop_domain::etcd::stored::StoredMembers;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{EtcdView, FailureKind};
-use pitstop_etcd_api::SnapshotRequest;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -38,9 +37,7 @@ impl Etcd {
 
     async fn read_stored_members(&self, slot: &Arc<MemberSlot>) -> Result<StoredMembers> {
         let fail = |reason: &str| Error::unexpected(OP, &slot.label, reason);
-        let (connection, _) = self.connection(slot).await?;
-        let mut client = connection.maintenance();
-        let mut stream = with_idle_timeout(slot, client.snapshot(SnapshotRequest {})).await?.into_inner();
+        let mut stream = self.open_snapshot(slot).await?;
         let mut pages = MemberScanner::default();
         while let Some(message) = with_idle_timeout(slot, stream.message()).await? {
             if let Some(members) = pages.feed(&message.blob).map_err(fail)? {

@@ -2,10 +2,10 @@
 //! provides credentials. They are kept only in memory.
 
 use super::Etcd;
-use super::connect::STAGGER;
+use super::connect::staggered;
 use super::credentials::Credentials;
 use crate::{Error, Hosts, Result};
-use futures::stream::{FuturesUnordered, StreamExt as _};
+use futures::stream::StreamExt as _;
 use pitstop_domain::{FailureKind, NodeRow};
 use rustls::ClientConfig;
 use std::sync::Arc;
@@ -65,19 +65,8 @@ impl Etcd {
     async fn fetch_credentials(&self, hosts: &Hosts) -> Result<Credentials> {
         let location = self.location();
         let rows: Vec<NodeRow> = self.slots().iter().filter_map(|slot| slot.row.clone()).collect();
-        let mut attempts: FuturesUnordered<_> = rows
-            .iter()
-            .zip(0..)
-            .map(|(row, index)| {
-                let location = location.as_ref();
-                async move {
-                    if index > 0 {
-                        tokio::time::sleep(STAGGER * index).await;
-                    }
-                    Credentials::from_host(hosts, row, location).await
-                }
-            })
-            .collect();
+        let mut attempts =
+            staggered(rows.iter().map(|row| Credentials::from_host(hosts, row, location.as_ref())));
         let mut failed = Vec::new();
         let first_success = async {
             while let Some(result) = attempts.next().await {

@@ -49,38 +49,31 @@ impl MemberCache {
         if self.members.is_empty() {
             return Err(no_members_error(replies));
         }
-        let responses: BTreeMap<u64, &MemberResponse> = replies
-            .iter()
-            .filter_map(|reply| reply.response.as_ref().ok())
-            .filter(|response| Some(response.cluster_id) == self.cluster_id)
-            .map(|response| (response.member_id, response))
-            .collect();
+        let responses = replies.iter().filter_map(|reply| reply.response.as_ref().ok());
+        let responses = responses.filter(|response| Some(response.cluster_id) == self.cluster_id);
+        let responses: BTreeMap<_, _> = responses.map(|response| (response.member_id, response)).collect();
         let latest_index = responses.values().map(|response| response.status.index).max();
         let known: BTreeSet<u64> = self.members.iter().map(|member| member.id).collect();
         self.statuses.retain(|id, _| known.contains(id));
         self.nodes.retain(|id, _| known.contains(id));
         self.locate_unreachable_members(replies);
-        let mut rows: Vec<MemberRow> = self
-            .members
-            .iter()
-            .map(|member| {
-                let response = responses.get(&member.id).copied();
-                let node = self.nodes.get(&member.id).cloned();
-                let health = member_health(member, response, node.as_ref(), replies);
-                MemberRow {
-                    id: member.id,
-                    name: sanitize(&member.name),
-                    node,
-                    learner: response.map_or(member.is_learner, |response| response.learner),
-                    health,
-                    status: self.statuses.get(&member.id).cloned(),
-                    lag: response
-                        .zip(latest_index)
-                        .map(|(response, latest_index)| latest_index.saturating_sub(response.status.applied)),
-                    peer_urls: member.peer_ur_ls.iter().map(|url| sanitize(url)).collect(),
-                }
-            })
-            .collect();
+        let to_row = |member: &Member| {
+            let response = responses.get(&member.id).copied();
+            let node = self.nodes.get(&member.id).cloned();
+            let health = member_health(member, response, node.as_ref(), replies);
+            MemberRow {
+                id: member.id,
+                name: sanitize(&member.name),
+                node,
+                learner: response.map_or(member.is_learner, |response| response.learner),
+                health,
+                status: self.statuses.get(&member.id).cloned(),
+                lag: response
+                    .and_then(|response| Some(latest_index?.saturating_sub(response.status.applied))),
+                peer_urls: member.peer_ur_ls.iter().map(|url| sanitize(url)).collect(),
+            }
+        };
+        let mut rows: Vec<MemberRow> = self.members.iter().map(to_row).collect();
         rows.sort_by(|a, b| (&a.node, &a.name, a.id).cmp(&(&b.node, &b.name, b.id)));
         Ok(EtcdView {
             at: now,
@@ -100,10 +93,8 @@ impl MemberCache {
         let clusters = group_nodes_by(&responses, |response| Some(response.cluster_id));
         if clusters.len() > 1 {
             let parts = clusters.iter().map(|(id, nodes)| format!("{} in {id:x}", nodes.join(", ")));
-            conflicts.push(format!(
-                "members belong to different clusters: {}",
-                parts.collect::<Vec<_>>().join("; ")
-            ));
+            let parts: Vec<_> = parts.collect();
+            conflicts.push(format!("members belong to different clusters: {}", parts.join("; ")));
         }
         let (majority_id, count) = clusters.first().map(|(id, nodes)| (*id, nodes.len()))?;
         let cluster_id = match self.cluster_id {
@@ -159,15 +150,9 @@ impl MemberCache {
             let is_unassigned = |reply: &&MemberReply| {
                 reply.response.is_err() && !self.nodes.values().any(|node| *node == reply.node)
             };
-            let by_name = replies
-                .iter()
-                .filter(is_unassigned)
-                .find(|reply| is_named_after(member, reply.node.as_str()));
-            let by_address: Vec<&MemberReply> = replies
-                .iter()
-                .filter(is_unassigned)
-                .filter(|reply| advertises_address(member, reply))
-                .collect();
+            let unassigned = || replies.iter().filter(is_unassigned);
+            let by_name = unassigned().find(|reply| is_named_after(member, reply.node.as_str()));
+            let by_address: Vec<_> = unassigned().filter(|reply| advertises_address(member, reply)).collect();
             let only = if let [only] = by_address[..] { Some(only) } else { None };
             if let Some(reply) = by_name.or(only) {
                 self.nodes.insert(member.id, reply.node.clone());

@@ -5,11 +5,11 @@ use super::exec::OutputChunk;
 use super::tar::{self, TarValidator};
 use super::{CommandOutput, HostTarget, Hosts};
 use crate::clock;
-use crate::store::part::{PartFile, hex};
+use crate::error::cancellable;
+use crate::store::part::PartFile;
 use crate::store::{ArchiveFile, ArchiveMeta, format_file_timestamp, sanitize_file_name};
 use crate::{Error, Result};
 use pitstop_domain::{Change, FailureKind, NodeRow, Permit};
-use ring::digest::{Context, SHA256};
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -54,10 +54,7 @@ impl Hosts {
         permit: &Permit,
     ) -> Result<ArchiveFile> {
         permit.check(&Change::File(format!("archive files on {}", node.name)))?;
-        match cancel.run_until_cancelled(self.download_archive(node, contents, dir, progress)).await {
-            Some(result) => result,
-            None => Err(Error::new(FailureKind::Cancelled, OP, &node.name, "cancelled")),
-        }
+        cancellable(cancel, OP, &node.name, self.download_archive(node, contents, dir, progress)).await
     }
 
     /// Returns the size in bytes of kubeadm's old backups, which archives exclude. Returns `None` if there are none or
@@ -82,21 +79,16 @@ impl Hosts {
         let boot_id = self.read_boot_id(&target).await?;
         let paths = self.existing_paths(&target, &contents.paths).await?;
         let subject = sanitize_file_name(&paths.first().copied().unwrap_or("files").replace('/', "-"));
-        let name = format!(
-            "{}-{subject}-{}.tar",
-            sanitize_file_name(node.name.as_str()),
-            format_file_timestamp(taken)
-        );
+        let (host, stamp) = (sanitize_file_name(node.name.as_str()), format_file_timestamp(taken));
+        let name = format!("{host}-{subject}-{stamp}.tar");
         let mut part = PartFile::create(dir, &name).await?;
-        let (mut check, mut hash) = (TarValidator::default(), Context::new(&SHA256));
+        let mut check = TarValidator::default();
         for (name, text) in &contents.objects {
             let entry = tar::encode_entry(name, text.as_bytes(), taken.0 / 1000);
             check.update(&entry);
-            hash.update(&entry);
             part.write(&entry).await?;
         }
-        let sink = Sink { part: &mut part, check: &mut check, hash: &mut hash };
-        self.stream_tar(&target, &paths, sink, progress).await?;
+        self.stream_tar(&target, &paths, (&mut part, &mut check), progress).await?;
         let fail = |reason: String| Error::unexpected(OP, target.label(), reason);
         let (entries, files) = check.finish().map_err(fail)?;
         let objects = contents.objects.iter().map(|(name, _)| name.clone());
@@ -111,7 +103,7 @@ impl Hosts {
             taken,
             sealed: None,
         };
-        let (path, meta) = part.finish(hex(hash.finish().as_ref()), describe).await?;
+        let (path, meta) = part.commit(describe).await?;
         Ok(ArchiveFile { path, meta })
     }
 
@@ -132,12 +124,12 @@ impl Hosts {
         if existing.is_empty() { Err(output.to_error(&argv, target)) } else { Ok(existing) }
     }
 
-    /// Runs `tar` on the host and streams its output into `sink`.
+    /// Runs `tar` on the host and streams its output into the file and the validator.
     async fn stream_tar(
         &self,
         target: &HostTarget,
         paths: &[&str],
-        sink: Sink<'_>,
+        (part, check): (&mut PartFile, &mut TarValidator),
         progress: impl Fn(u64) + Send + Sync,
     ) -> Result<()> {
         let tar = [&["tar", "-C", "/", EXCLUDE_KUBEADM_BACKUPS, "-cf", "-", "--"], paths].concat();
@@ -152,10 +144,9 @@ impl Hosts {
             };
             match chunk {
                 Some(OutputChunk::Stdout(data)) => {
-                    sink.check.update(&data);
-                    sink.hash.update(&data);
-                    sink.part.write(&data).await?;
-                    progress(sink.part.size());
+                    check.update(&data);
+                    part.write(&data).await?;
+                    progress(part.size());
                 }
                 Some(OutputChunk::Stderr(data)) if errors.len() < 64 * 1024 => {
                     errors.extend_from_slice(&data);
@@ -171,11 +162,4 @@ impl Hosts {
         let output = CommandOutput { stdout: String::new(), stderr, status: running.status(), signal: None };
         Err(output.to_error(&argv, target))
     }
-}
-
-/// The destinations of archive data: the file, the tar validator and the checksum.
-struct Sink<'a> {
-    part: &'a mut PartFile,
-    check: &'a mut TarValidator,
-    hash: &'a mut Context,
 }

@@ -44,12 +44,12 @@ pub(super) async fn authenticate(
         login.notes.push("no key files".to_owned());
     }
     let mut agent = connect_agent(hop, &mut login.notes).await;
-    let (configured, others): (Vec<_>, Vec<_>) = match &mut agent {
+    let identities = match &mut agent {
         Some(agent) => list_identities(agent, &mut login.notes).await,
         None => Vec::new(),
-    }
-    .into_iter()
-    .partition(|identity| files.iter().any(|file| matches_key_file(identity, file)));
+    };
+    let is_configured = |identity: &_| files.iter().any(|file| matches_key_file(identity, file));
+    let (configured, others): (Vec<_>, Vec<_>) = identities.into_iter().partition(is_configured);
     if let Some(agent) = &mut agent
         && login.try_agent_keys(agent, &configured).await
     {
@@ -71,10 +71,8 @@ pub(super) async fn authenticate(
     {
         return Ok(());
     }
-    for file in files
-        .iter()
-        .filter(|file| matches!(file.private, Err(KeyUnavailable::Encrypted)) && !is_in_agent(file))
-    {
+    let is_locked = |file: &&KeyFile| matches!(file.private, Err(KeyUnavailable::Encrypted));
+    for file in files.iter().filter(is_locked).filter(|file| !is_in_agent(file)) {
         prompts.add(SshPrompt::Passphrase(file.path.display().to_string()));
     }
     Err(authentication_error(&login, hop))
@@ -85,7 +83,6 @@ fn matches_key_file(identity: &AgentIdentity, file: &KeyFile) -> bool {
 }
 
 fn authentication_error(login: &SshLogin<'_>, hop: &Hop) -> Error {
-    let notes = &login.notes;
     let (message, hint) = if login.needs_second_factor {
         (
             format!("public key authentication alone is not sufficient for {}", hop.user),
@@ -98,10 +95,8 @@ fn authentication_error(login: &SshLogin<'_>, hop: &Hop) -> Error {
              ssh.identity_files",
         )
     };
-    let mut error =
-        Error::new(FailureKind::Unauthorized, "log in to", hop.target.label(), message).hint(hint);
-    error.causes = notes.iter().map(|note| pitstop_domain::text::sanitize(note)).collect();
-    error
+    let error = Error::new(FailureKind::Unauthorized, "log in to", hop.target.label(), message).hint(hint);
+    login.notes.iter().fold(error, Error::because)
 }
 
 /// The state of one authentication exchange.
@@ -118,33 +113,44 @@ struct SshLogin<'a> {
 }
 
 impl SshLogin<'_> {
-    /// Counts an attempt. Returns `false` if no more attempts are allowed.
-    fn begin_attempt(&mut self, key_label: &str) -> bool {
+    /// Records why a key was not used or not accepted.
+    fn note(&mut self, key_label: &str, reason: &str) {
+        self.notes.push(format!("{key_label}: {reason}"));
+    }
+
+    /// Counts an attempt and returns its signature hash: SHA-2 for RSA and none for other keys. The outer `None` means
+    /// that the key cannot be offered, because the host supports only SHA-1 or no more attempts are allowed.
+    async fn begin_attempt(&mut self, algorithm: &Algorithm, key_label: &str) -> Option<Option<HashAlg>> {
+        let mut hash = None;
+        if matches!(algorithm, Algorithm::Rsa { .. }) {
+            // The host may not advertise its hashes. OpenSSH has supported SHA-256 since 7.2.
+            hash =
+                self.handle.best_supported_rsa_hash().await.ok().flatten().unwrap_or(Some(HashAlg::Sha256));
+            if hash.is_none() {
+                self.note(key_label, "the host accepts RSA only with SHA-1, which pitstop does not support");
+                return None;
+            }
+        }
         if self.is_finished || self.attempts >= MAX_ATTEMPTS {
-            self.notes
-                .push(format!("{key_label}: not offered, {} keys were already rejected", self.attempts));
-            return false;
+            self.note(key_label, &format!("not offered, {} keys were already rejected", self.attempts));
+            return None;
         }
         self.attempts += 1;
-        true
+        Some(hash)
     }
 
     async fn try_agent_keys(&mut self, agent: &mut Agent, identities: &[AgentIdentity]) -> bool {
         for identity in identities {
             let public = identity.public_key();
             let key_label = format!("agent key {}", fingerprint(&public));
-            let Some(hash) = self.select_hash(&public.algorithm(), &key_label).await else { continue };
-            if !self.begin_attempt(&key_label) {
-                continue;
-            }
+            let Some(hash) = self.begin_attempt(&public.algorithm(), &key_label).await else { continue };
             let result = match identity {
                 AgentIdentity::PublicKey { key, .. } => {
                     self.handle.authenticate_publickey_with(self.user, key.clone(), hash, agent).await
                 }
                 AgentIdentity::Certificate { certificate, .. } => {
-                    self.handle
-                        .authenticate_certificate_with(self.user, certificate.clone(), hash, agent)
-                        .await
+                    let certificate = certificate.clone();
+                    self.handle.authenticate_certificate_with(self.user, certificate, hash, agent).await
                 }
             };
             if self.record_result(&key_label, result.map_err(|error| error.to_string())) {
@@ -167,10 +173,7 @@ impl SshLogin<'_> {
                 self.notes.push(format!("{key_label}: the certificate has expired; renew it"));
                 continue;
             }
-            let Some(hash) = self.select_hash(&public.algorithm(), &key_label).await else { continue };
-            if !self.begin_attempt(&key_label) {
-                continue;
-            }
+            let Some(hash) = self.begin_attempt(&public.algorithm(), &key_label).await else { continue };
             let result = self
                 .handle
                 .authenticate_certificate_with(self.user, certificate.clone(), hash, &mut signer)
@@ -186,45 +189,20 @@ impl SshLogin<'_> {
         let key_label = file.path.display().to_string();
         let key = match &file.private {
             Ok(key) => Arc::clone(key),
-            Err(KeyUnavailable::Encrypted) => {
-                self.notes.push(format!("{key_label}: requires a passphrase"));
-                return false;
-            }
-            Err(KeyUnavailable::PublicOnly) => {
-                self.notes.push(format!("{key_label}: public key only, and no agent has the private key"));
-                return false;
-            }
-            Err(KeyUnavailable::Invalid(reason)) => {
-                self.notes.push(format!("{key_label}: {reason}"));
+            Err(unavailable) => {
+                let reason = match unavailable {
+                    KeyUnavailable::Encrypted => "requires a passphrase",
+                    KeyUnavailable::PublicOnly => "public key only, and no agent has the private key",
+                    KeyUnavailable::Invalid(reason) => reason,
+                };
+                self.note(&key_label, reason);
                 return false;
             }
         };
-        let Some(hash) = self.select_hash(&key.algorithm(), &key_label).await else { return false };
-        if !self.begin_attempt(&key_label) {
-            return false;
-        }
+        let Some(hash) = self.begin_attempt(&key.algorithm(), &key_label).await else { return false };
         let result =
             self.handle.authenticate_publickey(self.user, PrivateKeyWithHashAlg::new(key, hash)).await;
         self.record_result(&key_label, result.map_err(|error| error.to_string()))
-    }
-
-    /// Selects the signature hash: SHA-2 for RSA and none for other keys. The outer `None` means that the host supports
-    /// only SHA-1.
-    async fn select_hash(&mut self, algorithm: &Algorithm, key_label: &str) -> Option<Option<HashAlg>> {
-        if !matches!(algorithm, Algorithm::Rsa { .. }) {
-            return Some(None);
-        }
-        match self.handle.best_supported_rsa_hash().await {
-            Ok(Some(None)) => {
-                self.notes.push(format!(
-                    "{key_label}: the host accepts RSA only with SHA-1, which pitstop does not support"
-                ));
-                None
-            }
-            Ok(Some(hash)) => Some(hash),
-            // The host does not advertise its hashes. OpenSSH has supported this one since 7.2.
-            Ok(None) | Err(_) => Some(Some(HashAlg::Sha256)),
-        }
     }
 
     /// Returns whether the attempt succeeded, and records the reason if it did not.
@@ -232,8 +210,7 @@ impl SshLogin<'_> {
         match result {
             Ok(AuthResult::Success) => return true,
             Ok(AuthResult::Failure { partial_success: true, .. }) => {
-                self.notes
-                    .push(format!("{key_label}: accepted, but the host requires further authentication"));
+                self.note(key_label, "accepted, but the host requires further authentication");
                 (self.is_finished, self.needs_second_factor) = (true, true);
             }
             Ok(AuthResult::Failure { .. }) => self.notes.push(format!("{key_label}: rejected")),
@@ -276,13 +253,12 @@ impl Signer for CertificateSigner<'_> {
                 return signed.map_err(|_| SigningError("the agent failed to sign"));
             }
         };
-        let signature: Signature = match key.key_data() {
+        let signature: Result<Signature, _> = match key.key_data() {
             // An RSA key signs with the negotiated hash.
-            KeypairData::Rsa(key) => {
-                (key, hash).try_sign(&to_sign).map_err(|_| SigningError("signing with the key failed"))?
-            }
-            _ => key.try_sign(&to_sign).map_err(|_| SigningError("signing with the key failed"))?,
+            KeypairData::Rsa(key) => (key, hash).try_sign(&to_sign),
+            _ => key.try_sign(&to_sign),
         };
+        let signature = signature.map_err(|_| SigningError("signing with the key failed"))?;
         // The signature is an RFC 4251 string that contains two strings: the algorithm name and the signature bytes.
         let (name, value) = (signature.algorithm().to_string(), signature.as_bytes().to_vec());
         let inner = [encode_ssh_string(name.as_bytes()), encode_ssh_string(&value)].concat();
@@ -298,26 +274,16 @@ fn encode_ssh_string(bytes: &[u8]) -> Vec<u8> {
 
 async fn connect_agent(hop: &Hop, notes: &mut Vec<String>) -> Option<Agent> {
     let socket = hop.agent.as_ref()?;
-    match AgentClient::connect_uds(socket).await {
-        Ok(agent) => Some(agent),
-        Err(error) => {
-            notes.push(format!("agent at {}: {error}", socket.display()));
-            None
-        }
-    }
+    let connected = AgentClient::connect_uds(socket).await;
+    connected.inspect_err(|error| notes.push(format!("agent at {}: {error}", socket.display()))).ok()
 }
 
 async fn list_identities(agent: &mut Agent, notes: &mut Vec<String>) -> Vec<AgentIdentity> {
-    match agent.request_identities().await {
-        Ok(identities) => {
-            if identities.is_empty() {
-                notes.push("agent: no keys loaded".to_owned());
-            }
-            identities
-        }
-        Err(error) => {
-            notes.push(format!("agent: {error}"));
-            Vec::new()
-        }
+    let identities = agent.request_identities().await;
+    match &identities {
+        Ok(identities) if identities.is_empty() => notes.push("agent: no keys loaded".to_owned()),
+        Ok(_) => {}
+        Err(error) => notes.push(format!("agent: {error}")),
     }
+    identities.unwrap_or_default()
 }

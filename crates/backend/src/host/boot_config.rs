@@ -45,10 +45,8 @@ impl Hosts {
         let has_other = states.iter().any(|(unit, state)| *unit != KUBELET && *state == "active");
         let relevant =
             states.iter().filter(|(unit, state)| *unit == KUBELET || *state != "inactive" || !has_other);
-        Ok(relevant
-            .map(|(unit, state)| sanitize(&format!("{unit} is {state}")))
-            .collect::<Vec<_>>()
-            .join(", "))
+        let states: Vec<_> = relevant.map(|(unit, state)| sanitize(&format!("{unit} is {state}"))).collect();
+        Ok(states.join(", "))
     }
 
     /// Reports disabled units, swap entries and missing devices that would break the node's next boot.
@@ -93,12 +91,8 @@ impl Hosts {
             parse_fstab(&fstab).filter(|entry| entry.is_required_but_unmounted(&mounts)).collect();
         for entry in absent {
             let device = entry.device_path();
-            if self
-                .run_in_c_locale(target, &["ls", "-d", "--", &device])
-                .await?
-                .stderr
-                .contains("No such file")
-            {
+            let listing = self.run_in_c_locale(target, &["ls", "-d", "--", &device]).await?;
+            if listing.stderr.contains("No such file") {
                 let (mount_point, source) = (sanitize(entry.mount_point), sanitize(entry.source));
                 let message = format!(
                     "/etc/fstab mounts {mount_point} from missing device {source}, which would block the boot; \

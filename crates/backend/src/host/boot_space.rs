@@ -47,14 +47,12 @@ fn evaluate_df(output: &CommandOutput) -> Option<HostFinding> {
         return finding(false, "could not determine free space in /boot".to_owned());
     };
     let available = available.saturating_mul(1024);
+    let free = format_bytes(available);
     match available {
-        available if available < MIN_FREE_BYTES => finding(
-            true,
-            format!("/boot is full ({} free); a kernel image may be truncated", format_bytes(available)),
-        ),
-        available if available < LOW_FREE_BYTES => {
-            finding(false, format!("/boot has only {} free", format_bytes(available)))
+        ..MIN_FREE_BYTES => {
+            finding(true, format!("/boot is full ({free} free); a kernel image may be truncated"))
         }
+        MIN_FREE_BYTES..LOW_FREE_BYTES => finding(false, format!("/boot has only {free} free")),
         _ => None,
     }
 }

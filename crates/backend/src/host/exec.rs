@@ -76,11 +76,8 @@ impl RunningCommand {
         Self::send((session, opened), target, quote::join_args(argv)?).await
     }
 
-    async fn send(
-        (session, (channel, permit)): OpenChannel,
-        target: &HostTarget,
-        line: String,
-    ) -> Result<Self> {
+    async fn send(opened: OpenChannel, target: &HostTarget, line: String) -> Result<Self> {
+        let (session, (channel, permit)) = opened;
         let sent = channel.exec(true, line).await;
         sent.map_err(|error| map_ssh_error("run a command on", target, &error))?;
         // Close stdin so that a prompt fails at once. The command is already sent, so `next` reports a lost connection.
@@ -125,13 +122,8 @@ impl RunningCommand {
             buffer.extend_from_slice(&data[..data.len().min(capacity)]);
         }
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-        let output = CommandOutput {
-            stdout: text(stdout),
-            stderr: text(stderr),
-            status: self.status,
-            signal: self.signal,
-        };
-        (output, self.refused)
+        let Self { status, signal, refused, .. } = self;
+        (CommandOutput { stdout: text(stdout), stderr: text(stderr), status, signal }, refused)
     }
 }
 
@@ -169,7 +161,10 @@ impl Hosts {
         before_send: impl Future<Output = Result<()>> + Send + 'a,
     ) -> BoxFuture<'a, Result<CommandOutput>> {
         Box::pin(async move {
-            let running = self.start_with_hook(target, argv, before_send).await?;
+            let line = quote::join_args(argv)?;
+            let opened = self.open_channel(target).await?;
+            before_send.await?;
+            let running = RunningCommand::send(opened, target, line).await?;
             let Ok((output, refused)) = timeout(COMMAND_TIMEOUT, running.collect()).await else {
                 let message = format!("{} timed out after {}s", argv.join(" "), COMMAND_TIMEOUT.as_secs());
                 return Err(Error::new(FailureKind::Timeout, "run a command on", target.label(), message));
@@ -189,20 +184,7 @@ impl Hosts {
         RunningCommand::start(session, target, argv).await
     }
 
-    /// Opens a channel, awaits `before_send` and sends the command. A dead connection is replaced once, before anything
-    /// is sent.
-    async fn start_with_hook(
-        &self,
-        target: &HostTarget,
-        argv: &[&str],
-        before_send: impl Future<Output = Result<()>> + Send,
-    ) -> Result<RunningCommand> {
-        let line = quote::join_args(argv)?;
-        let opened = self.open_channel(target).await?;
-        before_send.await?;
-        RunningCommand::send(opened, target, line).await
-    }
-
+    /// Opens a channel for a command. A dead connection is replaced once, before anything is sent.
     async fn open_channel(&self, target: &HostTarget) -> Result<OpenChannel> {
         let (session, is_new) = self.session(target).await?;
         match session.open_command_channel(target).await {
@@ -250,12 +232,9 @@ impl Hosts {
         let argv = ["curl", "-sS", "--max-time", "5", "-w", "\\n%{http_code}", url];
         let text = self.read_stdout(&target, &argv).await?;
         let (body, status) = text.rsplit_once('\n').unwrap_or(("", &text));
-        match status.trim().parse() {
-            Ok(status) => Ok((status, body.to_owned())),
-            Err(_) => {
-                Err(Error::unexpected("run `curl` on", target.label(), "its output has no HTTP status"))
-            }
-        }
+        let no_status =
+            |_| Error::unexpected("run `curl` on", target.label(), "its output has no HTTP status");
+        Ok((status.trim().parse().map_err(no_status)?, body.to_owned()))
     }
 
     /// Returns the UID of the SSH user, cached per session.
@@ -289,12 +268,21 @@ impl CommandOutput {
         }
     }
 
+    /// Returns the output unless the connection was lost, or the command was killed, before it exited.
+    pub(super) fn completed(self) -> Result<Self> {
+        self.completed_stdout()?;
+        Ok(self)
+    }
+
+    /// Returns stdout regardless of the exit status. Fails if there is no exit status.
+    pub(super) fn completed_stdout(&self) -> Result<&str> {
+        let lost = || Error::unreachable("check the host", "", self.failure_reason());
+        self.status.map(|_| self.stdout.as_str()).ok_or_else(lost)
+    }
+
     /// Converts the output of the failed command `argv` into an error.
     pub(super) fn to_error(&self, argv: &[&str], target: &HostTarget) -> Error {
-        let kind = match self.status {
-            Some(_) => FailureKind::Refused,
-            None => FailureKind::Unreachable,
-        };
+        let kind = if self.status.is_some() { FailureKind::Refused } else { FailureKind::Unreachable };
         let mut error = Error::new(kind, "run a command on", target.label(), self.failure_reason())
             .because(format!("command: {}", argv.join(" ")));
         error.code = self.status.and_then(|status| u16::try_from(status).ok());

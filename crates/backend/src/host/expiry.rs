@@ -8,6 +8,7 @@
 
 use super::{HostTarget, Hosts};
 use crate::Result;
+use Renewal::{AtStart, ByKubelet, Manual, Never};
 use pitstop_domain::text::sanitize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{HostFinding, NodeRow, Stamp};
@@ -20,7 +21,7 @@ const READ_CONCURRENCY: usize = 4;
 
 /// How a certificate is renewed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum CertificateRenewal {
+enum Renewal {
     /// Manually, with this command. Expiry within a week blocks the reboot.
     Manual(&'static str),
     /// By the running kubelet. Only expiry during the reboot prevents the node from returning.
@@ -31,7 +32,7 @@ enum CertificateRenewal {
     Never,
 }
 
-impl CertificateRenewal {
+impl Renewal {
     /// Returns how long before expiry a reboot is blocked, or `None` if it never is.
     fn margin(self) -> Option<Duration> {
         match self {
@@ -43,17 +44,13 @@ impl CertificateRenewal {
 }
 
 /// A certificate's path, description and renewal method.
-type CertificateSpec = (&'static str, &'static str, CertificateRenewal);
+type CertificateSpec = (&'static str, &'static str, Renewal);
 
-const KUBEADM: CertificateRenewal = CertificateRenewal::Manual("kubeadm certs renew all");
+const KUBEADM: Renewal = Manual("kubeadm certs renew all");
 /// The certificates of kubeadm and of distributions with the same layout. Missing files are skipped.
 const DEFAULT_CERTIFICATES: [CertificateSpec; 10] = [
-    (
-        "/var/lib/kubelet/pki/kubelet-client-current.pem",
-        "the kubelet client certificate",
-        CertificateRenewal::ByKubelet,
-    ),
-    ("/var/lib/kubelet/pki/kubelet.crt", "the kubelet serving certificate", CertificateRenewal::Never),
+    ("/var/lib/kubelet/pki/kubelet-client-current.pem", "the kubelet client certificate", ByKubelet),
+    ("/var/lib/kubelet/pki/kubelet.crt", "the kubelet serving certificate", Never),
     ("/etc/kubernetes/pki/apiserver.crt", "the API server certificate", KUBEADM),
     (
         "/etc/kubernetes/pki/apiserver-kubelet-client.crt",
@@ -68,44 +65,25 @@ const DEFAULT_CERTIFICATES: [CertificateSpec; 10] = [
     (
         "/var/snap/microk8s/current/certs/server.crt",
         "the API server certificate",
-        CertificateRenewal::Manual("microk8s refresh-certs --cert server.crt"),
+        Manual("microk8s refresh-certs --cert server.crt"),
     ),
 ];
 const RKE2: [CertificateSpec; 2] = [
-    (
-        "/var/lib/rancher/rke2/server/tls/serving-kube-apiserver.crt",
-        "the API server certificate",
-        CertificateRenewal::AtStart,
-    ),
-    (
-        "/var/lib/rancher/rke2/server/tls/etcd/server-client.crt",
-        "the etcd client certificate",
-        CertificateRenewal::AtStart,
-    ),
+    ("/var/lib/rancher/rke2/server/tls/serving-kube-apiserver.crt", "the API server certificate", AtStart),
+    ("/var/lib/rancher/rke2/server/tls/etcd/server-client.crt", "the etcd client certificate", AtStart),
 ];
 const K3S: [CertificateSpec; 2] = [
-    (
-        "/var/lib/rancher/k3s/server/tls/serving-kube-apiserver.crt",
-        "the API server certificate",
-        CertificateRenewal::AtStart,
-    ),
-    (
-        "/var/lib/rancher/k3s/server/tls/etcd/server-client.crt",
-        "the etcd client certificate",
-        CertificateRenewal::AtStart,
-    ),
+    ("/var/lib/rancher/k3s/server/tls/serving-kube-apiserver.crt", "the API server certificate", AtStart),
+    ("/var/lib/rancher/k3s/server/tls/etcd/server-client.crt", "the etcd client certificate", AtStart),
 ];
-const K0S: [CertificateSpec; 1] =
-    [("/var/lib/k0s/pki/server.crt", "the API server certificate", CertificateRenewal::AtStart)];
+const K0S: [CertificateSpec; 1] = [("/var/lib/k0s/pki/server.crt", "the API server certificate", AtStart)];
 
 /// Returns the certificates that matter for a node with this kubelet version, ignoring leftovers from other
 /// distributions.
 fn certificates_for(version: &str) -> &'static [CertificateSpec] {
     let by_distribution: [(&str, &[CertificateSpec]); 3] = [("+rke2", &RKE2), ("+k3s", &K3S), ("+k0s", &K0S)];
-    by_distribution
-        .into_iter()
-        .find(|(marker, _)| version.contains(marker))
-        .map_or(&DEFAULT_CERTIFICATES, |(_, specs)| specs)
+    let found = by_distribution.into_iter().find(|(marker, _)| version.contains(marker));
+    found.map_or(&DEFAULT_CERTIFICATES, |(_, specs)| specs)
 }
 
 impl Hosts {
@@ -145,11 +123,8 @@ impl Hosts {
     }
 }
 
-fn evaluate_certificate(
-    text: &str,
-    (path, description, renewal): &CertificateSpec,
-    now: Stamp,
-) -> Option<HostFinding> {
+fn evaluate_certificate(text: &str, spec: &CertificateSpec, now: Stamp) -> Option<HostFinding> {
+    let (path, description, renewal) = spec;
     let finding = |blocks, text| Some(HostFinding { check: "certificates".to_owned(), blocks, text });
     // The first certificate is the leaf, and any others are its issuers.
     let Some(Ok(certificate)) = CertificateDer::pem_slice_iter(text.as_bytes()).next() else {
@@ -159,10 +134,10 @@ fn evaluate_certificate(
         return finding(false, format!("could not determine when {description} expires: {}", sanitize(path)));
     };
     let advice = match renewal {
-        CertificateRenewal::Manual(command) => format!("renew it first with {command}"),
-        CertificateRenewal::ByKubelet => "the node would not rejoin after a reboot".to_owned(),
-        CertificateRenewal::AtStart => "it is renewed when the node starts".to_owned(),
-        CertificateRenewal::Never => "the kubelet continues to use it".to_owned(),
+        Manual(command) => format!("renew it first with {command}"),
+        ByKubelet => "the node would not rejoin after a reboot".to_owned(),
+        AtStart => "it is renewed when the node starts".to_owned(),
+        Never => "the kubelet continues to use it".to_owned(),
     };
     if expiry.0 <= now.0 {
         let text =
@@ -171,14 +146,8 @@ fn evaluate_certificate(
     }
     let remaining = expiry.since(now);
     let is_soon = renewal.margin().is_some_and(|margin| remaining <= margin);
-    is_soon
-        .then(|| {
-            finding(
-                true,
-                format!("{description} expires in {} ({path}): {advice}", format_duration(remaining)),
-            )
-        })
-        .flatten()
+    let text = format!("{description} expires in {} ({path}): {advice}", format_duration(remaining));
+    finding(true, text).filter(|_| is_soon)
 }
 
 /// Extracts `notAfter` from a DER-encoded X.509 certificate (RFC 5280, section 4.1).
@@ -239,7 +208,7 @@ mod tests {
         params.self_signed(&key).expect("certificate").pem()
     }
 
-    fn evaluate(pem: &str, renewal: CertificateRenewal) -> Option<(bool, String)> {
+    fn evaluate(pem: &str, renewal: Renewal) -> Option<(bool, String)> {
         // 2026-11-20T00:00:00Z
         let now = Stamp(1_795_132_800_000);
         evaluate_certificate(pem, &("/p", "it", renewal), now).map(|finding| (finding.blocks, finding.text))
@@ -258,14 +227,14 @@ mod tests {
     #[test]
     fn expiry_does_not_block_if_node_can_still_start() {
         let (soon, expired) = (certificate(2026, 11, 24), certificate(2026, 11, 10));
-        for renewal in [CertificateRenewal::AtStart, CertificateRenewal::Never] {
+        for renewal in [Renewal::AtStart, Renewal::Never] {
             assert_eq!(evaluate(&soon, renewal), None);
             let (blocks, text) = evaluate(&expired, renewal).expect("said");
             assert!(!blocks && text.contains("ended 10d"), "{text}");
         }
         // Short-lived certificates are renewed days before they expire.
-        assert_eq!(evaluate(&soon, CertificateRenewal::ByKubelet), None);
-        assert!(evaluate(&expired, CertificateRenewal::ByKubelet).is_some_and(|(blocks, _)| blocks));
+        assert_eq!(evaluate(&soon, Renewal::ByKubelet), None);
+        assert!(evaluate(&expired, Renewal::ByKubelet).is_some_and(|(blocks, _)| blocks));
     }
 
     #[test]
@@ -275,9 +244,7 @@ mod tests {
         {
             let specs = certificates_for(version);
             assert!(
-                specs
-                    .iter()
-                    .all(|(path, _, renewal)| path.contains(part) && *renewal == CertificateRenewal::AtStart)
+                specs.iter().all(|(path, _, renewal)| path.contains(part) && *renewal == Renewal::AtStart)
             );
         }
         for version in ["v1.36.2", "v1.35.8-eks-3b4a6ca", ""] {

@@ -42,20 +42,18 @@ pub(super) fn load_key_files(
             Err(_) => notes.push(format!("{}: not a readable certificate", path.display())),
         }
     }
-    paths
-        .iter()
-        .map(|path| {
-            let mut file = load_key_file(path, prompts);
-            let adjacent = Certificate::read_file(&with_suffix(path, "-cert.pub")).ok();
-            let matches_key = |certificate: &&Certificate| {
-                file.public.as_ref().is_some_and(|key| key.key_data() == certificate.public_key())
-            };
-            let matching: Vec<Certificate> =
-                adjacent.iter().chain(&configured).filter(matches_key).cloned().collect();
-            file.certificates.extend(matching);
-            file
-        })
-        .collect()
+    let load = |path: &PathBuf| {
+        let mut file = load_key_file(path, prompts);
+        let adjacent = Certificate::read_file(&with_suffix(path, "-cert.pub")).ok();
+        let matches_key = |certificate: &&Certificate| {
+            file.public.as_ref().is_some_and(|key| key.key_data() == certificate.public_key())
+        };
+        let matching: Vec<Certificate> =
+            adjacent.iter().chain(&configured).filter(matches_key).cloned().collect();
+        file.certificates.extend(matching);
+        file
+    };
+    paths.iter().map(load).collect()
 }
 
 fn load_key_file(path: &Path, prompts: &PromptState) -> KeyFile {

@@ -175,7 +175,7 @@ impl KnownHosts {
         certificate: &HostCertificate<'_>,
     ) -> KeyVerdict {
         for name in names.all() {
-            let entries = match self.valid_entries(name) {
+            let entries = match self.entries(name).into_iter().collect::<Result<Vec<_>, _>>() {
                 Ok(entries) => entries,
                 Err(verdict) => return verdict,
             };
@@ -204,17 +204,9 @@ impl KnownHosts {
         self.check(names, certificate.key)
     }
 
-    /// Returns the entries for `name`, or `Unreadable` if any of them is malformed.
-    fn valid_entries(&self, name: &str) -> Result<Vec<HostEntry>, KeyVerdict> {
-        let entries = self.entries(name).into_iter();
-        entries
-            .map(|entry| entry.map_err(|(location, reason)| KeyVerdict::Unreadable(location, reason)))
-            .collect()
-    }
-
     /// Checks `key` against the entries for exactly `name`.
     pub(super) fn check_name(&self, name: &str, key: HostKey<'_>) -> KeyVerdict {
-        let entries = match self.valid_entries(name) {
+        let entries = match self.entries(name).into_iter().collect::<Result<Vec<_>, _>>() {
             Ok(entries) => entries,
             Err(verdict) => return verdict,
         };
@@ -237,7 +229,8 @@ impl KnownHosts {
         }
     }
 
-    fn entries(&self, name: &str) -> Vec<Result<HostEntry, (EntryLocation, String)>> {
+    /// Returns the entries for `name`, with `Unreadable` for each one that is malformed.
+    fn entries(&self, name: &str) -> Vec<Result<HostEntry, KeyVerdict>> {
         let mut entries = Vec::new();
         for (file, text) in &self.files {
             for (index, line) in text.lines().enumerate() {
@@ -245,7 +238,7 @@ impl KnownHosts {
                     let location = EntryLocation { file: file.clone(), line: index + 1 };
                     entries.push(match entry {
                         Ok((marker, algorithm, blob)) => Ok(HostEntry { location, marker, algorithm, blob }),
-                        Err(reason) => Err((location, reason)),
+                        Err(reason) => Err(KeyVerdict::Unreadable(location, reason)),
                     });
                 }
             }
@@ -302,10 +295,7 @@ fn matches_patterns(patterns: &str, name: &str) -> bool {
     }
     let mut matched = false;
     for pattern in patterns.split(',') {
-        let (negated, pattern) = match pattern.strip_prefix('!') {
-            Some(pattern) => (true, pattern),
-            None => (false, pattern),
-        };
+        let (negated, pattern) = pattern.strip_prefix('!').map_or((false, pattern), |rest| (true, rest));
         if !pattern.is_empty() && matches_glob(&pattern.to_ascii_lowercase(), name) {
             if negated {
                 return false;
@@ -318,10 +308,8 @@ fn matches_patterns(patterns: &str, name: &str) -> bool {
 
 /// Checks a hashed host name of the form `salt|hash`: the HMAC-SHA-1 of the name keyed with the salt, both in base64.
 fn matches_hashed_name(hashed: &str, name: &str) -> bool {
-    let decoded = hashed
-        .split_once('|')
-        .and_then(|(salt, hash)| Some((BASE64.decode(salt).ok()?, BASE64.decode(hash).ok()?)));
-    let Some((salt, hash)) = decoded else { return false };
+    let Some((salt, hash)) = hashed.split_once('|') else { return false };
+    let (Ok(salt), Ok(hash)) = (BASE64.decode(salt), BASE64.decode(hash)) else { return false };
     let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, &salt);
     ring::hmac::verify(&key, name.as_bytes(), &hash).is_ok()
 }

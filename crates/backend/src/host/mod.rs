@@ -222,10 +222,7 @@ impl Hosts {
             }
             result => result,
         }
-        .map_err(|mut error| {
-            error.causes.push(format!("forwarding to {}", pitstop_domain::text::sanitize(address)));
-            error
-        })
+        .map_err(|error| error.because(format!("forwarding to {address}")))
     }
 
     /// Returns whether hosts are checked automatically for a pending reboot.
@@ -248,11 +245,7 @@ impl Hosts {
             }
         }
         let (host, port) = split_address(&node.address.clone().unwrap_or_else(|| alternatives.remove(0)), 0);
-        HostTarget {
-            alternatives,
-            machine_id: node.machine_id.clone(),
-            ..HostTarget::new(node.name.clone(), host, port)
-        }
+        HostTarget { node: node.name.clone(), host, port, alternatives, machine_id: node.machine_id.clone() }
     }
 
     /// Returns the session for a host, connecting if necessary, and whether it was newly opened.
@@ -297,11 +290,18 @@ impl Hosts {
                 }
             };
             let (route, dialed) = dialed;
-            let opened = match dialed {
-                Ok((via, stream)) => self.open_session(route, target, (via, stream), cache_key).await,
-                Err(error) => Err(error),
+            let opened = async {
+                let (via, stream) = dialed?;
+                let (hop, prompts) = (&route.host, &self.inner.prompts);
+                let session =
+                    Arc::new(HostSession::open(hop, cache_key.to_owned(), via, stream, prompts).await?);
+                // A host that was reached by node name must have the node's machine ID.
+                if route.is_by_name && !target.machine_id.is_empty() {
+                    exec::verify_machine_id(&session, &hop.target, &target.machine_id).await?;
+                }
+                Ok(session)
             };
-            match opened {
+            match opened.await {
                 Ok(session) => {
                     self.inner.last_addresses.lock().insert(target.node.clone(), route.host.target.address());
                     return Ok(session);
@@ -309,23 +309,6 @@ impl Hosts {
                 Err(error) => failures.push((route, error)),
             }
         }
-    }
-
-    /// Authenticates over `stream`, and verifies the machine ID if the host was reached by node name.
-    async fn open_session(
-        &self,
-        route: &HostRoute,
-        target: &HostTarget,
-        (via, stream): (Option<Arc<HostSession>>, Stream),
-        cache_key: &str,
-    ) -> Result<Arc<HostSession>> {
-        let session =
-            HostSession::open(&route.host, cache_key.to_owned(), via, stream, &self.inner.prompts).await?;
-        let session = Arc::new(session);
-        if route.is_by_name && !target.machine_id.is_empty() {
-            exec::verify_machine_id(&session, &route.host.target, &target.machine_id).await?;
-        }
-        Ok(session)
     }
 
     /// Opens a stream to the host through the route's jump hosts, and returns it with the innermost jump session.

@@ -100,11 +100,8 @@ fn update_finding(detail: &str) -> HostFinding {
 }
 
 fn inconclusive_finding(subject: &str, output: &CommandOutput) -> HostFinding {
-    finding(
-        "package-manager",
-        false,
-        format!("could not check {subject}: {}", sanitize(&output.failure_reason())),
-    )
+    let text = format!("could not check {subject}: {}", sanitize(&output.failure_reason()));
+    finding("package-manager", false, text)
 }
 
 fn process_finding(line: &str) -> HostFinding {

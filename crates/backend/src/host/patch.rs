@@ -123,11 +123,8 @@ impl Hosts {
         }
         let result = self.run_with_hook(&target, &script, go).await;
         let stdout = stdout_of("start the patch command on", &target, result)?;
-        Ok(if stdout.trim_end().ends_with("pitstop-unit") {
-            PatchLaunch::Unit
-        } else {
-            PatchLaunch::Detached
-        })
+        let is_unit = stdout.trim_end().ends_with("pitstop-unit");
+        Ok(if is_unit { PatchLaunch::Unit } else { PatchLaunch::Detached })
     }
 
     /// Returns the state of the patch command with this unit name, and its output from a byte offset. Changes nothing.
@@ -163,10 +160,6 @@ fn parse_status(stdout: &str) -> Option<PatchStatus> {
         "lost" => PatchProcess::Lost,
         code => PatchProcess::Exited(code.parse().ok()?),
     };
-    Some(PatchStatus {
-        process,
-        is_own: owner == "self",
-        output: output.to_owned(),
-        offset: offset.parse().ok()?,
-    })
+    let (is_own, output) = (owner == "self", output.to_owned());
+    Some(PatchStatus { process, is_own, output, offset: offset.parse().ok()? })
 }

@@ -5,7 +5,6 @@ use super::{HostTarget, Hosts};
 use crate::Error;
 use pitstop_domain::{FailureKind, NodeRow};
 use std::io::ErrorKind;
-use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -40,8 +39,7 @@ impl Hosts {
 
     /// Dials the SSH port. Both an accepted and a refused connection show that the machine is running.
     async fn probe_ssh_port(&self, target: &HostTarget) -> Option<&'static str> {
-        let host = target.host.as_str();
-        if host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback()) {
+        if route::is_loopback(&target.host) {
             return None;
         }
         match timeout(PROBE_TIMEOUT, self.inner.dialer.dial(&target.address())).await.ok()? {

@@ -20,15 +20,10 @@ use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 /// The pending prompts and the keys that have been decrypted.
+#[derive(Default)]
 pub(super) struct PromptState {
     prompts: watch::Sender<Vec<SshPrompt>>,
     keys: Mutex<BTreeMap<PathBuf, Arc<PrivateKey>>>,
-}
-
-impl Default for PromptState {
-    fn default() -> Self {
-        Self { prompts: watch::Sender::new(Vec::new()), keys: Mutex::default() }
-    }
 }
 
 impl PromptState {
@@ -78,14 +73,8 @@ impl Hosts {
         let file = path.to_owned();
         // bcrypt is slow by design.
         let decrypted = tokio::task::spawn_blocking(move || keys::decrypt_key_file(&file, &passphrase)).await;
-        let key = match decrypted {
-            Ok(Ok(key)) => key,
-            Ok(Err(reason)) => return Err(fail(&reason)),
-            Err(_) => return Err(fail("decryption failed")),
-        };
-        let mut unlocked = self.inner.prompts.keys.lock();
-        unlocked.insert(path.to_owned(), Arc::new(key));
-        drop(unlocked);
+        let key = decrypted.map_err(|_| fail("decryption failed"))?.map_err(|reason| fail(&reason))?;
+        self.inner.prompts.keys.lock().insert(path.to_owned(), Arc::new(key));
         self.inner.prompts.remove_where(|prompt| *prompt == SshPrompt::Passphrase(display_path.clone()));
         Ok(())
     }

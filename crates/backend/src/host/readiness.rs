@@ -36,11 +36,8 @@ impl Hosts {
         let as_root = privilege.can_read_as_root();
         let mut findings = Vec::new();
         if let Privilege::Doubtful(reason) = &privilege {
-            findings.push(finding(
-                "privilege",
-                false,
-                format!("could not verify sudo permission to reboot: {reason}"),
-            ));
+            let text = format!("could not verify sudo permission to reboot: {reason}");
+            findings.push(finding("privilege", false, text));
         }
         findings.extend(self.check_reboot_mode(&target).await?);
         findings.extend(self.check_shutdown_state(&target).await?);
@@ -63,21 +60,17 @@ impl Hosts {
         let host = server.rsplit_once(':').map_or(server, |(host, _)| host).trim_matches(['[', ']']);
         // IP addresses resolve immediately. Only host names need a DNS lookup.
         let resolved = timeout(DNS_TIMEOUT, lookup_host((host, 0))).await.ok()?.ok()?;
-        let is_own = |address: &String| node.addresses.contains(address);
-        let addresses = resolved
-            .map(|socket_addr| socket_addr.ip())
-            .filter(|ip| !ip.is_loopback())
-            .map(|ip| ip.to_string());
-        let addresses: Vec<String> = addresses.filter(|address| !is_own(address)).collect();
+        let addresses = resolved.map(|address| address.ip()).filter(|ip| !ip.is_loopback());
+        let addresses: Vec<_> =
+            addresses.map(|ip| ip.to_string()).filter(|ip| !node.addresses.contains(ip)).collect();
         if addresses.is_empty() {
             return None;
         }
         let output = self.run_in_c_locale(&self.target(node), &["ip", "-o", "addr", "show"]).await.ok()?;
-        find_assigned_address(&output.stdout, &addresses).map(|address| {
-            let text =
-                format!("holds the API server address {address}; connections will drop until it fails over");
-            finding("api-address", false, text)
-        })
+        let address = find_assigned_address(&output.stdout, &addresses)?;
+        let text =
+            format!("holds the API server address {address}; connections will drop until it fails over");
+        Some(finding("api-address", false, text))
     }
 
     /// Describes what is delaying the host's shutdown, or returns `None` if the host does not report that it is
@@ -91,9 +84,9 @@ impl Hosts {
             self.run_in_c_locale(&target, &["systemd-inhibit", "--list", "--no-pager"]),
         );
         let (state, jobs, preparing) = (state?, jobs?, preparing?);
-        let is_shutting_down = completed_stdout(&state)?.trim() == "stopping"
-            || completed_stdout(&preparing)?.trim() == "b true"
-            || completed_stdout(&jobs)?.lines().any(is_shutdown_job);
+        let is_shutting_down = state.completed_stdout()?.trim() == "stopping"
+            || preparing.completed_stdout()?.trim() == "b true"
+            || jobs.completed_stdout()?.lines().any(is_shutdown_job);
         let stopping_units = jobs.stdout.lines().filter_map(|line| {
             let fields: Vec<&str> = line.split_whitespace().collect();
             matches!(fields[..], [_, _, "stop", "running"]).then(|| sanitize(fields[1]))
@@ -118,7 +111,7 @@ impl Hosts {
             findings.push(finding("kexec", false, "a kexec kernel is loaded, so the reboot will use kexec"));
         }
         let next_root = next_root?;
-        check_exit_status(&next_root)?;
+        successful_stdout(&next_root)?;
         if next_root.status == Some(0) {
             let text = "/run/nextroot exists, so this will be a soft reboot and the boot ID will not change";
             findings.push(finding("soft-reboot", true, text));
@@ -139,20 +132,17 @@ impl Hosts {
             findings.push(finding("scheduled-shutdown", true, describe_scheduled_shutdown(text)));
         }
         findings.extend(inhibitors::evaluate(&inhibitors?)?);
-        match completed_stdout(&state?)?.trim() {
+        match state?.completed_stdout()?.trim() {
             "stopping" => findings.push(finding("system", true, "the system is already shutting down")),
             "degraded" | "maintenance" => {
                 findings.push(finding("system", false, "the system is degraded; run systemctl --failed"));
             }
             _ => {}
         }
-        for line in completed_stdout(&jobs?)?.lines().filter(|line| is_shutdown_job(line)) {
+        for line in jobs?.completed_stdout()?.lines().filter(|line| is_shutdown_job(line)) {
             let job = sanitize(&line.split_whitespace().collect::<Vec<_>>().join(" "));
-            findings.push(finding(
-                "shutdown-job",
-                true,
-                format!("a shutdown job is already in progress: {job}"),
-            ));
+            let text = format!("a shutdown job is already in progress: {job}");
+            findings.push(finding("shutdown-job", true, text));
         }
         Ok(findings)
     }
@@ -168,25 +158,10 @@ fn describe_scheduled_shutdown(text: &str) -> String {
     format!("a {mode} is already scheduled{when}; cancel it with shutdown -c")
 }
 
-/// Returns the stdout of a command regardless of its exit status. Fails if the connection was lost before it exited.
-fn completed_stdout(output: &CommandOutput) -> Result<&str> {
-    match output.status {
-        Some(_) => Ok(output.stdout.as_str()),
-        None => Err(Error::unreachable("check the host", "", sanitize(&output.failure_reason()))),
-    }
-}
-
 /// Returns whether a line of `systemctl list-jobs` is a job that shuts the system down.
 fn is_shutdown_job(line: &str) -> bool {
-    let targets = [
-        "reboot.target",
-        "poweroff.target",
-        "halt.target",
-        "kexec.target",
-        "soft-reboot.target",
-        "shutdown.target",
-    ];
-    line.split_whitespace().nth(1).is_some_and(|unit| targets.contains(&unit))
+    let target = line.split_whitespace().nth(1).and_then(|unit| unit.strip_suffix(".target"));
+    matches!(target, Some("reboot" | "poweroff" | "halt" | "kexec" | "soft-reboot" | "shutdown"))
 }
 
 /// Creates a finding for `check`. If `blocks` is false, it is only a warning.
@@ -194,18 +169,14 @@ pub(super) fn finding(check: &str, blocks: bool, text: impl Into<String>) -> Hos
     HostFinding { check: check.to_owned(), blocks, text: text.into() }
 }
 
-/// Returns the stdout of a command that exited 0 and printed something. Fails unless the exit status is 0, 1 or 127.
+/// Returns the stdout of a command that exited 0 and printed something. Fails unless the exit status is 0
+/// (found), 1 (not found) or 127 (program not installed).
 pub(super) fn successful_stdout(output: &CommandOutput) -> Result<Option<&str>> {
-    check_exit_status(output)?;
-    Ok((output.status == Some(0) && !output.stdout.trim().is_empty()).then_some(output.stdout.as_str()))
-}
-
-/// Fails unless a check exited 0 (found), 1 (not found) or 127 (program not installed).
-fn check_exit_status(output: &CommandOutput) -> Result<()> {
+    let stdout = output.completed_stdout()?;
     match output.status {
-        Some(0 | 1 | 127) => Ok(()),
-        Some(_) => Err(Error::unexpected("check the host", "", sanitize(&output.failure_reason()))),
-        None => Err(Error::unreachable("check the host", "", sanitize(&output.failure_reason()))),
+        Some(0) if !stdout.trim().is_empty() => Ok(Some(stdout)),
+        Some(0 | 1 | 127) => Ok(None),
+        _ => Err(Error::unexpected("check the host", "", output.failure_reason())),
     }
 }
 

@@ -34,13 +34,10 @@ impl Hosts {
         let target = self.target(node);
         let boot_id = self.read_boot_id(&target).await?;
         if !node.boot_id.is_empty() && node.boot_id != boot_id {
-            return Err(Error::new(
-                FailureKind::Identity,
-                "reboot",
-                target.label(),
-                format!("the host's boot ID is {boot_id}, but the kubelet reported {}", node.boot_id),
-            )
-            .hint("the address points to a different host, or the host has since rebooted"));
+            let message =
+                format!("the host's boot ID is {boot_id}, but the kubelet reported {}", node.boot_id);
+            return Err(Error::new(FailureKind::Identity, "reboot", target.label(), message)
+                .hint("the address points to a different host, or the host has since rebooted"));
         }
         let argv = self.as_root(&target, &REBOOT_COMMAND).await?;
         let result = self.run_with_hook(&target, &argv, before_send).await;

@@ -6,8 +6,8 @@
 //! of the exit status.
 
 use super::{CommandOutput, Hosts};
+use crate::Result;
 use crate::clock;
-use crate::{Error, Result};
 use pitstop_domain::NodeRow;
 use pitstop_domain::host::{RebootNeed, RebootRequirement};
 use pitstop_domain::text::{pluralize, sanitize};
@@ -28,11 +28,9 @@ impl Hosts {
             run(&["uname", "-r"]),
             run(&["ls", "-1", "/lib/modules"]),
         );
-        let (marker, packages, suse) =
-            (require_exit_status(marker?)?, packages?, require_exit_status(suse?)?);
-        let ostree = require_exit_status(ostree?)?;
-        let libraries =
-            parse_needs_restarting(&require_exit_status(restarting?)?, &require_exit_status(dnf?)?);
+        let (marker, packages, suse) = (marker?.completed()?, packages?, suse?.completed()?);
+        let ostree = ostree?.completed()?;
+        let libraries = parse_needs_restarting(&restarting?.completed()?, &dnf?.completed()?);
         let (running, on_disk) = (running?, on_disk?);
         let mut reasons = Vec::new();
         if marker.status == Some(0) {
@@ -63,14 +61,6 @@ impl Hosts {
     }
 }
 
-/// Returns `output`, or an `Unreachable` error if the command has no exit status.
-fn require_exit_status(output: CommandOutput) -> Result<CommandOutput> {
-    match output.status {
-        Some(_) => Ok(output),
-        None => Err(Error::unreachable("check the host", "", sanitize(&output.failure_reason()))),
-    }
-}
-
 /// Returns whether system libraries or services were updated since boot, according to the first `needs-restarting`
 /// variant with recognizable output. Returns `false` if neither is installed.
 fn parse_needs_restarting(restarting: &CommandOutput, dnf: &CommandOutput) -> Result<bool, String> {
@@ -97,10 +87,8 @@ fn find_newer_kernel(running: &CommandOutput, on_disk: &CommandOutput) -> Result
     }
     // A kernel of another flavor is not an upgrade.
     let names = on_disk.stdout.lines().map(|line| sanitize(line.trim())).filter(|name| !name.is_empty());
-    let newest = names
-        .filter(|name| kernel_flavor(name) == kernel_flavor(&running))
-        .max_by(|a, b| compare_releases(a, b));
-    match newest {
+    let same_flavor = names.filter(|name| kernel_flavor(name) == kernel_flavor(&running));
+    match same_flavor.max_by(|a, b| compare_releases(a, b)) {
         // The host is a container, or its kernel was installed from elsewhere.
         None => Err(format!("no installed kernel has the same flavor as {running}")),
         Some(newest) if compare_releases(&newest, &running) == Ordering::Greater => {

@@ -12,6 +12,7 @@ use crate::state_file::with_suffix;
 use crate::user::current_username;
 use crate::{Error, Result};
 use pitstop_domain::{FailureKind, LoginFailure, NodeName, SshPrompt};
+use std::env::home_dir;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -79,10 +80,8 @@ impl Destination<'_> {
     /// Parses a jump host of the form `[ssh://][user@]host[:port]`.
     fn parse_jump(text: &str) -> Self {
         let text = text.strip_prefix("ssh://").unwrap_or(text);
-        let (user, address) = match text.rsplit_once('@') {
-            Some((user, address)) => (Some(user.to_owned()), address),
-            None => (None, text),
-        };
+        let (user, address) =
+            text.rsplit_once('@').map_or((None, text), |(user, rest)| (Some(user.into()), rest));
         let (host, port) = split_address(address, 0);
         Self { host, address_override: None, port: (port != 0).then_some(port), user, node: None }
     }
@@ -137,7 +136,8 @@ pub(super) async fn resolve_all(options: &SshOptions, target: &HostTarget) -> Re
     Ok(routes)
 }
 
-fn is_loopback(host: &str) -> bool {
+/// Returns whether `host` is `localhost` or a loopback address.
+pub(super) fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback())
 }
 
@@ -213,63 +213,48 @@ pub(super) fn select_error(
 
 /// Validates a destination and resolves its connection settings.
 async fn resolve_hop(options: &SshOptions, destination: Destination<'_>) -> Result<(Hop, HostConfig)> {
-    let label = destination
-        .node
-        .map_or_else(|| format!("jump host {}", destination.host), |node| node.0.clone().into());
+    let Destination { host: name, address_override, port, user, node } = destination;
+    let label = node.map_or_else(|| format!("jump host {name}"), NodeName::to_string);
     let reject = |reason: &str| {
         Error::new(FailureKind::Denied, "connect to", &label, reason).hint("set its address in ssh.addresses")
     };
-    if !is_host_name(&destination.host) {
+    if !is_host_name(&name) {
         return Err(reject("invalid address"));
     }
-    if destination.user.as_deref().is_some_and(|user| !is_user_name(user)) {
+    if user.as_deref().is_some_and(|user| !is_user_name(user)) {
         return Err(reject("invalid SSH user name"));
     }
     let config = match &options.openssh {
-        Some(ssh) => ssh
-            .resolve_config(&destination.host, destination.port, destination.user.as_deref())
-            .await?
-            .unwrap_or_default(),
+        Some(ssh) => ssh.resolve_config(&name, port, user.as_deref()).await?.unwrap_or_default(),
         None => HostConfig::default(),
     };
-    let host = destination
-        .address_override
-        .or_else(|| config.hostname.clone())
-        .unwrap_or_else(|| destination.host.clone());
+    let host = address_override.or_else(|| config.hostname.clone()).unwrap_or_else(|| name.clone());
     if !is_host_name(&host) {
         return Err(reject("invalid HostName in ssh_config"));
     }
-    let port = destination.port.or(config.port).unwrap_or(22);
-    let user = destination
-        .user
-        .or_else(|| config.user.clone())
-        .or_else(|| options.user.clone())
-        .unwrap_or_else(local_user);
+    let port = port.or(config.port).unwrap_or(22);
+    let user =
+        user.or_else(|| config.user.clone()).or_else(|| options.user.clone()).unwrap_or_else(local_user);
+    let known_hosts_command = config.known_hosts_command.clone().filter(|_| options.known_hosts.is_empty());
+    let certificates =
+        if options.certificates.is_empty() { &config.certificates } else { &options.certificates };
     let hop = Hop {
         names: match &config.alias {
             Some(alias) => HostNames::from_alias(alias),
             None => HostNames::from_address(&host, port),
         },
         other_names: Vec::new(),
-        destination: destination.host,
+        destination: name,
         target: HostTarget::new(NodeName(label.into()), host, port),
-        node: destination.node.cloned(),
+        node: node.cloned(),
         user,
         proxy_command: config.proxy_command.clone(),
         known_hosts: known_hosts_files(options, &config),
         revoked_keys_file: config.revoked_keys_file.clone(),
-        known_hosts_command: config
-            .known_hosts_command
-            .clone()
-            .filter(|_| options.known_hosts.is_empty())
-            .map(|command| (command, config.tokens.clone())),
+        known_hosts_command: known_hosts_command.map(|command| (command, config.tokens.clone())),
         accepted_keys_file: options.accepted_keys_file.clone(),
         identity_files: identity_files(options, &config),
-        certificates: if options.certificates.is_empty() {
-            config.certificates.clone()
-        } else {
-            options.certificates.clone()
-        },
+        certificates: certificates.clone(),
         agent: agent_socket(options, &config),
         identities_only: config.identities_only,
         connect_timeout: options.connect_timeout.or(config.connect_timeout),
@@ -281,10 +266,6 @@ async fn resolve_hop(options: &SshOptions, destination: Destination<'_>) -> Resu
 pub(super) fn local_user() -> String {
     let from_env = std::env::var("USER").ok().filter(|name| !name.is_empty());
     from_env.or_else(current_username).unwrap_or_else(|| "root".to_owned())
-}
-
-fn home_dir() -> Option<PathBuf> {
-    std::env::home_dir()
 }
 
 fn known_hosts_files(options: &SshOptions, config: &HostConfig) -> Vec<PathBuf> {

@@ -2,6 +2,7 @@
 
 use super::auth::authenticate;
 use super::known_hosts::KnownHosts;
+use super::known_hosts_command::OPTION_NAME;
 use super::prompts::PromptState;
 use super::route::Hop;
 use super::trust::{HostKeyVerifier, RejectedKey, untrusted_key_error};
@@ -57,40 +58,42 @@ impl HostSession {
         stream: Stream,
         prompts: &PromptState,
     ) -> Result<Self> {
-        match timeout(LOGIN_TIMEOUT, Self::handshake(hop, cache_key, via, stream, prompts)).await {
-            Ok(result) => result,
-            Err(_) => Err(timeout_error(hop, "login did not complete", LOGIN_TIMEOUT)),
-        }
+        let login = Self::log_in(hop, via.is_some(), stream, prompts);
+        let handle = timeout(LOGIN_TIMEOUT, login).await;
+        Ok(Self {
+            handle: handle.map_err(|_| timeout_error(hop, "login did not complete", LOGIN_TIMEOUT))??,
+            cache_key,
+            host: (hop.destination.clone(), hop.target.host.clone()),
+            _via: via,
+            used: AtomicBool::new(true),
+            carries_tunnels: AtomicBool::new(false),
+            max_channels: AtomicUsize::new(MAX_SESSIONS),
+            channel_permits: Arc::new(Semaphore::new(MAX_SESSIONS)),
+            uid: tokio::sync::OnceCell::new(),
+        })
     }
 
-    async fn handshake(
+    async fn log_in(
         hop: &Hop,
-        cache_key: String,
-        via: Option<Arc<Self>>,
+        is_tunneled: bool,
         stream: Stream,
         prompts: &PromptState,
-    ) -> Result<Self> {
+    ) -> Result<Handle<HostKeyVerifier>> {
         let target = &hop.target;
-        let known_hosts = KnownHosts::load(&hop.known_hosts).map_err(|(path, error)| {
-            let message = format!("{}: {error}", path.display());
-            Error::local("connect to", target.label(), message)
-        })?;
-        let mut all_known_hosts = known_hosts.clone();
+        let fail = |message: String| Error::local("connect to", target.label(), message);
+        let known_hosts = KnownHosts::load(&hop.known_hosts)
+            .map_err(|(path, error)| fail(format!("{}: {error}", path.display())))?;
+        let mut known = known_hosts.clone();
         if let Some(command) = &hop.known_hosts_command {
-            let lines = known_hosts_command::run(command, &hop.names, None).await.map_err(|reason| {
-                let message = format!("{}: {reason}", known_hosts_command::OPTION_NAME);
-                Error::local("connect to", target.label(), message)
-            })?;
-            all_known_hosts.add(known_hosts_command::OPTION_NAME, lines);
+            let lines = known_hosts_command::run(command, &hop.names, None).await;
+            known.add(OPTION_NAME, lines.map_err(|reason| fail(format!("{OPTION_NAME}: {reason}")))?);
         }
-        let config = Arc::new(client_config(
-            &all_known_hosts.algorithms(hop.all_names()),
-            all_known_hosts.has_authority(hop.all_names()),
-        ));
+        let config =
+            Arc::new(client_config(&known.algorithms(hop.all_names()), known.has_authority(hop.all_names())));
         let refused = RejectedKey::default();
         let guard = HostKeyVerifier::new(known_hosts, hop, Arc::clone(&refused));
         // A tunnel that closes indicates nothing about the host at its far end.
-        let is_direct = via.is_none() && hop.proxy_command.is_none();
+        let is_direct = !is_tunneled && hop.proxy_command.is_none();
         let handshake_timeout = hop.connect_timeout.unwrap_or(LOGIN_TIMEOUT);
         let opened = timeout(handshake_timeout, client::connect_stream(config, stream, guard)).await;
         let mut handle =
@@ -104,17 +107,7 @@ impl HostSession {
             })?;
         let logged_in = authenticate(&mut handle, hop, prompts).await;
         logged_in.map_err(|error| error.with_login_problem(Some(LoginFailure::NotAccepted)))?;
-        Ok(Self {
-            handle,
-            cache_key,
-            host: (hop.destination.clone(), target.host.clone()),
-            _via: via,
-            used: AtomicBool::new(true),
-            carries_tunnels: AtomicBool::new(false),
-            max_channels: AtomicUsize::new(MAX_SESSIONS),
-            channel_permits: Arc::new(Semaphore::new(MAX_SESSIONS)),
-            uid: tokio::sync::OnceCell::new(),
-        })
+        Ok(handle)
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -211,12 +204,10 @@ fn classify_dial_error(error: &std::io::Error) -> Option<LoginFailure> {
 }
 
 fn map_channel_result<T>(target: &HostTarget, opened: Result<Result<T, russh::Error>, Elapsed>) -> Result<T> {
-    match opened {
-        Ok(opened) => opened.map_err(|error| map_ssh_error("open a channel to", target, &error)),
-        Err(_) => {
-            Err(Error::timeout("open a channel to", target.label(), "no response", CHANNEL_OPEN_TIMEOUT))
-        }
-    }
+    let op = "open a channel to";
+    let opened =
+        opened.map_err(|_| Error::timeout(op, target.label(), "no response", CHANNEL_OPEN_TIMEOUT))?;
+    opened.map_err(|error| map_ssh_error(op, target, &error))
 }
 
 /// Builds the client configuration, excluding SHA-1 host key algorithms.
@@ -251,37 +242,27 @@ fn client_config(recorded: &[String], has_authority: bool) -> Config {
 
 /// Converts a russh error from the operation `op` into an `Error`.
 pub(super) fn map_ssh_error(op: &'static str, target: &HostTarget, error: &russh::Error) -> Error {
-    let (kind, message, hint) = match error {
-        russh::Error::ChannelOpenFailure(ChannelOpenFailure::AdministrativelyProhibited) => (
-            FailureKind::Forbidden,
-            "prohibited by the SSH server".to_owned(),
-            Some("set AllowTcpForwarding local in its sshd_config"),
-        ),
-        russh::Error::ChannelOpenFailure(ChannelOpenFailure::ConnectFailed) => (
-            FailureKind::Unreachable,
-            "the host could not connect, or its MaxSessions limit was reached".to_owned(),
-            None,
-        ),
-        russh::Error::ChannelOpenFailure(reason) => {
-            (FailureKind::Refused, format!("refused: {reason:?}"), None)
+    use russh::Error as E;
+    let fail = |kind, message: &str| Error::new(kind, op, target.label(), message);
+    let unreachable = |message: &str| fail(FailureKind::Unreachable, message);
+    match error {
+        E::ChannelOpenFailure(ChannelOpenFailure::AdministrativelyProhibited) => {
+            fail(FailureKind::Forbidden, "prohibited by the SSH server")
+                .hint("set AllowTcpForwarding local in its sshd_config")
         }
-        russh::Error::NoCommonAlgo { kind, theirs, .. } => (
-            FailureKind::Unexpected,
-            format!("no common algorithm for {kind:?}; the host offers {}", theirs.join(", ")),
-            None,
-        ),
-        russh::Error::IO(error) => (FailureKind::Unreachable, error.to_string(), None),
-        russh::Error::KeepaliveTimeout | russh::Error::ConnectionTimeout => {
-            (FailureKind::Unreachable, "connection timed out".to_owned(), None)
+        E::ChannelOpenFailure(ChannelOpenFailure::ConnectFailed) => {
+            unreachable("the host could not connect, or its MaxSessions limit was reached")
         }
-        russh::Error::Disconnect
-        | russh::Error::HUP
-        | russh::Error::SendError
-        | russh::Error::RecvError
-        | russh::Error::Join(_) => (FailureKind::Unreachable, "connection lost".to_owned(), None),
-        other => (FailureKind::Unexpected, other.to_string(), None),
-    };
-    Error { hint: hint.map(str::to_owned), ..Error::new(kind, op, target.label(), message) }
+        E::ChannelOpenFailure(reason) => fail(FailureKind::Refused, &format!("refused: {reason:?}")),
+        E::NoCommonAlgo { kind, theirs, .. } => {
+            let message = format!("no common algorithm for {kind:?}; the host offers {}", theirs.join(", "));
+            fail(FailureKind::Unexpected, &message)
+        }
+        E::IO(error) => unreachable(&error.to_string()),
+        E::KeepaliveTimeout | E::ConnectionTimeout => unreachable("connection timed out"),
+        E::Disconnect | E::HUP | E::SendError | E::RecvError | E::Join(_) => unreachable("connection lost"),
+        other => fail(FailureKind::Unexpected, &other.to_string()),
+    }
 }
 
 #[cfg(test)]

@@ -94,12 +94,8 @@ impl Hosts {
             return Ok(Vec::new());
         }
         let version = version.to_string();
-        let list = self
-            .run_in_c_locale(
-                &target,
-                &["kubeadm", "config", "images", "list", "--kubernetes-version", &version],
-            )
-            .await?;
+        let argv = ["kubeadm", "config", "images", "list", "--kubernetes-version", &version];
+        let list = self.run_in_c_locale(&target, &argv).await?;
         Ok(Image::parse_list(&clean_lines(&list.stdout)))
     }
 
@@ -113,7 +109,7 @@ impl Hosts {
             FailureKind::Forbidden,
             "run commands as root on",
             target.label(),
-            sanitize(&output.failure_reason()),
+            output.failure_reason(),
         )
         .hint("upgrades run the package manager and kubeadm as root; allow this in sudoers (NOPASSWD: ALL)"))
     }

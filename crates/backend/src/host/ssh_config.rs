@@ -122,11 +122,8 @@ impl OpenSsh {
 /// Parses the output of `ssh -G`, which has one lowercase key and its value per line. Tokens in file names are not yet
 /// expanded.
 fn parse(text: &str, destination: &str) -> Result<HostConfig, String> {
-    let lines: Vec<(&str, &str)> = text
-        .lines()
-        .filter_map(|line| line.split_once(' '))
-        .map(|(key, value)| (key, value.trim()))
-        .collect();
+    let lines = text.lines().filter_map(|line| line.split_once(' '));
+    let lines: Vec<(&str, &str)> = lines.map(|(key, value)| (key, value.trim())).collect();
     let all = |key: &'static str| {
         let values_of_key =
             lines.iter().copied().filter(move |(name, _)| *name == key).map(|(_, value)| value);
@@ -164,9 +161,7 @@ fn parse(text: &str, destination: &str) -> Result<HostConfig, String> {
         known_hosts_command: first("knownhostscommand").map(str::to_owned),
         jump: jump.map(|hops| hops.split(',').map(|hop| hop.trim().to_owned()).collect()).unwrap_or_default(),
         proxy_command: first("proxycommand").map(|command| tokens.expand_command(command)).transpose()?,
-        connect_timeout: first("connecttimeout")
-            .and_then(|seconds| seconds.parse().ok())
-            .map(Duration::from_secs),
+        connect_timeout: first("connecttimeout").and_then(|text| text.parse().ok()).map(Duration::from_secs),
         tokens,
     })
 }

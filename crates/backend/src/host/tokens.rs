@@ -2,7 +2,7 @@
 //!
 //! See TOKENS and ENVIRONMENT VARIABLES in `ssh_config(5)`.
 
-use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use std::env::var;
 use std::path::PathBuf;
 
@@ -30,20 +30,13 @@ impl SshTokens {
     pub(super) fn new(connection: &Connection<'_>) -> Self {
         let local_host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let home = var("HOME").unwrap_or_default();
-        let mut hash = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
-        for part in [
-            local_host.as_str(),
-            connection.host,
-            &connection.port.to_string(),
-            connection.user,
-            connection.jump,
-        ] {
-            hash.update(part.as_bytes());
-        }
+        let Connection { host, port, user, jump, .. } = connection;
+        let hash =
+            digest(&SHA1_FOR_LEGACY_USE_ONLY, format!("{local_host}{host}{port}{user}{jump}").as_bytes());
         let short_host = local_host.split('.').next().unwrap_or_default().to_owned();
         let values = vec![
             ('%', "%".to_owned()),
-            ('C', crate::store::part::hex(hash.finish().as_ref())),
+            ('C', crate::store::part::hex(hash.as_ref())),
             ('d', home.clone()),
             ('h', connection.host.to_owned()),
             ('i', rustix::process::getuid().as_raw().to_string()),

@@ -1,12 +1,12 @@
 //! Power control over IPMI using `ipmitool`. The password is passed in the environment (`-E`), never on the command
 //! line.
 
-use super::{Bmc, PowerAction, Protocol, authentication_error};
+use super::{Machine, PowerAction, Protocol};
 use crate::process::{self, ProcessError};
 use crate::{Error, Result};
 use pitstop_domain::power::PowerState;
 use pitstop_domain::text::sanitize;
-use pitstop_domain::{FailureKind, NextBoot, NodeName};
+use pitstop_domain::{FailureKind, NextBoot};
 use std::process::Output;
 use std::time::Duration;
 
@@ -17,11 +17,11 @@ const UNAUTHORIZED_ROLE: &str = "unauthorized role";
 /// The `ipmitool` errors for an unsupported power action. They count only after "failed:", because `ipmitool` also
 /// prints them for its own internal queries.
 const UNSUPPORTED_ACTION_ERRORS: [&str; 3] =
-    ["Invalid data field", "Invalid command", "Command not supported"];
+    ["failed: Invalid data field", "failed: Invalid command", "failed: Command not supported"];
 
 /// Fetches the chassis power state.
-pub(super) async fn fetch_power_state(bmc: &Bmc, node: &NodeName) -> Result<PowerState> {
-    let stdout = execute(bmc, node, "read the power state from", &["chassis", "power", "status"]).await?;
+pub(super) async fn fetch_power_state(machine: Machine<'_>) -> Result<PowerState> {
+    let stdout = execute(machine, "read the power state from", &["chassis", "power", "status"]).await?;
     let stdout = stdout.to_lowercase();
     if stdout.contains("power is on") {
         Ok(PowerState::On)
@@ -34,61 +34,47 @@ pub(super) async fn fetch_power_state(bmc: &Bmc, node: &NodeName) -> Result<Powe
 
 /// Requests a power action. Returns `false` if the BMC does not support it, as is allowed for a power cycle (IPMI 2.0,
 /// section 28.3).
-pub(super) async fn request_action(bmc: &Bmc, node: &NodeName, action: PowerAction) -> Result<bool> {
+pub(super) async fn request_action(machine: Machine<'_>, action: PowerAction) -> Result<bool> {
     let verb = match action {
         PowerAction::On => "on",
         PowerAction::Off => "off",
         PowerAction::Cycle => "cycle",
     };
-    match execute(bmc, node, "send a power command to", &["chassis", "power", verb]).await {
+    match execute(machine, "send a power command to", &["chassis", "power", verb]).await {
         Ok(_) => Ok(true),
-        Err(error)
-            if UNSUPPORTED_ACTION_ERRORS
-                .iter()
-                .any(|reason| error.message.contains(&format!("failed: {reason}"))) =>
-        {
-            Ok(false)
-        }
+        Err(error) if UNSUPPORTED_ACTION_ERRORS.iter().any(|text| error.message.contains(text)) => Ok(false),
         Err(error) => Err(error),
     }
 }
 
 /// Sets the device for the next boot.
-pub(super) async fn set_boot_device(bmc: &Bmc, node: &NodeName, device: NextBoot) -> Result<()> {
-    execute(bmc, node, "set the next boot device on", &["chassis", "bootdev", device.as_str()])
-        .await
-        .map(drop)
+pub(super) async fn set_boot_device(machine: Machine<'_>, device: NextBoot) -> Result<()> {
+    execute(machine, "set the next boot device on", &["chassis", "bootdev", device.as_str()]).await.map(drop)
 }
 
 /// Runs `ipmitool` and returns its stdout.
 ///
 /// Uses the OPERATOR privilege level, which is sufficient for power control, and falls back to ADMINISTRATOR if that
 /// level is unavailable.
-async fn execute(bmc: &Bmc, node: &NodeName, op: &'static str, args: &[&str]) -> Result<String> {
-    let mut output = run_ipmitool(bmc, node, op, "OPERATOR", args).await?;
+async fn execute(machine: Machine<'_>, op: &'static str, args: &[&str]) -> Result<String> {
+    let mut output = run_ipmitool(machine, op, "OPERATOR", args).await?;
     if !output.status.success() && stderr_text(&output).contains(UNAUTHORIZED_ROLE) {
-        output = run_ipmitool(bmc, node, op, "ADMINISTRATOR", args).await?;
+        output = run_ipmitool(machine, op, "ADMINISTRATOR", args).await?;
     }
     let (request, response) = (args.join(" "), format!("{}{}", output.status, last_line(&output)));
-    tracing::info!(%node, bmc = bmc.host, request, response, "ipmi");
+    tracing::info!(node = %machine.node, bmc = machine.bmc.host, request, response, "ipmi");
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    Err(classify_failure(bmc, node, op, &output))
+    Err(classify_failure(machine, op, &output))
 }
 
-async fn run_ipmitool(
-    bmc: &Bmc,
-    node: &NodeName,
-    op: &'static str,
-    level: &str,
-    args: &[&str],
-) -> Result<Output> {
+async fn run_ipmitool(machine: Machine<'_>, op: &'static str, level: &str, args: &[&str]) -> Result<Output> {
+    let (bmc, fail) = (machine.bmc, |kind, reason: &str| machine.error(kind, op, reason));
     let Protocol::Ipmi { program, interface } = &bmc.protocol else {
-        return Err(Error::unexpected(op, bmc.label(node), "not configured for IPMI"));
+        return Err(fail(FailureKind::Unexpected, "not configured for IPMI"));
     };
-    let fail = |kind, reason: String| Error::new(kind, op, bmc.label(node), reason);
-    let password = bmc.read_password(node).await?;
+    let password = machine.read_password().await?;
     let mut command = process::command(program);
     // Without -v, a wrong password and an unreachable BMC produce the same error. -vvv would print keys.
     command.args(["-I", interface, "-H", &bmc.host, "-U", &bmc.user, "-E", "-v", "-N", "1", "-R", "3"]);
@@ -99,9 +85,9 @@ async fn run_ipmitool(
     command.args(args).env("IPMI_PASSWORD", password.as_str()).env("IPMITOOL_PASSWORD", password.as_str());
     process::output(&mut command, TIMEOUT).await.map_err(|error| match error {
         ProcessError::Io(error) => {
-            fail(FailureKind::Local, format!("{}: {error}", program.display())).hint("install ipmitool")
+            fail(FailureKind::Local, &format!("{}: {error}", program.display())).hint("install ipmitool")
         }
-        ProcessError::Timeout => fail(FailureKind::Timeout, "ipmitool timed out".to_owned()),
+        ProcessError::Timeout => fail(FailureKind::Timeout, "ipmitool timed out"),
     })
 }
 
@@ -118,10 +104,10 @@ fn last_line(output: &Output) -> String {
 }
 
 /// Converts the output of a failed `ipmitool` call into a one-line error. `ipmitool` does not print the password.
-fn classify_failure(bmc: &Bmc, node: &NodeName, op: &'static str, output: &Output) -> Error {
+fn classify_failure(machine: Machine<'_>, op: &'static str, output: &Output) -> Error {
     let stderr = stderr_text(output);
     let contains_any = |text: &[&str]| text.iter().any(|pattern| stderr.contains(pattern));
-    let fail = |kind, text: &str| Error::new(kind, op, bmc.label(node), text);
+    let fail = |kind, text: &str| machine.error(kind, op, text);
     let auth_errors = [
         "RAKP 2 HMAC is invalid",
         "unauthorized name",
@@ -130,10 +116,10 @@ fn classify_failure(bmc: &Bmc, node: &NodeName, op: &'static str, output: &Outpu
         "Invalid authentication",
     ];
     if contains_any(&auth_errors) {
-        return authentication_error(bmc, node);
+        return machine.authentication_error();
     }
     if contains_any(&[UNAUTHORIZED_ROLE, "failed: Insufficient privilege"]) {
-        let text = format!("permission denied for user {}", bmc.user);
+        let text = format!("permission denied for user {}", machine.bmc.user);
         return fail(FailureKind::Forbidden, &text)
             .hint("power control requires the OPERATOR privilege level");
     }

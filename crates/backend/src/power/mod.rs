@@ -12,7 +12,7 @@ use super::local;
 use crate::{Error, Result};
 use pitstop_domain::power::PowerState;
 use pitstop_domain::{Change, FailureKind, NextBoot, NodeName, Permit};
-use std::fmt;
+use std::fmt::{self, Display};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -66,17 +66,9 @@ pub struct Bmc {
 }
 
 impl Bmc {
-    /// Returns a label for error messages, such as `the BMC of cp-1 (10.0.0.5)`.
-    fn label(&self, node: &NodeName) -> String {
-        format!("the BMC of {node} ({})", self.host)
-    }
-
     /// Fetches the machine's power state.
     pub async fn fetch_power_state(&self, node: &NodeName) -> Result<PowerState> {
-        match &self.protocol {
-            Protocol::Ipmi { .. } => ipmi::fetch_power_state(self, node).await,
-            Protocol::Redfish { .. } => redfish::fetch_power_state(self, node).await,
-        }
+        Machine { bmc: self, node }.power_state().await
     }
 
     /// Power-cycles the machine, or powers it on if it is off, and returns the previous power state.
@@ -90,13 +82,12 @@ impl Bmc {
         before_send: impl Future<Output = Result<()>> + Send,
     ) -> Result<PowerState> {
         permit.check(&Change::PowerCycle(node.clone()))?;
-        let previous = self.fetch_power_state(node).await?;
-        before_send.await?;
-        self.set_boot_device(node, boot_device).await?;
+        let machine = Machine { bmc: self, node };
+        let previous = machine.prepare(boot_device, before_send).await?;
         if previous == PowerState::Off {
-            self.apply_action(node, PowerAction::On).await?;
-        } else if !self.request_action(node, PowerAction::Cycle).await? {
-            self.emulate_power_cycle(node).await?;
+            machine.apply_action(PowerAction::On).await?;
+        } else if !machine.request_action(PowerAction::Cycle).await? {
+            machine.emulate_power_cycle().await?;
         }
         Ok(previous)
     }
@@ -112,119 +103,140 @@ impl Bmc {
         before_send: impl Future<Output = Result<()>> + Send,
     ) -> Result<PowerState> {
         permit.check(&Change::PowerOff(node.clone()))?;
-        let previous = self.fetch_power_state(node).await?;
-        before_send.await?;
-        self.set_boot_device(node, boot_device).await?;
+        let machine = Machine { bmc: self, node };
+        let previous = machine.prepare(boot_device, before_send).await?;
         if previous != PowerState::Off {
-            self.power_off_and_wait(node).await?;
+            machine.power_off_and_wait().await?;
         }
         Ok(previous)
-    }
-
-    /// Sets the device for the next boot, if one is given. Call this right before changing power, because many BMCs
-    /// discard the setting if no power change follows.
-    async fn set_boot_device(&self, node: &NodeName, boot_device: Option<NextBoot>) -> Result<()> {
-        let Some(boot_device) = boot_device else { return Ok(()) };
-        match &self.protocol {
-            Protocol::Ipmi { .. } => ipmi::set_boot_device(self, node, boot_device).await,
-            Protocol::Redfish { .. } => redfish::set_boot_device(self, node, boot_device).await,
-        }
-    }
-
-    /// Requests a power action. Returns `false`, with no effect, if the BMC does not support it.
-    async fn request_action(&self, node: &NodeName, action: PowerAction) -> Result<bool> {
-        match &self.protocol {
-            Protocol::Ipmi { .. } => ipmi::request_action(self, node, action).await,
-            Protocol::Redfish { .. } => redfish::request_action(self, node, action).await,
-        }
-    }
-
-    /// Requests a power action and fails if the BMC does not support it.
-    async fn apply_action(&self, node: &NodeName, action: PowerAction) -> Result<()> {
-        if self.request_action(node, action).await? {
-            return Ok(());
-        }
-        let message = format!("powering {action} is not supported");
-        Err(Error::new(FailureKind::Refused, "send a power command to", self.label(node), message))
-    }
-
-    async fn power_off_and_wait(&self, node: &NodeName) -> Result<()> {
-        self.apply_action(node, PowerAction::Off).await?;
-        let powered_off = async {
-            while self.fetch_power_state(node).await.ok() != Some(PowerState::Off) {
-                sleep(POLL_INTERVAL).await;
-            }
-        };
-        if timeout(POWER_CHANGE_TIMEOUT, powered_off).await.is_err() {
-            let message = format!(
-                "power-off was accepted, but the machine was not off after {}s",
-                POWER_CHANGE_TIMEOUT.as_secs()
-            );
-            let error =
-                Error::new(FailureKind::Timeout, "power off the machine via", self.label(node), message);
-            return Err(error.hint("check the power state, then retry"));
-        }
-        Ok(())
-    }
-
-    /// Emulates a power cycle by powering off and then on. Powering on is retried for up to `POWER_CHANGE_TIMEOUT`.
-    async fn emulate_power_cycle(&self, node: &NodeName) -> Result<()> {
-        self.power_off_and_wait(node).await?;
-        let deadline = Instant::now() + POWER_CHANGE_TIMEOUT;
-        loop {
-            match self.apply_action(node, PowerAction::On).await {
-                Ok(()) => return Ok(()),
-                // Some BMCs reject requests for a few seconds after powering off.
-                Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
-                Err(error) => {
-                    let message = "the machine is off and could not be powered back on".to_owned();
-                    return Err(Error::new(
-                        error.kind,
-                        "power-cycle the machine via",
-                        self.label(node),
-                        message,
-                    )
-                    .because(error)
-                    .hint("retry the power cycle to power it on"));
-                }
-            }
-        }
-    }
-
-    async fn read_password(&self, node: &NodeName) -> Result<Zeroizing<String>> {
-        match &self.password {
-            PasswordSource::Command(argv) => local::read_secret(argv, PASSWORD_COMMAND_TIMEOUT).await,
-            PasswordSource::File(path) => {
-                self.parse_password(node, path, tokio::fs::read_to_string(path).await)
-            }
-        }
     }
 
     /// Verifies that the password file, if there is one, is readable and not empty. A pipe is not read, because that
     /// would consume the password.
     pub fn check_password_file(&self, node: &NodeName) -> Result<()> {
-        match &self.password {
-            PasswordSource::File(path) if path.is_file() || path.is_dir() || !path.exists() => {
-                self.parse_password(node, path, std::fs::read_to_string(path)).map(drop)
-            }
-            _ => Ok(()),
+        if let PasswordSource::File(path) = &self.password
+            && (path.is_file() || path.is_dir() || !path.exists())
+        {
+            Machine { bmc: self, node }.parse_password(path, std::fs::read_to_string(path))?;
+        }
+        Ok(())
+    }
+}
+
+/// A node's machine, controlled through its BMC.
+#[derive(Clone, Copy)]
+struct Machine<'a> {
+    bmc: &'a Bmc,
+    node: &'a NodeName,
+}
+
+impl Machine<'_> {
+    /// Returns a label for error messages, such as `the BMC of cp-1 (10.0.0.5)`.
+    fn label(self) -> String {
+        format!("the BMC of {} ({})", self.node, self.bmc.host)
+    }
+
+    fn error(self, kind: FailureKind, op: &'static str, message: impl Display) -> Error {
+        Error::new(kind, op, self.label(), message)
+    }
+
+    fn authentication_error(self) -> Error {
+        self.error(
+            FailureKind::Unauthorized,
+            "log in to",
+            format!("invalid credentials for user {}", self.bmc.user),
+        )
+    }
+
+    async fn power_state(self) -> Result<PowerState> {
+        match self.bmc.protocol {
+            Protocol::Ipmi { .. } => ipmi::fetch_power_state(self).await,
+            Protocol::Redfish { .. } => redfish::fetch_power_state(self).await,
         }
     }
 
-    fn parse_password(
-        &self,
-        node: &NodeName,
-        path: &Path,
-        content: std::io::Result<String>,
-    ) -> Result<Zeroizing<String>> {
+    /// Reads the power state, awaits `before_send` and sets the device for the next boot, if one is given. Call this
+    /// right before changing power, because many BMCs discard the setting if no power change follows.
+    async fn prepare(
+        self,
+        boot_device: Option<NextBoot>,
+        before_send: impl Future<Output = Result<()>>,
+    ) -> Result<PowerState> {
+        let state = self.power_state().await?;
+        before_send.await?;
+        match (boot_device, &self.bmc.protocol) {
+            (None, _) => {}
+            (Some(device), Protocol::Ipmi { .. }) => ipmi::set_boot_device(self, device).await?,
+            (Some(device), Protocol::Redfish { .. }) => redfish::set_boot_device(self, device).await?,
+        }
+        Ok(state)
+    }
+
+    /// Requests a power action. Returns `false`, with no effect, if the BMC does not support it.
+    async fn request_action(self, action: PowerAction) -> Result<bool> {
+        match self.bmc.protocol {
+            Protocol::Ipmi { .. } => ipmi::request_action(self, action).await,
+            Protocol::Redfish { .. } => redfish::request_action(self, action).await,
+        }
+    }
+
+    /// Requests a power action and fails if the BMC does not support it.
+    async fn apply_action(self, action: PowerAction) -> Result<()> {
+        if self.request_action(action).await? {
+            return Ok(());
+        }
+        Err(self.error(
+            FailureKind::Refused,
+            "send a power command to",
+            format!("powering {action} is not supported"),
+        ))
+    }
+
+    async fn power_off_and_wait(self) -> Result<()> {
+        self.apply_action(PowerAction::Off).await?;
+        let powered_off = async {
+            while self.power_state().await.ok() != Some(PowerState::Off) {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        timeout(POWER_CHANGE_TIMEOUT, powered_off).await.map_err(|_| {
+            let seconds = POWER_CHANGE_TIMEOUT.as_secs();
+            let message = format!("power-off was accepted, but the machine was not off after {seconds}s");
+            self.error(FailureKind::Timeout, "power off the machine via", message)
+                .hint("check the power state, then retry")
+        })
+    }
+
+    /// Emulates a power cycle by powering off and then on. Powering on is retried for up to `POWER_CHANGE_TIMEOUT`.
+    async fn emulate_power_cycle(self) -> Result<()> {
+        self.power_off_and_wait().await?;
+        let deadline = Instant::now() + POWER_CHANGE_TIMEOUT;
+        while let Err(error) = self.apply_action(PowerAction::On).await {
+            if Instant::now() >= deadline {
+                let message = "the machine is off and could not be powered back on";
+                let error = self.error(error.kind, "power-cycle the machine via", message).because(error);
+                return Err(error.hint("retry the power cycle to power it on"));
+            }
+            // Some BMCs reject requests for a few seconds after powering off.
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn read_password(self) -> Result<Zeroizing<String>> {
+        match &self.bmc.password {
+            PasswordSource::Command(argv) => local::read_secret(argv, PASSWORD_COMMAND_TIMEOUT).await,
+            PasswordSource::File(path) => self.parse_password(path, tokio::fs::read_to_string(path).await),
+        }
+    }
+
+    fn parse_password(self, path: &Path, content: std::io::Result<String>) -> Result<Zeroizing<String>> {
         let fail = |reason: &str| {
-            Error::local("read the password for", self.label(node), reason).because(path.display())
+            Error::local("read the password for", self.label(), reason).because(path.display())
         };
         let text = Zeroizing::new(content.map_err(|error| fail(&error.to_string()))?);
-        match text.lines().next().filter(|line| !line.is_empty()) {
-            Some(line) => Ok(Zeroizing::new(line.to_owned())),
-            None => Err(fail("the file is empty")),
-        }
+        let line = text.lines().next().filter(|line| !line.is_empty());
+        Ok(Zeroizing::new(line.ok_or_else(|| fail("the file is empty"))?.to_owned()))
     }
 }
 
@@ -235,7 +247,7 @@ enum PowerAction {
     Cycle,
 }
 
-impl fmt::Display for PowerAction {
+impl Display for PowerAction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::On => "on",
@@ -243,9 +255,4 @@ impl fmt::Display for PowerAction {
             Self::Cycle => "off and on",
         })
     }
-}
-
-fn authentication_error(bmc: &Bmc, node: &NodeName) -> Error {
-    let message = format!("invalid credentials for user {}", bmc.user);
-    Error::new(FailureKind::Unauthorized, "log in to", bmc.label(node), message)
 }

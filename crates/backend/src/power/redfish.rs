@@ -1,7 +1,7 @@
 //! A minimal Redfish (DSP0266) client for power control: reads a system's `PowerState`, overrides its boot source and
 //! invokes `ComputerSystem.Reset`.
 
-use super::{Bmc, PowerAction, Protocol, authentication_error, tls};
+use super::{Machine, PowerAction, Protocol, tls};
 use crate::http::send;
 use crate::{Error, Result};
 use base64::Engine as _;
@@ -9,9 +9,10 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{Method, Request, StatusCode, header};
 use hyper::body::Bytes;
 use pitstop_domain::power::PowerState;
-use pitstop_domain::{FailureKind, NextBoot, NodeName};
+use pitstop_domain::{FailureKind, NextBoot};
 use rustls::pki_types::ServerName;
 use serde_json::{Value, json};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -25,23 +26,23 @@ const SYSTEMS_PATH: &str = "/redfish/v1/Systems";
 const SESSIONS_PATH: &str = "/redfish/v1/SessionService/Sessions";
 
 /// Fetches the system's power state.
-pub(super) async fn fetch_power_state(bmc: &Bmc, node: &NodeName) -> Result<PowerState> {
-    let mut client = RedfishClient::connect(bmc, node).await?;
+pub(super) async fn fetch_power_state(machine: Machine<'_>) -> Result<PowerState> {
+    let client = RedfishClient::connect(machine).await?;
     let result = client.fetch_system().await;
     client.close().await;
     Ok(parse_power_state(&result?.1))
 }
 
 /// Requests a power action. Returns `false` if the system does not support it.
-pub(super) async fn request_action(bmc: &Bmc, node: &NodeName, action: PowerAction) -> Result<bool> {
-    let mut client = RedfishClient::connect(bmc, node).await?;
+pub(super) async fn request_action(machine: Machine<'_>, action: PowerAction) -> Result<bool> {
+    let client = RedfishClient::connect(machine).await?;
     let result = client.reset(action).await;
     client.close().await;
     result
 }
 
 /// Overrides the boot source for the next boot only.
-pub(super) async fn set_boot_device(bmc: &Bmc, node: &NodeName, device: NextBoot) -> Result<()> {
+pub(super) async fn set_boot_device(machine: Machine<'_>, device: NextBoot) -> Result<()> {
     let target = match device {
         NextBoot::Pxe => "Pxe",
         NextBoot::Disk => "Hdd",
@@ -49,7 +50,7 @@ pub(super) async fn set_boot_device(bmc: &Bmc, node: &NodeName, device: NextBoot
         NextBoot::Bios => "BiosSetup",
     };
     let patch = json!({"Boot": {"BootSourceOverrideTarget": target, "BootSourceOverrideEnabled": "Once"}});
-    let mut client = RedfishClient::connect(bmc, node).await?;
+    let client = RedfishClient::connect(machine).await?;
     let result = match client.fetch_system().await {
         Ok((path, _)) => client.send("set the next boot device on", Method::PATCH, &path, Some(&patch)).await,
         Err(error) => Err(error),
@@ -83,8 +84,11 @@ fn parse_power_state(system: &Value) -> PowerState {
 }
 
 struct RedfishClient<'a> {
-    bmc: &'a Bmc,
-    node: &'a NodeName,
+    machine: Machine<'a>,
+    ca: Option<&'a Path>,
+    fingerprint: Option<&'a str>,
+    /// The path of the configured system resource.
+    system: Option<&'a str>,
     /// The name and value of the authentication header sent with every request.
     credentials: (&'static str, Zeroizing<String>),
     /// The path of the session resource, if session authentication is in use.
@@ -122,14 +126,16 @@ fn format_authority(host: &str, port: u16) -> String {
 }
 
 impl<'a> RedfishClient<'a> {
-    async fn connect(bmc: &'a Bmc, node: &'a NodeName) -> Result<Self> {
-        let password = bmc.read_password(node).await?;
-        let Protocol::Redfish { session, .. } = &bmc.protocol else {
-            return Err(Error::unexpected("connect to", bmc.label(node), "not configured for Redfish"));
+    async fn connect(machine: Machine<'a>) -> Result<Self> {
+        let (bmc, password) = (machine.bmc, machine.read_password().await?);
+        let Protocol::Redfish { ca, fingerprint, system, session } = &bmc.protocol else {
+            return Err(machine.error(FailureKind::Unexpected, "connect to", "not configured for Redfish"));
         };
+        let (ca, fingerprint, system) = (ca.as_deref(), fingerprint.as_deref(), system.as_deref());
         let basic = Zeroizing::new(format!("{}:{}", bmc.user, password.as_str()));
         let basic = Zeroizing::new(format!("Basic {}", BASE64.encode(basic.as_bytes())));
-        let mut client = Self { bmc, node, credentials: ("authorization", basic), session: None };
+        let mut client =
+            Self { machine, ca, fingerprint, system, credentials: ("authorization", basic), session: None };
         if *session {
             client.log_in(&password).await?;
         }
@@ -139,17 +145,15 @@ impl<'a> RedfishClient<'a> {
     /// Creates a session and uses its token instead of the password from then on.
     async fn log_in(&mut self, password: &str) -> Result<()> {
         self.credentials = ("x-pitstop-none", Zeroizing::new(String::new()));
-        let login = json!({"UserName": self.bmc.user, "Password": password});
+        let login = json!({"UserName": self.machine.bmc.user, "Password": password});
         let response = self.send("log in to", Method::POST, SESSIONS_PATH, Some(&login)).await?;
         let text = |name: &str| response.headers.get(name).and_then(|value| value.to_str().ok());
         let Some(token) = text("x-auth-token") else {
             return Err(self.error(FailureKind::Unexpected, "log in to", "no session token returned"));
         };
         self.credentials = ("x-auth-token", Zeroizing::new(token.to_owned()));
-        self.session = text("location")
-            .and_then(redfish_path)
-            .map(str::to_owned)
-            .or_else(|| response.body["@odata.id"].as_str().map(str::to_owned));
+        let path = text("location").and_then(redfish_path).or_else(|| response.body["@odata.id"].as_str());
+        self.session = path.map(str::to_owned);
         Ok(())
     }
 
@@ -161,13 +165,10 @@ impl<'a> RedfishClient<'a> {
     }
 
     /// Fetches the configured system, or the only one, and returns its path and body.
-    async fn fetch_system(&mut self) -> Result<(String, Value)> {
+    async fn fetch_system(&self) -> Result<(String, Value)> {
         const OP: &str = "read the power state from";
-        let Protocol::Redfish { system, .. } = &self.bmc.protocol else {
-            return Err(self.error(FailureKind::Unexpected, OP, "not configured for Redfish"));
-        };
-        let path = if let Some(path) = system {
-            path.clone()
+        let path = if let Some(path) = self.system {
+            path.to_owned()
         } else {
             let list = self.send(OP, Method::GET, SYSTEMS_PATH, None).await?.body;
             let members = list["Members"].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -177,9 +178,8 @@ impl<'a> RedfishClient<'a> {
                 many => {
                     let message =
                         format!("found {} systems, but none is selected in the configuration", many.len());
-                    return Err(self
-                        .error(FailureKind::Local, OP, &message)
-                        .hint("set system = \"/redfish/v1/Systems/…\""));
+                    let error = self.error(FailureKind::Local, OP, &message);
+                    return Err(error.hint("set system = \"/redfish/v1/Systems/…\""));
                 }
             }
         };
@@ -191,7 +191,7 @@ impl<'a> RedfishClient<'a> {
         Ok((path, body))
     }
 
-    async fn reset(&mut self, power_action: PowerAction) -> Result<bool> {
+    async fn reset(&self, power_action: PowerAction) -> Result<bool> {
         const OP: &str = "send a power command to";
         let (path, system) = self.fetch_system().await?;
         let action = &system["Actions"]["#ComputerSystem.Reset"];
@@ -224,7 +224,7 @@ impl<'a> RedfishClient<'a> {
     }
 
     fn error(&self, kind: FailureKind, op: &'static str, reason: &str) -> Error {
-        Error::new(kind, op, self.bmc.label(self.node), reason)
+        self.machine.error(kind, op, reason)
     }
 
     /// Sends a request and follows redirects, which many BMCs use to add a trailing slash. Redirects never leave the
@@ -239,13 +239,12 @@ impl<'a> RedfishClient<'a> {
         let mut path = path.to_owned();
         for _ in 0..=MAX_REDIRECTS {
             let exchange = self.send_once(op, method.clone(), &path, body);
-            let Ok(response) = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await else {
-                return Err(self.error(FailureKind::Timeout, op, "request timed out"));
-            };
-            let response = response?;
-            let (bmc, request) = (&self.bmc.host, format!("{method} {path}"));
+            let response = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
+            let response =
+                response.map_err(|_| self.error(FailureKind::Timeout, op, "request timed out"))??;
+            let (bmc, request) = (&self.machine.bmc.host, format!("{method} {path}"));
             let (kind, status) = (body.and_then(|body| body["ResetType"].as_str()), response.status.as_u16());
-            tracing::info!(node = %self.node, bmc, request, kind, status, "redfish");
+            tracing::info!(node = %self.machine.node, bmc, request, kind, status, "redfish");
             match response.redirect_path() {
                 Some(location) if location != path => path = location,
                 _ => return self.check_status(op, response),
@@ -257,9 +256,9 @@ impl<'a> RedfishClient<'a> {
     fn check_status(&self, op: &'static str, response: RedfishResponse) -> Result<RedfishResponse> {
         match response.status {
             status if status.is_success() => Ok(response),
-            StatusCode::UNAUTHORIZED => Err(authentication_error(self.bmc, self.node)),
+            StatusCode::UNAUTHORIZED => Err(self.machine.authentication_error()),
             StatusCode::FORBIDDEN => {
-                let message = format!("permission denied for user {}", self.bmc.user);
+                let message = format!("permission denied for user {}", self.machine.bmc.user);
                 Err(self.error(FailureKind::Forbidden, op, &message))
             }
             status => {
@@ -280,17 +279,14 @@ impl<'a> RedfishClient<'a> {
         path: &str,
         body: Option<&Value>,
     ) -> Result<RedfishResponse> {
-        let Protocol::Redfish { ca, fingerprint, .. } = &self.bmc.protocol else {
-            return Err(self.error(FailureKind::Unexpected, op, "not configured for Redfish"));
-        };
-        let label = self.bmc.label(self.node);
-        let config = tls::client_config(ca.as_deref(), fingerprint.as_deref(), &label)?;
+        let bmc = self.machine.bmc;
+        let config = tls::client_config(self.ca, self.fingerprint, &self.machine.label())?;
         let unreachable =
             |error: &dyn std::fmt::Display| self.error(FailureKind::Unreachable, op, &error.to_string());
-        let port = self.bmc.port.unwrap_or(443);
+        let port = bmc.port.unwrap_or(443);
         let stream =
-            TcpStream::connect((self.bmc.host.as_str(), port)).await.map_err(|error| unreachable(&error))?;
-        let name = ServerName::try_from(self.bmc.host.clone()).map_err(|error| unreachable(&error))?;
+            TcpStream::connect((bmc.host.as_str(), port)).await.map_err(|error| unreachable(&error))?;
+        let name = ServerName::try_from(bmc.host.clone()).map_err(|error| unreachable(&error))?;
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|error| {
             self.error(FailureKind::Identity, op, &format!("certificate mismatch or TLS failure: {error}"))
         })?;
@@ -302,7 +298,7 @@ impl<'a> RedfishClient<'a> {
         let request = Request::builder()
             .method(method)
             .uri(path)
-            .header(header::HOST, format_authority(&self.bmc.host, port))
+            .header(header::HOST, format_authority(&bmc.host, port))
             .header(header::ACCEPT, "application/json")
             .header(header::CONTENT_TYPE, "application/json")
             .header("odata-version", "4.0")

@@ -32,13 +32,11 @@ pub(super) fn client_config(
         return Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth());
     }
     let Some(path) = ca else {
-        return Err(fail(
-            "cannot verify the certificate without ca or fingerprint in the configuration".to_owned(),
-        )
-        .hint(format!(
-            "openssl s_client -connect HOST:443 </dev/null | openssl x509 -noout -fingerprint -sha256  # for \
-                 {label}, over a trusted network"
-        )));
+        let command =
+            "openssl s_client -connect HOST:443 </dev/null | openssl x509 -noout -fingerprint -sha256";
+        let error =
+            fail("cannot verify the certificate without ca or fingerprint in the configuration".to_owned());
+        return Err(error.hint(format!("{command}  # for {label}, over a trusted network")));
     };
     let roots = load_roots(path).map_err(|error| fail(format!("{}: {error}", path.display())))?;
     Ok(builder.with_root_certificates(roots).with_no_client_auth())

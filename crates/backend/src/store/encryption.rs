@@ -2,13 +2,13 @@
 //!
 //! The key holder decrypts them with `age --decrypt`. pitstop has only public keys and cannot decrypt them.
 
-use super::part::{PartFile, hex, read_sidecar};
+use super::part::{PartFile, read_sidecar};
 use super::retention;
+use super::verify::{Checksum, Verifier as _};
 use crate::{Error, Result};
 use age::stream::StreamWriter;
 use parking_lot::Mutex;
 use pitstop_domain::{Change, Permit};
-use ring::digest::{Context, SHA256};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
@@ -122,42 +122,31 @@ pub async fn encrypt_file(file: &Path, recipients: &[Recipient], permit: &Permit
     let mut part = PartFile::create(dir, &format!("{name}.{ENCRYPTED_EXTENSION}")).await?;
     let encrypted = SharedBuffer::default();
     let mut encryptor = encrypting_writer(recipients, encrypted.clone()).map_err(fail)?;
-    let (mut plain_digest, mut cipher_digest, mut size) =
-        (Context::new(&SHA256), Context::new(&SHA256), 0_u64);
-    let mut source = tokio::fs::File::open(file).await.map_err(|error| fail(error.to_string()))?;
-    let mut buffer = vec![0; CHUNK_SIZE];
-    loop {
-        let count = source.read(&mut buffer).await.map_err(|error| fail(error.to_string()))?;
-        if count == 0 {
-            break;
-        }
-        plain_digest.update(&buffer[..count]);
+    let io = |error: io::Error| fail(error.to_string());
+    let mut source = tokio::fs::File::open(file).await.map_err(io)?;
+    let (mut checksum, mut size, mut buffer) = (Checksum::default(), 0_u64, vec![0; CHUNK_SIZE]);
+    while let count @ 1.. = source.read(&mut buffer).await.map_err(io)? {
+        checksum.update(&buffer[..count]);
         size += count as u64;
-        encryptor.write_all(&buffer[..count]).map_err(|error| fail(error.to_string()))?;
-        let bytes = encrypted.take();
-        cipher_digest.update(&bytes);
-        part.write(&bytes).await?;
+        encryptor.write_all(&buffer[..count]).map_err(io)?;
+        part.write(&encrypted.take()).await?;
     }
-    encryptor.finish().map_err(|error| fail(error.to_string()))?;
-    let bytes = encrypted.take();
-    cipher_digest.update(&bytes);
-    part.write(&bytes).await?;
-    let plain_digest = hex(plain_digest.finish().as_ref());
-    if meta["sha256"] != plain_digest.as_str() {
+    encryptor.finish().map_err(io)?;
+    part.write(&encrypted.take()).await?;
+
+    let sha256 = checksum.hex();
+    if meta["sha256"] != sha256.as_str() {
         return Err(fail("the checksum does not match its metadata file".to_owned()));
     }
-    let encrypted = EncryptionMeta {
-        sha256: plain_digest,
-        size,
-        recipients: recipients.iter().map(ToString::to_string).collect(),
-    };
+    let encrypted =
+        EncryptionMeta { sha256, size, recipients: recipients.iter().map(ToString::to_string).collect() };
     let describe = move |size: u64, sha256: String| {
         meta["sealed"] = serde_json::json!(encrypted);
         meta["size"] = size.into();
         meta["sha256"] = sha256.into();
         meta
     };
-    let (path, _) = part.finish(hex(cipher_digest.finish().as_ref()), describe).await?;
+    let (path, _) = part.commit(describe).await?;
     retention::remove(file, permit)?;
     Ok(path)
 }

@@ -1,11 +1,10 @@
 //! Stores a ConfigMap such as `kube-system/kubeadm-config` in a host archive or as a standalone file.
 
-use super::part::{PartFile, hex};
+use super::part::PartFile;
 use super::{ArchiveFile, ArchiveMeta, format_file_timestamp, sanitize_file_name};
 use crate::Result;
 use crate::clock;
 use pitstop_domain::{Change, NodeName, Permit};
-use ring::digest::{SHA256, digest};
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -36,12 +35,8 @@ pub async fn store(
 ) -> Result<ArchiveFile> {
     permit.check(&Change::File("save an API object".to_owned()))?;
     let taken = clock::now();
-    let file = format!(
-        "{}-{}-{}.config",
-        sanitize_file_name(node.as_str()),
-        sanitize_file_name(name),
-        format_file_timestamp(taken)
-    );
+    let (host, stamp) = (sanitize_file_name(node.as_str()), format_file_timestamp(taken));
+    let file = format!("{host}-{}-{stamp}.config", sanitize_file_name(name));
     let mut part = PartFile::create(dir, &file).await?;
     part.write(text.as_bytes()).await?;
     let describe = |size, sha256| ArchiveMeta {
@@ -55,7 +50,7 @@ pub async fn store(
         taken,
         sealed: None,
     };
-    let (path, meta) = part.finish(hex(digest(&SHA256, text.as_bytes()).as_ref()), describe).await?;
+    let (path, meta) = part.commit(describe).await?;
     Ok(ArchiveFile { path, meta })
 }
 

@@ -1,7 +1,7 @@
 //! Atomic file creation. Data is written to an owner-only `.part` file, which is renamed on success and removed on
 //! failure.
 
-use super::verify::{DigestOnly, Verifier};
+use super::verify::{Checksum, Verifier};
 use super::writer::Writer;
 use crate::state_file::{create_private_dir, with_suffix};
 use crate::{Error, Result};
@@ -13,12 +13,15 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 const RESERVED_BYTES: u64 = 16 * 1024 * 1024;
+const READBACK_MISMATCH: &str = "data read back from disk differs from what was written";
 
 /// A file that is being written. Dropping it before `finish` removes it.
 pub(crate) struct PartFile {
     path: PathBuf,
     file: Writer,
     size: u64,
+    /// The digest of the data written. It is not computed if a verifier checks the content instead.
+    written: Option<Checksum>,
     cleanup: RemoveOnDrop,
     lock: std::fs::File,
 }
@@ -41,7 +44,7 @@ impl Drop for RemoveOnDrop {
     }
 }
 
-fn write_error(path: &Path, error: &io::Error) -> Error {
+fn write_error(path: &Path, error: impl std::fmt::Display) -> Error {
     Error::local("write", path.display(), error)
 }
 
@@ -74,7 +77,6 @@ fn create_private(path: &Path) -> io::Result<std::fs::File> {
 
 /// Creates a `.part` file for the first unused name: `target` itself or a numbered variant.
 fn create_unique(target: &Path) -> io::Result<(PathBuf, std::fs::File)> {
-    let taken = || io::Error::new(io::ErrorKind::AlreadyExists, "already exists; not overwriting");
     for number in 1..=9 {
         let path = numbered_path(target, number);
         if [path.clone(), sidecar_path(&path)].iter().any(|path| path.symlink_metadata().is_ok()) {
@@ -86,7 +88,7 @@ fn create_unique(target: &Path) -> io::Result<(PathBuf, std::fs::File)> {
             Err(error) => return Err(error),
         }
     }
-    Err(taken())
+    Err(io::Error::new(io::ErrorKind::AlreadyExists, "already exists; not overwriting"))
 }
 
 /// Adds a number to a file name, giving `a.db`, `a-2.db`, `a-3.db` and so on.
@@ -136,7 +138,8 @@ impl PartFile {
     /// An existing file, complete or partial, is never overwritten; the new name gets a number instead. Stale partial
     /// files of the same kind (`KIND-STAMP.EXTENSION`) left by a killed process are removed.
     pub(crate) async fn create(dir: &Path, name: &str) -> Result<Self> {
-        Self::create_with_verifier(dir, name, Box::new(DigestOnly::default())).await
+        let part = Self::create_with_verifier(dir, name, Box::new(Checksum::default())).await?;
+        Ok(Self { written: Some(Checksum::default()), ..part })
     }
 
     /// Starts writing `dir/name` as `create` does, checking the data read back from disk with `verifier`.
@@ -158,31 +161,29 @@ impl PartFile {
         })
         .await?;
         let cleanup = RemoveOnDrop(Some(with_suffix(&path, ".part")));
-        Ok(Self { path, file: Writer::new(file, verifier), size: 0, cleanup, lock })
+        Ok(Self { path, file: Writer::new(file, verifier), size: 0, written: None, cleanup, lock })
     }
 
     /// Fails unless the disk has `size` bytes free in addition to `RESERVED_BYTES`.
     pub(crate) fn ensure_free_space(&self, size: u64) -> Result<()> {
         let dir = self.path.parent().unwrap_or(Path::new("."));
-        let stats = rustix::fs::statvfs(dir).map_err(|error| write_error(dir, &error.into()))?;
+        let stats = rustix::fs::statvfs(dir).map_err(|error| write_error(dir, error))?;
         let free = stats.f_bavail.saturating_mul(stats.f_frsize);
         let needed = size.saturating_add(RESERVED_BYTES);
         if free >= needed {
             return Ok(());
         }
         let (needed, free) = (format_bytes(needed), format_bytes(free));
-        Err(Error::local(
-            "write",
-            self.path.display(),
-            format!("{needed} required, only {free} free in {}", dir.display()),
-        )
-        .hint("free up space, or use another directory"))
+        let message = format!("{needed} required, only {free} free in {}", dir.display());
+        Err(Error::local("write", self.path.display(), message)
+            .hint("free up space, or use another directory"))
     }
 
     /// Appends `bytes` to the file.
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<()> {
         self.size += bytes.len() as u64;
-        self.file.write(bytes).await.map_err(|error| write_error(&self.path, &error))
+        self.written.iter_mut().for_each(|checksum| checksum.update(bytes));
+        self.file.write(bytes).await.map_err(|error| write_error(&self.path, error))
     }
 
     /// Returns the number of bytes written so far.
@@ -192,23 +193,37 @@ impl PartFile {
 
     /// Flushes the file and finishes reading it back. Fails if the size read differs from the size written.
     pub(crate) async fn close(self) -> Result<WrittenFile> {
-        let Self { path, file, size, cleanup, lock } = self;
-        let (read, verdict) = file.finish().await.map_err(|error| write_error(&path, &error))?;
+        let Self { path, file, size, cleanup, lock, .. } = self;
+        let (read, verdict) = file.finish().await.map_err(|error| write_error(&path, error))?;
         if read != size {
-            return Err(write_error(&path, &readback_mismatch()));
+            return Err(write_error(&path, READBACK_MISMATCH));
         }
         Ok(WrittenFile { path, size, verdict, cleanup, lock })
     }
 
+    /// Closes the file and publishes it, provided that the data read back equals the data written.
+    pub(crate) async fn commit<M: Serialize>(
+        self,
+        describe: impl FnOnce(u64, String) -> M,
+    ) -> Result<(PathBuf, M)> {
+        let sha256 = self.sha256();
+        self.finish(sha256, describe).await
+    }
+
+    /// Returns the hex-encoded SHA-256 digest of the data written so far. It is empty if there is a custom verifier.
+    pub(crate) fn sha256(&self) -> String {
+        self.written.as_ref().map(Checksum::hex).unwrap_or_default()
+    }
+
     /// Closes the file and publishes it, provided that the data read back has the hex-encoded digest `sha256`.
-    pub(crate) async fn finish<M: Serialize + Send + 'static>(
+    pub(crate) async fn finish<M: Serialize>(
         self,
         sha256: String,
         describe: impl FnOnce(u64, String) -> M,
     ) -> Result<(PathBuf, M)> {
         let written = self.close().await?;
         if written.verdict.as_ref() != Ok(&sha256) {
-            return Err(write_error(&written.path, &readback_mismatch()));
+            return Err(write_error(&written.path, READBACK_MISMATCH));
         }
         written.publish(sha256, describe).await
     }
@@ -227,14 +242,13 @@ pub(crate) struct WrittenFile {
 impl WrittenFile {
     /// Writes the sidecar and renames the file to its final name. `describe` builds the sidecar's metadata from the
     /// file's size and digest.
-    pub(crate) async fn publish<M: Serialize + Send + 'static>(
+    pub(crate) async fn publish<M: Serialize>(
         self,
         sha256: String,
         describe: impl FnOnce(u64, String) -> M,
     ) -> Result<(PathBuf, M)> {
         let meta = describe(self.size, sha256);
-        let text =
-            serde_json::to_vec_pretty(&meta).map_err(|error| write_error(&self.path, &error.into()))?;
+        let text = serde_json::to_vec_pretty(&meta).map_err(|error| write_error(&self.path, error))?;
         let target = self.path.clone();
         run_blocking(&self.path, move || publish(&target, &text)).await?;
         drop(self.lock);
@@ -243,18 +257,12 @@ impl WrittenFile {
     }
 }
 
-fn readback_mismatch() -> io::Error {
-    io::Error::other("data read back from disk differs from what was written")
-}
-
 async fn run_blocking<T: Send + 'static>(
     path: &Path,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T> {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(result) => result.map_err(|error| write_error(path, &error)),
-        Err(error) => Err(write_error(path, &io::Error::other(error.to_string()))),
-    }
+    let joined = tokio::task::spawn_blocking(work).await;
+    joined.map_err(|error| write_error(path, error))?.map_err(|error| write_error(path, error))
 }
 
 /// Renames the sidecar and then the file into place, so that a published file always has a sidecar.
@@ -281,11 +289,7 @@ fn publish(path: &Path, meta: &[u8]) -> io::Result<()> {
 
 /// Encodes `bytes` as lowercase hexadecimal.
 pub(crate) fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write as _;
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

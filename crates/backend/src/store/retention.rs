@@ -64,11 +64,10 @@ pub fn surplus_archives(dir: &Path, node: &str, keep: usize) -> Result<Vec<PathB
 pub fn remove(path: &Path, permit: &Permit) -> Result<()> {
     permit.check(&Change::File(format!("remove {}", path.display())))?;
     for path in [path.to_owned(), sidecar_path(path)] {
-        match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(cleanup_error(&path, &error));
-            }
-            _ => {}
+        if let Err(error) = std::fs::remove_file(&path)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            return Err(cleanup_error(&path, &error));
         }
     }
     Ok(())

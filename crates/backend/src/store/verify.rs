@@ -29,36 +29,39 @@ pub(crate) trait Verifier: Send {
 }
 
 /// A verifier that computes the digest and accepts any content.
-pub(crate) struct DigestOnly(Context);
+#[derive(Clone)]
+pub(crate) struct Checksum(Context);
 
-impl Default for DigestOnly {
+impl Checksum {
+    /// Returns the hex-encoded SHA-256 digest of the input so far.
+    pub(crate) fn hex(&self) -> String {
+        hex(self.0.clone().finish().as_ref())
+    }
+}
+
+impl Default for Checksum {
     fn default() -> Self {
         Self(Context::new(&SHA256))
     }
 }
 
-impl Verifier for DigestOnly {
+impl Verifier for Checksum {
     fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
     fn finish(self: Box<Self>) -> Result<String, String> {
-        Ok(hex(self.0.finish().as_ref()))
+        Ok(self.hex())
     }
 }
 
 /// A verifier that accepts only intact etcd snapshots.
+#[derive(Default)]
 pub(crate) struct SnapshotVerifier {
-    hash: Context,
+    hash: Checksum,
     head: Vec<u8>,
     tail: Vec<u8>,
     size: u64,
-}
-
-impl Default for SnapshotVerifier {
-    fn default() -> Self {
-        Self { hash: Context::new(&SHA256), head: Vec::new(), tail: Vec::new(), size: 0 }
-    }
 }
 
 impl Verifier for SnapshotVerifier {
@@ -100,17 +103,14 @@ impl Verifier for SnapshotVerifier {
                 self.size
             ));
         }
-        let digest = self.hash.clone().finish();
-        let digest = digest.as_ref();
-        if digest != self.tail {
+        let (digest, expected) = (self.hash.hex(), hex(&self.tail));
+        if digest != expected {
             return Err(format!(
-                "digest is {}, expected {}; the data was corrupted in transit or on disk",
-                hex(digest),
-                hex(&self.tail)
+                "digest is {digest}, expected {expected}; the data was corrupted in transit or on disk"
             ));
         }
         self.hash.update(&self.tail);
-        Ok(hex(self.hash.finish().as_ref()))
+        Ok(self.hash.hex())
     }
 }
 
@@ -125,16 +125,12 @@ pub fn verify(path: &Path) -> Result<SnapshotFile> {
     drop_page_cache(&file, 0, 0);
     // The contents were verified before encryption, and only a recipient can verify them again.
     let mut verifier: Box<dyn Verifier> = if meta.sealed.is_some() {
-        Box::new(DigestOnly::default())
+        Box::new(Checksum::default())
     } else {
         Box::new(SnapshotVerifier::default())
     };
     let (mut size, mut buffer) = (0_u64, vec![0; 256 * 1024]);
-    loop {
-        let count = file.read(&mut buffer).map_err(io)?;
-        if count == 0 {
-            break;
-        }
+    while let count @ 1.. = file.read(&mut buffer).map_err(io)? {
         size += count as u64;
         verifier.update(&buffer[..count]);
     }

@@ -185,12 +185,12 @@ pub(super) fn drop_page_cache(file: &File, offset: u64, length: u64) {
 #[cfg(test)]
 mod tests {
     use super::super::part::hex;
-    use super::super::verify::DigestOnly;
+    use super::super::verify::Checksum;
     use super::*;
     use ring::digest::{SHA256, digest};
 
     async fn write_and_read_back(content: &[u8], chunk_size: usize) -> ReadBack {
-        let mut writer = Writer::new(tempfile::tempfile().expect("file"), Box::new(DigestOnly::default()));
+        let mut writer = Writer::new(tempfile::tempfile().expect("file"), Box::new(Checksum::default()));
         for bytes in content.chunks(chunk_size) {
             writer.write(bytes).await.expect("write");
         }
@@ -216,7 +216,7 @@ mod tests {
     #[tokio::test]
     async fn reports_full_disk_on_write_and_finish() {
         let full = || std::fs::OpenOptions::new().write(true).open("/dev/full").expect("open");
-        let mut writer = Writer::new(full(), Box::new(DigestOnly::default()));
+        let mut writer = Writer::new(full(), Box::new(Checksum::default()));
         let mut failed = None;
         for _ in 0..4 * MAX_QUEUED_BLOCKS {
             failed = writer.write(&vec![1; BLOCK_SIZE]).await.err();
@@ -225,7 +225,7 @@ mod tests {
             }
         }
         assert_eq!(failed.expect("full").kind(), io::ErrorKind::StorageFull);
-        let mut writer = Writer::new(full(), Box::new(DigestOnly::default()));
+        let mut writer = Writer::new(full(), Box::new(Checksum::default()));
         writer.write(b"a few").await.expect("waits");
         assert_eq!(writer.finish().await.expect_err("full").kind(), io::ErrorKind::StorageFull);
     }

@@ -31,6 +31,11 @@ fn non_empty_env(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
+/// Returns the value of the first of these variables that is not empty.
+fn first_env(names: &[&str]) -> Option<String> {
+    names.iter().copied().find_map(non_empty_env)
+}
+
 /// Returns an S3 client builder for `bucket` with everything configured except the HTTP client.
 pub(super) fn builder(bucket: &str, options: &S3Options) -> Result<AmazonS3Builder, &'static str> {
     let profile_name = options.profile.clone().or_else(|| non_empty_env("AWS_PROFILE"));
@@ -39,22 +44,13 @@ pub(super) fn builder(bucket: &str, options: &S3Options) -> Result<AmazonS3Build
     let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket);
     // Buckets with Object Lock reject uploads without a checksum.
     builder = builder.with_checksum_algorithm(Checksum::SHA256);
-    let region = options
-        .region
-        .clone()
-        .or_else(|| non_empty_env("AWS_REGION"))
-        .or_else(|| non_empty_env("AWS_DEFAULT_REGION"))
-        .or_else(|| profile.region.clone());
-    if let Some(region) = region {
+    let region = options.region.clone().or_else(|| first_env(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
+    if let Some(region) = region.or_else(|| profile.region.clone()) {
         builder = builder.with_region(region);
     }
-    let endpoint = options
-        .endpoint
-        .clone()
-        .or_else(|| non_empty_env("AWS_ENDPOINT_URL_S3"))
-        .or_else(|| non_empty_env("AWS_ENDPOINT_URL"))
-        .or_else(|| profile.endpoint.clone());
-    if let Some(endpoint) = endpoint {
+    let endpoint =
+        options.endpoint.clone().or_else(|| first_env(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
+    if let Some(endpoint) = endpoint.or_else(|| profile.endpoint.clone()) {
         let is_plain = endpoint.starts_with("http://");
         builder = builder.with_endpoint(endpoint).with_allow_http(is_plain);
     }
@@ -75,10 +71,8 @@ fn with_profile(
 ) -> Result<AmazonS3Builder, &'static str> {
     let provider = |argv: &[&str]| {
         let file = options.credentials.as_ref().map(|path| path.display().to_string());
-        Arc::new(
-            CommandProvider::new(argv, parse_process_credentials)
-                .with_env("AWS_SHARED_CREDENTIALS_FILE", file),
-        )
+        let provider = CommandProvider::new(argv, parse_process_credentials);
+        Arc::new(provider.with_env("AWS_SHARED_CREDENTIALS_FILE", file))
     };
     let aws_cli =
         ["aws", "configure", "export-credentials", "--format", "process", "--profile", profile_name];
@@ -105,8 +99,7 @@ fn with_role(builder: AmazonS3Builder) -> Result<AmazonS3Builder, &'static str> 
     let has_task = non_empty_env("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI").is_some()
         || non_empty_env("AWS_CONTAINER_CREDENTIALS_FULL_URI").is_some();
     let is_anonymous = non_empty_env("AWS_SKIP_SIGNATURE").is_some();
-    let metadata =
-        non_empty_env("AWS_EC2_METADATA_SERVICE_ENDPOINT").or_else(|| non_empty_env("AWS_METADATA_ENDPOINT"));
+    let metadata = first_env(&["AWS_EC2_METADATA_SERVICE_ENDPOINT", "AWS_METADATA_ENDPOINT"]);
     let is_metadata_enabled =
         !non_empty_env("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     if has_web_identity || has_task || is_anonymous {
@@ -132,12 +125,8 @@ struct ProcessCredentials {
 /// Parses credentials and their remaining lifetime, which defaults to one hour.
 fn parse_process_credentials(text: &str) -> Option<(AwsCredential, Duration)> {
     let output: ProcessCredentials = serde_json::from_str(text).ok()?;
-    let lifetime = match output.expiration {
-        Some(expiration) => {
-            Duration::try_from(expiration.duration_since(jiff::Timestamp::now())).unwrap_or_default()
-        }
-        None => Duration::from_hours(1),
-    };
+    let remaining = output.expiration.map(|expiration| expiration.duration_since(jiff::Timestamp::now()));
+    let lifetime = remaining.map_or(Duration::from_hours(1), |time| time.try_into().unwrap_or_default());
     let credential = AwsCredential {
         key_id: output.access_key_id,
         secret_key: output.secret_access_key,

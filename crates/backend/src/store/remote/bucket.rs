@@ -2,8 +2,9 @@
 
 use super::client::Connector;
 use super::location::Scheme;
-use super::{Bucket, OP, S3Options, SourceFile, VerifiedCopy, aws, azure, errors, google};
-use crate::store::part::hex;
+use super::{Bucket, OP, Progress, S3Options, SourceFile, VerifiedCopy, aws, azure, errors, google};
+use crate::error::cancellable;
+use crate::store::verify::{Checksum, Verifier as _};
 use crate::{Error, Result};
 use bytes::{Bytes, BytesMut};
 use futures::stream::FuturesUnordered;
@@ -11,7 +12,6 @@ use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path as Key;
 use object_store::{BackoffConfig, MultipartUpload, ObjectStore, ObjectStoreExt, RetryConfig};
 use pitstop_domain::FailureKind;
-use ring::digest::{Context, SHA256};
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
@@ -25,41 +25,30 @@ const READ_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn retry_config() -> RetryConfig {
-    RetryConfig {
-        backoff: BackoffConfig {
-            init_backoff: Duration::from_millis(200),
-            max_backoff: Duration::from_secs(5),
-            base: 2.0,
-        },
-        max_retries: 5,
-        retry_timeout: Duration::from_mins(1),
-    }
+    let backoff = BackoffConfig {
+        init_backoff: Duration::from_millis(200),
+        max_backoff: Duration::from_secs(5),
+        base: 2.0,
+    };
+    RetryConfig { backoff, max_retries: 5, retry_timeout: Duration::from_mins(1) }
 }
 
 /// Builds a client for `bucket` without sending any request.
 pub(super) fn build_client(bucket: &Bucket, s3: &S3Options) -> Result<Box<dyn ObjectStore>> {
     let connector = Connector { ca: aws::ca_bundle(s3) };
     let missing_credentials = |reason: &str| errors::missing_credentials(bucket, reason);
-    let built: object_store::Result<Box<dyn ObjectStore>> = match bucket.scheme {
-        Scheme::S3 => aws::builder(&bucket.name, s3)
-            .map_err(missing_credentials)?
-            .with_http_connector(connector)
-            .with_retry(retry_config())
-            .build()
-            .map(|store| Box::new(store) as _),
-        Scheme::Gs => google::builder(&bucket.name)
-            .map_err(missing_credentials)?
-            .with_http_connector(connector)
-            .with_retry(retry_config())
-            .build()
-            .map(|store| Box::new(store) as _),
-        Scheme::Az => azure::builder(&bucket.name)
-            .with_http_connector(connector)
-            .with_retry(retry_config())
-            .build()
-            .map(|store| Box::new(store) as _),
-    };
-    built.map_err(|error| errors::from_build_error(bucket, &error))
+    // The three builders have the same methods, but share no trait.
+    macro_rules! build {
+        ($builder:expr) => {{
+            let built = $builder.with_http_connector(connector).with_retry(retry_config()).build();
+            Box::new(built.map_err(|error| errors::from_build_error(bucket, &error))?)
+        }};
+    }
+    Ok(match bucket.scheme {
+        Scheme::S3 => build!(aws::builder(&bucket.name, s3).map_err(missing_credentials)?),
+        Scheme::Gs => build!(google::builder(&bucket.name).map_err(missing_credentials)?),
+        Scheme::Az => build!(azure::builder(&bucket.name)),
+    })
 }
 
 /// Uploads a file, verifies it by reading it back, and only then writes its sidecar.
@@ -67,20 +56,18 @@ pub(super) async fn copy(
     source: &SourceFile<'_>,
     bucket: &Bucket,
     store: &dyn ObjectStore,
-    progress: &(dyn Fn(u64, u64) + Send + Sync),
+    progress: Progress<'_>,
     cancel: &CancellationToken,
 ) -> Result<VerifiedCopy> {
     let key = Key::from(bucket.key(&source.name));
     let sidecar = Key::from(bucket.key(&format!("{}.json", source.name)));
     let transfer = Transfer { source, bucket, store, progress };
-    let cancelled = || Error::new(FailureKind::Cancelled, OP, bucket, "cancelled");
     let url = format!("{bucket}/{}", source.name);
-    match cancel.run_until_cancelled(transfer.fetch_sidecar(&sidecar)).await.ok_or_else(cancelled)?? {
+    match cancellable(cancel, OP, bucket, transfer.fetch_sidecar(&sidecar)).await? {
         None => {}
         // An earlier attempt uploaded this file. Accept it if it still verifies.
         Some(existing) if existing == source.sidecar => {
-            let verified = cancel.run_until_cancelled(transfer.verify_object(&key)).await;
-            verified.unwrap_or_else(|| Err(cancelled()))?;
+            cancellable(cancel, OP, bucket, transfer.verify_object(&key)).await?;
             return Ok(VerifiedCopy { location: url, size: source.expected.size });
         }
         Some(_) => {
@@ -93,8 +80,7 @@ pub(super) async fn copy(
         transfer.verify_object(&key).await?;
         transfer.write_sidecar(&sidecar).await
     };
-    let finished = cancel.run_until_cancelled(finishing).await.unwrap_or_else(|| Err(cancelled()));
-    if let Err(error) = finished {
+    if let Err(error) = cancellable(cancel, OP, bucket, finishing).await {
         // An object without a sidecar is not a valid copy, but try to delete it anyway.
         let _ = timeout(CLEANUP_TIMEOUT, store.delete(&key)).await;
         return Err(error);
@@ -106,7 +92,7 @@ struct Transfer<'a> {
     source: &'a SourceFile<'a>,
     bucket: &'a Bucket,
     store: &'a dyn ObjectStore,
-    progress: &'a (dyn Fn(u64, u64) + Send + Sync),
+    progress: Progress<'a>,
 }
 
 impl Transfer<'_> {
@@ -138,12 +124,9 @@ impl Transfer<'_> {
 
     /// Performs a multipart upload and aborts it on failure.
     async fn upload(&self, key: &Key, cancel: &CancellationToken) -> Result<()> {
-        let opening = self.store.put_multipart(key);
-        let cancelled = || Error::new(FailureKind::Cancelled, OP, self.bucket, "cancelled");
-        let opened = cancel.run_until_cancelled(opening).await.ok_or_else(cancelled)?;
-        let mut upload = opened.map_err(|error| self.map_error(&error))?;
-        let sent = cancel.run_until_cancelled(self.upload_parts(upload.as_mut())).await;
-        let sent = sent.unwrap_or_else(|| Err(cancelled()));
+        let opening = async { self.store.put_multipart(key).await.map_err(|error| self.map_error(&error)) };
+        let mut upload = cancellable(cancel, OP, self.bucket, opening).await?;
+        let sent = cancellable(cancel, OP, self.bucket, self.upload_parts(upload.as_mut())).await;
         if sent.is_err() {
             let _ = timeout(CLEANUP_TIMEOUT, upload.abort()).await;
         }
@@ -151,9 +134,9 @@ impl Transfer<'_> {
     }
 
     async fn upload_parts(&self, upload: &mut dyn MultipartUpload) -> Result<()> {
-        let local_error = |error: std::io::Error| Error::local(OP, self.source.path.display(), error);
+        let local_error = |error| self.source.io_error(error);
         let mut file = tokio::fs::File::open(self.source.path).await.map_err(local_error)?;
-        let (mut hash, mut size, mut sent) = (Context::new(&SHA256), 0, 0);
+        let (mut hash, mut size, mut sent) = (Checksum::default(), 0, 0);
         let mut in_flight = FuturesUnordered::new();
         loop {
             let part = read_part(&mut file).await.map_err(local_error)?;
@@ -161,8 +144,8 @@ impl Transfer<'_> {
                 break;
             }
             hash.update(&part);
-            size += part.len() as u64;
             let length = part.len() as u64;
+            size += length;
             let sending = upload.put_part(part.into());
             in_flight.push(async move { sending.await.map(|()| length) });
             if in_flight.len() >= MAX_CONCURRENT_PARTS
@@ -176,9 +159,7 @@ impl Transfer<'_> {
             sent += length;
             self.report_progress(sent);
         }
-        if size != self.source.expected.size || hex(hash.finish().as_ref()) != self.source.expected.sha256 {
-            return Err(self.source.mismatch_error());
-        }
+        self.source.verify(size, &hash.hex())?;
         upload.complete().await.map(|_| ()).map_err(|error| self.map_error(&error))
     }
 
@@ -186,7 +167,7 @@ impl Transfer<'_> {
         let expected = &self.source.expected;
         let response = self.store.get(key).await.map_err(|error| self.map_error(&error))?;
         let mut stream = response.into_stream();
-        let (mut hash, mut size) = (Context::new(&SHA256), 0);
+        let (mut hash, mut size) = (Checksum::default(), 0);
         loop {
             let Ok(next) = timeout(READ_IDLE_TIMEOUT, stream.next()).await else {
                 let reason = format!("read-back stalled for {}s", READ_IDLE_TIMEOUT.as_secs());
@@ -198,7 +179,7 @@ impl Transfer<'_> {
             size += bytes.len() as u64;
             self.report_progress(expected.size.saturating_add(size));
         }
-        let sha256 = hex(hash.finish().as_ref());
+        let sha256 = hash.hex();
         if (size, &sha256) == (expected.size, &expected.sha256) {
             return Ok(());
         }

@@ -1,35 +1,21 @@
 //! Copies a file to another directory, flushing and verifying it like any other stored file.
 
-use super::{OP, SourceFile, VerifiedCopy};
-use crate::store::part::{PartFile, hex, sidecar_path};
+use super::{OP, Progress, SourceFile, VerifiedCopy};
+use crate::store::part::{PartFile, sidecar_path};
+use crate::store::verify::{Checksum, Verifier as _};
 use crate::{Error, Result};
 use pitstop_domain::FailureKind;
-use ring::digest::{Context, SHA256};
 use std::path::Path;
 use tokio::io::AsyncReadExt;
-use tokio_util::sync::CancellationToken;
 
 /// Copies a file and its sidecar into `dir`. An identical existing copy is accepted, and any other file with a sidecar
 /// is never overwritten.
 pub(super) async fn copy(
     source: &SourceFile<'_>,
     dir: &Path,
-    progress: &(dyn Fn(u64, u64) + Send + Sync),
-    cancel: &CancellationToken,
+    progress: Progress<'_>,
 ) -> Result<VerifiedCopy> {
-    let copying = copy_and_verify(source, dir, progress);
-    cancel
-        .run_until_cancelled(copying)
-        .await
-        .unwrap_or_else(|| Err(Error::new(FailureKind::Cancelled, OP, source.path.display(), "cancelled")))
-}
-
-async fn copy_and_verify(
-    source: &SourceFile<'_>,
-    dir: &Path,
-    progress: &(dyn Fn(u64, u64) + Send + Sync),
-) -> Result<VerifiedCopy> {
-    let local_error = |error: std::io::Error| Error::local(OP, source.path.display(), error);
+    let local_error = |error| source.io_error(error);
     let size = source.expected.size;
     let target = dir.join(&source.name);
     if let Ok(existing) = tokio::fs::read(sidecar_path(&target)).await {
@@ -46,22 +32,14 @@ async fn copy_and_verify(
     let mut part = PartFile::create(dir, &source.name).await?;
     part.ensure_free_space(size)?;
     let mut file = tokio::fs::File::open(source.path).await.map_err(local_error)?;
-    let (mut hash, mut buffer) = (Context::new(&SHA256), vec![0; 1024 * 1024]);
-    loop {
-        let count = file.read(&mut buffer).await.map_err(local_error)?;
-        if count == 0 {
-            break;
-        }
-        hash.update(&buffer[..count]);
+    let mut buffer = vec![0; 1024 * 1024];
+    while let count @ 1.. = file.read(&mut buffer).await.map_err(local_error)? {
         part.write(&buffer[..count]).await?;
         progress(part.size().min(size), size.saturating_mul(2));
     }
-    let sha256 = hex(hash.finish().as_ref());
-    if (part.size(), &sha256) != (size, &source.expected.sha256) {
-        return Err(source.mismatch_error());
-    }
+    source.verify(part.size(), &part.sha256())?;
     let meta: serde_json::Value = serde_json::from_slice(&source.sidecar).unwrap_or_default();
-    let (path, _) = part.finish(sha256, move |_, _| meta).await?;
+    let (path, _) = part.commit(move |_, _| meta).await?;
     progress(size.saturating_mul(2), size.saturating_mul(2));
     Ok(VerifiedCopy { location: path.display().to_string(), size })
 }
@@ -69,11 +47,9 @@ async fn copy_and_verify(
 /// Computes the hex-encoded SHA-256 digest of a file.
 async fn hash_file(path: &Path) -> std::io::Result<String> {
     let mut file = tokio::fs::File::open(path).await?;
-    let (mut hash, mut buffer) = (Context::new(&SHA256), vec![0; 1024 * 1024]);
-    loop {
-        match file.read(&mut buffer).await? {
-            0 => return Ok(hex(hash.finish().as_ref())),
-            count => hash.update(&buffer[..count]),
-        }
+    let (mut checksum, mut buffer) = (Checksum::default(), vec![0; 1024 * 1024]);
+    while let count @ 1.. = file.read(&mut buffer).await? {
+        checksum.update(&buffer[..count]);
     }
+    Ok(checksum.hex())
 }

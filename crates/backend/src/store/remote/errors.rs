@@ -58,20 +58,15 @@ pub(super) fn from_store_error(op: &'static str, bucket: &Bucket, error: &object
         {
             refused()
         }
-        _ => classify_other_error(op, bucket, error, code),
+        _ => match &code {
+            Some(code) => fail(FailureKind::Unexpected, &format!("object storage returned {code}")),
+            None => classify_other_error(op, bucket, error),
+        },
     }
 }
 
-fn classify_other_error(
-    op: &'static str,
-    bucket: &Bucket,
-    error: &object_store::Error,
-    code: Option<String>,
-) -> Error {
+fn classify_other_error(op: &'static str, bucket: &Bucket, error: &object_store::Error) -> Error {
     let fail = |kind, message: String| Error::new(kind, op, bucket, message);
-    if let Some(code) = code {
-        return fail(FailureKind::Unexpected, format!("object storage returned {code}"));
-    }
     let root = root_cause(error);
     if let Some(reason) = root.downcast_ref::<CredentialsError>() {
         return fail(FailureKind::Unauthorized, format!("no credentials: {reason}"))
@@ -82,14 +77,10 @@ fn classify_other_error(
         return fail(FailureKind::Identity, format!("untrusted certificate: {message}"))
             .hint("set ca in [cluster.CONTEXT.snapshot.s3], or AWS_CA_BUNDLE");
     }
-    let is_transport =
-        root.downcast_ref::<std::io::Error>().is_some() || root.downcast_ref::<hyper::Error>().is_some();
-    if is_transport || message.contains("dns error") {
-        return fail(
-            FailureKind::Unreachable,
-            format!("object storage unreachable or connection lost: {message}"),
-        )
-        .hint("the upload did not complete; check the network, then retry");
+    if root.is::<std::io::Error>() || root.is::<hyper::Error>() || message.contains("dns error") {
+        let message = format!("object storage unreachable or connection lost: {message}");
+        return fail(FailureKind::Unreachable, message)
+            .hint("the upload did not complete; check the network, then retry");
     }
     fail(FailureKind::Unexpected, strip_body(&message))
 }

@@ -17,6 +17,7 @@ mod machine;
 pub use location::{Bucket, Location, Scheme};
 
 use super::part::sidecar_path;
+use crate::error::cancellable;
 use crate::{Error, Result};
 use pitstop_domain::{Change, Permit};
 use serde::Deserialize;
@@ -70,15 +71,16 @@ struct SourceFile<'a> {
     expected: ExpectedFile,
 }
 
+/// Receives the bytes sent and read back so far, and their total.
+type Progress<'a> = &'a (dyn Fn(u64, u64) + Send + Sync);
+
 const OP: &str = "copy";
 
 impl<'a> SourceFile<'a> {
     fn read(path: &'a Path) -> Result<Self> {
         let fail = |reason: String| Error::local(OP, path.display(), reason);
-        let name = path
-            .file_name()
-            .and_then(|name| name.to_str())
-            .ok_or_else(|| fail("invalid file name".into()))?;
+        let name = path.file_name().and_then(|name| name.to_str());
+        let name = name.ok_or_else(|| fail("invalid file name".into()))?;
         let sidecar =
             std::fs::read(sidecar_path(path)).map_err(|error| fail(format!("metadata file: {error}")))?;
         let expected =
@@ -86,9 +88,16 @@ impl<'a> SourceFile<'a> {
         Ok(Self { path, name: name.to_owned(), sidecar, expected })
     }
 
-    fn mismatch_error(&self) -> Error {
-        let reason = "the file does not match its metadata file";
-        Error::local(OP, self.path.display(), reason)
+    fn io_error(&self, error: std::io::Error) -> Error {
+        Error::local(OP, self.path.display(), error)
+    }
+
+    /// Fails unless the data read from the file has the size and digest that its sidecar specifies.
+    fn verify(&self, size: u64, sha256: &str) -> Result<()> {
+        if size == self.expected.size && sha256 == self.expected.sha256 {
+            return Ok(());
+        }
+        Err(Error::local(OP, self.path.display(), "the file does not match its metadata file"))
     }
 }
 
@@ -107,7 +116,9 @@ impl Upload {
         permit.check(&Change::File(format!("copy {} to another location", file.display())))?;
         let source = SourceFile::read(file)?;
         match &self.destination {
-            Location::Directory(dir) => directory::copy(&source, dir, &progress, cancel).await,
+            Location::Directory(dir) => {
+                cancellable(cancel, OP, file.display(), directory::copy(&source, dir, &progress)).await
+            }
             Location::Bucket(bucket) => {
                 let store = bucket::build_client(bucket, &self.s3)?;
                 bucket::copy(&source, bucket, store.as_ref(), &progress, cancel).await
