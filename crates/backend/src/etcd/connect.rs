@@ -6,7 +6,7 @@ use super::options::EtcdRoute;
 use super::slots::MemberEndpoint;
 use super::{Etcd, MemberSlot, fault};
 use crate::host::split_address;
-use crate::{Error, Stream};
+use crate::{Error, Result, Stream};
 use crate::{local, pipe};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
@@ -32,14 +32,14 @@ const DIRECT_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a connection through a tunnel, which may have to be opened first.
 const TUNNEL_CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
 /// Delay between the starts of concurrent attempts.
-pub(super) const STAGGER: Duration = Duration::from_secs(1);
+const STAGGER: Duration = Duration::from_secs(1);
 /// How long to wait for a TLS alert after the handshake.
 const TLS_ALERT_TIMEOUT: Duration = Duration::from_millis(500);
 /// HTTP/2 flow-control window in bytes. A snapshot through a tunnel needs more than the default of 64 KiB.
 const WINDOW_SIZE: u32 = 4 * 1024 * 1024;
 
 /// A connection attempt in progress. Clones await the same attempt.
-pub(super) type PendingConnection = Shared<BoxFuture<'static, Result<MemberConnection, Error>>>;
+pub(super) type PendingConnection = Shared<BoxFuture<'static, Result<MemberConnection>>>;
 
 /// An open connection to one member. Clones share the channel.
 #[derive(Clone)]
@@ -82,33 +82,38 @@ impl Etcd {
     /// Sends a request to one member with a timeout.
     ///
     /// If a cached connection turns out to be dead, the request is retried once on a new one, so it must be idempotent.
-    pub(super) async fn call_with_reconnect<T, F>(
+    pub(super) async fn call_with_reconnect<T, F: Future<Output = Result<T, Status>>>(
         &self,
         slot: &Arc<MemberSlot>,
         op: &'static str,
         time_limit: Duration,
         call: impl Fn(MemberConnection) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<T, Status>>,
-    {
+    ) -> Result<T> {
         let (connection, is_new) = self.connection(slot).await?;
         let route = connection.route;
-        match self.call_once(slot, op, time_limit, call(connection)).await {
+        match self.try_call(slot, op, time_limit, call(connection)).await {
             Err((error, true)) if is_new => Err(self.diagnose_early_failure(slot, route, error).await),
-            Err((_, true)) => {
-                let (connection, _) = self.connection(slot).await?;
-                self.call_once(slot, op, time_limit, call(connection)).await.map_err(|(error, _)| error)
-            }
-            Err((error, false)) => Err(error),
-            Ok(response) => Ok(response),
+            Err((_, true)) => self.call_once(slot, op, time_limit, call).await,
+            result => result.map_err(|(error, _)| error),
         }
+    }
+
+    /// Sends a request to one member with a timeout, and never repeats it.
+    pub(super) async fn call_once<T, F: Future<Output = Result<T, Status>>>(
+        &self,
+        slot: &Arc<MemberSlot>,
+        op: &'static str,
+        time_limit: Duration,
+        call: impl FnOnce(MemberConnection) -> F,
+    ) -> Result<T> {
+        let (connection, _) = self.connection(slot).await?;
+        self.try_call(slot, op, time_limit, call(connection)).await.map_err(|(error, _)| error)
     }
 
     /// Makes one call without retrying. The flag in the error is set if the transport failed.
     ///
     /// Drops the cached connection after a transport failure or a timeout.
-    pub(super) async fn call_once<T>(
+    pub(super) async fn try_call<T>(
         &self,
         slot: &MemberSlot,
         op: &'static str,
@@ -129,7 +134,7 @@ impl Etcd {
     }
 
     /// Returns the member's connection, opening it if necessary. The flag is set if it was just opened.
-    pub(super) async fn connection(&self, slot: &Arc<MemberSlot>) -> Result<(MemberConnection, bool), Error> {
+    pub(super) async fn connection(&self, slot: &Arc<MemberSlot>) -> Result<(MemberConnection, bool)> {
         let cached = slot.connection.lock().clone();
         match cached {
             Some(connection) => Ok((connection, false)),
@@ -149,16 +154,12 @@ impl Etcd {
         let (etcd, task_slot) = (self.clone(), Arc::clone(slot));
         let task = tokio::spawn(async move { etcd.connect_and_cache(&task_slot).await });
         let label = slot.label.clone();
-        let attempt = async move {
-            let on_join_error = |error: tokio::task::JoinError| {
-                Err(Error::new(FailureKind::Unexpected, "connect to", label, error.to_string()))
-            };
-            task.await.unwrap_or_else(on_join_error)
-        };
+        let attempt =
+            task.map(|joined| joined.map_err(|error| Error::unexpected("connect to", label, error))?);
         cached.insert(attempt.boxed().shared()).clone()
     }
 
-    async fn connect_and_cache(&self, slot: &MemberSlot) -> Result<MemberConnection, Error> {
+    async fn connect_and_cache(&self, slot: &MemberSlot) -> Result<MemberConnection> {
         let tls = if slot.is_plaintext() { None } else { Some(self.tls_config().await?) };
         let endpoint_count = u32::try_from(slot.endpoints.len()).unwrap_or(1);
         let time_limit = TUNNEL_CONNECT_TIMEOUT + STAGGER * endpoint_count;
@@ -174,20 +175,12 @@ impl Etcd {
         &self,
         slot: &MemberSlot,
         tls: Option<&Arc<ClientConfig>>,
-    ) -> Result<MemberConnection, Error> {
-        let mut attempts: FuturesUnordered<_> = slot
-            .endpoints
-            .iter()
-            .zip(0..)
-            .map(|(endpoint, index)| async move {
-                if index > 0 {
-                    tokio::time::sleep(STAGGER * index).await;
-                }
-                let time_limit = endpoint.route.connect_timeout();
-                let opened = timeout(time_limit, self.connect_endpoint(slot, endpoint, tls)).await;
-                (endpoint.route, opened.unwrap_or_else(|_| Err(connect_timeout_error(slot, time_limit))))
-            })
-            .collect();
+    ) -> Result<MemberConnection> {
+        let mut attempts = staggered(slot.endpoints.iter().map(|endpoint| async move {
+            let time_limit = endpoint.route.connect_timeout();
+            let opened = timeout(time_limit, self.connect_endpoint(slot, endpoint, tls)).await;
+            (endpoint.route, opened.unwrap_or_else(|_| Err(connect_timeout_error(slot, time_limit))))
+        }));
         let mut failed = Vec::new();
         let mut opened = None;
         while let Some((route, result)) = attempts.next().await {
@@ -210,7 +203,7 @@ impl Etcd {
         slot: &MemberSlot,
         endpoint: &MemberEndpoint,
         tls: Option<&Arc<ClientConfig>>,
-    ) -> Result<MemberConnection, Error> {
+    ) -> Result<MemberConnection> {
         let stream = self.open_stream(slot, endpoint.route, endpoint.authority()).await?;
         let stream: Stream = match tls.filter(|_| !endpoint.is_plaintext()) {
             None => stream,
@@ -222,17 +215,11 @@ impl Etcd {
                 }
             },
         };
-        grpc_channel(stream, &slot.label)
-            .await
-            .map(|channel| MemberConnection { channel, route: endpoint.route })
+        Ok(MemberConnection { channel: grpc_channel(stream, &slot.label).await?, route: endpoint.route })
     }
 
     /// Opens a connection to a member's client port for HTTP/1.1 requests.
-    pub(super) async fn http_stream(
-        &self,
-        slot: &MemberSlot,
-        endpoint: &MemberEndpoint,
-    ) -> Result<Stream, Error> {
+    pub(super) async fn http_stream(&self, slot: &MemberSlot, endpoint: &MemberEndpoint) -> Result<Stream> {
         let stream = self.open_stream(slot, endpoint.route, endpoint.authority()).await?;
         if endpoint.is_plaintext() {
             return Ok(stream);
@@ -255,24 +242,21 @@ impl Etcd {
         slot: &MemberSlot,
         route: EtcdRoute,
         address: &str,
-    ) -> Result<Stream, Error> {
-        let fail = |kind, reason: &str| Error::new(kind, "connect to", &slot.label, reason);
+    ) -> Result<Stream> {
+        let fail = |reason: &str| Error::local("connect to", &slot.label, reason);
         let (host, port) = split_address(address, 0);
         match (route, &self.inner.hosts, &slot.row) {
-            (EtcdRoute::Direct, ..) => self
-                .inner
-                .dialer
-                .dial(address)
-                .await
-                .map_err(|error| fail(FailureKind::Unreachable, &error.to_string())),
+            (EtcdRoute::Direct, ..) => {
+                let dialed = self.inner.dialer.dial(address).await;
+                dialed.map_err(|error| Error::unreachable("connect to", &slot.label, error))
+            }
             (EtcdRoute::Ssh, Some(hosts), Some(row)) => hosts.tunnel(row, address).await,
             (EtcdRoute::Ssh, ..) => {
-                let reason = "it is not a node of the cluster, so there is no host to go through";
-                Err(fail(FailureKind::Local, reason))
+                Err(fail("not a cluster node, so there is no SSH host to tunnel through"))
             }
             (EtcdRoute::PortForward, ..) => match (self.inner.kube.get(), &slot.pod) {
                 (Some(cluster), Some(pod)) => cluster.port_forward(pod, port).await,
-                _ => Err(fail(FailureKind::Local, "no etcd pod found to port-forward to")),
+                _ => Err(fail("no etcd pod found to port-forward to")),
             },
             (EtcdRoute::Command, ..) => {
                 let args = self.inner.options.command.iter();
@@ -310,6 +294,19 @@ impl Etcd {
     }
 }
 
+/// Runs `attempts` concurrently, starting them `STAGGER` apart, and yields their results as they finish.
+pub(super) fn staggered<F: Future>(
+    attempts: impl Iterator<Item = F>,
+) -> FuturesUnordered<impl Future<Output = F::Output>> {
+    let delayed = attempts.zip(0..).map(|(attempt, index)| async move {
+        if index > 0 {
+            tokio::time::sleep(STAGGER * index).await;
+        }
+        attempt.await
+    });
+    delayed.collect()
+}
+
 /// Returns the error for a member that could not be connected to in time.
 pub(super) fn connect_timeout_error(slot: &MemberSlot, time_limit: Duration) -> Error {
     Error::timeout("connect to", &slot.label, "no connection", time_limit)
@@ -334,15 +331,15 @@ async fn tls_handshake(
     tls: &Arc<ClientConfig>,
     name: &str,
     label: &str,
-) -> Result<tokio_rustls::client::TlsStream<Stream>, Error> {
+) -> Result<tokio_rustls::client::TlsStream<Stream>> {
     let server_name = ServerName::try_from(name.to_owned())
-        .map_err(|error| Error::new(FailureKind::Local, "connect to", label, format!("{name}: {error}")))?;
+        .map_err(|error| Error::local("connect to", label, format!("{name}: {error}")))?;
     let connector = tokio_rustls::TlsConnector::from(Arc::clone(tls));
     connector.connect(server_name, stream).await.map_err(|error| fault::from_tls_error(label, name, &error))
 }
 
 /// Builds a gRPC channel over `stream`. The channel cannot reconnect, so it must be replaced if the stream breaks.
-async fn grpc_channel(stream: Stream, label: &str) -> Result<Channel, Error> {
+async fn grpc_channel(stream: Stream, label: &str) -> Result<Channel> {
     let mut unused_stream = Some(stream);
     let connector = tower::service_fn(move |_: Uri| {
         let stream = unused_stream.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected));
@@ -354,5 +351,5 @@ async fn grpc_channel(stream: Stream, label: &str) -> Result<Channel, Error> {
         .initial_connection_window_size(WINDOW_SIZE)
         .connect_with_connector(connector)
         .await
-        .map_err(|error| Error::new(FailureKind::Unreachable, "connect to", label, error.to_string()))
+        .map_err(|error| Error::unreachable("connect to", label, error))
 }

@@ -28,12 +28,12 @@ pub use options::{Access, EtcdOptions};
 pub use space::{EtcdCluster, LiveData};
 pub use status::observe_etcd;
 
-use crate::{Cluster, Dialer, Error, Hosts};
+use crate::{Cluster, Dialer, Error, Hosts, Result};
 use connect::{MemberConnection, PendingConnection};
 use options::{EtcdRoute, Transports};
 use parking_lot::{Mutex, MutexGuard};
 use pitstop_domain::etcd::discovery::{Discovery, Distribution, EtcdLocation};
-use pitstop_domain::{FailureKind, NodeName, NodeRow, PodKey};
+use pitstop_domain::{NodeName, NodeRow, PodKey};
 use slots::MemberEndpoint;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -148,11 +148,11 @@ impl Etcd {
     /// port.
     fn new_extra_cluster(&self, location: &EtcdLocation) -> Self {
         let EtcdInner { options, dialer, hosts, kube, .. } = &*self.inner;
-        let endpoints = options.endpoints.iter();
-        let endpoints = endpoints
-            .map(|(node, address)| (node.clone(), slots::with_port(address, location.port)))
-            .collect();
-        let options = EtcdOptions { endpoints, ..options.clone() };
+        let mut options = options.clone();
+        options
+            .endpoints
+            .values_mut()
+            .for_each(|address| *address = slots::with_port(address, location.port));
         let other = Self::new(options, dialer.clone(), hosts.clone());
         other.set_discovery(Discovery::Found(location.clone()));
         match kube.get() {
@@ -168,6 +168,11 @@ impl Etcd {
 
     fn extra_clusters(&self) -> Vec<Self> {
         self.inner.extra_clusters.lock().clone()
+    }
+
+    /// Returns the client of this cluster, followed by those of the additional ones.
+    fn all_clusters(&self) -> Vec<Self> {
+        std::iter::once(self.clone()).chain(self.extra_clusters()).collect()
     }
 
     /// Returns the result of discovery, or `None` if it has not been set.
@@ -256,11 +261,11 @@ impl Etcd {
         }
     }
 
-    fn routes(&self) -> Result<Vec<EtcdRoute>, Error> {
+    fn routes(&self) -> Result<Vec<EtcdRoute>> {
         let absent = self.discovery().filter(|_| self.is_absent());
         if let Some(Discovery::NotAvailable { reason, hint, .. }) = absent {
             let reason = format!("not available: {reason}");
-            return Err(Error::new(FailureKind::Local, "connect to etcd", "", reason).hint(hint));
+            return Err(Error::local("connect to etcd", "", reason).hint(hint));
         }
         let transports =
             Transports { ssh: self.inner.hosts.is_some(), port_forward: self.inner.kube.get().is_some() };

@@ -1,16 +1,18 @@
 //! Takes etcd snapshots. A snapshot is streamed from one member, synced, read back and verified before it gets its
 //! final name.
 
-use super::connect::MemberConnection;
 use super::{Etcd, MemberSlot, fault};
-use crate::Error;
 use crate::clock;
+use crate::error::cancellable;
 use crate::store::part::PartFile;
 use crate::store::verify::{SnapshotVerifier, TRAILER_LEN};
 use crate::store::{MemberMeta, SnapshotFile, SnapshotMeta, format_file_timestamp};
-use pitstop_domain::{Change, EtcdView, FailureKind, MemberHealth, MemberRow, NodeName, Permit};
+use crate::{Error, Result};
+use pitstop_domain::etcd::Alarm;
+use pitstop_domain::{Change, EtcdView, FailureKind, MemberRow, NodeName, Permit};
 use pitstop_etcd_api::{SnapshotRequest, SnapshotResponse};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -36,12 +38,15 @@ impl Etcd {
         progress: impl Fn(u64, u64) + Send + Sync,
         cancel: &CancellationToken,
         permit: &Permit,
-    ) -> Result<SnapshotFile, Error> {
+    ) -> Result<SnapshotFile> {
         permit.check(&Change::File("store an etcd snapshot".to_owned()))?;
-        match cancel.run_until_cancelled(self.download_snapshot(not_from, dir, progress)).await {
-            Some(result) => result,
-            None => Err(Error::new(FailureKind::Cancelled, OP, "etcd", "cancelled")),
-        }
+        cancellable(cancel, OP, "etcd", self.download_snapshot(not_from, dir, progress)).await
+    }
+
+    /// Starts streaming a member's database.
+    pub(super) async fn open_snapshot(&self, slot: &Arc<MemberSlot>) -> Result<Streaming<SnapshotResponse>> {
+        let mut client = self.connection(slot).await?.0.maintenance();
+        Ok(with_idle_timeout(slot, client.snapshot(SnapshotRequest {})).await?.into_inner())
     }
 
     async fn download_snapshot(
@@ -49,7 +54,7 @@ impl Etcd {
         not_from: Option<&NodeName>,
         dir: &Path,
         progress: impl Fn(u64, u64) + Send + Sync,
-    ) -> Result<SnapshotFile, Error> {
+    ) -> Result<SnapshotFile> {
         let view = self.fetch_full_view(OP).await?;
         let member = select_source(&view, not_from)?;
         let (Some(slot), Some(status), Some(cluster_id)) =
@@ -61,11 +66,10 @@ impl Etcd {
         let name = format!("etcd-{cluster_id:016x}-{}.db", format_file_timestamp(taken));
         let mut part =
             PartFile::create_with_verifier(dir, &name, Box::new(SnapshotVerifier::default())).await?;
-        let (connection, _) = self.connection(&slot).await?;
-        receive_snapshot(&connection, &slot, &mut part, progress).await?;
+        receive_snapshot(self.open_snapshot(&slot).await?, &slot, &mut part, progress).await?;
         let written = part.close().await?;
         let sha256 = written.verdict.clone().map_err(|reason| {
-            invalid_snapshot_error(&slot, format!("received an invalid snapshot: {reason}"))
+            Error::unexpected(OP, &slot.label, format!("received an invalid snapshot: {reason}"))
         })?;
         let describe = |size, sha256| SnapshotMeta {
             cluster_id: format!("{cluster_id:016x}"),
@@ -95,22 +99,15 @@ fn to_member_meta(member: &MemberRow) -> MemberMeta {
     }
 }
 
-fn invalid_snapshot_error(slot: &MemberSlot, reason: String) -> Error {
-    Error::new(FailureKind::Unexpected, OP, &slot.label, reason)
-}
-
 /// Streams a snapshot into `part` and checks its length.
 ///
 /// The digest is verified later, when the file is read back, so a single pass covers both the network and the disk.
 async fn receive_snapshot(
-    connection: &MemberConnection,
+    mut stream: Streaming<SnapshotResponse>,
     slot: &MemberSlot,
     part: &mut PartFile,
     progress: impl Fn(u64, u64),
-) -> Result<(), Error> {
-    let mut client = connection.maintenance();
-    let opened = with_idle_timeout(slot, client.snapshot(SnapshotRequest {})).await?;
-    let mut stream: Streaming<SnapshotResponse> = opened.into_inner();
+) -> Result<()> {
     let mut announced = None;
     while let Some(message) = with_idle_timeout(slot, stream.message()).await? {
         let remaining = message.remaining_bytes.saturating_add(message.blob.len() as u64);
@@ -125,14 +122,14 @@ async fn receive_snapshot(
     if part.size() == expected {
         return Ok(());
     }
-    Err(invalid_snapshot_error(slot, format!("received {} bytes, expected {expected}", part.size())))
+    Err(Error::unexpected(OP, &slot.label, format!("received {} bytes, expected {expected}", part.size())))
 }
 
 /// Awaits one step of a snapshot stream. On timeout, drops the member's connection and fails.
 pub(super) async fn with_idle_timeout<T>(
     slot: &MemberSlot,
     future: impl Future<Output = Result<T, Status>>,
-) -> Result<T, Error> {
+) -> Result<T> {
     match timeout(IDLE_TIMEOUT, future).await {
         Ok(Ok(message)) => Ok(message),
         Ok(Err(status)) => Err(fault::from_grpc_status(OP, &slot.label, &status)),
@@ -144,17 +141,22 @@ pub(super) async fn with_idle_timeout<T>(
     }
 }
 
+/// Returns whether the errors in a member's status report corruption of that member or of all members.
+fn is_corrupt(member: u64, errors: &[String]) -> bool {
+    let applies = |error: &String| Alarm::parse(error).is_none_or(|alarm| alarm.applies_to(member));
+    errors.iter().any(|error| error.contains("CORRUPT") && applies(error))
+}
+
 /// Selects the member to take a snapshot from.
 ///
 /// Prefers healthy members to those that merely respond (a snapshot does not need quorum), then followers to the
 /// leader, then the highest applied index. Members with a corruption alarm are excluded.
-fn select_source<'a>(view: &'a EtcdView, not_from: Option<&NodeName>) -> Result<&'a MemberRow, Error> {
-    let is_corrupt = |member: &MemberRow| matches!(&member.health, MemberHealth::Unhealthy(problems) if problems.iter().any(|problem| problem.contains("CORRUPT")));
+fn select_source<'a>(view: &'a EtcdView, not_from: Option<&NodeName>) -> Result<&'a MemberRow> {
     let is_only_voter = view.members.iter().filter(|member| !member.learner).count() == 1;
     let may_serve = |member: &&MemberRow| {
         member.is_responsive()
             && !member.learner
-            && !is_corrupt(member)
+            && !member.status.as_ref().is_some_and(|status| is_corrupt(member.id, &status.errors))
             && (is_only_voter || not_from.is_none() || member.node.as_ref() != not_from)
     };
     let rank = |member: &&MemberRow| {
@@ -163,11 +165,18 @@ fn select_source<'a>(view: &'a EtcdView, not_from: Option<&NodeName>) -> Result<
     };
     view.members.iter().filter(may_serve).max_by_key(rank).ok_or_else(|| {
         let exclusion = not_from.map(|node| format!(" other than the one on {node}")).unwrap_or_default();
-        Error::new(
-            FailureKind::Unreachable,
-            OP,
-            "etcd",
-            format!("no member{exclusion} can provide a snapshot"),
-        )
+        Error::unreachable(OP, "etcd", format!("no member{exclusion} can provide a snapshot"))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn corruption_applies_to_the_member_that_the_alarm_names() {
+        let errors = ["memberID:1 alarm:CORRUPT".to_owned(), "memberID:2 alarm:NOSPACE".to_owned()];
+        assert!(is_corrupt(1, &errors) && !is_corrupt(2, &errors));
+        assert!(is_corrupt(2, &["alarm:CORRUPT".to_owned()]));
+    }
 }

@@ -3,12 +3,12 @@
 
 use super::snapshot::with_idle_timeout;
 use super::{Etcd, MemberSlot};
-use crate::Error;
 use crate::store::pages::MemberScanner;
+use crate::{Error, Result};
 use futures::future::join_all;
 use pitstop_domain::etcd::stored::StoredMembers;
+use pitstop_domain::time::format_duration;
 use pitstop_domain::{EtcdView, FailureKind};
-use pitstop_etcd_api::SnapshotRequest;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -23,23 +23,21 @@ impl Etcd {
         &self,
         view: &EtcdView,
         time_limit: Duration,
-    ) -> Vec<Result<StoredMembers, Error>> {
+    ) -> Vec<Result<StoredMembers>> {
         join_all(view.members.iter().map(|member| async move {
             let fail = |kind, reason: String| Error::new(kind, OP, member.label(), reason);
             let slot = self.slot_for_member(member);
             let slot = slot.ok_or_else(|| fail(FailureKind::NotFound, "not on a known node".to_owned()))?;
             let timed_out =
-                |_| fail(FailureKind::Timeout, format!("timed out after {}s", time_limit.as_secs()));
+                |_| fail(FailureKind::Timeout, format!("timed out after {}", format_duration(time_limit)));
             timeout(time_limit, self.read_stored_members(&slot)).await.map_err(timed_out)?
         }))
         .await
     }
 
-    async fn read_stored_members(&self, slot: &Arc<MemberSlot>) -> Result<StoredMembers, Error> {
-        let fail = |reason: &str| Error::new(FailureKind::Unexpected, OP, &slot.label, reason);
-        let (connection, _) = self.connection(slot).await?;
-        let mut client = connection.maintenance();
-        let mut stream = with_idle_timeout(slot, client.snapshot(SnapshotRequest {})).await?.into_inner();
+    async fn read_stored_members(&self, slot: &Arc<MemberSlot>) -> Result<StoredMembers> {
+        let fail = |reason: &str| Error::unexpected(OP, &slot.label, reason);
+        let mut stream = self.open_snapshot(slot).await?;
         let mut pages = MemberScanner::default();
         while let Some(message) = with_idle_timeout(slot, stream.message()).await? {
             if let Some(members) = pages.feed(&message.blob).map_err(fail)? {

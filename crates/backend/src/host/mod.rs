@@ -50,7 +50,7 @@ pub(crate) use ssh_config::is_host_name;
 pub use unit::{Unit, unit_name};
 
 use super::dial::{joined, split_port};
-use crate::{Dialer, Error, Stream};
+use crate::{Dialer, Error, Result, Stream};
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use pitstop_domain::{FailureKind, NodeName, NodeRow, SshPrompt};
@@ -210,7 +210,7 @@ impl Hosts {
     }
 
     /// Opens a stream to `address` (such as `127.0.0.1:2379`) that is forwarded through the node's host.
-    pub async fn tunnel(&self, node: &NodeRow, address: &str) -> Result<Stream, Error> {
+    pub async fn tunnel(&self, node: &NodeRow, address: &str) -> Result<Stream> {
         let target = self.target(node);
         let (host, port) = split_address(address, 0);
         let (session, is_new) = self.session(&target).await?;
@@ -222,10 +222,7 @@ impl Hosts {
             }
             result => result,
         }
-        .map_err(|mut error| {
-            error.causes.push(format!("forwarding to {}", pitstop_domain::text::sanitize(address)));
-            error
-        })
+        .map_err(|error| error.because(format!("forwarding to {address}")))
     }
 
     /// Returns whether hosts are checked automatically for a pending reboot.
@@ -248,15 +245,11 @@ impl Hosts {
             }
         }
         let (host, port) = split_address(&node.address.clone().unwrap_or_else(|| alternatives.remove(0)), 0);
-        HostTarget {
-            alternatives,
-            machine_id: node.machine_id.clone(),
-            ..HostTarget::new(node.name.clone(), host, port)
-        }
+        HostTarget { node: node.name.clone(), host, port, alternatives, machine_id: node.machine_id.clone() }
     }
 
     /// Returns the session for a host, connecting if necessary, and whether it was newly opened.
-    async fn session(&self, target: &HostTarget) -> Result<(Arc<HostSession>, bool), Error> {
+    async fn session(&self, target: &HostTarget) -> Result<(Arc<HostSession>, bool)> {
         let slot = self.slot(target.node.as_str());
         let mut slot = slot.lock().await;
         let cache_key = target.address();
@@ -275,7 +268,7 @@ impl Hosts {
     }
 
     /// Connects over the first route that succeeds. Attempts overlap, so a slow route does not delay the others.
-    async fn connect(&self, target: &HostTarget, cache_key: &str) -> Result<Arc<HostSession>, Error> {
+    async fn connect(&self, target: &HostTarget, cache_key: &str) -> Result<Arc<HostSession>> {
         let routes = route::resolve_all(&self.inner.options, target).await?;
         let (mut remaining, mut attempts, mut failures) =
             (routes.iter(), FuturesUnordered::new(), Vec::new());
@@ -297,11 +290,18 @@ impl Hosts {
                 }
             };
             let (route, dialed) = dialed;
-            let opened = match dialed {
-                Ok((via, stream)) => self.open_session(route, target, (via, stream), cache_key).await,
-                Err(error) => Err(error),
+            let opened = async {
+                let (via, stream) = dialed?;
+                let (hop, prompts) = (&route.host, &self.inner.prompts);
+                let session =
+                    Arc::new(HostSession::open(hop, cache_key.to_owned(), via, stream, prompts).await?);
+                // A host that was reached by node name must have the node's machine ID.
+                if route.is_by_name && !target.machine_id.is_empty() {
+                    exec::verify_machine_id(&session, &hop.target, &target.machine_id).await?;
+                }
+                Ok(session)
             };
-            match opened {
+            match opened.await {
                 Ok(session) => {
                     self.inner.last_addresses.lock().insert(target.node.clone(), route.host.target.address());
                     return Ok(session);
@@ -311,27 +311,10 @@ impl Hosts {
         }
     }
 
-    /// Authenticates over `stream`, and verifies the machine ID if the host was reached by node name.
-    async fn open_session(
-        &self,
-        route: &HostRoute,
-        target: &HostTarget,
-        (via, stream): (Option<Arc<HostSession>>, Stream),
-        cache_key: &str,
-    ) -> Result<Arc<HostSession>, Error> {
-        let session =
-            HostSession::open(&route.host, cache_key.to_owned(), via, stream, &self.inner.prompts).await?;
-        let session = Arc::new(session);
-        if route.is_by_name && !target.machine_id.is_empty() {
-            exec::verify_machine_id(&session, &route.host.target, &target.machine_id).await?;
-        }
-        Ok(session)
-    }
-
     /// Opens a stream to the host through the route's jump hosts, and returns it with the innermost jump session.
     ///
     /// Jump host sessions are cached and shared by all nodes behind them.
-    async fn dial_route(&self, route: &HostRoute) -> Result<(Option<Arc<HostSession>>, Stream), Error> {
+    async fn dial_route(&self, route: &HostRoute) -> Result<(Option<Arc<HostSession>>, Stream)> {
         let HostsInner { dialer, prompts, .. } = &*self.inner;
         let (mut via, mut name) = (None, String::from("jump"));
         for hop in &route.jumps {

@@ -6,8 +6,8 @@
 use super::Hosts;
 use super::keys;
 use super::known_hosts::{HostKey, KeyVerdict, KnownHosts};
-use crate::Error;
 use crate::state_file::create_private_dir;
+use crate::{Error, Result};
 use parking_lot::Mutex;
 use pitstop_domain::{FailureKind, SshPrompt, UnknownHost};
 use russh::keys::{PrivateKey, PublicKey};
@@ -20,15 +20,10 @@ use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 /// The pending prompts and the keys that have been decrypted.
+#[derive(Default)]
 pub(super) struct PromptState {
     prompts: watch::Sender<Vec<SshPrompt>>,
     keys: Mutex<BTreeMap<PathBuf, Arc<PrivateKey>>>,
-}
-
-impl Default for PromptState {
-    fn default() -> Self {
-        Self { prompts: watch::Sender::new(Vec::new()), keys: Mutex::default() }
-    }
 }
 
 impl PromptState {
@@ -72,20 +67,14 @@ impl Hosts {
 
     /// Decrypts a key file and keeps the key in memory until the process exits. The passphrase is zeroized on return
     /// and never appears in an error.
-    pub async fn unlock(&self, path: &Path, passphrase: Zeroizing<String>) -> Result<(), Error> {
+    pub async fn unlock(&self, path: &Path, passphrase: Zeroizing<String>) -> Result<()> {
         let display_path = path.display().to_string();
         let fail = |reason: &str| Error::new(FailureKind::Unauthorized, "decrypt key", &display_path, reason);
         let file = path.to_owned();
         // bcrypt is slow by design.
         let decrypted = tokio::task::spawn_blocking(move || keys::decrypt_key_file(&file, &passphrase)).await;
-        let key = match decrypted {
-            Ok(Ok(key)) => key,
-            Ok(Err(reason)) => return Err(fail(&reason)),
-            Err(_) => return Err(fail("decryption failed")),
-        };
-        let mut unlocked = self.inner.prompts.keys.lock();
-        unlocked.insert(path.to_owned(), Arc::new(key));
-        drop(unlocked);
+        let key = decrypted.map_err(|_| fail("decryption failed"))?.map_err(|reason| fail(&reason))?;
+        self.inner.prompts.keys.lock().insert(path.to_owned(), Arc::new(key));
         self.inner.prompts.remove_where(|prompt| *prompt == SshPrompt::Passphrase(display_path.clone()));
         Ok(())
     }
@@ -93,7 +82,7 @@ impl Hosts {
     /// Adds a host key from a pending prompt to pitstop's own known hosts file (`record` in the options).
     ///
     /// Only a key that the host presented and that conflicts with no entry is accepted, never a changed or revoked one.
-    pub fn trust(&self, host: &UnknownHost) -> Result<(), Error> {
+    pub fn trust(&self, host: &UnknownHost) -> Result<()> {
         let fail = |kind, reason: &str| Error::new(kind, "save the host key of", &host.name, reason);
         let prompt = SshPrompt::HostKey(host.clone());
         if !self.inner.prompts.prompts.borrow().contains(&prompt) {

@@ -2,11 +2,12 @@
 
 use super::auth::authenticate;
 use super::known_hosts::KnownHosts;
+use super::known_hosts_command::OPTION_NAME;
 use super::prompts::PromptState;
 use super::route::Hop;
 use super::trust::{HostKeyVerifier, RejectedKey, untrusted_key_error};
 use super::{HostTarget, known_hosts_command, proxy_command};
-use crate::{Dialer, Error, Stream};
+use crate::{Dialer, Error, Result, Stream};
 use pitstop_domain::{FailureKind, LoginFailure};
 use russh::client::{self, Config, Handle, Msg};
 use russh::keys::Algorithm;
@@ -56,41 +57,43 @@ impl HostSession {
         via: Option<Arc<Self>>,
         stream: Stream,
         prompts: &PromptState,
-    ) -> Result<Self, Error> {
-        match timeout(LOGIN_TIMEOUT, Self::handshake(hop, cache_key, via, stream, prompts)).await {
-            Ok(result) => result,
-            Err(_) => Err(timeout_error(hop, "login did not complete", LOGIN_TIMEOUT)),
-        }
+    ) -> Result<Self> {
+        let login = Self::log_in(hop, via.is_some(), stream, prompts);
+        let handle = timeout(LOGIN_TIMEOUT, login).await;
+        Ok(Self {
+            handle: handle.map_err(|_| timeout_error(hop, "login did not complete", LOGIN_TIMEOUT))??,
+            cache_key,
+            host: (hop.destination.clone(), hop.target.host.clone()),
+            _via: via,
+            used: AtomicBool::new(true),
+            carries_tunnels: AtomicBool::new(false),
+            max_channels: AtomicUsize::new(MAX_SESSIONS),
+            channel_permits: Arc::new(Semaphore::new(MAX_SESSIONS)),
+            uid: tokio::sync::OnceCell::new(),
+        })
     }
 
-    async fn handshake(
+    async fn log_in(
         hop: &Hop,
-        cache_key: String,
-        via: Option<Arc<Self>>,
+        is_tunneled: bool,
         stream: Stream,
         prompts: &PromptState,
-    ) -> Result<Self, Error> {
+    ) -> Result<Handle<HostKeyVerifier>> {
         let target = &hop.target;
-        let known_hosts = KnownHosts::load(&hop.known_hosts).map_err(|(path, error)| {
-            let message = format!("{}: {error}", path.display());
-            Error::new(FailureKind::Local, "connect to", target.label(), message)
-        })?;
-        let mut all_known_hosts = known_hosts.clone();
+        let fail = |message: String| Error::local("connect to", target.label(), message);
+        let known_hosts = KnownHosts::load(&hop.known_hosts)
+            .map_err(|(path, error)| fail(format!("{}: {error}", path.display())))?;
+        let mut known = known_hosts.clone();
         if let Some(command) = &hop.known_hosts_command {
-            let lines = known_hosts_command::run(command, &hop.names, None).await.map_err(|reason| {
-                let message = format!("{}: {reason}", known_hosts_command::OPTION_NAME);
-                Error::new(FailureKind::Local, "connect to", target.label(), message)
-            })?;
-            all_known_hosts.add(known_hosts_command::OPTION_NAME, lines);
+            let lines = known_hosts_command::run(command, &hop.names, None).await;
+            known.add(OPTION_NAME, lines.map_err(|reason| fail(format!("{OPTION_NAME}: {reason}")))?);
         }
-        let config = Arc::new(client_config(
-            &all_known_hosts.algorithms(hop.all_names()),
-            all_known_hosts.has_authority(hop.all_names()),
-        ));
+        let config =
+            Arc::new(client_config(&known.algorithms(hop.all_names()), known.has_authority(hop.all_names())));
         let refused = RejectedKey::default();
         let guard = HostKeyVerifier::new(known_hosts, hop, Arc::clone(&refused));
         // A tunnel that closes indicates nothing about the host at its far end.
-        let is_direct = via.is_none() && hop.proxy_command.is_none();
+        let is_direct = !is_tunneled && hop.proxy_command.is_none();
         let handshake_timeout = hop.connect_timeout.unwrap_or(LOGIN_TIMEOUT);
         let opened = timeout(handshake_timeout, client::connect_stream(config, stream, guard)).await;
         let mut handle =
@@ -104,17 +107,7 @@ impl HostSession {
             })?;
         let logged_in = authenticate(&mut handle, hop, prompts).await;
         logged_in.map_err(|error| error.with_login_problem(Some(LoginFailure::NotAccepted)))?;
-        Ok(Self {
-            handle,
-            cache_key,
-            host: (hop.destination.clone(), target.host.clone()),
-            _via: via,
-            used: AtomicBool::new(true),
-            carries_tunnels: AtomicBool::new(false),
-            max_channels: AtomicUsize::new(MAX_SESSIONS),
-            channel_permits: Arc::new(Semaphore::new(MAX_SESSIONS)),
-            uid: tokio::sync::OnceCell::new(),
-        })
+        Ok(handle)
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -131,7 +124,7 @@ impl HostSession {
     pub(super) async fn open_command_channel(
         &self,
         target: &HostTarget,
-    ) -> Result<(Channel<Msg>, OwnedSemaphorePermit), Error> {
+    ) -> Result<(Channel<Msg>, OwnedSemaphorePermit)> {
         loop {
             let permit = Arc::clone(&self.channel_permits).acquire_owned().await;
             let permit =
@@ -157,7 +150,7 @@ impl HostSession {
     }
 
     /// Opens a stream to `host:port` that is forwarded through this session.
-    pub(super) async fn tunnel(&self, target: &HostTarget, host: &str, port: u16) -> Result<Stream, Error> {
+    pub(super) async fn tunnel(&self, target: &HostTarget, host: &str, port: u16) -> Result<Stream> {
         let opened = self.handle.channel_open_direct_tcpip(host, u32::from(port), "127.0.0.1", 0);
         let channel = map_channel_result(target, timeout(CHANNEL_OPEN_TIMEOUT, opened).await)?;
         self.carries_tunnels.store(true, Ordering::Relaxed);
@@ -171,11 +164,7 @@ impl HostSession {
 }
 
 /// Opens a stream to a hop through the jump session `via`, through its `ProxyCommand`, or over TCP.
-pub(super) async fn dial(
-    hop: &Hop,
-    via: Option<&Arc<HostSession>>,
-    dialer: &Dialer,
-) -> Result<Stream, Error> {
+pub(super) async fn dial(hop: &Hop, via: Option<&Arc<HostSession>>, dialer: &Dialer) -> Result<Stream> {
     let target = &hop.target;
     if let Some(jump) = via {
         return jump.tunnel(target, &target.host, target.port).await;
@@ -189,7 +178,7 @@ pub(super) async fn dial(
     };
     match timeout(connect_timeout, dialed).await {
         Ok(dialed) => dialed.map_err(|error| {
-            Error::new(FailureKind::Unreachable, "connect to", target.label(), error.to_string())
+            Error::unreachable("connect to", target.label(), &error)
                 .with_login_problem(classify_dial_error(&error))
         }),
         Err(_) => Err(timeout_error(hop, "no connection", connect_timeout)),
@@ -214,16 +203,11 @@ fn classify_dial_error(error: &std::io::Error) -> Option<LoginFailure> {
     }
 }
 
-fn map_channel_result<T>(
-    target: &HostTarget,
-    opened: Result<Result<T, russh::Error>, Elapsed>,
-) -> Result<T, Error> {
-    match opened {
-        Ok(opened) => opened.map_err(|error| map_ssh_error("open a channel to", target, &error)),
-        Err(_) => {
-            Err(Error::timeout("open a channel to", target.label(), "no response", CHANNEL_OPEN_TIMEOUT))
-        }
-    }
+fn map_channel_result<T>(target: &HostTarget, opened: Result<Result<T, russh::Error>, Elapsed>) -> Result<T> {
+    let op = "open a channel to";
+    let opened =
+        opened.map_err(|_| Error::timeout(op, target.label(), "no response", CHANNEL_OPEN_TIMEOUT))?;
+    opened.map_err(|error| map_ssh_error(op, target, &error))
 }
 
 /// Builds the client configuration, excluding SHA-1 host key algorithms.
@@ -258,37 +242,27 @@ fn client_config(recorded: &[String], has_authority: bool) -> Config {
 
 /// Converts a russh error from the operation `op` into an `Error`.
 pub(super) fn map_ssh_error(op: &'static str, target: &HostTarget, error: &russh::Error) -> Error {
-    let (kind, message, hint) = match error {
-        russh::Error::ChannelOpenFailure(ChannelOpenFailure::AdministrativelyProhibited) => (
-            FailureKind::Forbidden,
-            "prohibited by the SSH server".to_owned(),
-            Some("set AllowTcpForwarding local in its sshd_config"),
-        ),
-        russh::Error::ChannelOpenFailure(ChannelOpenFailure::ConnectFailed) => (
-            FailureKind::Unreachable,
-            "the host could not connect, or its MaxSessions limit was reached".to_owned(),
-            None,
-        ),
-        russh::Error::ChannelOpenFailure(reason) => {
-            (FailureKind::Refused, format!("refused: {reason:?}"), None)
+    use russh::Error as E;
+    let fail = |kind, message: &str| Error::new(kind, op, target.label(), message);
+    let unreachable = |message: &str| fail(FailureKind::Unreachable, message);
+    match error {
+        E::ChannelOpenFailure(ChannelOpenFailure::AdministrativelyProhibited) => {
+            fail(FailureKind::Forbidden, "prohibited by the SSH server")
+                .hint("set AllowTcpForwarding local in its sshd_config")
         }
-        russh::Error::NoCommonAlgo { kind, theirs, .. } => (
-            FailureKind::Unexpected,
-            format!("no common algorithm for {kind:?}; the host offers {}", theirs.join(", ")),
-            None,
-        ),
-        russh::Error::IO(error) => (FailureKind::Unreachable, error.to_string(), None),
-        russh::Error::KeepaliveTimeout | russh::Error::ConnectionTimeout => {
-            (FailureKind::Unreachable, "connection timed out".to_owned(), None)
+        E::ChannelOpenFailure(ChannelOpenFailure::ConnectFailed) => {
+            unreachable("the host could not connect, or its MaxSessions limit was reached")
         }
-        russh::Error::Disconnect
-        | russh::Error::HUP
-        | russh::Error::SendError
-        | russh::Error::RecvError
-        | russh::Error::Join(_) => (FailureKind::Unreachable, "connection lost".to_owned(), None),
-        other => (FailureKind::Unexpected, other.to_string(), None),
-    };
-    Error { hint: hint.map(str::to_owned), ..Error::new(kind, op, target.label(), message) }
+        E::ChannelOpenFailure(reason) => fail(FailureKind::Refused, &format!("refused: {reason:?}")),
+        E::NoCommonAlgo { kind, theirs, .. } => {
+            let message = format!("no common algorithm for {kind:?}; the host offers {}", theirs.join(", "));
+            fail(FailureKind::Unexpected, &message)
+        }
+        E::IO(error) => unreachable(&error.to_string()),
+        E::KeepaliveTimeout | E::ConnectionTimeout => unreachable("connection timed out"),
+        E::Disconnect | E::HUP | E::SendError | E::RecvError | E::Join(_) => unreachable("connection lost"),
+        other => fail(FailureKind::Unexpected, &other.to_string()),
+    }
 }
 
 #[cfg(test)]

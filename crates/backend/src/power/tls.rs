@@ -3,9 +3,8 @@
 //! BMC certificates are rarely signed by a CA that the system trusts, so the configuration must provide either a CA or
 //! a certificate fingerprint.
 
-use crate::Error;
 use crate::http::tls::{config_builder, load_roots};
-use pitstop_domain::FailureKind;
+use crate::{Error, Result};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -20,8 +19,8 @@ pub(super) fn client_config(
     ca: Option<&Path>,
     fingerprint: Option<&str>,
     label: &str,
-) -> Result<ClientConfig, Error> {
-    let fail = |reason: String| Error::new(FailureKind::Local, "configure TLS for", label, reason);
+) -> Result<ClientConfig> {
+    let fail = |reason: String| Error::local("configure TLS for", label, reason);
     let builder = config_builder().map_err(|error| fail(error.to_string()))?;
     if let Some(expected) = fingerprint {
         let expected = normalize_fingerprint(expected);
@@ -33,13 +32,11 @@ pub(super) fn client_config(
         return Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth());
     }
     let Some(path) = ca else {
-        return Err(fail(
-            "cannot verify the certificate without ca or fingerprint in the configuration".to_owned(),
-        )
-        .hint(format!(
-            "openssl s_client -connect HOST:443 </dev/null | openssl x509 -noout -fingerprint -sha256  # for \
-                 {label}, over a trusted network"
-        )));
+        let command =
+            "openssl s_client -connect HOST:443 </dev/null | openssl x509 -noout -fingerprint -sha256";
+        let error =
+            fail("cannot verify the certificate without ca or fingerprint in the configuration".to_owned());
+        return Err(error.hint(format!("{command}  # for {label}, over a trusted network")));
     };
     let roots = load_roots(path).map_err(|error| fail(format!("{}: {error}", path.display())))?;
     Ok(builder.with_root_certificates(roots).with_no_client_auth())

@@ -2,13 +2,13 @@
 //!
 //! The key holder decrypts them with `age --decrypt`. pitstop has only public keys and cannot decrypt them.
 
-use super::part::{PartFile, hex, read_sidecar};
+use super::part::{PartFile, read_sidecar};
 use super::retention;
-use crate::Error;
+use super::verify::{Checksum, Verifier as _};
+use crate::{Error, Result};
 use age::stream::StreamWriter;
 use parking_lot::Mutex;
-use pitstop_domain::{Change, FailureKind, Permit};
-use ring::digest::{Context, SHA256};
+use pitstop_domain::{Change, Permit};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
@@ -46,7 +46,7 @@ impl FromStr for Recipient {
     }
 }
 
-#[expect(deprecated, reason = "keys of the older kinds are what most people have")]
+#[expect(deprecated, reason = "X25519 keys are still the most common")]
 fn parse_key(text: &str) -> Result<Arc<dyn age::Recipient + Send + Sync>, &'static str> {
     let (kind, _) = text.rsplit_once('1').ok_or("invalid format")?;
     Ok(match kind {
@@ -113,51 +113,40 @@ pub fn plaintext_path(path: &Path) -> PathBuf {
 ///
 /// The encrypted file is readable only by its owner, is flushed and read back, and has its own sidecar. If encryption
 /// fails, the plaintext is kept.
-pub async fn encrypt_file(file: &Path, recipients: &[Recipient], permit: &Permit) -> Result<PathBuf, Error> {
+pub async fn encrypt_file(file: &Path, recipients: &[Recipient], permit: &Permit) -> Result<PathBuf> {
     permit.check(&Change::File(format!("encrypt {}", file.display())))?;
-    let fail = |reason: String| Error::new(FailureKind::Local, OP, file.display().to_string(), reason);
+    let fail = |reason: String| Error::local(OP, file.display(), reason);
     let mut meta: Value = read_sidecar(file).map_err(fail)?;
     let dir = file.parent().unwrap_or(Path::new("."));
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     let mut part = PartFile::create(dir, &format!("{name}.{ENCRYPTED_EXTENSION}")).await?;
     let encrypted = SharedBuffer::default();
     let mut encryptor = encrypting_writer(recipients, encrypted.clone()).map_err(fail)?;
-    let (mut plain_digest, mut cipher_digest, mut size) =
-        (Context::new(&SHA256), Context::new(&SHA256), 0_u64);
-    let mut source = tokio::fs::File::open(file).await.map_err(|error| fail(error.to_string()))?;
-    let mut buffer = vec![0; CHUNK_SIZE];
-    loop {
-        let count = source.read(&mut buffer).await.map_err(|error| fail(error.to_string()))?;
-        if count == 0 {
-            break;
-        }
-        plain_digest.update(&buffer[..count]);
+    let io = |error: io::Error| fail(error.to_string());
+    let mut source = tokio::fs::File::open(file).await.map_err(io)?;
+    let (mut checksum, mut size, mut buffer) = (Checksum::default(), 0_u64, vec![0; CHUNK_SIZE]);
+    while let count @ 1.. = source.read(&mut buffer).await.map_err(io)? {
+        checksum.update(&buffer[..count]);
         size += count as u64;
-        encryptor.write_all(&buffer[..count]).map_err(|error| fail(error.to_string()))?;
-        let bytes = encrypted.take();
-        cipher_digest.update(&bytes);
-        part.write(&bytes).await?;
+        encryptor.write_all(&buffer[..count]).map_err(io)?;
+        part.write(&encrypted.take()).await?;
     }
-    encryptor.finish().map_err(|error| fail(error.to_string()))?;
-    let bytes = encrypted.take();
-    cipher_digest.update(&bytes);
-    part.write(&bytes).await?;
-    let plain_digest = hex(plain_digest.finish().as_ref());
-    if meta["sha256"] != plain_digest.as_str() {
+    encryptor.finish().map_err(io)?;
+    part.write(&encrypted.take()).await?;
+
+    let sha256 = checksum.hex();
+    if meta["sha256"] != sha256.as_str() {
         return Err(fail("the checksum does not match its metadata file".to_owned()));
     }
-    let encrypted = EncryptionMeta {
-        sha256: plain_digest,
-        size,
-        recipients: recipients.iter().map(ToString::to_string).collect(),
-    };
+    let encrypted =
+        EncryptionMeta { sha256, size, recipients: recipients.iter().map(ToString::to_string).collect() };
     let describe = move |size: u64, sha256: String| {
         meta["sealed"] = serde_json::json!(encrypted);
         meta["size"] = size.into();
         meta["sha256"] = sha256.into();
         meta
     };
-    let (path, _) = part.finish(hex(cipher_digest.finish().as_ref()), describe).await?;
+    let (path, _) = part.commit(describe).await?;
     retention::remove(file, permit)?;
     Ok(path)
 }
