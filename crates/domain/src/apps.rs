@@ -3,7 +3,6 @@
 use crate::{Offender, PodPhase, PodRow, Stamp, Text};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
 /// The top-level workload that manages a pod: a Deployment rather than its ReplicaSet.
@@ -28,11 +27,7 @@ impl Application {
     }
 }
 
-impl fmt::Display for Application {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}/{}", self.kind, self.namespace, self.name)
-    }
-}
+impl_display!(Application, |app| "{} {}/{}", app.kind, app.namespace, app.name);
 
 /// The longest plausible startup time. A pod that became Ready later than this after its creation is assumed to have
 /// been Ready before, and is not measured.

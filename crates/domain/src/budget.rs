@@ -1,7 +1,7 @@
 //! PodDisruptionBudgets (PDBs): their status arithmetic, overlaps, and detection of PDBs that never allow an eviction.
 
 use super::selector::Selector;
-use crate::{BudgetKey, PodKey, PodRow, Row, Shared};
+use crate::{BudgetKey, PodKey, PodRow, Shared};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -97,12 +97,7 @@ pub struct BudgetRow {
     pub sync_failed: Option<String>,
 }
 
-impl Row for BudgetRow {
-    type Key = BudgetKey;
-    fn key(&self) -> &BudgetKey {
-        &self.key
-    }
-}
+impl_row!(BudgetRow, key, BudgetKey);
 
 impl BudgetRow {
     /// Returns `true` if the status is valid and allows at least one disruption.

@@ -12,7 +12,7 @@ pub use quote::quote;
 pub use target::{CommandTarget, TargetGuard};
 
 use crate::DrainOptions;
-use std::fmt::{self, Display};
+use std::fmt::Display;
 
 /// Builds a command line for the user to paste, as a `String`.
 ///
@@ -77,11 +77,7 @@ impl From<&DrainOptions> for Argument {
 #[derive(Debug, Clone, Copy)]
 pub struct LazyText(pub fn() -> String);
 
-impl Display for LazyText {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&(self.0)())
-    }
-}
+impl_display!(LazyText, |text| "{}", (text.0)());
 
 impl From<LazyText> for String {
     fn from(text: LazyText) -> Self {

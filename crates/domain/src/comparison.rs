@@ -3,43 +3,29 @@
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The category of an inventory item, ordered by its importance for a migration.
-///
-/// Categories that can prevent applications from running come first, and those that only describe their state come
-/// last.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Area {
-    ControlPlane,
-    Definition,
-    StorageClass,
-    PriorityClass,
-    Webhook,
-    Network,
-    Storage,
-    Nodes,
-    Workload,
-    Budget,
-    Probe,
-}
-
-impl Area {
-    /// Returns the display name of the category.
-    pub fn label(self) -> &'static str {
-        match self {
-            Self::ControlPlane => "control plane",
-            Self::Definition => "custom resource",
-            Self::StorageClass => "storage class",
-            Self::PriorityClass => "priority class",
-            Self::Webhook => "webhook",
-            Self::Network => "network",
-            Self::Storage => "storage",
-            Self::Nodes => "nodes",
-            Self::Workload => "workload",
-            Self::Budget => "PDB",
-            Self::Probe => "probe",
-        }
+enum_table! {
+    /// The category of an inventory item, ordered by its importance for a migration.
+    ///
+    /// Categories that can prevent applications from running come first, and those that only describe their state come
+    /// last.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum Area {
+        ControlPlane => "control plane",
+        Definition => "custom resource",
+        StorageClass => "storage class",
+        PriorityClass => "priority class",
+        Webhook => "webhook",
+        Network => "network",
+        Storage => "storage",
+        Nodes => "nodes",
+        Workload => "workload",
+        Budget => "PDB",
+        Probe => "probe",
     }
+
+    /// Returns the display name of the category.
+    pub fn label(self) -> &'static str;
 }
 
 /// The formatted field values of one inventory item, by field name.

@@ -2,7 +2,6 @@
 
 use crate::LoginFailure;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// The category of a failure, which determines how callers react. It is derived from status codes and causes, never
 /// from message text.
@@ -95,10 +94,6 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.to_line())
-    }
-}
+impl_display!(Failure, |failure| "{}", failure.to_line());
 
 impl std::error::Error for Failure {}

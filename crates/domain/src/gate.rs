@@ -197,40 +197,27 @@ impl Gate {
     }
 }
 
-/// The reason why a user cannot accept a failed check.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Unacceptable {
-    Quorum,
-    /// The host is not verified to be the node.
-    Identity,
-    /// The node is not verified to have rebooted.
-    Boot,
-    ControlPlane,
-    /// Something on the host prevents a reboot.
-    Host,
-    Alive,
-    Lock,
-    Node,
-    /// A rule of the version skew policy or of kubeadm.
-    Version,
-    Unlisted,
-}
-
-impl Unacceptable {
-    /// Returns the explanation shown to the user.
-    pub fn message(self) -> &'static str {
-        match self {
-            Self::Quorum => "etcd could lose quorum or data",
-            Self::Identity => "the host is not verified to be this node",
-            Self::Boot => "the reboot could not be verified",
-            Self::ControlPlane => "another control-plane node or one of its components is down",
-            Self::Host => "a condition on the host blocks the reboot",
-            Self::Alive => "a machine that is still running would duplicate its replacement",
-            Self::Lock => "another user or tool is doing maintenance; adopt or clear the lock instead",
-            Self::Node => "pods must not be scheduled on a node that is not Ready",
-            Self::Version => "Kubernetes does not support upgrades that violate this rule",
-            Self::Unlisted => "this check does not support overrides",
-        }
+enum_table! {
+    /// The reason why a user cannot accept a failed check.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum Unacceptable {
+        Quorum => "etcd could lose quorum or data",
+        /// The host is not verified to be the node.
+        Identity => "the host is not verified to be this node",
+        /// The node is not verified to have rebooted.
+        Boot => "the reboot could not be verified",
+        ControlPlane => "another control-plane node or one of its components is down",
+        /// Something on the host prevents a reboot.
+        Host => "a condition on the host blocks the reboot",
+        Alive => "a machine that is still running would duplicate its replacement",
+        Lock => "another user or tool is doing maintenance; adopt or clear the lock instead",
+        Node => "pods must not be scheduled on a node that is not Ready",
+        /// A rule of the version skew policy or of kubeadm.
+        Version => "Kubernetes does not support upgrades that violate this rule",
+        Unlisted => "this check does not support overrides",
     }
+
+    /// Returns the explanation shown to the user.
+    pub fn message(self) -> &'static str;
 }

@@ -1,7 +1,6 @@
 //! Names and identifiers, as distinct types so that they cannot be confused.
 
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// A string that is cheap to clone, for values that many rows share.
 pub type Text = ecow::EcoString;
@@ -19,11 +18,7 @@ macro_rules! name_type {
             }
         }
 
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(&self.0)
-            }
-        }
+        impl_display!($name, |name| "{}", name.0);
 
         impl From<&str> for $name {
             fn from(text: &str) -> Self {
@@ -56,11 +51,7 @@ pub struct PodKey {
     pub uid: Text,
 }
 
-impl fmt::Display for PodKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.namespace, self.name)
-    }
-}
+impl_display!(PodKey, |key| "{}/{}", key.namespace, key.name);
 
 /// The namespace and name of a PodDisruptionBudget.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -69,11 +60,7 @@ pub struct BudgetKey {
     pub name: Text,
 }
 
-impl fmt::Display for BudgetKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.namespace, self.name)
-    }
-}
+impl_display!(BudgetKey, |key| "{}/{}", key.namespace, key.name);
 
 /// Identifies an operation within this process, displayed as `#7`. An operation is a run or a single action, which is a
 /// run of one step.
@@ -81,11 +68,7 @@ impl fmt::Display for BudgetKey {
 #[serde(transparent)]
 pub struct OpId(pub u64);
 
-impl fmt::Display for OpId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "#{}", self.0)
-    }
-}
+impl_display!(OpId, |id| "#{}", id.0);
 
 /// A counter that increases with each connection and relist. Messages from an older generation are dropped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -4,7 +4,7 @@
 //! counts as failed, regardless of who stopped it and of `podReplacementPolicy`. Only a `podFailurePolicy` can change
 //! that.
 
-use crate::{Row, Text};
+use crate::Text;
 use serde::{Deserialize, Serialize};
 
 /// The action that the first `podFailurePolicy` rule for `DisruptionTarget` takes on an evicted pod.
@@ -35,12 +35,7 @@ pub struct JobRow {
     pub on_eviction: OnEviction,
 }
 
-impl Row for JobRow {
-    type Key = Text;
-    fn key(&self) -> &Text {
-        &self.uid
-    }
-}
+impl_row!(JobRow, uid, Text);
 
 impl JobRow {
     /// Returns why the Job would fail permanently if `stopped` pods were stopped now, or `None` if it would recreate

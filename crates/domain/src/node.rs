@@ -2,7 +2,7 @@
 
 use super::mark::NodeMark;
 use super::placement::ResourceAmounts;
-use crate::{NodeName, Row, RunId, Stamp};
+use crate::{NodeName, RunId, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -198,12 +198,7 @@ impl NodeRow {
     }
 }
 
-impl Row for NodeRow {
-    type Key = NodeName;
-    fn key(&self) -> &NodeName {
-        &self.name
-    }
-}
+impl_row!(NodeRow, name, NodeName);
 
 /// Builds a Ready node called `worker-1` for tests.
 #[cfg(any(test, feature = "samples"))]

@@ -1,7 +1,7 @@
 //! The compact representation of a pod used for counting, classification and forecasts.
 
 use super::placement::{ResourceAmounts, SchedulingRules, UnreachableToleration};
-use crate::{NodeName, PodKey, Row, Shared, Stamp, Text};
+use crate::{NodeName, PodKey, Shared, Stamp, Text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -164,12 +164,7 @@ impl PodRow {
     }
 }
 
-impl Row for PodRow {
-    type Key = PodKey;
-    fn key(&self) -> &PodKey {
-        &self.key
-    }
-}
+impl_row!(PodRow, key, PodKey);
 
 /// Builds a running, Ready ReplicaSet pod on `worker-1` for tests.
 #[cfg(any(test, feature = "samples"))]

@@ -33,35 +33,26 @@ pub struct PowerReading {
     pub state: Result<PowerState, Failure>,
 }
 
-/// The device for the next boot only. The names match `ipmitool chassis bootdev`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum NextBoot {
-    Pxe,
-    Disk,
-    Cdrom,
-    Bios,
-}
-
-impl NextBoot {
-    /// Returns the device name as `ipmitool` spells it.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Pxe => "pxe",
-            Self::Disk => "disk",
-            Self::Cdrom => "cdrom",
-            Self::Bios => "bios",
-        }
+enum_table! {
+    /// The device for the next boot only. The names match `ipmitool chassis bootdev`.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum NextBoot {
+        Pxe => "pxe",
+        Disk => "disk",
+        Cdrom => "cdrom",
+        Bios => "bios",
     }
+
+    /// Returns the device name as `ipmitool` spells it.
+    pub fn as_str(self) -> &'static str;
 }
 
 impl FromStr for NextBoot {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let all = [Self::Pxe, Self::Disk, Self::Cdrom, Self::Bios];
-        all.into_iter()
-            .find(|device| device.as_str() == text)
-            .ok_or_else(|| "must be pxe, disk, cdrom or bios".to_owned())
+        let device = Self::ALL.into_iter().find(|device| device.as_str() == text);
+        device.ok_or_else(|| "must be pxe, disk, cdrom or bios".to_owned())
     }
 }

@@ -20,44 +20,35 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The lifecycle state of a run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum RunState {
-    Waiting,
-    Running,
-    Paused,
-    /// A step failed. The run is waiting for a decision or ended in that state.
-    Failed,
-    Interrupted,
-    Done,
-    /// The user ended the run early, and its changes were undone as far as possible.
-    Aborted,
+enum_table! {
+    /// The lifecycle state of a run.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum RunState {
+        Waiting => ("waiting", "has not finished"),
+        Running => ("running", "has not finished"),
+        Paused => ("paused", "has not finished"),
+        /// A step failed. The run is waiting for a decision or ended in that state.
+        Failed => ("failed", "failed"),
+        Interrupted => ("interrupted", "was interrupted"),
+        Done => ("done", "completed"),
+        /// The user ended the run early, and its changes were undone as far as possible.
+        Aborted => ("aborted", "was aborted"),
+    }
+
+    /// Returns the columns of the table: label, verb phrase.
+    fn row(self) -> (&'static str, &'static str);
 }
 
 impl RunState {
     /// Returns the state's display name.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Waiting => "waiting",
-            Self::Running => "running",
-            Self::Paused => "paused",
-            Self::Failed => "failed",
-            Self::Interrupted => "interrupted",
-            Self::Done => "done",
-            Self::Aborted => "aborted",
-        }
+        self.row().0
     }
 
     /// Returns a phrase that completes a sentence about the run, such as `was aborted`.
     pub fn verb_phrase(self) -> &'static str {
-        match self {
-            Self::Failed => "failed",
-            Self::Interrupted => "was interrupted",
-            Self::Aborted => "was aborted",
-            Self::Done => "completed",
-            Self::Waiting | Self::Running | Self::Paused => "has not finished",
-        }
+        self.row().1
     }
 
     /// Returns whether the run has ended and only a new command or `resume` can continue it.

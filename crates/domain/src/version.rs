@@ -2,7 +2,6 @@
 
 use super::etcd::parse_version;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::str::FromStr;
 
 /// The newest minor version whose upgrade rules pitstop implements. Later versions may add rules.
@@ -29,11 +28,7 @@ impl Version {
     }
 }
 
-impl fmt::Display for Version {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "v{}", self.without_prefix())
-    }
-}
+impl_display!(Version, |version| "v{}", version.without_prefix());
 
 impl FromStr for Version {
     type Err = String;
@@ -49,19 +44,7 @@ impl FromStr for Version {
     }
 }
 
-impl From<Version> for String {
-    fn from(version: Version) -> Self {
-        version.to_string()
-    }
-}
-
-impl TryFrom<String> for Version {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
-    }
-}
+impl_string_conversions!(Version);
 
 #[cfg(test)]
 mod tests {

@@ -27,12 +27,7 @@ struct NodeLoad {
     load: Load,
 }
 
-impl Row for NodeLoad {
-    type Key = NodeName;
-    fn key(&self) -> &NodeName {
-        &self.node
-    }
-}
+impl_row!(NodeLoad, node, NodeName);
 
 /// All pods of a cluster, indexed by key, node and PDB.
 #[derive(Debug, Clone, Default)]

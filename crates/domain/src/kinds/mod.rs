@@ -18,7 +18,6 @@ mod unlock;
 use super::access::AccessRule;
 use crate::{Change, Failure, GuardInput, PermitPurpose, Request};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::fmt;
 
 macro_rules! kinds {
     ($($kind:ident: $rules:path,)*) => {
@@ -183,11 +182,7 @@ impl NodesOutcome {
     }
 }
 
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.rules().name)
-    }
-}
+impl_display!(Kind, |kind| "{}", kind.rules().name);
 
 impl Serialize for Kind {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

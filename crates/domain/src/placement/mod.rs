@@ -8,7 +8,7 @@ mod filters;
 mod model;
 
 use super::selector::{Requirement, Selector};
-use crate::{NodeName, NodeRow, PodRow, Row, Text};
+use crate::{NodeName, NodeRow, PodRow, Text};
 pub use filters::{Load, Obstacle};
 pub use model::{PlacedPod, SchedulingModel};
 use serde::{Deserialize, Serialize};
@@ -212,12 +212,7 @@ impl VolumeRow {
     }
 }
 
-impl Row for VolumeRow {
-    type Key = String;
-    fn key(&self) -> &String {
-        &self.name
-    }
-}
+impl_row!(VolumeRow, name, String);
 
 /// The volume limits of a node, from its `CSINode`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -227,12 +222,7 @@ pub struct SlotRow {
     pub most: BTreeMap<String, usize>,
 }
 
-impl Row for SlotRow {
-    type Key = NodeName;
-    fn key(&self) -> &NodeName {
-        &self.node
-    }
-}
+impl_row!(SlotRow, node, NodeName);
 
 #[cfg(test)]
 mod tests {

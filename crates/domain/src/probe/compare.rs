@@ -22,43 +22,34 @@ const SLOWER_MARGIN_US: u64 = 25_000;
 /// The lower bound in microseconds for the default slow limit, which is three times the baseline's p95.
 const MIN_SLOW_LIMIT_US: u64 = 500_000;
 
-/// The result of comparing a probe with its baseline.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ProbeVerdict {
-    /// The baseline is still being measured.
-    Measuring,
-    /// There are too few samples to compare.
-    Early,
-    AsBaseline,
-    Slower,
-    Failing,
-    /// The probe already failed in the baseline, so its failures are inconclusive.
-    FailedBefore,
-    /// The latency budget is exhausted. The run waits until latency recovers.
-    Slow,
-    /// The error budget is exhausted. The run does not continue automatically.
-    Spent,
+enum_table! {
+    /// The result of comparing a probe with its baseline.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum ProbeVerdict {
+        /// The baseline is still being measured.
+        Measuring => 2,
+        /// There are too few samples to compare.
+        Early => 1,
+        AsBaseline => 0,
+        Slower => 3,
+        Failing => 5,
+        /// The probe already failed in the baseline, so its failures are inconclusive.
+        FailedBefore => 4,
+        /// The latency budget is exhausted. The run waits until latency recovers.
+        Slow => 6,
+        /// The error budget is exhausted. The run does not continue automatically.
+        Spent => 7,
+    }
+
+    /// Returns a rank for sorting verdicts. Higher is more urgent.
+    pub fn urgency(self) -> u8;
 }
 
 impl ProbeVerdict {
     /// Returns `true` if the probe performs worse than its baseline.
     pub fn is_worse(self) -> bool {
         matches!(self, Self::Slower | Self::Failing | Self::Slow | Self::Spent)
-    }
-
-    /// Returns a rank for sorting verdicts. Higher is more urgent.
-    pub fn urgency(self) -> u8 {
-        match self {
-            Self::AsBaseline => 0,
-            Self::Early => 1,
-            Self::Measuring => 2,
-            Self::Slower => 3,
-            Self::FailedBefore => 4,
-            Self::Failing => 5,
-            Self::Slow => 6,
-            Self::Spent => 7,
-        }
     }
 }
 

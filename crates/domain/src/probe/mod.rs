@@ -222,26 +222,19 @@ impl ProbeReading {
     }
 }
 
-/// The occasion on which probe results were reported.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ReportTrigger {
-    Baseline,
-    Spent,
-    Recovered,
-    End,
-}
-
-impl ReportTrigger {
-    /// Returns the display text.
-    pub fn label(self) -> &'static str {
-        match self {
-            Self::Baseline => "baseline",
-            Self::Spent => "error budget exhausted",
-            Self::Recovered => "recovered",
-            Self::End => "final",
-        }
+enum_table! {
+    /// The occasion on which probe results were reported.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum ReportTrigger {
+        Baseline => "baseline",
+        Spent => "error budget exhausted",
+        Recovered => "recovered",
+        End => "final",
     }
+
+    /// Returns the display text.
+    pub fn label(self) -> &'static str;
 }
 
 /// The number of chart bars kept per probe.

@@ -1,92 +1,69 @@
 //! Classifies the causes of a blocked eviction and whether waiting resolves them.
 
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
-/// A cause of a blocked eviction. Several can apply at once.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum BlockClass {
-    /// Pods are still starting, or a rollout is in progress.
-    Recovering,
-    /// The PDB allows no disruptions even when all pods are healthy.
-    StructuralZero,
-    /// The application's pods do not become Ready.
-    AppUnhealthy,
-    /// Replacement pods cannot be scheduled or created.
-    NoCapacity,
-    /// More than one PDB selects the pod.
-    Overlap,
-    /// The disruption controller cannot compute the PDB's status, or is not running.
-    Uncomputed,
-    /// An operator manages the PDB or its pods.
-    OperatorOwned,
-    /// Another eviction is using the allowed disruptions.
-    UsedElsewhere,
-    /// Something other than the PDB keeps the pod from terminating.
-    NotTheBudget,
-    /// The PDB selects pods of several workloads.
-    WideSelector,
-    /// The pod cannot run on any other node.
-    PinnedPod,
+enum_table! {
+    /// A cause of a blocked eviction. Several can apply at once.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum BlockClass {
+        /// Pods are still starting, or a rollout is in progress.
+        Recovering => ("D1", "pods are recovering"),
+        /// The PDB allows no disruptions even when all pods are healthy.
+        StructuralZero => ("D2", "the PDB requires all its pods"),
+        /// The application's pods do not become Ready.
+        AppUnhealthy => ("D3", "the application is unhealthy"),
+        /// Replacement pods cannot be scheduled or created.
+        NoCapacity => ("D4", "the replacement pod is unschedulable"),
+        /// More than one PDB selects the pod.
+        Overlap => ("D5", "multiple PDBs cover the pod"),
+        /// The disruption controller cannot compute the PDB's status, or is not running.
+        Uncomputed => ("D6", "the PDB status is not computed"),
+        /// An operator manages the PDB or its pods.
+        OperatorOwned => ("D7", "managed by an operator"),
+        /// Another eviction is using the allowed disruptions.
+        UsedElsewhere => ("D8", "another drain used the allowed disruption"),
+        /// Something other than the PDB keeps the pod from terminating.
+        NotTheBudget => ("D9", "the pod is not blocked by the PDB"),
+        /// The PDB selects pods of several workloads.
+        WideSelector => ("D10", "the selector is too broad"),
+        /// The pod cannot run on any other node.
+        PinnedPod => ("D11", "the pod is pinned to this node"),
+    }
+
+    /// Returns the columns of the table: code, description.
+    fn row(self) -> (&'static str, &'static str);
 }
 
 impl BlockClass {
     /// Returns the code that identifies the class in the manual, such as `D2`.
     pub fn code(self) -> &'static str {
-        match self {
-            Self::Recovering => "D1",
-            Self::StructuralZero => "D2",
-            Self::AppUnhealthy => "D3",
-            Self::NoCapacity => "D4",
-            Self::Overlap => "D5",
-            Self::Uncomputed => "D6",
-            Self::OperatorOwned => "D7",
-            Self::UsedElsewhere => "D8",
-            Self::NotTheBudget => "D9",
-            Self::WideSelector => "D10",
-            Self::PinnedPod => "D11",
-        }
+        self.row().0
     }
 
     /// Returns a short description for display.
     pub fn description(self) -> &'static str {
-        match self {
-            Self::Recovering => "pods are recovering",
-            Self::StructuralZero => "the PDB requires all its pods",
-            Self::AppUnhealthy => "the application is unhealthy",
-            Self::NoCapacity => "the replacement pod is unschedulable",
-            Self::Overlap => "multiple PDBs cover the pod",
-            Self::Uncomputed => "the PDB status is not computed",
-            Self::OperatorOwned => "managed by an operator",
-            Self::UsedElsewhere => "another drain used the allowed disruption",
-            Self::NotTheBudget => "the pod is not blocked by the PDB",
-            Self::WideSelector => "the selector is too broad",
-            Self::PinnedPod => "the pod is pinned to this node",
-        }
+        self.row().1
     }
 }
 
-/// Whether waiting resolves a block.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Waiting {
-    #[default]
-    Helps,
-    /// The outcome depends on events that cannot be predicted.
-    MayHelp,
-    Never,
+enum_table! {
+    /// Whether waiting resolves a block.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum Waiting {
+        #[default]
+        Helps => "waiting will help",
+        /// The outcome depends on events that cannot be predicted.
+        MayHelp => "waiting may not help",
+        Never => "waiting will not help",
+    }
+
+    /// Returns the display text.
+    fn label(self) -> &'static str;
 }
 
-impl fmt::Display for Waiting {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Helps => "waiting will help",
-            Self::MayHelp => "waiting may not help",
-            Self::Never => "waiting will not help",
-        })
-    }
-}
+impl_display!(Waiting, |waiting| "{}", waiting.label());
 
 /// A block class that applies to a PDB, with the supporting evidence.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,25 +4,21 @@ use crate::pod::Owner;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A tool that reapplies objects from its own source of truth.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum DeployTool {
-    ArgoCd,
-    Flux,
-    /// Helm without Argo CD or Flux, which only rewrites objects at the next release.
-    Helm,
+enum_table! {
+    /// A tool that reapplies objects from its own source of truth.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    pub enum DeployTool {
+        ArgoCd => "Argo CD",
+        Flux => "Flux",
+        /// Helm without Argo CD or Flux, which only rewrites objects at the next release.
+        Helm => "Helm",
+    }
+
+    /// Returns the tool's display name.
+    pub fn name(self) -> &'static str;
 }
 
 impl DeployTool {
-    /// Returns the tool's display name.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::ArgoCd => "Argo CD",
-            Self::Flux => "Flux",
-            Self::Helm => "Helm",
-        }
-    }
-
     /// Returns whether the tool reconciles continuously and so reverts manual changes.
     pub fn reverts_changes(self) -> bool {
         !matches!(self, Self::Helm)

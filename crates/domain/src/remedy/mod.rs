@@ -25,95 +25,47 @@ pub use offer::{Condition, Met, Offer};
 use crate::{BudgetKey, ClusterState, NodeName, PodKey, Readiness, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::fmt;
 
-/// A remedy for a blocked eviction. Variants are ordered from safest to riskiest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Remedy {
-    Wait,
-    Capacity,
-    HandOver,
-    Narrow,
-    Surge,
-    /// Restarts the rollout so that new pods start on other nodes.
-    Restart,
-    /// Allows the eviction of unready pods regardless of the PDB.
-    AllowUnhealthy,
-    /// Deletes an unready pod.
-    DeleteUnready,
-    Relax,
-    SkipPod,
-    SkipNode,
-    DeleteHealthy,
-    DisableEviction,
-    /// Taints a dead node so that Kubernetes reschedules its pods and detaches their volumes.
-    OutOfService,
-    ForceDelete,
-    DeleteBudget,
+enum_table! {
+    /// A remedy for a blocked eviction. Variants are ordered from safest to riskiest.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum Remedy {
+        Wait => ("wait", 1, "wait until the PDB allows a disruption"),
+        Capacity => ("capacity", 2, "add capacity or fix the application"),
+        HandOver => ("hand-over", 3, "let the operator handle the move"),
+        Narrow => ("narrow", 4, "narrow or remove the overly broad PDB"),
+        Surge => ("surge", 5, "scale up, evict, then scale back down"),
+        /// Restarts the rollout so that new pods start on other nodes.
+        Restart => ("restart", 6, "restart the rollout to reschedule the pods"),
+        /// Allows the eviction of unready pods regardless of the PDB.
+        AllowUnhealthy => ("allow-unhealthy", 7, "temporarily allow evicting pods that are not Ready"),
+        /// Deletes an unready pod.
+        DeleteUnready => ("delete-unready", 8, "delete the pod that is not Ready"),
+        Relax => ("relax", 9, "relax the PDB for one eviction, then restore it"),
+        SkipPod => ("skip-pod", 10, "skip this pod"),
+        SkipNode => ("skip-node", 10, "skip this node for now"),
+        DeleteHealthy => ("delete-healthy", 11, "delete the healthy pod, bypassing its PDB"),
+        DisableEviction => ("disable-eviction", 12, "delete the node's remaining pods, bypassing all PDBs"),
+        /// Taints a dead node so that Kubernetes reschedules its pods and detaches their volumes.
+        OutOfService => ("out-of-service", 13, "delete the failed node's pods so they are rescheduled"),
+        ForceDelete => ("force-delete", 13, "force-delete the pod (node confirmed off)"),
+        DeleteBudget => ("delete-budget", 14, "delete the PDB"),
+    }
+
+    /// Returns the columns of the table: name, rank, title.
+    fn row(self) -> (&'static str, u8, &'static str);
 }
 
 impl Remedy {
-    /// All remedies, safest first.
-    pub const ALL: [Self; 16] = [
-        Self::Wait,
-        Self::Capacity,
-        Self::HandOver,
-        Self::Narrow,
-        Self::Surge,
-        Self::Restart,
-        Self::AllowUnhealthy,
-        Self::DeleteUnready,
-        Self::Relax,
-        Self::SkipPod,
-        Self::SkipNode,
-        Self::DeleteHealthy,
-        Self::DisableEviction,
-        Self::OutOfService,
-        Self::ForceDelete,
-        Self::DeleteBudget,
-    ];
-
     /// Returns the kebab-case identifier, which matches the serialized form.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Wait => "wait",
-            Self::Capacity => "capacity",
-            Self::HandOver => "hand-over",
-            Self::Narrow => "narrow",
-            Self::Surge => "surge",
-            Self::Restart => "restart",
-            Self::AllowUnhealthy => "allow-unhealthy",
-            Self::DeleteUnready => "delete-unready",
-            Self::Relax => "relax",
-            Self::SkipPod => "skip-pod",
-            Self::SkipNode => "skip-node",
-            Self::DeleteHealthy => "delete-healthy",
-            Self::DisableEviction => "disable-eviction",
-            Self::OutOfService => "out-of-service",
-            Self::ForceDelete => "force-delete",
-            Self::DeleteBudget => "delete-budget",
-        }
+        self.row().0
     }
 
     /// Returns the safety rank, where 1 is the safest. Remedies can share a rank.
     pub fn rank(self) -> u8 {
-        match self {
-            Self::Wait => 1,
-            Self::Capacity => 2,
-            Self::HandOver => 3,
-            Self::Narrow => 4,
-            Self::Surge => 5,
-            Self::Restart => 6,
-            Self::AllowUnhealthy => 7,
-            Self::DeleteUnready => 8,
-            Self::Relax => 9,
-            Self::SkipPod | Self::SkipNode => 10,
-            Self::DeleteHealthy => 11,
-            Self::DisableEviction => 12,
-            Self::OutOfService | Self::ForceDelete => 13,
-            Self::DeleteBudget => 14,
-        }
+        self.row().1
     }
 
     /// Returns the remedy with the given kebab-case identifier.
@@ -123,24 +75,7 @@ impl Remedy {
 
     /// Returns a one-line description for display.
     pub fn title(self) -> &'static str {
-        match self {
-            Self::Wait => "wait until the PDB allows a disruption",
-            Self::Capacity => "add capacity or fix the application",
-            Self::HandOver => "let the operator handle the move",
-            Self::Narrow => "narrow or remove the overly broad PDB",
-            Self::Surge => "scale up, evict, then scale back down",
-            Self::Restart => "restart the rollout to reschedule the pods",
-            Self::AllowUnhealthy => "temporarily allow evicting pods that are not Ready",
-            Self::DeleteUnready => "delete the pod that is not Ready",
-            Self::Relax => "relax the PDB for one eviction, then restore it",
-            Self::SkipPod => "skip this pod",
-            Self::SkipNode => "skip this node for now",
-            Self::DeleteHealthy => "delete the healthy pod, bypassing its PDB",
-            Self::DisableEviction => "delete the node's remaining pods, bypassing all PDBs",
-            Self::OutOfService => "delete the failed node's pods so they are rescheduled",
-            Self::ForceDelete => "force-delete the pod (node confirmed off)",
-            Self::DeleteBudget => "delete the PDB",
-        }
+        self.row().2
     }
 
     /// Returns whether pitstop can apply the remedy. The others are only explained.
@@ -181,11 +116,7 @@ impl Remedy {
     }
 }
 
-impl fmt::Display for Remedy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
+impl_display!(Remedy, |remedy| "{}", remedy.name());
 
 /// A pod that needs to be evicted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -115,39 +115,22 @@ impl FromStr for MaxUnavailable {
     }
 }
 
-macro_rules! as_text {
-    ($($name:ident),*) => {$(
-        impl From<$name> for String {
-            fn from(value: $name) -> Self {
-                value.to_string()
-            }
-        }
+impl_string_conversions!(RollAction, MaxUnavailable);
 
-        impl TryFrom<String> for $name {
-            type Error = String;
-
-            fn try_from(text: String) -> Result<Self, String> {
-                text.parse()
-            }
-        }
-    )*};
-}
-
-as_text!(RollAction, MaxUnavailable);
-
-/// The node roles for which the pause between nodes is configured separately.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum PauseRole {
-    ControlPlane,
-    Worker,
-}
-
-impl fmt::Display for PauseRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if *self == Self::ControlPlane { "control plane" } else { "workers" })
+enum_table! {
+    /// The node roles for which the pause between nodes is configured separately.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum PauseRole {
+        ControlPlane => "control plane",
+        Worker => "workers",
     }
+
+    /// Returns the display name.
+    fn label(self) -> &'static str;
 }
+
+impl_display!(PauseRole, |role| "{}", role.label());
 
 /// The user-configurable settings of a roll.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -197,29 +180,25 @@ impl RollOptions {
     }
 }
 
-/// The stages of a roll, in execution order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum RollGroup {
-    ControlPlane,
-    /// The first worker, which is serviced alone.
-    Canary,
-    Workers,
+enum_table! {
+    /// The stages of a roll, in execution order.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum RollGroup {
+        ControlPlane => "control plane",
+        /// The first worker, which is serviced alone.
+        Canary => "canary",
+        Workers => "workers",
+    }
+
+    /// Returns the group's display name.
+    pub fn name(self) -> &'static str;
 }
 
 impl RollGroup {
     /// Returns the role whose pause applies to this group.
     pub fn role(self) -> PauseRole {
         if self == Self::ControlPlane { PauseRole::ControlPlane } else { PauseRole::Worker }
-    }
-
-    /// Returns the group's display name.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::ControlPlane => "control plane",
-            Self::Canary => "canary",
-            Self::Workers => "workers",
-        }
     }
 }
 

@@ -20,7 +20,6 @@ use super::shell;
 use super::text::pluralize;
 use crate::{NodeName, Version};
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// The target of an upgrade.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,11 +29,7 @@ pub struct Upgrade {
     pub reboots: bool,
 }
 
-impl fmt::Display for Upgrade {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", if self.reboots { "upgrade-reboot" } else { "upgrade" }, self.to)
-    }
-}
+impl_display!(Upgrade, |upgrade| "upgrade{}:{}", if upgrade.reboots { "-reboot" } else { "" }, upgrade.to);
 
 /// A cluster component and its version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,26 +16,22 @@ use super::managers::{FieldManager, Ownership};
 use super::{Remedy, size};
 use crate::{BudgetConstraint, PodRow};
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
-/// Whether a remedy's precondition is met.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Met {
-    Yes,
-    No,
-    Unknown,
-}
-
-impl fmt::Display for Met {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Yes => "met",
-            Self::No => "not met",
-            Self::Unknown => "unknown",
-        })
+enum_table! {
+    /// Whether a remedy's precondition is met.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum Met {
+        Yes => "met",
+        No => "not met",
+        Unknown => "unknown",
     }
+
+    /// Returns the display text.
+    fn label(self) -> &'static str;
 }
+
+impl_display!(Met, |met| "{}", met.label());
 
 /// A precondition of a remedy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
