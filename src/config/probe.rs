@@ -102,7 +102,6 @@ pub struct ComponentConfig {
 #[serde(deny_unknown_fields)]
 struct RawComponent {
     name: String,
-    #[serde(default)]
     namespace: Option<String>,
     selector: String,
     expected: RawExpectedCount,

@@ -129,28 +129,21 @@ pub enum BmcKind {
 pub struct BmcConfig {
     pub kind: BmcKind,
     pub host: String,
-    #[serde(default)]
     pub port: Option<u16>,
     pub user: String,
     /// A file whose first line is the password.
-    #[serde(default)]
     pub password_file: Option<PathBuf>,
     /// A command whose first line of output is the password.
     #[serde(default)]
     pub password_command: Vec<String>,
     /// The IPMI interface: `lanplus` or `lan`.
-    #[serde(default)]
     pub interface: Option<String>,
     /// The path of `ipmitool` (IPMI only).
-    #[serde(default)]
     pub ipmitool: Option<PathBuf>,
     /// The CA certificate (Redfish only).
-    #[serde(default)]
     pub ca: Option<PathBuf>,
     /// The SHA-256 fingerprint of the server certificate (Redfish only).
-    #[serde(default)]
     pub fingerprint: Option<String>,
-    #[serde(default)]
     pub system: Option<String>,
     /// Whether to use session authentication (Redfish only).
     #[serde(default)]

@@ -32,7 +32,6 @@ pub struct DaemonRow {
     /// The value of the `k8s-app` or `app` label of its pods.
     pub app: String,
     /// The number of nodes that should run a pod (`status.desiredNumberScheduled`).
-    #[serde(default)]
     pub desired: Option<usize>,
 }
 

@@ -30,14 +30,14 @@ pub struct ComponentSpec {
 }
 
 /// The Ready and expected pod counts of a component.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Count {
     pub ready: usize,
     pub expected: usize,
 }
 
 /// A checklist entry with the pod counts of one component.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpectedComponent {
     /// The name, such as `kube-proxy`, prefixed with the namespace unless that is `kube-system`.
     pub name: String,
@@ -64,16 +64,7 @@ pub struct ExpectedComponent {
 
 impl ExpectedComponent {
     fn new(name: String, ready: usize, expected: usize) -> Self {
-        Self {
-            name,
-            now: Count { ready, expected },
-            before: None,
-            is_counted: false,
-            template: String::new(),
-            is_changed: false,
-            is_built_in: false,
-            is_unknown: false,
-        }
+        Self { name, now: Count { ready, expected }, ..Self::default() }
     }
 
     /// Returns `true` if the component is complete or has at least as many Ready pods as before.

@@ -222,7 +222,6 @@ pub struct EtcdView {
     /// A description of conflicting member lists or cluster IDs, if any.
     pub disagreement: Option<String>,
     /// The reason why the member list may be incomplete. If set, quorum cannot be determined.
-    #[serde(default)]
     pub unseen: Option<String>,
     /// Descriptions of the connection attempts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -8,7 +8,7 @@ pub type Text = ecow::EcoString;
 macro_rules! name_type {
     ($(#[$doc:meta])* $name:ident, $text:ty) => {
         $(#[$doc])*
-        #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(transparent)]
         pub struct $name(pub $text);
 
@@ -43,7 +43,7 @@ name_type! {
 }
 
 /// The identity of a pod. Pods with the same name but different UIDs are distinct.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PodKey {
     pub namespace: Text,
     pub name: Text,

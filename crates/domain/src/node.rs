@@ -27,7 +27,7 @@ pub mod annotation {
 }
 
 /// The status of a node's `Ready` condition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Readiness {
     /// `status: "True"`.
@@ -35,6 +35,7 @@ pub enum Readiness {
     /// `status: "False"`.
     NotReady,
     /// `status: "Unknown"` or no such condition, meaning that the kubelet is not reporting.
+    #[default]
     Unknown,
 }
 
@@ -52,7 +53,7 @@ pub struct CordonNote {
 }
 
 /// The fields of a Node that pitstop uses.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRow {
     pub name: NodeName,
     /// `metadata.uid`, which distinguishes nodes that reuse a name.
@@ -87,7 +88,6 @@ pub struct NodeRow {
     /// `status.allocatable.pods`.
     pub pod_capacity: Option<u32>,
     /// `status.allocatable` without the pod count, or `None` if the kubelet has not reported it.
-    #[serde(default)]
     pub allocatable: Option<ResourceAmounts>,
     /// Taints as `key=value:Effect`.
     pub taints: Vec<String>,
@@ -165,31 +165,7 @@ impl NodeRow {
 
     /// Creates a row for a node of which only the name is known.
     pub fn placeholder(name: NodeName) -> Self {
-        Self {
-            name,
-            uid: String::new(),
-            roles: Vec::new(),
-            readiness: Readiness::Unknown,
-            ready_since: None,
-            heartbeat: None,
-            cordoned: false,
-            cordon: None,
-            pressure: Vec::new(),
-            version: String::new(),
-            kernel: String::new(),
-            os_image: String::new(),
-            boot_id: String::new(),
-            machine_id: String::new(),
-            address: None,
-            addresses: Vec::new(),
-            created: None,
-            booted: None,
-            pod_capacity: None,
-            allocatable: None,
-            taints: Vec::new(),
-            labels: BTreeMap::new(),
-            foreign_locks: Vec::new(),
-        }
+        Self { name, ..Self::default() }
     }
 
     /// Returns `true` if the `Ready` condition is true.

@@ -6,13 +6,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// `status.phase`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PodPhase {
     /// The pod is not scheduled, or not all of its containers have started.
     Pending,
     Running,
     Succeeded,
     Failed,
+    #[default]
     Unknown,
 }
 
@@ -34,7 +35,7 @@ impl Owner {
 }
 
 /// The fields of a Pod that pitstop uses.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodRow {
     pub key: PodKey,
     pub node: Option<NodeName>,
@@ -50,7 +51,6 @@ pub struct PodRow {
     /// Whether this is the mirror of a static pod (annotation `kubernetes.io/config.mirror`).
     pub mirror: bool,
     /// The hash of a static pod's manifest (annotation `kubernetes.io/config.hash`), if present.
-    #[serde(default)]
     pub manifest: Option<String>,
     /// Names of `emptyDir` volumes.
     pub empty_dirs: Vec<String>,
@@ -76,7 +76,6 @@ pub struct PodRow {
     #[serde(default)]
     pub requests: ResourceAmounts,
     /// Other scheduling constraints. Most pods have none.
-    #[serde(default)]
     pub rules: Option<Shared<SchedulingRules>>,
     pub created: Option<Stamp>,
 }
@@ -169,53 +168,31 @@ impl_row!(PodRow, key, PodKey);
 /// Builds a running, Ready ReplicaSet pod on `worker-1` for tests.
 #[cfg(any(test, feature = "samples"))]
 pub fn sample(namespace: &str, name: &str) -> PodRow {
+    let uid = format!("uid-{namespace}-{name}").into();
+    let owner = Owner {
+        api_version: "apps/v1".into(),
+        kind: "ReplicaSet".into(),
+        name: "web".into(),
+        uid: "rs".into(),
+    };
     PodRow {
-        key: PodKey {
-            namespace: namespace.into(),
-            name: name.into(),
-            uid: format!("uid-{namespace}-{name}").into(),
-        },
+        key: PodKey { namespace: namespace.into(), name: name.into(), uid },
         node: Some("worker-1".into()),
         phase: PodPhase::Running,
         ready: true,
-        deleting: None,
         grace_secs: 30,
-        owner: Some(Shared::from(Owner {
-            api_version: "apps/v1".into(),
-            kind: "ReplicaSet".into(),
-            name: "web".into(),
-            uid: "rs".into(),
-        })),
-        mirror: false,
-        manifest: None,
-        empty_dirs: Vec::new(),
-        claims: Vec::new(),
-        labels: Shared::default(),
-        priority: 0,
-        priority_class: Text::new(),
-        restarts: 0,
-        started: None,
-        waiting: None,
-        finalizers: Vec::new(),
-        node_selector: Shared::default(),
-        tolerates_cordon: false,
-        ready_changed: None,
-        requests: ResourceAmounts::default(),
-        rules: None,
-        created: None,
+        owner: Some(owner.into()),
+        ..PodRow::default()
     }
 }
 
 /// Builds a test pod whose owner and `app` label are named `app`.
 #[cfg(any(test, feature = "samples"))]
 pub fn sample_of(namespace: &str, app: &str, name: &str) -> PodRow {
-    let owner = Owner {
-        api_version: "apps/v1".into(),
-        kind: "ReplicaSet".into(),
-        name: app.into(),
-        uid: format!("uid-{app}").into(),
-    };
-    let mut pod = PodRow { owner: Some(owner.into()), ..sample(namespace, name) };
+    let mut pod = sample(namespace, name);
+    if let Some(owner) = &mut pod.owner {
+        (owner.name, owner.uid) = (app.into(), format!("uid-{app}").into());
+    }
     pod.labels.insert("app".into(), app.into());
     pod
 }

@@ -323,10 +323,8 @@ pub enum RunChange {
     /// The roll is waiting before the next node. `text` is empty if it only waits for running nodes.
     Paced {
         text: String,
-        #[serde(default)]
         until: Option<Stamp>,
         /// The step index of the node that a confirmation starts.
-        #[serde(default)]
         next: Option<usize>,
     },
     /// The latest probe readings, emitted about once per second. Not stored in the journal.

@@ -34,15 +34,13 @@ pub struct Requirement {
 /// A Kubernetes `LabelSelector`. As in policy/v1, a missing selector matches nothing and an empty one matches
 /// everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Selector {
     /// Whether the selector is missing, in which case it matches nothing.
-    #[serde(default)]
     pub absent: bool,
     /// `matchLabels`.
-    #[serde(default)]
     pub labels: BTreeMap<String, String>,
     /// `matchExpressions`.
-    #[serde(default)]
     pub expressions: Vec<Requirement>,
 }
 

@@ -28,7 +28,6 @@ pub struct StateSnapshot {
     /// The nodes of the run that exist.
     pub nodes: BTreeMap<NodeName, NodeSnapshot>,
     /// The maintenance lock, or `None` if it was not read.
-    #[serde(default)]
     pub lock: Option<LockSnapshot>,
 }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 const TEMPLATE_POINTERS: [&str; 2] = ["/spec/template", "/spec/jobTemplate/spec/template"];
 
 /// Accumulates and deduplicates the objects of a capture.
+#[derive(Default)]
 pub struct Packer {
     pub header: Header,
     specs: Vec<Value>,
@@ -33,15 +34,7 @@ pub(super) struct PackerCheckpoint {
 
 impl Packer {
     pub(super) fn new(header: Header) -> Self {
-        Self {
-            header,
-            specs: Vec::new(),
-            spec_indexes: HashMap::new(),
-            objects: Vec::new(),
-            pods: Vec::new(),
-            group_indexes: HashMap::new(),
-            timings: Timings::default(),
-        }
+        Self { header, ..Self::default() }
     }
 
     /// Returns the current position for `rollback`.

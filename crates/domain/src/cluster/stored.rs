@@ -11,9 +11,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The serialized form of `ClusterState`, with tables as lists and flags for those that were listed.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-#[derive(Default)]
 pub(super) struct StoredState {
     nodes: Table<NodeRow>,
     has_nodes: bool,

@@ -43,9 +43,10 @@ impl ControlPod {
 }
 
 /// The Kubernetes distribution or installation method that determines how etcd is deployed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Distribution {
+    #[default]
     Kubeadm,
     External,
     /// etcd runs as a host service, as with kubespray.
@@ -62,7 +63,7 @@ pub enum Distribution {
 }
 
 /// The hosts, ports and file paths of an etcd cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EtcdLocation {
     pub distribution: Distribution,
     /// The name of the cluster, such as `main` or `events`. Empty if it is the only one.
@@ -361,56 +362,40 @@ fn parse_port(url: &str) -> Option<u16> {
 /// Returns the default port and paths of a distribution, with no members.
 fn default_location(distribution: Distribution) -> EtcdLocation {
     use Distribution as D;
-    let (port, dir, certs) = match distribution {
-        D::Kubeadm | D::External | D::Service => (
-            2379,
-            "/var/lib/etcd",
-            ["etcd/ca.crt", "etcd/healthcheck-client.crt", "etcd/healthcheck-client.key"]
-                .map(|file| format!("/etc/kubernetes/pki/{file}")),
-        ),
-        D::Rke2 => (2379, "/var/lib/rancher/rke2/server/db/etcd", rancher_cert_paths("rke2")),
-        D::K3s => (2379, "/var/lib/rancher/k3s/server/db/etcd", rancher_cert_paths("k3s")),
-        D::Kops => (
-            4001,
-            "/mnt/master-vol",
-            ["etcd-ca.crt", "etcd-client.crt", "etcd-client.key"]
-                .map(|file| format!("/srv/kubernetes/kube-apiserver/{file}")),
-        ),
+    let data_dir = match distribution {
+        D::Kubeadm | D::External | D::Service | D::OpenShift => "/var/lib/etcd",
+        D::Rke2 => "/var/lib/rancher/rke2/server/db/etcd",
+        D::K3s => "/var/lib/rancher/k3s/server/db/etcd",
+        D::Kops => "/mnt/master-vol",
+        D::K0s => "/var/lib/k0s/etcd",
+    };
+    let (cert_dir, certs) = match distribution {
+        D::Kubeadm | D::External | D::Service => {
+            ("/etc/kubernetes/pki/etcd", ["ca.crt", "healthcheck-client.crt", "healthcheck-client.key"])
+        }
+        D::Rke2 => ("/var/lib/rancher/rke2/server/tls/etcd", ["server-ca.crt", "client.crt", "client.key"]),
+        D::K3s => ("/var/lib/rancher/k3s/server/tls/etcd", ["server-ca.crt", "client.crt", "client.key"]),
+        D::Kops => ("/srv/kubernetes/kube-apiserver", ["etcd-ca.crt", "etcd-client.crt", "etcd-client.key"]),
         D::OpenShift => (
-            2379,
-            "/var/lib/etcd",
+            "/etc/kubernetes/static-pod-resources/etcd-certs",
             [
                 "configmaps/etcd-all-bundles/server-ca-bundle.crt",
                 "secrets/etcd-all-certs/etcd-peer-{node}.crt",
                 "secrets/etcd-all-certs/etcd-peer-{node}.key",
-            ]
-            .map(|file| format!("/etc/kubernetes/static-pod-resources/etcd-certs/{file}")),
+            ],
         ),
-        D::K0s => (
-            2379,
-            "/var/lib/k0s/etcd",
-            ["etcd/ca.crt", "apiserver-etcd-client.crt", "apiserver-etcd-client.key"]
-                .map(|file| format!("/var/lib/k0s/pki/{file}")),
-        ),
+        D::K0s => {
+            ("/var/lib/k0s/pki", ["etcd/ca.crt", "apiserver-etcd-client.crt", "apiserver-etcd-client.key"])
+        }
     };
     EtcdLocation {
         distribution,
-        port,
-        nodes: Vec::new(),
-        external: Vec::new(),
-        certs,
-        data_dir: dir.to_owned(),
-        quota: None,
-        name: String::new(),
-        pods: BTreeMap::new(),
+        port: if distribution == D::Kops { 4001 } else { 2379 },
+        certs: certs.map(|file| format!("{cert_dir}/{file}")),
+        data_dir: data_dir.to_owned(),
         health_port: matches!(distribution, D::Kubeadm | D::Rke2 | D::K3s).then_some(2381),
-        others: Vec::new(),
+        ..EtcdLocation::default()
     }
-}
-
-fn rancher_cert_paths(name: &str) -> [String; 3] {
-    ["server-ca.crt", "client.crt", "client.key"]
-        .map(|file| format!("/var/lib/rancher/{name}/server/tls/etcd/{file}"))
 }
 
 /// Returns the value of `--flag=value` or `--flag value`.

@@ -20,7 +20,7 @@ pub struct PlacedPod<'a> {
 }
 
 /// All nodes, and the pods that affect the scheduling of a given set of pods.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct SchedulingModel<'a> {
     /// The nodes, sorted by name.
     nodes: Vec<NodeCapacity<'a>>,
@@ -41,22 +41,8 @@ pub struct SchedulingModel<'a> {
 impl<'a> SchedulingModel<'a> {
     /// Builds a model of `cluster` that tracks everything needed to schedule `pods`.
     pub fn for_pods(cluster: &'a ClusterState, pods: impl IntoIterator<Item = &'a PodRow>) -> Self {
-        let nodes: Vec<NodeCapacity<'_>> = cluster
-            .nodes
-            .values()
-            .map(|row| NodeCapacity::new(row, cluster.pods().load(&row.name)))
-            .collect();
-        let mut model = Self {
-            nodes,
-            volumes: HashMap::new(),
-            pods: Vec::new(),
-            by_node: HashMap::new(),
-            by_namespace: HashMap::new(),
-            anti_affinity: AntiAffinityIndex::default(),
-            by_pods: BTreeSet::new(),
-            by_cpu: BTreeSet::new(),
-            capacity_generation: 0,
-        };
+        let nodes = cluster.nodes.values().map(|row| NodeCapacity::new(row, cluster.pods().load(&row.name)));
+        let mut model = Self { nodes: nodes.collect(), ..Self::default() };
         for volume in cluster.volumes.values() {
             if let Some((namespace, claim)) = &volume.claim {
                 model.volumes.entry((namespace, claim)).or_default().push(volume);

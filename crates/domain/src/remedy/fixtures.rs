@@ -5,11 +5,7 @@ use super::managers::Ownership;
 use super::size;
 use crate::change::ObjectKey;
 use crate::pod::sample;
-use crate::selector::Selector;
-use crate::{
-    Amount, BudgetConstraint, BudgetKey, BudgetRow, BudgetSpec, NodeRow, PodPhase, Stamp, UnhealthyPolicy,
-};
-use std::collections::BTreeMap;
+use crate::{Amount, BudgetConstraint, BudgetRow, BudgetSpec, NodeRow, PodPhase, Stamp};
 use std::time::Duration;
 
 /// The current time in all fixtures.
@@ -72,35 +68,16 @@ pub fn autoscaler(min: Option<i32>, max: i32) -> Autoscaler {
 /// Builds a Deployment with `replicas` healthy pods under a PDB. The first pod runs on `worker-1`, which is cordoned.
 pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
     let desired = size::desired_healthy(demand, replicas);
-    let labels = BTreeMap::from([("app".to_owned(), "web".to_owned())]);
+    let nodes = (1..=3).map(|number| node(&format!("worker-{number}"), number == 1)).collect();
     let pods = (1..=replicas).map(|number| {
         let mut row = sample("shop", &format!("web-{number}"));
-        row.labels = labels.clone().into();
+        row.labels.insert("app".into(), "web".into());
         row.node = Some(format!("worker-{number}").as_str().into());
         row.created = Some(Stamp(NOW.0 - 3_600_000));
-        CoveredPod {
-            row: row.into(),
-            is_target: number == 1,
-            pins: Vec::new(),
-            resource_version: String::new(),
-        }
+        CoveredPod::new(row.into(), &nodes)
     });
-    let budget = BudgetRow {
-        key: BudgetKey { namespace: "shop".into(), name: "web".into() },
-        uid: "uid-budget".into(),
-        demand,
-        selector: Selector { labels: labels.clone(), ..Selector::default() }.into(),
-        unhealthy: UnhealthyPolicy::default(),
-        allowed: (replicas - desired).max(0),
-        healthy: replicas,
-        desired,
-        expected: replicas,
-        generation: 1,
-        observed: 1,
-        disrupted: Vec::new(),
-        sync_failed: None,
-    };
-    let nodes = [node("worker-1", true), node("worker-2", false), node("worker-3", false)];
+    let budget = crate::budget::sample(demand, replicas, desired, replicas);
+    let budget = BudgetRow { uid: "uid-budget".into(), ..budget };
     BudgetFacts {
         now: NOW,
         spec: BudgetSpec { demand, unhealthy: None },
@@ -109,7 +86,7 @@ pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
         finished_pods: Vec::new(),
         other_budgets: Vec::new(),
         workloads: Ok(vec![deployment(replicas)]),
-        nodes: Ok(nodes.into_iter().collect()),
+        nodes: Ok(nodes),
         controller_lease_age: Ok(Duration::from_secs(2)),
         is_namespace_terminating: Ok(false),
         server_minor: Ok(34),

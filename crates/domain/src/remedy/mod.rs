@@ -28,9 +28,10 @@ use std::collections::BTreeSet;
 
 enum_table! {
     /// A remedy for a blocked eviction. Variants are ordered from safest to riskiest.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
     #[serde(rename_all = "kebab-case")]
     pub enum Remedy {
+        #[default]
         Wait => ("wait", 1, "wait until the PDB allows a disruption"),
         Capacity => ("capacity", 2, "add capacity or fix the application"),
         HandOver => ("hand-over", 3, "let the operator handle the move"),
@@ -135,7 +136,6 @@ pub struct Resolution {
     /// Whether a precondition could not be verified, which requires stronger confirmation.
     pub is_unsure: bool,
     /// The number of healthy pods when the remedy was chosen, or `None` if an older version did not record it.
-    #[serde(default)]
     pub healthy: Option<i32>,
 }
 

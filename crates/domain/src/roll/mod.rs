@@ -182,12 +182,13 @@ impl RollOptions {
 
 enum_table! {
     /// The stages of a roll, in execution order.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
     #[serde(rename_all = "kebab-case")]
     pub enum RollGroup {
         ControlPlane => "control plane",
         /// The first worker, which is serviced alone.
         Canary => "canary",
+        #[default]
         Workers => "workers",
     }
 

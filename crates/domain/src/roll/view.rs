@@ -9,7 +9,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 
 /// The state of one node's run within a roll.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRunView {
     /// The index of the node's step in the roll's plan.
     pub step: usize,
@@ -87,14 +87,7 @@ impl RollView {
                 node: entry.node.clone(),
                 group: entry.group,
                 zone: entry.zone.clone(),
-                run: None,
-                child: None,
-                postponed: 0,
-                put_off: None,
-                began: None,
-                ended: None,
-                left_out: false,
-                patch: None,
+                ..NodeRunView::default()
             })
             .collect();
         Some(Self {

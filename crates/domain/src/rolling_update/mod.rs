@@ -127,7 +127,6 @@ pub struct RollingUpdate {
     #[serde(rename = "told")]
     reported_stall: Option<pace::StallKey>,
     /// When the first observation started to wait for the pod list.
-    #[serde(default)]
     awaits_pods: Option<Stamp>,
 }
 

@@ -4,10 +4,11 @@ use serde::{Deserialize, Serialize};
 
 enum_table! {
     /// The phase of a node's update, in chronological order.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
     #[serde(rename_all = "snake_case")]
     pub enum NodePhase {
         /// The node has not been seen to be updated.
+        #[default]
         Waiting => "waiting",
         /// The node is cordoned, but no pod has been evicted yet.
         Cordoned => "cordoned",
@@ -44,11 +45,12 @@ impl_display!(NodePhase, |phase| "{}", phase.label());
 
 enum_table! {
     /// The node role by which progress is counted, in the order in which tools update them.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
     #[serde(rename_all = "snake_case")]
     pub enum Role {
         ControlPlane => "control plane",
         Etcd => "etcd",
+        #[default]
         Worker => "workers",
     }
 

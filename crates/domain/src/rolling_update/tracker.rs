@@ -7,6 +7,7 @@ use super::identity::{IdentityChange, NodeIdentity};
 use super::markers::UpdateMarkers;
 use super::phase::{NodePhase, Role};
 use super::timeline::{TimelineEntry, TimelineEvent};
+use crate::roll::ZONE_LABEL;
 use crate::text::pluralize;
 use crate::time::format_duration;
 use crate::{ClusterState, NodeName, NodeRow, Readiness, Stamp};
@@ -16,10 +17,9 @@ use std::time::Duration;
 
 /// At the first observation, an older cordon is considered unrelated unless there is other evidence of an update.
 const STALE_CORDON_AGE: Duration = Duration::from_hours(1);
-const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// The observed state of one node in a rolling update.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeTracker {
     pub name: NodeName,
     pub role: Role,
@@ -88,54 +88,26 @@ pub struct NodeTracker {
     #[serde(default)]
     pub lapses: u32,
     /// When the node first lost readiness after returning.
-    #[serde(default)]
     pub(super) lapsed: Option<Stamp>,
 }
 
 impl NodeTracker {
     /// Starts tracking a node.
     pub(super) fn new(row: &NodeRow, now: Stamp) -> Self {
-        let identity = NodeIdentity::from_row(row);
-        Self {
-            name: row.name.clone(),
-            role: Role::of(row),
-            zone: row.labels.get(ZONE_LABEL).cloned(),
-            created: row.created,
-            start: identity.clone(),
-            baseline: identity.clone(),
-            now: identity,
-            phase: NodePhase::Waiting,
-            since: now,
-            entered: None,
-            spent: BTreeMap::new(),
-            blocked: Duration::ZERO,
-            updates: 0,
-            took: None,
-            done_at: None,
-            changed: Vec::new(),
-            flaps: 0,
-            load: DrainProgress::default(),
-            moved: now,
-            marks: UpdateMarkers::classify(&row.foreign_locks, &row.taints),
-            holder: None,
-            replaces: None,
-            is_extra: false,
-            is_gone: false,
-            readiness: row.readiness,
-            was_cordoned: false,
-            was_ill: false,
-            was_updated: false,
-            was_listed: false,
-            midway: false,
-            is_single: false,
-            had_cordon: false,
-            has_drained: false,
-            is_block_reported: false,
-            down_since: None,
-            just_ended: false,
-            lapses: 0,
-            lapsed: None,
-        }
+        let mut track = Self { name: row.name.clone(), since: now, moved: now, ..Self::default() };
+        track.read_row(row);
+        (track.start, track.baseline) = (track.now.clone(), track.now.clone());
+        track
+    }
+
+    /// Copies the properties that come directly from the Node object.
+    fn read_row(&mut self, row: &NodeRow) {
+        self.role = Role::of(row);
+        self.zone = row.labels.get(ZONE_LABEL).cloned();
+        self.created = row.created;
+        self.now = NodeIdentity::from_row(row);
+        self.marks = UpdateMarkers::classify(&row.foreign_locks, &row.taints);
+        self.readiness = row.readiness;
     }
 
     /// Determines at the first observation whether the node's cordon or unreadiness predates the rolling update.
@@ -190,13 +162,8 @@ impl NodeTracker {
         entries: &mut Vec<TimelineEntry>,
     ) {
         if let Some(row) = row {
-            self.role = Role::of(row);
-            self.zone = row.labels.get(ZONE_LABEL).cloned();
-            self.created = row.created;
-            self.now = NodeIdentity::from_row(row);
-            self.marks = UpdateMarkers::classify(&row.foreign_locks, &row.taints);
+            self.read_row(row);
             self.was_listed |= self.marks.is_listed;
-            self.readiness = row.readiness;
             self.was_cordoned &= row.cordoned;
             self.was_ill &= !row.is_ready();
             self.holder = row.cordon.as_ref().map(|note| note.holder.clone());

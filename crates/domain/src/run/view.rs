@@ -66,12 +66,10 @@ pub struct RunView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub open: Vec<Option<Change>>,
     /// The reason why the run stopped advancing automatically. Cleared when the next step starts.
-    #[serde(default)]
     pub held: Option<String>,
     #[serde(default)]
     pub window: WindowState,
-    #[serde(default)]
-    #[serde(rename = "debts")]
+    #[serde(default, rename = "debts")]
     pub temporary_changes: Vec<TemporaryChange>,
     /// The recorded changes, or `None` if an older version stored the run. Use `changes` to read them.
     #[serde(default, skip_serializing_if = "Option::is_none")]

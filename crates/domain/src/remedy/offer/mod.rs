@@ -74,7 +74,7 @@ impl Condition {
 }
 
 /// A remedy evaluated against the current state of a PDB.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     pub remedy: Remedy,
     pub title: String,
@@ -100,18 +100,8 @@ pub struct Offer {
 
 impl Offer {
     fn new(remedy: Remedy, effect: &str) -> Self {
-        Self {
-            remedy,
-            title: remedy.title().to_owned(),
-            conditions: Vec::new(),
-            effect: effect.to_owned(),
-            downtime: false,
-            commands: Vec::new(),
-            traps: Vec::new(),
-            restores: "nothing".to_owned(),
-            surge: None,
-            relaxed: None,
-        }
+        let (title, effect) = (remedy.title().to_owned(), effect.to_owned());
+        Self { remedy, title, effect, restores: "nothing".to_owned(), ..Self::default() }
     }
 
     fn with_condition(mut self, condition: Condition) -> Self {
