@@ -27,18 +27,11 @@ use std::path::{Path, PathBuf};
 /// If `explicit_path` is given, the file must exist. Otherwise the default location is used, and a missing file yields
 /// the default configuration.
 pub fn load(explicit_path: Option<&Path>) -> Result<Config, Failure> {
-    let path = match explicit_path {
-        Some(path) => path.to_owned(),
-        None => match config_path() {
-            Some(path) if path.exists() => path,
-            _ => return Ok(Config::default()),
-        },
-    };
+    let path = explicit_path.map(Path::to_owned).or_else(|| config_path().filter(|path| path.exists()));
+    let Some(path) = path else { return Ok(Config::default()) };
     let read_error = |reason: String| {
-        Failure::new(
-            FailureKind::Local,
-            format!("could not read configuration file {}: {reason}", path.display()),
-        )
+        let message = format!("could not read configuration file {}: {reason}", path.display());
+        Failure::new(FailureKind::Local, message)
     };
     let bytes = std::fs::read(&path)
         .map_err(|error| read_error(error.to_string()).with_hint("check --config and PITSTOP_CONFIG"))?;

@@ -56,10 +56,8 @@ impl Config {
 
     /// Returns the names of the `[cluster.X]` tables that match none of `contexts`.
     pub fn unused_tables<'a>(&'a self, contexts: &'a [String]) -> impl Iterator<Item = &'a str> {
-        self.cluster
-            .keys()
-            .map(String::as_str)
-            .filter(|name| *name != "*" && !contexts.iter().any(|context| context == name))
+        let names = self.cluster.keys().filter(|name| *name != "*" && !contexts.contains(name));
+        names.map(String::as_str)
     }
 
     /// Returns the global and per-context probes that apply to `context`.
@@ -161,14 +159,11 @@ impl ClusterConfig {
     /// Resolves relative paths against `base` and expands `~/`.
     pub(super) fn resolve_paths(&mut self, base: &Path) {
         let resolve = |path: &mut PathBuf| *path = super::paths::resolve_path(path, base);
-        for path in [&mut self.etcd.ca, &mut self.etcd.cert, &mut self.etcd.key, &mut self.snapshot.dir] {
-            path.iter_mut().for_each(resolve);
-        }
+        let (etcd, s3) = (&mut self.etcd, &mut self.snapshot.s3);
+        let files = [&mut etcd.ca, &mut etcd.cert, &mut etcd.key, &mut s3.ca, &mut s3.credentials];
+        files.into_iter().flatten().chain(&mut self.snapshot.dir).for_each(resolve);
         if let Some(Location::Directory(dir)) = &mut self.snapshot.upload {
             resolve(dir);
-        }
-        for path in [&mut self.snapshot.s3.ca, &mut self.snapshot.s3.credentials] {
-            path.iter_mut().for_each(resolve);
         }
         self.ssh.paths_mut().for_each(resolve);
         self.probe.iter_mut().for_each(|probe| probe.resolve_paths(base));
@@ -257,57 +252,39 @@ impl<'de> Deserialize<'de> for Span {
     }
 }
 
-/// Intervals and timeouts (`[cluster.X.timing]`). See `Timing` for the meaning of each field.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct TimingConfig {
-    pub settle: Span,
-    pub settle_control_plane: Span,
-    pub verify_interval: Span,
-    pub etcd_sample_interval: Span,
-    pub poll: Span,
-    pub fresh: Span,
-    pub gone: Span,
-    pub back: Span,
-    pub ready: Span,
-    pub verify: Span,
-    pub lease: Span,
+/// Declares `TimingConfig` and its conversions from pairs of a configuration key and a field of `Timing`.
+macro_rules! timing_config {
+    ($($key:ident => $field:ident,)*) => {
+        /// Intervals and timeouts (`[cluster.X.timing]`). See `Timing` for the meaning of each field.
+        #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+        #[serde(deny_unknown_fields, default)]
+        pub struct TimingConfig { $(pub $key: Span,)* }
+
+        impl Default for TimingConfig {
+            fn default() -> Self {
+                let timing = Timing::default();
+                Self { $($key: Span(timing.$field),)* }
+            }
+        }
+
+        impl From<&TimingConfig> for Timing {
+            fn from(config: &TimingConfig) -> Self {
+                Self { $($field: config.$key.0,)* windows: Windows::default() }
+            }
+        }
+    };
 }
 
-impl Default for TimingConfig {
-    fn default() -> Self {
-        let timing = Timing::default();
-        Self {
-            settle: Span(timing.settle),
-            settle_control_plane: Span(timing.settle_control_plane),
-            verify_interval: Span(timing.verify_interval),
-            etcd_sample_interval: Span(timing.etcd_sample_interval),
-            poll: Span(timing.poll),
-            fresh: Span(timing.stale_after),
-            gone: Span(timing.shutdown_timeout),
-            back: Span(timing.boot_timeout),
-            ready: Span(timing.ready_timeout),
-            verify: Span(timing.verify_timeout),
-            lease: Span(timing.lease),
-        }
-    }
-}
-
-impl From<&TimingConfig> for Timing {
-    fn from(config: &TimingConfig) -> Self {
-        Self {
-            settle: config.settle.0,
-            settle_control_plane: config.settle_control_plane.0,
-            verify_interval: config.verify_interval.0,
-            etcd_sample_interval: config.etcd_sample_interval.0,
-            poll: config.poll.0,
-            stale_after: config.fresh.0,
-            shutdown_timeout: config.gone.0,
-            boot_timeout: config.back.0,
-            ready_timeout: config.ready.0,
-            verify_timeout: config.verify.0,
-            lease: config.lease.0,
-            windows: Windows::default(),
-        }
-    }
+timing_config! {
+    settle => settle,
+    settle_control_plane => settle_control_plane,
+    verify_interval => verify_interval,
+    etcd_sample_interval => etcd_sample_interval,
+    poll => poll,
+    fresh => stale_after,
+    gone => shutdown_timeout,
+    back => boot_timeout,
+    ready => ready_timeout,
+    verify => verify_timeout,
+    lease => lease,
 }

@@ -69,14 +69,10 @@ const REPLACE_CHECK_TIMEOUT: Duration = Duration::from_mins(5);
 
 impl ReplaceConfig {
     fn options(&self) -> ReplaceOptions {
-        let program = |argv: &Vec<String>, timeout| {
-            (!argv.is_empty()).then(|| CommandSpec { argv: argv.clone(), timeout })
-        };
-        let timeout = self.command_timeout.0;
         ReplaceOptions {
-            command: program(&self.command, timeout),
-            check: program(&self.check, REPLACE_CHECK_TIMEOUT),
-            manual_timeout: timeout,
+            command: command_spec(&self.command, self.command_timeout),
+            check: command_spec(&self.check, Span(REPLACE_CHECK_TIMEOUT)),
+            manual_timeout: self.command_timeout.0,
         }
     }
 }
@@ -108,10 +104,9 @@ impl Default for HooksConfig {
     }
 }
 
-impl HooksConfig {
-    fn hook(&self, argv: &[String]) -> Option<CommandSpec> {
-        (!argv.is_empty()).then(|| CommandSpec { argv: argv.to_vec(), timeout: self.timeout.0 })
-    }
+/// Returns the command to run, or `None` if `argv` is empty.
+fn command_spec(argv: &[String], timeout: Span) -> Option<CommandSpec> {
+    (!argv.is_empty()).then(|| CommandSpec { argv: argv.to_vec(), timeout: timeout.0 })
 }
 
 /// The protocol of a baseboard management controller (BMC).
@@ -212,26 +207,20 @@ impl ClusterConfig {
             RebootExecutor::Command => RebootMethod::Command(reboot.command.clone()),
             RebootExecutor::Manual => RebootMethod::Manual,
         };
-        let patch = (!reboot.patch.is_empty())
-            .then(|| CommandSpec { argv: reboot.patch.clone(), timeout: reboot.patch_timeout.0 });
+        let to_spec =
+            |command: &CommandConfig| CommandSpec { argv: command.argv.clone(), timeout: command.timeout.0 };
         ServiceOptions {
             reboot_method: executor,
             command_timeout: reboot.command_timeout.0,
-            patch,
+            patch: command_spec(&reboot.patch, reboot.patch_timeout),
             program: ServiceOptions::default().program,
-            commands: self
-                .command
-                .iter()
-                .map(|(name, command)| {
-                    (name.clone(), CommandSpec { argv: command.argv.clone(), timeout: command.timeout.0 })
-                })
-                .collect(),
+            commands: self.command.iter().map(|(name, command)| (name.clone(), to_spec(command))).collect(),
             guards: self.command_hooks(|command| &command.before),
             checks: self.command_hooks(|command| &command.check),
             bmc: self.bmc.iter().map(|(node, bmc)| (node.clone(), bmc.to_bmc())).collect(),
             replace: self.replace.options(),
-            before: self.around.hook(&self.around.before),
-            after: self.around.hook(&self.around.after),
+            before: command_spec(&self.around.before, self.around.timeout),
+            after: command_spec(&self.around.after, self.around.timeout),
             kubeadm_flags: self.upgrade.flags.clone(),
             images: (!self.upgrade.images.is_empty()).then(|| self.upgrade.images.clone()),
         }

@@ -82,7 +82,7 @@ pub fn merge_baseline(baseline: &mut Vec<AppBefore>, earlier: &[AppBefore]) {
 /// Groups pods by application, skipping finished and terminating pods.
 pub fn group_by_app<'a>(pods: impl IntoIterator<Item = &'a PodRow>) -> BTreeMap<Application, AppPods<'a>> {
     let mut apps: BTreeMap<Application, AppPods<'_>> = BTreeMap::new();
-    for pod in pods.into_iter().filter(|pod| !pod.is_finished() && pod.deleting.is_none()) {
+    for pod in pods.into_iter().filter(|pod| pod.is_active()) {
         if let Some(app) = Application::from_pod(pod) {
             let app_pods = apps.entry(app).or_default();
             if pod.ready { app_pods.ready.push(pod) } else { app_pods.unready.push(pod) }
@@ -104,41 +104,25 @@ pub fn under_replicated(
     let namespace = &app.namespace;
     // Prefer a pod with a waiting reason over one that is only starting.
     let Some(pod) = pods.unready.iter().max_by_key(|pod| (pod.waiting.is_some(), pod.restarts)) else {
-        let reason = failure.map_or_else(|| "the remaining pods were not created".to_owned(), str::to_owned);
-        return offender(format!("{ready_summary}: {reason}")).hint(crate::cmd!(
-            "kubectl -n {} describe {} {}",
-            namespace,
-            app.kind.to_lowercase(),
-            app.name
-        ));
+        let reason = failure.unwrap_or("the remaining pods were not created");
+        let hint = crate::cmd!("kubectl -n {} describe {} {}", namespace, app.kind.to_lowercase(), app.name);
+        return offender(format!("{ready_summary}: {reason}")).hint(hint);
     };
     let default_reason = if pod.phase == PodPhase::Pending { "has not started" } else { "is not Ready" };
     let reason = pod.waiting.as_deref().unwrap_or(default_reason);
     let name = &pod.key.name;
+    let describe = crate::cmd!("kubectl -n {} describe pod {}", namespace, name);
     let hint = match reason.split([':', ' ']).next().unwrap_or_default() {
-        "Unschedulable" => {
-            format!(
-                "free up capacity or uncordon a node: {}",
-                crate::cmd!("kubectl -n {} describe pod {}", namespace, name)
-            )
-        }
+        "Unschedulable" => format!("free up capacity or uncordon a node: {describe}"),
         "ImagePullBackOff" | "ErrImagePull" => {
-            format!(
-                "check that the image exists and the registry is reachable: {}",
-                crate::cmd!("kubectl -n {} describe pod {}", namespace, name)
-            )
+            format!("check that the image exists and the registry is reachable: {describe}")
         }
         "CrashLoopBackOff" => crate::cmd!("kubectl -n {} logs {} --previous", namespace, name),
-        _ => format!(
-            "check for a missing image, volume or secret: {}",
-            crate::cmd!("kubectl -n {} describe pod {}", namespace, name)
-        ),
+        _ => format!("check for a missing image, volume or secret: {describe}"),
     };
     let since = pods.unready.iter().filter_map(|pod| unready_since(pod)).min();
-    Offender { pod: Some(name.to_string()), ..offender(format!("{ready_summary}: {reason} ({name})")) }
-        .since(since)
-        .on_node(pod.node.as_ref())
-        .hint(hint)
+    let offender = offender(format!("{ready_summary}: {reason} ({name})"));
+    Offender { pod: Some(name.to_string()), since, ..offender }.on_node(pod.node.as_ref()).hint(hint)
 }
 
 /// Returns the time since which an unready pod has not been Ready.

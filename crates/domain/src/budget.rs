@@ -102,7 +102,7 @@ impl_row!(BudgetRow, key, BudgetKey);
 impl BudgetRow {
     /// Returns `true` if the status is valid and allows at least one disruption.
     pub fn allows_disruption(&self) -> bool {
-        self.allowed > 0 && self.is_current() && self.sync_failed.is_none()
+        self.allowed > 0 && self.has_valid_status()
     }
 
     /// Returns `true` if the controller has observed the current spec.
@@ -117,10 +117,8 @@ impl BudgetRow {
 
     /// Returns `true` if `pod` counts toward `status.currentHealthy`.
     pub fn counts_as_healthy(&self, pod: &PodRow) -> bool {
-        self.covers(pod)
-            && pod.ready
-            && pod.deleting.is_none()
-            && !self.disrupted.iter().any(|name| pod.key.name == *name)
+        let is_disrupted = || self.disrupted.iter().any(|name| pod.key.name == *name);
+        self.covers(pod) && pod.ready && pod.deleting.is_none() && !is_disrupted()
     }
 
     /// Returns the reason why this PDB will never allow an eviction.
@@ -134,28 +132,23 @@ impl BudgetRow {
         if let Some(error) = &self.sync_failed {
             return Some(format!("status cannot be computed: {error}"));
         }
-        match self.demand {
-            BudgetConstraint::Nothing => {
-                return Some("sets neither minAvailable nor maxUnavailable".to_owned());
-            }
+        Some(match self.demand {
+            BudgetConstraint::Nothing => "sets neither minAvailable nor maxUnavailable".to_owned(),
             BudgetConstraint::MaxUnavailable(Amount::Pods(..=0) | Amount::Percent(..=0)) => {
-                return Some(format!("{} allows no disruptions", self.demand));
+                format!("{} allows no disruptions", self.demand)
             }
             BudgetConstraint::MinAvailable(Amount::Percent(100..)) => {
-                return Some("minAvailable 100% requires all pods".to_owned());
+                "minAvailable 100% requires all pods".to_owned()
             }
-            _ => {}
-        }
-        if !self.is_current() || self.allowed > 0 || !self.disrupted.is_empty() {
-            return None;
-        }
-        if self.expected > 0 && self.desired >= self.expected {
-            return Some(format!("requires {} of {} pods", self.desired, self.expected));
-        }
-        if self.expected == 0 && self.healthy > 0 {
-            return Some("its pods have no controller with a replica count".to_owned());
-        }
-        None
+            _ if !self.is_current() || self.allowed > 0 || !self.disrupted.is_empty() => return None,
+            _ if self.expected > 0 && self.desired >= self.expected => {
+                format!("requires {} of {} pods", self.desired, self.expected)
+            }
+            _ if self.expected == 0 && self.healthy > 0 => {
+                "its pods have no controller with a replica count".to_owned()
+            }
+            _ => return None,
+        })
     }
 
     /// Returns `true` if `pod` is in the PDB's namespace and matches its selector.
@@ -183,11 +176,10 @@ pub fn find_overlaps<'a>(
         by_namespace.entry(&budget.key.namespace).or_default().push(budget);
     }
     let mut groups: BTreeMap<BTreeSet<BudgetKey>, Vec<PodKey>> = BTreeMap::new();
-    for pod in pods {
-        let Some(budgets) = by_namespace.get(pod.key.namespace.as_str()) else { continue };
-        if budgets.len() < 2 || pod.is_finished() {
+    for pod in pods.into_iter().filter(|pod| !pod.is_finished()) {
+        let Some(budgets @ [_, _, ..]) = by_namespace.get(&*pod.key.namespace).map(Vec::as_slice) else {
             continue;
-        }
+        };
         let covering: BTreeSet<_> =
             budgets.iter().filter(|budget| budget.covers(pod)).map(|budget| budget.key.clone()).collect();
         if covering.len() > 1 {

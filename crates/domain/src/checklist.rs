@@ -5,10 +5,10 @@
 
 use super::actor::DaemonRow;
 use super::selector::Selector;
+use crate::text::pluralize;
 use crate::{NodeRow, PodRow, Table};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 /// The number of pods that a configured component should have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,7 +107,7 @@ pub fn count_components(
     components.extend(count_system_workloads(pods));
     components.sort_by(|a, b| a.name.cmp(&b.name));
     components.extend(specs.iter().map(|spec| {
-        let ready = pods.iter().filter(|pod| is_active(pod) && pod.ready && matches_spec(spec, pod)).count();
+        let ready = pods.iter().filter(|pod| pod.is_active() && pod.ready && matches_spec(spec, pod)).count();
         let expected = match spec.expected {
             ExpectedCount::Nodes => nodes.len(),
             ExpectedCount::ControlPlanes => control_planes,
@@ -120,10 +120,6 @@ pub fn count_components(
 
 fn matches_spec(spec: &ComponentSpec, pod: &PodRow) -> bool {
     pod.key.namespace == spec.namespace && spec.selector.matches(&pod.labels)
-}
-
-fn is_active(pod: &PodRow) -> bool {
-    !pod.is_finished() && pod.deleting.is_none()
 }
 
 /// Returns `namespace/name`, or only the name in `kube-system`.
@@ -139,7 +135,7 @@ fn count_static_pods(
     control_planes: usize,
 ) -> Vec<ExpectedComponent> {
     let mut by_name: BTreeMap<String, (usize, usize)> = BTreeMap::new();
-    for pod in pods.iter().filter(|pod| pod.mirror && is_active(pod)) {
+    for pod in pods.iter().filter(|pod| pod.mirror && pod.is_active()) {
         let Some(row) = pod.node.as_ref().and_then(|node| nodes.get(node)) else { continue };
         let suffix = format!("-{}", row.name);
         let Some(name) = pod.key.name.strip_suffix(&suffix) else { continue };
@@ -147,12 +143,11 @@ fn count_static_pods(
         counts.0 += usize::from(pod.ready);
         counts.1 += 1;
     }
-    let expected =
-        |existing: usize| if existing * 2 > control_planes { existing.max(control_planes) } else { existing };
-    by_name
-        .into_iter()
-        .map(|(name, (ready, existing))| ExpectedComponent::new(name, ready, expected(existing)))
-        .collect()
+    let to_component = |(name, (ready, existing)): (String, (usize, usize))| {
+        let expected = if existing * 2 > control_planes { existing.max(control_planes) } else { existing };
+        ExpectedComponent::new(name, ready, expected)
+    };
+    by_name.into_iter().map(to_component).collect()
 }
 
 /// Counts the pods of essential DaemonSets, taking the expected count from the DaemonSet's status.
@@ -163,7 +158,7 @@ fn count_daemon_sets(pods: &[&PodRow], daemons: &[DaemonRow], nodes: usize) -> V
         .map(|daemon| {
             let owned = |pod: &&PodRow| {
                 pod.is_daemon()
-                    && is_active(pod)
+                    && pod.is_active()
                     && pod.key.namespace == daemon.namespace
                     && pod.owner.as_ref().is_some_and(|owner| owner.name == daemon.name)
             };
@@ -195,10 +190,8 @@ fn count_system_workloads(pods: &[&PodRow]) -> Vec<ExpectedComponent> {
     let mut by_workload: BTreeMap<String, Vec<&PodRow>> = BTreeMap::new();
     let is_needed = |pod: &&PodRow| {
         let is_dns = pod.labels.get("k8s-app").is_some_and(|app| app == "kube-dns");
-        !pod.mirror
-            && !pod.is_daemon()
-            && is_active(pod)
-            && (is_dns || pod.priority_class.starts_with("system-"))
+        let is_system = is_dns || pod.priority_class.starts_with("system-");
+        is_system && !pod.mirror && !pod.is_daemon() && pod.is_active()
     };
     for pod in pods.iter().copied().filter(is_needed) {
         if let Some(name) = pod.workload() {
@@ -219,28 +212,18 @@ pub fn compare(before: &[ExpectedComponent], mut now: Vec<ExpectedComponent>) ->
     for component in &mut now {
         let previous = before.iter().find(|previous| previous.name == component.name);
         component.before = previous.map(|previous| previous.now);
-        component.is_changed = previous.is_some_and(|previous| {
-            !previous.template.is_empty()
-                && !component.template.is_empty()
-                && previous.template != component.template
-        });
+        let old = previous.map_or("", |previous| &previous.template);
+        component.is_changed = !old.is_empty() && !component.template.is_empty() && old != component.template;
         if let Some(previous) = previous.filter(|_| component.is_counted) {
             component.now.expected = component.now.expected.max(previous.now.expected);
         }
     }
-    for previous_component in before {
-        if !now.iter().any(|component| component.name == previous_component.name) {
-            let count = Count { ready: 0, expected: previous_component.now.expected };
+    for old in before {
+        if !now.iter().any(|component| component.name == old.name) {
+            let count = Count { ready: 0, expected: old.now.expected };
             // A configured component is listed even without pods, so a missing one is no longer configured.
-            let is_unknown = !previous_component.is_built_in
-                && !previous_component.is_counted
-                && previous_component.template.is_empty();
-            now.push(ExpectedComponent {
-                now: count,
-                before: Some(previous_component.now),
-                is_unknown,
-                ..previous_component.clone()
-            });
+            let is_unknown = !old.is_built_in && !old.is_counted && old.template.is_empty();
+            now.push(ExpectedComponent { now: count, before: Some(old.now), is_unknown, ..old.clone() });
         }
     }
     now
@@ -249,34 +232,20 @@ pub fn compare(before: &[ExpectedComponent], mut now: Vec<ExpectedComponent>) ->
 /// Summarizes the checklist in one line: the number of complete components, the incomplete ones, and those whose
 /// template changed.
 pub fn summary(components: &[ExpectedComponent]) -> String {
-    let incomplete: Vec<String> = components
-        .iter()
-        .filter(|component| !component.is_complete())
-        .map(ExpectedComponent::describe)
-        .collect();
-    let complete = super::text::pluralize(components.len() - incomplete.len(), "component");
-    let mut text = format!("{complete} complete");
-    for component in incomplete {
-        let _ = write!(text, "; {component}");
-    }
-    let changed: Vec<&str> = components
-        .iter()
-        .filter(|component| component.is_changed)
-        .map(|component| component.name.as_str())
-        .collect();
+    let (complete, incomplete): (Vec<_>, Vec<_>) = components.iter().partition(|one| one.is_complete());
+    let mut parts = vec![format!("{} complete", pluralize(complete.len(), "component"))];
+    parts.extend(incomplete.into_iter().map(ExpectedComponent::describe));
+    let changed: Vec<&str> = components.iter().filter(|one| one.is_changed).map(|one| &*one.name).collect();
     if !changed.is_empty() {
-        let _ = write!(text, "; changed during the run: {}", changed.join(", "));
+        parts.push(format!("changed during the run: {}", changed.join(", ")));
     }
-    text
+    parts.join("; ")
 }
 
 /// Describes each component that is incomplete and has fewer Ready pods than before, or has no earlier count.
 pub fn regressions(components: &[ExpectedComponent]) -> Vec<String> {
-    components
-        .iter()
-        .filter(|component| !component.is_acceptable() && !component.is_unknown)
-        .map(ExpectedComponent::describe)
-        .collect()
+    let regressed = components.iter().filter(|component| !component.is_acceptable() && !component.is_unknown);
+    regressed.map(ExpectedComponent::describe).collect()
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Settings that domain rules depend on, as plain data. The configuration file is parsed elsewhere.
 
+use crate::shell::quote;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -41,11 +42,8 @@ pub struct DrainOptions {
     pub disable_eviction: bool,
     /// Do not wait for pods that have been terminating for longer than this. Zero waits for all pods
     /// (`--skip-wait-for-delete-timeout`).
-    #[serde(
-        rename = "skip_wait_for_delete_seconds",
-        alias = "skip_wait_for_delete",
-        with = "super::time::seconds"
-    )]
+    #[serde(rename = "skip_wait_for_delete_seconds", alias = "skip_wait_for_delete")]
+    #[serde(with = "super::time::seconds")]
     pub skip_wait_for_delete: Duration,
     /// Reboot a worker without draining it (`--no-drain`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -62,34 +60,19 @@ fn one() -> usize {
 impl DrainOptions {
     /// Formats the options as command-line flags, each preceded by a space. Omits `--parallel`.
     pub fn flags(&self) -> String {
-        let mut text = String::new();
-        for (is_on, flag) in [
+        let (timeout, skip_wait) = (self.timeout, self.skip_wait_for_delete);
+        let flags = [
             (self.ignore_daemonsets, " --ignore-daemonsets"),
             (self.delete_emptydir_data, " --delete-emptydir-data"),
             (self.force, " --force"),
             (self.disable_eviction, " --disable-eviction"),
             (self.skip, " --no-drain"),
-        ] {
-            if is_on {
-                text.push_str(flag);
-            }
-        }
-        if self.grace_period >= 0 {
-            text.push_str(&format!(" --grace-period={}", self.grace_period));
-        }
-        if !self.timeout.is_zero() {
-            text.push_str(&format!(" --timeout={}s", self.timeout.as_secs()));
-        }
-        if !self.pod_selector.is_empty() {
-            text.push_str(&format!(" --pod-selector={}", super::shell::quote(&self.pod_selector)));
-        }
-        if !self.skip_wait_for_delete.is_zero() {
-            text.push_str(&format!(
-                " --skip-wait-for-delete-timeout={}",
-                self.skip_wait_for_delete.as_secs()
-            ));
-        }
-        text
+            (self.grace_period >= 0, &format!(" --grace-period={}", self.grace_period)),
+            (!timeout.is_zero(), &format!(" --timeout={}s", timeout.as_secs())),
+            (!self.pod_selector.is_empty(), &format!(" --pod-selector={}", quote(&self.pod_selector))),
+            (!skip_wait.is_zero(), &format!(" --skip-wait-for-delete-timeout={}", skip_wait.as_secs())),
+        ];
+        flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).collect()
     }
 }
 

@@ -40,10 +40,8 @@ pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, no
         && !options.skip_wait_for_delete.is_zero()
         && now.since(deleting) > options.skip_wait_for_delete
     {
-        skip_reasons.push(format!(
-            "deleted {} ago, not waiting (--skip-wait-for-delete-timeout)",
-            format_duration(now.since(deleting))
-        ));
+        let age = format_duration(now.since(deleting));
+        skip_reasons.push(format!("deleted {age} ago, not waiting (--skip-wait-for-delete-timeout)"));
     }
     let is_daemon = pod.is_daemon() && !pod.is_finished();
     if is_daemon && daemonset_exists {
@@ -66,14 +64,11 @@ pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, no
     if !skip_reasons.is_empty() {
         return PodClass::Skip(skip_reasons);
     }
-    let refused = refusal_reasons(pod, options);
-    if !refused.is_empty() {
-        return PodClass::Refuse(refused);
-    }
-    match (pod.deleting, pod.is_finished()) {
-        (Some(_), _) => PodClass::Terminating,
-        (None, true) => PodClass::Finished,
-        (None, false) => PodClass::Evict,
+    match refusal_reasons(pod, options) {
+        refused if !refused.is_empty() => PodClass::Refuse(refused),
+        _ if pod.deleting.is_some() => PodClass::Terminating,
+        _ if pod.is_finished() => PodClass::Finished,
+        _ => PodClass::Evict,
     }
 }
 
@@ -84,10 +79,8 @@ fn refusal_reasons(pod: &PodRow, options: &DrainOptions) -> Vec<String> {
         return refused;
     }
     if !pod.empty_dirs.is_empty() && !options.delete_emptydir_data {
-        refused.push(format!(
-            "has local data in emptyDir {} (use --delete-emptydir-data to evict)",
-            pod.empty_dirs.join(", ")
-        ));
+        let dirs = pod.empty_dirs.join(", ");
+        refused.push(format!("has local data in emptyDir {dirs} (use --delete-emptydir-data to evict)"));
     }
     if pod.owner.is_none() && !options.force {
         refused.push("has no controller and will not be recreated (use --force to evict)".into());

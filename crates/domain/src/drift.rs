@@ -4,6 +4,7 @@
 use super::etcd::discovery::ControlPod;
 use super::secret::redact;
 use super::upgrade::Component;
+use crate::text::join;
 use crate::{NodeRow, Offender, Table};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,10 +17,8 @@ type NodesBySetting = BTreeMap<(String, String), BTreeMap<String, BTreeSet<Strin
 /// Returns one offender for each component version or API server flag that differs between control-plane nodes.
 pub fn differences(pods: &[ControlPod], components: &[Component], nodes: &Table<NodeRow>) -> Vec<Offender> {
     let mut settings = NodesBySetting::new();
-    let versions = components
-        .iter()
-        .filter(|component| component.name.starts_with("kube-") && component.name != "kube-proxy");
-    for component in versions.filter(|component| component.name != "kubelet") {
+    for component in components.iter().filter(|one| one.name.starts_with("kube-") && one.name != "kube-proxy")
+    {
         if let Some(node) = &component.node {
             let values = settings.entry((component.name.clone(), "version".to_owned())).or_default();
             values.entry(component.version.clone()).or_default().insert(node.to_string());
@@ -37,11 +36,8 @@ pub fn differences(pods: &[ControlPod], components: &[Component], nodes: &Table<
             values.entry(value).or_default().insert(row.name.to_string());
         }
     }
-    settings
-        .into_iter()
-        .filter(|(_, values)| values.len() > 1)
-        .map(|(setting, values)| drift_offender(&setting, &values))
-        .collect()
+    settings.retain(|_, values| values.len() > 1);
+    settings.iter().map(|(setting, values)| drift_offender(setting, values)).collect()
 }
 
 fn parse_flags(pod: &ControlPod) -> BTreeMap<&str, &str> {
@@ -59,16 +55,10 @@ fn drift_offender(
     (component, setting): &(String, String),
     values: &BTreeMap<String, BTreeSet<String>>,
 ) -> Offender {
-    let describe_value = |(value, nodes): (&String, &BTreeSet<String>)| {
-        format!("{value} on {}", nodes.iter().map(String::as_str).collect::<Vec<_>>().join(", "))
-    };
-    let details = values.iter().map(describe_value).collect::<Vec<_>>().join("; ");
-    Offender::new(
-        "Component",
-        component,
-        format!("differs between control-plane nodes ({setting}): {details}"),
-    )
-    .hint("compare /etc/kubernetes/manifests on these nodes; differences are expected during an upgrade")
+    let details = join(values.iter().map(|(value, nodes)| format!("{value} on {}", join(nodes, ", "))), "; ");
+    let message = format!("differs between control-plane nodes ({setting}): {details}");
+    Offender::new("Component", component, message)
+        .hint("compare /etc/kubernetes/manifests on these nodes; differences are expected during an upgrade")
 }
 
 #[cfg(test)]

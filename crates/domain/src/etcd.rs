@@ -129,9 +129,7 @@ impl MemberRow {
         if let Some(lag) = self.lag.filter(|lag| *lag >= LAG_LIMIT) {
             concerns.push(format!("is {lag} entries behind"));
         }
-        if let Some((percent, _)) =
-            self.quota_usage().filter(|(percent, is_assumed)| *percent >= 80 && !is_assumed)
-        {
+        if let Some((percent @ 80.., false)) = self.quota_usage() {
             concerns.push(format!("database file uses {percent}% of its quota"));
         }
         if self.status.as_ref().is_some_and(|status| status.downgrading) {
@@ -155,10 +153,8 @@ impl MemberRow {
             }
             MemberHealth::Silent(_) => {
                 let node = self.node.as_ref()?;
-                Some(format!(
-                    "start etcd on {node}, or replace the node if it is lost: {}",
-                    crate::cmd!("pitstop replace {}", node)
-                ))
+                let replace = crate::cmd!("pitstop replace {}", node);
+                Some(format!("start etcd on {node}, or replace the node if it is lost: {replace}"))
             }
             _ if self.status.as_ref().is_some_and(|status| status.downgrading) => {
                 Some("finish the downgrade or cancel it: etcdctl downgrade cancel".to_owned())
@@ -166,7 +162,7 @@ impl MemberRow {
             MemberHealth::Healthy if self.learner => {
                 Some(format!("promote {} after it catches up: etcdctl member promote {id:x}", self.name))
             }
-            MemberHealth::Healthy if self.lag.is_some_and(|lag| lag >= LAG_LIMIT) => Some(
+            MemberHealth::Healthy if self.is_lagging() => Some(
                 "wait a few minutes; if it does not catch up, its disk or network is too slow".to_owned(),
             ),
             _ => None,
@@ -180,9 +176,7 @@ impl MemberRow {
         if matches!(version, Some((3, 5, 0..=2))) {
             advice.push("versions 3.5.0 to 3.5.2 can corrupt data on a crash; upgrade etcd".to_owned());
         }
-        if let Some((percent, _)) =
-            self.quota_usage().filter(|(percent, is_assumed)| *percent >= 80 && *is_assumed)
-        {
+        if let Some((percent @ 80.., true)) = self.quota_usage() {
             advice.push(format!(
                 "the quota is unknown and the database file uses {percent}% of the 2 GiB default; check the \
                  etcd_server_quota_backend_bytes metric"
@@ -204,10 +198,8 @@ pub fn parse_version(text: &str) -> Option<(u32, u32, u32)> {
 
 /// The hint shown when etcd has lost quorum.
 pub const RESTORE_HINT: crate::command::LazyText = crate::command::LazyText(|| {
-    format!(
-        "recover the other members, or run {} if they are permanently lost",
-        crate::cmd!("pitstop plan restore")
-    )
+    let restore = crate::cmd!("pitstop plan restore");
+    format!("recover the other members, or run {restore} if they are permanently lost")
 });
 
 /// The observed state of an etcd cluster.
@@ -253,13 +245,13 @@ impl EtcdView {
         if !member.is_serving() {
             return Err(format!("{} is not serving", member.label()));
         }
-        if let Some(row) = self.members.iter().find(|row| row.lag.is_some_and(|lag| lag >= LAG_LIMIT)) {
+        if let Some(row) = self.members.iter().find(|row| row.is_lagging()) {
             return Err(format!("{} must catch up first", row.label()));
         }
         if let Some(alarm) = self.alarms().iter().find(|alarm| alarm.kind != AlarmKind::NoSpace) {
             return Err(alarm.describe(&self.member_name(alarm.member)));
         }
-        let quorum = self.serving_quorum();
+        let quorum = self.count_voters(MemberRow::is_serving);
         let remaining = quorum.healthy - usize::from(!member.learner);
         let summary = quorum.describe_serving();
         if quorum.healthy == quorum.voters || remaining >= quorum.needed() {
@@ -268,20 +260,24 @@ impl EtcdView {
         Err(format!("{summary}; cannot block a member until all are serving"))
     }
 
-    /// Counts the voters, treating every one that has a leader as healthy.
-    fn serving_quorum(&self) -> Quorum {
-        let voters = || self.members.iter().filter(|row| !row.learner);
-        Quorum { voters: voters().count(), healthy: voters().filter(|row| row.is_serving()).count() }
+    /// Iterates over the members that are not learners.
+    fn voters(&self) -> impl Iterator<Item = &MemberRow> {
+        self.members.iter().filter(|member| !member.learner)
+    }
+
+    /// Counts the voters, treating those that satisfy `is_healthy` as healthy.
+    fn count_voters(&self, is_healthy: impl Fn(&MemberRow) -> bool) -> Quorum {
+        Quorum { voters: self.voters().count(), healthy: self.voters().filter(|row| is_healthy(row)).count() }
     }
 
     /// Returns the reason why no voter may be blocked, and the names of the voters that are not serving.
     ///
     /// Returns `None` if a voter may be blocked or the state is unknown.
     pub fn blocking_denial(&self) -> Option<(String, Vec<&str>)> {
-        let quorum = self.serving_quorum();
+        let quorum = self.count_voters(MemberRow::is_serving);
         let is_known = self.unseen.is_none() && quorum.healthy > 0;
         let lacks_margin = quorum.healthy < quorum.voters && quorum.healthy <= quorum.needed();
-        let not_serving = self.members.iter().filter(|row| !row.learner && !row.is_serving());
+        let not_serving = self.voters().filter(|row| !row.is_serving());
         let names = not_serving.map(|row| row.node.as_ref().map_or(row.name.as_str(), NodeName::as_str));
         (is_known && lacks_margin).then(|| (quorum.describe_serving(), names.collect()))
     }
@@ -310,11 +306,10 @@ impl EtcdView {
     ///
     /// A partitioned leader keeps reporting itself for up to an election timeout, but in an older term.
     pub fn leader(&self) -> Option<&MemberRow> {
-        let responsive = |member: &&MemberRow| !member.learner && member.is_responsive();
-        let statuses = || self.members.iter().filter(responsive).filter_map(|member| member.status.as_ref());
+        let statuses = || self.voters().filter_map(MemberRow::current_status);
         let term = statuses().map(|status| status.term).max()?;
         let needed = self.quorum()?.needed();
-        self.members.iter().filter(|member| !member.learner).find(|member| {
+        self.voters().find(|member| {
             statuses().filter(|status| status.term == term && status.leader == member.id).count() >= needed
         })
     }
@@ -357,32 +352,23 @@ impl EtcdView {
 
     /// Returns the responsive voters whose leader or term differs from the majority's, each with a description.
     pub fn divergent_voters(&self, leader: &MemberRow) -> Vec<(&MemberRow, String)> {
-        let leader_and_term =
-            |member: &MemberRow| member.status.as_ref().map(|status| (status.leader, status.term));
-        let term = leader_and_term(leader).map(|(_, term)| term);
-        let voters = self.members.iter().filter(|member| !member.learner && member.is_responsive());
-        voters
-            .filter_map(|member| {
-                let (leader_id, member_term) =
-                    leader_and_term(member).filter(|(leader_id, _)| *leader_id != 0)?;
-                let diverges =
-                    leader_id != leader.id || (leader.is_responsive() && Some(member_term) != term);
-                diverges.then(|| {
-                    let leader_name = self.member_name(Some(leader_id));
-                    (member, format!("follows {leader_name} in term {member_term}, unlike the majority"))
-                })
-            })
-            .collect()
+        let term = leader.status.as_ref().map(|status| status.term);
+        let divergent = self.voters().filter_map(|member| {
+            let status = member.current_status().filter(|status| status.leader != 0)?;
+            let diverges =
+                status.leader != leader.id || (leader.is_responsive() && Some(status.term) != term);
+            let name = self.member_name(Some(status.leader));
+            diverges.then(|| (member, format!("follows {name} in term {}, unlike the majority", status.term)))
+        });
+        divergent.collect()
     }
 
     /// Returns the active alarms that responsive members report, deduplicated and most severe first.
     pub fn alarms(&self) -> Vec<Alarm> {
-        let responsive = self.members.iter().filter(|member| member.is_responsive());
-        let errors = responsive.filter_map(|member| member.status.as_ref()).flat_map(|status| &status.errors);
-        let mut alarms: Vec<Alarm> = errors.filter_map(|error| Alarm::parse(error)).collect();
-        alarms.sort();
-        alarms.dedup();
-        alarms
+        let errors =
+            self.members.iter().filter_map(MemberRow::current_status).flat_map(|status| &status.errors);
+        let alarms: BTreeSet<Alarm> = errors.filter_map(|error| Alarm::parse(error)).collect();
+        alarms.into_iter().collect()
     }
 
     /// Returns the name of the member with `id`. Falls back to the hex ID for an unnamed or unlisted member, and to a
@@ -407,9 +393,8 @@ impl EtcdView {
 
     /// Describes the loss of quorum, such as `etcd has no quorum: 1 of 3 voters answers, 2 are needed`.
     pub fn describe_quorum_loss(&self) -> String {
-        let voters = self.members.iter().filter(|member| !member.learner);
-        let responding = voters.clone().filter(|member| member.is_responsive()).count();
-        let quorum = Quorum { voters: voters.count(), healthy: responding };
+        let quorum = self.count_voters(MemberRow::is_responsive);
+        let responding = quorum.healthy;
         let verb = if responding == 1 { "responds" } else { "respond" };
         let (label, needed) = (self.label(), quorum.needed());
         format!("{label} has no quorum: {responding} of {} voters {verb}, {needed} required", quorum.voters)
@@ -457,14 +442,8 @@ impl EtcdView {
 
     /// Counts voters and healthy voters, or returns `None` if the membership is unknown or incomplete.
     pub fn quorum(&self) -> Option<Quorum> {
-        if self.members.is_empty() || self.unseen.is_some() {
-            return None;
-        }
-        let voters = self.members.iter().filter(|member| !member.learner);
-        Some(Quorum {
-            voters: voters.clone().count(),
-            healthy: voters.filter(|member| member.health.is_healthy()).count(),
-        })
+        let is_known = !self.members.is_empty() && self.unseen.is_none();
+        is_known.then(|| self.count_voters(|member| member.health.is_healthy()))
     }
 }
 

@@ -1,6 +1,7 @@
 //! A serializable error type for the console, journals and JSON output.
 
 use crate::LoginFailure;
+use crate::text::join;
 use serde::{Deserialize, Serialize};
 
 /// The category of a failure, which determines how callers react. It is derived from status codes and causes, never
@@ -80,17 +81,8 @@ impl Failure {
 
     /// Formats the failure as `message: cause: cause (hint)`.
     pub fn to_line(&self) -> String {
-        let mut line = self.message.clone();
-        for cause in &self.causes {
-            line.push_str(": ");
-            line.push_str(cause);
-        }
-        if let Some(hint) = &self.hint {
-            line.push_str(" (");
-            line.push_str(hint);
-            line.push(')');
-        }
-        line
+        let hint = self.hint.as_ref().map(|hint| format!(" ({hint})")).unwrap_or_default();
+        join([&self.message].into_iter().chain(&self.causes), ": ") + hint.as_str()
     }
 }
 

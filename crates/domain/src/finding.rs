@@ -3,6 +3,7 @@
 use super::etcd::space::{ALARM_KIND, nospace_alarm};
 use super::gate::GateGroup;
 use super::time::format_duration;
+use crate::text::{abbreviate, prefixed};
 use crate::{Gate, GateId, Offender, Stamp, Verdict};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +52,7 @@ impl Finding {
     }
 }
 
-/// One finding per object, the gravest first. What is on a node that is away is that node's consequence, not a finding of its own.
+/// Returns one finding per object, most severe first. An object on a node that is down is listed as a consequence of that node.
 /// A full etcd comes first, with its symptoms as consequences.
 pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
     let failed = || gates.iter().filter(|gate| gate.verdict == Verdict::Failed);
@@ -80,10 +81,10 @@ pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
             symptoms.entry(symptom).or_default().insert(&offender.name);
             continue;
         }
-        let is_same = |existing: &&mut Finding| {
-            existing.offender.kind == offender.kind
-                && existing.offender.namespace == offender.namespace
-                && existing.offender.name == offender.name
+        let is_same = |Finding { offender: other, .. }: &&mut Finding| {
+            other.kind == offender.kind
+                && other.namespace == offender.namespace
+                && other.name == offender.name
         };
         match merged.iter_mut().find(is_same) {
             Some(existing) => existing.merge(&gate.name, offender, now),
@@ -101,7 +102,8 @@ pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
     }
     merged.sort_by_key(|finding| (finding.offender.kind != ALARM_KIND, std::cmp::Reverse(finding.weight)));
     if let Some(alarm) = merged.first_mut().filter(|_| is_full) {
-        alarm.consequences = symptoms.iter().map(|(symptom, names)| summarize(symptom, names)).collect();
+        let summarize = |(symptom, names)| format!("{symptom} ({})", abbreviate(names, 3));
+        alarm.consequences = symptoms.iter().map(summarize).collect();
     }
     merged
 }
@@ -119,14 +121,6 @@ fn nospace_symptom(gate: &Gate, offender: &Offender) -> Option<&'static str> {
     }
 }
 
-/// Formats a symptom with its first few objects: `stale node heartbeats (cp-1, cp-2, cp-3 and 2 more)`.
-fn summarize(symptom: &str, names: &BTreeSet<&str>) -> String {
-    let first: Vec<&str> = names.iter().copied().take(3).collect();
-    let more = names.len() - first.len();
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    format!("{symptom} ({}{more})", first.join(", "))
-}
-
 fn elapsed_millis(now: Stamp, since: Stamp) -> u64 {
     u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX)
 }
@@ -140,17 +134,10 @@ impl Finding {
         if self.offender.what.contains(&offender.what) {
             return;
         }
-        let mut what = offender.what.clone();
-        if offender.owner != self.offender.owner
-            && let Some(owner) = &offender.owner
-        {
-            what.push_str(&format!(" by {owner}"));
-        }
-        if let Some(since) = offender.since.filter(|_| offender.since != self.offender.since) {
-            what.push_str(&format!(" for {}", format_duration(now.since(since))));
-        }
-        self.offender.what.push_str("; ");
-        self.offender.what.push_str(&what);
+        let owner = offender.owner.as_ref().filter(|_| offender.owner != self.offender.owner);
+        let since = offender.since.filter(|_| offender.since != self.offender.since);
+        let age = prefixed(" for ", since.map(|since| format_duration(now.since(since))));
+        self.offender.what.push_str(&format!("; {}{}{age}", offender.what, prefixed(" by ", owner)));
     }
 }
 

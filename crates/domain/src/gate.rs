@@ -5,6 +5,7 @@ mod id;
 pub use id::{GateGroup, GateId, Persistence};
 
 use super::time::format_duration;
+use crate::text::prefixed;
 use crate::{NodeName, Stamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -72,37 +73,32 @@ impl Offender {
 
     /// Sets the namespace. An empty string means that the object is cluster-scoped.
     #[must_use]
-    pub fn in_namespace(mut self, namespace: &str) -> Self {
-        self.namespace = (!namespace.is_empty()).then(|| namespace.to_owned());
-        self
+    pub fn in_namespace(self, namespace: &str) -> Self {
+        Self { namespace: (!namespace.is_empty()).then(|| namespace.to_owned()), ..self }
     }
 
     /// Sets the responsible party.
     #[must_use]
-    pub fn with_owner(mut self, owner: impl Into<String>) -> Self {
-        self.owner = Some(owner.into());
-        self
+    pub fn with_owner(self, owner: impl Into<String>) -> Self {
+        Self { owner: Some(owner.into()), ..self }
     }
 
     /// Sets the time at which the problem began.
     #[must_use]
-    pub fn since(mut self, since: Option<Stamp>) -> Self {
-        self.since = since;
-        self
+    pub fn since(self, since: Option<Stamp>) -> Self {
+        Self { since, ..self }
     }
 
     /// Sets the suggested fix.
     #[must_use]
-    pub fn hint(mut self, hint: impl Into<String>) -> Self {
-        self.hint = Some(hint.into());
-        self
+    pub fn hint(self, hint: impl Into<String>) -> Self {
+        Self { hint: Some(hint.into()), ..self }
     }
 
     /// Sets the node that the object is on.
     #[must_use]
-    pub fn on_node(mut self, node: Option<&NodeName>) -> Self {
-        self.node = node.cloned();
-        self
+    pub fn on_node(self, node: Option<&NodeName>) -> Self {
+        Self { node: node.cloned(), ..self }
     }
 
     /// Returns `namespace/name`, or only the name for a cluster-scoped object.
@@ -120,19 +116,16 @@ impl Offender {
 
     /// Formats all details on one line, such as `Node worker-1 is not Ready | owner: … | for 5m | hint: …`.
     pub fn line(&self, now: Stamp) -> String {
-        let mut line = format!("{} {}", self.kind, self.describe());
-        if let Some(owner) = &self.owner {
-            line.push_str(&format!(" | owner: {owner}"));
-        }
-        if let Some(since) = self.since {
-            line.push_str(&format!(" | for {}", format_duration(now.since(since))));
-        }
-        for (label, value) in [("event", &self.event), ("log", &self.log), ("hint", &self.hint)] {
-            if let Some(value) = value {
-                line.push_str(&format!(" | {label}: {value}"));
-            }
-        }
-        line
+        let age = self.since.map(|since| format_duration(now.since(since)));
+        let details = [
+            ("owner:", &self.owner),
+            ("for", &age),
+            ("event:", &self.event),
+            ("log:", &self.log),
+            ("hint:", &self.hint),
+        ];
+        let details = details.map(|(label, value)| prefixed(&format!(" | {label} "), value.as_ref()));
+        format!("{} {}{}", self.kind, self.describe(), details.concat())
     }
 }
 
@@ -164,8 +157,7 @@ impl Gate {
         evidence: impl Into<String>,
         at: Stamp,
     ) -> Self {
-        let evidence = evidence.into();
-        let (name, condition) = (name.into(), condition.to_owned());
+        let (name, condition, evidence) = (name.into(), condition.to_owned(), evidence.into());
         Self { name, condition, verdict, evidence, at, deadline: None, offenders: Vec::new() }
     }
 
@@ -191,9 +183,8 @@ impl Gate {
 
     /// Sets the time at which the run stops waiting for the check.
     #[must_use]
-    pub fn with_deadline(mut self, deadline: Option<Stamp>) -> Self {
-        self.deadline = deadline;
-        self
+    pub fn with_deadline(self, deadline: Option<Stamp>) -> Self {
+        Self { deadline, ..self }
     }
 }
 

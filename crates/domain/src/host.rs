@@ -39,13 +39,6 @@ pub enum LoginFailure {
     Silent,
 }
 
-impl LoginFailure {
-    /// Returns `true` if the machine itself responded, which proves that it has power and a running kernel.
-    pub fn is_host_alive(self) -> bool {
-        matches!(self, Self::NotAccepted | Self::Refused)
-    }
-}
-
 /// A condition on the host that affects a reboot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostFinding {

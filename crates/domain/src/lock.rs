@@ -1,6 +1,7 @@
 //! The maintenance lock: its holder, its run and whether it is still being renewed.
 
 use super::time::format_age;
+use crate::text::prefixed;
 use crate::{NodeName, RunId, Stamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -82,18 +83,10 @@ impl LeaseRow {
     /// Describes the holder, run, node, step and age of the lock, and whether it is abandoned.
     pub fn describe(&self, now: Stamp) -> String {
         let mut text = self.holder.clone();
-        if let Some(run) = &self.run {
-            text.push_str(&format!(", run {run}"));
-        }
-        if let Some(node) = &self.node {
-            text.push_str(&format!(" on {node}"));
-        }
-        if let Some(step) = &self.step {
-            text.push_str(&format!(", step {step}"));
-        }
-        if let Some(since) = self.since {
-            text.push_str(&format!(", held for {}", format_age(now.since(since))));
-        }
+        text += &prefixed(", run ", self.run.as_ref());
+        text += &prefixed(" on ", self.node.as_ref());
+        text += &prefixed(", step ", self.step.as_ref());
+        text += &prefixed(", held for ", self.since.map(|since| format_age(now.since(since))));
         if let Some(note) = &self.failure_note {
             text.push_str(&format!(", abandoned: {note}"));
         } else if self.is_stale(now) {

@@ -4,7 +4,7 @@
 
 use super::run::summarize_recorded_result;
 use super::secret::redact;
-use super::text::sanitize;
+use super::text::{abbreviate, prefixed, sanitize};
 use crate::{RunChange, RunState, RunView, StepState};
 use serde::{Deserialize, Serialize};
 
@@ -40,21 +40,16 @@ pub enum Desktop {
 
 /// Summarizes the state of a run, such as `reboot cp-1 7/16 drain waits for you`.
 pub fn headline(run: &RunView) -> String {
-    let node = run.nodes.first().map(|node| format!(" {node}")).unwrap_or_default();
-    let more = if run.nodes.len() > 1 { format!(" and {} more", run.nodes.len() - 1) } else { String::new() };
-    let subject = format!("{}{node}{more}", run.operation_name());
+    let nodes = prefixed(" ", (!run.nodes.is_empty()).then(|| abbreviate(&run.nodes, 1)));
+    let subject = format!("{}{nodes}", run.operation_name());
     let step = run.current().filter(|_| !is_ended(run));
     let current = step.and_then(|position| Some((position, run.steps.get(position)?)));
     let position = current
         .map(|(position, view)| format!(" {}/{} {}", position + 1, run.steps.len(), view.step.kind.label()));
     let state = match run.state {
-        RunState::Waiting => " awaiting confirmation",
-        RunState::Running => "",
-        RunState::Paused => " paused",
-        RunState::Failed => " failed",
-        RunState::Interrupted => " interrupted",
-        RunState::Done => " done",
-        RunState::Aborted => " aborted",
+        RunState::Waiting => " awaiting confirmation".to_owned(),
+        RunState::Running => String::new(),
+        other => format!(" {}", other.label()),
     };
     format!("{subject}{}{state}", position.unwrap_or_default())
 }
@@ -76,12 +71,8 @@ pub fn for_change(run: &RunView, context: &str, change: &RunChange) -> Option<No
         RunChange::Finished { .. } if run.kind.rules().respects_windows => Cause::Ended,
         _ => return None,
     };
-    let mut text = format!("{context}: {}", headline(run));
-    if let Some(reason) = details(run, change) {
-        text.push_str(": ");
-        text.push_str(&reason);
-    }
-    text.push_str(&format!(" (run {})", run.id));
+    let details = prefixed(": ", details(run, change));
+    let text = format!("{context}: {}{details} (run {})", headline(run), run.id);
     Some(Notice { cause, text: redact(&sanitize(&text)) })
 }
 
@@ -111,16 +102,13 @@ pub fn is_urgent(notice: &Notice, run: &RunView) -> bool {
 /// Returns the escape sequences that show a desktop notification and optionally ring the bell.
 pub fn notification_sequence(notice: &Notice, bell: bool, desktop: Desktop) -> String {
     let text = to_plain_text(&notice.text);
-    let mut out = match desktop {
+    let out = match desktop {
         Desktop::Off => String::new(),
         // ConEmu interprets text that starts with a digit as a different command.
         Desktop::Osc9 => format!("\x1b]9;pitstop: {text}\x1b\\"),
         Desktop::Osc777 => format!("\x1b]777;notify;pitstop;{}\x1b\\", text.replace(';', ",")),
     };
-    if bell {
-        out.push('\x07');
-    }
-    out
+    if bell { out + "\x07" } else { out }
 }
 
 /// Returns the escape sequence that sets the terminal title.

@@ -97,6 +97,16 @@ impl PodRow {
         matches!(self.phase, PodPhase::Succeeded | PodPhase::Failed)
     }
 
+    /// Returns `true` if the pod is neither finished nor terminating.
+    pub fn is_active(&self) -> bool {
+        !self.is_finished() && self.deleting.is_none()
+    }
+
+    /// Returns the kind of the pod's controller, or an empty string if it has none.
+    pub fn owner_kind(&self) -> &str {
+        self.owner.as_ref().map_or("", |owner| &owner.kind)
+    }
+
     /// Returns the scheduler's message if the pod is unschedulable.
     pub fn unschedulable_reason(&self) -> Option<&str> {
         self.waiting.as_deref().filter(|reason| self.node.is_none() && reason.starts_with("Unschedulable"))

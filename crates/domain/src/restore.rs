@@ -50,19 +50,23 @@ pub struct Peer {
     pub is_lost: bool,
 }
 
-/// The voting members, split into those to restore and those that rejoin afterwards.
-struct Members<'a> {
-    /// The members to restore. If all members are lost, this contains all of them.
-    restored: Vec<&'a Peer>,
-    lost: Vec<&'a Peer>,
+/// Splits the voting members into those to restore and those that rejoin afterwards. If all members are lost, all
+/// are restored.
+fn partition_members(peers: &[Peer]) -> (Vec<&Peer>, Vec<&Peer>) {
+    let usable = peers.iter().filter(|peer| !peer.learner && !peer.name.is_empty() && peer.url.is_some());
+    let (lost, restored): (Vec<_>, Vec<_>) = usable.partition(|peer| peer.is_lost);
+    if restored.is_empty() { (lost, restored) } else { (restored, lost) }
 }
 
-impl<'a> Members<'a> {
-    fn partition(peers: &'a [Peer]) -> Self {
-        let usable = peers.iter().filter(|peer| !peer.learner && !peer.name.is_empty() && peer.url.is_some());
-        let (lost, restored): (Vec<_>, Vec<_>) = usable.partition(|peer| peer.is_lost);
-        if restored.is_empty() { Self { restored: lost, lost: restored } } else { Self { restored, lost } }
-    }
+/// The inputs that the steps of a restore share.
+struct Restore<'a> {
+    source: &'a RestoreSource,
+    /// The members to restore.
+    peers: &'a [&'a Peer],
+    location: Option<&'a EtcdLocation>,
+    distribution: Distribution,
+    /// The data directory, quoted for a shell.
+    dir: &'a str,
 }
 
 /// One titled section of the restore instructions.
@@ -92,30 +96,30 @@ pub fn restore_guide(
     peers: &[Peer],
     location: Option<&EtcdLocation>,
 ) -> RestoreGuide {
-    let Members { restored: usable, lost } = Members::partition(peers);
+    let (usable, lost) = partition_members(peers);
     let mut notes = restore_notes(source, peers, &usable, &lost);
     let distribution = location.map_or(Distribution::Kubeadm, |location| location.distribution);
     if location.is_none() {
-        notes.push(
-            "could not detect how etcd was installed; verify that these kubeadm default paths match yours"
-                .into(),
-        );
+        let note =
+            "could not detect how etcd was installed; verify that these kubeadm default paths match yours";
+        notes.push(note.into());
     }
     let dir = &quote(location.map_or("/var/lib/etcd", |location| &location.data_dir));
+    let restore = Restore { source, peers: &usable, location, distribution, dir };
     let mut steps = vec![prepare_step(source, &usable)];
     steps.extend(match distribution {
         Distribution::K3s => rancher_steps("k3s", source, &usable, dir),
         Distribution::Rke2 => rancher_steps("rke2", source, &usable, dir),
         Distribution::OpenShift => openshift_steps(source, &usable),
         Distribution::Kops => kops_steps(),
-        Distribution::Kubeadm => member_steps(source, &usable, dir, &STATIC_POD, location),
+        Distribution::Kubeadm => member_steps(&restore, &STATIC_POD),
         Distribution::External | Distribution::Service | Distribution::K0s => {
-            member_steps(source, &usable, dir, &SYSTEMD_UNIT, location)
+            member_steps(&restore, &SYSTEMD_UNIT)
         }
     });
     steps.push(restart_clients_step(&usable, distribution));
     if let (Some(first), false) = (usable.first(), lost.is_empty()) {
-        steps.push(rejoin_step(first, &lost, distribution, dir, location));
+        steps.push(rejoin_step(&restore, first, &lost));
     }
     RestoreGuide { notes, parts: steps }
 }
@@ -155,13 +159,8 @@ fn restart_clients_step(peers: &[&Peer], distribution: Distribution) -> RestoreS
     restore_step("restart API clients after etcd is healthy", lines)
 }
 
-fn rejoin_step(
-    first: &Peer,
-    lost: &[&Peer],
-    distribution: Distribution,
-    dir: &str,
-    location: Option<&EtcdLocation>,
-) -> RestoreStep {
+fn rejoin_step(restore: &Restore<'_>, first: &Peer, lost: &[&Peer]) -> RestoreStep {
+    let Restore { location, distribution, dir, .. } = *restore;
     let mut lines = vec![
         "# rejoin one machine at a time; two members started with old data can form a quorum of the old cluster"
             .to_owned(),
@@ -240,10 +239,8 @@ fn restore_notes(source: &RestoreSource, peers: &[Peer], usable: &[&Peer], lost:
     if usable.is_empty() {
         notes.push("the snapshot has no member list; fill in the names and peer URLs manually".into());
     } else if usable.len() + lost.len() < peers.len() {
-        notes.push(format!(
-            "skipped {} (learner or never started)",
-            pluralize(peers.len() - usable.len() - lost.len(), "member")
-        ));
+        let skipped = pluralize(peers.len() - usable.len() - lost.len(), "member");
+        notes.push(format!("skipped {skipped} (learner or never started)"));
     }
     notes
 }
@@ -290,6 +287,8 @@ const STATIC_POD: EtcdService = EtcdService {
 const SYSTEMD_UNIT: EtcdService =
     EtcdService { stop: "sudo systemctl stop etcd", start: "sudo systemctl start etcd", bin_dir: "" };
 
+const START_API_SERVER: &str = "sudo sh -c \"test ! -e /etc/kubernetes/stopped/kube-apiserver.yaml || mv /etc/kubernetes/stopped/kube-apiserver.yaml /etc/kubernetes/manifests/\"";
+
 fn restore_commands(source: &RestoreSource, peers: &[&Peer], dir: &str, bin_dir: &str) -> Vec<String> {
     let cluster: Vec<String> =
         peers.iter().filter_map(|peer| Some(format!("{}={}", peer.name, peer.url.as_ref()?))).collect();
@@ -316,21 +315,14 @@ fn restore_commands(source: &RestoreSource, peers: &[&Peer], dir: &str, bin_dir:
     };
     let mut commands: Vec<String> = peers.iter().map(|peer| ssh_script(host(peer), &restore(peer))).collect();
     if bump.is_empty() {
-        commands.insert(
-            0,
-            "# with etcdutl 3.5.10 or later, add --bump-revision 1000000000 --mark-compacted".to_owned(),
-        );
+        let note = "# with etcdutl 3.5.10 or later, add --bump-revision 1000000000 --mark-compacted";
+        commands.insert(0, note.to_owned());
     }
     commands
 }
 
-fn member_steps(
-    source: &RestoreSource,
-    peers: &[&Peer],
-    dir: &str,
-    service: &EtcdService,
-    location: Option<&EtcdLocation>,
-) -> Vec<RestoreStep> {
+fn member_steps(restore: &Restore<'_>, service: &EtcdService) -> Vec<RestoreStep> {
+    let Restore { source, peers, location, dir, .. } = *restore;
     let on_each_host = |command: &dyn Fn(&Peer) -> String| -> Vec<String> {
         peers.iter().map(|peer| ssh_script(host(peer), &command(peer))).collect()
     };
@@ -353,6 +345,14 @@ fn member_steps(
     };
     let backup_command =
         format!("sudo mkdir -m 700 {dir}/before-{0} && sudo mv {dir}/member {dir}/before-{0}/", source.stamp);
+    let start = on_each_host(&|_| service.start.to_owned());
+    let health_checks = peers.iter().map(|peer| {
+        let client = etcdctl_command(peer, location, bin_dir);
+        format!(
+            "until {}; do sleep 2; done",
+            ssh_script(host(peer), &format!("sudo {client} endpoint health"))
+        )
+    });
     vec![
         restore_step(title, tool_checks.into_iter().chain([fallback])),
         restore_step("stop the API servers and all members", on_each_host(&|_| service.stop.to_owned())),
@@ -361,27 +361,8 @@ fn member_steps(
             "restore on every member, with the same cluster and token",
             restore_commands(source, peers, dir, bin_dir),
         ),
-        restore_step(
-            "start all members and check their health",
-            [
-                on_each_host(&|_| service.start.to_owned()),
-                peers
-                    .iter()
-                    .map(|peer| {
-                        let client = etcdctl_command(peer, location, bin_dir);
-                        let health = ssh_script(host(peer), &format!("sudo {client} endpoint health"));
-                        format!("until {health}; do sleep 2; done")
-                    })
-                    .collect(),
-            ]
-            .concat(),
-        ),
-        restore_step(
-            "start the API servers",
-            on_each_host(&|_| {
-                "sudo sh -c \"test ! -e /etc/kubernetes/stopped/kube-apiserver.yaml || mv /etc/kubernetes/stopped/kube-apiserver.yaml /etc/kubernetes/manifests/\"".to_owned()
-            }),
-        ),
+        restore_step("start all members and check their health", start.into_iter().chain(health_checks)),
+        restore_step("start the API servers", on_each_host(&|_| START_API_SERVER.to_owned())),
     ]
 }
 
@@ -402,27 +383,17 @@ fn rancher_steps(name: &str, source: &RestoreSource, peers: &[&Peer], dir: &str)
     let server = if name == "k3s" { "k3s" } else { "rke2-server" };
     let hosts: Vec<&str> = peers.iter().map(|peer| host(peer)).collect();
     let first = hosts.first().copied().unwrap_or("FIRST-SERVER");
-    let stop: Vec<String> =
-        hosts.iter().map(|host| ssh_script(host, &format!("sudo systemctl stop {server}"))).collect();
+    let stop = hosts.iter().map(|host| ssh_script(host, &format!("sudo systemctl stop {server}")));
+    let start = |host: &str| ssh_script(host, &format!("sudo systemctl start {server}"));
     let old = format!("{dir}/before-{}", source.stamp);
     let reset =
         cmd!("sudo {} server --cluster-reset --cluster-reset-restore-path=/var/tmp/{}", name, source.name);
-    let others = hosts.iter().skip(1).flat_map(|host| {
-        [
-            ssh_script(host, &format!("sudo mkdir -m 700 {old} && sudo mv {dir}/member {dir}/name {old}/")),
-            ssh_script(host, &format!("sudo systemctl start {server}")),
-        ]
-    });
+    let set_aside = format!("sudo mkdir -m 700 {old} && sudo mv {dir}/member {dir}/name {old}/");
+    let others = hosts.iter().skip(1).flat_map(|host| [ssh_script(host, &set_aside), start(host)]);
+    let restore = [ssh_script(first, &reset), start(first), cmd!("kubectl get nodes  # until it answers")];
     vec![
         restore_step("stop all servers", stop),
-        restore_step(
-            "restore on one server",
-            [
-                ssh_script(first, &reset),
-                ssh_script(first, &format!("sudo systemctl start {server}")),
-                cmd!("kubectl get nodes  # until it answers"),
-            ],
-        ),
+        restore_step("restore on one server", restore),
         restore_step("rejoin the other servers, one at a time", others),
     ]
 }

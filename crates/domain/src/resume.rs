@@ -69,8 +69,8 @@ fn step_action(view: &RunView, steps: &[&StepView], step: &StepView, request_sen
     if is_needed { OnResume::Recheck } else { OnResume::Keep }
 }
 
-/// Whether the upgrade of its node was begun and has not failed: kubeadm goes on in a unit of the host while nobody is there, so
-/// that the run goes on from there, whatever the node looks like meanwhile. A reboot that is still to come needs all looks anew.
+/// Returns whether the node's upgrade has started and not failed. kubeadm keeps running in a systemd unit on the host,
+/// so the run resumes at that step regardless of the node's state. If a reboot is still pending, all checks run again.
 ///
 /// A patch command that may still be running counts as an upgrade too: a preflight would fail on the run's own package manager.
 pub fn is_upgrading(view: &RunView) -> bool {

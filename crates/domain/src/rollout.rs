@@ -90,12 +90,9 @@ impl WorkloadTemplates {
         }
         let ready = pods.iter().filter(|(template, pod)| *template == new && is_healthy(pod)).count();
         let message = format!("is rolling out: {ready} of {total} updated and Ready");
-        let is_due = match &self.last_report {
-            None => true,
-            Some((last_message, reported_at)) => {
-                *last_message != message && at.since(*reported_at) >= REPORT_INTERVAL
-            }
-        };
+        let is_due = self.last_report.as_ref().is_none_or(|(last_message, reported_at)| {
+            *last_message != message && at.since(*reported_at) >= REPORT_INTERVAL
+        });
         if !is_due {
             return None;
         }
@@ -105,15 +102,13 @@ impl WorkloadTemplates {
 
     /// Appends new templates, ordered by the creation time of their first pod.
     fn record_templates(&mut self, pods: &[(&str, &PodRow)]) {
-        let present: BTreeSet<&str> = pods.iter().map(|(template, _)| *template).collect();
-        let mut new: Vec<(Option<Stamp>, &str)> = present
-            .iter()
-            .filter(|template| !self.templates.iter().any(|known| known == *template))
-            .map(|template| {
-                let matching = pods.iter().filter(|(pod_template, _)| pod_template == template);
-                (matching.filter_map(|(_, pod)| pod.created).min(), *template)
-            })
-            .collect();
+        let mut present: BTreeSet<&str> = pods.iter().map(|(template, _)| *template).collect();
+        present.retain(|template| !self.templates.iter().any(|known| known == template));
+        let first_created = |template: &str| {
+            pods.iter().filter(|(other, _)| *other == template).filter_map(|(_, pod)| pod.created).min()
+        };
+        let mut new: Vec<_> =
+            present.into_iter().map(|template| (first_created(template), template)).collect();
         new.sort_unstable();
         self.templates.extend(new.into_iter().map(|(_, template)| template.to_owned()));
     }

@@ -98,11 +98,7 @@ pub fn redact(text: &str) -> String {
 }
 
 fn is_separator(ch: char) -> bool {
-    ch.is_whitespace()
-        || matches!(
-            ch,
-            '"' | '\'' | '`' | ',' | ';' | '(' | ')' | '[' | ']' | '{' | '}' | '<' | '>' | '|' | '&'
-        )
+    ch.is_whitespace() || "\"'`,;()[]{}<>|&".contains(ch)
 }
 
 fn redact_token(token: &str, state: ScanState, out: &mut String) -> ScanState {
@@ -192,13 +188,8 @@ fn matches_secret_pattern(part: &str) -> bool {
 /// Returns whether `part` has the form of a kubeadm bootstrap token, such as `abcdef.0123456789abcdef`.
 fn is_bootstrap_token(part: &str) -> bool {
     let is_plain = |text: &str| text.chars().all(|ch| ch.is_ascii_lowercase() || ch.is_ascii_digit());
-    part.split_once('.').is_some_and(|(id, secret)| {
-        id.len() == 6
-            && secret.len() == 16
-            && is_plain(id)
-            && is_plain(secret)
-            && part.contains(char::is_numeric)
-    })
+    let Some((id, secret)) = part.split_once('.') else { return false };
+    id.len() == 6 && secret.len() == 16 && is_plain(id) && is_plain(secret) && part.contains(char::is_numeric)
 }
 
 /// Returns whether `part` is at least 32 characters of standard or URL-safe base64 with at least three each of

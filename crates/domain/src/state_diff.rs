@@ -148,11 +148,8 @@ pub fn compare(
 /// Compares the original value of a temporary change with the current one. `now` is `None` if the object could not be
 /// read.
 pub fn compare_reverted(change: &TemporaryChange, now: Option<&ObjectReading>) -> StateDiff {
-    StateDiff::new(
-        change.title(),
-        change.describe_original(),
-        now.map_or_else(|| UNKNOWN.to_owned(), ObjectReading::describe),
-    )
+    let now = now.map_or_else(|| UNKNOWN.to_owned(), ObjectReading::describe);
+    StateDiff::new(change.title(), change.describe_original(), now)
 }
 
 #[cfg(test)]

@@ -13,18 +13,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const LEAF_CAPACITY: usize = 256;
 
 /// Identifies a table's set of keys. Tables with the same ID have the same keys.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct KeySetId(u64);
 
 impl KeySetId {
     fn new() -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         Self(NEXT.fetch_add(1, Ordering::Relaxed))
-    }
-
-    /// Returns whether both IDs are equal.
-    pub fn is_same(self, b: Self) -> bool {
-        self.0 == b.0
     }
 }
 
@@ -212,19 +207,12 @@ impl<'de, R: Row + Deserialize<'de>> Deserialize<'de> for Table<R> {
             }
 
             fn visit_seq<A: SeqAccess<'de>>(self, mut rows: A) -> Result<Self::Value, A::Error> {
-                let mut all: Vec<R> = Vec::new();
-                while let Some(row) = rows.next_element()? {
-                    all.push(row);
-                }
-                Ok(all.into_iter().collect())
+                std::iter::from_fn(|| rows.next_element::<R>().transpose()).collect()
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut rows: A) -> Result<Self::Value, A::Error> {
-                let mut all: Vec<R> = Vec::new();
-                while let Some((_, row)) = rows.next_entry::<IgnoredAny, R>()? {
-                    all.push(row);
-                }
-                Ok(all.into_iter().collect())
+                let entries = std::iter::from_fn(|| rows.next_entry::<IgnoredAny, R>().transpose());
+                entries.map(|entry| entry.map(|(_, row)| row)).collect()
             }
         }
 

@@ -1,5 +1,7 @@
 //! String helpers for sanitizing untrusted text, glob matching, sorting and formatting.
 
+use std::fmt::Display;
+
 /// Removes characters that could control a terminal or forge a log line.
 ///
 /// This covers control characters (C0, DEL, C1), line and paragraph separators and bidirectional overrides. Tabs and
@@ -20,11 +22,8 @@ pub fn sanitize(raw: &str) -> String {
             continue;
         }
         match ch {
-            '\t' | '\n' | '\r' => {
-                if !out.ends_with(' ') {
-                    out.push(' ');
-                }
-            }
+            '\t' | '\n' | '\r' if out.ends_with(' ') => {}
+            '\t' | '\n' | '\r' => out.push(' '),
             ch if is_unprintable(ch) => {}
             ch => out.push(ch),
         }
@@ -45,23 +44,13 @@ pub fn matches_glob(pattern: &str, text: &str) -> bool {
     let (mut p, mut t, mut star, mut backtrack) = (0, 0, None, 0);
     while t < text.len() {
         match pattern.get(p) {
-            Some('*') => {
-                star = Some(p);
-                backtrack = t;
-                p += 1;
+            Some('*') => (star, backtrack, p) = (Some(p), t, p + 1),
+            Some(&c) if c == '?' || c == text[t] => (p, t) = (p + 1, t + 1),
+            _ => {
+                let Some(star_index) = star else { return false };
+                backtrack += 1;
+                (p, t) = (star_index + 1, backtrack);
             }
-            Some(&c) if c == '?' || c == text[t] => {
-                p += 1;
-                t += 1;
-            }
-            _ => match star {
-                Some(star_index) => {
-                    p = star_index + 1;
-                    backtrack += 1;
-                    t = backtrack;
-                }
-                None => return false,
-            },
         }
     }
     pattern[p..].iter().all(|c| *c == '*')
@@ -107,6 +96,23 @@ pub fn format_bytes(count: u64) -> String {
         unit += 1;
     }
     if unit == 0 { format!("{count} B") } else { format!("{scaled}.{} {}", rest * 10 / 1024, UNITS[unit]) }
+}
+
+/// Formats `items` with `separator` between them.
+pub fn join(items: impl IntoIterator<Item: Display>, separator: &str) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(separator)
+}
+
+/// Lists the first `limit` items and counts the rest, such as `a, b and 3 more`.
+pub fn abbreviate(items: impl IntoIterator<Item: Display>, limit: usize) -> String {
+    let mut items = items.into_iter();
+    let (listed, more) = (join(items.by_ref().take(limit), ", "), items.count());
+    if more == 0 { listed } else { format!("{listed} and {more} more") }
+}
+
+/// Formats an optional clause: `prefix` followed by `value`, or an empty string if there is no value.
+pub fn prefixed(prefix: &str, value: Option<impl Display>) -> String {
+    value.map_or_else(String::new, |value| format!("{prefix}{value}"))
 }
 
 /// Formats a number with its noun, such as `1 pod` or `2 pods`.

@@ -65,10 +65,7 @@ pub fn unknown_node(input: &NodeName, nodes: &Table<NodeRow>) -> Failure {
     } else {
         did_you_mean(name, nodes.values().map(|row| row.name.as_str()))
     };
-    match hint {
-        Some(hint) => failure.with_hint(hint),
-        None => failure,
-    }
+    Failure { hint, ..failure }
 }
 
 #[cfg(test)]

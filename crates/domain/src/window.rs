@@ -150,10 +150,8 @@ impl Window {
         let distance = moment.timestamp().duration_since(now).abs();
         let is_near = distance < jiff::SignedDuration::from_hours(20);
         let time = moment.strftime(if is_near { "%H:%M" } else { "%a %H:%M" });
-        ClockMoment {
-            at: Stamp(moment.timestamp().as_millisecond()),
-            clock: format!("{time} {}", self.zone_name),
-        }
+        let clock = format!("{time} {}", self.zone_name);
+        ClockMoment { at: Stamp(moment.timestamp().as_millisecond()), clock }
     }
 }
 

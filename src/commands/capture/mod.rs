@@ -37,22 +37,15 @@ pub async fn capture(
         print_notice(&format!("could not capture {}: {}", unknown.what, unknown.why));
     }
     let Some(path) = args.to.as_ref().filter(|path| path.as_os_str() != "-") else {
-        for text in packer.lines() {
-            print_line(&text)?;
-        }
+        packer.lines().try_for_each(|text| print_line(&text))?;
         return Ok(Exit::Done);
     };
     write_file(&packer, path).map_err(|error| {
         Failure::new(FailureKind::Local, format!("could not write {}: {error}", path.display()))
             .with_hint("specify another file with --to")
     })?;
-    let (nodes, pods) = (packer.node_count(), packer.pod_count());
-    print_line(&format!(
-        "saved {} and {} to {}",
-        pluralize(nodes, "node"),
-        pluralize(pods, "pod"),
-        path.display()
-    ))?;
+    let (nodes, pods) = (pluralize(packer.node_count(), "node"), pluralize(packer.pod_count(), "pod"));
+    print_line(&format!("saved {nodes} and {pods} to {}", path.display()))?;
     print_line(&format!("  {}", crate::cmd!("pitstop demo --scenario {}", path.display())))?;
     Ok(Exit::Done)
 }
@@ -63,18 +56,11 @@ pub async fn read_cluster(
     anonymous: bool,
     state_dir: Option<&Path>,
 ) -> Result<Packer, Failure> {
-    let captured_at = clock::rfc3339(clock::now());
+    let taken = clock::rfc3339(clock::now());
     let context = if anonymous { String::new() } else { cluster.context().to_owned() };
     let version = cluster.version().await?;
-    let mut packer = Packer::new(Header {
-        format: FORMAT_VERSION,
-        taken: captured_at,
-        context,
-        version,
-        anonymous,
-        unknown: Vec::new(),
-        lines: 0,
-    });
+    let header = Header { format: FORMAT_VERSION, taken, context, version, anonymous, ..Header::default() };
+    let mut packer = Packer::new(header);
     list_into(cluster, &POD_SOURCE, &mut packer).await?;
     for source in SOURCES.iter().chain([&EVENT_SOURCE]) {
         let Err(failure) = list_into(cluster, source, &mut packer).await else { continue };

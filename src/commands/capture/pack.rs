@@ -28,9 +28,7 @@ pub struct Packer {
 
 /// A position to roll back to if a list has to be restarted.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PackerCheckpoint {
-    objects: usize,
-}
+pub(super) struct PackerCheckpoint(usize);
 
 impl Packer {
     pub(super) fn new(header: Header) -> Self {
@@ -39,14 +37,14 @@ impl Packer {
 
     /// Returns the current position for `rollback`.
     pub(super) fn checkpoint(&self) -> PackerCheckpoint {
-        PackerCheckpoint { objects: self.objects.len() }
+        PackerCheckpoint(self.objects.len())
     }
 
     /// Discards the objects added since `checkpoint`. Pods are read first, so rolling back to the start also discards
     /// them.
     pub(super) fn rollback(&mut self, checkpoint: PackerCheckpoint) {
-        self.objects.truncate(checkpoint.objects);
-        if checkpoint.objects == 0 {
+        self.objects.truncate(checkpoint.0);
+        if checkpoint.0 == 0 {
             self.pods.clear();
             self.group_indexes.clear();
             self.timings = Timings::default();
@@ -115,13 +113,9 @@ impl Packer {
     pub(super) fn finish(&mut self) {
         self.spec_indexes = HashMap::new();
         self.group_indexes = HashMap::new();
-        let owners: HashMap<WorkloadKey, WorkloadKey> = self
-            .objects
-            .iter()
-            .filter_map(|object| {
-                Some((WorkloadKey::from_object(object), controller_of(&object["metadata"])?))
-            })
-            .collect();
+        let with_owner =
+            |object: &Value| Some((WorkloadKey::from_object(object), controller_of(&object["metadata"])?));
+        let owners: HashMap<WorkloadKey, WorkloadKey> = self.objects.iter().filter_map(with_owner).collect();
         let timings = std::mem::take(&mut self.timings).into_annotations(&owners);
         for object in &mut self.objects {
             let workload = WorkloadKey::from_object(object);

@@ -5,7 +5,7 @@
 use crate::backend::kube::{node_row, pod_row};
 use crate::domain::Readiness;
 use crate::domain::comparison::{Area, Fields, Inventory};
-use crate::domain::text::sanitize;
+use crate::domain::text::{join, sanitize};
 use crate::sim::scenario::captured::Capture;
 use crate::sim::world::read::{items, name, namespace, text};
 use serde_json::Value;
@@ -49,7 +49,7 @@ pub(super) fn build_inventory(capture: &Capture) -> Inventory {
     control_plane.extend(etcd_images(capture).map(|image| ("etcd", image)));
     inventory.insert((Area::ControlPlane, "Kubernetes".to_owned()), control_plane);
     inventory.extend(summarize_nodes(capture, &version));
-    let pods = PodCounts::new(capture);
+    let pods = count_pods(capture);
     for object in &capture.objects {
         let qualified_name = if namespace(object).is_empty() {
             sanitize(name(object))
@@ -110,10 +110,7 @@ fn resource_fields(object: &Value) -> Option<(Area, Fields)> {
         "ValidatingWebhookConfiguration" | "MutatingWebhookConfiguration" => {
             let webhooks = items(object, "/webhooks").iter();
             let policies: BTreeSet<&str> = webhooks.map(|webhook| text(webhook, "/failurePolicy")).collect();
-            (
-                Area::Webhook,
-                Fields::from([("when it is away", sanitize(&Vec::from_iter(policies).join(", ")))]),
-            )
+            (Area::Webhook, Fields::from([("when it is away", sanitize(&join(policies, ", ")))]))
         }
         "PodDisruptionBudget" => {
             let pointers = [
@@ -153,7 +150,7 @@ fn workload_fields(object: &Value, pods: &PodCounts, version: &str) -> Fields {
     let mut fields = Fields::from([("images", images.join(", "))]);
     fields.extend(extract_fields(object, &[("schedule", "/spec/schedule")]));
     let is_daemon = text(object, "/kind") == "DaemonSet";
-    let (ready, total) = pods.get(object);
+    let (ready, total) = pods.get(&object_key(object)).copied().unwrap_or_default();
     if is_daemon {
         // A DaemonSet's pod count depends on the node count, so do not compare it.
         let ready = if ready == total { "all".to_owned() } else { format!("{ready} of {total}") };
@@ -168,48 +165,36 @@ fn workload_fields(object: &Value, pods: &PodCounts, version: &str) -> Fields {
 type OwnerKey = (String, String, String);
 
 /// The number of Ready and total pods per top-level owner.
-struct PodCounts {
-    counts: HashMap<OwnerKey, (usize, usize)>,
+type PodCounts = HashMap<OwnerKey, (usize, usize)>;
+
+fn object_key(object: &Value) -> OwnerKey {
+    (text(object, "/kind").to_owned(), namespace(object).to_owned(), name(object).to_owned())
 }
 
-impl PodCounts {
-    fn new(capture: &Capture) -> Self {
-        let object_key = |object: &Value| {
-            (text(object, "/kind").to_owned(), namespace(object).to_owned(), name(object).to_owned())
-        };
-        let owner_key = |namespace: &str, owner: &Value| {
-            (text(owner, "/kind").to_owned(), namespace.to_owned(), text(owner, "/name").to_owned())
-        };
-        let sets = capture.of_kind("ReplicaSet");
-        let replica_set_owners: HashMap<OwnerKey, OwnerKey> = sets
-            .filter_map(|set| {
-                Some((
-                    object_key(set),
-                    owner_key(namespace(set), items(set, "/metadata/ownerReferences").first()?),
-                ))
-            })
-            .collect();
-        let mut counts: HashMap<OwnerKey, (usize, usize)> = HashMap::new();
-        for pods in &capture.pods {
-            let Some(owner) = items(&pods.metadata, "/ownerReferences").first() else { continue };
-            let owner = owner_key(text(&pods.metadata, "/namespace"), owner);
-            let count = counts.entry(replica_set_owners.get(&owner).cloned().unwrap_or(owner)).or_default();
-            let ready = pods.each.iter().filter(|pod| {
-                let status = pod.3.as_ref().map(|unusual| &unusual.status).filter(|status| !status.is_null());
-                status.is_none_or(|status| {
-                    pod_row(&serde_json::json!({ "status": status })).is_some_and(|row| row.ready)
-                })
-            });
-            *count = (count.0 + ready.count(), count.1 + pods.each.len());
-        }
-        Self { counts }
-    }
+/// Returns the key of the first owner in `metadata`.
+fn owner_key(metadata: &Value) -> Option<OwnerKey> {
+    let owner = items(metadata, "/ownerReferences").first()?;
+    let namespace = text(metadata, "/namespace");
+    Some((text(owner, "/kind").to_owned(), namespace.to_owned(), text(owner, "/name").to_owned()))
+}
 
-    /// Returns the Ready and total pod counts of `object`.
-    fn get(&self, object: &Value) -> (usize, usize) {
-        let key = (text(object, "/kind").to_owned(), namespace(object).to_owned(), name(object).to_owned());
-        self.counts.get(&key).copied().unwrap_or_default()
+fn count_pods(capture: &Capture) -> PodCounts {
+    let sets = capture.of_kind("ReplicaSet");
+    let replica_set_owners: HashMap<OwnerKey, OwnerKey> =
+        sets.filter_map(|set| Some((object_key(set), owner_key(&set["metadata"])?))).collect();
+    let mut counts = PodCounts::new();
+    for pods in &capture.pods {
+        let Some(owner) = owner_key(&pods.metadata) else { continue };
+        let count = counts.entry(replica_set_owners.get(&owner).cloned().unwrap_or(owner)).or_default();
+        let ready = pods.each.iter().filter(|pod| {
+            let status = pod.3.as_ref().map(|unusual| &unusual.status).filter(|status| !status.is_null());
+            status.is_none_or(|status| {
+                pod_row(&serde_json::json!({ "status": status })).is_some_and(|row| row.ready)
+            })
+        });
+        *count = (count.0 + ready.count(), count.1 + pods.each.len());
     }
+    counts
 }
 
 /// Returns the comma-separated images of the etcd pods, or `None` if there are none.
@@ -258,11 +243,7 @@ fn summarize_nodes(capture: &Capture, version: &str) -> Inventory {
     }
     let format_values = |values: BTreeMap<String, usize>| match values.len() {
         1 => values.into_keys().collect(),
-        _ => values
-            .into_iter()
-            .map(|(value, count)| format!("{value} ({count})"))
-            .collect::<Vec<_>>()
-            .join(", "),
+        _ => join(values.into_iter().map(|(value, count)| format!("{value} ({count})")), ", "),
     };
     let role_entry = |(role, (count, fields)): (&str, RoleSummary)| {
         let mut summary: Fields =

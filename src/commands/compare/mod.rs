@@ -106,9 +106,8 @@ pub async fn print_comparison(
             print_json(&CompareJson { a: &a.name, b: &b.name, differences: &differences, unknown })?;
         }
         Format::Text => {
-            format_differences(&a.name, &b.name, &differences)
-                .iter()
-                .try_for_each(|text| print_line(text))?;
+            let lines = format_differences(&a.name, &b.name, &differences);
+            lines.iter().try_for_each(|text| print_line(text))?;
             for reason in &unknown {
                 print_notice(&format!("not compared: {reason}"));
             }

@@ -17,8 +17,8 @@ use super::feed::{apply, apply_heartbeats};
 use super::job::JobRow;
 use super::placement::SlotRow;
 use crate::{
-    Actor, BudgetRow, Delta, EtcdView, Failure, FailureKind, LeaseRow, Liveness, NodeName, NodeRow,
-    Observation, PodRow, Shared, Table, TableKind, Text, VolumeRow,
+    Actor, BudgetKey, BudgetRow, Delta, EtcdView, Failure, FailureKind, LeaseRow, Liveness, NodeName,
+    NodeRow, Observation, PodRow, Shared, Table, TableKind, Text, VolumeRow,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,11 +100,8 @@ impl ClusterState {
 
     /// Builds a state from nodes only. Pods and PDBs remain unknown.
     pub fn from_nodes(nodes: impl IntoIterator<Item = impl Into<Shared<NodeRow>>>) -> Self {
-        Self {
-            nodes: nodes.into_iter().collect(),
-            listed: BTreeSet::from([TableKind::Nodes]),
-            ..Self::default()
-        }
+        let listed = BTreeSet::from([TableKind::Nodes]);
+        Self { nodes: nodes.into_iter().collect(), listed, ..Self::default() }
     }
 
     /// Applies an observation from a watch and returns whether the state changed.
@@ -195,21 +192,14 @@ impl ClusterState {
         match delta {
             Delta::Reset(rows) => {
                 let fresh: BTreeSet<_> = rows.iter().map(|row| row.key.clone()).collect();
-                let removed: Vec<_> =
-                    self.budgets.keys().filter(|key| !fresh.contains(*key)).cloned().collect();
-                for key in removed {
-                    self.budgets.remove(&key);
-                    self.pods.remove_budget(&key);
-                }
+                let previous = self.budgets.clone();
+                previous.keys().filter(|key| !fresh.contains(*key)).for_each(|key| self.remove_budget(key));
                 for row in rows {
                     self.upsert_budget(row);
                 }
             }
             Delta::Upsert(row) => self.upsert_budget(row),
-            Delta::Remove(row) => {
-                self.budgets.remove(&row.key);
-                self.pods.remove_budget(&row.key);
-            }
+            Delta::Remove(row) => self.remove_budget(&row.key),
         }
         self.mark_listed(TableKind::Budgets);
     }
@@ -217,6 +207,11 @@ impl ClusterState {
     /// Replaces all PDBs.
     pub fn set_budgets(&mut self, rows: Vec<BudgetRow>) {
         self.apply_budget_delta(Delta::Reset(rows));
+    }
+
+    fn remove_budget(&mut self, key: &BudgetKey) {
+        self.budgets.remove(key);
+        self.pods.remove_budget(key);
     }
 
     fn upsert_budget(&mut self, row: BudgetRow) {

@@ -22,7 +22,7 @@ impl ClusterState {
         let rows: Vec<&NodeRow> = self.nodes.values().collect();
         let mut cache = self.order.0.lock().unwrap_or_else(PoisonError::into_inner);
         let key_set = self.nodes.key_set_id();
-        if !cache.0.is_same(key_set) {
+        if cache.0 != key_set {
             let mut indexes: Vec<usize> = (0..rows.len()).collect();
             indexes.sort_by(|a, b| natural_cmp(&rows[*a].name.0, &rows[*b].name.0));
             *cache = (key_set, indexes.into());

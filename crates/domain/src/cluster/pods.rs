@@ -93,7 +93,7 @@ impl Pods {
     /// Returns the pods in `namespace`, sorted by name.
     pub fn in_namespace<'p>(&'p self, namespace: &Text) -> impl Iterator<Item = &'p IndexedPod> + use<'p> {
         let namespace = namespace.clone();
-        let first = PodKey { namespace: namespace.clone(), name: Text::new(), uid: Text::new() };
+        let first = PodKey { namespace: namespace.clone(), ..PodKey::default() };
         self.rows.starting_at(&first).take_while(move |pod| pod.key.namespace == namespace)
     }
 
@@ -101,7 +101,7 @@ impl Pods {
     pub fn namespaces(&self) -> Vec<Text> {
         let mut namespaces: Vec<Text> = Vec::new();
         let max_name = Text::from("\u{10ffff}");
-        let mut from = PodKey { namespace: Text::new(), name: Text::new(), uid: Text::new() };
+        let mut from = PodKey::default();
         while let Some(pod) = self.rows.starting_at(&from).next() {
             namespaces.push(pod.key.namespace.clone());
             // Skip to the next namespace, since no pod name sorts after this one.
@@ -172,16 +172,12 @@ impl Pods {
                 self.loads.insert(NodeLoad { node: node.clone(), load });
             }
         }
-        let is_unready = |pod: &PodRow| !pod.ready && pod.deleting.is_none() && !pod.is_finished();
-        let tables: [(&mut Table<PodRow>, bool); 2] = [
-            (
-                &mut self.cross_namespace_anti_affinity,
-                new.is_some_and(|new| has_cross_namespace_anti_affinity(new)),
-            ),
-            (&mut self.unready, new.is_some_and(|new| is_unready(new))),
-        ];
-        for (table, is_member) in tables {
-            match new.filter(|_| is_member) {
+        let unready = new.filter(|pod| !pod.ready && pod.is_active());
+        let repelling = new.filter(|pod| has_cross_namespace_anti_affinity(pod));
+        for (table, member) in
+            [(&mut self.cross_namespace_anti_affinity, repelling), (&mut self.unready, unready)]
+        {
+            match member {
                 Some(new) => drop(table.insert(new.clone())),
                 None => drop(old.and_then(|old| table.remove(&old.key))),
             }

@@ -17,11 +17,8 @@ pub fn infer_control_plane_roles<'p>(
     addresses: &[String],
     pods: impl IntoIterator<Item = &'p PodRow>,
 ) {
-    let hosts: BTreeSet<&NodeName> = pods
-        .into_iter()
-        .filter(|pod| is_control_plane_pod(pod))
-        .filter_map(|pod| pod.node.as_ref())
-        .collect();
+    let pods = pods.into_iter().filter(|pod| is_control_plane_pod(pod));
+    let hosts: BTreeSet<&NodeName> = pods.filter_map(|pod| pod.node.as_ref()).collect();
     for row in rows.iter_mut().filter(|row| hosts.contains(&row.name) || serves_api(row, addresses)) {
         row.roles.push(ROLE.to_owned());
     }

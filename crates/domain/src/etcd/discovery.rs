@@ -4,10 +4,12 @@ mod files;
 
 pub use files::control_plane_paths;
 
+use crate::command::quote;
 use crate::etcd::DEFAULT_QUOTA;
 use crate::{NodeName, NodeRow, PodKey};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::str::Split;
 
 /// The fields of a control-plane pod that discovery needs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -102,13 +104,11 @@ pub fn expand_etcdctl(text: &str, client: Option<&str>) -> String {
 impl EtcdLocation {
     /// Returns the `etcdctl` invocation, with endpoint and TLS flags, to run on `host`.
     pub fn etcdctl_command(&self, host: &str) -> String {
-        let mut command = format!("env ETCDCTL_API=3 etcdctl --endpoints=https://127.0.0.1:{}", self.port);
-        for (flag, path) in
-            ["--cacert", "--cert", "--key"].into_iter().zip(&self.certs).filter(|(_, path)| !path.is_empty())
-        {
-            command.push_str(&format!(" {flag}={}", crate::command::quote(path.replace("{node}", host))));
-        }
-        command
+        let certs =
+            ["--cacert", "--cert", "--key"].into_iter().zip(&self.certs).filter(|(_, path)| !path.is_empty());
+        let flags: String =
+            certs.map(|(flag, path)| format!(" {flag}={}", quote(path.replace("{node}", host)))).collect();
+        format!("env ETCDCTL_API=3 etcdctl --endpoints=https://127.0.0.1:{}{flags}", self.port)
     }
 
     /// Returns a command that runs `etcdctl` from any machine on the first member host that is up.
@@ -162,10 +162,8 @@ pub fn discover(nodes: &[NodeRow], pods: &[ControlPod]) -> Discovery {
     if !main.is_empty() {
         return Discovery::Found(kops_location(&main, &pods_labeled("k8s-app", "etcd-manager-events")));
     }
-    let openshift = pods.iter().filter(|pod| {
-        pod.namespace == "openshift-etcd" && pod.labels.get("app").is_some_and(|app| app == "etcd")
-    });
-    let openshift: Vec<&ControlPod> = openshift.collect();
+    let mut openshift = pods_labeled("app", "etcd");
+    openshift.retain(|pod| pod.namespace == "openshift-etcd");
     if !openshift.is_empty() {
         return Discovery::Found(location_from_pods(Distribution::OpenShift, &openshift));
     }
@@ -178,17 +176,19 @@ pub fn discover(nodes: &[NodeRow], pods: &[ControlPod]) -> Discovery {
     discover_from_nodes(nodes).unwrap_or_else(|| discover_from_api_servers(nodes, pods))
 }
 
-fn not_available(reason: &str, hint: &str, is_other_store: bool) -> Discovery {
-    Discovery::NotAvailable { reason: reason.into(), hint: hint.into(), is_other_store }
-}
-
 /// Recognizes distributions that run etcd, or another datastore, outside of pods.
 fn discover_from_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
     let any = |predicate: &dyn Fn(&NodeRow) -> bool| nodes.iter().any(predicate);
     let has_version = |marker: &str| any(&|row| row.version.contains(marker));
     let has_label = |key: &str| any(&|row| row.labels.contains_key(key));
-    let inaccessible = |reason, hint| Some(not_available(reason, hint, false));
-    let other_store = |reason, hint| Some(not_available(reason, hint, true));
+    let not_available = |reason: &str, hint: &str, is_other_store| {
+        Some(Discovery::NotAvailable { reason: reason.into(), hint: hint.into(), is_other_store })
+    };
+    let inaccessible = |reason: &str, hint: &str| not_available(reason, hint, false);
+    let other_store = |reason: &str, hint: &str| not_available(reason, hint, true);
+    let found = |distribution, nodes| {
+        Some(Discovery::Found(EtcdLocation { nodes, ..default_location(distribution) }))
+    };
     let hosts = |predicate: &dyn Fn(&NodeRow) -> bool| -> Vec<NodeName> {
         nodes.iter().filter(|row| predicate(row)).map(|row| row.name.clone()).collect()
     };
@@ -207,15 +207,11 @@ fn discover_from_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
         let (distribution, name) =
             if has_version("+k3s") { (Distribution::K3s, "k3s") } else { (Distribution::Rke2, "RKE2") };
         if with_etcd.is_empty() {
-            return other_store(
-                &format!("no node runs etcd; this {name} cluster uses SQLite or another database"),
-                &format!(
-                    "back up /var/lib/rancher/{}/server/db or the external database",
-                    name.to_lowercase()
-                ),
-            );
+            let reason = format!("no node runs etcd; this {name} cluster uses SQLite or another database");
+            let dir = format!("/var/lib/rancher/{}/server/db", name.to_lowercase());
+            return other_store(&reason, &format!("back up {dir} or the external database"));
         }
-        return Some(Discovery::Found(EtcdLocation { nodes: with_etcd, ..default_location(distribution) }));
+        return found(distribution, with_etcd);
     }
     if has_version("+k0s") {
         let controllers = hosts(&NodeRow::is_control_plane);
@@ -226,36 +222,25 @@ fn discover_from_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
                  k0s backup",
             );
         }
-        return Some(Discovery::Found(EtcdLocation {
-            nodes: controllers,
-            ..default_location(Distribution::K0s)
-        }));
+        return found(Distribution::K0s, controllers);
     }
     let managed = [("-eks-", "EKS"), ("-gke.", "GKE")].into_iter().find(|(marker, _)| has_version(marker));
     let managed =
         managed.map(|(_, name)| name).or(has_label("kubernetes.azure.com/cluster").then_some("AKS"));
     if let Some(name) = managed.filter(|_| !any(&NodeRow::is_control_plane)) {
-        return inaccessible(
-            &format!("{name} manages the control plane, including etcd"),
-            "the provider is responsible for etcd",
-        );
+        let reason = format!("{name} manages the control plane, including etcd");
+        return inaccessible(&reason, "the provider is responsible for etcd");
     }
-    (!nodes.is_empty() && !any(&|row| row.hosts_control_plane_or_etcd())).then(|| Discovery::NotAvailable {
-        reason: "no control-plane nodes found; the control plane is managed or runs outside the cluster"
-            .into(),
-        hint: "if the members are reachable, list them in etcd.endpoints".into(),
-        is_other_store: false,
-    })
+    let reason = "no control-plane nodes found; the control plane is managed or runs outside the cluster";
+    inaccessible(reason, "if the members are reachable, list them in etcd.endpoints")
+        .filter(|_| !nodes.is_empty() && !any(&NodeRow::hosts_control_plane_or_etcd))
 }
 
 /// Locates a host-level or external etcd from the flags of API server pods.
 fn discover_from_api_servers(nodes: &[NodeRow], pods: &[ControlPod]) -> Discovery {
-    let is_server = |pod: &&ControlPod| {
-        pod.labels.values().any(|label| label == "kube-apiserver")
-            && flag_value(&pod.args, "--etcd-servers").is_some()
-    };
-    let Some(server) = pods.iter().find(is_server) else { return Discovery::Unknown };
-    let urls = flag_value(&server.args, "--etcd-servers").unwrap_or_default();
+    let mut servers = pods.iter().filter(|pod| pod.labels.values().any(|label| label == "kube-apiserver"));
+    let server = servers.find_map(|pod| Some((pod, flag_value(&pod.args, "--etcd-servers")?)));
+    let Some((server, urls)) = server else { return Discovery::Unknown };
     let cert = |name: &str| flag_value(&server.args, name).unwrap_or_default().to_owned();
     let certs = [cert("--etcd-cafile"), cert("--etcd-certfile"), cert("--etcd-keyfile")];
     let mut location = location_from_urls(nodes, urls.split(','), &certs);
@@ -270,11 +255,7 @@ fn discover_from_api_servers(nodes: &[NodeRow], pods: &[ControlPod]) -> Discover
 }
 
 /// Locates a cluster from an API server's etcd URLs, which may point to nodes, to loopback or to external hosts.
-fn location_from_urls<'a>(
-    nodes: &[NodeRow],
-    urls: impl Iterator<Item = &'a str>,
-    certs: &[String; 3],
-) -> EtcdLocation {
+fn location_from_urls(nodes: &[NodeRow], urls: Split<'_, char>, certs: &[String; 3]) -> EtcdLocation {
     let authority =
         |url: &str| url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/').to_owned();
     let authorities: Vec<String> = urls.map(|url| authority(url.trim())).collect();
@@ -343,9 +324,9 @@ fn with_member_pods(mut location: EtcdLocation, pods: &[&ControlPod]) -> EtcdLoc
     for pod in pods {
         let Some(node) = pod.node.clone() else { continue };
         let key = PodKey {
-            namespace: pod.namespace.clone().into(),
-            name: pod.name.clone().into(),
-            uid: pod.uid.clone().into(),
+            namespace: (&*pod.namespace).into(),
+            name: (&*pod.name).into(),
+            uid: (&*pod.uid).into(),
         };
         location.pods.insert(node, key);
     }

@@ -26,12 +26,9 @@ impl KeyspaceHash {
     /// that case.
     pub fn is_consistent(&self) -> Option<bool> {
         let comparable = |a: &HashReading, b: &HashReading| a.compacted == b.compacted;
-        let pairs = || {
-            self.readings
-                .iter()
-                .enumerate()
-                .flat_map(|(index, a)| self.readings.iter().skip(index + 1).map(move |b| (a, b)))
-        };
+        let all = &self.readings;
+        let pairs =
+            || (0..all.len()).flat_map(|index| all[index + 1..].iter().map(move |b| (&all[index], b)));
         if pairs().any(|(a, b)| comparable(a, b) && a.hash != b.hash) {
             return Some(false);
         }

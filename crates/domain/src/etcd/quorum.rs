@@ -53,15 +53,8 @@ impl Quorum {
     /// Describes the quorum before and after the removal of `member`.
     pub fn describe_removal(self, member: &MemberRow) -> String {
         let after = self.after_removal(member);
-        format!(
-            "{} of {} voters healthy (quorum {}); after removal {} of {} (quorum {})",
-            self.healthy,
-            self.voters,
-            self.needed(),
-            after.healthy,
-            after.voters,
-            after.needed()
-        )
+        let before = format!("{} of {} voters healthy (quorum {})", self.healthy, self.voters, self.needed());
+        format!("{before}; after removal {} of {} (quorum {})", after.healthy, after.voters, after.needed())
     }
 
     /// Formats the quorum, such as `etcd 3/3, can lose 1` or `etcd 1/3, QUORUM LOST`.

@@ -1,6 +1,7 @@
 //! Detects etcd backups made by Jobs and CronJobs, and the age of the last successful one.
 
 use crate::Stamp;
+use crate::text::prefixed;
 use crate::time::format_duration;
 use serde::{Deserialize, Serialize};
 
@@ -64,19 +65,13 @@ impl ScheduledBackup {
 
     /// Describes the latest results, without the name: `succeeded 3h ago`.
     pub fn status(&self, now: Stamp) -> String {
-        let mut words = match self.succeeded {
-            Some(time) => format!("succeeded {} ago", format_duration(now.since(time))),
+        let ago = |time: Stamp| format!("{} ago", format_duration(now.since(time)));
+        let succeeded = match self.succeeded {
+            Some(time) => format!("succeeded {}", ago(time)),
             None => "has no successful run in its status".to_owned(),
         };
-        if let Some(time) =
-            self.failed.filter(|time| self.succeeded.is_none_or(|succeeded| succeeded < *time))
-        {
-            words.push_str(&format!(", failed {} ago", format_duration(now.since(time))));
-        }
-        if self.is_suspended {
-            words.push_str(", suspended");
-        }
-        words
+        let failed = prefixed(", failed ", self.failed.filter(|_| self.failed > self.succeeded).map(ago));
+        format!("{succeeded}{failed}{}", if self.is_suspended { ", suspended" } else { "" })
     }
 }
 

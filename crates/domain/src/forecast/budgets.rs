@@ -80,7 +80,7 @@ impl<'a> BudgetModel<'a> {
     /// Simulates an eviction request, and updates the PDB's counts if it is allowed.
     pub(super) fn try_evict(&mut self, pod: &PodRow, is_ready: bool) -> Result<(), BlockReason> {
         // A pod that became Ready during the simulation is no longer Pending.
-        let has_started = is_ready && !pod.ready && !pod.is_finished() && pod.deleting.is_none();
+        let has_started = is_ready && !pod.ready && pod.is_active();
         if !is_subject_to_budgets(pod) && !has_started {
             return Ok(());
         }
@@ -90,11 +90,8 @@ impl<'a> BudgetModel<'a> {
         {
             self.is_uncertain = true;
             let budget = self.covering(pod).next().map(|state| state.row.key.clone());
-            return if self.assumptions.recovers {
-                Ok(())
-            } else {
-                Err(BlockReason::Operator(budget, operator.describe()))
-            };
+            let blocked = BlockReason::Operator(budget, operator.describe());
+            return if self.assumptions.recovers { Ok(()) } else { Err(blocked) };
         }
         let assumptions = self.assumptions;
         let mut covering: Vec<&mut BudgetState<'_>> = self.covering(pod).collect();
@@ -118,9 +115,8 @@ impl<'a> BudgetModel<'a> {
     /// Simulates the controller recomputing inconsistent statuses. Returns whether any changed.
     pub(super) fn refresh(&mut self) -> bool {
         let mut has_changed = false;
-        for state in
-            self.states.values_mut().filter(|state| state.computed_allowance() > state.counts.allowed)
-        {
+        let states = self.states.values_mut();
+        for state in states.filter(|state| state.computed_allowance() > state.counts.allowed) {
             self.is_uncertain = true;
             if self.assumptions.recovers {
                 state.counts.allowed = state.computed_allowance();
@@ -147,10 +143,8 @@ impl BudgetState<'_> {
     /// Simulates an eviction against this PDB. Also returns whether its status was stale.
     fn try_evict(&mut self, is_ready: bool, assumptions: Assumption) -> (Result<(), BlockReason>, bool) {
         let (row, counts) = (self.row, self.counts);
-        if let Some(reason) = row
-            .permanent_block_reason()
-            .filter(|_| is_ready || !eviction::allows_unready_eviction(row, counts.healthy))
-        {
+        let needs_disruption = is_ready || !eviction::allows_unready_eviction(row, counts.healthy);
+        if let Some(reason) = row.permanent_block_reason().filter(|_| needs_disruption) {
             return (Err(BlockReason::Never(row.key.clone(), reason)), false);
         }
         let result = eviction::check_budget(row, counts, is_ready);

@@ -1,24 +1,33 @@
 //! Converts drain forecasts into named findings, which every kind of run uses to evaluate its drains.
 
+use super::Replacement::{Behind, FailsJob, Nowhere};
 use super::{DrainVerdict, NodeForecast, Replacement};
-use crate::text::pluralize;
+use crate::text::{abbreviate, pluralize};
 use crate::{GateId, PodClass, PodKey, Severity};
 
 const MAX_LISTED_PODS: usize = 3;
 
+/// A finding, the problem that it reports, and a test for the replacements that have that problem.
+type ReplacementFinding = (GateId, &'static str, fn(&Replacement) -> bool);
+
+const REPLACEMENT_FINDINGS: [ReplacementFinding; 4] = [
+    (GateId::NoNode, "would be unschedulable", |pod| matches!(pod, Nowhere { returns: false, .. })),
+    (GateId::JobFails, "would cause a Job to fail permanently", |pod| matches!(pod, FailsJob { .. })),
+    (GateId::BehindAnother, "may not restart until an earlier StatefulSet pod is Ready", |pod| {
+        matches!(pod, Behind { .. })
+    }),
+    (GateId::WaitsForNode, "would be down until the node is back", |pod| {
+        matches!(pod, Nowhere { returns: true, .. })
+    }),
+];
+
 fn describe_pods(pods: &[&PodKey], problem: &str) -> String {
-    let first: Vec<String> = pods.iter().take(MAX_LISTED_PODS).map(ToString::to_string).collect();
-    let more = pods.len().saturating_sub(MAX_LISTED_PODS);
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    format!("{} {problem}: {}{more}", pluralize(pods.len(), "pod"), first.join(", "))
+    format!("{} {problem}: {}", pluralize(pods.len(), "pod"), abbreviate(pods, MAX_LISTED_PODS))
 }
 
 /// Returns the name and message of each finding in the forecasts.
 pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
     let pods = || nodes.iter().flat_map(|node| &node.pods);
-    let pods_where = |predicate: fn(&Replacement) -> bool| -> Vec<&PodKey> {
-        pods().filter(|pod| predicate(&pod.replacement)).map(|pod| &pod.pod).collect()
-    };
     let mut found = Vec::new();
     let verdict = DrainVerdict::combine(nodes.iter().map(|node| &node.verdict));
     let refused: Vec<&PodKey> =
@@ -32,24 +41,10 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
         DrainVerdict::Unclear { .. } => found.push((GateId::DrainUnclear, verdict.describe())),
         DrainVerdict::Finishes | DrainVerdict::Waits { .. } => {}
     }
-    let unschedulable = pods_where(|pod| matches!(pod, Replacement::Nowhere { returns: false, .. }));
-    if !unschedulable.is_empty() {
-        found.push((GateId::NoNode, describe_pods(&unschedulable, "would be unschedulable")));
-    }
-    let jobs = pods_where(|pod| matches!(pod, Replacement::FailsJob { .. }));
-    if !jobs.is_empty() {
-        found.push((GateId::JobFails, describe_pods(&jobs, "would cause a Job to fail permanently")));
-    }
-    let behind = pods_where(|pod| matches!(pod, Replacement::Behind { .. }));
-    if !behind.is_empty() {
-        found.push((
-            GateId::BehindAnother,
-            describe_pods(&behind, "may not restart until an earlier StatefulSet pod is Ready"),
-        ));
-    }
-    let waiting = pods_where(|pod| matches!(pod, Replacement::Nowhere { returns: true, .. }));
-    if !waiting.is_empty() {
-        found.push((GateId::WaitsForNode, describe_pods(&waiting, "would be down until the node is back")));
+    for (id, problem, applies) in REPLACEMENT_FINDINGS {
+        let affected: Vec<&PodKey> =
+            pods().filter(|pod| applies(&pod.replacement)).map(|pod| &pod.pod).collect();
+        found.extend((!affected.is_empty()).then(|| (id, describe_pods(&affected, problem))));
     }
     found
 }

@@ -1,11 +1,12 @@
 //! Predicts whether an unready pod will become Ready.
 
+use crate::text::pluralize;
 use crate::time::format_duration;
 use crate::{NodeRow, PodRow, Stamp};
 use std::time::Duration;
 
 /// Container waiting reasons that do not resolve without intervention.
-const STUCK_REASONS: [&str; 9] = [
+pub(crate) const CONTAINER_ERRORS: [&str; 8] = [
     "CrashLoopBackOff",
     "ImagePullBackOff",
     "ErrImagePull",
@@ -14,7 +15,6 @@ const STUCK_REASONS: [&str; 9] = [
     "CreateContainerConfigError",
     "CreateContainerError",
     "RunContainerError",
-    "SchedulingGated",
 ];
 /// The restart count at which an unready pod is considered stuck.
 const STUCK_RESTARTS: u32 = 3;
@@ -48,7 +48,7 @@ pub fn predict_health(pod: &PodRow, node: Option<&NodeRow>, now: Stamp) -> Healt
         if code == "Unschedulable" {
             return Health::Stuck("Pending (unschedulable)".to_owned());
         }
-        if STUCK_REASONS.contains(&code) {
+        if CONTAINER_ERRORS.contains(&code) || code == "SchedulingGated" {
             return Health::Stuck(format!("not Ready ({code})"));
         }
     }
@@ -59,10 +59,9 @@ pub fn predict_health(pod: &PodRow, node: Option<&NodeRow>, now: Stamp) -> Healt
     match (pod.restarts, age > STARTUP_LIMIT) {
         (0, false) => Health::Ready,
         (0, true) => Health::Uncertain(format!("not Ready, created {} ago", format_duration(age))),
-        (restarts, _) => Health::Uncertain(format!(
-            "not Ready after {}",
-            crate::text::pluralize(usize::try_from(restarts).unwrap_or(1), "restart")
-        )),
+        (restarts, _) => {
+            Health::Uncertain(format!("not Ready after {}", pluralize(restarts as usize, "restart")))
+        }
     }
 }
 

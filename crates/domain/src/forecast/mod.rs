@@ -17,8 +17,10 @@ use crate::{
     WebhookBackends,
 };
 pub use findings::{blocking_findings, findings};
+pub(crate) use health::CONTAINER_ERRORS;
 pub use health::{Health, predict_health};
 use serde::{Deserialize, Serialize};
+use simulation::{Assumption, SimulatedDrain, simulate};
 use std::collections::BTreeSet;
 pub use verdict::{DrainBlock, DrainVerdict};
 
@@ -36,14 +38,13 @@ impl ForecastInput<'_> {
     /// Describes missing information about where `pod` can run or whether it will be recreated, if any.
     fn missing_information(&self, pod: &PodRow, needs_slots: bool) -> Option<&'static str> {
         let has = |table| self.cluster.was_listed(table);
-        let is_job_pod = pod.owner.as_ref().is_some_and(|owner| owner.kind == "Job");
         if pod.claims.iter().any(|claim| !pod.is_ephemeral(claim)) && !has(TableKind::Volumes) {
             Some("could not check if its volume is bound to this node")
         } else if needs_slots && !has(TableKind::Slots) {
             Some("the volume limits of the other nodes are unknown")
         } else if pod.rules.as_ref().is_some_and(|rules| !rules.devices.is_empty()) {
             Some("could not check if another node has the device it claims")
-        } else if is_job_pod && !has(TableKind::Jobs) {
+        } else if pod.owner_kind() == "Job" && !has(TableKind::Jobs) {
             Some("could not check if its Job will retry")
         } else {
             None
@@ -155,50 +156,32 @@ pub fn forecast_in_waves(
     options: &DrainOptions,
 ) -> Vec<NodeForecast> {
     let nodes = waves.concat();
-    let mut simulations: Vec<Vec<simulation::SimulatedDrain>> = Vec::new();
+    let mut simulations: Vec<Vec<SimulatedDrain>> = Vec::new();
     // The pessimistic case with a typical scheduler comes first. The optimistic case differs only if something was
     // uncertain.
     for spreads in [true, false] {
-        let (drains, is_uncertain) =
-            simulation::simulate(input, waves, options, simulation::Assumption { recovers: false, spreads });
+        let run = |recovers| simulate(input, waves, options, Assumption { recovers, spreads });
+        let (drains, is_uncertain) = run(false);
         simulations.push(drains);
-        if is_uncertain {
-            simulations.push(
-                simulation::simulate(
-                    input,
-                    waves,
-                    options,
-                    simulation::Assumption { recovers: true, spreads },
-                )
-                .0,
-            );
-        }
+        simulations.extend(is_uncertain.then(|| run(true).0));
     }
     let siblings = warnings::count_pods_by_owner(input.cluster, &nodes);
     let final_replacements = verdict::stranded_replacements(&simulations);
-    nodes
-        .iter()
-        .enumerate()
-        .map(|(index, node)| {
-            let scenarios: Vec<&simulation::SimulatedDrain> =
-                simulations.iter().filter_map(|simulation| simulation.get(index)).collect();
-            let pods: Vec<Forecast> = verdict::merge(input, &scenarios, &final_replacements)
-                .into_iter()
-                .map(|merged| {
-                    let warnings = warnings::for_pod(input, options, &merged, &siblings);
-                    Forecast {
-                        pod: merged.row.key.clone(),
-                        class: merged.class,
-                        expectation: merged.expectation,
-                        replacement: merged.replacement,
-                        warnings,
-                    }
-                })
-                .collect();
-            let verdict = verdict::node_verdict(input.cluster, node, &pods, &scenarios);
-            NodeForecast { node: node.clone(), verdict, pods }
-        })
-        .collect()
+    let to_forecast = |merged: verdict::MergedPod<'_>| Forecast {
+        warnings: warnings::for_pod(input, options, &merged, &siblings),
+        pod: merged.row.key.clone(),
+        class: merged.class,
+        expectation: merged.expectation,
+        replacement: merged.replacement,
+    };
+    let forecast_node = |(index, node): (usize, &NodeName)| {
+        let scenarios: Vec<&SimulatedDrain> = simulations.iter().filter_map(|all| all.get(index)).collect();
+        let merged = verdict::merge(input, &scenarios, &final_replacements);
+        let pods: Vec<Forecast> = merged.into_iter().map(to_forecast).collect();
+        let verdict = verdict::node_verdict(input.cluster, node, &pods, &scenarios);
+        NodeForecast { node: node.clone(), verdict, pods }
+    };
+    nodes.iter().enumerate().map(forecast_node).collect()
 }
 
 /// Returns `false` only if `pod` belongs to a DaemonSet that no longer exists, which `kubectl drain` also checks.

@@ -4,7 +4,7 @@ use super::Replacement;
 use super::health::{Health, predict_health};
 use super::simulation::DrainSimulation;
 use crate::placement::Obstacle;
-use crate::text::pluralize;
+use crate::text::{join, pluralize};
 use crate::{PodRow, Text};
 use std::collections::{BTreeMap, HashMap};
 
@@ -134,7 +134,7 @@ impl<'a> DrainSimulation<'a, '_> {
         };
         let id = self.add_replacement(row, target);
         self.replacement_outcomes.insert(pending.origin, Replacement::Elsewhere);
-        let kind = row.owner.as_ref().map_or("", |owner| owner.kind.as_str());
+        let kind = row.owner_kind();
         let is_builtin = matches!(kind, "ReplicaSet" | "StatefulSet" | "ReplicationController" | "Job");
         let health = match predict_health(row, None, self.input.now) {
             _ if pending.was_ready && !is_builtin => {
@@ -163,12 +163,10 @@ impl<'a> DrainSimulation<'a, '_> {
     /// Describes an earlier pod of the same StatefulSet that is stuck. Most StatefulSets create pods in order and would
     /// wait for it.
     fn stuck_predecessor(&self, row: &PodRow) -> Option<String> {
-        let (owner, ordinal) = stateful_set_ordinal(row)?;
+        let is_earlier = predecessor_test(row)?;
         let mut residents = self.space.pods_in(&row.key.namespace);
         residents.find_map(|(id, other)| {
-            let is_earlier = stateful_set_ordinal(other.row)
-                .is_some_and(|(uid, other_ordinal)| uid == owner && other_ordinal < ordinal);
-            if !is_earlier || self.is_ready(id) || self.replacements.contains(&id) {
+            if !is_earlier(other.row) || self.is_ready(id) || self.replacements.contains(&id) {
                 return None;
             }
             match predict_health(other.row, self.space.node(other.node_index), self.input.now) {
@@ -181,11 +179,7 @@ impl<'a> DrainSimulation<'a, '_> {
     /// Returns `true` if a pod of the same StatefulSet with a lower ordinal is not Ready, which delays ordered
     /// creation.
     fn has_unready_predecessor(&self, row: &PodRow) -> bool {
-        let Some((owner, ordinal)) = stateful_set_ordinal(row) else { return false };
-        let is_lower = |other: &PodRow| {
-            stateful_set_ordinal(other)
-                .is_some_and(|(uid, other_ordinal)| uid == owner && other_ordinal < ordinal)
-        };
+        let Some(is_lower) = predecessor_test(row) else { return false };
         let mut residents = self.space.pods_in(&row.key.namespace);
         self.pending.iter().any(|pending| is_lower(pending.row))
             || self.parked.in_namespace(&row.key.namespace).any(|(_, other)| is_lower(other))
@@ -194,19 +188,14 @@ impl<'a> DrainSimulation<'a, '_> {
 
     /// Explains why the replacement of the pod `origin` has not been scheduled.
     pub(super) fn unschedulable_reason(&mut self, origin: usize) -> String {
-        let row = if let Some((row, unknown)) = self.parked.pods.get(&origin) {
-            if let Some(message) = unknown {
-                return (*message).to_owned();
-            }
-            row
-        } else {
-            let Some(pending) = self.pending.iter().find(|pending| pending.origin == origin) else {
-                return String::new();
-            };
-            if let Some(message) = &pending.reason {
-                return message.clone();
-            }
-            pending.row
+        let row = match self.parked.pods.get(&origin) {
+            Some((_, Some(message))) => return (*message).to_owned(),
+            Some((row, None)) => *row,
+            None => match self.pending.iter().find(|pending| pending.origin == origin) {
+                Some(PendingPod { reason: Some(message), .. }) => return message.clone(),
+                Some(pending) => pending.row,
+                None => return String::new(),
+            },
         };
         let owner = row.owner.as_ref().map(|owner| owner.uid.as_str()).filter(|_| row.rules.is_none());
         if let Some(cached) = owner.and_then(|owner| self.unschedulable.reasons.get(owner)) {
@@ -220,6 +209,14 @@ impl<'a> DrainSimulation<'a, '_> {
     }
 }
 
+/// Returns a test for the pods that precede `pod` in its StatefulSet, or `None` if it has no StatefulSet.
+fn predecessor_test(pod: &PodRow) -> Option<impl Fn(&PodRow) -> bool> {
+    let (owner, ordinal) = stateful_set_ordinal(pod)?;
+    Some(move |other: &PodRow| {
+        stateful_set_ordinal(other).is_some_and(|(uid, n)| uid == owner && n < ordinal)
+    })
+}
+
 /// Returns the owner UID and ordinal of a StatefulSet pod.
 fn stateful_set_ordinal(pod: &PodRow) -> Option<(&str, u32)> {
     let owner = pod.owner.as_ref().filter(|owner| owner.kind == "StatefulSet")?;
@@ -230,7 +227,6 @@ fn stateful_set_ordinal(pod: &PodRow) -> Option<(&str, u32)> {
 /// Formats scheduling obstacles, such as `none of 6 nodes takes it: 3 cordoned, 2 short of CPU, 1 tainted dedicated`.
 fn describe_obstacles(obstacles: &BTreeMap<Obstacle, usize>) -> String {
     let total: usize = obstacles.values().sum();
-    let parts: Vec<String> =
-        obstacles.iter().map(|(obstacle, nodes)| format!("{nodes} {}", obstacle.describe())).collect();
-    format!("0/{} available: {}", pluralize(total, "node"), parts.join(", "))
+    let parts = obstacles.iter().map(|(obstacle, nodes)| format!("{nodes} {}", obstacle.describe()));
+    format!("0/{} available: {}", pluralize(total, "node"), join(parts, ", "))
 }

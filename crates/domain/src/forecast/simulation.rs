@@ -5,7 +5,7 @@ use super::health::{Health, predict_health};
 use super::scheduling::{ParkedPods, PendingPod, UnschedulableCache, Unscheduled};
 use super::{ForecastInput, Replacement, has_daemonset};
 use crate::drain::classify;
-use crate::placement::SchedulingModel;
+use crate::placement::{PlacedPod, SchedulingModel};
 use crate::wave::Wave;
 use crate::{
     Amount, BudgetConstraint, BudgetKey, ClusterState, DrainOptions, NodeName, PodClass, PodRow, Text,
@@ -44,10 +44,7 @@ pub(super) struct SimulatedPod<'a> {
 }
 
 /// The simulation result for one node.
-#[derive(Debug, Clone)]
-pub(super) struct SimulatedDrain<'a> {
-    pub pods: Vec<SimulatedPod<'a>>,
-}
+pub(super) type SimulatedDrain<'a> = Vec<SimulatedPod<'a>>;
 
 /// The state of a drain simulation. Pods and nodes are identified by their index in `space`.
 pub(super) struct DrainSimulation<'a, 's> {
@@ -154,9 +151,7 @@ impl<'a> DrainSimulation<'a, '_> {
     }
 
     fn drain(&mut self, node: &NodeName) -> SimulatedDrain<'a> {
-        let Some(node_index) = self.space.node_index(node) else {
-            return SimulatedDrain { pods: Vec::new() };
-        };
+        let Some(node_index) = self.space.node_index(node) else { return Vec::new() };
         let mut targets = self.targets_on(node_index);
         loop {
             let mut has_moved = false;
@@ -175,9 +170,7 @@ impl<'a> DrainSimulation<'a, '_> {
             }
         }
         let unscheduled: BTreeSet<usize> = self.pending.iter().map(|pending| pending.origin).collect();
-        SimulatedDrain {
-            pods: targets.into_iter().map(|target| self.finish_pod(target, &unscheduled)).collect(),
-        }
+        targets.into_iter().map(|target| self.finish_pod(target, &unscheduled)).collect()
     }
 
     /// Uncordons the nodes of the finished wave and retries unscheduled replacements.
@@ -189,36 +182,26 @@ impl<'a> DrainSimulation<'a, '_> {
     }
 
     fn targets_on(&self, node_index: usize) -> Vec<DrainedPod<'a>> {
-        let mut targets: Vec<DrainedPod<'_>> = self
-            .space
-            .pods_on(node_index)
-            .map(|(id, resident)| {
-                let row = resident.row;
-                let class = classify(row, self.options, has_daemonset(self.input, row), self.input.now);
-                let is_done = matches!(class, PodClass::Skip(_) | PodClass::Refuse(_));
-                DrainedPod { id, row, class, blocked_by: None, is_done }
-            })
-            .collect();
-        targets.sort_by_cached_key(|target| {
-            (Wave::of(target.row, &self.input.admission), target.row.key.clone())
-        });
+        let to_target = |(id, PlacedPod { row, .. })| {
+            let class = classify(row, self.options, has_daemonset(self.input, row), self.input.now);
+            let is_done = matches!(class, PodClass::Skip(_) | PodClass::Refuse(_));
+            DrainedPod { id, row, class, blocked_by: None, is_done }
+        };
+        let mut targets: Vec<DrainedPod<'a>> = self.space.pods_on(node_index).map(to_target).collect();
+        targets.sort_by_cached_key(|pod| (Wave::of(pod.row, &self.input.admission), pod.row.key.clone()));
         targets
     }
 
     fn try_evict(&mut self, target: &DrainedPod<'a>) -> Result<(), BlockReason> {
+        let is_ready = self.is_ready(target.id);
         match target.class {
             PodClass::Evict if !self.options.disable_eviction => {
-                let is_ready = self.is_ready(target.id);
-                self.budgets.try_evict(target.row, is_ready)
+                return self.budgets.try_evict(target.row, is_ready);
             }
-            PodClass::Evict => {
-                if self.is_ready(target.id) {
-                    self.budgets.record_lost(target.row);
-                }
-                Ok(())
-            }
-            _ => Ok(()),
+            PodClass::Evict if is_ready => self.budgets.record_lost(target.row),
+            _ => {}
         }
+        Ok(())
     }
 
     /// Removes a pod and queues its replacement if a controller would create one.
@@ -228,12 +211,9 @@ impl<'a> DrainSimulation<'a, '_> {
         self.stuck.remove(&id);
         self.space.remove(id);
         let kind = row.owner.as_ref().map(|owner| owner.kind.as_str());
-        if row.is_finished() {
-            self.replacement_outcomes.insert(id, Replacement::None);
-            return;
-        }
         let is_replaced = row.deleting.is_some() && kind != Some("StatefulSet");
         let replacement = match kind {
+            _ if row.is_finished() => Replacement::None,
             // Its controller already replaced it when it was deleted.
             _ if is_replaced => Replacement::None,
             None => Replacement::Lost,
@@ -298,8 +278,7 @@ impl<'a> DrainSimulation<'a, '_> {
             let (row, node) = (resident.row, self.space.node(resident.node_index));
             let is_gone_soon = row.deleting.is_some() && !self.targets.contains(&resident.node_index);
             if is_gone_soon && node.is_some_and(|node| node.is_ready()) {
-                let is_stateful = row.owner.as_ref().is_some_and(|owner| owner.kind == "StatefulSet");
-                if is_stateful && row.finalizers.is_empty() {
+                if row.owner_kind() == "StatefulSet" && row.finalizers.is_empty() {
                     self.remove_pod(id, row);
                     has_changed = true;
                 }
@@ -313,9 +292,8 @@ impl<'a> DrainSimulation<'a, '_> {
             let is_accepted = |pod: &&PodRow| {
                 pod.deleting.is_none() && budget.disrupted.iter().any(|name| pod.key.name == *name)
             };
-            for row in
-                cluster.pods().in_namespace(&budget.key.namespace).map(|pod| &**pod).filter(is_accepted)
-            {
+            let pods = cluster.pods().in_namespace(&budget.key.namespace);
+            for row in pods.map(|pod| &**pod).filter(is_accepted) {
                 self.budgets.record_ready(row);
                 has_changed = true;
             }
@@ -344,14 +322,13 @@ impl<'a> DrainSimulation<'a, '_> {
     /// Marks a pod as Ready or stuck according to `health`. Returns whether it became Ready.
     pub(super) fn apply_health(&mut self, id: usize, row: &PodRow, health: Health) -> bool {
         self.is_uncertain |= matches!(health, Health::Uncertain(_));
-        let why = match health {
-            Health::Ready => None,
-            Health::Uncertain(_) if self.assumptions.recovers => None,
-            Health::Uncertain(why) | Health::Stuck(why) => Some(why),
-        };
-        if let Some(why) = why {
-            self.stuck.insert(id, why);
-            return false;
+        match health {
+            Health::Ready => {}
+            Health::Uncertain(_) if self.assumptions.recovers => {}
+            Health::Uncertain(why) | Health::Stuck(why) => {
+                self.stuck.insert(id, why);
+                return false;
+            }
         }
         self.set_ready(id, true);
         self.budgets.record_ready(row);
@@ -432,8 +409,8 @@ fn count_missing_pods<'a>(
     let mut missing = BTreeMap::new();
     for budget in budgets.rows() {
         let counts_all = matches!(budget.demand, BudgetConstraint::MinAvailable(Amount::Pods(_)));
-        let is_stateful = |pod: &PodRow| pod.owner.as_ref().is_some_and(|owner| owner.kind == "StatefulSet");
-        let is_alive = |pod: &PodRow| !pod.is_finished() && (pod.deleting.is_none() || is_stateful(pod));
+        let is_alive =
+            |pod: &PodRow| pod.is_active() || (!pod.is_finished() && pod.owner_kind() == "StatefulSet");
         let covered = cluster.pods().covered_by(&budget.key).iter().filter(|pod| counts_all || is_alive(pod));
         let alive = i32::try_from(covered.count()).unwrap_or(i32::MAX);
         if budget.expected > alive {

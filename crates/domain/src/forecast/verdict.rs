@@ -5,7 +5,7 @@ use super::simulation::{PodOutcome, SimulatedDrain, SimulatedPod};
 use super::{Expectation, Forecast, ForecastInput, Replacement};
 use crate::change::OUT_OF_SERVICE;
 use crate::operators::{AllowsEviction, BudgetManager, Release, find_budget_manager};
-use crate::text::pluralize;
+use crate::text::{abbreviate, join, pluralize};
 use crate::time::format_duration;
 use crate::{BudgetKey, ClusterState, NodeName, Operator, PodClass, PodKey, PodRow, Readiness};
 use serde::{Deserialize, Serialize};
@@ -31,8 +31,7 @@ pub struct DrainBlock {
 impl DrainBlock {
     /// Describes the blocking PDB, the reason and whether waiting helps.
     fn describe(&self) -> String {
-        let prefix = self.budget.as_ref().map(|budget| format!("blocked by PDB {budget}: "));
-        let prefix = prefix.unwrap_or_default();
+        let prefix = self.budget.as_ref().map(|key| format!("blocked by PDB {key}: ")).unwrap_or_default();
         let wait = match &self.helps {
             _ if self.refused => String::new(),
             None => "; waiting will not help".to_owned(),
@@ -51,10 +50,7 @@ impl DrainBlock {
                 None => groups.push((description, vec![pod])),
             }
         }
-        groups
-            .into_iter()
-            .map(|(description, pods)| format!("{}: {description}", abbreviate(&pods)))
-            .collect()
+        groups.iter().map(|(description, pods)| format!("{}: {description}", abbreviate(pods, 2))).collect()
     }
 }
 
@@ -78,10 +74,7 @@ impl DrainVerdict {
     pub fn describe(&self) -> String {
         match self {
             Self::Finishes => "will finish".to_owned(),
-            Self::Waits { on } => {
-                let names: Vec<String> = on.iter().map(ToString::to_string).collect();
-                format!("will finish after waiting for {}", names.join(", "))
-            }
+            Self::Waits { on } => format!("will finish after waiting for {}", join(on, ", ")),
             Self::Blocked { by } => format!("will not finish: {}", summarize_blocks(by)),
             Self::Unclear { why } => format!("unknown: {}", why.join("; ")),
         }
@@ -102,6 +95,11 @@ impl DrainVerdict {
                 Self::Unclear { why: items } => why.extend(items.iter().cloned()),
             }
         }
+        Self::most_severe(on, by, why)
+    }
+
+    /// Returns the most severe verdict that has any details.
+    fn most_severe(on: BTreeSet<BudgetKey>, by: Vec<DrainBlock>, why: Vec<String>) -> Self {
         if !by.is_empty() {
             Self::Blocked { by }
         } else if !why.is_empty() {
@@ -149,7 +147,7 @@ pub(super) fn stranded_replacements<'a>(
     let mut found: BTreeMap<&PodKey, (usize, String)> = BTreeMap::new();
     for simulation in simulations {
         let mut seen = BTreeSet::new();
-        for pod in simulation.iter().flat_map(|node| &node.pods).filter(|pod| pod.is_replacement) {
+        for pod in simulation.iter().flatten().filter(|pod| pod.is_replacement) {
             if let Replacement::Nowhere { why, .. } = &pod.replacement
                 && seen.insert(&pod.row.key)
             {
@@ -175,21 +173,17 @@ pub(super) fn merge<'a>(
 ) -> Vec<MergedPod<'a>> {
     let Some((first, others)) = scenarios.split_first() else { return Vec::new() };
     let index = |scenario: &&SimulatedDrain<'a>| -> BTreeMap<&'a PodKey, SimulatedPod<'a>> {
-        let originals = scenario.pods.iter().filter(|pod| !pod.is_replacement);
-        originals.map(|pod| (&pod.row.key, pod.clone())).collect()
+        scenario.iter().filter(|pod| !pod.is_replacement).map(|pod| (&pod.row.key, pod.clone())).collect()
     };
     let others: Vec<_> = others.iter().map(index).collect();
-    let originals = first.pods.iter().filter(|pod| !pod.is_replacement);
+    let originals = first.iter().filter(|pod| !pod.is_replacement);
     originals
         .map(|pod| {
             let mut all = vec![pod.clone()];
             all.extend(others.iter().filter_map(|scenario| scenario.get(&pod.row.key).cloned()));
-            let replacement = match merge_replacements(&all) {
-                Replacement::Elsewhere => {
-                    stranded.get(&pod.row.key).cloned().unwrap_or(Replacement::Elsewhere)
-                }
-                other => other,
-            };
+            let merged = merge_replacements(&all);
+            let stranded = stranded.get(&pod.row.key).filter(|_| merged == Replacement::Elsewhere);
+            let replacement = stranded.cloned().unwrap_or(merged);
             let expectation = termination_expectation(input, pod.row, &pod.class)
                 .unwrap_or_else(|| merge_expectations(input, &all));
             let replacement = match (replacement, &expectation) {
@@ -217,28 +211,22 @@ fn merge_expectations(input: &ForecastInput<'_>, scenarios: &[SimulatedPod<'_>])
     }
     if let Some((block, awaited)) = refusals.first() {
         let budget = block.budget().cloned();
-        let budget_keeper = scenarios.first().and_then(|scenario| {
-            find_budget_manager(
-                scenario.row,
-                input.cluster.pods().in_namespace(&scenario.row.key.namespace).map(|pod| &**pod),
-            )
-        });
-        if let (BlockReason::Never(budget, _), Some(BudgetManager { allows: lets, description: why, .. })) =
-            (block, budget_keeper)
+        let row = scenarios[0].row;
+        let neighbors = input.cluster.pods().in_namespace(&row.key.namespace).map(|pod| &**pod);
+        if let BlockReason::Never(key, _) = block
+            && let Some(BudgetManager { allows, description: why, .. }) = find_budget_manager(row, neighbors)
         {
-            let budget = budget.clone();
-            match lets {
-                AllowsEviction::Automatically => return Expectation::Waits { budget, why },
-                AllowsEviction::Conditionally => return Expectation::Unclear { budget: Some(budget), why },
-                AllowsEviction::Never => {
-                    return Expectation::Blocked { budget: Some(budget), why, helps: None };
-                }
+            match allows {
+                AllowsEviction::Automatically => return Expectation::Waits { budget: key.clone(), why },
+                AllowsEviction::Conditionally => return Expectation::Unclear { budget, why },
+                AllowsEviction::Never => return Expectation::Blocked { budget, why, helps: None },
                 AllowsEviction::PerBudget => {}
             }
         }
         let why = describe_block(block, awaited);
         return if refusals.len() == scenarios.len() {
-            let helps = (!awaited.is_empty()).then(|| waiting_condition(awaited));
+            let condition = if awaited.len() == 1 { "it becomes Ready" } else { "they become Ready" };
+            let helps = (!awaited.is_empty()).then(|| condition.to_owned());
             Expectation::Blocked { budget, why, helps }
         } else {
             Expectation::Unclear { budget, why }
@@ -282,8 +270,8 @@ fn data_safety_expectation(scenarios: &[SimulatedPod<'_>], is_evicted: bool) -> 
 fn describe_block(block: &BlockReason, awaited: &[String]) -> String {
     match block {
         BlockReason::MultipleBudgets(keys) => {
-            let names: Vec<&str> = keys.iter().map(|key| key.name.as_str()).collect();
-            format!("covered by multiple PDBs ({}), so eviction always fails", names.join(", "))
+            let names = join(keys.iter().map(|key| &key.name), ", ");
+            format!("covered by multiple PDBs ({names}), so eviction always fails")
         }
         BlockReason::Never(_, why) | BlockReason::Operator(_, why) => why.clone(),
         BlockReason::Stale(_) => "its status is out of date, so allowed disruptions are unknown".to_owned(),
@@ -294,34 +282,16 @@ fn describe_block(block: &BlockReason, awaited: &[String]) -> String {
             format!("0 disruptions allowed ({healthy} healthy, {desired} required)")
         }
         BlockReason::Exhausted(_, desired, healthy) => {
-            format!("{healthy} healthy, {desired} required; missing {}", abbreviate(awaited))
+            format!("{healthy} healthy, {desired} required; missing {}", abbreviate(awaited, 2))
         }
     }
 }
 
-fn waiting_condition(awaited: &[String]) -> String {
-    if awaited.len() == 1 { "it becomes Ready".to_owned() } else { "they become Ready".to_owned() }
-}
-
-/// Joins the first two items and appends the number of remaining ones.
-fn abbreviate(list: &[String]) -> String {
-    let mut text = list.iter().take(2).cloned().collect::<Vec<_>>().join(", ");
-    if let Some(more) = list.len().checked_sub(2).filter(|more| *more > 0) {
-        text.push_str(&format!(" and {more} more"));
-    }
-    text
-}
-
 fn merge_replacements(scenarios: &[SimulatedPod<'_>]) -> Replacement {
-    let evicted: Vec<&Replacement> = scenarios
-        .iter()
-        .filter(|scenario| matches!(scenario.outcome, PodOutcome::Evicted(_)))
-        .map(|scenario| &scenario.replacement)
-        .collect();
+    let evicted = scenarios.iter().filter(|scenario| matches!(scenario.outcome, PodOutcome::Evicted(_)));
+    let evicted: Vec<&Replacement> = evicted.map(|scenario| &scenario.replacement).collect();
     let Some(first) = evicted.first() else { return Replacement::None };
-    let is_same =
-        evicted.iter().all(|other| std::mem::discriminant(*other) == std::mem::discriminant(*first));
-    if is_same {
+    if evicted.iter().all(|other| std::mem::discriminant(*other) == std::mem::discriminant(*first)) {
         return (*first).clone();
     }
     let reason = evicted.iter().find_map(|other| match other {
@@ -343,15 +313,13 @@ fn termination_expectation(input: &ForecastInput<'_>, pod: &PodRow, class: &PodC
     };
     let unclear = |why: String| Some(Expectation::Unclear { budget: None, why });
     let overdue = pod.deleting.map(|deadline| input.now.since(deadline)).filter(|delay| *delay > OVERDUE);
+    let overdue = overdue.map(format_duration);
     let finalizers = pod.custom_finalizers();
     if !finalizers.is_empty() {
         let finalizers = finalizers.join(", ");
         return match overdue {
             Some(delay) => blocked(
-                format!(
-                    "blocked by finalizer {finalizers}, {} past its grace period",
-                    format_duration(delay)
-                ),
+                format!("blocked by finalizer {finalizers}, {delay} past its grace period"),
                 "the finalizer's controller removes it",
             ),
             None => unclear(format!("not deleted until its controller removes finalizer {finalizers}")),
@@ -374,9 +342,7 @@ fn termination_expectation(input: &ForecastInput<'_>, pod: &PodRow, class: &PodC
         Some(Readiness::NotReady) => {
             unclear("its node is not Ready, so the pod may not terminate".to_owned())
         }
-        _ => overdue.and_then(|delay| {
-            unclear(format!("still Terminating {} after its grace period", format_duration(delay)))
-        }),
+        _ => unclear(format!("still Terminating {} after its grace period", overdue?)),
     }
 }
 
@@ -406,25 +372,16 @@ pub(super) fn node_verdict(
         }
     }
     uncertainties.extend(blocked_replacements(scenarios));
-    if !by.is_empty() {
-        DrainVerdict::Blocked { by }
-    } else if !uncertainties.is_empty() {
-        DrainVerdict::Unclear { why: uncertainties }
-    } else if !on.is_empty() {
-        DrainVerdict::Waits { on: on.into_iter().collect() }
-    } else {
-        DrainVerdict::Finishes
-    }
+    DrainVerdict::most_severe(on, by, uncertainties)
 }
 
 fn blocked_replacements(scenarios: &[&SimulatedDrain<'_>]) -> BTreeSet<String> {
-    let pods = scenarios.iter().flat_map(|scenario| &scenario.pods).filter(|pod| pod.is_replacement);
+    let pods = scenarios.iter().copied().flatten().filter(|pod| pod.is_replacement);
     pods.filter_map(|pod| match &pod.outcome {
-        PodOutcome::Blocked(block, awaited) => Some(format!(
-            "the replacement of {}, if scheduled here: {}",
-            pod.row.key,
-            describe_block(block, awaited)
-        )),
+        PodOutcome::Blocked(block, awaited) => {
+            let why = describe_block(block, awaited);
+            Some(format!("the replacement of {}, if scheduled here: {why}", pod.row.key))
+        }
         _ => None,
     })
     .collect()

@@ -7,16 +7,16 @@ use crate::{ClusterState, DrainOptions, NodeName, PodClass, PodRow, Text};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// The number of active pods by owner UID.
+type OwnerCounts<'a> = BTreeMap<&'a str, usize>;
+
 /// Counts active pods by owner UID in the namespaces that have pods on `nodes`.
-pub(super) fn count_pods_by_owner<'a>(
-    cluster: &'a ClusterState,
-    nodes: &[NodeName],
-) -> BTreeMap<&'a str, usize> {
+pub(super) fn count_pods_by_owner<'a>(cluster: &'a ClusterState, nodes: &[NodeName]) -> OwnerCounts<'a> {
     let leaving = nodes.iter().flat_map(|node| cluster.pods().on_node(node));
     let namespaces: BTreeSet<&Text> = leaving.map(|pod| &pod.key.namespace).collect();
     let mut siblings = BTreeMap::new();
     for pod in namespaces.into_iter().flat_map(|namespace| cluster.pods().in_namespace(namespace)) {
-        if let Some(owner) = pod.owner.as_ref().filter(|_| !pod.is_finished() && pod.deleting.is_none()) {
+        if let Some(owner) = pod.owner.as_ref().filter(|_| pod.is_active()) {
             *siblings.entry(owner.uid.as_str()).or_default() += 1;
         }
     }
@@ -28,7 +28,7 @@ pub(super) fn for_pod(
     input: &ForecastInput<'_>,
     options: &DrainOptions,
     pod: &MergedPod<'_>,
-    siblings: &BTreeMap<&str, usize>,
+    siblings: &OwnerCounts<'_>,
 ) -> Vec<String> {
     let (row, mut warnings) = (pod.row, Vec::new());
     if let (PodClass::Terminating, Some(deadline)) = (&pod.class, row.deleting)
@@ -64,22 +64,13 @@ pub(super) fn for_pod(
 fn grace_period_warning(options: &DrainOptions, row: &PodRow) -> Option<String> {
     let grace = if options.grace_period < 0 { row.grace_secs } else { options.grace_period };
     let grace = Duration::from_secs(u64::try_from(grace).unwrap_or(0));
-    let timeout = options.timeout;
-    let message = || {
-        format!(
-            "may take up to {} to terminate, longer than --timeout ({})",
-            format_duration(grace),
-            format_duration(timeout)
-        )
-    };
-    (!timeout.is_zero() && grace > timeout).then(message)
+    (!options.timeout.is_zero() && grace > options.timeout).then(|| {
+        let (grace, timeout) = (format_duration(grace), format_duration(options.timeout));
+        format!("may take up to {grace} to terminate, longer than --timeout ({timeout})")
+    })
 }
 
-fn owner_warning(
-    input: &ForecastInput<'_>,
-    row: &PodRow,
-    siblings: &BTreeMap<&str, usize>,
-) -> Option<String> {
+fn owner_warning(input: &ForecastInput<'_>, row: &PodRow, siblings: &OwnerCounts<'_>) -> Option<String> {
     let Some(owner) = &row.owner else { return Some("will not be recreated".to_owned()) };
     if !has_daemonset(input, row) {
         return Some("will not be recreated; its DaemonSet no longer exists".to_owned());

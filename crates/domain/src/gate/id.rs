@@ -134,9 +134,9 @@ gate_ids! {
     PodsLeft = "pods-left", Finding, StopsYes, Always, Transient: "only DaemonSet and static pods remain on the node";
     NodeChanged = "node-changed", Finding, StopsYes, Always, Transient: "no other user or tool has changed the node";
     LastCheck = "last-check", Finding, StopsYes, Always, Transient: "there are no unexpected changes since maintenance began";
-    // a budget allows these, and the return of the node puts them right
+    // The PDB allows these evictions, and the pods recover when the node returns.
     WaitsForNode = "waits-for-node", Finding, Word, Never(Unacceptable::Unlisted), Transient: "all evicted pods can run on other nodes during maintenance";
-    // the drain finds out, within its time limit and before anything that cannot be undone
+    // The drain itself settles this, within its timeout and before any irreversible step.
     DrainUnclear = "drain-unclear", Finding, Word, Never(Unacceptable::Unlisted), Transient: "the drain forecast is conclusive for all pods";
     NodesAway = "nodes-away", Finding, Word, Never(Unacceptable::Unlisted), Transient: "all other workers are Ready";
     NoWindow = "no-window", Finding, StopsYes, Always, Transient: "the run ends within the maintenance window";

@@ -18,9 +18,9 @@ pub(super) static RULES: KindRules = KindRules {
         let clusters =
             world.etcd().filter(|_| permit_for.is_before_request()).into_iter().flat_map(EtcdView::clusters);
         clusters.filter_map(EtcdView::blocking_denial).try_for_each(|(why, missed)| {
-            let words = format!("defragmenting etcd is denied: {why}; all members must be serving");
-            Err(Failure::new(FailureKind::Denied, words)
-                .with_hint(format!("recover {} first", missed.join(" and "))))
+            let message = format!("defragmenting etcd is denied: {why}; all members must be serving");
+            let hint = format!("recover {} first", missed.join(" and "));
+            Err(Failure::new(FailureKind::Denied, message).with_hint(hint))
         })
     },
     lock: LockUse::Takes,

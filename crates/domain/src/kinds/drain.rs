@@ -1,9 +1,9 @@
 //! The `drain` run, which cordons nodes and evicts their pods.
 
 use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope};
-use crate::access;
+use crate::Change::{Cordon, Delete, Evict, Uncordon};
 use crate::guard::deny_if_other_control_plane_down;
-use crate::{Change, PermitPurpose};
+use crate::{PermitPurpose, access};
 
 /// The rules for `drain`.
 pub(super) static RULES: KindRules = KindRules {
@@ -23,18 +23,10 @@ pub(super) static RULES: KindRules = KindRules {
     },
     nodes: NodeScope::Several,
     access_rules: &[access::CORDON, access::DRAIN],
-    permits: |change| {
-        matches!(
-            change,
-            Change::Cordon(_) | Change::Uncordon(_) | Change::Evict { .. } | Change::Delete { .. }
-        )
-    },
+    permits: |change| matches!(change, Cordon(_) | Uncordon(_) | Evict { .. } | Delete { .. }),
     denies: |request, world, permit_for| {
-        request
-            .nodes
-            .iter()
-            .filter(|_| permit_for != PermitPurpose::Undo)
-            .try_for_each(|node| deny_if_other_control_plane_down("draining", node, world))
+        let mut nodes = request.nodes.iter().filter(|_| permit_for != PermitPurpose::Undo);
+        nodes.try_for_each(|node| deny_if_other_control_plane_down("draining", node, world))
     },
     lock: LockUse::Respects,
     drains: true,

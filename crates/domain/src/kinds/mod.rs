@@ -171,10 +171,9 @@ impl NodesOutcome {
     }
 
     fn ready_message(&self) -> String {
-        let takes = if self.is_single { "is" } else { "are" };
         let state = match self.cordoned.iter().filter(|now| **now == Some(true)).count() {
             0 if self.has_cordon_state(None) => String::new(),
-            0 => format!(" and {takes} schedulable"),
+            0 => format!(" and {} schedulable", self.is_or_are()),
             all if all == self.cordoned.len() => ", still cordoned as before".to_owned(),
             count => format!(", {count} of them still cordoned as before"),
         };

@@ -1,10 +1,12 @@
 //! The `reboot` run, which drains, reboots, verifies and uncordons a node.
 
 use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope, NodesOutcome};
+use crate::Change::{Around, Command, Cordon, Delete, Evict, File, MoveLeader, Patch, Reboot, Uncordon};
 use crate::access;
 use crate::guard::deny_unsafe_reboot;
 use crate::roll::{excluded_nodes, up_to_date};
-use crate::{Change, Failure, GuardInput, NodeName, PermitPurpose, Request};
+use crate::{Failure, GuardInput, PermitPurpose, Request};
+use std::collections::BTreeSet;
 
 /// The rules for `reboot`.
 pub(super) static RULES: KindRules = KindRules {
@@ -20,19 +22,11 @@ pub(super) static RULES: KindRules = KindRules {
     ),
     access_rules: &[access::CORDON, access::DRAIN, access::REBOOT],
     permits: |change| {
-        matches!(
-            change,
-            Change::Cordon(_)
-                | Change::Uncordon(_)
-                | Change::Evict { .. }
-                | Change::Delete { .. }
-                | Change::Patch { .. }
-                | Change::Command { .. }
-                | Change::MoveLeader(_)
-                | Change::Reboot(_)
-                | Change::Around(_)
-                | Change::File(_)
-        )
+        matches!(change, Cordon(_) | Uncordon(_) | Evict { .. } | Delete { .. })
+            || matches!(
+                change,
+                Patch { .. } | Command { .. } | MoveLeader(_) | Reboot(_) | Around(_) | File(_)
+            )
     },
     denies: deny_unsafe_reboots,
     lock: LockUse::Takes,
@@ -53,17 +47,15 @@ pub(super) fn deny_unsafe_reboots(
     input: GuardInput<'_>,
     purpose: PermitPurpose,
 ) -> Result<(), Failure> {
-    let alone = request.roll.as_ref().zip(input.listed_cluster());
-    let alone = alone.map(|(roll, cluster)| excluded_nodes(&roll.action, &request.nodes, cluster));
-    let alone = alone.filter(|alone| alone.len() < request.nodes.len()).unwrap_or_default();
-    let skipped = request.roll.as_ref().zip(input.listed_cluster());
-    let skipped = skipped.map(|(roll, cluster)| up_to_date(&roll.action, &request.nodes, cluster));
-    let skipped = skipped.unwrap_or_default();
-    let is_included =
-        |node: &&NodeName| !alone.iter().any(|entry| entry.node == **node) && !skipped.contains(*node);
-    request
-        .nodes
-        .iter()
-        .filter(|node| purpose.is_before_request() && is_included(node))
-        .try_for_each(|node| deny_unsafe_reboot(node, input, request.outage))
+    let mut skipped = BTreeSet::new();
+    if let Some((roll, cluster)) = request.roll.as_ref().zip(input.listed_cluster()) {
+        skipped = up_to_date(&roll.action, &request.nodes, cluster);
+        let excluded = excluded_nodes(&roll.action, &request.nodes, cluster);
+        if excluded.len() < request.nodes.len() {
+            skipped.extend(excluded.into_iter().map(|entry| entry.node));
+        }
+    }
+    let mut nodes =
+        request.nodes.iter().filter(|node| purpose.is_before_request() && !skipped.contains(*node));
+    nodes.try_for_each(|node| deny_unsafe_reboot(node, input, request.outage))
 }

@@ -1,7 +1,7 @@
 //! The `roll` run, a rolling update in which each node gets its own child run.
 
 use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope, NodesOutcome, reboot};
-use crate::Change;
+use crate::Change::{Around, File, Mark, Patch, Uncordon, Unmark};
 use crate::access;
 
 /// The rules for `roll`.
@@ -13,15 +13,7 @@ pub(super) static RULES: KindRules = KindRules {
     nodes: NodeScope::Several,
     access_rules: &[access::CORDON, access::DRAIN, access::REBOOT],
     permits: |change| {
-        matches!(
-            change,
-            Change::Uncordon(_)
-                | Change::Patch { .. }
-                | Change::Mark(_)
-                | Change::Unmark(_)
-                | Change::Around(_)
-                | Change::File(_)
-        )
+        matches!(change, Uncordon(_) | Patch { .. } | Mark(_) | Unmark(_) | Around(_) | File(_))
     },
     denies: reboot::deny_unsafe_reboots,
     lock: LockUse::Takes,

@@ -73,9 +73,8 @@ impl Operator {
             ("{cluster}", pod.labels.get(self.cluster_label).map(String::as_str)),
         ];
         let fill = |template: &&str| {
-            let used = template
-                .match_indices('{')
-                .filter_map(|(at, _)| values.iter().find(|(name, _)| template[at..].starts_with(name)));
+            let value_at = |at: usize| values.iter().find(|(name, _)| template[at..].starts_with(name));
+            let used = template.match_indices('{').filter_map(|(at, _)| value_at(at));
             let arguments: Vec<Argument> =
                 used.map(|(_, value)| value.map(Argument::from)).collect::<Option<_>>()?;
             let positional =
@@ -170,11 +169,8 @@ pub fn find_budget_manager<'a>(
         };
         return Some(BudgetManager { description, allows, is_known: true });
     }
-    Some(BudgetManager {
-        description: awaited_condition(pod)?,
-        allows: AllowsEviction::Conditionally,
-        is_known: false,
-    })
+    let description = awaited_condition(pod)?;
+    Some(BudgetManager { description, allows: AllowsEviction::Conditionally, is_known: false })
 }
 
 #[cfg(test)]

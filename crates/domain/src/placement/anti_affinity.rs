@@ -73,11 +73,8 @@ impl<'a> AntiAffinityIndex<'a> {
     ) -> BTreeSet<(&'a str, &'a str)> {
         let mut excluded = BTreeSet::new();
         let named = self.by_namespace.get(&pod.key.namespace).into_iter().flatten();
-        for group in named
-            .chain(&self.cluster_wide)
-            .map(|group_index| &self.groups[*group_index])
-            .filter(|one| !one.pods_by_node.is_empty())
-        {
+        let groups = named.chain(&self.cluster_wide).map(|group_index| &self.groups[*group_index]);
+        for group in groups.filter(|group| !group.pods_by_node.is_empty()) {
             for term in group.terms {
                 let in_scope = term.everywhere
                     || (term.namespaces.is_empty() && pod.key.namespace == *group.namespace)

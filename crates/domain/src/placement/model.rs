@@ -70,11 +70,9 @@ impl<'a> SchedulingModel<'a> {
         } else {
             let nearby = namespaces.iter().flat_map(|namespace| cluster.pods().in_namespace(namespace));
             nearby.for_each(|row| model.track_existing(row));
-            let far = cluster
-                .pods()
-                .with_cross_namespace_anti_affinity()
-                .filter(|row| !namespaces.contains(&row.key.namespace));
-            far.for_each(|row| model.track_existing(row));
+            let far = cluster.pods().with_cross_namespace_anti_affinity();
+            far.filter(|row| !namespaces.contains(&row.key.namespace))
+                .for_each(|row| model.track_existing(row));
         }
         model
     }
@@ -182,10 +180,7 @@ impl<'a> SchedulingModel<'a> {
         self.capacity_generation
     }
 
-    fn resolve_ids<'s>(
-        &'s self,
-        ids: Option<&'s Vec<usize>>,
-    ) -> impl Iterator<Item = (usize, PlacedPod<'a>)> + 's {
+    fn resolve_ids(&self, ids: Option<&Vec<usize>>) -> impl Iterator<Item = (usize, PlacedPod<'a>)> {
         ids.into_iter().flatten().filter_map(|id| Some((*id, self.pods[*id]?)))
     }
 
@@ -320,10 +315,8 @@ impl<'a> SchedulingModel<'a> {
         let named = first.into_iter().filter(|term| !term.everywhere).flat_map(|term| &term.namespaces);
         let all =
             self.by_namespace.keys().copied().filter(move |_| first.is_some_and(|term| term.everywhere));
-        own.map(|_| &pod.key.namespace)
-            .into_iter()
-            .chain(named)
-            .chain(all)
+        let namespaces = own.map(|_| &pod.key.namespace).into_iter().chain(named).chain(all);
+        namespaces
             .flat_map(|namespace| self.pods_in(namespace))
             .filter(|(_, other)| terms.iter().all(|term| term.matches(pod, other.row)))
     }
@@ -344,11 +337,9 @@ impl<'a> SchedulingModel<'a> {
             let nodes = self.matching_pods(pod, terms).map(|(_, other)| other.node_index);
             nodes.filter_map(|index| self.label(index, topology)).collect::<BTreeSet<_>>()
         };
-        let apart = rules
-            .apart
-            .iter()
-            .map(|term| (&*term.topology, values(std::slice::from_ref(term), &term.topology)));
-        state.anti_affinity = apart.collect();
+        let excluded =
+            |term: &'p PodTerm| (&*term.topology, values(std::slice::from_ref(term), &term.topology));
+        state.anti_affinity = rules.apart.iter().map(excluded).collect();
         let nearby = rules.near.iter().map(|term| (&*term.topology, values(&rules.near, &term.topology)));
         let nearby: Vec<_> = nearby.collect();
         let is_first = nearby.iter().all(|(_, found)| found.is_empty())

@@ -53,6 +53,9 @@ impl ProbeVerdict {
     }
 }
 
+/// A verdict and the message that explains it.
+pub type Evaluation = (ProbeVerdict, String);
+
 /// Returns the latency in microseconds above which a response is slow, or `None` if none is configured and the baseline
 /// has no successful response.
 pub fn slow_limit(budget: &Budget, baseline: &Digest) -> Option<u64> {
@@ -74,12 +77,7 @@ pub fn is_unusable(baseline: &Digest) -> bool {
 }
 
 /// Returns a verdict and message if the error or latency budget is exhausted.
-fn check_budgets(
-    spec: &ProbeSpec,
-    baseline: &Digest,
-    recent: &Digest,
-    span: &str,
-) -> Option<(ProbeVerdict, String)> {
+fn check_budgets(spec: &ProbeSpec, baseline: &Digest, recent: &Digest, span: &str) -> Option<Evaluation> {
     if recent.total < MIN_SAMPLES {
         return None;
     }
@@ -93,10 +91,8 @@ fn check_budgets(
     if bad >= MIN_SLOW && exceeds(bad, recent.total, bad_before, spec.budget.slow) {
         let limit = slow_limit(&spec.budget, baseline)
             .map_or_else(String::new, |us| format!("over {}, ", format_latency(us)));
-        let p95 = baseline.p95_us.map_or_else(
-            || "had no successful responses".to_owned(),
-            |us| format!("p95 {}", format_latency(us)),
-        );
+        let p95 = baseline.p95_us.map(|us| format!("p95 {}", format_latency(us)));
+        let p95 = p95.as_deref().unwrap_or("had no successful responses");
         let also = if recent.failed > 0 { format!(", {}", recent.failures()) } else { String::new() };
         let message = format!(
             "{} of {} were slow in the last {span} ({limit}baseline {p95}){also}",
@@ -117,7 +113,7 @@ fn describe_failures(baseline: &Digest, recent: &Digest, span: &str) -> String {
 }
 
 /// Compares the sliding window with the baseline, and returns a verdict and message.
-pub fn evaluate_recent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest) -> (ProbeVerdict, String) {
+pub fn evaluate_recent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest) -> Evaluation {
     let span = format_duration(spec.window());
     if let Some(result) = check_budgets(spec, baseline, recent, &span) {
         return result;
@@ -138,51 +134,35 @@ pub fn evaluate_recent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest) -> 
 /// Compares all samples of a run with the baseline, and returns a verdict and message.
 ///
 /// A small sample matches the baseline if all of it succeeded and none was slow. Otherwise it is inconclusive.
-pub fn evaluate_run(spec: &ProbeSpec, baseline: &Digest, whole: &Digest) -> (ProbeVerdict, String) {
-    let details = format!(
-        "{} sent, {}, {}; baseline {} sent, {}, {}",
-        whole.total,
-        whole.failures(),
-        whole.latencies(),
-        baseline.total,
-        baseline.failures(),
-        baseline.latencies()
-    );
-    let is_quick = match (whole.p99_us, slow_limit(&spec.budget, baseline)) {
-        (Some(slowest), Some(limit)) => whole.failed == 0 && slowest <= limit,
-        _ => false,
-    };
+pub fn evaluate_run(spec: &ProbeSpec, baseline: &Digest, whole: &Digest) -> Evaluation {
+    let describe =
+        |digest: &Digest| format!("{} sent, {}, {}", digest.total, digest.failures(), digest.latencies());
+    let limit = slow_limit(&spec.budget, baseline);
+    let is_quick = whole.failed == 0 && whole.p99_us.zip(limit).is_some_and(|(p99, limit)| p99 <= limit);
+    let is_failing = whole.failed >= MIN_FAILED
+        && exceeds(whole.failed, whole.total, (baseline.failed, baseline.total), 1);
     let (verdict, message) = match (is_unusable(baseline), whole.total) {
         (false, 1..MIN_SAMPLES) if is_quick => (ProbeVerdict::AsBaseline, "matches baseline (few samples)"),
         (_, ..MIN_SAMPLES) => (ProbeVerdict::Early, "too few samples"),
         (true, _) if whole.failed > 0 => (ProbeVerdict::FailedBefore, "already failing in baseline"),
-        _ if whole.failed >= MIN_FAILED
-            && exceeds(whole.failed, whole.total, (baseline.failed, baseline.total), 1) =>
-        {
-            (ProbeVerdict::Failing, "worse than baseline")
-        }
+        _ if is_failing => (ProbeVerdict::Failing, "worse than baseline"),
         _ if is_slower(baseline, whole) => (ProbeVerdict::Slower, "slower than baseline"),
         _ => (ProbeVerdict::AsBaseline, "matches baseline"),
     };
-    (verdict, format!("{message}: {details}"))
+    (verdict, format!("{message}: {}; baseline {}", describe(whole), describe(baseline)))
 }
 
 fn is_slower(baseline: &Digest, now: &Digest) -> bool {
-    match (baseline.p95_us, now.p95_us) {
-        (Some(before), Some(now)) => now * 100 > before * SLOWER_PERCENT && now > before + SLOWER_MARGIN_US,
-        _ => false,
-    }
+    let Some((before, now)) = baseline.p95_us.zip(now.p95_us) else { return false };
+    now * 100 > before * SLOWER_PERCENT && now > before + SLOWER_MARGIN_US
 }
 
-fn compare_latency(baseline: &Digest, recent: &Digest) -> (ProbeVerdict, String) {
-    let Some(now) = recent.p95_us else {
+fn compare_latency(baseline: &Digest, recent: &Digest) -> Evaluation {
+    let Some(now) = recent.p95_us.map(format_latency) else {
         return (ProbeVerdict::Early, "no successful responses yet".to_owned());
     };
     let Some(before) = baseline.p95_us else {
-        return (
-            ProbeVerdict::Early,
-            format!("p95 {}, no successful responses in baseline", format_latency(now)),
-        );
+        return (ProbeVerdict::Early, format!("p95 {now}, no successful responses in baseline"));
     };
     let is_enough =
         [baseline, recent].iter().all(|digest| digest.total - digest.failed >= MIN_PERCENTILE_SAMPLES);
@@ -191,7 +171,7 @@ fn compare_latency(baseline: &Digest, recent: &Digest) -> (ProbeVerdict, String)
         (true, true) => (ProbeVerdict::Slower, "slower than baseline"),
         (true, false) => (ProbeVerdict::Early, "slower than baseline, but too few samples to confirm"),
     };
-    (verdict, format!("p95 {}, baseline {}: {message}", format_latency(now), format_latency(before)))
+    (verdict, format!("p95 {now}, baseline {}: {message}", format_latency(before)))
 }
 
 /// Summarizes a baseline, such as `p95 38 ms` or `20 of 20 failed: connection refused`.

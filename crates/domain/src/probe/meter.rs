@@ -56,6 +56,7 @@ impl Tally {
 
     fn digest(&self) -> Digest {
         let span = self.span.map_or(Duration::ZERO, |(from, to)| to.since(from));
+        let most_frequent = self.failure_counts.iter().max_by_key(|(_, times)| **times);
         Digest {
             total: self.total,
             failed: self.failed,
@@ -64,11 +65,7 @@ impl Tally {
             p50_us: self.latencies.percentile(50),
             p95_us: self.latencies.percentile(95),
             p99_us: self.latencies.percentile(99),
-            why: self
-                .failure_counts
-                .iter()
-                .max_by_key(|(_, times)| **times)
-                .map(|(reason, _)| reason.clone()),
+            why: most_frequent.map(|(reason, _)| reason.clone()),
         }
     }
 }
@@ -79,14 +76,8 @@ fn is_slow(sample: &Sample, limit: Option<u64>) -> bool {
 
 impl Meter {
     pub fn new(spec: ProbeSpec) -> Self {
-        Self {
-            spec,
-            baseline: None,
-            baseline_tally: Tally::default(),
-            run_tally: Tally::default(),
-            window: VecDeque::new(),
-            bars: (None, None),
-        }
+        let (baseline_tally, run_tally) = (Tally::default(), Tally::default());
+        Self { spec, baseline: None, baseline_tally, run_tally, window: VecDeque::new(), bars: (None, None) }
     }
 
     pub fn spec(&self) -> &ProbeSpec {
@@ -105,9 +96,7 @@ impl Meter {
 
     /// Turns the samples so far into the baseline, unless there already is one.
     pub fn finish_baseline(&mut self) {
-        if self.baseline.is_none() {
-            self.baseline = Some(self.baseline_tally.digest());
-        }
+        self.baseline.get_or_insert_with(|| self.baseline_tally.digest());
     }
 
     /// Records a sample. It counts toward the baseline until that is finished.

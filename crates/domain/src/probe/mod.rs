@@ -139,14 +139,9 @@ pub struct Digest {
 impl Digest {
     /// Formats the percentiles, such as `p50 12 ms, p95 41 ms, p99 80 ms`.
     pub fn latencies(&self) -> String {
-        let format_percentile =
-            |name: &str, us: Option<u64>| us.map(|us| format!("{name} {}", format_latency(us)));
-        let parts = [
-            format_percentile("p50", self.p50_us),
-            format_percentile("p95", self.p95_us),
-            format_percentile("p99", self.p99_us),
-        ];
-        let formatted: Vec<String> = parts.into_iter().flatten().collect();
+        let percentiles = [("p50", self.p50_us), ("p95", self.p95_us), ("p99", self.p99_us)];
+        let describe = |(name, us): (&str, Option<u64>)| Some(format!("{name} {}", format_latency(us?)));
+        let formatted: Vec<String> = percentiles.into_iter().filter_map(describe).collect();
         if formatted.is_empty() { "no successful responses".to_owned() } else { formatted.join(", ") }
     }
 

@@ -19,11 +19,8 @@ pub struct Suggestion {
 /// Returns `None` if it is already at the maximum or no intervals remain.
 pub fn suggest_longer_interval(interval: Duration, remaining_intervals: usize) -> Option<Suggestion> {
     let to = (interval * 2).max(interval + MIN_INCREASE).min(MAX_INTERVAL);
-    (to > interval && remaining_intervals > 0).then_some(Suggestion {
-        from: interval,
-        to,
-        remaining_intervals,
-    })
+    let suggestion = Suggestion { from: interval, to, remaining_intervals };
+    (to > interval && remaining_intervals > 0).then_some(suggestion)
 }
 
 impl Suggestion {
@@ -39,11 +36,8 @@ impl Suggestion {
             1 => cost,
             count => format!("{cost} ({count} intervals left)"),
         };
-        format!(
-            "consider an interval of {} instead of {}; {cost}",
-            format_duration(self.to),
-            format_duration(self.from)
-        )
+        let (from, to) = (format_duration(self.from), format_duration(self.to));
+        format!("consider an interval of {to} instead of {from}; {cost}")
     }
 }
 

@@ -118,9 +118,8 @@ impl fmt::Debug for ProbeTarget {
 }
 
 fn parse_dns(rest: &str) -> Result<ProbeTarget, String> {
-    let usage_error = || {
-        "dns:// requires a name; use dns://NAME, or dns://SERVER/NAME to query a specific server".to_owned()
-    };
+    const USAGE: &str =
+        "dns:// requires a name; use dns://NAME, or dns://SERVER/NAME to query a specific server";
     let is_name = |name: &str| {
         let name = name.strip_suffix('.').unwrap_or(name);
         let is_label = |label: &str| !label.is_empty() && label.len() <= 63 && label.is_ascii();
@@ -131,7 +130,7 @@ fn parse_dns(rest: &str) -> Result<ProbeTarget, String> {
         Some((server, name)) if !server.is_empty() => (Some(with_default_port(server, 53)), name),
         Some((_, name)) => (None, name),
     };
-    if is_name(name) { Ok(ProbeTarget::Dns { server, name: name.to_owned() }) } else { Err(usage_error()) }
+    if is_name(name) { Ok(ProbeTarget::Dns { server, name: name.to_owned() }) } else { Err(USAGE.to_owned()) }
 }
 
 /// Appends `port` unless `host` already has one, so `10.96.0.10` becomes `10.96.0.10:53`.
@@ -162,12 +161,8 @@ fn parse_service(rest: &str) -> Result<ProbeTarget, String> {
     if !is_valid(namespace) || !is_valid(bare) || !is_valid(port) {
         return Err(usage_error());
     }
-    Ok(ProbeTarget::Service {
-        namespace: namespace.to_owned(),
-        name: name.to_owned(),
-        port: port.to_owned(),
-        path,
-    })
+    let [namespace, name, port] = [namespace, name, port].map(str::to_owned);
+    Ok(ProbeTarget::Service { namespace, name, port, path })
 }
 
 #[cfg(test)]

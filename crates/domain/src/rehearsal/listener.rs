@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// Identifies a step of a rolling update or of one of its node runs, by run ID and index.
 type StepKey = (RunId, usize);
+/// Identifies a block by its step, node and PDB.
+type BlockKey = (StepKey, NodeName, BudgetKey);
 
 /// The longest gap between two blocks by the same PDB that are merged into one.
 const MAX_BLOCK_GAP: Duration = Duration::from_secs(5);
@@ -35,7 +37,7 @@ pub struct Listener {
     ended: Option<(Stamp, RunState)>,
     plans: BTreeMap<RunId, Vec<Step>>,
     running: BTreeMap<StepKey, Stamp>,
-    open: BTreeMap<(StepKey, NodeName, BudgetKey), RehearsedBlock>,
+    open: BTreeMap<BlockKey, RehearsedBlock>,
     pub steps: Vec<StepRecord>,
     pub blocks: Vec<RehearsedBlock>,
     pub interventions: Vec<Intervention>,
@@ -44,9 +46,7 @@ pub struct Listener {
 impl Listener {
     /// Processes an event of the top-level run.
     pub fn handle_event(&mut self, event: &RunEvent) {
-        if self.began.is_none() {
-            self.began = Some(event.at);
-        }
+        self.began.get_or_insert(event.at);
         self.apply_event(event);
         if let RunChange::Finished { state, .. } = &event.change {
             self.ended = Some((event.at, *state));
@@ -127,20 +127,11 @@ impl Listener {
     }
 
     /// Closes the open blocks that match `predicate`.
-    fn close_blocks(
-        &mut self,
-        at: Stamp,
-        resolved: bool,
-        predicate: impl Fn(&(StepKey, NodeName, BudgetKey)) -> bool,
-    ) {
+    fn close_blocks(&mut self, at: Stamp, resolved: bool, predicate: impl Fn(&BlockKey) -> bool) {
         let now = self.elapsed_at(at);
-        let keys: Vec<_> = self.open.keys().filter(|key| predicate(key)).cloned().collect();
-        for block in keys.iter().filter_map(|key| self.open.remove(key)) {
-            self.blocks.push(RehearsedBlock {
-                lasted: now.saturating_sub(block.at),
-                ended: resolved,
-                ..block
-            });
+        for (_, block) in self.open.extract_if(.., |key, _| predicate(key)) {
+            let lasted = now.saturating_sub(block.at);
+            self.blocks.push(RehearsedBlock { lasted, ended: resolved, ..block });
         }
     }
 
@@ -177,10 +168,9 @@ impl Listener {
             let is_same = existing.node == node && existing.why == why;
             is_same || (why.len() > existing.why.len() && why.contains(&existing.why))
         };
-        if self.interventions.iter().any(is_duplicate) {
-            return;
+        if !self.interventions.iter().any(is_duplicate) {
+            self.interventions.push(Intervention { at, node, step, why, avoid });
         }
-        self.interventions.push(Intervention { at, node, step, why, avoid });
     }
 }
 

@@ -1,6 +1,6 @@
 //! Per-step simulation results, displayed next to the steps of the real run.
 
-use super::{Rehearsal, RehearsedBlock, SimulatedRun, StepRecord};
+use super::{Rehearsal, StepRecord};
 use crate::time::{format_duration, seconds};
 use crate::{NodeName, Plan, StepKind};
 use serde::{Deserialize, Serialize};
@@ -61,24 +61,25 @@ impl Rehearsal {
 
     fn step_result(&self, node: Option<&NodeName>, kind: StepKind) -> Option<SimulatedResult> {
         let span = self.play.step(node, kind)?;
-        let mut result = self.summarize(span);
-        if !result.is_notable() {
-            return None;
-        }
+        let mut result = Some(self.summarize(span)).filter(SimulatedResult::is_notable)?;
         if kind == StepKind::NodeRun {
             let node_steps =
                 self.play.steps.iter().filter(|step| step.node.as_ref() == node && step.step != kind);
-            let node_steps = node_steps.map(|node_steps| RehearsedStep {
-                step: node_steps.step,
-                result: self.summarize(node_steps),
-            });
+            let node_steps =
+                node_steps.map(|one| RehearsedStep { step: one.step, result: self.summarize(one) });
             result.steps = node_steps.filter(|part| part.result.is_notable()).collect();
         }
         Some(result)
     }
 
     fn summarize(&self, span: &StepRecord) -> SimulatedResult {
-        let blocks = blocks_during(&self.play, span)
+        // Only blocks that began on the step's node while the step was running are reported.
+        let blocks = self
+            .play
+            .blocks
+            .iter()
+            .filter(|block| Some(&block.node) == span.node.as_ref() && block.lasted >= MIN_REPORTED_BLOCK)
+            .filter(|block| (span.at..=span.at + span.took).contains(&block.at))
             .map(|block| format!("blocked by {} for {}", block.budget, format_duration(block.lasted)));
         SimulatedResult {
             taken: self.taken.clone(),
@@ -90,24 +91,10 @@ impl Rehearsal {
     }
 }
 
-/// Returns the reportable PDB blocks that began on the step's node while the step was running.
-fn blocks_during<'a>(
-    play: &'a SimulatedRun,
-    span: &'a StepRecord,
-) -> impl Iterator<Item = &'a RehearsedBlock> {
-    let end = span.at + span.took;
-    play.blocks.iter().filter(move |block| {
-        let is_during_step = block.at >= span.at && block.at <= end;
-        Some(&block.node) == span.node.as_ref() && is_during_step && block.lasted >= MIN_REPORTED_BLOCK
-    })
-}
-
 /// Copies the simulated results for `node` from a roll's plan to the plan of that node's own run.
 pub fn inherit_results(roll_plan: &Plan, node: &NodeName, plan: &mut Plan) {
-    let node_step = roll_plan
-        .steps
-        .iter()
-        .find(|step| step.kind == StepKind::NodeRun && step.node.as_ref() == Some(node));
+    let mut node_steps = roll_plan.steps.iter().filter(|step| step.kind == StepKind::NodeRun);
+    let node_step = node_steps.find(|step| step.node.as_ref() == Some(node));
     let Some(result) = node_step.and_then(|node_step| node_step.rehearsed.as_ref()) else { return };
     for step in &mut plan.steps {
         let part = result.steps.iter().rfind(|part| part.step == step.kind);

@@ -4,7 +4,7 @@ use super::class::{BlockClass, BlockFinding, Waiting};
 use super::facts::{BudgetFacts, CoveredPod, LEASE_STALE_AFTER};
 use super::managers::primary_role;
 use crate::operators::{AllowsEviction, Release, find_budget_manager};
-use crate::text::pluralize;
+use crate::text::{abbreviate, join, pluralize};
 use crate::time::format_duration;
 use crate::{Amount, BudgetConstraint, NodeRow, Operator, UnhealthyPolicy};
 use std::collections::BTreeSet;
@@ -36,7 +36,7 @@ pub fn detect(facts: &BudgetFacts) -> Vec<BlockFinding> {
     let is_exhausted = !facts.budget.allows_disruption();
     let if_exhausted =
         |rule: fn(&BudgetFacts) -> Option<BlockFinding>| is_exhausted.then(|| rule(facts)).flatten();
-    let mut findings: Vec<BlockFinding> = [
+    let findings = [
         detect_non_pdb_block(facts),
         detect_overlap(facts),
         if_exhausted(detect_uncomputed),
@@ -48,10 +48,8 @@ pub fn detect(facts: &BudgetFacts) -> Vec<BlockFinding> {
         if_exhausted(detect_wide_selector),
         detect_operator(facts),
         detect_pinned_pod(facts),
-    ]
-    .into_iter()
-    .flatten()
-    .collect();
+    ];
+    let mut findings: Vec<BlockFinding> = findings.into_iter().flatten().collect();
     adjust_for_operator(&mut findings);
     let waiting = verdict(facts, &findings);
     for finding in &mut findings {
@@ -96,12 +94,7 @@ fn verdict(facts: &BudgetFacts, findings: &[BlockFinding]) -> Waiting {
 }
 
 /// Builds a finding, or returns `None` if there is no evidence.
-fn finding(
-    class: BlockClass,
-    waiting: Waiting,
-    brief: impl Into<String>,
-    evidence: Vec<String>,
-) -> Option<BlockFinding> {
+fn finding(class: BlockClass, waiting: Waiting, brief: &str, evidence: Vec<String>) -> Option<BlockFinding> {
     (!evidence.is_empty()).then(|| BlockFinding { class, brief: brief.into(), evidence, waiting })
 }
 
@@ -115,8 +108,7 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
     let mut evidence = Vec::new();
     for pod in facts.pods.iter().filter(|pod| pod.is_starting()) {
         let age = pod.row.created.map(|created| facts.now.since(created));
-        if age.is_some_and(|age| age < STARTUP_GRACE) {
-            let age = age.map(format_duration).unwrap_or_default();
+        if let Some(age) = age.filter(|age| *age < STARTUP_GRACE).map(format_duration) {
             evidence.push(format!("{} is {age} old and not Ready yet", pod.row.key.name));
         }
     }
@@ -134,67 +126,52 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
     } else {
         "rolling out".into()
     };
-    finding(BlockClass::Recovering, Waiting::Helps, brief, evidence)
+    finding(BlockClass::Recovering, Waiting::Helps, &brief, evidence)
 }
 
 fn detect_structural_zero(facts: &BudgetFacts) -> Option<BlockFinding> {
     let row = &facts.budget;
-    if row.sync_failed.is_some() || !row.is_current() {
-        return None;
-    }
-    let zero = match row.demand {
-        BudgetConstraint::Nothing => Some("sets neither minAvailable nor maxUnavailable".to_owned()),
+    let reason = match row.demand {
+        _ if !row.has_valid_status() => return None,
+        BudgetConstraint::Nothing => "sets neither minAvailable nor maxUnavailable".to_owned(),
         BudgetConstraint::MaxUnavailable(Amount::Pods(..=0) | Amount::Percent(..=0)) => {
-            Some(format!("{} allows no evictions", row.demand))
+            format!("{} allows no evictions", row.demand)
         }
-        BudgetConstraint::MinAvailable(Amount::Percent(100..)) => {
-            Some(format!("{} requires all pods", row.demand))
+        BudgetConstraint::MinAvailable(Amount::Percent(100..)) => format!("{} requires all pods", row.demand),
+        _ if row.expected > 0 && row.desired >= row.expected => {
+            let rounds_up = matches!(row.demand, BudgetConstraint::MinAvailable(Amount::Percent(_)));
+            let suffix = if rounds_up { " (percentages round up)" } else { "" };
+            format!("{} requires {} of {}{suffix}", row.demand, row.desired, row.expected)
         }
-        _ => None,
+        _ => return None,
     };
-    let arithmetic = (row.expected > 0 && row.desired >= row.expected).then(|| {
-        let rounds_up = matches!(row.demand, BudgetConstraint::MinAvailable(Amount::Percent(..=99)));
-        let suffix = if rounds_up { " (percentages round up)" } else { "" };
-        format!("{} requires {} of {}{suffix}", row.demand, row.desired, row.expected)
-    });
-    let evidence: Vec<String> = zero.or(arithmetic).into_iter().collect();
-    finding(
-        BlockClass::StructuralZero,
-        Waiting::Never,
-        evidence.first().cloned().unwrap_or_default(),
-        evidence,
-    )
+    finding(BlockClass::StructuralZero, Waiting::Never, &reason, vec![reason.clone()])
 }
 
 fn detect_unhealthy(facts: &BudgetFacts) -> Option<BlockFinding> {
     let policy = facts.budget.unhealthy;
     let failing: Vec<&CoveredPod> = facts.pods.iter().filter(|pod| pod.is_failing()).collect();
-    let stale: Vec<&CoveredPod> = facts
-        .pods
-        .iter()
-        .filter(|pod| pod.is_starting() && pod.row.node.is_some())
-        .filter(|pod| pod.row.created.is_some_and(|created| facts.now.since(created) >= STARTUP_GRACE))
-        .collect();
+    let is_old = |pod: &&CoveredPod| pod.row.created.is_some_and(|at| facts.now.since(at) >= STARTUP_GRACE);
+    let starting = facts.pods.iter().filter(|pod| pod.is_starting() && pod.row.node.is_some());
+    let stale: Vec<&CoveredPod> = starting.filter(is_old).collect();
     // With `AlwaysAllow`, the PDB only blocks the eviction of Ready pods.
     let is_blocked =
         relevant_pods(facts).any(|pod| pod.row.ready || policy == UnhealthyPolicy::IfHealthyBudget);
     if !is_blocked {
         return None;
     }
-    let mut evidence: Vec<String> = failing
-        .iter()
-        .map(|pod| {
-            let reason = pod.container_error().unwrap_or("not Ready");
-            format!("{}: {reason}, {}", pod.row.key.name, pluralize(pod.row.restarts as usize, "restart"))
-        })
-        .chain(stale.iter().map(|pod| format!("{} is running but not Ready", pod.row.key.name)))
-        .collect();
+    let crashes = failing.iter().map(|pod| {
+        let reason = pod.container_error().unwrap_or("not Ready");
+        format!("{}: {reason}, {}", pod.row.key.name, pluralize(pod.row.restarts as usize, "restart"))
+    });
+    let hangs = stale.iter().map(|pod| format!("{} is running but not Ready", pod.row.key.name));
+    let mut evidence: Vec<String> = crashes.chain(hangs).collect();
     if !evidence.is_empty() {
         evidence.push(format!("{} of {} required pods are healthy", facts.healthy(), facts.budget.desired));
     }
     let reason = failing.iter().find_map(|pod| pod.container_error()).unwrap_or("not Ready");
     let brief = format!("{} unhealthy: {reason}", pluralize(failing.len() + stale.len(), "pod"));
-    finding(BlockClass::AppUnhealthy, Waiting::MayHelp, brief, evidence)
+    finding(BlockClass::AppUnhealthy, Waiting::MayHelp, &brief, evidence)
 }
 
 fn detect_no_capacity(facts: &BudgetFacts) -> Option<BlockFinding> {
@@ -204,15 +181,11 @@ fn detect_no_capacity(facts: &BudgetFacts) -> Option<BlockFinding> {
         Some(format!("{} is unschedulable: {reason}", pod.row.key.name))
     });
     let failures = facts.workloads.iter().flatten().filter_map(|workload| {
-        workload
-            .rollout
-            .failure
-            .as_ref()
-            .map(|reason| format!("{} cannot create a pod: {reason}", workload.key))
+        Some(format!("{} cannot create a pod: {}", workload.key, workload.rollout.failure.as_ref()?))
     });
     let evidence: Vec<String> = pods.chain(failures).collect();
     let brief = format!("{} unschedulable", pluralize(evidence.len(), "pod"));
-    finding(BlockClass::NoCapacity, Waiting::MayHelp, brief, evidence)
+    finding(BlockClass::NoCapacity, Waiting::MayHelp, &brief, evidence)
 }
 
 fn detect_overlap(facts: &BudgetFacts) -> Option<BlockFinding> {
@@ -225,25 +198,19 @@ fn detect_overlap(facts: &BudgetFacts) -> Option<BlockFinding> {
             pods.push(pod.row.key.name.as_str());
         }
     }
-    let first = pods.first()?;
-    let more = if pods.len() > 1 { format!(" and {} more", pods.len() - 1) } else { String::new() };
-    let names: Vec<&str> = names.into_iter().collect();
-    let names = names.join(", ");
+    if pods.is_empty() {
+        return None;
+    }
+    let names = join(names, ", ");
     let evidence = vec![
-        format!("{first}{more} also covered by {names}"),
+        format!("{} also covered by {names}", abbreviate(pods, 1)),
         "the API server rejects evictions of pods with multiple PDBs (HTTP 500)".to_owned(),
     ];
-    finding(BlockClass::Overlap, Waiting::Never, format!("also covered by {names}"), evidence)
+    finding(BlockClass::Overlap, Waiting::Never, &format!("also covered by {names}"), evidence)
 }
 
 fn detect_uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
     let row = &facts.budget;
-    let lag = match &facts.controller_lease_age {
-        Ok(age) if *age > LEASE_STALE_AFTER => {
-            Some(format!("kube-controller-manager has not renewed its lease for {}", format_duration(*age)))
-        }
-        _ => None,
-    };
     let mut evidence = Vec::new();
     let mut waiting = Waiting::Never;
     if let Some(error) = &row.sync_failed {
@@ -264,8 +231,11 @@ fn detect_uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
     if !evidence.is_empty() {
         evidence.push(format!("{} of {} matching pods are healthy", facts.healthy(), facts.pods.len()));
     }
-    if let Some(lag) = lag {
-        evidence.insert(0, lag);
+    if let Ok(age) = facts.controller_lease_age
+        && age > LEASE_STALE_AFTER
+    {
+        let age = format_duration(age);
+        evidence.insert(0, format!("kube-controller-manager has not renewed its lease for {age}"));
         waiting = Waiting::Helps;
     }
     let brief = match (&row.sync_failed, row.is_current()) {
@@ -308,7 +278,7 @@ fn detect_operator(facts: &BudgetFacts) -> Option<BlockFinding> {
         Some(operator) if operator.release.is_automatic() => Waiting::Helps,
         _ => Waiting::MayHelp,
     };
-    finding(BlockClass::OperatorOwned, waiting, brief, evidence)
+    finding(BlockClass::OperatorOwned, waiting, &brief, evidence)
 }
 
 fn detect_concurrent_eviction(facts: &BudgetFacts) -> Option<BlockFinding> {
@@ -322,16 +292,11 @@ fn detect_concurrent_eviction(facts: &BudgetFacts) -> Option<BlockFinding> {
     let target_nodes: BTreeSet<_> = facts.targets().filter_map(|pod| pod.row.node.as_ref()).collect();
     // If the PDB never allows a disruption, no other drain can have used one.
     if target_nodes.len() > 1 && facts.budget.permanent_block_reason().is_none() {
-        let nodes: Vec<&str> = target_nodes.iter().map(|node| node.as_str()).collect();
-        evidence.push(format!("its pods are on multiple cordoned nodes: {}", nodes.join(", ")));
+        evidence.push(format!("its pods are on multiple cordoned nodes: {}", join(target_nodes, ", ")));
     }
     let evicting = facts.budget.disrupted.len().max(usize::from(!evidence.is_empty()));
-    finding(
-        BlockClass::UsedElsewhere,
-        Waiting::Helps,
-        format!("{} terminating", pluralize(evicting, "pod")),
-        evidence,
-    )
+    let brief = format!("{} terminating", pluralize(evicting, "pod"));
+    finding(BlockClass::UsedElsewhere, Waiting::Helps, &brief, evidence)
 }
 
 fn detect_non_pdb_block(facts: &BudgetFacts) -> Option<BlockFinding> {
@@ -370,24 +335,17 @@ fn detect_non_pdb_block(facts: &BudgetFacts) -> Option<BlockFinding> {
 }
 
 fn detect_wide_selector(facts: &BudgetFacts) -> Option<BlockFinding> {
-    let evidence = match &facts.workloads {
-        Ok(workloads) if workloads.len() > 1 => {
-            let names: Vec<String> = workloads.iter().map(super::facts::Workload::kubectl_name).collect();
-            vec![format!("covers pods of {} workloads: {}", names.len(), names.join(", "))]
-        }
-        Ok(_) => Vec::new(),
+    let names: Vec<String> = match &facts.workloads {
+        Ok(workloads) => workloads.iter().map(super::facts::Workload::kubectl_name).collect(),
         Err(_) => {
             // The workloads are unknown, so use pod labels to group the ReplicaSets of each Deployment.
             let owners: BTreeSet<_> = facts.pods.iter().filter_map(|pod| pod.row.workload()).collect();
-            let names: Vec<&str> = owners.into_iter().collect();
-            if names.len() < 2 {
-                return None;
-            }
-            let list = names.join(", ");
-            vec![format!("covers pods of {} workloads: {list}", names.len())]
+            owners.into_iter().map(str::to_owned).collect()
         }
     };
+    let evidence = vec![format!("covers pods of {} workloads: {}", names.len(), names.join(", "))];
     finding(BlockClass::WideSelector, Waiting::Never, "one PDB covers multiple workloads", evidence)
+        .filter(|_| names.len() > 1)
 }
 
 fn detect_pinned_pod(facts: &BudgetFacts) -> Option<BlockFinding> {

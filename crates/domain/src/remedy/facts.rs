@@ -5,6 +5,7 @@
 use super::impact::NodeImpact;
 use super::managers::Ownership;
 use crate::change::ObjectKey;
+use crate::forecast::CONTAINER_ERRORS;
 use crate::{
     Amount, BudgetRow, BudgetSpec, ClusterState, NodeName, NodeRow, Operator, PodKey, PodRow, Readiness,
     Shared, Stamp, Table, TableKind, Text,
@@ -33,13 +34,8 @@ pub struct CoveredPod {
 impl CoveredPod {
     /// Wraps `row` and marks it as a target if its node is cordoned.
     pub fn new(row: Shared<PodRow>, nodes: &Table<NodeRow>) -> Self {
-        let node = row.node.as_ref().and_then(|node| nodes.get(node));
-        Self {
-            is_target: node.is_some_and(|node| node.cordoned),
-            row,
-            pins: Vec::new(),
-            resource_version: String::new(),
-        }
+        let is_target = row.node.as_ref().and_then(|node| nodes.get(node)).is_some_and(|node| node.cordoned);
+        Self { row, is_target, pins: Vec::new(), resource_version: String::new() }
     }
 
     /// Returns whether the pod is unready, is not terminating, and has restarted repeatedly or has a container error.
@@ -53,18 +49,7 @@ impl CoveredPod {
     pub fn container_error(&self) -> Option<&str> {
         let reason = self.row.waiting.as_deref()?;
         let code = reason.split(':').next().unwrap_or(reason);
-        matches!(
-            code,
-            "CrashLoopBackOff"
-                | "ImagePullBackOff"
-                | "ErrImagePull"
-                | "InvalidImageName"
-                | "ErrImageNeverPull"
-                | "CreateContainerConfigError"
-                | "CreateContainerError"
-                | "RunContainerError"
-        )
-        .then_some(reason)
+        CONTAINER_ERRORS.contains(&code).then_some(reason)
     }
 
     /// Returns whether the pod is unready but neither failing, terminating nor unschedulable.
@@ -196,19 +181,15 @@ impl BudgetFacts {
     /// separately.
     pub fn from_state(budget: &BudgetRow, cluster: &ClusterState, now: Stamp) -> Self {
         let unread = || "not loaded".to_owned();
+        let neighbors = || cluster.pods().in_namespace(&budget.key.namespace);
         let covered: Vec<&Shared<PodRow>> = if budget.uid.is_empty() {
-            cluster
-                .pods()
-                .in_namespace(&budget.key.namespace)
-                .filter(|pod| pod.application() == budget.key.name.as_str())
-                .collect()
+            neighbors().filter(|pod| pod.application() == budget.key.name.as_str()).collect()
         } else {
             cluster.pods().covered_by(&budget.key).iter().collect()
         };
         let (ended, pods): (Vec<_>, Vec<_>) = covered.into_iter().partition(|pod| pod.is_finished());
         let is_operated = pods.iter().any(|pod| Operator::from_labels(&pod.labels).is_some());
-        let peers =
-            is_operated.then(|| cluster.pods().in_namespace(&budget.key.namespace)).into_iter().flatten();
+        let peers = is_operated.then(neighbors).into_iter().flatten();
         let others = cluster.budgets_in(&budget.key.namespace).filter(|other| other.key != budget.key);
         Self {
             now,

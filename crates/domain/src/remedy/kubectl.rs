@@ -42,13 +42,8 @@ pub fn patch(facts: &BudgetFacts, patched: BudgetSpec) -> (String, String) {
 
 /// Formats a command that scales a workload, provided that it still has `from` replicas.
 pub fn scale(workload: &Workload, from: i32, to: i32) -> String {
-    crate::cmd!(
-        "kubectl -n {} scale {} --current-replicas={} --replicas={}",
-        workload.key.namespace,
-        workload.kubectl_name(),
-        from,
-        to
-    )
+    let (namespace, name) = (&workload.key.namespace, workload.kubectl_name());
+    crate::cmd!("kubectl -n {} scale {} --current-replicas={} --replicas={}", namespace, name, from, to)
 }
 
 /// Formats a command that waits for a workload's rollout.

@@ -100,15 +100,7 @@ impl Remedy {
 
     /// Returns whether the remedy evicts or deletes the target pods itself.
     pub fn moves_pods(self) -> bool {
-        matches!(
-            self,
-            Self::Surge
-                | Self::AllowUnhealthy
-                | Self::DeleteUnready
-                | Self::Relax
-                | Self::DeleteHealthy
-                | Self::DisableEviction
-        )
+        self.weakens_protection() || matches!(self, Self::Surge | Self::DeleteUnready)
     }
 
     /// Returns whether pitstop applies the remedy and it does more than wait.
@@ -182,18 +174,13 @@ impl Analysis {
     /// Builds the resolution for `remedy`. Per-pod remedies target one pod; the others target every pod that they apply
     /// to.
     pub fn choose(&self, remedy: Remedy) -> Resolution {
-        let filter_targets = |predicate: &dyn Fn(&PodToMove) -> bool| -> Vec<PodToMove> {
-            self.targets.iter().filter(|target| predicate(target)).cloned().collect()
-        };
-        let mut targets = match remedy {
-            Remedy::AllowUnhealthy | Remedy::DeleteUnready => filter_targets(&|target| !target.is_ready),
-            Remedy::DeleteHealthy => filter_targets(&|target| target.is_ready),
-            Remedy::Relax => {
-                [filter_targets(&|target| target.is_ready), filter_targets(&|target| !target.is_ready)]
-                    .concat()
-            }
-            _ => self.targets.clone(),
-        };
+        let mut targets = self.targets.clone();
+        match remedy {
+            Remedy::AllowUnhealthy | Remedy::DeleteUnready => targets.retain(|target| !target.is_ready),
+            Remedy::DeleteHealthy => targets.retain(|target| target.is_ready),
+            Remedy::Relax => targets.sort_by_key(|target| !target.is_ready),
+            _ => {}
+        }
         if matches!(remedy, Remedy::DeleteUnready | Remedy::DeleteHealthy | Remedy::Relax | Remedy::SkipPod) {
             targets.truncate(1);
         }
@@ -252,12 +239,9 @@ pub fn short_summary(facts: &BudgetFacts) -> Option<String> {
 /// Diagnoses the PDB and lists the applicable remedies.
 pub fn analyze(facts: &BudgetFacts) -> Analysis {
     let findings = detect(facts);
-    let targets = facts
-        .targets()
-        .filter_map(|pod| {
-            Some(PodToMove { pod: pod.row.key.clone(), node: pod.row.node.clone()?, is_ready: pod.row.ready })
-        })
-        .collect();
+    let targets = facts.targets().filter_map(|pod| {
+        Some(PodToMove { pod: pod.row.key.clone(), node: pod.row.node.clone()?, is_ready: pod.row.ready })
+    });
     let (offers, notes) = offer::build_offers(facts, &findings);
     Analysis {
         budget: facts.budget.key.clone(),
@@ -266,7 +250,7 @@ pub fn analyze(facts: &BudgetFacts) -> Analysis {
         healthy: facts.healthy(),
         summary: summary(facts, &findings),
         findings,
-        targets,
+        targets: targets.collect(),
         offers,
         notes,
     }

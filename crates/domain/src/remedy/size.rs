@@ -17,22 +17,16 @@ pub fn desired_healthy(demand: BudgetConstraint, pods: i32) -> i32 {
 /// Returns how many extra healthy pods are needed to allow one eviction, or `None` if no number is enough.
 pub fn required_surge(demand: BudgetConstraint, pods: i32) -> Option<i32> {
     let required = match demand {
-        BudgetConstraint::Nothing => return None,
+        BudgetConstraint::Nothing
+        | BudgetConstraint::MinAvailable(Amount::Percent(100..))
+        | BudgetConstraint::MaxUnavailable(Amount::Pods(..=0) | Amount::Percent(..=0)) => return None,
         BudgetConstraint::MinAvailable(Amount::Pods(count)) => count.checked_add(1)?,
         // n - ⌈p·n/100⌉ ≥ 1 ⇔ (100-p)·n ≥ 100
         BudgetConstraint::MinAvailable(Amount::Percent(percent)) => {
-            let spare = (100 - percent.max(0)).max(0);
-            if spare == 0 {
-                return None;
-            }
+            let spare = 100 - percent.max(0);
             100_i32.div_euclid(spare) + i32::from(100_i32.rem_euclid(spare) != 0)
         }
-        BudgetConstraint::MaxUnavailable(Amount::Pods(count) | Amount::Percent(count)) => {
-            if count <= 0 {
-                return None;
-            }
-            1
-        }
+        BudgetConstraint::MaxUnavailable(_) => 1,
     };
     Some(required.saturating_sub(pods).max(0))
 }

@@ -28,12 +28,8 @@ pub fn excluded_nodes(action: &RollAction, nodes: &[NodeName], cluster: &Cluster
     if *action == RollAction::DrainOnly {
         return Vec::new();
     }
-    let workers = || {
-        nodes
-            .iter()
-            .filter(|node| !cluster.hosts_control_plane_or_etcd(node))
-            .filter_map(|node| cluster.nodes.get(node))
-    };
+    let names = || nodes.iter().filter(|node| !cluster.hosts_control_plane_or_etcd(node));
+    let workers = || names().filter_map(|node| cluster.nodes.get(node));
     let list = |reason: &dyn Fn(&NodeRow) -> Option<String>| -> Vec<ExcludedNode> {
         workers().filter_map(|row| Some(ExcludedNode { node: row.name.clone(), why: reason(row)? })).collect()
     };

@@ -14,7 +14,7 @@ pub use quota::{QuotaDecision, Unavailable, next_worker, unavailable_workers};
 pub use skipped::{order, up_to_date};
 pub use view::{NodeRunView, RollView};
 
-use super::text::pluralize;
+use super::text::{join, pluralize};
 use crate::{ClusterState, EtcdView, NodeName, NodeRow, Upgrade};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -264,12 +264,8 @@ impl Roll {
     pub fn describe_node_counts(&self) -> String {
         let control_plane = self.nodes.iter().filter(|entry| entry.group == RollGroup::ControlPlane).count();
         let parts = [(control_plane, "control-plane node"), (self.nodes.len() - control_plane, "worker")];
-        let labels: Vec<String> = parts
-            .iter()
-            .filter(|(number, _)| *number > 0)
-            .map(|(number, noun)| pluralize(*number, noun))
-            .collect();
-        labels.join(" and ")
+        let present = parts.into_iter().filter(|(number, _)| *number > 0);
+        join(present.map(|(number, noun)| pluralize(number, noun)), " and ")
     }
 }
 

@@ -1,7 +1,7 @@
 //! Decides whether another worker may start, given the cluster-wide unavailability limit and each zone's share of it.
 
 use super::{MaxUnavailable, RollNode, zone};
-use crate::text::pluralize;
+use crate::text::{abbreviate, pluralize};
 use crate::{NodeName, NodeRow, Table};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,37 +49,26 @@ pub fn next_worker(
     let limit = quota.resolve(all.len());
     let zones: BTreeSet<&Option<String>> = all.iter().map(|candidate| &candidate.zone).collect();
     let share = limit.div_ceil(zones.len().max(1));
-    let unavailable_in_zone = |candidate: &RollNode| {
-        unavailable.iter().filter(|(node, zone)| **zone == candidate.zone && **node != candidate.node).count()
-    };
-    let in_progress_in_zone = |candidate: &RollNode| {
-        unavailable
-            .iter()
-            .filter(|(node, zone)| **zone == candidate.zone && in_progress.contains(*node))
-            .count()
-    };
     // A node that is already unavailable does not count against itself.
     let fits =
         |candidate: &RollNode| unavailable.keys().filter(|node| **node != candidate.node).count() < limit;
     let mut best: Option<(usize, usize)> = None;
     for (index, candidate) in waiting.iter().enumerate().filter(|(_, candidate)| fits(candidate)) {
-        let missing = unavailable_in_zone(candidate);
-        if in_progress_in_zone(candidate) < share && best.is_none_or(|(least, _)| missing < least) {
+        let in_zone =
+            || unavailable.iter().filter(|(_, zone)| **zone == candidate.zone).map(|(node, _)| node);
+        let missing = in_zone().filter(|node| **node != candidate.node).count();
+        let running = in_zone().filter(|node| in_progress.contains(*node)).count();
+        if running < share && best.is_none_or(|(least, _)| missing < least) {
             best = Some((missing, index));
         }
     }
     if let Some((_, index)) = best {
         return QuotaDecision::Next(index);
     }
-    let names: Vec<&str> = unavailable.keys().take(3).map(NodeName::as_str).collect();
-    let more = unavailable.len().saturating_sub(names.len());
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    let list = names.join(", ");
-    if unavailable.len() < limit {
-        let zone_count = pluralize(zones.len(), "zone");
-        return QuotaDecision::Full(format!(
-            "{list}{more} unavailable (limit {share} per zone across {zone_count})"
-        ));
-    }
-    QuotaDecision::Full(format!("{list}{more} unavailable (limit {limit} at a time)"))
+    let rule = if unavailable.len() < limit {
+        format!("{share} per zone across {}", pluralize(zones.len(), "zone"))
+    } else {
+        format!("{limit} at a time")
+    };
+    QuotaDecision::Full(format!("{} unavailable (limit {rule})", abbreviate(unavailable.keys(), 3)))
 }

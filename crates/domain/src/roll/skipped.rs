@@ -21,11 +21,7 @@ pub fn up_to_date(action: &RollAction, nodes: &[NodeName], cluster: &ClusterStat
 /// Orders the nodes of a roll like [`order_nodes`], with up-to-date workers last so that none of them becomes the canary.
 pub fn order(options: &RollOptions, nodes: &[NodeName], cluster: &ClusterState) -> Vec<RollNode> {
     let current = up_to_date(&options.action, nodes, cluster);
-    let (skipped, pending): (Vec<NodeName>, Vec<NodeName>) = nodes
-        .iter()
-        .cloned()
-        .partition(|node| current.contains(node) && !cluster.hosts_control_plane_or_etcd(node));
-    let mut turns = order_nodes(&pending, cluster, options.canary);
-    turns.extend(order_nodes(&skipped, cluster, false));
-    turns
+    let is_skipped = |node: &NodeName| current.contains(node) && !cluster.hosts_control_plane_or_etcd(node);
+    let (skipped, pending): (Vec<NodeName>, Vec<NodeName>) = nodes.iter().cloned().partition(is_skipped);
+    [order_nodes(&pending, cluster, options.canary), order_nodes(&skipped, cluster, false)].concat()
 }

@@ -1,7 +1,8 @@
 //! The state of a roll, built from its events: which nodes are done, running, queued or stuck.
 
-use super::{ExcludedNode, RollGroup, RollOptions};
+use super::{ExcludedNode, PauseRole, RollGroup, RollOptions};
 use crate::change::PatchState;
+use crate::text::join;
 use crate::{
     Kind, NodeName, Outcome, Plan, RunChange, RunCommand, RunEvent, RunId, RunState, RunView, Stamp,
     StepKind, StepState, StepView,
@@ -127,42 +128,23 @@ impl RollView {
 
     /// Summarizes the progress by role, listing unfinished and untouched nodes.
     pub fn progress_summary(&self, run: &RunView) -> String {
-        let list_nodes = |group: bool, label: &str, predicate: &dyn Fn(&NodeRunView) -> bool| {
-            let all =
-                self.node_runs.iter().filter(|node_run| (node_run.group == RollGroup::ControlPlane) == group);
-            let names: Vec<&str> =
-                all.filter(|node_run| predicate(node_run)).map(|node_run| node_run.node.as_str()).collect();
-            match names.len() {
-                0 => None,
-                number if number > MAX_LISTED_NODES => Some(format!("{number} {label}")),
-                _ => Some(format!("{} {label}", names.join(", "))),
+        let summarize = |role: PauseRole| {
+            let all: Vec<_> =
+                self.node_runs.iter().filter(|node_run| node_run.group.role() == role).collect();
+            let open: Vec<_> = all.iter().filter(|node_run| !node_run.is_done(run)).collect();
+            let mut text = format!("{role}: {} of {} done", all.len() - open.len(), all.len());
+            for (has_begun, label) in [(true, "not finished"), (false, "not started")] {
+                let matching = open.iter().filter(|node_run| node_run.began.is_some() == has_begun);
+                let names: Vec<&str> = matching.map(|node_run| node_run.node.as_str()).collect();
+                match names.len() {
+                    0 => {}
+                    1..=MAX_LISTED_NODES => text += &format!(", {} {label}", names.join(", ")),
+                    number => text += &format!(", {number} {label}"),
+                }
             }
+            (!all.is_empty()).then_some(text)
         };
-        let is_done = |node_run: &NodeRunView| node_run.is_done(run);
-        let is_untouched = |node_run: &NodeRunView| node_run.began.is_none() && !is_done(node_run);
-        let is_open = |node_run: &NodeRunView| node_run.began.is_some() && !is_done(node_run);
-        let group = |group: bool, title: &str| {
-            let all = || {
-                self.node_runs.iter().filter(|node_run| (node_run.group == RollGroup::ControlPlane) == group)
-            };
-            let counted = format!(
-                "{title}: {} of {} done",
-                all().filter(|node_run| is_done(node_run)).count(),
-                all().count()
-            );
-            let parts = [
-                list_nodes(group, "not finished", &is_open),
-                list_nodes(group, "not started", &is_untouched),
-            ];
-            let summary =
-                std::iter::once(counted).chain(parts.into_iter().flatten()).collect::<Vec<_>>().join(", ");
-            all().next().map(|_| summary)
-        };
-        [group(true, "control plane"), group(false, "workers")]
-            .into_iter()
-            .flatten()
-            .collect::<Vec<_>>()
-            .join("; ")
+        join(PauseRole::ALL.into_iter().filter_map(summarize), "; ")
     }
 
     /// Returns the step index of a stuck node run or, while the roll is waiting, of the node that a confirmation
@@ -266,10 +248,7 @@ impl RollView {
                     node_run.postponed += 1;
                     // A node that had not started was only reordered.
                     node_run.put_off = node_run.began.map(|_| event.at);
-                    node_run.run = None;
-                    node_run.child = None;
-                    node_run.began = None;
-                    node_run.ended = None;
+                    (node_run.run, node_run.child, node_run.began, node_run.ended) = (None, None, None, None);
                     if node_run.group == RollGroup::Canary {
                         let step = node_run.step;
                         self.reassign_canary(step);

@@ -2,10 +2,10 @@
 
 use super::observe::FORGET_AFTER;
 use super::phase::NodePhase;
-use super::{NodeTracker, RollEnd, RollPace, RollStage, RollingUpdate, UpdateTarget};
-use crate::Stamp;
-use crate::text::pluralize;
+use super::{NodeTracker, RoleCount, RollEnd, RollPace, RollStage, RollingUpdate, UpdateTarget};
+use crate::text::{abbreviate, join, pluralize, prefixed};
 use crate::time::format_duration;
+use crate::{Readiness, Stamp};
 
 /// Formats the time of day in UTC, such as `14:32`.
 pub fn format_hour_minute(at: Stamp) -> String {
@@ -34,8 +34,7 @@ impl RollingUpdate {
 
     /// Formats a suffix such as `, ends about 14:32`, or returns an empty string if there is no estimate.
     pub fn eta_suffix(&self, now: Stamp) -> String {
-        self.estimate(now)
-            .map_or_else(|_| String::new(), |estimate| format!(", ETA {}", format_hour_minute(estimate.ends)))
+        prefixed(", ETA ", self.estimate(now).ok().map(|estimate| format_hour_minute(estimate.ends)))
     }
 
     /// Describes recent crashes if more than one node was affected.
@@ -62,11 +61,8 @@ impl RollingUpdate {
 
     /// Formats the progress by role, such as `control plane 3/3, workers 1/9`.
     pub fn describe_counts(&self) -> String {
-        let parts = self
-            .counts()
-            .into_iter()
-            .map(|progress| format!("{} {}/{}", progress.role.label(), progress.done, progress.total));
-        parts.collect::<Vec<_>>().join(", ")
+        let describe = |count: &RoleCount| format!("{} {}/{}", count.role.label(), count.done, count.total);
+        join(self.counts().iter().map(describe), ", ")
     }
 
     /// Describes the actual or estimated end, such as `about 14:32, 15:10 if slow`, or why there is no estimate.
@@ -81,13 +77,9 @@ impl RollingUpdate {
         match self.estimate(now) {
             Ok(estimate) => {
                 let condition = if blocked { " if unblocked now" } else { "" };
-                let late = format_hour_minute(estimate.late);
-                let slow = if late == format_hour_minute(estimate.ends) {
-                    String::new()
-                } else {
-                    format!(", {late} if slow")
-                };
-                format!("about {}{condition}{slow} ({})", format_hour_minute(estimate.ends), estimate.basis)
+                let (ends, late) = (format_hour_minute(estimate.ends), format_hour_minute(estimate.late));
+                let slow = if late == ends { String::new() } else { format!(", {late} if slow") };
+                format!("about {ends}{condition}{slow} ({})", estimate.basis)
             }
             Err(reason) => reason,
         }
@@ -98,19 +90,13 @@ impl RollingUpdate {
         let RollStage::Ended { began, at, how } = self.stage else { return "not finished".to_owned() };
         let (done, total) = self.progress();
         let span = format_duration(at.since(began));
-        let names = |phase: NodePhase| {
-            let all = self.in_phase(phase);
-            let listed = all.iter().take(3).map(|track| {
-                let since = track.entered.map(|at| format!(" (since {}Z)", at.time_of_day()));
-                format!("{}{}", track.name, since.unwrap_or_default())
-            });
-            let listed = listed.collect::<Vec<_>>().join(", ");
-            let more = all.len().saturating_sub(3);
-            if more > 0 { format!("{listed} and {more} more") } else { listed }
-        };
-        let failed = match self.in_phase(NodePhase::Failed).len() {
+        let names = self.in_phase(NodePhase::Failed).into_iter().map(|track| {
+            let since = track.entered.map(|at| format!(" (since {}Z)", at.time_of_day()));
+            format!("{}{}", track.name, since.unwrap_or_default())
+        });
+        let failed = match names.len() {
             0 => String::new(),
-            number => format!("; {} failed: {}", pluralize(number, "node"), names(NodePhase::Failed)),
+            number => format!("; {} failed: {}", pluralize(number, "node"), abbreviate(names, 3)),
         };
         let progress = format!("{done} of {} in {span}", pluralize(total, "node"));
         match how {
@@ -143,8 +129,7 @@ impl RollingUpdate {
             }
             mixed => {
                 let mixed = mixed.iter().map(|(version, number)| format!("{number} at {version}"));
-                let mixed = mixed.collect::<Vec<_>>().join(", ");
-                format!("mixed versions ({mixed}); no update in progress")
+                format!("mixed versions ({}); no update in progress", join(mixed, ", "))
             }
         }
     }
@@ -187,11 +172,7 @@ impl RollingUpdate {
         } else if track.baseline.differs_from(&track.now) {
             format!("not Ready: {}", track.baseline.describe_changes(&track.now))
         } else {
-            let state = match track.readiness {
-                crate::node::Readiness::Unknown => "kubelet unreachable",
-                _ => "NotReady",
-            };
-            state.to_owned()
+            if track.readiness == Readiness::Unknown { "kubelet unreachable" } else { "NotReady" }.to_owned()
         };
         let prefix = match track.phase {
             NodePhase::Failed => {
@@ -213,9 +194,7 @@ impl RollingUpdate {
     /// Formats a suffix such as `, usually 45s`.
     fn typical_duration_suffix(&self, track: &NodeTracker) -> String {
         let phase = if track.phase == NodePhase::Failed { NodePhase::Down } else { track.phase };
-        self.phase_duration(phase)
-            .map(|(median, _)| format!(", typically {}", format_duration(median)))
-            .unwrap_or_default()
+        prefixed(", typically ", self.phase_duration(phase).map(|(median, _)| format_duration(median)))
     }
 }
 
@@ -247,23 +226,17 @@ fn describe_drain(track: &NodeTracker, now: Stamp) -> String {
     if !load.is_known {
         return "pod status unknown".to_owned();
     }
-    let pods = |number: u64, verb: (&str, &str)| {
-        let verb = if number == 1 { verb.0 } else { verb.1 };
-        format!("{} {verb}", pluralize(usize::try_from(number).unwrap_or(usize::MAX), "pod"))
-    };
+    let pods = |number: u64| pluralize(usize::try_from(number).unwrap_or(usize::MAX), "pod");
     if let Some(block) = &load.block {
         let is_fully_blocked = load.free == 0 && load.leaving == 0;
         let span = now.since(block.since);
-        let since =
-            if span.as_secs() > 0 { format!(" for {}", format_duration(span)) } else { String::new() };
+        let since = prefixed(" for ", (span.as_secs() > 0).then(|| format_duration(span)));
         let text =
             if load.free > 0 { format!("will be blocked by {}", block.cause()) } else { block.describe() };
         return match (is_fully_blocked, load.leaving) {
             (true, _) => format!("{text}{since}"),
             (false, 0) => text,
-            (false, terminating) => {
-                format!("{text}{since}; {}", pods(terminating, ("terminating", "terminating")))
-            }
+            (false, terminating) => format!("{text}{since}; {} terminating", pods(terminating)),
         };
     }
     if load.leaving > 0 {
@@ -271,12 +244,12 @@ fn describe_drain(track: &NodeTracker, now: Stamp) -> String {
             Some(end) if end > now => format!(", grace period ends in {}", format_duration(end.since(now))),
             _ => ", grace period expired".to_owned(),
         };
-        return format!("{}{grace}", pods(load.leaving, ("terminating", "terminating")));
+        return format!("{} terminating{grace}", pods(load.leaving));
     }
     match (track.phase, load.left) {
         (NodePhase::Draining, 0) => "drained, waiting for restart".to_owned(),
         (_, 0) => "no pods to evict".to_owned(),
-        (_, remaining) => pods(remaining, ("to evict", "to evict")),
+        (_, remaining) => format!("{} to evict", pods(remaining)),
     }
 }
 

@@ -92,33 +92,20 @@ impl DrainProgress {
             if let Some(deadline) = pod.deleting {
                 progress.leaving += 1;
                 progress.grace_ends = progress.grace_ends.max(Some(deadline));
-                if progress.lingering.as_ref().is_none_or(|(_, earliest)| deadline < *earliest)
-                    && deadline < now
-                {
+                if deadline < progress.lingering.as_ref().map_or(now, |(_, earliest)| *earliest) {
                     progress.lingering = Some((pod.key.clone(), deadline));
                 }
                 continue;
             }
-            match blocking_budgets(pod, cluster) {
-                Some((budget, second)) => blocked.push((pod, budget, second)),
+            let budgets: Vec<&BudgetRow> = cluster.budgets_covering(pod).collect();
+            match budgets.first().filter(|_| eviction::check(pod, &budgets).is_err()) {
+                Some(budget) => blocked.push((pod, budget, budgets.get(1).copied())),
                 None => progress.free += 1,
             }
         }
         progress.total = progress.total.max(progress.left);
         progress.block = main_block(&blocked, self.block.as_ref(), now, cluster);
         progress
-    }
-}
-
-/// Returns the PDB that would refuse the pod's eviction, and a second PDB if one overlaps.
-fn blocking_budgets<'a>(
-    pod: &'a PodRow,
-    cluster: &'a ClusterState,
-) -> Option<(&'a BudgetRow, Option<&'a BudgetRow>)> {
-    let budgets: Vec<&BudgetRow> = cluster.budgets_covering(pod).collect();
-    match eviction::check(pod, &budgets) {
-        Ok(()) => None,
-        Err(_) => budgets.first().map(|first| (*first, budgets.get(1).copied())),
     }
 }
 
@@ -141,11 +128,8 @@ fn main_block(
     };
     let blocked_count = |key: &BudgetKey| blocked.iter().filter(|(_, budget, _)| budget.key == *key).count();
     let (_, budget, second) = blocked.iter().max_by_key(|(_, budget, second)| {
-        (
-            permanent_reason(budget, *second).is_some(),
-            blocked_count(&budget.key),
-            std::cmp::Reverse(&budget.key),
-        )
+        let is_permanent = permanent_reason(budget, *second).is_some();
+        (is_permanent, blocked_count(&budget.key), std::cmp::Reverse(&budget.key))
     })?;
     let blocked_pods: Vec<&PodRow> =
         blocked.iter().filter(|(_, other, _)| other.key == budget.key).map(|(pod, ..)| *pod).collect();

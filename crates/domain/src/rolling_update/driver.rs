@@ -1,19 +1,14 @@
 //! Identifies the tool or user that drives a rolling update from the markers and objects that it creates.
 
 use super::RollingUpdate;
-use super::timeline::{TimelineEntry, TimelineEvent};
+use super::timeline::{Entries, TimelineEntry, TimelineEvent};
 use crate::{ClusterState, Stamp};
 use std::collections::BTreeSet;
 
 impl RollingUpdate {
     /// Updates the driver from the holder of pitstop's lock and from the markers and objects of other tools. Falls back
     /// to whoever cordoned the nodes.
-    pub(super) fn update_driver(
-        &mut self,
-        now: Stamp,
-        cluster: &ClusterState,
-        entries: &mut Vec<TimelineEntry>,
-    ) {
+    pub(super) fn update_driver(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
         let lease =
             cluster.lock.as_ref().filter(|lease| !lease.is_stale(now) && lease.failure_note.is_none());
         let is_roll_id = |run: &str| run.starts_with("roll-");
@@ -45,8 +40,7 @@ impl RollingUpdate {
         if should_replace {
             // The user behind a tool may become known slightly later.
             let is_reported = self.driver.as_ref().is_some_and(|current| name.starts_with(current.as_str()));
-            let text = format!("run by {name}");
-            let entry = TimelineEntry { at: now, event: TimelineEvent::Driver, node: None, text };
+            let entry = TimelineEntry::new(now, TimelineEvent::Driver, format!("run by {name}"));
             entries.extend((!is_reported).then_some(entry));
             self.driver = Some(name);
         }

@@ -62,13 +62,8 @@ impl RollingUpdate {
     /// samples and sets the flag.
     fn update_duration_for(&self, role: Role) -> Option<(Duration, Duration, bool)> {
         let stats = |filter: Option<Role>| {
-            median_and_p90(
-                self.samples
-                    .iter()
-                    .filter(|sample| filter.is_none_or(|role| sample.role == role))
-                    .map(UpdateSample::unblocked_duration)
-                    .collect(),
-            )
+            let samples = self.samples.iter().filter(|sample| filter.is_none_or(|role| sample.role == role));
+            median_and_p90(samples.map(UpdateSample::unblocked_duration).collect())
         };
         stats(Some(role))
             .map(|(median, p90)| (median, p90, false))
@@ -99,14 +94,8 @@ impl RollingUpdate {
 
     /// Returns the highest concurrency among the last five node updates of `role`.
     fn concurrency(&self, role: Role) -> usize {
-        let last = self
-            .together
-            .iter()
-            .rev()
-            .filter(|(sample_role, _)| *sample_role == role)
-            .take(5)
-            .map(|(_, busy)| *busy);
-        last.max().unwrap_or(1).max(1)
+        let latest_first = self.together.iter().rev().filter(|(sample_role, _)| *sample_role == role);
+        latest_first.take(5).map(|(_, busy)| *busy).max().unwrap_or(1).max(1)
     }
 
     /// Estimates the end of the update, or returns the reason why there is no estimate.
@@ -121,8 +110,7 @@ impl RollingUpdate {
                 _ => format!("no estimate yet: {} measured", pluralize(measured, "node")),
             });
         }
-        let mut likely = Duration::ZERO;
-        let mut late = Duration::ZERO;
+        let (mut likely, mut late) = (Duration::ZERO, Duration::ZERO);
         let mut uses_fallback = false;
         let busy: Vec<&NodeTracker> = self.active_nodes();
         let time_remaining = |track: &&NodeTracker, total: Duration| {
@@ -161,16 +149,13 @@ impl RollingUpdate {
 
     /// Formats the pace as a suffix, such as `, 3m12s each + 1m between`.
     fn describe_pace(&self) -> String {
-        let each = self
-            .update_duration()
-            .map(|(median, _)| format!(", {} each", format_duration(median)))
-            .unwrap_or_default();
+        let each = self.update_duration().map(|(median, _)| format!(", {} each", format_duration(median)));
         let pause = self.interval(None).map(|(median, _)| median).filter(|pause| pause.as_secs() > 0);
         let pause = pause.map(|pause| format!(" + {} pause", format_duration(pause))).unwrap_or_default();
         let max_concurrency = Role::ALL.into_iter().map(|role| self.concurrency(role)).max().unwrap_or(1);
         let concurrency =
             if max_concurrency > 1 { format!(", {max_concurrency} at a time") } else { String::new() };
-        format!("{each}{pause}{concurrency}")
+        format!("{}{pause}{concurrency}", each.unwrap_or_default())
     }
 
     fn last_completion(&self) -> Option<Stamp> {

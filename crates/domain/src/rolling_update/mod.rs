@@ -42,7 +42,7 @@ pub use timeline::{Timeline, TimelineEntry, TimelineEvent};
 pub use tracker::NodeTracker;
 
 use super::text::natural_cmp;
-use crate::{NodeName, NodeRow, Stamp, Table};
+use crate::{ClusterState, NodeName, NodeRow, Stamp, Table};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -75,8 +75,11 @@ pub enum RollStage {
 }
 
 /// The update-wide state that decides a node's next phase.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ObserveContext<'a> {
+    cluster: &'a ClusterState,
+    /// The time of the previous observation.
+    last: Stamp,
+    now: Stamp,
     is_rolling: bool,
     /// How long a node may be down before it counts as failed.
     down_timeout: Duration,
@@ -258,12 +261,8 @@ impl RollingUpdate {
 
     /// Returns whether this state belongs to the cluster of `nodes`, meaning that at least one Node object matches.
     pub fn is_same_cluster(&self, nodes: &Table<NodeRow>) -> bool {
-        let is_same = |row: &NodeRow| {
-            self.tracks
-                .get(&row.name)
-                .is_some_and(|track| track.now.uid == row.uid && track.created == row.created)
-        };
-        nodes.values().any(is_same)
+        let mut known = nodes.values().filter_map(|row| Some((row, self.tracks.get(&row.name)?)));
+        known.any(|(row, track)| track.now.uid == row.uid && track.created == row.created)
     }
 }
 

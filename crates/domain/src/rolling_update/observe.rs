@@ -2,7 +2,7 @@
 
 use super::estimate::UpdateSample;
 use super::phase::NodePhase;
-use super::timeline::{TimelineEntry, TimelineEvent};
+use super::timeline::{Entries, TimelineEntry, TimelineEvent};
 use super::tracker::NodeTracker;
 use super::{ObserveContext, PodCounts, RollEnd, RollStage, RollingUpdate, UpdateTarget};
 use crate::text::pluralize;
@@ -55,10 +55,10 @@ impl RollingUpdate {
         let (is_rolling, down_timeout) = (self.is_rolling(), self.down_timeout());
         let before: BTreeSet<NodeName> = self.updating_node_names();
         self.sync_nodes(now, cluster, &mut entries);
-        let limits = ObserveContext { is_rolling, down_timeout, is_live: self.is_live, gaps: &self.sight };
+        let (is_live, gaps) = (self.is_live, &self.sight);
+        let ctx = ObserveContext { cluster, last, now, is_rolling, down_timeout, is_live, gaps };
         for track in self.tracks.values_mut() {
-            let row = cluster.nodes.get(&track.name);
-            track.observe(row, (last, now), cluster, &limits, &mut entries);
+            track.observe(&ctx, &mut entries);
         }
         self.update_driver(now, cluster, &mut entries);
         self.is_listed = self.tracks.values().any(|track| track.was_listed);
@@ -89,7 +89,7 @@ impl RollingUpdate {
         }
     }
 
-    fn record_gaps(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Vec<TimelineEntry>) {
+    fn record_gaps(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
         let was_live = self.is_live || self.live.is_none();
         let is_live = self.sight.update_liveness(cluster.is_live(), was_live, now);
         if let Some(last) =
@@ -99,7 +99,7 @@ impl RollingUpdate {
         }
         if let Some(last) = self.live.filter(|last| is_live && now.since(*last) > MAX_OBSERVATION_GAP) {
             let text = format!("no data for {}", format_duration(now.since(last)));
-            entries.push(TimelineEntry { at: now, event: TimelineEvent::Unwatched, node: None, text });
+            entries.push(TimelineEntry::new(now, TimelineEvent::Unwatched, text));
         }
         self.is_live = is_live;
         if is_live {
@@ -127,21 +127,13 @@ impl RollingUpdate {
 
     /// Returns whether the nodes run different kubelet versions.
     pub(super) fn has_mixed_versions(&self) -> bool {
-        let versions: BTreeSet<&str> = self
-            .tracks
-            .values()
-            .map(|track| track.now.version.as_str())
-            .filter(|version| !version.is_empty())
-            .collect();
-        versions.len() > 1
+        let versions = self.tracks.values().map(|track| track.now.version.as_str());
+        versions.filter(|version| !version.is_empty()).collect::<BTreeSet<_>>().len() > 1
     }
 
     fn updating_node_names(&self) -> BTreeSet<NodeName> {
-        self.tracks
-            .values()
-            .filter(|track| track.phase.is_unfinished())
-            .map(|track| track.name.clone())
-            .collect()
+        let updating = self.tracks.values().filter(|track| track.phase.is_unfinished());
+        updating.map(|track| track.name.clone()).collect()
     }
 
     fn down_timeout(&self) -> Duration {
@@ -152,17 +144,17 @@ impl RollingUpdate {
     }
 
     /// Handles removed and added nodes. A replacement takes over the update of the node that it replaces.
-    fn sync_nodes(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Vec<TimelineEntry>) {
+    fn sync_nodes(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
         let is_gone = |track: &&NodeTracker| !track.is_gone && !cluster.nodes.contains_key(&track.name);
         let removed: Vec<NodeName> =
             self.tracks.values().filter(is_gone).map(|track| track.name.clone()).collect();
         for name in removed {
             self.handle_removed(&name, now, entries);
         }
-        let added: Vec<&NodeRow> =
-            cluster.nodes.values().filter(|row| !self.tracks.contains_key(&row.name)).collect();
-        for row in added {
-            self.handle_added(row, now, entries);
+        for row in cluster.nodes.values() {
+            if !self.tracks.contains_key(&row.name) {
+                self.handle_added(row, now, entries);
+            }
         }
         for track in self.tracks.values_mut().filter(|track| track.is_gone) {
             // A node with the same name may have been created again.
@@ -170,14 +162,12 @@ impl RollingUpdate {
         }
         // A surge node may replace a node that was removed after it joined.
         let unmatched: Vec<NodeName> = self.surge_nodes().map(|track| track.name.clone()).collect();
-        for name in unmatched {
-            if let Some(row) = cluster.nodes.get(&name) {
-                self.match_replacement(row, now, false, entries);
-            }
+        for row in unmatched.iter().filter_map(|name| cluster.nodes.get(name)) {
+            self.match_replacement(row, now, false, entries);
         }
     }
 
-    fn handle_removed(&mut self, name: &NodeName, now: Stamp, entries: &mut Vec<TimelineEntry>) {
+    fn handle_removed(&mut self, name: &NodeName, now: Stamp, entries: &mut Entries) {
         let is_rolling = self.is_rolling();
         let Some(track) = self.tracks.get_mut(name) else { return };
         let is_part_of_update =
@@ -187,28 +177,20 @@ impl RollingUpdate {
             return;
         }
         let suffix = if track.marks.is_surplus { " by cluster-autoscaler" } else { "" };
-        entries.push(track.timeline_entry(
-            now,
-            TimelineEvent::Removed,
-            format!("{name} was removed{suffix}"),
-        ));
+        let text = format!("{name} was removed{suffix}");
+        entries.push(track.timeline_entry(now, TimelineEvent::Removed, text));
         self.tracks.remove(name);
     }
 
-    fn handle_added(&mut self, row: &NodeRow, now: Stamp, entries: &mut Vec<TimelineEntry>) {
+    fn handle_added(&mut self, row: &NodeRow, now: Stamp, entries: &mut Entries) {
         let mut track = NodeTracker::new(row, now);
         track.is_extra = self.is_rolling();
         track.was_ill = !row.is_ready();
         track.was_cordoned = row.cordoned;
+        let joined = track.timeline_entry(now, TimelineEvent::Added, format!("{} joined", row.name));
         self.tracks.insert(row.name.clone(), track);
         if !self.match_replacement(row, now, true, entries) {
-            let text = format!("{} joined", row.name);
-            entries.push(TimelineEntry {
-                at: now,
-                event: TimelineEvent::Added,
-                node: Some(row.name.clone()),
-                text,
-            });
+            entries.push(joined);
         }
     }
 
@@ -217,18 +199,12 @@ impl RollingUpdate {
     ///
     /// A node that joined earlier only replaces one from another zone after a delay, because it may be the replacement
     /// for a node that was removed before the watch started.
-    fn match_replacement(
-        &mut self,
-        row: &NodeRow,
-        now: Stamp,
-        just_joined: bool,
-        entries: &mut Vec<TimelineEntry>,
-    ) -> bool {
+    fn match_replacement(&mut self, row: &NodeRow, now: Stamp, is_new: bool, entries: &mut Entries) -> bool {
         let Some(new) = self.tracks.get(&row.name) else { return false };
         let (role, zone) = (new.role, new.zone.clone());
         let fits = |track: &&NodeTracker| {
             let is_other_zone = zone.is_some() && track.zone.is_some() && track.zone != zone;
-            just_joined || !is_other_zone || track.time_in_phase(now) > MAX_OBSERVATION_GAP
+            is_new || !is_other_zone || track.time_in_phase(now) > MAX_OBSERVATION_GAP
         };
         let gone = self.tracks.values().filter(|track| track.is_gone && track.role == role).filter(fits);
         let Some(old) = gone.min_by_key(|track| (track.zone != zone, track.since)) else { return false };
@@ -256,8 +232,7 @@ impl RollingUpdate {
     }
 
     fn begin(&mut self, began: Stamp, is_first: bool, before: &BTreeSet<NodeName>) {
-        let resumes = matches!(self.stage, RollStage::Ended { how: RollEnd::Stopped, .. });
-        if let (true, Some(began)) = (resumes, self.began()) {
+        if let RollStage::Ended { began, how: RollEnd::Stopped, .. } = self.stage {
             self.stage = RollStage::Rolling { began };
             return;
         }
@@ -284,30 +259,24 @@ impl RollingUpdate {
                 track.was_ill = track.readiness != Readiness::Ready;
             }
         }
-        let (_, total) = self.progress();
+        let nodes = pluralize(self.progress().1, "node");
         let is_updating = self.tracks.values().any(|track| track.phase.is_unfinished());
         let is_explicit = self.args != super::WatchArgs::default();
         let text = match (is_first, is_updating) {
-            (true, false) if is_explicit => {
-                format!(
-                    "watching {}, no update in progress; manually replace any that do not match the target",
-                    pluralize(total, "node")
-                )
-            }
-            (true, _) => format!("rolling update detected: {}", pluralize(total, "node")),
-            (false, _) => format!("rolling update started: {}", pluralize(total, "node")),
+            (true, false) if is_explicit => format!(
+                "watching {nodes}, no update in progress; manually replace any that do not match the target"
+            ),
+            (true, _) => format!("rolling update detected: {nodes}"),
+            (false, _) => format!("rolling update started: {nodes}"),
         };
-        self.timeline.push(TimelineEntry { at: began, event: TimelineEvent::Began, node: None, text });
+        self.timeline.push(TimelineEntry::new(began, TimelineEvent::Began, text));
     }
 
     fn record_samples(&mut self, now: Stamp, before: &BTreeSet<NodeName>) {
-        let started: Vec<(super::Role, Stamp)> = self
-            .tracks
-            .values()
-            .filter(|track| track.phase.is_active() && !before.contains(&track.name) && !track.is_extra)
-            .filter_map(|track| Some((track.role, track.entered?)))
-            .collect();
-        let busy = self.tracks.values().filter(|track| track.phase.is_active() && !track.is_extra).count();
+        let active = || self.tracks.values().filter(|track| track.phase.is_active() && !track.is_extra);
+        let started = active().filter(|track| !before.contains(&track.name));
+        let started: Vec<_> = started.filter_map(|track| Some((track.role, track.entered?))).collect();
+        let busy = active().count();
         if let (Some((_, at)), true) = (started.first(), busy == started.len()) {
             let ended = self.tracks.values().filter(|track| track.took.is_some());
             if let Some(track) = ended.max_by_key(|track| track.done_at)
@@ -337,13 +306,13 @@ impl RollingUpdate {
     }
 
     /// Infers the target again and marks each idle node as done or waiting.
-    fn evaluate_nodes(&mut self, now: Stamp, entries: &mut Vec<TimelineEntry>) {
+    fn evaluate_nodes(&mut self, now: Stamp, entries: &mut Entries) {
         let is_rolling = self.is_rolling();
         let members = self.tracks.values().filter(|track| !track.is_extra);
         let target = UpdateTarget::infer(&self.args, members, is_rolling);
         if target != self.aim && is_rolling && target != UpdateTarget::Unknown {
             let text = format!("roll target: {}", target.describe());
-            entries.push(TimelineEntry { at: now, event: TimelineEvent::Target, node: None, text });
+            entries.push(TimelineEntry::new(now, TimelineEvent::Target, text));
         }
         if is_rolling || self.stage == RollStage::Idle {
             self.aim = target;
@@ -358,22 +327,16 @@ impl RollingUpdate {
             if has_ended {
                 let changes = track.baseline.describe_changes(&track.now);
                 let took = track.took.map(format_duration).unwrap_or_default();
-                let (event, text) = match (is_met, changes.is_empty()) {
-                    (true, true) => (TimelineEvent::Done, format!("{} done in {took}", track.name)),
-                    (true, false) => {
-                        (TimelineEvent::Done, format!("{} done in {took}: {changes}", track.name))
-                    }
-                    (false, true) => {
-                        (TimelineEvent::GivenUp, format!("{} is schedulable again, unchanged", track.name))
-                    }
+                let name = &track.name;
+                let text = match (is_met, changes.is_empty()) {
+                    (true, true) => format!("{name} done in {took}"),
+                    (true, false) => format!("{name} done in {took}: {changes}"),
+                    (false, true) => format!("{name} is schedulable again, unchanged"),
                     (false, false) => {
-                        let text = format!(
-                            "{} is back after {took} ({changes}) but does not match the target yet",
-                            track.name
-                        );
-                        (TimelineEvent::GivenUp, text)
+                        format!("{name} is back after {took} ({changes}) but does not match the target yet")
                     }
                 };
+                let event = if is_met { TimelineEvent::Done } else { TimelineEvent::GivenUp };
                 entries.push(track.timeline_entry(track.done_at.unwrap_or(now), event, text));
             }
             if phase != track.phase {
@@ -429,7 +392,7 @@ impl RollingUpdate {
         let at = members().filter_map(|track| track.done_at).max().filter(|at| *at >= began).unwrap_or(now);
         self.stage = RollStage::Ended { began, at, how: outcome };
         let text = self.describe_outcome();
-        self.timeline.push(TimelineEntry { at: now, event: TimelineEvent::Ended, node: None, text });
+        self.timeline.push(TimelineEntry::new(now, TimelineEvent::Ended, text));
     }
 
     fn last_change(&self) -> Stamp {
@@ -451,25 +414,11 @@ impl RollingUpdate {
     fn unready_critical_pods(&self, cluster: &ClusterState) -> Vec<String> {
         let is_updating =
             |node: &NodeName| self.tracks.get(node).is_some_and(|track| track.phase.is_unfinished());
-        let is_unready_critical = |pod: &&PodRow| {
-            pod.priority_class.starts_with("system-")
-                && !pod.ready
-                && !pod.is_finished()
-                && pod.deleting.is_none()
-                && !pod.node.as_ref().is_some_and(is_updating)
-        };
-        let describe = |pod: &PodRow| {
-            let reason = pod.waiting.as_deref().unwrap_or("not Ready");
-            format!("{} ({reason})", pod.key)
-        };
-        cluster
-            .pods()
-            .rows()
-            .values()
-            .filter(is_unready_critical)
-            .take(MAX_UNREADY_PODS)
-            .map(describe)
-            .collect()
+        let critical = cluster.pods().unready().filter(|pod| pod.priority_class.starts_with("system-"));
+        let unexpected = critical.filter(|pod| !pod.node.as_ref().is_some_and(is_updating));
+        let describe =
+            |pod: &PodRow| format!("{} ({})", pod.key, pod.waiting.as_deref().unwrap_or("not Ready"));
+        unexpected.take(MAX_UNREADY_PODS).map(describe).collect()
     }
 
     fn count_pods(&mut self, now: Stamp, cluster: &ClusterState) {

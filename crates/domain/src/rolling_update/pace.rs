@@ -5,7 +5,7 @@ use super::estimate::MIN_SAMPLES;
 use super::phase::NodePhase;
 use super::timeline::{TimelineEntry, TimelineEvent};
 use super::{NodeTracker, RollingUpdate};
-use crate::text::pluralize;
+use crate::text::{pluralize, prefixed};
 use crate::time::format_duration;
 use crate::{BudgetKey, NodeName, Stamp};
 use serde::{Deserialize, Serialize};
@@ -84,26 +84,19 @@ impl RollingUpdate {
         if quiet < QUIET_AFTER {
             return RollPace::Moving;
         }
-        let activity = busy.first().map_or_else(
-            || {
-                let typical = self.interval(None);
-                let typical = typical.map(|(median, _)| format!(" (typically {})", format_duration(median)));
-                format!("between nodes{}{}", typical.unwrap_or_default(), self.delay_suffix())
-            },
-            |track| {
-                let typical = self.phase_duration(track.phase);
-                let typical = typical.map(|(median, _)| format!(" (typically {})", format_duration(median)));
+        let typically = |stats: Option<(Duration, Duration)>| {
+            stats.map(|(median, _)| format!(" (typically {})", format_duration(median))).unwrap_or_default()
+        };
+        let activity = match busy.first() {
+            None => format!("between nodes{}{}", typically(self.interval(None)), self.delay_suffix()),
+            Some(track) => {
                 let span = format_duration(track.time_in_phase(now));
-                format!("{} has been {} for {span}{}", track.name, track.phase, typical.unwrap_or_default())
-            },
-        );
-        let is_delayed = busy.is_empty() && !self.unwell.is_empty();
-        let quiet = format_duration(quiet);
-        RollPace::Quiet(if is_delayed {
-            format!("no progress for {quiet}: {activity}")
-        } else {
-            format!("no progress observed for {quiet}: {activity}")
-        })
+                let typical = typically(self.phase_duration(track.phase));
+                format!("{} has been {} for {span}{typical}", track.name, track.phase)
+            }
+        };
+        let observed = if busy.is_empty() && !self.unwell.is_empty() { "" } else { " observed" };
+        RollPace::Quiet(format!("no progress{observed} for {}: {activity}", format_duration(quiet)))
     }
 
     /// Formats a suffix that lists the unready critical pods, or returns an empty string if there are none.
@@ -127,20 +120,11 @@ impl RollingUpdate {
     }
 
     fn node_stall(&self, track: &NodeTracker, now: Stamp) -> Option<Stall> {
-        let verb = match track.phase {
-            NodePhase::Draining => "is draining",
-            NodePhase::Failed => "failed",
-            phase if phase.is_active() => "is",
-            _ => return None,
-        };
+        if !track.phase.is_unfinished() {
+            return None;
+        }
         let name = &track.name;
-        let stall = |since: Stamp, reason: String| Stall {
-            since,
-            node: Some(name.clone()),
-            budget: None,
-            why: reason,
-            never: None,
-        };
+        let stall = |since, why| Stall { since, node: Some(name.clone()), budget: None, why, never: None };
         if track.phase == NodePhase::Failed {
             return Some(stall(track.since, format!("{name} failed: {}", self.status_detail(track, now))));
         }
@@ -148,21 +132,19 @@ impl RollingUpdate {
         if let Some(block) = track.load.blocking().filter(|_| may_drain)
             && (block.never.is_some() || now.since(block.since) > BLOCK_STALL_AFTER)
         {
-            let verb = if track.phase == NodePhase::Draining { "is draining" } else { "is cordoned" };
             return Some(Stall {
                 budget: Some(block.budget.clone()),
                 never: block.never.clone(),
-                ..stall(block.since, format!("{name} {verb}, {}", block.describe()))
+                ..stall(block.since, format!("{name} is {}, {}", track.phase, block.describe()))
             });
         }
         if let Some((pod, deadline)) = &track.load.lingering
             && may_drain
             && now.since(*deadline) > TERMINATION_STALL_AFTER
         {
-            let reason = format!(
-                "{name} is draining; {pod} is still Terminating {} after its grace period",
-                format_duration(now.since(*deadline))
-            );
+            let overdue = format_duration(now.since(*deadline));
+            let reason =
+                format!("{name} is draining; {pod} is still Terminating {overdue} after its grace period");
             return Some(stall(*deadline, reason));
         }
         if let Some(lapsed) = track.lapsed.filter(|_| track.lapses >= FLAP_THRESHOLD) {
@@ -173,11 +155,8 @@ impl RollingUpdate {
             return None;
         }
         let activity = self.status_detail(track, now);
-        let reason = match track.phase {
-            NodePhase::Draining => format!("{name} {verb} without progress: {activity}"),
-            phase => format!("{name} {verb} {phase}: {activity}"),
-        };
-        Some(stall(since, reason))
+        let note = if track.phase == NodePhase::Draining { " without progress" } else { "" };
+        Some(stall(since, format!("{name} is {}{note}: {activity}", track.phase)))
     }
 
     /// Returns how long `phase` may last: three times its 90th percentile, or a default if there are too few samples.
@@ -210,11 +189,8 @@ impl RollingUpdate {
         if self.sight.observed_time(since, now) <= timeout {
             return None;
         }
-        let reason = format!(
-            "no node is being updated; {} pending{}",
-            pluralize(pending, "node"),
-            self.delay_suffix()
-        );
+        let pending = pluralize(pending, "node");
+        let reason = format!("no node is being updated; {pending} pending{}", self.delay_suffix());
         Some(Stall { since, node: None, budget: None, why: reason, never: None })
     }
 
@@ -229,9 +205,8 @@ impl RollingUpdate {
             if !track.phase.is_active() || track.is_block_reported || !should_report {
                 continue;
             }
-            let permanent_reason =
-                block.never.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-            let pods = block.pods.first().map(|pod| format!(", cannot evict {pod}")).unwrap_or_default();
+            let permanent_reason = prefixed(": ", block.never.as_ref());
+            let pods = prefixed(", cannot evict ", block.pods.first());
             let text = format!("{} is {}{pods}{permanent_reason}", track.name, block.describe());
             let entry = track.timeline_entry(now, TimelineEvent::Blocked, text);
             track.is_block_reported = true;
@@ -247,17 +222,11 @@ impl RollingUpdate {
         match stall {
             Some(stall) if stall.budget.is_some() => {}
             Some(stall) => {
-                let text = format!("stuck: {}", stall.why);
-                self.timeline.push(TimelineEntry {
-                    at: now,
-                    event: TimelineEvent::Stuck,
-                    node: stall.node,
-                    text,
-                });
+                let entry = TimelineEntry::new(now, TimelineEvent::Stuck, format!("stuck: {}", stall.why));
+                self.timeline.push(TimelineEntry { node: stall.node, ..entry });
             }
             None if self.is_rolling() && !was_block => {
-                let text = "progress resumed".to_owned();
-                self.timeline.push(TimelineEntry { at: now, event: TimelineEvent::Moving, node: None, text });
+                self.timeline.push(TimelineEntry::new(now, TimelineEvent::Moving, "progress resumed".into()));
             }
             None => {}
         }

@@ -6,6 +6,7 @@ use super::{NodePhase, RollEnd, RollStage, RollingUpdate};
 use crate::Stamp;
 use crate::text::natural_cmp;
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 /// What the user specified about the rolling update to watch.
@@ -60,27 +61,18 @@ impl UpdateTarget {
             return Self::Version(version.clone());
         }
         let updated = tracks.clone().filter(|track| track.updates > 0 || track.just_ended);
-        let latest_with = |change: IdentityChange| {
-            updated
-                .clone()
-                .filter(|track| track.changed.contains(&change))
-                .max_by_key(|track| track.done_at)
-                .map(|track| &track.now)
-        };
-        if let Some(now) = latest_with(IdentityChange::Version) {
-            return Self::Version(now.version.clone());
-        }
-        if let Some(now) = latest_with(IdentityChange::Image) {
-            return Self::Image(now.os_image.clone());
-        }
-        if let Some(now) = latest_with(IdentityChange::Kernel) {
-            return Self::Kernel(now.kernel.clone());
-        }
-        if latest_with(IdentityChange::Node).is_some() {
-            return Self::Replaced;
-        }
-        if latest_with(IdentityChange::Boot).is_some() {
-            return Self::Rebooted;
+        // The most significant change decides, with the value of the node that had it last.
+        let changes =
+            updated.clone().flat_map(|track| track.changed.iter().map(move |change| (*change, track)));
+        if let Some((change, track)) = changes.max_by_key(|(change, track)| (Reverse(*change), track.done_at))
+        {
+            return match change {
+                IdentityChange::Version => Self::Version(track.now.version.clone()),
+                IdentityChange::Image => Self::Image(track.now.os_image.clone()),
+                IdentityChange::Kernel => Self::Kernel(track.now.kernel.clone()),
+                IdentityChange::Node => Self::Replaced,
+                IdentityChange::Boot => Self::Rebooted,
+            };
         }
         // The changes of an update that was already in progress at the first observation are unknown.
         let has_full_update = updated.clone().any(|track| !track.midway || track.updates > 1);

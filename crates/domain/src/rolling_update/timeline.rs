@@ -50,6 +50,16 @@ pub struct TimelineEntry {
     pub text: String,
 }
 
+impl TimelineEntry {
+    /// Creates an entry that concerns no particular node.
+    pub(super) fn new(at: Stamp, event: TimelineEvent, text: String) -> Self {
+        Self { at, event, node: None, text }
+    }
+}
+
+/// The entries that one observation produces, before they are added to the timeline.
+pub(super) type Entries = Vec<TimelineEntry>;
+
 /// Timeline entries, oldest first. Each has a stable sequence number.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeline {

@@ -6,9 +6,9 @@ use super::drain::DrainProgress;
 use super::identity::{IdentityChange, NodeIdentity};
 use super::markers::UpdateMarkers;
 use super::phase::{NodePhase, Role};
-use super::timeline::{TimelineEntry, TimelineEvent};
+use super::timeline::{Entries, TimelineEntry, TimelineEvent};
 use crate::roll::ZONE_LABEL;
-use crate::text::pluralize;
+use crate::text::{pluralize, prefixed};
 use crate::time::format_duration;
 use crate::{ClusterState, NodeName, NodeRow, Readiness, Stamp};
 use serde::{Deserialize, Serialize};
@@ -152,15 +152,10 @@ impl NodeTracker {
         self.blocked + ongoing.map_or(Duration::ZERO, |block| now.since(block.since))
     }
 
-    /// Updates the state from the node's row and advances its phase. `row` is `None` if the Node object was deleted.
-    pub(super) fn observe(
-        &mut self,
-        row: Option<&NodeRow>,
-        (last, now): (Stamp, Stamp),
-        cluster: &ClusterState,
-        ctx: &ObserveContext<'_>,
-        entries: &mut Vec<TimelineEntry>,
-    ) {
+    /// Updates the state from the node's row, unless its Node object was deleted, and advances its phase.
+    pub(super) fn observe(&mut self, ctx: &ObserveContext<'_>, entries: &mut Entries) {
+        let ObserveContext { cluster, last, now, .. } = *ctx;
+        let row = cluster.nodes.get(&self.name);
         if let Some(row) = row {
             self.read_row(row);
             self.was_listed |= self.marks.is_listed;
@@ -182,20 +177,11 @@ impl NodeTracker {
         self.is_single |= self.phase.is_unfinished() && run.is_some() && !self.was_listed;
     }
 
-    fn update_drain(
-        &mut self,
-        row: &NodeRow,
-        now: Stamp,
-        cluster: &ClusterState,
-        entries: &mut Vec<TimelineEntry>,
-    ) {
+    fn update_drain(&mut self, row: &NodeRow, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
         let is_idle = !self.phase.is_unfinished() && (!row.cordoned || self.was_cordoned);
         if !cluster.has_pods_and_budgets() || (is_idle && !row.cordoned) {
-            self.load = if is_idle {
-                DrainProgress::default()
-            } else {
-                std::mem::take(&mut self.load).into_unknown()
-            };
+            let load = std::mem::take(&mut self.load);
+            self.load = if is_idle { DrainProgress::default() } else { load.into_unknown() };
             return;
         }
         let before = (self.load.left, self.load.leaving);
@@ -211,11 +197,8 @@ impl NodeTracker {
             self.moved = now;
             if let Some((since, description)) = previous_block {
                 self.blocked += now.since(since);
-                let text = format!(
-                    "{}: no longer {description} after {}",
-                    self.name,
-                    format_duration(now.since(since))
-                );
+                let lasted = format_duration(now.since(since));
+                let text = format!("{}: no longer {description} after {lasted}", self.name);
                 entries.push(self.timeline_entry(now, TimelineEvent::Unblocked, text));
             }
         }
@@ -246,17 +229,14 @@ impl NodeTracker {
         if self.marks.failed.is_some() && (is_updating || is_cordoned) {
             return P::Failed;
         }
+        let shows_update = has_changed || self.had_cordon;
         match (row.is_ready(), is_cordoned) {
             (false, _) if is_updating && (has_changed || self.phase == P::Back) => P::Back,
             (false, _) if is_updating || (is_cordoned && !self.was_ill) => or_failed(P::Down),
             (false, false) if ctx.is_rolling && !self.was_ill => P::Down,
             (true, true) => self.cordoned_phase(has_changed),
             // The update is not finished while the driver marks it as in progress.
-            (true, false)
-                if is_updating && self.marks.at_work.is_some() && self.shows_update(has_changed) =>
-            {
-                P::Ready
-            }
+            (true, false) if is_updating && self.marks.at_work.is_some() && shows_update => P::Ready,
             // pitstop removes its taint after the final check of the node.
             (true, false) if is_updating && self.marks.is_listed && self.is_serviced(has_changed) => P::Ready,
             (true, false) if is_updating => P::Done,
@@ -278,10 +258,6 @@ impl NodeTracker {
         }
     }
 
-    fn shows_update(&self, has_changed: bool) -> bool {
-        has_changed || self.had_cordon
-    }
-
     /// Returns whether the node has changed or was drained. An update may change nothing visible in the API, whereas a
     /// postponed node still has its pods.
     fn is_serviced(&self, has_changed: bool) -> bool {
@@ -295,13 +271,7 @@ impl NodeTracker {
         !self.had_cordon && self.changed == [IdentityChange::Boot] && self.marks.tool().is_none()
     }
 
-    fn transition(
-        &mut self,
-        next: NodePhase,
-        at: Stamp,
-        row: Option<&NodeRow>,
-        entries: &mut Vec<TimelineEntry>,
-    ) {
+    fn transition(&mut self, next: NodePhase, at: Stamp, row: Option<&NodeRow>, entries: &mut Entries) {
         let before = self.phase;
         if before.is_unfinished() {
             *self.spent.entry(before).or_default() += at.since(self.since);
@@ -323,12 +293,10 @@ impl NodeTracker {
             return;
         }
         let (event, text) = if is_lapse && row.is_some() {
-            (
-                TimelineEvent::Flapped,
-                format!("{} became NotReady {} since it came back", self.name, format_times(self.lapses)),
-            )
+            let times = format_times(self.lapses);
+            (TimelineEvent::Flapped, format!("{} became NotReady {times} since it came back", self.name))
         } else {
-            self.describe_transition(next, before, elapsed, row)
+            self.describe_phase(before, elapsed, row.is_none())
         };
         entries.push(self.timeline_entry(at, event, text));
     }
@@ -347,7 +315,7 @@ impl NodeTracker {
 
     /// Handles a node that is Ready and schedulable again after an update or a flap. Whether it reached the target is
     /// evaluated later.
-    fn finish_update(&mut self, at: Stamp, entries: &mut Vec<TimelineEntry>) {
+    fn finish_update(&mut self, at: Stamp, entries: &mut Entries) {
         let changed = self.baseline.changes(&self.now);
         let is_flap = changed.is_empty() && !self.had_cordon;
         if is_flap {
@@ -390,25 +358,20 @@ impl NodeTracker {
         TimelineEntry { at, event, node: Some(self.name.clone()), text }
     }
 
-    fn describe_transition(
-        &self,
-        next: NodePhase,
-        before: NodePhase,
-        span: Duration,
-        row: Option<&NodeRow>,
-    ) -> (TimelineEvent, String) {
+    /// Describes the phase that the node has just entered, after it spent `span` in the phase `before`.
+    fn describe_phase(&self, before: NodePhase, span: Duration, is_deleted: bool) -> (TimelineEvent, String) {
         let name = &self.name;
         let pods = match pluralize(usize::try_from(self.load.total).unwrap_or(0), "pod") {
             pods if self.load.is_known => format!("{pods} to evict"),
             _ => "pod count unknown".to_owned(),
         };
-        match next {
+        match self.phase {
             NodePhase::Cordoned => {
                 let by = self.holder.as_ref().map(|holder| format!(" by {holder}")).unwrap_or_default();
                 (TimelineEvent::Cordoned, format!("{name} cordoned{by}; {pods}"))
             }
             NodePhase::Draining => (TimelineEvent::Draining, format!("draining {name}: {pods}")),
-            NodePhase::Down if row.is_none() => {
+            NodePhase::Down if is_deleted => {
                 (TimelineEvent::Down, format!("{name} is down: Node object deleted"))
             }
             NodePhase::Down => {
@@ -420,11 +383,7 @@ impl NodeTracker {
                 (TimelineEvent::Back, format!("{name} is back but not Ready yet: {changes}"))
             }
             NodePhase::Ready => {
-                let after = if before == NodePhase::Down {
-                    format!(" after {}", format_duration(span))
-                } else {
-                    String::new()
-                };
+                let after = prefixed(" after ", (before == NodePhase::Down).then(|| format_duration(span)));
                 (TimelineEvent::Ready, format!("{name} is Ready again{after}"))
             }
             NodePhase::Failed => {

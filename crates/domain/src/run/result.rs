@@ -29,15 +29,9 @@ pub fn summarize_result(run: &RunView, is_cordoned: impl Fn(&NodeName) -> Option
 
 fn serviced_nodes(run: &RunView) -> Vec<NodeName> {
     let Some(roll) = &run.roll else { return run.nodes.clone() };
-    let is_done = |step: usize| {
-        let state = run.steps.get(step).map(|view| &view.state);
-        state.is_some_and(StepState::is_done)
-    };
-    roll.node_runs
-        .iter()
-        .filter(|node_run| is_done(node_run.step))
-        .map(|node_run| node_run.node.clone())
-        .collect()
+    let is_done = |step: usize| run.steps.get(step).is_some_and(|view| view.state.is_done());
+    let done = roll.node_runs.iter().filter(|node_run| is_done(node_run.step));
+    done.map(|node_run| node_run.node.clone()).collect()
 }
 
 fn is_drain(run: &RunView) -> bool {
@@ -48,7 +42,6 @@ fn is_drain(run: &RunView) -> bool {
 /// Returns the uncordon command to run later if the run intentionally leaves its nodes cordoned.
 pub fn uncordon_reminder(run: &RunView) -> Option<String> {
     let nodes = serviced_nodes(run);
-    let nodes: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
     let leaves_cordoned = (run.kind.rules().leaves_cordoned || is_drain(run)) && !nodes.is_empty();
     leaves_cordoned
         .then(|| format!("when you are done, run {}", crate::cmd!("pitstop uncordon {}", ..&nodes)))

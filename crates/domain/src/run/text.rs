@@ -9,7 +9,7 @@ use crate::gate::GateGroup;
 use crate::probe::compare;
 use crate::roll::ExcludedNode;
 use crate::state_diff::StateDiff;
-use crate::text::pluralize;
+use crate::text::{join, pluralize, prefixed};
 use crate::time::format_duration;
 use crate::undo::describe_deleted_pods;
 use crate::{
@@ -66,11 +66,7 @@ impl LogEntry {
 
     /// Joins the text and the extra lines with semicolons.
     pub fn to_line(&self) -> String {
-        std::iter::once(&self.text)
-            .chain(&self.extra_lines)
-            .map(String::as_str)
-            .collect::<Vec<_>>()
-            .join("; ")
+        join(std::iter::once(&self.text).chain(&self.extra_lines), "; ")
     }
 }
 
@@ -107,9 +103,7 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
         RunChange::StepStarted { step, attempt } => {
             let attempt_suffix = if *attempt > 1 { format!(", attempt {attempt}") } else { String::new() };
             let simulated = run.steps.get(*step).and_then(|view| view.step.rehearsed.as_ref());
-            let simulated = simulated
-                .map(|simulated| format!("; simulated: {}", simulated.describe()))
-                .unwrap_or_default();
+            let simulated = prefixed("; simulated: ", simulated.map(|simulated| simulated.describe()));
             LogEntry::for_step(*step, format!("started{attempt_suffix}{simulated}"))
         }
         RunChange::Progressed { step, progress } => {
@@ -143,15 +137,11 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
         RunChange::Queued { why: reason, .. } if !reason.is_empty() => LogEntry::warn(reason),
         RunChange::Paced { text, .. } if !text.is_empty() => LogEntry::info(text),
         RunChange::Counted { step, components } => checklist_entry(*step, components),
-        RunChange::Undoing { steps } => {
-            let names: Vec<&str> = steps.iter().map(|step| step.kind.label()).collect();
-            let undo = if names.is_empty() {
-                "nothing to undo".to_owned()
-            } else {
-                format!("undoing: {}", names.join(", "))
-            };
-            LogEntry::warn(format!("aborted; {undo}"))
-        }
+        RunChange::Undoing { steps } if steps.is_empty() => LogEntry::warn("aborted; nothing to undo"),
+        RunChange::Undoing { steps } => LogEntry::warn(format!(
+            "aborted; undoing: {}",
+            join(steps.iter().map(|step| step.kind.label()), ", ")
+        )),
         RunChange::Finished { state, left: leftovers, .. } => {
             let mut entry = finished_entry(run, *state, leftovers);
             let standing =
@@ -250,24 +240,21 @@ pub fn describe_outcome(outcome: &Outcome) -> String {
 
 fn step_ended_entry(step: usize, outcome: &Outcome, took_ms: u64) -> LogEntry {
     let took = format_duration(Duration::from_millis(took_ms));
-    let level = match outcome {
-        Outcome::Done(_) | Outcome::Skipped(_) => Level::Info,
-        Outcome::Warned(_) | Outcome::Aborted => Level::Warn,
-        Outcome::Failed(_) => Level::Error,
-    };
-    let Outcome::Failed(failure) = outcome else {
-        let unlabeled =
-            if let Outcome::Done(message) = outcome { Some(format!("{message} ({took})")) } else { None };
-        return LogEntry {
-            unlabeled,
-            ..LogEntry::new(level, Some(step), format!("{} ({took})", describe_outcome(outcome)))
-        };
-    };
-    let causes = failure.causes.iter().map(|cause| format!("cause: {cause}"));
-    let hint = failure.hint.iter().map(|hint| format!("hint: {hint}"));
-    let text = format!("{} ({took})", failure.message);
-    let entry = LogEntry::new(level, Some(step), format!("FAILED: {text}"));
-    LogEntry { unlabeled: Some(text), ..entry.with_lines(causes.chain(hint).collect()) }
+    let text = format!("{} ({took})", describe_outcome(outcome));
+    match outcome {
+        Outcome::Done(message) => {
+            LogEntry { unlabeled: Some(format!("{message} ({took})")), ..LogEntry::for_step(step, text) }
+        }
+        Outcome::Skipped(_) => LogEntry::for_step(step, text),
+        Outcome::Warned(_) | Outcome::Aborted => LogEntry::new(Level::Warn, Some(step), text),
+        Outcome::Failed(failure) => {
+            let causes = failure.causes.iter().map(|cause| format!("cause: {cause}"));
+            let hint = failure.hint.iter().map(|hint| format!("hint: {hint}"));
+            let text = format!("{} ({took})", failure.message);
+            let entry = LogEntry::new(Level::Error, Some(step), format!("FAILED: {text}"));
+            LogEntry { unlabeled: Some(text), ..entry.with_lines(causes.chain(hint).collect()) }
+        }
+    }
 }
 
 /// Describes a command in the past tense, to follow the user's name.
@@ -295,15 +282,8 @@ pub fn describe_command(command: &RunCommand) -> String {
 }
 
 fn is_implied_by_later_events(command: &RunCommand) -> bool {
-    !matches!(
-        command,
-        RunCommand::Accept { .. }
-            | RunCommand::Settle(_)
-            | RunCommand::Extend { .. }
-            | RunCommand::Interval { .. }
-            | RunCommand::Postpone(_)
-            | RunCommand::HandOver
-    )
+    use RunCommand::{Accept, Extend, HandOver, Interval, Postpone, Settle};
+    !matches!(command, Accept { .. } | Settle(_) | Extend { .. } | Interval { .. } | Postpone(_) | HandOver)
 }
 
 fn temporary_changes_entry(changes: &[TemporaryChange]) -> LogEntry {
@@ -319,10 +299,8 @@ fn temporary_changes_entry(changes: &[TemporaryChange]) -> LogEntry {
 
 /// Formats the before-and-after comparison. Unexpected differences are logged as a warning.
 fn comparison_entry(differences: &[StateDiff]) -> LogEntry {
-    let (expected, unexpected): (Vec<&StateDiff>, Vec<&StateDiff>) = differences
-        .iter()
-        .filter(|difference| !difference.is_unchanged())
-        .partition(|difference| difference.is_expected);
+    let changed = differences.iter().filter(|difference| !difference.is_unchanged());
+    let (expected, unexpected): (Vec<_>, Vec<_>) = changed.partition(|difference| difference.is_expected);
     let describe = |list: Vec<&StateDiff>| list.into_iter().map(StateDiff::describe).collect();
     match (expected.is_empty(), unexpected.is_empty()) {
         (_, false) => {
@@ -337,12 +315,8 @@ fn comparison_entry(differences: &[StateDiff]) -> LogEntry {
 pub fn describe_probe(moment: ReportTrigger, reading: &ProbeReading) -> String {
     match (moment, &reading.baseline) {
         (ReportTrigger::Baseline, Some(digest)) => {
-            format!(
-                "probe {} ({}): baseline {}",
-                reading.name,
-                reading.target,
-                compare::describe_baseline(digest)
-            )
+            let baseline = compare::describe_baseline(digest);
+            format!("probe {} ({}): baseline {baseline}", reading.name, reading.target)
         }
         _ => reading.line(),
     }
@@ -370,8 +344,7 @@ fn finished_entry(run: &RunView, state: RunState, leftovers: &[String]) -> LogEn
         _ if lines.is_empty() => lines.push("no changes remain".to_owned()),
         _ => {}
     }
-    let result =
-        if state == RunState::Done { format!(": {}", summarize_recorded_result(run)) } else { String::new() };
+    let result = prefixed(": ", (state == RunState::Done).then(|| summarize_recorded_result(run)));
     LogEntry::info(format!("run {} {}{result}", run.id, state.verb_phrase()))
         .with_lines(lines)
         .warn_if(state != RunState::Done || !leftovers.is_empty())

@@ -224,12 +224,11 @@ impl RunView {
             | RunChange::Forecast { .. }
             | RunChange::NodeRunStarted { .. }
             | RunChange::Child { .. }
+            | RunChange::Queued { postponed: None, .. }
             | RunChange::Paced { .. } => {}
             // A postponed node starts over.
-            RunChange::Queued { postponed, .. } => {
-                if let Some(step) = postponed {
-                    self.update_step(*step, |view| view.state = StepState::Pending);
-                }
+            RunChange::Queued { postponed: Some(step), .. } => {
+                self.update_step(*step, |view| view.state = StepState::Pending);
             }
             RunChange::Decided { command, .. } => self.apply_command(command),
             RunChange::Resumed { .. } => self.reopen(),
@@ -256,9 +255,7 @@ impl RunView {
             RunChange::Progressed { step, progress } => {
                 self.update_step(*step, |view| view.progress = Some(progress.clone()));
             }
-            RunChange::GateRead { step, gate } => {
-                self.update_step(*step, |view| view.record_gate(gate));
-            }
+            RunChange::GateRead { step, gate } => self.update_step(*step, |view| view.record_gate(gate)),
             RunChange::StepEnded { step, outcome, took_ms } => self.end_step(*step, outcome, *took_ms),
             RunChange::TemporaryChanges { changes } => self.temporary_changes.clone_from(changes),
             RunChange::Probed { .. } | RunChange::Measured { .. } | RunChange::Counted { .. } => {
@@ -304,10 +301,8 @@ impl RunView {
         }
         let is_open = |view: &StepView| !view.state.is_done_or_skipped();
         let is_undoing = self.steps.iter().any(|view| view.is_undo);
-        self.steps
-            .iter()
-            .position(|view| matches!(view.state, StepState::Running(_)))
-            .or_else(|| self.steps.iter().position(|view| view.is_undo == is_undoing && is_open(view)))
+        let running = self.steps.iter().position(|view| matches!(view.state, StepState::Running(_)));
+        running.or_else(|| self.steps.iter().position(|view| view.is_undo == is_undoing && is_open(view)))
     }
 
     /// Returns the IDs of this run and its node runs, which label their changes in the cluster.
@@ -353,11 +348,8 @@ impl RunView {
             |index: &usize| matches!(self.steps[*index].state, StepState::Ended(Outcome::Warned(_), _));
         let is_stopped = self.state != RunState::Running && self.steps[current].attempts == 0;
         let last = (0..current).rev().find(is_warned).filter(|_| is_stopped);
-        [Some(current), last]
-            .into_iter()
-            .flatten()
-            .map(|index| (index, failed_at(index)))
-            .find(|(_, gates)| !gates.is_empty())
+        let candidates = std::iter::once(current).chain(last);
+        candidates.map(|index| (index, failed_at(index))).find(|(_, gates)| !gates.is_empty())
     }
 
     /// Returns the name of the operation, such as `reboot` or `upgrade to v1.36.3`.

@@ -18,9 +18,7 @@ pub fn parse(text: &str) -> Result<Selector, String> {
         match tokens.next() {
             "" => return Ok(selector),
             "," => {}
-            other => {
-                return Err(format!("expected a comma or end of input, found {}", describe_token(other)));
-            }
+            other => return Err(unexpected_token("a comma or end of input", other)),
         }
     }
 }
@@ -76,7 +74,7 @@ fn parse_requirement(tokens: &mut SelectorTokens) -> Result<Requirement, String>
     }
     let key = tokens.next();
     if key.is_empty() || key.starts_with(is_symbol) {
-        return Err(format!("expected a label key, found {}", describe_token(key)));
+        return Err(unexpected_token("a label key", key));
     }
     validate_key(key)?;
     let requirement = |operator, values| Requirement { key: key.to_owned(), operator, values };
@@ -94,10 +92,8 @@ fn parse_requirement(tokens: &mut SelectorTokens) -> Result<Requirement, String>
         ">" => (SelectorOperator::Gt, vec![parse_integer(tokens)?]),
         "<" => (SelectorOperator::Lt, vec![parse_integer(tokens)?]),
         other => {
-            return Err(format!(
-                "found {} after key {key}, expected =, !=, in or notin",
-                describe_token(other)
-            ));
+            let found = describe_token(other);
+            return Err(format!("found {found} after key {key}, expected =, !=, in or notin"));
         }
     };
     Ok(requirement(operator, values))
@@ -110,7 +106,7 @@ fn parse_value(tokens: &mut SelectorTokens) -> Result<String, String> {
     }
     let token = tokens.next();
     if token.starts_with(is_symbol) {
-        return Err(format!("expected a value, found {}", describe_token(token)));
+        return Err(unexpected_token("a value", token));
     }
     validate_value(token)?;
     Ok(token.to_owned())
@@ -118,10 +114,7 @@ fn parse_value(tokens: &mut SelectorTokens) -> Result<String, String> {
 
 fn parse_integer(tokens: &mut SelectorTokens) -> Result<String, String> {
     let token = parse_value(tokens)?;
-    match token.parse::<i64>() {
-        Ok(_) => Ok(token),
-        Err(_) => Err(format!("expected an integer, found {}", describe_token(&token))),
-    }
+    if token.parse::<i64>().is_ok() { Ok(token) } else { Err(unexpected_token("an integer", &token)) }
 }
 
 /// Parses a set such as `(a, b)`. A missing element is the empty string.
@@ -136,12 +129,7 @@ fn parse_value_set(tokens: &mut SelectorTokens) -> Result<Vec<String>, String> {
             "," => {}
             ")" => return Ok(values),
             "" => return Err("missing closing parenthesis".to_owned()),
-            other => {
-                return Err(format!(
-                    "expected a comma or closing parenthesis, found {}",
-                    describe_token(other)
-                ));
-            }
+            other => return Err(unexpected_token("a comma or closing parenthesis", other)),
         }
     }
 }
@@ -194,6 +182,10 @@ fn syntax_hint(token: &str) -> &'static str {
     } else {
         ": use at most 63 letters, digits, '-', '_' or '.', and start and end with a letter or digit"
     }
+}
+
+fn unexpected_token(expected: &str, token: &str) -> String {
+    format!("expected {expected}, found {}", describe_token(token))
 }
 
 fn describe_token(token: &str) -> String {

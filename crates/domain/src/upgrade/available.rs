@@ -50,13 +50,8 @@ impl AvailableUpgrades {
     /// Selects the newest patch and the newest next minor release from `offered`.
     pub fn new(now: Version, offered: &[Version], bundled_images: Vec<Image>) -> Self {
         let newest = |minor| offered.iter().filter(|version| version.minor == minor).max().copied();
-        Self {
-            now,
-            patch: newest(now.minor).filter(|version| *version > now),
-            next: newest(now.minor + 1),
-            bundled_images,
-            behind: Vec::new(),
-        }
+        let patch = newest(now.minor).filter(|version| *version > now);
+        Self { now, patch, next: newest(now.minor + 1), bundled_images, behind: Vec::new() }
     }
 
     /// Returns the newest patch if there is one, otherwise the next minor release.
@@ -71,10 +66,8 @@ impl AvailableUpgrades {
         };
         let mut lines = vec![format!("current cluster version: {}", self.now)];
         if !self.behind.is_empty() {
-            lines.push(line(
-                self.now,
-                &format!("{} behind; finish upgrade", pluralize(self.behind.len(), "node")),
-            ));
+            let behind = pluralize(self.behind.len(), "node");
+            lines.push(line(self.now, &format!("{behind} behind; finish upgrade")));
         }
         match self.patch {
             Some(patch) => lines.push(line(patch, "latest patch; apply it first")),
@@ -82,11 +75,8 @@ impl AvailableUpgrades {
                 .push(format!("  {:<10} is the latest patch of this minor version", self.now.to_string())),
         }
         if let Some(patch) = self.patch.filter(|_| !self.bundled_images.is_empty()) {
-            lines.push(format!(
-                "  {:<10} {patch} includes {}",
-                "",
-                Image::describe_all(&self.bundled_images)
-            ));
+            let images = Image::describe_all(&self.bundled_images);
+            lines.push(format!("  {:<10} {patch} includes {images}", ""));
         }
         match self.next {
             Some(next) => lines.push(line(next, "next minor version")),

@@ -154,44 +154,20 @@ impl PackageManager {
     }
 
     fn install_task(self, name: &'static str, packages: &[&str], to: Version) -> Task {
-        let (head, separator, suffix): (&[&str], &str, &str) = match self {
-            Self::Apt => {
-                let options = &[
-                    "apt-get",
-                    "-q",
-                    "-y",
-                    "-o",
-                    "DPkg::Lock::Timeout=300",
-                    "--allow-change-held-packages",
-                    "install",
-                ];
-                (options, "=", "-*")
-            }
-            Self::Dnf5 => (
-                &[
-                    "dnf5",
-                    "-y",
-                    "--refresh",
-                    SKIP_UNAVAILABLE_REPOS,
-                    "--setopt=disable_excludes=*",
-                    "install",
-                ],
-                "-",
-                "",
-            ),
-            Self::Dnf => (
-                &["dnf", "-y", "--refresh", SKIP_UNAVAILABLE_REPOS, "--disableexcludes=all", "install"],
-                "-",
-                "",
-            ),
-            Self::Yum => {
-                (&["yum", "-y", SKIP_UNAVAILABLE_REPOS, "--disableexcludes=all", "install"], "-", "")
-            }
-            Self::Zypper => (&["zypper", "--non-interactive", "install"], "=", ""),
+        let command = match self {
+            Self::Apt => "apt-get -q -y -o DPkg::Lock::Timeout=300 --allow-change-held-packages".to_owned(),
+            Self::Dnf5 => format!("dnf5 -y --refresh {SKIP_UNAVAILABLE_REPOS} --setopt=disable_excludes=*"),
+            Self::Dnf => format!("dnf -y --refresh {SKIP_UNAVAILABLE_REPOS} --disableexcludes=all"),
+            Self::Yum => format!("yum -y {SKIP_UNAVAILABLE_REPOS} --disableexcludes=all"),
+            Self::Zypper => "zypper --non-interactive".to_owned(),
         };
-        let packages =
-            packages.iter().map(|package| format!("{package}{separator}{}{suffix}", to.without_prefix()));
-        let argv = head.iter().map(|arg| (*arg).to_owned()).chain(packages);
+        let version = to.without_prefix();
+        let packages = packages.iter().map(|package| match self {
+            Self::Apt => format!("{package}={version}-*"),
+            Self::Dnf5 | Self::Dnf | Self::Yum => format!("{package}-{version}"),
+            Self::Zypper => format!("{package}={version}"),
+        });
+        let argv = command.split(' ').chain(["install"]).map(str::to_owned).chain(packages);
         // These zypper codes mean installed, but: a reboot is needed, zypper was updated, a repository was skipped, or
         // a package script failed.
         let extra_success_codes: &[i32] = if self == Self::Zypper { &[102, 103, 106, 107] } else { &[] };
@@ -229,10 +205,8 @@ impl HostSoftware {
     pub fn kubelet_tasks(&self, to: Version) -> Vec<Task> {
         let is_old = |name: &&str| self.version(name).is_some_and(|installed| installed < to);
         let names: Vec<&str> = ["kubelet", "kubectl"].into_iter().filter(is_old).collect();
-        let mut tasks = Vec::new();
-        if !names.is_empty() {
-            tasks.push(self.install_task("kubelet-package", &names, to));
-        }
+        let install = (!names.is_empty()).then(|| self.install_task("kubelet-package", &names, to));
+        let mut tasks = Vec::from_iter(install);
         tasks.push(Task::new("daemon-reload", ["systemctl", "daemon-reload"]));
         tasks.push(Task::new("restart", ["systemctl", "restart", "kubelet"]));
         tasks
@@ -260,17 +234,13 @@ impl HostSoftware {
         let is_newer = |package: &&Package| {
             package.version > to && !(package.name == "kubeadm" && package.version.minor == to.minor)
         };
-        blockers.extend(self.packages.iter().filter(is_newer).map(|package| {
-            format!(
-                "package {} {} is newer than {to}; upgrade to that version instead",
-                package.name, package.version
-            )
-        }));
-        if to.minor >= CGROUP_V2_MIN_MINOR
-            && !allows_cgroup_v1
-            && !self.cgroup.is_empty()
-            && self.cgroup != "cgroup2fs"
-        {
+        for Package { name, version } in self.packages.iter().filter(is_newer) {
+            blockers.push(format!(
+                "package {name} {version} is newer than {to}; upgrade to that version instead"
+            ));
+        }
+        let uses_cgroup_v1 = !self.cgroup.is_empty() && self.cgroup != "cgroup2fs";
+        if to.minor >= CGROUP_V2_MIN_MINOR && uses_cgroup_v1 && !allows_cgroup_v1 {
             blockers.push(format!(
                 "the host uses cgroup v1, which prevents kubelet 1.{CGROUP_V2_MIN_MINOR} or later from starting; \
                  boot it with cgroup v2, or temporarily allow v1 (failCgroupV1: false in ConfigMap \

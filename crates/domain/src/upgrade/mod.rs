@@ -110,13 +110,10 @@ impl KubeadmConfig {
     ///
     /// The CRI socket is passed because kubeadm cannot choose between several runtimes.
     pub fn pull_images_task(&self, to: Version, software: &HostSoftware) -> Option<Task> {
-        let mut argv =
-            ["kubeadm", "config", "images", "pull", "--kubernetes-version"].map(str::to_owned).to_vec();
-        argv.push(to.to_string());
-        argv.extend(
-            self.registry.iter().flat_map(|registry| ["--image-repository".to_owned(), registry.clone()]),
-        );
-        argv.extend(software.socket.iter().flat_map(|socket| ["--cri-socket".to_owned(), socket.clone()]));
+        let version = to.to_string();
+        let mut argv = vec!["kubeadm", "config", "images", "pull", "--kubernetes-version", &version];
+        argv.extend(self.registry.iter().flat_map(|registry| ["--image-repository", registry]));
+        argv.extend(software.socket.iter().flat_map(|socket| ["--cri-socket", socket]));
         (!self.has_image_overrides).then(|| Task::new("images", argv))
     }
 

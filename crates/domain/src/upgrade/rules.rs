@@ -6,7 +6,7 @@
 
 use super::{Component, DeprecatedApi, Versions, etcd_downgrade, upgrade_path};
 use crate::etcd::{parse_version, stored::MEMBERSHIP_FIX_VERSION};
-use crate::text::pluralize;
+use crate::text::{join, pluralize};
 use crate::version::NEWEST_KNOWN_MINOR;
 use crate::{Gate, GateId, NodeName, Offender, Stamp, Verdict, Version};
 use std::collections::BTreeMap;
@@ -71,10 +71,9 @@ pub fn evaluate_version_skew(components: &[Component], at: Stamp) -> Gate {
 }
 
 impl UpgradeChecker<'_> {
-    /// Returns the oldest and newest API server versions, or a check with an unknown result.
-    fn server_versions(&self, name: &GateId) -> Result<(Version, Version), Gate> {
-        let reason = "the versions of the API servers cannot be read off their pods";
-        self.servers.ok_or_else(|| name.gate(Verdict::Unknown, reason, self.at))
+    /// Returns the result of a check that needs the API server versions if they are unknown.
+    fn unknown_servers(&self, name: &GateId) -> Gate {
+        name.gate(Verdict::Unknown, "the versions of the API servers cannot be read off their pods", self.at)
     }
 
     /// Checks that the kubeadm ConfigMap, which `kubeadm upgrade` requires, exists and that the kubelets are upstream
@@ -88,17 +87,12 @@ impl UpgradeChecker<'_> {
             )
         });
         // Other distributions add build metadata, as in `v1.34.2+k3s1` or `v1.34.2+rke2r1`.
-        let others = self
-            .versions
-            .components
-            .iter()
-            .filter(|component| component.name == "kubelet" && component.version.contains('+'));
-        let others: Vec<Offender> = others
-            .filter_map(|component| {
-                let message = format!("runs kubelet {} from another distribution", component.version);
-                Some(Offender::new("Node", component.node.as_ref()?.as_str(), message).hint(HINT))
-            })
-            .collect();
+        let others = self.versions.named("kubelet").filter(|kubelet| kubelet.version.contains('+'));
+        let others = others.filter_map(|kubelet| {
+            let message = format!("runs kubelet {} from another distribution", kubelet.version);
+            Some(Offender::new("Node", kubelet.node.as_ref()?.as_str(), message).hint(HINT))
+        });
+        let others: Vec<Offender> = others.collect();
         if !others.is_empty() {
             return GateId::Kubeadm.failed(others, self.at);
         }
@@ -125,24 +119,16 @@ impl UpgradeChecker<'_> {
 
     /// V7, U1, U8: Checks that no minor version is skipped. Any patch version is allowed.
     fn check_single_minor_step(&self) -> Gate {
-        let (oldest, _) = match self.server_versions(&GateId::OneMinor) {
-            Ok(servers) => servers,
-            Err(gate) => return gate,
-        };
+        let Some((oldest, _)) = self.servers else { return self.unknown_servers(&GateId::OneMinor) };
         let minors = upgrade_path(oldest, self.to);
         if minors.len() <= 1 {
             return GateId::OneMinor.gate(Verdict::Passed, format!("{oldest} to {}", self.to), self.at);
         }
-        let steps: Vec<String> = minors.iter().map(|minor| format!("1.{minor}")).collect();
-        let message = format!(
-            "skips a minor version: the upgrade path from {oldest} is {}, one run each",
-            steps.join(", ")
-        );
-        let hint = format!(
-            "first upgrade to the latest 1.{} patch; to find it, run {}",
-            minors[0],
-            crate::cmd!("pitstop plan upgrade")
-        );
+        let steps = join(minors.iter().map(|minor| format!("1.{minor}")), ", ");
+        let message =
+            format!("skips a minor version: the upgrade path from {oldest} is {steps}, one run each");
+        let plan = crate::cmd!("pitstop plan upgrade");
+        let hint = format!("first upgrade to the latest 1.{} patch; to find it, run {plan}", minors[0]);
         let offender = Offender::new("Version", self.to.to_string(), message).hint(hint);
         GateId::OneMinor.failed(vec![offender], self.at)
     }
@@ -153,17 +139,10 @@ impl UpgradeChecker<'_> {
             |component: &&Component| component.kubernetes_version().is_some_and(|version| version > self.to);
         let parts = ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet"];
         let newer = parts.iter().flat_map(|name| self.versions.named(name)).filter(is_newer);
-        let hint = format!(
-            "downgrades are not supported; to list newer versions, run {}",
-            crate::cmd!("pitstop plan upgrade")
-        );
-        let offender = |component| {
-            component_offender(
-                component,
-                format!("runs {}, which is newer than the target", component.version),
-            )
-            .hint(&hint)
-        };
+        let plan = crate::cmd!("pitstop plan upgrade");
+        let hint = format!("downgrades are not supported; to list newer versions, run {plan}");
+        let offender =
+            |component| version_offender(component, ", which is newer than the target").hint(&hint);
         let offenders =
             newer.map(offender).chain(etcd_downgrade(&self.versions.components, &self.versions.images));
         GateId::NoDowngrade.result(offenders.collect(), "no component is newer than the target", self.at)
@@ -171,66 +150,48 @@ impl UpgradeChecker<'_> {
 
     /// V1: Checks that the API servers are within one minor version of each other.
     fn check_api_server_skew(&self) -> Gate {
-        match self.server_versions(&GateId::ApiServers) {
-            Err(gate) => gate,
-            Ok((oldest, newest)) => {
-                let message = format!("{oldest} to {newest}");
-                let is_apart = newest.minor > oldest.minor + 1;
-                let offender = || {
-                    Offender::new("APIServer", "all", format!("exceed the supported version skew: {message}"))
-                };
-                let offenders = is_apart.then(offender).into_iter().collect();
-                GateId::ApiServers.result(offenders, message.clone(), self.at)
-            }
-        }
+        let Some((oldest, newest)) = self.servers else { return self.unknown_servers(&GateId::ApiServers) };
+        let range = format!("{oldest} to {newest}");
+        let offender =
+            Offender::new("APIServer", "all", format!("exceed the supported version skew: {range}"));
+        let offenders = if newest.minor > oldest.minor + 1 { vec![offender] } else { Vec::new() };
+        GateId::ApiServers.result(offenders, range, self.at)
     }
 
     /// V2, V3: Checks that no kubelet or kube-proxy has a newer minor version than both the target and the API servers,
     /// or is too far behind the newest API server.
     fn check_component_skew(&self, gate: &GateId, name: &str) -> Gate {
-        let (_, newest) = match self.server_versions(gate) {
-            Ok(servers) => servers,
-            Err(gate) => return gate,
-        };
+        let Some((_, newest)) = self.servers else { return self.unknown_servers(gate) };
         let to_offender = |component: &Component| {
             let Some(version) = component.kubernetes_version() else {
-                return Some(component_offender(
-                    component,
-                    format!("has an unrecognized version: {}", component.version),
-                ));
+                let message = format!("has an unrecognized version: {}", component.version);
+                return Some(component_offender(component, message));
             };
             // This upgrade fixes a component that is ahead of the API servers, unless it is also ahead of the target.
             if version.minor > self.to.minor.max(newest.minor) {
                 let message = format!("runs {version}, newer than API server {newest}");
-                return Some(
-                    component_offender(component, message)
-                        .hint("upgrade the control plane to that minor version"),
-                );
+                let hint = "upgrade the control plane to that minor version";
+                return Some(component_offender(component, message).hint(hint));
             }
-            (version.minor + max_skew(version) < newest.minor).then(|| {
-                component_offender(
-                    component,
-                    format!("runs {version}, more than {} minor versions behind {newest}", max_skew(version)),
-                )
-            })
+            let skew = max_skew(version);
+            let message = format!("runs {version}, more than {skew} minor versions behind {newest}");
+            (version.minor + skew < newest.minor).then(|| component_offender(component, message))
         };
         let mut all = self.versions.named(name).peekable();
         if all.peek().is_none() {
             return gate.gate(Verdict::NotApplicable, format!("no {name} found"), self.at);
         }
-        gate.result(
-            all.filter_map(to_offender).collect(),
-            format!("none is newer than {} or more than {MAX_SKEW} minor versions behind {newest}", self.to),
-            self.at,
-        )
+        let evidence =
+            format!("none is newer than {} or more than {MAX_SKEW} minor versions behind {newest}", self.to);
+        gate.result(all.filter_map(to_offender).collect(), evidence, self.at)
     }
 
     /// V2: Checks that all API servers are upgraded before any worker, whose kubelet would otherwise be newer than one
     /// of them.
     fn check_control_plane_first(&self, nodes: &[NodeName]) -> Gate {
         const NAME: GateId = GateId::ControlPlaneFirst;
-        if let Err(gate) = self.server_versions(&NAME) {
-            return gate;
+        if self.servers.is_none() {
+            return self.unknown_servers(&NAME);
         }
         let has_server = |node: &NodeName| {
             self.versions.named("kube-apiserver").any(|component| component.node.as_ref() == Some(node))
@@ -246,15 +207,9 @@ impl UpgradeChecker<'_> {
             Some(_) => "include its node, or omit the node names to upgrade all nodes",
             None => "kubeadm upgrades only static pods; upgrade this API server separately first",
         };
-        let offenders = outdated
-            .map(|component| {
-                component_offender(
-                    component,
-                    format!("runs {} and is not upgraded in this run", component.version),
-                )
-                .hint(hint(component))
-            })
-            .collect();
+        let offender =
+            |server| version_offender(server, " and is not upgraded in this run").hint(hint(server));
+        let offenders = outdated.map(offender).collect();
         NAME.result(offenders, "no API server remains on an older minor version", self.at)
     }
 
@@ -270,28 +225,18 @@ impl UpgradeChecker<'_> {
             })
         };
         let apart = self.versions.named("kubelet").filter(is_apart);
-        let to_offender = |component: &Component| {
-            component_offender(component, format!("runs {}, but kube-proxy runs {proxy}", component.version))
-        };
+        let to_offender = |kubelet| version_offender(kubelet, &format!(", but kube-proxy runs {proxy}"));
         NAME.result(apart.map(to_offender).collect(), format!("kube-proxy {proxy}"), self.at)
     }
 
     /// V5: Checks that controller managers and schedulers match the API servers' minor version or are one behind.
     fn check_controller_skew(&self) -> Gate {
-        let (oldest, newest) = match self.server_versions(&GateId::Controllers) {
-            Ok(servers) => servers,
-            Err(gate) => return gate,
-        };
+        let Some((oldest, newest)) = self.servers else { return self.unknown_servers(&GateId::Controllers) };
         let parts = ["kube-controller-manager", "kube-scheduler"];
-        let is_offending = |component: &&Component| {
-            component
-                .kubernetes_version()
-                .is_none_or(|version| version.minor > newest.minor || version.minor + 1 < oldest.minor)
-        };
-        let offending = parts.iter().flat_map(|name| self.versions.named(name)).filter(is_offending);
-        let offenders = offending
-            .map(|component| component_offender(component, format!("runs {}", component.version)))
-            .collect();
+        let is_apart = |version: Version| version.minor > newest.minor || version.minor + 1 < oldest.minor;
+        let all = parts.iter().flat_map(|name| self.versions.named(name));
+        let offending = all.filter(|component| component.kubernetes_version().is_none_or(is_apart));
+        let offenders = offending.map(|component| version_offender(component, "")).collect();
         GateId::Controllers.result(
             offenders,
             format!("compatible with API servers {oldest} to {newest}"),
@@ -302,28 +247,13 @@ impl UpgradeChecker<'_> {
     /// V9, U7: Checks that no kubelet is too old for the target. Such kubelets must be upgraded before the control
     /// plane.
     fn check_old_kubelets(&self) -> Gate {
-        let is_old = |component: &&Component| {
-            component
-                .kubernetes_version()
-                .is_none_or(|version| version.minor + max_skew(version) < self.to.minor)
-        };
-        let old = self.versions.named("kubelet").filter(is_old);
+        let is_old = |version: Version| version.minor + max_skew(version) < self.to.minor;
+        let old = self.versions.named("kubelet").filter(|one| one.kubernetes_version().is_none_or(is_old));
         let hint = "first upgrade that node to the cluster's current minor version";
-        let describe = |component: &Component| {
-            format!(
-                "runs {}, but {} requires kubelet 1.{} or later",
-                component.version,
-                self.to,
-                self.to.minor.saturating_sub(MAX_SKEW)
-            )
-        };
-        let offenders =
-            old.map(|component| component_offender(component, describe(component)).hint(hint)).collect();
-        GateId::OldKubelets.result(
-            offenders,
-            format!("all are 1.{} or later", self.to.minor.saturating_sub(MAX_SKEW)),
-            self.at,
-        )
+        let required = format!("1.{} or later", self.to.minor.saturating_sub(MAX_SKEW));
+        let problem = format!(", but {} requires kubelet {required}", self.to);
+        let offenders = old.map(|kubelet| version_offender(kubelet, &problem).hint(hint)).collect();
+        GateId::OldKubelets.result(offenders, format!("all are {required}"), self.at)
     }
 
     /// Checks that all control-plane pods are running. kubeadm waits for a component's pods on all nodes and rolls back
@@ -331,10 +261,8 @@ impl UpgradeChecker<'_> {
     fn check_control_plane_running(&self) -> Gate {
         let offending = self.versions.components.iter().filter(|component| !component.is_running);
         let hint = "kubeadm waits for this component on every node and rolls back if it does not start";
-        let offenders = offending
-            .map(|component| component_offender(component, "is not running".to_owned()).hint(hint))
-            .collect();
-        GateId::ControlPlanePods.result(offenders, "all running", self.at)
+        let offenders = offending.map(|one| component_offender(one, "is not running".to_owned()).hint(hint));
+        GateId::ControlPlanePods.result(offenders.collect(), "all running", self.at)
     }
 
     /// V11: Lists the webhooks that use `matchPolicy: Exact`. This check always passes.
@@ -363,10 +291,9 @@ impl UpgradeChecker<'_> {
         };
         let offenders: Vec<Offender> = removed.map(offender).collect();
         if offenders.is_empty() && *unreachable_servers > 0 {
-            let reason = format!(
-                "could not query {}; each server reports only the requests it served",
-                pluralize(*unreachable_servers, "API server")
-            );
+            let servers = pluralize(*unreachable_servers, "API server");
+            let reason =
+                format!("could not query {servers}; each server reports only the requests it served");
             return GateId::RemovedApis.gate(Verdict::Unknown, reason, self.at);
         }
         GateId::RemovedApis.result(offenders, "none requested on any API server since it started", self.at)
@@ -413,31 +340,26 @@ impl UpgradeChecker<'_> {
         }
         let is_read = self.versions.etcd.iter().all(|member| member.member_mismatches.is_ok());
         let read = "every member's database matches the current member list";
-        NAME.gate(
-            Verdict::Passed,
-            if is_read { read.to_owned() } else { format!("{required} or later") },
-            self.at,
-        )
+        let evidence = if is_read { read.to_owned() } else { format!("{required} or later") };
+        NAME.gate(Verdict::Passed, evidence, self.at)
     }
 
     /// Explains how to repair the databases, which a newer etcd patch release does at startup.
     fn repair_hint(&self, required: &str) -> String {
-        let nodes: Vec<&str> = self
-            .versions
-            .named("etcd")
-            .filter_map(|component| Some(component.node.as_ref()?.as_str()))
-            .collect();
+        let nodes = self.versions.named("etcd").filter_map(|component| component.node.as_ref());
+        let version = self.versions.configured.as_deref().unwrap_or("CURRENT-VERSION");
         format!(
             "etcd {required} repairs this: set etcd.local.imageTag to {required}-0 in ConfigMap \
              kube-system/kubeadm-config, run {}, then remove the tag and upgrade to {}",
-            crate::cmd!(
-                "pitstop upgrade --to {} {}",
-                self.versions.configured.as_deref().unwrap_or("CURRENT-VERSION"),
-                ..nodes
-            ),
+            crate::cmd!("pitstop upgrade --to {} {}", version, ..nodes),
             self.to
         )
     }
+}
+
+/// Builds an offender whose message is `runs VERSION`, followed by `problem`.
+fn version_offender(component: &Component, problem: &str) -> Offender {
+    component_offender(component, format!("runs {}{problem}", component.version))
 }
 
 fn component_offender(component: &Component, message: String) -> Offender {

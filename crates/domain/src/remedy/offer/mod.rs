@@ -12,10 +12,14 @@ use super::class::{BlockClass, BlockFinding};
 use super::detect::known_operator;
 use super::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use super::impact::{causes_downtime, data_risk};
-use super::managers::{FieldManager, Ownership};
+use super::managers::{DeployTool, Ownership};
 use super::{Remedy, size};
+use crate::text::{abbreviate, join};
 use crate::{BudgetConstraint, PodRow};
 use serde::{Deserialize, Serialize};
+
+const QUORUM_WARNING: &str =
+    "in a quorum-based application, a member that is not Ready may have the latest data";
 
 enum_table! {
     /// Whether a remedy's precondition is met.
@@ -109,9 +113,45 @@ impl Offer {
         self
     }
 
-    fn with_command(mut self, command: impl Into<String>) -> Self {
-        self.commands.push(command.into());
+    /// Adds a precondition that is either met or not met.
+    fn require(self, description: &str, is_met: bool, reason: impl Into<String>) -> Self {
+        self.with_condition(Condition::check(description, is_met, reason))
+    }
+
+    fn with_command(self, command: String) -> Self {
+        self.with_commands([command])
+    }
+
+    fn with_commands(mut self, commands: impl IntoIterator<Item = String>) -> Self {
+        self.commands.extend(commands);
         self
+    }
+
+    fn warn_if(self, applies: bool, warning: impl Into<String>) -> Self {
+        if applies { self.with_warning(warning) } else { self }
+    }
+
+    /// Adds the precondition that no deployment tool reverts changes to `field`, and a warning if one may.
+    fn with_manager_check(self, ownership: &Ownership, field: &str, namespace: &str) -> Self {
+        let condition = |met, reason| Condition::new(&format!("no other tool reverts {field}"), met, reason);
+        let Some(manager) = ownership.manager_of(&[field]) else {
+            let others = join(ownership.other_trackers(&[field]).into_iter().map(DeployTool::name), ", ");
+            let reason = if others.is_empty() {
+                "no such manager in managedFields".to_owned()
+            } else {
+                format!("tracked by {others}, which does not manage this field")
+            };
+            return self.with_condition(condition(Met::Yes, reason));
+        };
+        let (tool, evidence) = (manager.tool.name(), &manager.evidence);
+        if manager.tool.reverts_changes() {
+            let reason = format!("{evidence}; {tool} reverts it within minutes unless suspended");
+            self.with_condition(condition(Met::Unknown, reason))
+                .with_warning(format!("suspend {tool} first: {}", manager.suspend_command(namespace)))
+        } else {
+            self.with_condition(condition(Met::Yes, format!("{evidence}; only a release overwrites it")))
+                .with_warning(format!("{tool} overwrites it on the next release"))
+        }
     }
 
     fn with_warning(mut self, warning: impl Into<String>) -> Self {
@@ -166,14 +206,12 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
     offers.extend(pods::offer_delete_healthy(&diagnosis));
     offers.extend(pods::offer_disable_eviction(&diagnosis));
     offers.extend(pods::offer_out_of_service(&diagnosis));
-    offers.extend(manual::last_resort_offers(&diagnosis));
+    offers.extend(manual::offer_last_resort(&diagnosis));
     if facts.is_unprotected() || facts.targets().any(|pod| facts.dead_node_of(&pod.row).is_some()) {
         // Neither eviction nor deletion terminates a pod on a dead node.
         offers.retain(|offer| {
-            matches!(
-                offer.remedy,
-                Remedy::SkipPod | Remedy::SkipNode | Remedy::OutOfService | Remedy::ForceDelete
-            )
+            [Remedy::SkipPod, Remedy::SkipNode, Remedy::OutOfService, Remedy::ForceDelete]
+                .contains(&offer.remedy)
         });
     }
     for offer in &mut offers {
@@ -182,12 +220,9 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
         }
     }
     offers.sort_by_key(|offer| offer.remedy);
-    for fetch_error in [
-        facts.workloads.as_ref().err().map(|reason| format!("pod owners ({reason})")),
-        facts.nodes.as_ref().err().map(|reason| format!("nodes ({reason})")),
-    ] {
-        notes.extend(fetch_error.map(|message| format!("could not load {message}")));
-    }
+    notes
+        .extend(facts.workloads.as_ref().err().map(|reason| format!("could not load pod owners ({reason})")));
+    notes.extend(facts.nodes.as_ref().err().map(|reason| format!("could not load nodes ({reason})")));
     (offers, notes)
 }
 
@@ -234,26 +269,22 @@ impl<'a> Diagnosis<'a> {
         }
     }
 
-    fn target_condition(&self) -> Condition {
+    /// Starts an offer whose first precondition is that a pod needs to be evicted.
+    fn eviction_offer(&self, remedy: Remedy, effect: &str) -> Offer {
         let names: Vec<&str> = self.targets().map(|pod| pod.row.key.name.as_str()).collect();
         let reason = match names.as_slice() {
             [] => "none of its pods is on a cordoned node; cordon the node or specify a pod".to_owned(),
-            [name] => (*name).to_owned(),
-            [first, rest @ ..] => format!("{first} and {} more", rest.len()),
+            names => abbreviate(names, 1),
         };
-        Condition::check("a pod needs to be evicted", !names.is_empty(), reason)
+        Offer::new(remedy, effect).require("a pod needs to be evicted", !names.is_empty(), reason)
     }
 
     fn capacity_condition(&self) -> Condition {
-        Condition::from_fetched(
-            "another node has capacity for the new pod",
-            &self.facts.candidate_nodes,
-            |nodes| match nodes.as_slice() {
-                [] => (false, "no schedulable node has capacity for another pod".to_owned()),
-                [node] => (true, node.to_string()),
-                [node, rest @ ..] => (true, format!("{node} and {} more", rest.len())),
-            },
-        )
+        let description = "another node has capacity for the new pod";
+        Condition::from_fetched(description, &self.facts.candidate_nodes, |nodes| match nodes.as_slice() {
+            [] => (false, "no schedulable node has capacity for another pod".to_owned()),
+            nodes => (true, abbreviate(nodes, 1)),
+        })
     }
 }
 
@@ -262,43 +293,6 @@ fn add_operator_risk(diagnosis: &Diagnosis<'_>, mut offer: Offer) -> Offer {
     let Some((operator, _)) = known_operator(diagnosis.facts) else { return offer };
     offer.traps.insert(0, operator.loss.to_owned());
     offer
-}
-
-/// Checks that no deployment tool reverts changes to `fields`. Returns the precondition and an optional warning.
-fn check_field_managers(
-    ownership: &Ownership,
-    fields: &[&str],
-    namespace: &str,
-) -> (Condition, Option<String>) {
-    let description = format!("no other tool reverts {}", fields.join(" or "));
-    match ownership.manager_of(fields) {
-        None => {
-            let others: Vec<&str> =
-                ownership.other_trackers(fields).into_iter().map(super::managers::DeployTool::name).collect();
-            let reason = match others.as_slice() {
-                [] => "no such manager in managedFields".to_owned(),
-                names => format!("tracked by {}, which does not manage this field", names.join(", ")),
-            };
-            (Condition::new(&description, Met::Yes, reason), None)
-        }
-        Some(FieldManager { tool, evidence, .. }) if !tool.reverts_changes() => {
-            let warning = format!("{} overwrites it on the next release", tool.name());
-            (
-                Condition::new(&description, Met::Yes, format!("{evidence}; only a release overwrites it")),
-                Some(warning),
-            )
-        }
-        Some(manager) => {
-            let message = format!(
-                "{}; {} reverts it within minutes unless suspended",
-                manager.evidence,
-                manager.tool.name()
-            );
-            let warning =
-                format!("suspend {} first: {}", manager.tool.name(), manager.suspend_command(namespace));
-            (Condition::new(&description, Met::Unknown, message), Some(warning))
-        }
-    }
 }
 
 /// Returns the PDB's expected pod count, or the number of covered pods if the status has none.
@@ -313,20 +307,12 @@ fn expected_pods(facts: &BudgetFacts) -> i32 {
 /// Returns the number of replicas to add, or `None` if a surge is unnecessary, too large or ineffective. The last two
 /// cases add a note.
 fn surge_size(facts: &BudgetFacts, notes: &mut Vec<String>) -> Option<i32> {
-    let pods = expected_pods(facts);
-    match size::required_surge(facts.spec.demand, pods) {
-        Some(0) => None,
-        Some(delta) if delta <= size::MAX_SURGE => Some(delta),
-        Some(delta) => {
-            notes.push(format!(
-                "surge is not offered: {} of {pods} would require {delta} more pods",
-                facts.spec.demand
-            ));
-            None
-        }
-        None => {
-            notes.push(format!("scaling up will not help: {} requires all pods", facts.spec.demand));
-            None
-        }
-    }
+    let (demand, pods) = (facts.spec.demand, expected_pods(facts));
+    notes.push(match size::required_surge(demand, pods) {
+        Some(0) => return None,
+        Some(delta) if delta <= size::MAX_SURGE => return Some(delta),
+        Some(delta) => format!("surge is not offered: {demand} of {pods} would require {delta} more pods"),
+        None => format!("scaling up will not help: {demand} requires all pods"),
+    });
+    None
 }

@@ -1,6 +1,6 @@
 //! Remedies that bypass the PDB by deleting an unready pod, a healthy pod or all remaining pods of a node.
 
-use super::{Condition, Diagnosis, Met, Offer, add_operator_risk};
+use super::{Condition, Diagnosis, Met, Offer, QUORUM_WARNING, add_operator_risk};
 use crate::change::OUT_OF_SERVICE;
 use crate::remedy::class::BlockClass;
 use crate::remedy::detect::{STARTUP_GRACE, known_operator};
@@ -11,11 +11,8 @@ use crate::time::format_duration;
 use std::collections::BTreeSet;
 
 fn check_has_controller(pod: &CoveredPod) -> Condition {
-    let reason = pod
-        .row
-        .owner
-        .as_ref()
-        .map_or_else(|| "it has no owner".to_owned(), |owner| format!("{} {}", owner.kind, owner.name));
+    let owner = pod.row.owner.as_ref().map(|owner| format!("{} {}", owner.kind, owner.name));
+    let reason = owner.unwrap_or_else(|| "it has no owner".to_owned());
     Condition::check("a controller will recreate the pod", pod.row.owner.is_some(), reason)
 }
 
@@ -33,10 +30,8 @@ fn check_wont_recover(diagnosis: &Diagnosis<'_>, pod: &CoveredPod) -> Condition 
             Condition::check(description, true, format!("not Ready, age {}", format_duration(age)))
         }
         (None, Some(age)) => {
-            let reason = format!(
-                "only {} old; it may still be starting (replaying a log, copying data)",
-                format_duration(age)
-            );
+            let age = format_duration(age);
+            let reason = format!("only {age} old; it may still be starting (replaying a log, copying data)");
             Condition::new(description, Met::Unknown, reason)
         }
         (None, None) => Condition::new(description, Met::Unknown, "its age is unknown"),
@@ -55,47 +50,30 @@ fn check_reschedulable(diagnosis: &Diagnosis<'_>) -> Condition {
 
 /// Offers to delete an unready pod. This bypasses the PDB but affects no pod that is serving.
 pub(super) fn offer_delete_unready(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
-    if diagnosis.has(BlockClass::NotTheBudget) {
-        return None;
-    }
-    let pod = diagnosis.first_target(false)?;
-    let offer = Offer::new(Remedy::DeleteUnready, "Deletes a pod that is not Ready; no extra downtime")
-        .with_condition(diagnosis.target_condition())
-        .with_condition(Condition::check("the pod is not Ready", true, pod.row.key.name.as_str()))
+    let pod = diagnosis.first_target(false).filter(|_| !diagnosis.has(BlockClass::NotTheBudget))?;
+    let offer = diagnosis
+        .eviction_offer(Remedy::DeleteUnready, "Deletes a pod that is not Ready; no extra downtime")
+        .require("the pod is not Ready", true, pod.row.key.name.as_str())
         .with_condition(check_wont_recover(diagnosis, pod))
         .with_condition(check_has_controller(pod))
         .with_condition(check_reschedulable(diagnosis))
         .with_command(kubectl::delete(&pod.row.key, Some(&pod.resource_version)))
-        .with_warning("bypasses the PDB; applies only if the pod is unchanged (UID and resourceVersion)")
-        .with_undo("nothing");
-    let is_quorum = diagnosis.has(BlockClass::OperatorOwned);
-    Some(if is_quorum {
-        offer.with_warning(
-            "in a quorum-based application, a member that is not Ready may have the latest data",
-        )
-    } else {
-        offer
-    })
+        .with_warning("bypasses the PDB; applies only if the pod is unchanged (UID and resourceVersion)");
+    Some(offer.warn_if(diagnosis.has(BlockClass::OperatorOwned), QUORUM_WARNING))
 }
 
 /// Offers to delete a healthy pod, which reduces availability until its replacement is Ready.
 pub(super) fn offer_delete_healthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
-    if diagnosis.has(BlockClass::NotTheBudget) {
-        return None;
-    }
-    let pod = diagnosis.first_target(true)?;
-    let offer = Offer::new(Remedy::DeleteHealthy, "One fewer pod until its replacement is Ready")
-        .downtime_if(
-            diagnosis.is_down_without(|other| other.key == pod.row.key),
-            "until the replacement is Ready",
-        )
-        .with_condition(diagnosis.target_condition())
+    let pod = diagnosis.first_target(true).filter(|_| !diagnosis.has(BlockClass::NotTheBudget))?;
+    let is_down = diagnosis.is_down_without(|other| other.key == pod.row.key);
+    let offer = diagnosis
+        .eviction_offer(Remedy::DeleteHealthy, "One fewer pod until its replacement is Ready")
+        .downtime_if(is_down, "until the replacement is Ready")
         .with_condition(check_has_controller(pod))
         .with_condition(check_reschedulable(diagnosis))
         .with_condition(diagnosis.capacity_condition())
         .with_command(kubectl::delete(&pod.row.key, None))
-        .with_warning("bypasses the PDB; other replicas may be down at the same time")
-        .with_undo("nothing");
+        .with_warning("bypasses the PDB; other replicas may be down at the same time");
     Some(add_operator_risk(diagnosis, offer))
 }
 
@@ -104,31 +82,29 @@ pub(super) fn offer_out_of_service(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let facts = diagnosis.facts;
     let node = &facts.targets().find_map(|pod| facts.dead_node_of(&pod.row))?.name;
     let untaint = crate::cmd!("kubectl taint node {} {}-", node, OUT_OF_SERVICE);
-    Some(
-        Offer::new(Remedy::OutOfService, "Deletes all pods on the node; they are rescheduled")
-            .with_command(crate::cmd!("kubectl taint node {} {}=nodeshutdown:NoExecute", node, OUT_OF_SERVICE))
-            .with_warning(format!(
-                "confirm that {node} is powered off first, or pods still running there will run twice on the same \
-                 volumes"
-            ))
-            .with_undo(format!("run {untaint} once {node} is back, or replace the node with {}", crate::cmd!("pitstop replace {}", node))),
-    )
+    let replace = crate::cmd!("pitstop replace {}", node);
+    let warning = format!(
+        "confirm that {node} is powered off first, or pods still running there will run twice on the same \
+         volumes"
+    );
+    let offer = Offer::new(Remedy::OutOfService, "Deletes all pods on the node; they are rescheduled")
+        .with_command(crate::cmd!("kubectl taint node {} {}=nodeshutdown:NoExecute", node, OUT_OF_SERVICE))
+        .with_undo(format!("run {untaint} once {node} is back, or replace the node with {replace}"));
+    Some(offer.with_warning(warning))
 }
 
 /// Offers to drain the node by deleting its pods, which bypasses every PDB.
 pub(super) fn offer_disable_eviction(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let node = diagnosis.targets().next()?.row.node.as_ref()?;
-    let own = diagnosis
-        .is_down_without(|pod| pod.node.as_ref() == Some(node))
-        .then_some(&diagnosis.facts.budget.key);
+    let is_down = diagnosis.is_down_without(|pod| pod.node.as_ref() == Some(node));
+    let own = is_down.then_some(&diagnosis.facts.budget.key);
     let others = diagnosis.facts.node_impact.iter().flat_map(|impact| &impact.down);
     let down: BTreeSet<String> = own.into_iter().chain(others).map(ToString::to_string).collect();
     let down = Vec::from_iter(down).join(", ");
-    let offer = Offer::new(Remedy::DisableEviction, "Deletes the node's pods, bypassing all PDBs")
+    let offer = diagnosis
+        .eviction_offer(Remedy::DisableEviction, "Deletes the node's pods, bypassing all PDBs")
         .downtime_if(!down.is_empty(), &format!("for {down}: deletes the node's pods, bypassing all PDBs"))
-        .with_condition(diagnosis.target_condition())
         .with_command(crate::cmd!("kubectl drain {} --ignore-daemonsets --disable-eviction", node))
-        .with_warning("bypasses all PDBs for pods on the node, not only this one")
-        .with_undo("nothing");
+        .with_warning("bypasses all PDBs for pods on the node, not only this one");
     Some(add_operator_risk(diagnosis, offer))
 }

@@ -1,9 +1,11 @@
 //! Remedies that temporarily change the PDB, either for one eviction or for unready pods.
 
-use super::{Condition, Diagnosis, Met, Offer, add_operator_risk, check_field_managers, expected_pods};
+use super::{Condition, Diagnosis, Met, Offer, QUORUM_WARNING, add_operator_risk, expected_pods};
 use crate::remedy::class::BlockClass;
 use crate::remedy::{Remedy, kubectl, size};
+use crate::text::join;
 use crate::{Amount, BudgetConstraint, BudgetSpec, UnhealthyPolicy};
+use std::collections::BTreeSet;
 
 /// The first Kubernetes minor version that enables `unhealthyPodEvictionPolicy` by default (beta).
 const UNHEALTHY_POLICY_MIN_MINOR: u32 = 27;
@@ -16,51 +18,31 @@ fn operator_condition(diagnosis: &Diagnosis<'_>) -> Option<Condition> {
 
 /// Offers to allow the eviction of unready pods regardless of the PDB.
 pub(super) fn offer_allow_unhealthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
-    if !diagnosis.has(BlockClass::AppUnhealthy) || diagnosis.has(BlockClass::Overlap) {
-        return None;
-    }
     let facts = diagnosis.facts;
-    if facts.budget.unhealthy == UnhealthyPolicy::AlwaysAllow {
+    let is_allowed = facts.budget.unhealthy == UnhealthyPolicy::AlwaysAllow;
+    if is_allowed || !diagnosis.has(BlockClass::AppUnhealthy) || diagnosis.has(BlockClass::Overlap) {
         return None;
     }
     let patched = BudgetSpec { unhealthy: Some(UnhealthyPolicy::AlwaysAllow), ..facts.spec };
     let (apply, revert) = kubectl::patch(facts, patched);
     let unready: Vec<_> = diagnosis.targets().filter(|pod| !pod.row.ready).collect();
-    let (manager_condition, warning) = check_field_managers(
-        &facts.ownership,
-        &["spec.unhealthyPodEvictionPolicy"],
-        &facts.budget.key.namespace,
-    );
-    let mut offer = Offer::new(Remedy::AllowUnhealthy, "Evicts pods that are not Ready; no extra downtime")
-        .with_condition(diagnosis.target_condition())
-        .with_condition(Condition::check(
-            "a pod to be evicted is not Ready",
-            !unready.is_empty(),
-            unready.first().map_or("all are Ready", |pod| &pod.row.key.name),
-        ))
-        .with_condition(Condition::from_fetched(
-            "the API server supports the policy (1.27+)",
-            &facts.server_minor,
-            |minor| (*minor >= UNHEALTHY_POLICY_MIN_MINOR, format!("1.{minor}")),
-        ))
-        .with_condition(manager_condition)
-        .with_command(apply);
-    for pod in unready {
-        offer = offer.with_command(kubectl::evict(&pod.row.key));
-    }
+    let first = unready.first().map_or("all are Ready", |pod| &pod.row.key.name);
+    let supports = |minor: &u32| (*minor >= UNHEALTHY_POLICY_MIN_MINOR, format!("1.{minor}"));
+    let support =
+        Condition::from_fetched("the API server supports the policy (1.27+)", &facts.server_minor, supports);
+    let mut offer = diagnosis
+        .eviction_offer(Remedy::AllowUnhealthy, "Evicts pods that are not Ready; no extra downtime")
+        .require("a pod to be evicted is not Ready", !unready.is_empty(), first)
+        .with_condition(support)
+        .with_manager_check(&facts.ownership, "spec.unhealthyPodEvictionPolicy", &facts.budget.key.namespace)
+        .with_command(apply)
+        .with_commands(unready.iter().map(|pod| kubectl::evict(&pod.row.key)))
+        .with_command(revert)
+        .warn_if(diagnosis.has(BlockClass::OperatorOwned), QUORUM_WARNING)
+        .with_warning("pods that are still starting can also be evicted while the policy applies")
+        .with_undo("the policy is restored immediately after the evictions");
     offer.conditions.extend(operator_condition(diagnosis));
-    offer.traps.extend(warning);
-    if diagnosis.has(BlockClass::OperatorOwned) {
-        offer = offer.with_warning(
-            "in a quorum-based application, a member that is not Ready may have the latest data",
-        );
-    }
-    Some(
-        offer
-            .with_command(revert)
-            .with_warning("pods that are still starting can also be evicted while the policy applies")
-            .with_undo("the policy is restored immediately after the evictions"),
-    )
+    Some(offer)
 }
 
 /// Offers to relax the PDB just enough for one eviction.
@@ -77,42 +59,32 @@ pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         BudgetConstraint::MaxUnavailable(_) => "spec.maxUnavailable",
         _ => "spec.minAvailable",
     };
-    let (manager_condition, warning) =
-        check_field_managers(&facts.ownership, &[field], &facts.budget.key.namespace);
     let target = diagnosis.first_target(true).or_else(|| diagnosis.targets().next());
-    let is_computed = facts.controller_lease_age.as_ref().is_ok_and(|age| age.as_secs() <= 30);
+    let controller =
+        Condition::from_fetched("the disruption controller is running", &facts.controller_lease_age, |age| {
+            (age.as_secs() <= 30, format!("its lease was renewed {} ago", crate::time::format_duration(*age)))
+        });
     let is_down = target
         .map_or(facts.healthy() == 1, |pod| diagnosis.is_down_without(|other| other.key == pod.row.key));
     let left = facts.healthy() - i32::from(target.is_none_or(|pod| pod.row.ready));
-    let mut offer =
-        Offer::new(Remedy::Relax, &format!("Briefly one fewer pod: {left} of {} healthy", facts.healthy()))
-            .downtime_if(is_down, "until the replacement is Ready")
-            .with_condition(diagnosis.target_condition())
-            .with_condition(Condition::from_fetched(
-                "the disruption controller is running",
-                &facts.controller_lease_age,
-                |age| {
-                    (is_computed, format!("its lease was renewed {} ago", crate::time::format_duration(*age)))
-                },
-            ))
-            .with_condition(check_no_concurrent_eviction(diagnosis))
-            .with_condition(diagnosis.capacity_condition())
-            .with_condition(manager_condition)
-            .with_command(apply)
-            .with_command(kubectl::watch(facts));
-    if let Some(pod) = target {
-        offer = offer.with_command(kubectl::evict(&pod.row.key));
-    }
-    offer.conditions.extend(operator_condition(diagnosis));
-    offer.traps.extend(warning);
-    offer.relaxed = Some(relaxed);
-    if is_down {
-        offer = offer.with_warning("no pod serves traffic until the replacement is Ready");
-    }
-    let offer = offer
+    let mut offer = diagnosis
+        .eviction_offer(
+            Remedy::Relax,
+            &format!("Briefly one fewer pod: {left} of {} healthy", facts.healthy()),
+        )
+        .downtime_if(is_down, "until the replacement is Ready")
+        .with_condition(controller)
+        .with_condition(check_no_concurrent_eviction(diagnosis))
+        .with_condition(diagnosis.capacity_condition())
+        .with_manager_check(&facts.ownership, field, &facts.budget.key.namespace)
+        .with_commands([apply, kubectl::watch(facts)])
+        .with_commands(target.map(|pod| kubectl::evict(&pod.row.key)))
         .with_command(revert)
+        .warn_if(is_down, "no pod serves traffic until the replacement is Ready")
         .with_warning("a concurrent drain could use the extra disruption")
         .with_undo("the PDB is restored immediately after the eviction");
+    offer.conditions.extend(operator_condition(diagnosis));
+    offer.relaxed = Some(relaxed);
     Some(add_operator_risk(diagnosis, offer))
 }
 
@@ -136,16 +108,10 @@ fn check_no_concurrent_eviction(diagnosis: &Diagnosis<'_>) -> Condition {
     if !disrupted.is_empty() {
         return Condition::check(description, false, format!("already evicting {}", disrupted.join(", ")));
     }
-    let mut nodes: Vec<&str> =
-        diagnosis.facts.targets().filter_map(|pod| pod.row.node.as_ref().map(|node| node.as_str())).collect();
-    nodes.sort_unstable();
-    nodes.dedup();
+    let nodes: BTreeSet<_> = diagnosis.facts.targets().filter_map(|pod| pod.row.node.as_ref()).collect();
     if nodes.len() > 1 {
-        return Condition::new(
-            description,
-            Met::Unknown,
-            format!("its pods are on cordoned nodes {}", nodes.join(", ")),
-        );
+        let reason = format!("its pods are on cordoned nodes {}", join(nodes, ", "));
+        return Condition::new(description, Met::Unknown, reason);
     }
     Condition::new(description, Met::Yes, "no other eviction is in progress")
 }

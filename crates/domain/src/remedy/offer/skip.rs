@@ -12,19 +12,19 @@ pub(super) fn skip_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
     let selector =
         label.map_or_else(|| "LABEL!=VALUE".to_owned(), |(label, value)| format!("{label}!={value}"));
     let is_down = diagnosis.is_down_without(|other| other.node.as_ref() == Some(node));
-    let pod_offer = Offer::new(Remedy::SkipPod, "Leaves the pod; it stops when the node goes down")
+    let upgrade = crate::cmd!(
+        "pitstop upgrade --to VERSION {} --pod-selector {}   # the pod runs on meanwhile",
+        node,
+        selector
+    );
+    let pod_offer = diagnosis
+        .eviction_offer(Remedy::SkipPod, "Leaves the pod; it stops when the node goes down")
         .downtime_if(is_down, "when the node goes down; leaves the pod until then")
-        .with_condition(diagnosis.target_condition())
         .with_command(crate::cmd!("kubectl drain {} --ignore-daemonsets --pod-selector {}", node, selector))
-        .with_command(crate::cmd!(
-            "pitstop upgrade --to VERSION {} --pod-selector {}   # the pod runs on meanwhile",
-            node,
-            selector
-        ))
-        .with_warning("the pod stays on the node; a reboot stops it regardless of its PDB")
-        .with_undo("nothing");
-    let node_offer = Offer::new(Remedy::SkipNode, "Stops the drain and uncordons the node")
-        .with_condition(diagnosis.target_condition())
+        .with_command(upgrade)
+        .with_warning("the pod stays on the node; a reboot stops it regardless of its PDB");
+    let node_offer = diagnosis
+        .eviction_offer(Remedy::SkipNode, "Stops the drain and uncordons the node")
         .with_command(crate::cmd!("kubectl uncordon {}", node))
         .with_warning("the node keeps its old version and kernel, and still needs maintenance")
         .with_undo("the node is uncordoned");

@@ -1,6 +1,6 @@
 //! Remedies that start replacement pods first: scaling up the workload, or restarting its rollout.
 
-use super::{Condition, Diagnosis, Met, Offer, check_field_managers, surge_size};
+use super::{Condition, Diagnosis, Met, Offer, surge_size};
 use crate::Amount;
 use crate::remedy::class::BlockClass;
 use crate::remedy::facts::{Autoscaler, Strategy, Workload};
@@ -14,101 +14,68 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
     }
     let delta = surge_size(diagnosis.facts, notes)?;
     let extra = if delta == 1 { "a pod".to_owned() } else { format!("{delta} pods") };
-    let mut offer = Offer::new(Remedy::Surge, &format!("Temporarily adds {extra}; no downtime"))
-        .with_condition(diagnosis.target_condition())
+    let mut offer = diagnosis
+        .eviction_offer(Remedy::Surge, &format!("Temporarily adds {extra}; no downtime"))
         .with_condition(check_single_workload(diagnosis));
     offer.surge = Some(delta);
     let Ok(Some(workload)) = diagnosis.workload() else { return Some(offer) };
     // Never write a replica count that was not read or that an operator manages.
     let can_scale = workload.is_scalable && workload.ownership.operator().is_none();
     let Some(replicas) = workload.replicas.filter(|_| can_scale) else { return Some(offer) };
+    let (row, surged) = (&diagnosis.facts.budget, replicas + delta);
+    let claims = if workload.mounts_claims { "its pods mount PVCs" } else { "its pods mount no PVCs" };
+    let count = pluralize(usize::try_from(surged).unwrap_or(0), "replica");
     offer = offer
-        .with_condition(check_stateless(workload))
-        .with_condition(check_not_recreate(workload))
+        .require("its pods have no persistent volumes", !workload.mounts_claims, claims)
+        .require("its strategy is not Recreate", workload.strategy != Strategy::Recreate, "")
         .with_condition(check_rollout_complete(workload))
-        .with_condition(check_all_healthy(diagnosis))
+        .require(
+            "all its pods are healthy",
+            row.healthy >= row.expected,
+            format!("{} of {}", row.healthy, row.expected),
+        )
         .with_condition(diagnosis.capacity_condition())
         .with_condition(check_readiness_probe(workload))
-        .with_warning(format!(
-            "the application must support running {} at once (no singleton lock)",
-            format_replicas(replicas + delta)
-        ));
+        .with_warning(format!("the application must support running {count} at once (no singleton lock)"));
+    let no_autoscaler = "no autoscaler removes the extra pods";
     offer = match &workload.autoscaler {
-        Err(reason) => {
-            offer.with_condition(Condition::new("no autoscaler removes the extra pods", Met::Unknown, reason))
-        }
-        Ok(None) => {
-            let (condition, warning) =
-                check_field_managers(&workload.ownership, &["spec.replicas"], &workload.key.namespace);
-            offer.traps.extend(warning);
-            offer
-                .with_condition(Condition::new(
-                    "no autoscaler removes the extra pods",
-                    Met::Yes,
-                    "no autoscaler targets it",
-                ))
-                .with_condition(condition)
-                .with_command(kubectl::scale(workload, replicas, replicas + delta))
-                .with_command(kubectl::rollout_status(workload))
-        }
-        Ok(Some(autoscaler)) => raise_autoscaler_minimum(offer, workload, autoscaler, replicas + delta),
+        Err(reason) => offer.with_condition(Condition::new(no_autoscaler, Met::Unknown, reason)),
+        Ok(None) => offer
+            .require(no_autoscaler, true, "no autoscaler targets it")
+            .with_manager_check(&workload.ownership, "spec.replicas", &workload.key.namespace)
+            .with_commands([kubectl::scale(workload, replicas, surged), kubectl::rollout_status(workload)]),
+        Ok(Some(autoscaler)) => raise_min_replicas(offer, workload, autoscaler, surged),
     };
-    for pod in diagnosis.targets() {
-        offer = offer.with_command(kubectl::evict(&pod.row.key));
-    }
-    offer = match &workload.autoscaler {
-        Ok(Some(autoscaler)) => offer
-            .with_command(min_replicas_command(autoscaler, autoscaler.min))
-            .with_undo("minReplicas is restored when the new pod is Ready"),
-        _ => offer
-            .with_command(kubectl::scale(workload, replicas + delta, replicas))
-            .with_undo("the replica count is restored when the new pod is Ready"),
+    let (revert, restored) = match &workload.autoscaler {
+        Ok(Some(autoscaler)) => (min_replicas_command(autoscaler, autoscaler.min), "minReplicas"),
+        _ => (kubectl::scale(workload, surged, replicas), "the replica count"),
     };
+    let offer = offer
+        .with_commands(diagnosis.targets().map(|pod| kubectl::evict(&pod.row.key)))
+        .with_command(revert)
+        .with_undo(format!("{restored} is restored when the new pod is Ready"));
     Some(offer.with_warning("the controller chooses which pod to remove on scale-down"))
 }
 
-fn format_replicas(replicas: i32) -> String {
-    pluralize(usize::try_from(replicas).unwrap_or(0), "replica")
-}
-
 fn min_replicas_command(autoscaler: &Autoscaler, min: Option<i32>) -> String {
-    let patch = serde_json::json!({"spec": {"minReplicas": min}});
-    crate::cmd!(
-        "kubectl -n {} patch hpa {} --type merge -p {}",
-        autoscaler.key.namespace,
-        autoscaler.key.name,
-        patch
-    )
+    let (key, patch) = (&autoscaler.key, serde_json::json!({"spec": {"minReplicas": min}}));
+    crate::cmd!("kubectl -n {} patch hpa {} --type merge -p {}", key.namespace, key.name, patch)
 }
 
 /// Amends the offer to raise the autoscaler's minimum, because the autoscaler would undo manual scaling at its next
 /// sync (15s).
-fn raise_autoscaler_minimum(
-    mut offer: Offer,
-    workload: &Workload,
-    autoscaler: &Autoscaler,
-    desired: i32,
-) -> Offer {
-    let fits = desired <= autoscaler.max;
+fn raise_min_replicas(mut offer: Offer, workload: &Workload, autoscaler: &Autoscaler, desired: i32) -> Offer {
     let reason = format!("{} allows at most {}", autoscaler.key.name, autoscaler.max);
-    let (condition, warning) =
-        check_field_managers(&autoscaler.ownership, &["spec.minReplicas"], &autoscaler.key.namespace);
-    offer.traps.extend(warning);
-    if let Some(owner) = autoscaler.ownership.operator() {
+    let operator = autoscaler.ownership.operator();
+    if let Some(owner) = operator {
         let message = format!("{} {} manages the autoscaler", owner.kind, owner.name);
-        offer =
-            offer.with_condition(Condition::new("no operator reverts minReplicas", Met::Unknown, message));
-        offer.traps.push("with KEDA, raise minReplicaCount on the ScaledObject instead".to_owned());
+        offer.conditions.push(Condition::new("no operator reverts minReplicas", Met::Unknown, message));
     }
     offer
-        .with_condition(Condition::check(
-            &format!("the autoscaler allows scaling to {desired}"),
-            fits,
-            reason,
-        ))
-        .with_condition(condition)
-        .with_command(min_replicas_command(autoscaler, Some(desired)))
-        .with_command(kubectl::rollout_status(workload))
+        .require(&format!("the autoscaler allows scaling to {desired}"), desired <= autoscaler.max, reason)
+        .with_manager_check(&autoscaler.ownership, "spec.minReplicas", &autoscaler.key.namespace)
+        .with_commands([min_replicas_command(autoscaler, Some(desired)), kubectl::rollout_status(workload)])
+        .warn_if(operator.is_some(), "with KEDA, raise minReplicaCount on the ScaledObject instead")
         .with_warning(
             "the autoscaler would undo manual scaling, so minReplicas is raised temporarily instead",
         )
@@ -129,15 +96,6 @@ fn check_single_workload(diagnosis: &Diagnosis<'_>) -> Condition {
     })
 }
 
-fn check_stateless(workload: &Workload) -> Condition {
-    let reason = if workload.mounts_claims { "its pods mount PVCs" } else { "its pods mount no PVCs" };
-    Condition::check("its pods have no persistent volumes", !workload.mounts_claims, reason)
-}
-
-fn check_not_recreate(workload: &Workload) -> Condition {
-    Condition::check("its strategy is not Recreate", workload.strategy != Strategy::Recreate, "")
-}
-
 fn check_rollout_complete(workload: &Workload) -> Condition {
     let rollout = &workload.rollout;
     let desired = workload.replicas.unwrap_or(0);
@@ -152,12 +110,6 @@ fn check_rollout_complete(workload: &Workload) -> Condition {
         format!("{} updated, {} available, {desired} desired", rollout.updated, rollout.available)
     };
     Condition::check("its last rollout is complete", is_complete, reason)
-}
-
-fn check_all_healthy(diagnosis: &Diagnosis<'_>) -> Condition {
-    let row = &diagnosis.facts.budget;
-    let reason = format!("{} of {}", row.healthy, row.expected);
-    Condition::check("all its pods are healthy", row.healthy >= row.expected, reason)
 }
 
 fn check_readiness_probe(workload: &Workload) -> Condition {
@@ -175,42 +127,30 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let classes =
         [BlockClass::StructuralZero, BlockClass::Overlap, BlockClass::Uncomputed, BlockClass::WideSelector];
     let Ok(Some(workload)) = diagnosis.workload() else { return None };
-    if !diagnosis.has_any(&classes)
-        || workload.key.kind != "Deployment"
-        || diagnosis.has(BlockClass::PinnedPod)
-    {
+    let is_deployment = workload.key.kind == "Deployment";
+    if !is_deployment || !diagnosis.has_any(&classes) || diagnosis.has(BlockClass::PinnedPod) {
         return None;
     }
     let (strategy, reason) = check_rolling_strategy(workload);
-    let (manager_condition, warning) =
-        check_field_managers(&workload.ownership, &["spec.template"], &workload.key.namespace);
     let namespace = &workload.key.namespace;
-    let mut offer = Offer::new(Remedy::Restart, "Rolling restart; no downtime if readiness probes work")
-        .with_condition(diagnosis.target_condition())
-        .with_condition(Condition::check("the rollout adds a pod before removing one", strategy, reason))
+    let mut offer = diagnosis
+        .eviction_offer(Remedy::Restart, "Rolling restart; no downtime if readiness probes work")
+        .require("the rollout adds a pod before removing one", strategy, reason)
         .with_condition(check_rollout_complete(workload))
-        .with_condition(Condition::check("its rollout is not paused", !workload.rollout.is_paused, ""))
+        .require("its rollout is not paused", !workload.rollout.is_paused, "")
         .with_condition(diagnosis.capacity_condition())
         .with_condition(check_readiness_probe(workload))
-        .with_condition(manager_condition)
         .with_command(crate::cmd!("kubectl -n {} rollout restart {}", namespace, workload.kubectl_name()))
         .with_command(kubectl::rollout_status(workload))
         .with_warning("all replicas are replaced, not only the one on this node")
         .with_warning("new pods pick up changed ConfigMaps and mutable image tags")
-        .with_undo("nothing");
-    offer.traps.extend(warning);
+        .with_manager_check(&workload.ownership, "spec.template", namespace);
     if let Some(operator) = workload.ownership.operator() {
-        let message = format!("{} {}", operator.kind, operator.name);
-        offer = offer.with_condition(Condition::new(
-            "no operator manages the pod template",
-            Met::Unknown,
-            message,
-        ));
+        let owner = format!("{} {}", operator.kind, operator.name);
+        offer.conditions.push(Condition::new("no operator manages the pod template", Met::Unknown, owner));
     }
-    if workload.has_anti_affinity {
-        offer = offer.with_warning("its pods cannot share a node, so the rollout stalls if no node is free");
-    }
-    Some(offer)
+    let warning = "its pods cannot share a node, so the rollout stalls if no node is free";
+    Some(offer.warn_if(workload.has_anti_affinity, warning))
 }
 
 /// Returns whether the effective `maxSurge` is at least 1 and `maxUnavailable` is 0, with an explanation. As in
@@ -220,13 +160,11 @@ fn check_rolling_strategy(workload: &Workload) -> (bool, String) {
         return (false, "its strategy is Recreate".to_owned());
     };
     let desired = workload.replicas.unwrap_or(0);
-    let floor = match unavailable {
+    let max_unavailable = match unavailable {
         Amount::Pods(count) => count,
         Amount::Percent(percent) => percent.saturating_mul(desired).div_euclid(100),
     };
-    let (max_surge, max_unavailable) = (surge.resolve(desired), floor);
-    (
-        max_surge >= 1 && max_unavailable == 0,
-        format!("maxSurge {surge} = {max_surge}, maxUnavailable {unavailable} = {max_unavailable}"),
-    )
+    let max_surge = surge.resolve(desired);
+    let reason = format!("maxSurge {surge} = {max_surge}, maxUnavailable {unavailable} = {max_unavailable}");
+    (max_surge >= 1 && max_unavailable == 0, reason)
 }
