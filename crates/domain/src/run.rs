@@ -293,6 +293,9 @@ pub enum RunChange {
         /// The index of the step that is now waiting.
         step: usize,
         why: String,
+        /// Whether `why` only repeats the outcome of a step, which has its own log entry.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_repeat: bool,
     },
     Window {
         opening: WindowState,

@@ -1,8 +1,7 @@
 //! Formats run events as log entries, which the log pane, the CLI and the report share.
 
 use super::{
-    Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState, summarize_recorded_result,
-    uncordon_reminder,
+    Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, summarize_recorded_result, uncordon_reminder,
 };
 use crate::checklist::{regressions, summary};
 use crate::gate::GateGroup;
@@ -129,9 +128,8 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
             LogEntry::warn(format!("run {id} is being aborted by {by}"))
         }
         RunChange::Compared { differences } => comparison_entry(differences),
-        RunChange::Held { step, why: reason } => {
-            let entry = LogEntry::for_step(*step, reason).warn_if(true);
-            if is_already_reported(run, reason) { entry.into_detail() } else { entry }
+        RunChange::Held { step, why, is_repeat } => {
+            LogEntry { is_detail: *is_repeat, ..LogEntry::new(Level::Warn, Some(*step), why) }
         }
         RunChange::NodeRunStarted { step, run } => LogEntry::for_step(*step, format!("run {run} started")),
         RunChange::Queued { why: reason, .. } if !reason.is_empty() => LogEntry::warn(reason),
@@ -150,23 +148,6 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
             entry
         }
         _ => return None,
-    })
-}
-
-/// Returns whether the outcome of a step in the run, or in one of its node runs, already contains `reason`.
-fn is_already_reported(run: &RunView, reason: &str) -> bool {
-    let cause = reason.split_once(": ").map_or(reason, |(_, cause)| cause);
-    let nodes =
-        run.roll.iter().flat_map(|roll| &roll.node_runs).filter_map(|node_run| node_run.child.as_deref());
-    let steps = run.steps.iter().chain(nodes.flat_map(|node| &node.steps));
-    let mut outcomes = steps.filter_map(|view| match &view.state {
-        StepState::Ended(outcome, _) => Some(outcome),
-        _ => None,
-    });
-    outcomes.any(|end| match end {
-        Outcome::Warned(message) => message.contains(cause),
-        Outcome::Failed(failure) => cause.contains(&failure.message),
-        _ => false,
     })
 }
 
@@ -348,4 +329,27 @@ fn finished_entry(run: &RunView, state: RunState, leftovers: &[String]) -> LogEn
     LogEntry::info(format!("run {} {}{result}", run.id, state.verb_phrase()))
         .with_lines(lines)
         .warn_if(state != RunState::Done || !leftovers.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::run::{StepState, StepView, sample};
+    use crate::{OpId, Stamp};
+
+    #[test]
+    fn hold_is_a_detail_only_if_marked_as_a_repeat() {
+        let step = serde_json::json!({
+            "kind": "drain", "what": "", "command": "", "gates": [], "timeout_seconds": 0, "may_skip": false,
+            "unchecked": [],
+        });
+        let mut view = StepView::new(serde_json::from_value(step).unwrap(), false);
+        view.state = StepState::Ended(Outcome::Warned("the window is closed".into()), Duration::ZERO);
+        let run = sample(Kind::Reboot, vec![view]);
+        for is_repeat in [false, true] {
+            let change = RunChange::Held { step: 1, why: "the window is closed".into(), is_repeat };
+            let event = RunEvent { op: OpId(1), run: run.id.clone(), at: Stamp(0), change };
+            assert_eq!(log_entries(&run, &event)[0].is_detail, is_repeat);
+        }
+    }
 }

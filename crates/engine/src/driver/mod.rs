@@ -365,7 +365,7 @@ impl Driver {
         if self.confirms_each_step() && std::mem::replace(&mut self.is_automatic, false) {
             let name = self.shared.plan.steps.get(index).map_or("the step", |step| step.kind.label());
             let reason = format!("{name} finished with a warning: {message}");
-            self.shared.events.emit(RunChange::Held { step: index + 1, why: reason }).await;
+            self.shared.events.emit(RunChange::Held { step: index + 1, why: reason, is_repeat: true }).await;
         }
     }
 

@@ -88,7 +88,7 @@ impl Driver {
     }
 
     async fn emit_held(&self, step: usize, reason: &str) {
-        self.shared.events.emit(RunChange::Held { step, why: reason.to_owned() }).await;
+        self.shared.events.emit(RunChange::Held { step, why: reason.to_owned(), is_repeat: false }).await;
     }
 
     fn settle_advice(&self, index: usize) -> Option<String> {

@@ -76,7 +76,7 @@ impl Driver {
         );
         self.is_automatic = false;
         self.is_paused |= !self.confirms_each_step();
-        self.shared.events.emit(RunChange::Held { step: index, why: reason }).await;
+        self.shared.events.emit(RunChange::Held { step: index, why: reason, is_repeat: false }).await;
         true
     }
 
@@ -89,7 +89,7 @@ impl Driver {
         let Some(reason) = self.window_blocker(index).await else { return false };
         self.is_automatic = false;
         self.is_paused |= !self.confirms_each_step();
-        self.shared.events.emit(RunChange::Held { step: index, why: reason }).await;
+        self.shared.events.emit(RunChange::Held { step: index, why: reason, is_repeat: false }).await;
         true
     }
 }

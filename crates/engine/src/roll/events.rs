@@ -99,14 +99,15 @@ impl Driver {
             return;
         }
         let text = format!("{}: {reason}", child.node);
-        self.hold_roll(step, text).await;
+        self.hold_roll(step, text, has_failed).await;
     }
 
     /// Leaves automatic mode, and emits the reason if the roll was automatic or confirmed with a flag.
-    pub(super) async fn hold_roll(&mut self, step: usize, reason: String) {
+    /// `is_repeat` is whether the reason only repeats the outcome of a step.
+    pub(super) async fn hold_roll(&mut self, step: usize, reason: String, is_repeat: bool) {
         let is_preconfirmed = matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. });
         if std::mem::replace(&mut self.is_automatic, false) || is_preconfirmed {
-            self.shared.events.emit(RunChange::Held { step, why: reason }).await;
+            self.shared.events.emit(RunChange::Held { step, why: reason, is_repeat }).await;
         }
     }
 }

@@ -229,7 +229,7 @@ impl Driver {
         if let Some(reason) =
             warning.filter(|_| !self.continues_after_failure() && self.first_queued().is_some())
         {
-            self.hold_roll(step, format!("{} finished with a warning: {reason}", child.node)).await;
+            self.hold_roll(step, format!("{} finished with a warning: {reason}", child.node), true).await;
         }
     }
 

@@ -132,7 +132,8 @@ impl Driver {
         // After the last node there is nothing to hold back, and the roll must still release its taints and its lock.
         self.is_automatic &= next.is_none();
         if since.is_some() {
-            self.shared.events.emit(RunChange::Held { step: next.unwrap_or(step), why: why.clone() }).await;
+            let held = RunChange::Held { step: next.unwrap_or(step), why: why.clone(), is_repeat: false };
+            self.shared.events.emit(held).await;
         }
         self.publish_wait_status(turns, why, None, next).await;
         ControlFlow::Break(None)

@@ -136,7 +136,7 @@ impl Driver {
             // Report this once, not on every poll.
             if self.is_automatic || runs.wait_status.as_ref() != Some(&status) {
                 let reason = format!("{}; unchanged for {}", status.0, format_duration(timeout));
-                self.hold_roll(next.unwrap_or(0), reason).await;
+                self.hold_roll(next.unwrap_or(0), reason, false).await;
             }
             let (text, until, next) = status;
             self.publish_wait_status(runs, text, until, next).await;
@@ -161,7 +161,7 @@ impl Driver {
         }
         let status = (text, None, Some(step));
         if self.is_automatic || runs.wait_status.as_ref() != Some(&status) {
-            self.hold_roll(step, status.0.clone()).await;
+            self.hold_roll(step, status.0.clone(), false).await;
         }
         self.publish_wait_status(runs, status.0, None, Some(step)).await;
         Some(None)
