@@ -81,8 +81,8 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
 pub fn offer_facts(offer: &Offer) -> Vec<Fact> {
     let tone = if offer.downtime { FactTone::Bad } else { FactTone::Plain };
     let mut facts = vec![Fact::with_tone(tone, "impact", &*offer.effect)];
-    if offer.restores != "nothing" {
-        facts.push(Fact::plain("undo", &*offer.restores));
+    if let Some(undo) = offer.undo() {
+        facts.push(Fact::plain("undo", undo));
     }
     let (met, unmet): (Vec<_>, Vec<_>) = offer.conditions.iter().partition(|one| one.met == Met::Yes);
     for condition in unmet {

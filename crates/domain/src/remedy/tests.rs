@@ -124,7 +124,7 @@ fn surge_raises_autoscaler_minimum() {
         "kubectl -n shop patch hpa web --type merge -p '{\"spec\":{\"minReplicas\":3}}'"
     );
     assert!(surge.commands.last().unwrap().contains("\"minReplicas\":null"));
-    assert!(surge.restores.starts_with("minReplicas"));
+    assert!(surge.undo().unwrap().starts_with("minReplicas"));
 }
 
 #[test]

@@ -154,13 +154,8 @@ fn remedy_details<'a>(style: &FrameStyle, offer: Option<&Offer>, max_width: usiz
             max_width,
         ));
     }
-    if offer.restores != "nothing" {
-        lines.extend(wrapped_lines(
-            style,
-            Tone::Muted,
-            &format!("Afterwards, {}", offer.restores),
-            max_width,
-        ));
+    if let Some(undo) = offer.undo() {
+        lines.extend(wrapped_lines(style, Tone::Muted, &format!("Afterwards, {undo}"), max_width));
     }
     let unknown = offer.conditions.iter().filter(|one| one.met == pitstop_domain::remedy::Met::Unknown);
     for condition in unknown {

@@ -18,6 +18,8 @@ use crate::text::{abbreviate, join};
 use crate::{BudgetConstraint, PodRow};
 use serde::{Deserialize, Serialize};
 
+/// The stored value of `Offer::restores` for a remedy that reverts nothing.
+const NO_UNDO: &str = "nothing";
 const QUORUM_WARNING: &str =
     "in a quorum-based application, a member that is not Ready may have the latest data";
 
@@ -92,7 +94,7 @@ pub struct Offer {
     pub commands: Vec<String>,
     /// Warnings about what can go wrong.
     pub traps: Vec<String>,
-    /// A description of what is reverted afterwards.
+    /// The stored form of [`Offer::undo`].
     pub restores: String,
     /// The number of replicas that a surge adds.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -105,7 +107,7 @@ pub struct Offer {
 impl Offer {
     fn new(remedy: Remedy, effect: &str) -> Self {
         let (title, effect) = (remedy.title().to_owned(), effect.to_owned());
-        Self { remedy, title, effect, restores: "nothing".to_owned(), ..Self::default() }
+        Self { remedy, title, effect, restores: NO_UNDO.to_owned(), ..Self::default() }
     }
 
     fn with_condition(mut self, condition: Condition) -> Self {
@@ -175,6 +177,11 @@ impl Offer {
     /// Returns whether pitstop can apply the remedy and no precondition is known to be unmet.
     pub fn is_runnable(&self) -> bool {
         self.remedy.is_automated() && self.first_unmet().is_none()
+    }
+
+    /// Describes what is reverted afterwards, or returns `None` if nothing is.
+    pub fn undo(&self) -> Option<&str> {
+        (self.restores != NO_UNDO).then_some(&self.restores)
     }
 
     /// Returns the first unmet precondition.
