@@ -57,6 +57,12 @@ impl NodeMark {
         (!template.is_empty()).then(|| crate::command::render(&template, &[node.into()]))
     }
 
+    /// Returns the mark for a node that a pitstop roll has tainted.
+    pub(crate) fn scheduled_by_pitstop() -> Self {
+        let (tool, what) = ("pitstop".to_owned(), "scheduled for update".to_owned());
+        Self { tool, what, meaning: ToCome, clear: String::new() }
+    }
+
     /// Returns the mark for a node that still has pitstop's autoscaler annotations after someone else uncordoned it.
     pub fn leftover_autoscaler_guard() -> Self {
         Self {

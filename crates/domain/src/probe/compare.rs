@@ -47,6 +47,18 @@ enum_table! {
 }
 
 impl ProbeVerdict {
+    /// Returns a short description of the verdict for a whole run.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Measuring => "no baseline was recorded",
+            Self::Early => "too few samples",
+            Self::AsBaseline => "matches baseline",
+            Self::Slower | Self::Slow => "slower than baseline",
+            Self::Failing | Self::Spent => "worse than baseline",
+            Self::FailedBefore => "already failing in baseline",
+        }
+    }
+
     /// Returns `true` if the probe performs worse than its baseline.
     pub fn is_worse(self) -> bool {
         matches!(self, Self::Slower | Self::Failing | Self::Slow | Self::Spent)
@@ -141,15 +153,15 @@ pub fn evaluate_run(spec: &ProbeSpec, baseline: &Digest, whole: &Digest) -> Eval
     let is_quick = whole.failed == 0 && whole.p99_us.zip(limit).is_some_and(|(p99, limit)| p99 <= limit);
     let is_failing = whole.failed >= MIN_FAILED
         && exceeds(whole.failed, whole.total, (baseline.failed, baseline.total), 1);
-    let (verdict, message) = match (is_unusable(baseline), whole.total) {
-        (false, 1..MIN_SAMPLES) if is_quick => (ProbeVerdict::AsBaseline, "matches baseline (few samples)"),
-        (_, ..MIN_SAMPLES) => (ProbeVerdict::Early, "too few samples"),
-        (true, _) if whole.failed > 0 => (ProbeVerdict::FailedBefore, "already failing in baseline"),
-        _ if is_failing => (ProbeVerdict::Failing, "worse than baseline"),
-        _ if is_slower(baseline, whole) => (ProbeVerdict::Slower, "slower than baseline"),
-        _ => (ProbeVerdict::AsBaseline, "matches baseline"),
+    let (verdict, note) = match (is_unusable(baseline), whole.total) {
+        (false, 1..MIN_SAMPLES) if is_quick => (ProbeVerdict::AsBaseline, " (few samples)"),
+        (_, ..MIN_SAMPLES) => (ProbeVerdict::Early, ""),
+        (true, _) if whole.failed > 0 => (ProbeVerdict::FailedBefore, ""),
+        _ if is_failing => (ProbeVerdict::Failing, ""),
+        _ if is_slower(baseline, whole) => (ProbeVerdict::Slower, ""),
+        _ => (ProbeVerdict::AsBaseline, ""),
     };
-    (verdict, format!("{message}: {}; baseline {}", describe(whole), describe(baseline)))
+    (verdict, format!("{}{note}: {}; baseline {}", verdict.label(), describe(whole), describe(baseline)))
 }
 
 fn is_slower(baseline: &Digest, now: &Digest) -> bool {

@@ -206,9 +206,9 @@ impl ProbeReading {
         format!("probe {}: {}", self.name, self.message)
     }
 
-    /// Returns the part of the message before the first colon, such as `as the baseline`.
+    /// Returns the verdict for a whole run without its details, such as `slower than baseline`.
     pub fn headline(&self) -> &str {
-        self.message.split_once(':').map_or(self.message.as_str(), |(headline, _)| headline)
+        self.verdict.label()
     }
 
     /// Formats the length of the sliding window.

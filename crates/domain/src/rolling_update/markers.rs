@@ -17,29 +17,33 @@ pub struct UpdateMarkers {
     pub is_listed: bool,
     /// Whether the node is being removed permanently by a scale-down.
     pub is_surplus: bool,
+    /// The tool that set the markers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tool: Option<String>,
 }
 
 impl UpdateMarkers {
     /// Groups a node's markers by meaning, ignoring those unrelated to updates.
     pub fn classify(marks: &[NodeMark], taints: &[String]) -> Self {
-        let first = |meanings: &[Meaning]| {
-            marks.iter().find(|mark| meanings.contains(&mark.meaning)).map(ToString::to_string)
-        };
+        let first = |meanings: &[Meaning]| marks.iter().find(|mark| meanings.contains(&mark.meaning));
         let is_listed = taints.iter().any(|taint| taint.starts_with(SCHEDULED_TAINT));
-        let pitstop_marker = || is_listed.then(|| "pitstop: scheduled for update".to_owned());
+        let own_mark = is_listed.then(NodeMark::scheduled_by_pitstop);
+        let to_come = first(&[Meaning::ToCome, Meaning::Wanted]).or(own_mark.as_ref());
+        let (at_work, failed) = (first(&[Meaning::AtWork]), first(&[Meaning::Failed]));
+        let tool = |mark: &NodeMark| if mark.tool.is_empty() { &mark.what } else { &mark.tool }.clone();
         Self {
-            to_come: first(&[Meaning::ToCome, Meaning::Wanted]).or_else(pitstop_marker),
-            at_work: first(&[Meaning::AtWork]),
-            failed: first(&[Meaning::Failed]),
+            tool: at_work.or(to_come).or(failed).map(tool),
+            to_come: to_come.map(ToString::to_string),
+            at_work: at_work.map(ToString::to_string),
+            failed: failed.map(ToString::to_string),
             is_listed,
             is_surplus: marks.iter().any(|mark| mark.meaning == Meaning::Surplus),
         }
     }
 
-    /// Returns the name of the tool that set the markers, which is the text before the colon.
+    /// Returns the name of the tool that set the markers.
     pub fn tool(&self) -> Option<&str> {
-        let marker = self.at_work.as_ref().or(self.to_come.as_ref()).or(self.failed.as_ref())?;
-        Some(marker.split(':').next().unwrap_or(marker))
+        self.tool.as_deref()
     }
 }
 
