@@ -36,7 +36,7 @@ impl Meaning {
 pub struct NodeMark {
     /// The tool that set the mark. Empty if unknown.
     pub tool: String,
-    /// A short description, such as `reboot needed`.
+    /// The stored description, such as `reboot needed`. It identifies the mark; use `Display` to show it.
     pub what: String,
     pub meaning: Meaning,
     /// The command that removes the mark, with `NODE` as a placeholder. Empty if there is none.
@@ -46,7 +46,25 @@ pub struct NodeMark {
 
 impl fmt::Display for NodeMark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.tool.is_empty() { f.write_str(&self.what) } else { write!(f, "{}: {}", self.tool, self.what) }
+        let [tool, what] = [&self.tool, &self.what].map(|stored| display_text(stored));
+        if tool.is_empty() { f.write_str(what) } else { write!(f, "{tool}: {what}") }
+    }
+}
+
+/// Returns the display text for a stored tool name or description, which can never be reworded.
+fn display_text(stored: &str) -> &str {
+    match stored {
+        "drains" => "draining",
+        "reboots" => "rebooting",
+        "leave it alone" => "excluded from remediation",
+        "not initialised" => "not initialized",
+        "upgrades the driver" => "upgrading the driver",
+        "cordoned it for an upgrade or a reset" => "cordoned for upgrade or reset",
+        "the machine may be taken away" => "instance may be terminated",
+        TERMINATION_IMMINENT => "instance termination imminent",
+        "somebody" => "another user or tool",
+        "declared it out of service" => "marked out of service",
+        other => other,
     }
 }
 
@@ -315,7 +333,7 @@ mod tests {
             map(&[(&key("desiredDrain"), "drain-abc"), (&key("lastAppliedDrain"), "uncordon-abc")]);
         assert_eq!(
             descriptions(&detect_marks(&map(&[]), &desired_drain, [])),
-            ["machine-config operator: drains"]
+            ["machine-config operator: draining"]
         );
         let done = map(&[(&key("desiredDrain"), "uncordon-abc"), (&key("state"), "Done")]);
         assert!(detect_marks(&map(&[]), &done, []).is_empty());
@@ -349,6 +367,14 @@ mod tests {
             detect_marks(&map(&[("nvidia.com/gpu-driver-upgrade-state", state)]), &map(&[]), [])
         };
         assert!(gpu("upgrade-done").is_empty() && gpu("drain-required")[0].meaning.is_in_use());
+    }
+
+    #[test]
+    fn display_text_does_not_change_the_stored_form() {
+        let mark = NodeMark::from("somebody: declared it out of service");
+        assert_eq!(mark.meaning, Meaning::Noted);
+        assert_eq!(mark.to_string(), "another user or tool: marked out of service");
+        assert_eq!(serde_json::to_value(&mark).unwrap()["what"], "declared it out of service");
     }
 
     #[test]
