@@ -3,9 +3,9 @@
 /// The label of each step that waits, in order, and whether it makes changes and therefore needs confirmation.
 pub const REBOOT_STEPS: [(&str, bool); 14] = [
     ("preflight", false),
-    ("lock", true),
+    ("acquire lock", true),
     ("backup", true),
-    ("predict evictions", false),
+    ("forecast drain", false),
     ("cordon", true),
     ("move etcd leader", true),
     ("drain", true),
@@ -15,5 +15,5 @@ pub const REBOOT_STEPS: [(&str, bool); 14] = [
     ("verify health", false),
     ("uncordon", true),
     ("final check", false),
-    ("unlock", true),
+    ("release lock", true),
 ];
