@@ -78,7 +78,7 @@ impl ExpectedComponent {
         !self.is_unknown && self.now.ready >= self.now.expected
     }
 
-    /// Formats the counts, such as `kube-proxy 12 of 12, before 12 of 12`.
+    /// Formats the counts, such as `kube-proxy 12/12 (was 12/12)`.
     pub fn describe(&self) -> String {
         let Count { ready, expected } = self.now;
         match self.before {

@@ -44,6 +44,21 @@ pub struct Field {
     pub b: Option<String>,
 }
 
+impl Field {
+    /// Returns the display name. JSON output uses `field` instead.
+    pub fn label(&self) -> &'static str {
+        match self.field {
+            "reclaims" => "reclaimPolicy",
+            "binds" => "volumeBindingMode",
+            "grows" => "allowVolumeExpansion",
+            "when it is away" => "failurePolicy",
+            "system" => "OS image",
+            "answer" => "status",
+            other => other,
+        }
+    }
+}
+
 /// An item that differs between the two clusters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Difference {

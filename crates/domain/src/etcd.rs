@@ -391,7 +391,7 @@ impl EtcdView {
         lacks_margin && !self.is_unreachable() && self.leader().is_none()
     }
 
-    /// Describes the loss of quorum, such as `etcd has no quorum: 1 of 3 voters answers, 2 are needed`.
+    /// Describes the loss of quorum, such as `etcd has no quorum: 1 of 3 voters responds, 2 required`.
     pub fn describe_quorum_loss(&self) -> String {
         let quorum = self.count_voters(MemberRow::is_responsive);
         let responding = quorum.healthy;

@@ -38,7 +38,7 @@ pub enum Desktop {
     Osc777,
 }
 
-/// Summarizes the state of a run, such as `reboot cp-1 7/16 drain waits for you`.
+/// Summarizes the state of a run, such as `reboot cp-1 7/16 drain awaiting confirmation`.
 pub fn headline(run: &RunView) -> String {
     let nodes = prefixed(" ", (!run.nodes.is_empty()).then(|| abbreviate(&run.nodes, 1)));
     let subject = format!("{}{nodes}", run.operation_name());

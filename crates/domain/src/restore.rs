@@ -390,7 +390,8 @@ fn rancher_steps(name: &str, source: &RestoreSource, peers: &[&Peer], dir: &str)
         cmd!("sudo {} server --cluster-reset --cluster-reset-restore-path=/var/tmp/{}", name, source.name);
     let set_aside = format!("sudo mkdir -m 700 {old} && sudo mv {dir}/member {dir}/name {old}/");
     let others = hosts.iter().skip(1).flat_map(|host| [ssh_script(host, &set_aside), start(host)]);
-    let restore = [ssh_script(first, &reset), start(first), cmd!("kubectl get nodes  # until it answers")];
+    let restore =
+        [ssh_script(first, &reset), start(first), cmd!("kubectl get nodes  # repeat until it responds")];
     vec![
         restore_step("stop all servers", stop),
         restore_step("restore on one server", restore),

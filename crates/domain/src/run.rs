@@ -68,13 +68,14 @@ pub enum SkipReason {
     NotNeeded(String),
 }
 
+/// The serialized form of `SkipReason::LeftOut`.
 const SKIPPED_BY_USER: &str = "skipped by hand";
 
 impl SkipReason {
-    /// Returns the reason as text, which is also its serialized form.
+    /// Returns the reason as display text.
     pub fn message(&self) -> &str {
         match self {
-            Self::LeftOut => SKIPPED_BY_USER,
+            Self::LeftOut => "skipped by user",
             Self::NotNeeded(message) => message,
         }
     }
@@ -88,7 +89,10 @@ impl From<String> for SkipReason {
 
 impl From<SkipReason> for String {
     fn from(skip: SkipReason) -> Self {
-        skip.message().to_owned()
+        match skip {
+            SkipReason::LeftOut => SKIPPED_BY_USER.to_owned(),
+            SkipReason::NotNeeded(message) => message,
+        }
     }
 }
 

@@ -54,7 +54,7 @@ impl Wave {
         matches!(self, Self::Admission | Self::Last)
     }
 
-    /// Describes the wave, such as `the pods of priority 1000`.
+    /// Describes the wave, such as `pods with priority 1000`.
     pub fn describe(self) -> String {
         match self {
             Self::Priority(0) => "default-priority pods".to_owned(),

@@ -129,7 +129,7 @@ pub fn format_differences(a: &str, b: &str, differences: &[Difference]) -> Vec<S
                 let or_none = |value: &Option<String>| value.clone().unwrap_or_else(|| "none".to_owned());
                 let fields = difference.fields.iter();
                 lines.extend(fields.map(|field| {
-                    format!("    {}: {} | {}", field.field, or_none(&field.a), or_none(&field.b))
+                    format!("    {}: {} | {}", field.label(), or_none(&field.a), or_none(&field.b))
                 }));
             }
         }

@@ -24,13 +24,13 @@ impl StoredMembers {
         let stale = self.members.iter().filter(|(id, _)| !is_listed(id) && !self.removed.contains(id));
         let stale = stale.map(|(id, (name, _))| format!("{name} ({id:x}), which is no longer a member"));
         let mismatched = listed.iter().filter_map(|row| {
-            let stored_as = match self.members.get(&row.id) {
-                _ if self.removed.contains(&row.id) => "as removed",
-                None => "not at all",
-                Some((_, true)) if !row.learner => "as a learner",
+            let problem = match self.members.get(&row.id) {
+                _ if self.removed.contains(&row.id) => "is marked as removed",
+                None => "is missing",
+                Some((_, true)) if !row.learner => "is stored as a learner",
                 Some(_) => return None,
             };
-            Some(format!("{} {stored_as}", row.label()))
+            Some(format!("{} {problem}", row.label()))
         });
         stale.chain(mismatched).collect()
     }

@@ -224,7 +224,7 @@ fn stateful_set_ordinal(pod: &PodRow) -> Option<(&str, u32)> {
     Some((&owner.uid, ordinal))
 }
 
-/// Formats scheduling obstacles, such as `none of 6 nodes takes it: 3 cordoned, 2 short of CPU, 1 tainted dedicated`.
+/// Formats scheduling obstacles, such as `0/5 nodes available: 3 cordoned, 2 with insufficient CPU`.
 fn describe_obstacles(obstacles: &BTreeMap<Obstacle, usize>) -> String {
     let total: usize = obstacles.values().sum();
     let parts = obstacles.iter().map(|(obstacle, nodes)| format!("{nodes} {}", obstacle.describe()));

@@ -173,7 +173,7 @@ impl NodesOutcome {
     fn ready_message(&self) -> String {
         let state = match self.cordoned.iter().filter(|now| **now == Some(true)).count() {
             0 if self.has_cordon_state(None) => String::new(),
-            0 => format!(" and {} schedulable", self.is_or_are()),
+            0 => " and schedulable".to_owned(),
             all if all == self.cordoned.len() => ", still cordoned as before".to_owned(),
             count => format!(", {count} of them still cordoned as before"),
         };

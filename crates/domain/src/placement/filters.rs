@@ -29,7 +29,7 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
-    /// Returns a phrase that can follow a node count, such as `short of CPU`.
+    /// Returns a phrase that can follow a node count, such as `with insufficient CPU`.
     pub fn describe(&self) -> String {
         match self {
             Self::Cordoned => "cordoned".to_owned(),

@@ -131,8 +131,12 @@ pub fn evaluate_recent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest) -> 
         return result;
     }
     if recent.total < MIN_SAMPLES {
-        let answers = crate::text::pluralize(usize::try_from(recent.total).unwrap_or(usize::MAX), "response");
-        return (ProbeVerdict::Early, format!("{answers} so far, baseline {}", summarize_baseline(baseline)));
+        let responses =
+            crate::text::pluralize(usize::try_from(recent.total).unwrap_or(usize::MAX), "response");
+        return (
+            ProbeVerdict::Early,
+            format!("{responses} so far, baseline {}", summarize_baseline(baseline)),
+        );
     }
     if is_unusable(baseline) && recent.failed > 0 {
         return (ProbeVerdict::FailedBefore, describe_failures(baseline, recent, &span));
@@ -198,7 +202,7 @@ pub fn summarize_baseline(baseline: &Digest) -> String {
     }
 }
 
-/// Describes a baseline in full, such as `100 answers at 52.1/s, 0 failed, p50 12 ms, p95 38 ms, p99 77 ms`.
+/// Describes a baseline in full, such as `100 samples at 52.1/s, 0 failed, p50 12 ms, p95 38 ms, p99 77 ms`.
 pub fn describe_baseline(digest: &Digest) -> String {
     format!("{} samples at {}, {}, {}", digest.total, digest.rate(), digest.failures(), digest.latencies())
 }

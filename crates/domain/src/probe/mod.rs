@@ -195,7 +195,7 @@ pub struct ProbeReading {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bar: Option<Bar>,
     pub verdict: ProbeVerdict,
-    /// The verdict with its details, such as `p95 41 ms, baseline 38 ms: as the baseline`.
+    /// The verdict with its details, such as `p95 41 ms, baseline 38 ms: matches baseline`.
     #[serde(rename = "words")]
     pub message: String,
 }

@@ -78,7 +78,7 @@ pub struct BlockFinding {
 }
 
 impl BlockFinding {
-    /// Formats the finding for a table cell, such as `minAvailable 1 needs 1 of 1: never`.
+    /// Formats the finding for a table cell, such as `minAvailable 1 requires 1 of 1: never`.
     pub fn short_summary(&self) -> String {
         let waiting = match self.waiting {
             Waiting::Helps => ": wait",

@@ -74,7 +74,7 @@ fn adjust_for_operator(findings: &mut [BlockFinding]) {
 /// Whether the operator of the pods to move releases them, by the rule that the drain forecast uses.
 pub(super) fn release(facts: &BudgetFacts) -> Option<AllowsEviction> {
     let peers = || facts.peers.iter().map(|pod| &**pod);
-    relevant_pods(facts).find_map(|pod| find_budget_manager(&pod.row, peers())).map(|keeper| keeper.allows)
+    relevant_pods(facts).find_map(|pod| find_budget_manager(&pod.row, peers())).map(|manager| manager.allows)
 }
 
 /// Whether waiting unblocks the PDB: the worst verdict among the causes of the block.

@@ -366,7 +366,7 @@ fn uncomputed_pdb_counts_pods_and_reports_cause() {
     assert!(evidence.ends_with("3 of 3 matching pods are healthy"), "{evidence}");
     let narrow = offer(&ended, Remedy::Narrow);
     assert_eq!(narrow.first_unmet(), None);
-    assert_eq!(narrow.commands[0], "kubectl -n shop delete job/nightly  # it has ended");
+    assert_eq!(narrow.commands[0], "kubectl -n shop delete job/nightly  # it has finished");
     let label = r#"kubectl -n shop patch pdb web --type merge -p '{"spec":{"selector":{"matchLabels":{"tier":"front"}}}}'"#;
     assert_eq!(narrow.commands[1], label);
     assert_eq!(

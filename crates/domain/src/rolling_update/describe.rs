@@ -14,7 +14,7 @@ pub fn format_hour_minute(at: Stamp) -> String {
 }
 
 impl RollingUpdate {
-    /// Returns the header text, such as `rolling 4/12, ends about 14:32`. Without a running update, returns only a
+    /// Returns the header text, such as `rolling 4/12, ETA 14:32`. Without a running update, returns only a
     /// notice about recent crashes, if any.
     pub fn headline(&self, now: Stamp) -> Option<String> {
         if !self.is_rolling() || !self.is_roll() {
@@ -32,7 +32,7 @@ impl RollingUpdate {
         })
     }
 
-    /// Formats a suffix such as `, ends about 14:32`, or returns an empty string if there is no estimate.
+    /// Formats a suffix such as `, ETA 14:32`, or returns an empty string if there is no estimate.
     pub fn eta_suffix(&self, now: Stamp) -> String {
         prefixed(", ETA ", self.estimate(now).ok().map(|estimate| format_hour_minute(estimate.ends)))
     }
@@ -46,7 +46,7 @@ impl RollingUpdate {
         (number > 1).then(|| format!("{} recently rebooted unexpectedly", pluralize(number, "node")))
     }
 
-    /// Describes the recent updates, such as `2 nodes were rebooted lately`.
+    /// Describes the recent updates, such as `2 nodes were recently rebooted`.
     pub fn describe_recent_activity(&self) -> String {
         let number = self.touched_nodes().count();
         let were = if number == 1 { "was" } else { "were" };
@@ -191,7 +191,7 @@ impl RollingUpdate {
         format!("{prefix}{status}{suffix}")
     }
 
-    /// Formats a suffix such as `, usually 45s`.
+    /// Formats a suffix such as `, typically 45s`.
     fn typical_duration_suffix(&self, track: &NodeTracker) -> String {
         let phase = if track.phase == NodePhase::Failed { NodePhase::Down } else { track.phase };
         prefixed(", typically ", self.phase_duration(phase).map(|(median, _)| format_duration(median)))

@@ -30,7 +30,7 @@ pub struct BlockingBudget {
 }
 
 impl BlockingBudget {
-    /// Describes the block, such as `blocked by shop/web (needs 3, has 3)`.
+    /// Describes the block, such as `blocked by shop/web (requires 3, has 3)`.
     pub fn describe(&self) -> String {
         format!("blocked by {}", self.cause())
     }
@@ -118,9 +118,9 @@ fn main_block(
 ) -> Option<BlockingBudget> {
     let may_be_released = |budget: &BudgetRow| {
         let (pod, ..) = blocked.iter().find(|(_, other, _)| other.key == budget.key)?;
-        let keeper =
+        let manager =
             find_budget_manager(pod, cluster.pods().in_namespace(&pod.key.namespace).map(|pod| &**pod))?;
-        Some(matches!(keeper.allows, AllowsEviction::Automatically | AllowsEviction::Conditionally))
+        Some(matches!(manager.allows, AllowsEviction::Automatically | AllowsEviction::Conditionally))
     };
     let permanent_reason = |budget: &BudgetRow, second: Option<&BudgetRow>| match second {
         Some(_) => Some("two PDBs cover the same pod, so eviction always fails".to_owned()),

@@ -147,7 +147,7 @@ impl RollingUpdate {
         Ok(Estimate { ends: now.plus(likely), late: now.plus(late.max(likely)), measured, basis })
     }
 
-    /// Formats the pace as a suffix, such as `, 3m12s each + 1m between`.
+    /// Formats the pace as a suffix, such as `, 3m12s each + 60s pause`.
     fn describe_pace(&self) -> String {
         let each = self.update_duration().map(|(median, _)| format!(", {} each", format_duration(median)));
         let pause = self.interval(None).map(|(median, _)| median).filter(|pause| pause.as_secs() > 0);

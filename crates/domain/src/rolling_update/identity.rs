@@ -57,7 +57,7 @@ impl NodeIdentity {
         !self.changes(later).is_empty()
     }
 
-    /// Describes the differences, such as `v1.34.2 → v1.35.1, a new Node object`.
+    /// Describes the differences, such as `v1.34.2 → v1.35.1, new Node object`.
     pub fn describe_changes(&self, later: &Self) -> String {
         let mut changes = self.changes(later);
         // Any other change makes the reboot not worth mentioning.

@@ -29,7 +29,7 @@ pub struct Stall {
     pub since: Stamp,
     pub node: Option<NodeName>,
     pub budget: Option<BudgetKey>,
-    /// The cause, such as `worker-7 drains, blocked by shop/web (needs 3, has 3)`.
+    /// The cause, such as `worker-7 is draining, blocked by shop/web (requires 3, has 3)`.
     pub why: String,
     /// The reason why waiting will not help, or `None` if it might.
     pub never: Option<String>,

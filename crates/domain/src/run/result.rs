@@ -81,10 +81,10 @@ mod tests {
         let nodes = ["w1", "w2"].map(NodeName::from);
         let (schedulable, cordoned) = (Some(false), Some(true));
         for (kind, states, expected) in [
-            (Kind::Reboot, &[schedulable][..], "w1 is Ready and is schedulable"),
+            (Kind::Reboot, &[schedulable][..], "w1 is Ready and schedulable"),
             (Kind::Reboot, &[cordoned], "w1 is Ready, still cordoned as before"),
             (Kind::Reboot, &[None], "w1 is Ready"),
-            (Kind::Roll, &[schedulable, schedulable], "2 nodes are Ready and are schedulable"),
+            (Kind::Roll, &[schedulable, schedulable], "2 nodes are Ready and schedulable"),
             (Kind::Roll, &[cordoned, schedulable], "2 nodes are Ready, 1 of them still cordoned as before"),
             (Kind::Drain, &[None, None], "2 nodes are drained and remain cordoned"),
             (Kind::Cordon, &[schedulable], "w1 is no longer cordoned"),

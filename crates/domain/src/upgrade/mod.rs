@@ -90,12 +90,12 @@ impl KubeadmConfig {
     /// Parses a `ClusterConfiguration` line by line. Returns `None` if it has no `kubernetesVersion`.
     pub fn parse(text: &str) -> Option<Self> {
         let value = |key: &str| {
-            let found = text.lines().find_map(|change| change.strip_prefix(key))?;
+            let found = text.lines().find_map(|line| line.strip_prefix(key))?;
             Some(found.trim().trim_matches(['"', '\'']).to_owned())
         };
-        let is_override = |change: &str| {
-            change.starts_with([' ', '\t'])
-                && ["imageRepository:", "imageTag:"].iter().any(|key| change.trim_start().starts_with(key))
+        let is_override = |line: &str| {
+            line.starts_with([' ', '\t'])
+                && ["imageRepository:", "imageTag:"].iter().any(|key| line.trim_start().starts_with(key))
         };
         Some(Self {
             version: value("kubernetesVersion:")?,
@@ -122,12 +122,12 @@ impl KubeadmConfig {
     pub fn pull_proxy_task(&self, to: Version) -> Option<Task> {
         let registry = self.registry.as_deref().unwrap_or("registry.k8s.io");
         let image = shell::join([format!("{registry}/kube-proxy:{to}")]);
-        let change = format!(
+        let script = format!(
             "command -v crictl >/dev/null && exec crictl pull {image}; \
              ctr --namespace k8s.io images pull --hosts-dir /etc/containerd/certs.d {image} >/dev/null || \
-             echo {image} is pulled when the node has its turn"
+             echo {image} will be pulled when the node is upgraded"
         );
-        (!self.has_image_overrides).then(|| Task::new("images", ["sh", "-c", &change]))
+        (!self.has_image_overrides).then(|| Task::new("images", ["sh", "-c", &script]))
     }
 }
 

@@ -73,7 +73,7 @@ pub fn evaluate_version_skew(components: &[Component], at: Stamp) -> Gate {
 impl UpgradeChecker<'_> {
     /// Returns the result of a check that needs the API server versions if they are unknown.
     fn unknown_servers(&self, name: &GateId) -> Gate {
-        name.gate(Verdict::Unknown, "the versions of the API servers cannot be read off their pods", self.at)
+        name.gate(Verdict::Unknown, "could not read the API server versions from their pods", self.at)
     }
 
     /// Checks that the kubeadm ConfigMap, which `kubeadm upgrade` requires, exists and that the kubelets are upstream
@@ -335,8 +335,8 @@ impl UpgradeChecker<'_> {
             return NAME.failed(inconsistent.into_iter().map(offender).collect(), self.at);
         }
         if !unverified.is_empty() {
-            let words = format!("{required} or later is safe; {}", unverified.join("; "));
-            return NAME.gate(Verdict::Unknown, words, self.at);
+            let reason = format!("{required} or later is safe; {}", unverified.join("; "));
+            return NAME.gate(Verdict::Unknown, reason, self.at);
         }
         let is_read = self.versions.etcd.iter().all(|member| member.member_mismatches.is_ok());
         let read = "every member's database matches the current member list";

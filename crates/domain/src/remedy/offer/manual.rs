@@ -77,7 +77,7 @@ fn offer_capacity(diagnosis: &Diagnosis<'_>) -> Offer {
     let undo = |name| cmd!("kubectl -n {} rollout undo {}  # after a bad rollout", namespace, name);
     Offer::new(Remedy::Capacity, "Add capacity or fix the application")
         .with_commands(
-            cordoned.map(|node| cmd!("kubectl uncordon {}  # unless somebody services it", node.name)),
+            cordoned.map(|node| cmd!("kubectl uncordon {}  # unless it is under maintenance", node.name)),
         )
         .with_commands(
             broken.take(3).map(|pod| cmd!("kubectl -n {} describe pod {}", namespace, pod.row.key.name)),
@@ -106,7 +106,7 @@ fn offer_exclusion(diagnosis: &Diagnosis<'_>) -> Offer {
         offer = offer.require("the PDB covers pods with no replica count", true, format!("{kind} {name}"));
         if kind == "Job" && is_finished {
             offer.commands.push(cmd!(
-                "kubectl -n {} delete {}  # it has ended",
+                "kubectl -n {} delete {}  # it has finished",
                 key.namespace,
                 format!("job/{name}")
             ));

@@ -13,7 +13,7 @@ pub(super) fn skip_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
         label.map_or_else(|| "LABEL!=VALUE".to_owned(), |(label, value)| format!("{label}!={value}"));
     let is_down = diagnosis.is_down_without(|other| other.node.as_ref() == Some(node));
     let upgrade = crate::cmd!(
-        "pitstop upgrade --to VERSION {} --pod-selector {}   # the pod runs on meanwhile",
+        "pitstop upgrade --to VERSION {} --pod-selector {}   # the pod keeps running",
         node,
         selector
     );

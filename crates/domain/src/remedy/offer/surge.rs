@@ -86,7 +86,7 @@ fn check_single_workload(diagnosis: &Diagnosis<'_>) -> Condition {
     Condition::from_fetched(description, &diagnosis.workload(), |workload| match workload {
         None => (false, "they belong to none or several".to_owned()),
         Some(workload) if workload.key.kind == "StatefulSet" => {
-            let reason = "a StatefulSet gets a new member instead, and scaling back takes the highest one";
+            let reason = "a StatefulSet would add a new member, and scaling down removes the highest ordinal";
             (false, format!("{}: {reason}", workload.key))
         }
         Some(workload) if workload.ownership.operator().is_some() => {
