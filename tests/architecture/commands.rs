@@ -23,7 +23,7 @@ const EXEMPT: [(&str, &str); 15] = [
     ("crates/domain/src/upgrade/failures.rs", "run pitstop check to diagnose"),
     ("crates/backend/src/kube/api_error.rs", "pitstop runs the plugin without"),
     ("crates/backend/src/host/ssh_config.rs", "ssh -G "),
-    ("src/commands/compare/mod.rs", "that pitstop capture wrote"),
+    ("src/commands/compare/mod.rs", "written by pitstop capture"),
     ("src/config/diagnostics.rs", "pitstop info --sample-config"),
     ("crates/console/src", "kubectl debug"),
     ("src/tui", "kubectl debug"),

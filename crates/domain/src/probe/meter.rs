@@ -209,7 +209,7 @@ mod tests {
     fn measures_baseline_then_slides_window() {
         let mut meter = meter();
         meter.add(sample(0, 20, None));
-        assert_eq!(meter.reading(Stamp(0)).message, "baseline: 1 of 100 answers");
+        assert_eq!(meter.reading(Stamp(0)).message, "baseline: 1 of 100 samples");
         let mut meter = meter_with_baseline();
         assert_eq!(meter.baseline().map(|baseline| (baseline.total, baseline.failed)), Some((100, 0)));
         for index in 0..20 {
