@@ -1,8 +1,8 @@
 //! A serializable error type for the console, journals and JSON output.
 
 use crate::LoginFailure;
+use crate::text::join;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// The category of a failure, which determines how callers react. It is derived from status codes and causes, never
 /// from message text.
@@ -81,24 +81,11 @@ impl Failure {
 
     /// Formats the failure as `message: cause: cause (hint)`.
     pub fn to_line(&self) -> String {
-        let mut line = self.message.clone();
-        for cause in &self.causes {
-            line.push_str(": ");
-            line.push_str(cause);
-        }
-        if let Some(hint) = &self.hint {
-            line.push_str(" (");
-            line.push_str(hint);
-            line.push(')');
-        }
-        line
+        let hint = self.hint.as_ref().map(|hint| format!(" ({hint})")).unwrap_or_default();
+        join([&self.message].into_iter().chain(&self.causes), ": ") + hint.as_str()
     }
 }
 
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.to_line())
-    }
-}
+impl_display!(Failure, |failure| "{}", failure.to_line());
 
 impl std::error::Error for Failure {}

@@ -5,6 +5,7 @@ mod id;
 pub use id::{GateGroup, GateId, Persistence};
 
 use super::time::format_duration;
+use crate::text::prefixed;
 use crate::{NodeName, Stamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -72,37 +73,32 @@ impl Offender {
 
     /// Sets the namespace. An empty string means that the object is cluster-scoped.
     #[must_use]
-    pub fn in_namespace(mut self, namespace: &str) -> Self {
-        self.namespace = (!namespace.is_empty()).then(|| namespace.to_owned());
-        self
+    pub fn in_namespace(self, namespace: &str) -> Self {
+        Self { namespace: (!namespace.is_empty()).then(|| namespace.to_owned()), ..self }
     }
 
     /// Sets the responsible party.
     #[must_use]
-    pub fn with_owner(mut self, owner: impl Into<String>) -> Self {
-        self.owner = Some(owner.into());
-        self
+    pub fn with_owner(self, owner: impl Into<String>) -> Self {
+        Self { owner: Some(owner.into()), ..self }
     }
 
     /// Sets the time at which the problem began.
     #[must_use]
-    pub fn since(mut self, since: Option<Stamp>) -> Self {
-        self.since = since;
-        self
+    pub fn since(self, since: Option<Stamp>) -> Self {
+        Self { since, ..self }
     }
 
     /// Sets the suggested fix.
     #[must_use]
-    pub fn hint(mut self, hint: impl Into<String>) -> Self {
-        self.hint = Some(hint.into());
-        self
+    pub fn hint(self, hint: impl Into<String>) -> Self {
+        Self { hint: Some(hint.into()), ..self }
     }
 
     /// Sets the node that the object is on.
     #[must_use]
-    pub fn on_node(mut self, node: Option<&NodeName>) -> Self {
-        self.node = node.cloned();
-        self
+    pub fn on_node(self, node: Option<&NodeName>) -> Self {
+        Self { node: node.cloned(), ..self }
     }
 
     /// Returns `namespace/name`, or only the name for a cluster-scoped object.
@@ -120,19 +116,16 @@ impl Offender {
 
     /// Formats all details on one line, such as `Node worker-1 is not Ready | owner: … | for 5m | hint: …`.
     pub fn line(&self, now: Stamp) -> String {
-        let mut line = format!("{} {}", self.kind, self.describe());
-        if let Some(owner) = &self.owner {
-            line.push_str(&format!(" | owner: {owner}"));
-        }
-        if let Some(since) = self.since {
-            line.push_str(&format!(" | for {}", format_duration(now.since(since))));
-        }
-        for (label, value) in [("event", &self.event), ("log", &self.log), ("hint", &self.hint)] {
-            if let Some(value) = value {
-                line.push_str(&format!(" | {label}: {value}"));
-            }
-        }
-        line
+        let age = self.since.map(|since| format_duration(now.since(since)));
+        let details = [
+            ("owner:", &self.owner),
+            ("for", &age),
+            ("event:", &self.event),
+            ("log:", &self.log),
+            ("hint:", &self.hint),
+        ];
+        let details = details.map(|(label, value)| prefixed(&format!(" | {label} "), value.as_ref()));
+        format!("{} {}{}", self.kind, self.describe(), details.concat())
     }
 }
 
@@ -164,8 +157,7 @@ impl Gate {
         evidence: impl Into<String>,
         at: Stamp,
     ) -> Self {
-        let evidence = evidence.into();
-        let (name, condition) = (name.into(), condition.to_owned());
+        let (name, condition, evidence) = (name.into(), condition.to_owned(), evidence.into());
         Self { name, condition, verdict, evidence, at, deadline: None, offenders: Vec::new() }
     }
 
@@ -191,46 +183,32 @@ impl Gate {
 
     /// Sets the time at which the run stops waiting for the check.
     #[must_use]
-    pub fn with_deadline(mut self, deadline: Option<Stamp>) -> Self {
-        self.deadline = deadline;
-        self
+    pub fn with_deadline(self, deadline: Option<Stamp>) -> Self {
+        Self { deadline, ..self }
     }
 }
 
-/// The reason why a user cannot accept a failed check.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Unacceptable {
-    Quorum,
-    /// The host is not verified to be the node.
-    Identity,
-    /// The node is not verified to have rebooted.
-    Boot,
-    ControlPlane,
-    /// Something on the host prevents a reboot.
-    Host,
-    Alive,
-    Lock,
-    Node,
-    /// A rule of the version skew policy or of kubeadm.
-    Version,
-    Unlisted,
-}
+enum_table! {
+    /// The reason why a user cannot accept a failed check.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum Unacceptable {
+        Quorum => "etcd could lose quorum or data",
+        /// The host is not verified to be the node.
+        Identity => "the host is not verified to be this node",
+        /// The node is not verified to have rebooted.
+        Boot => "the reboot could not be verified",
+        ControlPlane => "another control-plane node or one of its components is down",
+        /// Something on the host prevents a reboot.
+        Host => "a condition on the host blocks the reboot",
+        Alive => "a machine that is still running would duplicate its replacement",
+        Lock => "another user or tool is doing maintenance; adopt or clear the lock instead",
+        Node => "pods must not be scheduled on a node that is not Ready",
+        /// A rule of the version skew policy or of kubeadm.
+        Version => "Kubernetes does not support upgrades that violate this rule",
+        Unlisted => "this check does not support overrides",
+    }
 
-impl Unacceptable {
     /// Returns the explanation shown to the user.
-    pub fn message(self) -> &'static str {
-        match self {
-            Self::Quorum => "etcd could lose quorum or data",
-            Self::Identity => "the host is not verified to be this node",
-            Self::Boot => "the reboot could not be verified",
-            Self::ControlPlane => "another control-plane node or one of its components is down",
-            Self::Host => "a condition on the host blocks the reboot",
-            Self::Alive => "a machine that is still running would duplicate its replacement",
-            Self::Lock => "another user or tool is doing maintenance; adopt or clear the lock instead",
-            Self::Node => "pods must not be scheduled on a node that is not Ready",
-            Self::Version => "Kubernetes does not support upgrades that violate this rule",
-            Self::Unlisted => "this check does not support overrides",
-        }
-    }
+    pub fn message(self) -> &'static str;
 }

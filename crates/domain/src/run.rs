@@ -20,44 +20,35 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The lifecycle state of a run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum RunState {
-    Waiting,
-    Running,
-    Paused,
-    /// A step failed. The run is waiting for a decision or ended in that state.
-    Failed,
-    Interrupted,
-    Done,
-    /// The user ended the run early, and its changes were undone as far as possible.
-    Aborted,
+enum_table! {
+    /// The lifecycle state of a run.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum RunState {
+        Waiting => ("waiting", "has not finished"),
+        Running => ("running", "has not finished"),
+        Paused => ("paused", "has not finished"),
+        /// A step failed. The run is waiting for a decision or ended in that state.
+        Failed => ("failed", "failed"),
+        Interrupted => ("interrupted", "was interrupted"),
+        Done => ("done", "completed"),
+        /// The user ended the run early, and its changes were undone as far as possible.
+        Aborted => ("aborted", "was aborted"),
+    }
+
+    /// Returns the columns of the table: label, verb phrase.
+    fn row(self) -> (&'static str, &'static str);
 }
 
 impl RunState {
     /// Returns the state's display name.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Waiting => "waiting",
-            Self::Running => "running",
-            Self::Paused => "paused",
-            Self::Failed => "failed",
-            Self::Interrupted => "interrupted",
-            Self::Done => "done",
-            Self::Aborted => "aborted",
-        }
+        self.row().0
     }
 
     /// Returns a phrase that completes a sentence about the run, such as `was aborted`.
     pub fn verb_phrase(self) -> &'static str {
-        match self {
-            Self::Failed => "failed",
-            Self::Interrupted => "was interrupted",
-            Self::Aborted => "was aborted",
-            Self::Done => "completed",
-            Self::Waiting | Self::Running | Self::Paused => "has not finished",
-        }
+        self.row().1
     }
 
     /// Returns whether the run has ended and only a new command or `resume` can continue it.
@@ -77,13 +68,14 @@ pub enum SkipReason {
     NotNeeded(String),
 }
 
+/// The serialized form of `SkipReason::LeftOut`.
 const SKIPPED_BY_USER: &str = "skipped by hand";
 
 impl SkipReason {
-    /// Returns the reason as text, which is also its serialized form.
+    /// Returns the reason as display text.
     pub fn message(&self) -> &str {
         match self {
-            Self::LeftOut => SKIPPED_BY_USER,
+            Self::LeftOut => "skipped by user",
             Self::NotNeeded(message) => message,
         }
     }
@@ -97,7 +89,10 @@ impl From<String> for SkipReason {
 
 impl From<SkipReason> for String {
     fn from(skip: SkipReason) -> Self {
-        skip.message().to_owned()
+        match skip {
+            SkipReason::LeftOut => SKIPPED_BY_USER.to_owned(),
+            SkipReason::NotNeeded(message) => message,
+        }
     }
 }
 
@@ -302,6 +297,9 @@ pub enum RunChange {
         /// The index of the step that is now waiting.
         step: usize,
         why: String,
+        /// Whether `why` only repeats the outcome of a step, which has its own log entry.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_repeat: bool,
     },
     Window {
         opening: WindowState,
@@ -332,10 +330,8 @@ pub enum RunChange {
     /// The roll is waiting before the next node. `text` is empty if it only waits for running nodes.
     Paced {
         text: String,
-        #[serde(default)]
         until: Option<Stamp>,
         /// The step index of the node that a confirmation starts.
-        #[serde(default)]
         next: Option<usize>,
     },
     /// The latest probe readings, emitted about once per second. Not stored in the journal.

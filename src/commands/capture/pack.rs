@@ -13,6 +13,7 @@ use std::time::Duration;
 const TEMPLATE_POINTERS: [&str; 2] = ["/spec/template", "/spec/jobTemplate/spec/template"];
 
 /// Accumulates and deduplicates the objects of a capture.
+#[derive(Default)]
 pub struct Packer {
     pub header: Header,
     specs: Vec<Value>,
@@ -34,15 +35,7 @@ pub(super) struct PackerCheckpoint {
 
 impl Packer {
     pub(super) fn new(header: Header) -> Self {
-        Self {
-            header,
-            specs: Vec::new(),
-            spec_indexes: HashMap::new(),
-            objects: Vec::new(),
-            pods: Vec::new(),
-            group_indexes: HashMap::new(),
-            timings: Timings::default(),
-        }
+        Self { header, ..Self::default() }
     }
 
     /// Returns the current position for `rollback`.
@@ -123,13 +116,9 @@ impl Packer {
     pub(super) fn finish(&mut self) {
         self.spec_indexes = HashMap::new();
         self.group_indexes = HashMap::new();
-        let owners: HashMap<WorkloadKey, WorkloadKey> = self
-            .objects
-            .iter()
-            .filter_map(|object| {
-                Some((WorkloadKey::from_object(object), controller_of(&object["metadata"])?))
-            })
-            .collect();
+        let with_owner =
+            |object: &Value| Some((WorkloadKey::from_object(object), controller_of(&object["metadata"])?));
+        let owners: HashMap<WorkloadKey, WorkloadKey> = self.objects.iter().filter_map(with_owner).collect();
         let timings = std::mem::take(&mut self.timings).into_annotations(&owners);
         for object in &mut self.objects {
             let workload = WorkloadKey::from_object(object);

@@ -106,9 +106,8 @@ pub async fn print_comparison(
             print_json(&CompareJson { a: &a.name, b: &b.name, differences: &differences, unknown })?;
         }
         Format::Text => {
-            format_differences(&a.name, &b.name, &differences)
-                .iter()
-                .try_for_each(|text| print_line(text))?;
+            let lines = format_differences(&a.name, &b.name, &differences);
+            lines.iter().try_for_each(|text| print_line(text))?;
             for reason in &unknown {
                 print_notice(&format!("not compared: {reason}"));
             }
@@ -130,7 +129,7 @@ pub fn format_differences(a: &str, b: &str, differences: &[Difference]) -> Vec<S
                 let or_none = |value: &Option<String>| value.clone().unwrap_or_else(|| "none".to_owned());
                 let fields = difference.fields.iter();
                 lines.extend(fields.map(|field| {
-                    format!("    {}: {} | {}", field.field, or_none(&field.a), or_none(&field.b))
+                    format!("    {}: {} | {}", field.label(), or_none(&field.a), or_none(&field.b))
                 }));
             }
         }

@@ -18,7 +18,6 @@ mod unlock;
 use super::access::AccessRule;
 use crate::{Change, Failure, GuardInput, PermitPurpose, Request};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::fmt;
 
 macro_rules! kinds {
     ($($kind:ident: $rules:path,)*) => {
@@ -172,10 +171,9 @@ impl NodesOutcome {
     }
 
     fn ready_message(&self) -> String {
-        let takes = if self.is_single { "is" } else { "are" };
         let state = match self.cordoned.iter().filter(|now| **now == Some(true)).count() {
             0 if self.has_cordon_state(None) => String::new(),
-            0 => format!(" and {takes} schedulable"),
+            0 => " and schedulable".to_owned(),
             all if all == self.cordoned.len() => ", still cordoned as before".to_owned(),
             count => format!(", {count} of them still cordoned as before"),
         };
@@ -183,11 +181,7 @@ impl NodesOutcome {
     }
 }
 
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.rules().name)
-    }
-}
+impl_display!(Kind, |kind| "{}", kind.rules().name);
 
 impl Serialize for Kind {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -22,45 +22,51 @@ const SLOWER_MARGIN_US: u64 = 25_000;
 /// The lower bound in microseconds for the default slow limit, which is three times the baseline's p95.
 const MIN_SLOW_LIMIT_US: u64 = 500_000;
 
-/// The result of comparing a probe with its baseline.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ProbeVerdict {
-    /// The baseline is still being measured.
-    Measuring,
-    /// There are too few samples to compare.
-    Early,
-    AsBaseline,
-    Slower,
-    Failing,
-    /// The probe already failed in the baseline, so its failures are inconclusive.
-    FailedBefore,
-    /// The latency budget is exhausted. The run waits until latency recovers.
-    Slow,
-    /// The error budget is exhausted. The run does not continue automatically.
-    Spent,
+enum_table! {
+    /// The result of comparing a probe with its baseline.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum ProbeVerdict {
+        /// The baseline is still being measured.
+        Measuring => 2,
+        /// There are too few samples to compare.
+        Early => 1,
+        AsBaseline => 0,
+        Slower => 3,
+        Failing => 5,
+        /// The probe already failed in the baseline, so its failures are inconclusive.
+        FailedBefore => 4,
+        /// The latency budget is exhausted. The run waits until latency recovers.
+        Slow => 6,
+        /// The error budget is exhausted. The run does not continue automatically.
+        Spent => 7,
+    }
+
+    /// Returns a rank for sorting verdicts. Higher is more urgent.
+    pub fn urgency(self) -> u8;
 }
 
 impl ProbeVerdict {
+    /// Returns a short description of the verdict for a whole run.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Measuring => "no baseline was recorded",
+            Self::Early => "too few samples",
+            Self::AsBaseline => "matches baseline",
+            Self::Slower | Self::Slow => "slower than baseline",
+            Self::Failing | Self::Spent => "worse than baseline",
+            Self::FailedBefore => "already failing in baseline",
+        }
+    }
+
     /// Returns `true` if the probe performs worse than its baseline.
     pub fn is_worse(self) -> bool {
         matches!(self, Self::Slower | Self::Failing | Self::Slow | Self::Spent)
     }
-
-    /// Returns a rank for sorting verdicts. Higher is more urgent.
-    pub fn urgency(self) -> u8 {
-        match self {
-            Self::AsBaseline => 0,
-            Self::Early => 1,
-            Self::Measuring => 2,
-            Self::Slower => 3,
-            Self::FailedBefore => 4,
-            Self::Failing => 5,
-            Self::Slow => 6,
-            Self::Spent => 7,
-        }
-    }
 }
+
+/// A verdict and the message that explains it.
+pub type Evaluation = (ProbeVerdict, String);
 
 /// Returns the latency in microseconds above which a response is slow, or `None` if none is configured and the baseline
 /// has no successful response.
@@ -83,12 +89,7 @@ pub fn is_unusable(baseline: &Digest) -> bool {
 }
 
 /// Returns a verdict and message if the error or latency budget is exhausted.
-fn check_budgets(
-    spec: &ProbeSpec,
-    baseline: &Digest,
-    recent: &Digest,
-    span: &str,
-) -> Option<(ProbeVerdict, String)> {
+fn check_budgets(spec: &ProbeSpec, baseline: &Digest, recent: &Digest, span: &str) -> Option<Evaluation> {
     if recent.total < MIN_SAMPLES {
         return None;
     }
@@ -102,10 +103,8 @@ fn check_budgets(
     if bad >= MIN_SLOW && exceeds(bad, recent.total, bad_before, spec.budget.slow) {
         let limit = slow_limit(&spec.budget, baseline)
             .map_or_else(String::new, |us| format!("over {}, ", format_latency(us)));
-        let p95 = baseline.p95_us.map_or_else(
-            || "had no successful responses".to_owned(),
-            |us| format!("p95 {}", format_latency(us)),
-        );
+        let p95 = baseline.p95_us.map(|us| format!("p95 {}", format_latency(us)));
+        let p95 = p95.as_deref().unwrap_or("had no successful responses");
         let also = if recent.failed > 0 { format!(", {}", recent.failures()) } else { String::new() };
         let message = format!(
             "{} of {} were slow in the last {span} ({limit}baseline {p95}){also}",
@@ -126,14 +125,18 @@ fn describe_failures(baseline: &Digest, recent: &Digest, span: &str) -> String {
 }
 
 /// Compares the sliding window with the baseline, and returns a verdict and message.
-pub fn evaluate_recent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest) -> (ProbeVerdict, String) {
+pub fn evaluate_recent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest) -> Evaluation {
     let span = format_duration(spec.window());
     if let Some(result) = check_budgets(spec, baseline, recent, &span) {
         return result;
     }
     if recent.total < MIN_SAMPLES {
-        let answers = crate::text::pluralize(usize::try_from(recent.total).unwrap_or(usize::MAX), "response");
-        return (ProbeVerdict::Early, format!("{answers} so far, baseline {}", summarize_baseline(baseline)));
+        let responses =
+            crate::text::pluralize(usize::try_from(recent.total).unwrap_or(usize::MAX), "response");
+        return (
+            ProbeVerdict::Early,
+            format!("{responses} so far, baseline {}", summarize_baseline(baseline)),
+        );
     }
     if is_unusable(baseline) && recent.failed > 0 {
         return (ProbeVerdict::FailedBefore, describe_failures(baseline, recent, &span));
@@ -147,51 +150,35 @@ pub fn evaluate_recent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest) -> 
 /// Compares all samples of a run with the baseline, and returns a verdict and message.
 ///
 /// A small sample matches the baseline if all of it succeeded and none was slow. Otherwise it is inconclusive.
-pub fn evaluate_run(spec: &ProbeSpec, baseline: &Digest, whole: &Digest) -> (ProbeVerdict, String) {
-    let details = format!(
-        "{} sent, {}, {}; baseline {} sent, {}, {}",
-        whole.total,
-        whole.failures(),
-        whole.latencies(),
-        baseline.total,
-        baseline.failures(),
-        baseline.latencies()
-    );
-    let is_quick = match (whole.p99_us, slow_limit(&spec.budget, baseline)) {
-        (Some(slowest), Some(limit)) => whole.failed == 0 && slowest <= limit,
-        _ => false,
+pub fn evaluate_run(spec: &ProbeSpec, baseline: &Digest, whole: &Digest) -> Evaluation {
+    let describe =
+        |digest: &Digest| format!("{} sent, {}, {}", digest.total, digest.failures(), digest.latencies());
+    let limit = slow_limit(&spec.budget, baseline);
+    let is_quick = whole.failed == 0 && whole.p99_us.zip(limit).is_some_and(|(p99, limit)| p99 <= limit);
+    let is_failing = whole.failed >= MIN_FAILED
+        && exceeds(whole.failed, whole.total, (baseline.failed, baseline.total), 1);
+    let (verdict, note) = match (is_unusable(baseline), whole.total) {
+        (false, 1..MIN_SAMPLES) if is_quick => (ProbeVerdict::AsBaseline, " (few samples)"),
+        (_, ..MIN_SAMPLES) => (ProbeVerdict::Early, ""),
+        (true, _) if whole.failed > 0 => (ProbeVerdict::FailedBefore, ""),
+        _ if is_failing => (ProbeVerdict::Failing, ""),
+        _ if is_slower(baseline, whole) => (ProbeVerdict::Slower, ""),
+        _ => (ProbeVerdict::AsBaseline, ""),
     };
-    let (verdict, message) = match (is_unusable(baseline), whole.total) {
-        (false, 1..MIN_SAMPLES) if is_quick => (ProbeVerdict::AsBaseline, "matches baseline (few samples)"),
-        (_, ..MIN_SAMPLES) => (ProbeVerdict::Early, "too few samples"),
-        (true, _) if whole.failed > 0 => (ProbeVerdict::FailedBefore, "already failing in baseline"),
-        _ if whole.failed >= MIN_FAILED
-            && exceeds(whole.failed, whole.total, (baseline.failed, baseline.total), 1) =>
-        {
-            (ProbeVerdict::Failing, "worse than baseline")
-        }
-        _ if is_slower(baseline, whole) => (ProbeVerdict::Slower, "slower than baseline"),
-        _ => (ProbeVerdict::AsBaseline, "matches baseline"),
-    };
-    (verdict, format!("{message}: {details}"))
+    (verdict, format!("{}{note}: {}; baseline {}", verdict.label(), describe(whole), describe(baseline)))
 }
 
 fn is_slower(baseline: &Digest, now: &Digest) -> bool {
-    match (baseline.p95_us, now.p95_us) {
-        (Some(before), Some(now)) => now * 100 > before * SLOWER_PERCENT && now > before + SLOWER_MARGIN_US,
-        _ => false,
-    }
+    let Some((before, now)) = baseline.p95_us.zip(now.p95_us) else { return false };
+    now * 100 > before * SLOWER_PERCENT && now > before + SLOWER_MARGIN_US
 }
 
-fn compare_latency(baseline: &Digest, recent: &Digest) -> (ProbeVerdict, String) {
-    let Some(now) = recent.p95_us else {
+fn compare_latency(baseline: &Digest, recent: &Digest) -> Evaluation {
+    let Some(now) = recent.p95_us.map(format_latency) else {
         return (ProbeVerdict::Early, "no successful responses yet".to_owned());
     };
     let Some(before) = baseline.p95_us else {
-        return (
-            ProbeVerdict::Early,
-            format!("p95 {}, no successful responses in baseline", format_latency(now)),
-        );
+        return (ProbeVerdict::Early, format!("p95 {now}, no successful responses in baseline"));
     };
     let is_enough =
         [baseline, recent].iter().all(|digest| digest.total - digest.failed >= MIN_PERCENTILE_SAMPLES);
@@ -200,7 +187,7 @@ fn compare_latency(baseline: &Digest, recent: &Digest) -> (ProbeVerdict, String)
         (true, true) => (ProbeVerdict::Slower, "slower than baseline"),
         (true, false) => (ProbeVerdict::Early, "slower than baseline, but too few samples to confirm"),
     };
-    (verdict, format!("p95 {}, baseline {}: {message}", format_latency(now), format_latency(before)))
+    (verdict, format!("p95 {now}, baseline {}: {message}", format_latency(before)))
 }
 
 /// Summarizes a baseline, such as `p95 38 ms` or `20 of 20 failed: connection refused`.
@@ -215,7 +202,7 @@ pub fn summarize_baseline(baseline: &Digest) -> String {
     }
 }
 
-/// Describes a baseline in full, such as `100 answers at 52.1/s, 0 failed, p50 12 ms, p95 38 ms, p99 77 ms`.
+/// Describes a baseline in full, such as `100 samples at 52.1/s, 0 failed, p50 12 ms, p95 38 ms, p99 77 ms`.
 pub fn describe_baseline(digest: &Digest) -> String {
     format!("{} samples at {}, {}, {}", digest.total, digest.rate(), digest.failures(), digest.latencies())
 }

@@ -139,14 +139,9 @@ pub struct Digest {
 impl Digest {
     /// Formats the percentiles, such as `p50 12 ms, p95 41 ms, p99 80 ms`.
     pub fn latencies(&self) -> String {
-        let format_percentile =
-            |name: &str, us: Option<u64>| us.map(|us| format!("{name} {}", format_latency(us)));
-        let parts = [
-            format_percentile("p50", self.p50_us),
-            format_percentile("p95", self.p95_us),
-            format_percentile("p99", self.p99_us),
-        ];
-        let formatted: Vec<String> = parts.into_iter().flatten().collect();
+        let percentiles = [("p50", self.p50_us), ("p95", self.p95_us), ("p99", self.p99_us)];
+        let describe = |(name, us): (&str, Option<u64>)| Some(format!("{name} {}", format_latency(us?)));
+        let formatted: Vec<String> = percentiles.into_iter().filter_map(describe).collect();
         if formatted.is_empty() { "no successful responses".to_owned() } else { formatted.join(", ") }
     }
 
@@ -200,7 +195,7 @@ pub struct ProbeReading {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bar: Option<Bar>,
     pub verdict: ProbeVerdict,
-    /// The verdict with its details, such as `p95 41 ms, baseline 38 ms: as the baseline`.
+    /// The verdict with its details, such as `p95 41 ms, baseline 38 ms: matches baseline`.
     #[serde(rename = "words")]
     pub message: String,
 }
@@ -211,9 +206,9 @@ impl ProbeReading {
         format!("probe {}: {}", self.name, self.message)
     }
 
-    /// Returns the part of the message before the first colon, such as `as the baseline`.
+    /// Returns the verdict for a whole run without its details, such as `slower than baseline`.
     pub fn headline(&self) -> &str {
-        self.message.split_once(':').map_or(self.message.as_str(), |(headline, _)| headline)
+        self.verdict.label()
     }
 
     /// Formats the length of the sliding window.
@@ -222,26 +217,19 @@ impl ProbeReading {
     }
 }
 
-/// The occasion on which probe results were reported.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ReportTrigger {
-    Baseline,
-    Spent,
-    Recovered,
-    End,
-}
-
-impl ReportTrigger {
-    /// Returns the display text.
-    pub fn label(self) -> &'static str {
-        match self {
-            Self::Baseline => "baseline",
-            Self::Spent => "error budget exhausted",
-            Self::Recovered => "recovered",
-            Self::End => "final",
-        }
+enum_table! {
+    /// The occasion on which probe results were reported.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum ReportTrigger {
+        Baseline => "baseline",
+        Spent => "error budget exhausted",
+        Recovered => "recovered",
+        End => "final",
     }
+
+    /// Returns the display text.
+    pub fn label(self) -> &'static str;
 }
 
 /// The number of chart bars kept per probe.

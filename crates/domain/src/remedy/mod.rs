@@ -25,95 +25,48 @@ pub use offer::{Condition, Met, Offer};
 use crate::{BudgetKey, ClusterState, NodeName, PodKey, Readiness, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::fmt;
 
-/// A remedy for a blocked eviction. Variants are ordered from safest to riskiest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Remedy {
-    Wait,
-    Capacity,
-    HandOver,
-    Narrow,
-    Surge,
-    /// Restarts the rollout so that new pods start on other nodes.
-    Restart,
-    /// Allows the eviction of unready pods regardless of the PDB.
-    AllowUnhealthy,
-    /// Deletes an unready pod.
-    DeleteUnready,
-    Relax,
-    SkipPod,
-    SkipNode,
-    DeleteHealthy,
-    DisableEviction,
-    /// Taints a dead node so that Kubernetes reschedules its pods and detaches their volumes.
-    OutOfService,
-    ForceDelete,
-    DeleteBudget,
+enum_table! {
+    /// A remedy for a blocked eviction. Variants are ordered from safest to riskiest.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum Remedy {
+        #[default]
+        Wait => ("wait", 1, "wait until the PDB allows a disruption"),
+        Capacity => ("capacity", 2, "add capacity or fix the application"),
+        HandOver => ("hand-over", 3, "let the operator handle the move"),
+        Narrow => ("narrow", 4, "narrow or remove the overly broad PDB"),
+        Surge => ("surge", 5, "scale up, evict, then scale back down"),
+        /// Restarts the rollout so that new pods start on other nodes.
+        Restart => ("restart", 6, "restart the rollout to reschedule the pods"),
+        /// Allows the eviction of unready pods regardless of the PDB.
+        AllowUnhealthy => ("allow-unhealthy", 7, "temporarily allow evicting pods that are not Ready"),
+        /// Deletes an unready pod.
+        DeleteUnready => ("delete-unready", 8, "delete the pod that is not Ready"),
+        Relax => ("relax", 9, "relax the PDB for one eviction, then restore it"),
+        SkipPod => ("skip-pod", 10, "skip this pod"),
+        SkipNode => ("skip-node", 10, "skip this node for now"),
+        DeleteHealthy => ("delete-healthy", 11, "delete the healthy pod, bypassing its PDB"),
+        DisableEviction => ("disable-eviction", 12, "delete the node's remaining pods, bypassing all PDBs"),
+        /// Taints a dead node so that Kubernetes reschedules its pods and detaches their volumes.
+        OutOfService => ("out-of-service", 13, "delete the failed node's pods so they are rescheduled"),
+        ForceDelete => ("force-delete", 13, "force-delete the pod (node confirmed off)"),
+        DeleteBudget => ("delete-budget", 14, "delete the PDB"),
+    }
+
+    /// Returns the columns of the table: name, rank, title.
+    fn row(self) -> (&'static str, u8, &'static str);
 }
 
 impl Remedy {
-    /// All remedies, safest first.
-    pub const ALL: [Self; 16] = [
-        Self::Wait,
-        Self::Capacity,
-        Self::HandOver,
-        Self::Narrow,
-        Self::Surge,
-        Self::Restart,
-        Self::AllowUnhealthy,
-        Self::DeleteUnready,
-        Self::Relax,
-        Self::SkipPod,
-        Self::SkipNode,
-        Self::DeleteHealthy,
-        Self::DisableEviction,
-        Self::OutOfService,
-        Self::ForceDelete,
-        Self::DeleteBudget,
-    ];
-
     /// Returns the kebab-case identifier, which matches the serialized form.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Wait => "wait",
-            Self::Capacity => "capacity",
-            Self::HandOver => "hand-over",
-            Self::Narrow => "narrow",
-            Self::Surge => "surge",
-            Self::Restart => "restart",
-            Self::AllowUnhealthy => "allow-unhealthy",
-            Self::DeleteUnready => "delete-unready",
-            Self::Relax => "relax",
-            Self::SkipPod => "skip-pod",
-            Self::SkipNode => "skip-node",
-            Self::DeleteHealthy => "delete-healthy",
-            Self::DisableEviction => "disable-eviction",
-            Self::OutOfService => "out-of-service",
-            Self::ForceDelete => "force-delete",
-            Self::DeleteBudget => "delete-budget",
-        }
+        self.row().0
     }
 
     /// Returns the safety rank, where 1 is the safest. Remedies can share a rank.
     pub fn rank(self) -> u8 {
-        match self {
-            Self::Wait => 1,
-            Self::Capacity => 2,
-            Self::HandOver => 3,
-            Self::Narrow => 4,
-            Self::Surge => 5,
-            Self::Restart => 6,
-            Self::AllowUnhealthy => 7,
-            Self::DeleteUnready => 8,
-            Self::Relax => 9,
-            Self::SkipPod | Self::SkipNode => 10,
-            Self::DeleteHealthy => 11,
-            Self::DisableEviction => 12,
-            Self::OutOfService | Self::ForceDelete => 13,
-            Self::DeleteBudget => 14,
-        }
+        self.row().1
     }
 
     /// Returns the remedy with the given kebab-case identifier.
@@ -123,24 +76,7 @@ impl Remedy {
 
     /// Returns a one-line description for display.
     pub fn title(self) -> &'static str {
-        match self {
-            Self::Wait => "wait until the PDB allows a disruption",
-            Self::Capacity => "add capacity or fix the application",
-            Self::HandOver => "let the operator handle the move",
-            Self::Narrow => "narrow or remove the overly broad PDB",
-            Self::Surge => "scale up, evict, then scale back down",
-            Self::Restart => "restart the rollout to reschedule the pods",
-            Self::AllowUnhealthy => "temporarily allow evicting pods that are not Ready",
-            Self::DeleteUnready => "delete the pod that is not Ready",
-            Self::Relax => "relax the PDB for one eviction, then restore it",
-            Self::SkipPod => "skip this pod",
-            Self::SkipNode => "skip this node for now",
-            Self::DeleteHealthy => "delete the healthy pod, bypassing its PDB",
-            Self::DisableEviction => "delete the node's remaining pods, bypassing all PDBs",
-            Self::OutOfService => "delete the failed node's pods so they are rescheduled",
-            Self::ForceDelete => "force-delete the pod (node confirmed off)",
-            Self::DeleteBudget => "delete the PDB",
-        }
+        self.row().2
     }
 
     /// Returns whether pitstop can apply the remedy. The others are only explained.
@@ -164,15 +100,7 @@ impl Remedy {
 
     /// Returns whether the remedy evicts or deletes the target pods itself.
     pub fn moves_pods(self) -> bool {
-        matches!(
-            self,
-            Self::Surge
-                | Self::AllowUnhealthy
-                | Self::DeleteUnready
-                | Self::Relax
-                | Self::DeleteHealthy
-                | Self::DisableEviction
-        )
+        self.weakens_protection() || matches!(self, Self::Surge | Self::DeleteUnready)
     }
 
     /// Returns whether pitstop applies the remedy and it does more than wait.
@@ -181,11 +109,7 @@ impl Remedy {
     }
 }
 
-impl fmt::Display for Remedy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
+impl_display!(Remedy, |remedy| "{}", remedy.name());
 
 /// A pod that needs to be evicted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -204,7 +128,6 @@ pub struct Resolution {
     /// Whether a precondition could not be verified, which requires stronger confirmation.
     pub is_unsure: bool,
     /// The number of healthy pods when the remedy was chosen, or `None` if an older version did not record it.
-    #[serde(default)]
     pub healthy: Option<i32>,
 }
 
@@ -251,18 +174,13 @@ impl Analysis {
     /// Builds the resolution for `remedy`. Per-pod remedies target one pod; the others target every pod that they apply
     /// to.
     pub fn choose(&self, remedy: Remedy) -> Resolution {
-        let filter_targets = |predicate: &dyn Fn(&PodToMove) -> bool| -> Vec<PodToMove> {
-            self.targets.iter().filter(|target| predicate(target)).cloned().collect()
-        };
-        let mut targets = match remedy {
-            Remedy::AllowUnhealthy | Remedy::DeleteUnready => filter_targets(&|target| !target.is_ready),
-            Remedy::DeleteHealthy => filter_targets(&|target| target.is_ready),
-            Remedy::Relax => {
-                [filter_targets(&|target| target.is_ready), filter_targets(&|target| !target.is_ready)]
-                    .concat()
-            }
-            _ => self.targets.clone(),
-        };
+        let mut targets = self.targets.clone();
+        match remedy {
+            Remedy::AllowUnhealthy | Remedy::DeleteUnready => targets.retain(|target| !target.is_ready),
+            Remedy::DeleteHealthy => targets.retain(|target| target.is_ready),
+            Remedy::Relax => targets.sort_by_key(|target| !target.is_ready),
+            _ => {}
+        }
         if matches!(remedy, Remedy::DeleteUnready | Remedy::DeleteHealthy | Remedy::Relax | Remedy::SkipPod) {
             targets.truncate(1);
         }
@@ -321,12 +239,9 @@ pub fn short_summary(facts: &BudgetFacts) -> Option<String> {
 /// Diagnoses the PDB and lists the applicable remedies.
 pub fn analyze(facts: &BudgetFacts) -> Analysis {
     let findings = detect(facts);
-    let targets = facts
-        .targets()
-        .filter_map(|pod| {
-            Some(PodToMove { pod: pod.row.key.clone(), node: pod.row.node.clone()?, is_ready: pod.row.ready })
-        })
-        .collect();
+    let targets = facts.targets().filter_map(|pod| {
+        Some(PodToMove { pod: pod.row.key.clone(), node: pod.row.node.clone()?, is_ready: pod.row.ready })
+    });
     let (offers, notes) = offer::build_offers(facts, &findings);
     Analysis {
         budget: facts.budget.key.clone(),
@@ -335,7 +250,7 @@ pub fn analyze(facts: &BudgetFacts) -> Analysis {
         healthy: facts.healthy(),
         summary: summary(facts, &findings),
         findings,
-        targets,
+        targets: targets.collect(),
         offers,
         notes,
     }

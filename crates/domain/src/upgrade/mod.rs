@@ -20,7 +20,6 @@ use super::shell;
 use super::text::pluralize;
 use crate::{NodeName, Version};
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// The target of an upgrade.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,11 +29,7 @@ pub struct Upgrade {
     pub reboots: bool,
 }
 
-impl fmt::Display for Upgrade {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", if self.reboots { "upgrade-reboot" } else { "upgrade" }, self.to)
-    }
-}
+impl_display!(Upgrade, |upgrade| "upgrade{}:{}", if upgrade.reboots { "-reboot" } else { "" }, upgrade.to);
 
 /// A cluster component and its version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,12 +90,12 @@ impl KubeadmConfig {
     /// Parses a `ClusterConfiguration` line by line. Returns `None` if it has no `kubernetesVersion`.
     pub fn parse(text: &str) -> Option<Self> {
         let value = |key: &str| {
-            let found = text.lines().find_map(|change| change.strip_prefix(key))?;
+            let found = text.lines().find_map(|line| line.strip_prefix(key))?;
             Some(found.trim().trim_matches(['"', '\'']).to_owned())
         };
-        let is_override = |change: &str| {
-            change.starts_with([' ', '\t'])
-                && ["imageRepository:", "imageTag:"].iter().any(|key| change.trim_start().starts_with(key))
+        let is_override = |line: &str| {
+            line.starts_with([' ', '\t'])
+                && ["imageRepository:", "imageTag:"].iter().any(|key| line.trim_start().starts_with(key))
         };
         Some(Self {
             version: value("kubernetesVersion:")?,
@@ -115,13 +110,10 @@ impl KubeadmConfig {
     ///
     /// The CRI socket is passed because kubeadm cannot choose between several runtimes.
     pub fn pull_images_task(&self, to: Version, software: &HostSoftware) -> Option<Task> {
-        let mut argv =
-            ["kubeadm", "config", "images", "pull", "--kubernetes-version"].map(str::to_owned).to_vec();
-        argv.push(to.to_string());
-        argv.extend(
-            self.registry.iter().flat_map(|registry| ["--image-repository".to_owned(), registry.clone()]),
-        );
-        argv.extend(software.socket.iter().flat_map(|socket| ["--cri-socket".to_owned(), socket.clone()]));
+        let version = to.to_string();
+        let mut argv = vec!["kubeadm", "config", "images", "pull", "--kubernetes-version", &version];
+        argv.extend(self.registry.iter().flat_map(|registry| ["--image-repository", registry]));
+        argv.extend(software.socket.iter().flat_map(|socket| ["--cri-socket", socket]));
         (!self.has_image_overrides).then(|| Task::new("images", argv))
     }
 
@@ -130,12 +122,12 @@ impl KubeadmConfig {
     pub fn pull_proxy_task(&self, to: Version) -> Option<Task> {
         let registry = self.registry.as_deref().unwrap_or("registry.k8s.io");
         let image = shell::join([format!("{registry}/kube-proxy:{to}")]);
-        let change = format!(
+        let script = format!(
             "command -v crictl >/dev/null && exec crictl pull {image}; \
              ctr --namespace k8s.io images pull --hosts-dir /etc/containerd/certs.d {image} >/dev/null || \
-             echo {image} is pulled when the node has its turn"
+             echo {image} will be pulled when the node is upgraded"
         );
-        (!self.has_image_overrides).then(|| Task::new("images", ["sh", "-c", &change]))
+        (!self.has_image_overrides).then(|| Task::new("images", ["sh", "-c", &script]))
     }
 }
 

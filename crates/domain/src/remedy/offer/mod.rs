@@ -12,30 +12,32 @@ use super::class::{BlockClass, BlockFinding};
 use super::detect::known_operator;
 use super::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use super::impact::{causes_downtime, data_risk};
-use super::managers::{FieldManager, Ownership};
+use super::managers::{DeployTool, Ownership};
 use super::{Remedy, size};
+use crate::text::{abbreviate, join};
 use crate::{BudgetConstraint, PodRow};
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
-/// Whether a remedy's precondition is met.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Met {
-    Yes,
-    No,
-    Unknown,
-}
+/// The stored value of `Offer::restores` for a remedy that reverts nothing.
+const NO_UNDO: &str = "nothing";
+const QUORUM_WARNING: &str =
+    "in a quorum-based application, a member that is not Ready may have the latest data";
 
-impl fmt::Display for Met {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Yes => "met",
-            Self::No => "not met",
-            Self::Unknown => "unknown",
-        })
+enum_table! {
+    /// Whether a remedy's precondition is met.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum Met {
+        Yes => "met",
+        No => "not met",
+        Unknown => "unknown",
     }
+
+    /// Returns the display text.
+    fn label(self) -> &'static str;
 }
+
+impl_display!(Met, |met| "{}", met.label());
 
 /// A precondition of a remedy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,7 +80,7 @@ impl Condition {
 }
 
 /// A remedy evaluated against the current state of a PDB.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     pub remedy: Remedy,
     pub title: String,
@@ -92,7 +94,7 @@ pub struct Offer {
     pub commands: Vec<String>,
     /// Warnings about what can go wrong.
     pub traps: Vec<String>,
-    /// A description of what is reverted afterwards.
+    /// The stored form of [`Offer::undo`].
     pub restores: String,
     /// The number of replicas that a surge adds.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -104,18 +106,8 @@ pub struct Offer {
 
 impl Offer {
     fn new(remedy: Remedy, effect: &str) -> Self {
-        Self {
-            remedy,
-            title: remedy.title().to_owned(),
-            conditions: Vec::new(),
-            effect: effect.to_owned(),
-            downtime: false,
-            commands: Vec::new(),
-            traps: Vec::new(),
-            restores: "nothing".to_owned(),
-            surge: None,
-            relaxed: None,
-        }
+        let (title, effect) = (remedy.title().to_owned(), effect.to_owned());
+        Self { remedy, title, effect, restores: NO_UNDO.to_owned(), ..Self::default() }
     }
 
     fn with_condition(mut self, condition: Condition) -> Self {
@@ -123,9 +115,45 @@ impl Offer {
         self
     }
 
-    fn with_command(mut self, command: impl Into<String>) -> Self {
-        self.commands.push(command.into());
+    /// Adds a precondition that is either met or not met.
+    fn require(self, description: &str, is_met: bool, reason: impl Into<String>) -> Self {
+        self.with_condition(Condition::check(description, is_met, reason))
+    }
+
+    fn with_command(self, command: String) -> Self {
+        self.with_commands([command])
+    }
+
+    fn with_commands(mut self, commands: impl IntoIterator<Item = String>) -> Self {
+        self.commands.extend(commands);
         self
+    }
+
+    fn warn_if(self, applies: bool, warning: impl Into<String>) -> Self {
+        if applies { self.with_warning(warning) } else { self }
+    }
+
+    /// Adds the precondition that no deployment tool reverts changes to `field`, and a warning if one may.
+    fn with_manager_check(self, ownership: &Ownership, field: &str, namespace: &str) -> Self {
+        let condition = |met, reason| Condition::new(&format!("no other tool reverts {field}"), met, reason);
+        let Some(manager) = ownership.manager_of(&[field]) else {
+            let others = join(ownership.other_trackers(&[field]).into_iter().map(DeployTool::name), ", ");
+            let reason = if others.is_empty() {
+                "no such manager in managedFields".to_owned()
+            } else {
+                format!("tracked by {others}, which does not manage this field")
+            };
+            return self.with_condition(condition(Met::Yes, reason));
+        };
+        let (tool, evidence) = (manager.tool.name(), &manager.evidence);
+        if manager.tool.reverts_changes() {
+            let reason = format!("{evidence}; {tool} reverts it within minutes unless suspended");
+            self.with_condition(condition(Met::Unknown, reason))
+                .with_warning(format!("suspend {tool} first: {}", manager.suspend_command(namespace)))
+        } else {
+            self.with_condition(condition(Met::Yes, format!("{evidence}; only a release overwrites it")))
+                .with_warning(format!("{tool} overwrites it on the next release"))
+        }
     }
 
     fn with_warning(mut self, warning: impl Into<String>) -> Self {
@@ -149,6 +177,11 @@ impl Offer {
     /// Returns whether pitstop can apply the remedy and no precondition is known to be unmet.
     pub fn is_runnable(&self) -> bool {
         self.remedy.is_automated() && self.first_unmet().is_none()
+    }
+
+    /// Describes what is reverted afterwards, or returns `None` if nothing is.
+    pub fn undo(&self) -> Option<&str> {
+        (self.restores != NO_UNDO).then_some(&self.restores)
     }
 
     /// Returns the first unmet precondition.
@@ -180,14 +213,12 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
     offers.extend(pods::offer_delete_healthy(&diagnosis));
     offers.extend(pods::offer_disable_eviction(&diagnosis));
     offers.extend(pods::offer_out_of_service(&diagnosis));
-    offers.extend(manual::last_resort_offers(&diagnosis));
+    offers.extend(manual::offer_last_resort(&diagnosis));
     if facts.is_unprotected() || facts.targets().any(|pod| facts.dead_node_of(&pod.row).is_some()) {
         // Neither eviction nor deletion terminates a pod on a dead node.
         offers.retain(|offer| {
-            matches!(
-                offer.remedy,
-                Remedy::SkipPod | Remedy::SkipNode | Remedy::OutOfService | Remedy::ForceDelete
-            )
+            [Remedy::SkipPod, Remedy::SkipNode, Remedy::OutOfService, Remedy::ForceDelete]
+                .contains(&offer.remedy)
         });
     }
     for offer in &mut offers {
@@ -196,12 +227,9 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
         }
     }
     offers.sort_by_key(|offer| offer.remedy);
-    for fetch_error in [
-        facts.workloads.as_ref().err().map(|reason| format!("pod owners ({reason})")),
-        facts.nodes.as_ref().err().map(|reason| format!("nodes ({reason})")),
-    ] {
-        notes.extend(fetch_error.map(|message| format!("could not load {message}")));
-    }
+    notes
+        .extend(facts.workloads.as_ref().err().map(|reason| format!("could not load pod owners ({reason})")));
+    notes.extend(facts.nodes.as_ref().err().map(|reason| format!("could not load nodes ({reason})")));
     (offers, notes)
 }
 
@@ -248,26 +276,22 @@ impl<'a> Diagnosis<'a> {
         }
     }
 
-    fn target_condition(&self) -> Condition {
+    /// Starts an offer whose first precondition is that a pod needs to be evicted.
+    fn eviction_offer(&self, remedy: Remedy, effect: &str) -> Offer {
         let names: Vec<&str> = self.targets().map(|pod| pod.row.key.name.as_str()).collect();
         let reason = match names.as_slice() {
             [] => "none of its pods is on a cordoned node; cordon the node or specify a pod".to_owned(),
-            [name] => (*name).to_owned(),
-            [first, rest @ ..] => format!("{first} and {} more", rest.len()),
+            names => abbreviate(names, 1),
         };
-        Condition::check("a pod needs to be evicted", !names.is_empty(), reason)
+        Offer::new(remedy, effect).require("a pod needs to be evicted", !names.is_empty(), reason)
     }
 
     fn capacity_condition(&self) -> Condition {
-        Condition::from_fetched(
-            "another node has capacity for the new pod",
-            &self.facts.candidate_nodes,
-            |nodes| match nodes.as_slice() {
-                [] => (false, "no schedulable node has capacity for another pod".to_owned()),
-                [node] => (true, node.to_string()),
-                [node, rest @ ..] => (true, format!("{node} and {} more", rest.len())),
-            },
-        )
+        let description = "another node has capacity for the new pod";
+        Condition::from_fetched(description, &self.facts.candidate_nodes, |nodes| match nodes.as_slice() {
+            [] => (false, "no schedulable node has capacity for another pod".to_owned()),
+            nodes => (true, abbreviate(nodes, 1)),
+        })
     }
 }
 
@@ -276,43 +300,6 @@ fn add_operator_risk(diagnosis: &Diagnosis<'_>, mut offer: Offer) -> Offer {
     let Some((operator, _)) = known_operator(diagnosis.facts) else { return offer };
     offer.traps.insert(0, operator.loss.to_owned());
     offer
-}
-
-/// Checks that no deployment tool reverts changes to `fields`. Returns the precondition and an optional warning.
-fn check_field_managers(
-    ownership: &Ownership,
-    fields: &[&str],
-    namespace: &str,
-) -> (Condition, Option<String>) {
-    let description = format!("no other tool reverts {}", fields.join(" or "));
-    match ownership.manager_of(fields) {
-        None => {
-            let others: Vec<&str> =
-                ownership.other_trackers(fields).into_iter().map(super::managers::DeployTool::name).collect();
-            let reason = match others.as_slice() {
-                [] => "no such manager in managedFields".to_owned(),
-                names => format!("tracked by {}, which does not manage this field", names.join(", ")),
-            };
-            (Condition::new(&description, Met::Yes, reason), None)
-        }
-        Some(FieldManager { tool, evidence, .. }) if !tool.reverts_changes() => {
-            let warning = format!("{} overwrites it on the next release", tool.name());
-            (
-                Condition::new(&description, Met::Yes, format!("{evidence}; only a release overwrites it")),
-                Some(warning),
-            )
-        }
-        Some(manager) => {
-            let message = format!(
-                "{}; {} reverts it within minutes unless suspended",
-                manager.evidence,
-                manager.tool.name()
-            );
-            let warning =
-                format!("suspend {} first: {}", manager.tool.name(), manager.suspend_command(namespace));
-            (Condition::new(&description, Met::Unknown, message), Some(warning))
-        }
-    }
 }
 
 /// Returns the PDB's expected pod count, or the number of covered pods if the status has none.
@@ -327,20 +314,12 @@ fn expected_pods(facts: &BudgetFacts) -> i32 {
 /// Returns the number of replicas to add, or `None` if a surge is unnecessary, too large or ineffective. The last two
 /// cases add a note.
 fn surge_size(facts: &BudgetFacts, notes: &mut Vec<String>) -> Option<i32> {
-    let pods = expected_pods(facts);
-    match size::required_surge(facts.spec.demand, pods) {
-        Some(0) => None,
-        Some(delta) if delta <= size::MAX_SURGE => Some(delta),
-        Some(delta) => {
-            notes.push(format!(
-                "surge is not offered: {} of {pods} would require {delta} more pods",
-                facts.spec.demand
-            ));
-            None
-        }
-        None => {
-            notes.push(format!("scaling up will not help: {} requires all pods", facts.spec.demand));
-            None
-        }
-    }
+    let (demand, pods) = (facts.spec.demand, expected_pods(facts));
+    notes.push(match size::required_surge(demand, pods) {
+        Some(0) => return None,
+        Some(delta) if delta <= size::MAX_SURGE => return Some(delta),
+        Some(delta) => format!("surge is not offered: {demand} of {pods} would require {delta} more pods"),
+        None => format!("scaling up will not help: {demand} requires all pods"),
+    });
+    None
 }
