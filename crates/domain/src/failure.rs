@@ -79,6 +79,12 @@ impl Failure {
         self
     }
 
+    /// Appends several causes to the chain.
+    #[must_use]
+    pub fn with_causes(self, causes: impl IntoIterator<Item: Into<String>>) -> Self {
+        causes.into_iter().fold(self, Self::with_cause)
+    }
+
     /// Formats the failure as `message: cause: cause (hint)`.
     pub fn to_line(&self) -> String {
         let mut line = self.message.clone();

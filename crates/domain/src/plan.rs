@@ -319,6 +319,16 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Returns what a roll, or one of its node runs, does to each node. Returns `None` for other plans.
+    pub fn roll_action(&self) -> Option<&crate::RollAction> {
+        self.roll.as_ref().map(|roll| &roll.options.action)
+    }
+
+    /// Returns the steps that apply to this run.
+    pub fn applicable_steps(&self) -> impl Iterator<Item = &Step> {
+        self.steps.iter().filter(|step| step.not_applicable.is_none())
+    }
+
     pub fn new(kind: Kind, nodes: Vec<NodeName>, steps: Vec<Step>) -> Self {
         Self {
             kind,

@@ -16,6 +16,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Fetches the current state of the object that a temporary change modified.
 pub async fn fetch_object_state(cluster: &Cluster, change: &TemporaryChange) -> Result<ObjectReading, Error> {
+    let if_same = |is_same: bool, reading| if is_same { reading } else { ObjectReading::Replaced };
     let result = match change {
         TemporaryChange::NodesMarked { nodes } => cluster.list_node_objects().await.map(|rows| {
             let is_marked = |name: &&NodeName| {
@@ -25,29 +26,16 @@ pub async fn fetch_object_state(cluster: &Cluster, change: &TemporaryChange) -> 
             ObjectReading::Marked(nodes.iter().filter(is_marked).cloned().collect())
         }),
         TemporaryChange::BudgetChanged { budget, uid, .. } => {
-            cluster.fetch_budget(budget).await.map(|current| {
-                if current.row.uid == *uid {
-                    ObjectReading::Budget(current.spec)
-                } else {
-                    ObjectReading::Replaced
-                }
-            })
+            let current = cluster.fetch_budget(budget).await;
+            current.map(|current| if_same(current.row.uid == *uid, ObjectReading::Budget(current.spec)))
         }
-        TemporaryChange::OwnerScaled { owner, .. } => cluster.fetch_scale(owner).await.map(|current| {
-            if current.uid == owner.uid {
-                ObjectReading::Count(current.replicas)
-            } else {
-                ObjectReading::Replaced
-            }
-        }),
+        TemporaryChange::OwnerScaled { owner, .. } => {
+            let scale = cluster.fetch_scale(owner).await;
+            scale.map(|scale| if_same(scale.uid == owner.uid, ObjectReading::Count(scale.replicas)))
+        }
         TemporaryChange::HpaRaised { autoscaler, .. } => {
-            cluster.fetch_min_replicas(autoscaler).await.map(|current| {
-                if current.uid == autoscaler.uid {
-                    ObjectReading::Count(current.min.unwrap_or(1))
-                } else {
-                    ObjectReading::Replaced
-                }
-            })
+            let hpa = cluster.fetch_min_replicas(autoscaler).await;
+            hpa.map(|hpa| if_same(hpa.uid == autoscaler.uid, ObjectReading::Count(hpa.min.unwrap_or(1))))
         }
     };
     match result {
@@ -89,13 +77,11 @@ pub async fn verify(cluster: &Cluster, namespace: &str, record: &Record) -> Vec<
 
 /// Returns the run's leftover changes with an unknown state, for when the cluster cannot be queried.
 pub fn unverified(record: &Record, reason: &str) -> Vec<LeftoverChange> {
-    let state_of =
-        |change: &Option<Change>| change.as_ref().map(|_| LeftoverState::Unknown(reason.to_owned()));
-    record
-        .leftovers()
-        .into_iter()
-        .map(|leftover| LeftoverChange { now: state_of(&leftover.change), what: leftover.description })
-        .collect()
+    let unknown = |leftover: Leftover| LeftoverChange {
+        now: leftover.change.map(|_| LeftoverState::Unknown(reason.to_owned())),
+        what: leftover.description,
+    };
+    record.leftovers().into_iter().map(unknown).collect()
 }
 
 /// Returns the current state of one change. `runs` holds the IDs of the run and its node runs.

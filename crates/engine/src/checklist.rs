@@ -1,7 +1,6 @@
 //! Counts the expected cluster components, either from data already fetched or by querying the API server.
 
-use super::system_pods;
-use crate::{Backends, GateInput};
+use crate::{Backends, GateInput, system_pods};
 use pitstop_domain::checklist::{self, compare, regressions};
 use pitstop_domain::{ClusterState, ExpectedComponent, Failure, PodRow};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! State that a run carries from one step to the next. Every update is written to the journal.
 
-use super::step::defragment::ControlPlanePart;
+use crate::step::defragment::ControlPlanePart;
 use pitstop_domain::apps::AppBefore;
 use pitstop_domain::change::RecordedChanges;
 use pitstop_domain::state_diff::StateSnapshot;
@@ -36,28 +36,9 @@ pub struct LostNode {
     pub is_made: bool,
 }
 
-impl Checkpoint {
-    /// Returns whether `row` is a different machine with the same name as the run's original node, replaced either by
-    /// this run or by a roll's command.
-    pub fn is_replacement(&self, row: &NodeRow) -> bool {
-        let before = self.lost.as_ref().map(|lost| &lost.row).or(self.node.as_ref());
-        before.is_some_and(|before| before.name == row.name && before.uid != row.uid)
-    }
-
-    /// Updates `cordoned` and `has_cordoned`, which older versions that read the same format use to track cordons.
-    pub fn sync_cordons(&mut self, changes: &RecordedChanges) {
-        let confirmed = changes.in_undo_order().filter(|change| changes.is_confirmed(change));
-        let node =
-            |change: &Change| if let Change::Cordon(node) = change { Some(node.clone()) } else { None };
-        self.cordoned = confirmed.filter_map(node).collect();
-        self.has_cordoned = !self.cordoned.is_empty();
-    }
-}
-
 /// The state that later steps, or a resumed run, need from earlier steps.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
-    #[serde(default)]
     pub found: Option<StateSnapshot>,
     /// The node's UID. A different UID means a different node.
     pub node_uid: Option<String>,
@@ -65,7 +46,6 @@ pub struct Checkpoint {
     pub lost: Option<LostNode>,
     /// The node as last seen before the reboot. Its address is needed while the API server is unavailable.
     pub node: Option<NodeRow>,
-    #[serde(default)]
     pub took_over: Option<RunId>,
     /// When the process that wrote this checkpoint acquired the maintenance lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -73,35 +53,28 @@ pub struct Checkpoint {
     pub(super) has_cordoned: bool,
     #[serde(default)]
     pub(super) cordoned: BTreeSet<NodeName>,
-    #[serde(default)]
     pub rechecked: Option<Stamp>,
     /// The boot ID at the start of the run, or after the patch command finished. If it changes before the run requests
     /// a reboot, someone else rebooted the node.
-    #[serde(default)]
     pub boot_at_start: Option<String>,
     pub boot_before: Option<String>,
     pub heartbeat_before: Option<Stamp>,
     /// When the reboot was requested. This is saved first, so the request may never have been sent.
     pub reboot_requested: Option<Stamp>,
     /// When a roll's command was started for the node, if its result is not yet known.
-    #[serde(default)]
     pub command_started: Option<Stamp>,
     /// The roll's command that ran for the node instead of a reboot.
-    #[serde(default)]
     pub serviced: Option<String>,
-    #[serde(default)]
     pub changed: Option<String>,
     pub member_before: Option<MemberBefore>,
     /// Whether the step that transfers etcd leadership has run. If so, the node must not be the leader when it goes
     /// down.
     #[serde(default)]
     pub leads_elsewhere: bool,
-    #[serde(default)]
     pub snapshot_taken: Option<Stamp>,
     #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "members_beside")]
     pub other_members: Vec<MemberBefore>,
     /// The node's Ready transition time when it came back. A different time means that it went down again.
-    #[serde(default)]
     pub returned: Option<Stamp>,
     /// When the containers on the node started, as read before the reboot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -113,7 +86,6 @@ pub struct Checkpoint {
     #[serde(default)]
     pub manifests: BTreeMap<String, String>,
     /// The components before any change, or `None` if they were not counted.
-    #[serde(default)]
     pub components: Option<Vec<ExpectedComponent>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub apps: Vec<AppBefore>,
@@ -136,16 +108,29 @@ pub struct Checkpoint {
     pub other_snapshots: BTreeMap<String, PathBuf>,
     pub archive: Option<PathBuf>,
     /// Temporary changes that still have to be reverted, in the order they were made.
-    #[serde(default)]
-    #[serde(rename = "debts")]
+    #[serde(default, rename = "debts")]
     pub pending_reverts: Vec<TemporaryChange>,
     /// Every temporary change, including reverted ones, each with the value from before the first change.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[serde(rename = "borrowed")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "borrowed")]
     pub temporary_changes: Vec<TemporaryChange>,
 }
-
 impl Checkpoint {
+    /// Returns whether `row` is a different machine with the same name as the run's original node, replaced either by
+    /// this run or by a roll's command.
+    pub fn is_replacement(&self, row: &NodeRow) -> bool {
+        let before = self.lost.as_ref().map(|lost| &lost.row).or(self.node.as_ref());
+        before.is_some_and(|before| before.name == row.name && before.uid != row.uid)
+    }
+
+    /// Updates `cordoned` and `has_cordoned`, which older versions that read the same format use to track cordons.
+    pub fn sync_cordons(&mut self, changes: &RecordedChanges) {
+        let confirmed = changes.in_undo_order().filter(|change| changes.is_confirmed(change));
+        let node =
+            |change: &Change| if let Change::Cordon(node) = change { Some(node.clone()) } else { None };
+        self.cordoned = confirmed.filter_map(node).collect();
+        self.has_cordoned = !self.cordoned.is_empty();
+    }
+
     /// Records a temporary change. Only the first change to an object is kept, since it holds the original value.
     pub fn record_temporary_change(&mut self, change: TemporaryChange) {
         for list in [&mut self.temporary_changes, &mut self.pending_reverts] {

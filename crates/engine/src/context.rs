@@ -10,17 +10,17 @@ use super::journal::JournalLine;
 use super::lock::LeaseRenewer;
 use super::overrides::Overrides;
 use super::roll_context::{RollContext, RollState};
-use crate::{Backends, Checkpoint};
+use crate::{Backends, Checkpoint, Settings};
 use futures::FutureExt as _;
 use parking_lot::Mutex;
-use pitstop_backend::Error;
 use pitstop_backend::backoff::Backoff;
 use pitstop_backend::clock::now;
+use pitstop_backend::{Cluster, Error};
 use pitstop_domain::change::RecordedChanges;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
-    Failure, FailureKind, Gate, GateId, LeaseRow, NodeName, Outcome, Permit, Plan, Progress, RunChange,
-    RunId, RunView, Severity, Stamp, Step, TemporaryChange, Verdict,
+    Failure, FailureKind, Gate, GateId, LeaseRow, NodeName, NodeRow, Outcome, Permit, Plan, Progress,
+    RunChange, RunId, RunView, Severity, Stamp, Step, TemporaryChange, Verdict,
 };
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -115,6 +115,11 @@ impl RunContext {
         if let Some(text) = copier.copy(self.renewer().as_deref(), is_required).boxed().await {
             self.events.emit(RunChange::Noted { step, text, warn: true }).await;
         }
+    }
+
+    /// Returns whether the run was confirmed with `--yes`.
+    pub fn is_confirmed_by_flag(&self) -> bool {
+        matches!(self.permit.confirmation(), pitstop_domain::Confirmation::Flag { .. })
     }
 
     /// Returns the ID of the run that owns the lock: the parent roll if there is one, otherwise this run.
@@ -212,6 +217,24 @@ impl StepContext {
         &self.shared.permit
     }
 
+    pub fn cluster(&self) -> &Cluster {
+        &self.shared.backends.cluster
+    }
+
+    pub fn settings(&self) -> &Settings {
+        &self.shared.backends.settings
+    }
+
+    /// Fetches a node with its heartbeat, retrying transient errors.
+    pub async fn fetch_node(&self, node: &NodeName) -> Result<NodeRow, Failure> {
+        self.retry("reading the node", || self.cluster().fetch_node(node)).await
+    }
+
+    /// Sleeps for the configured polling interval.
+    pub async fn sleep_poll_interval(&self) {
+        tokio::time::sleep(self.settings().timing.poll).await;
+    }
+
     /// Returns the step's node, or a failure if it has none.
     pub fn node(&self) -> Result<&NodeName, Failure> {
         self.step.node.as_ref().ok_or_else(|| {
@@ -233,6 +256,13 @@ impl StepContext {
     /// Emits the result of a check.
     pub async fn emit_gate(&self, gate: Gate) {
         self.shared.events.emit(RunChange::GateRead { step: self.index, gate }).await;
+    }
+
+    /// Emits the results of several checks.
+    pub async fn emit_gates(&self, gates: &[Gate]) {
+        for gate in gates {
+            self.emit_gate(gate.clone()).await;
+        }
     }
 
     /// Returns whether the step may proceed despite `finding`. Unless the finding is merely informational, it is
@@ -263,8 +293,7 @@ impl StepContext {
 
     /// Adds an informational message to the run's log.
     pub async fn note(&self, text: impl Into<String>) {
-        let change = RunChange::Noted { step: self.index, text: text.into(), warn: false };
-        self.shared.events.emit(change).await;
+        self.shared.events.note(self.index, text).await;
     }
 
     /// Records that the step's irreversible request may have been delivered from this point on.
@@ -274,8 +303,7 @@ impl StepContext {
 
     /// Adds a warning to the run's log.
     pub async fn warn(&self, text: impl Into<String>) {
-        let change = RunChange::Noted { step: self.index, text: text.into(), warn: true };
-        self.shared.events.emit(change).await;
+        self.shared.events.warn(self.index, text).await;
     }
 
     /// Returns a copy of the run's checkpoint.

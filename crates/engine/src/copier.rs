@@ -3,9 +3,9 @@
 //! The copy is written after each step and before anything irreversible. A run never depends on it. If it cannot be
 //! written, the run continues and warns once that it can only be resumed on this machine.
 
-use super::journal::{self, JournalCopy, JournalPacker, directory};
-use super::lock::LeaseRenewer;
 use crate::Backends;
+use crate::journal::{self, JournalCopy, JournalPacker, directory};
+use crate::lock::LeaseRenewer;
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::JournalCopies;
 use pitstop_backend::{Cluster, Error};
@@ -35,6 +35,7 @@ pub struct Copier {
     state: Mutex<CopierState>,
 }
 
+#[derive(Default)]
 struct CopierState {
     packer: JournalPacker,
     /// The ConfigMap as last read, or `None` if it has to be fetched.
@@ -60,13 +61,11 @@ pub(super) fn decode_copy(name: &str, bytes: &[u8], context: &str) -> Result<Arc
     let version = name.strip_suffix(".gz").and_then(|name| name.rsplit_once(".v")?.1.parse::<u32>().ok());
     match version {
         Some(FORMAT_VERSION) => JournalCopy::unpack(bytes, context, &origin),
-        Some(newer) if newer > FORMAT_VERSION => Err(Failure::new(
-            FailureKind::Local,
-            format!(
-                "{origin} has format {newer}, but this pitstop supports up to {FORMAT_VERSION}; upgrade pitstop"
-            ),
+        Some(newer) if newer > FORMAT_VERSION => Err(failure!(
+            Local,
+            "{origin} has format {newer}, but this pitstop supports up to {FORMAT_VERSION}; upgrade pitstop"
         )),
-        _ => Err(Failure::new(FailureKind::Unexpected, format!("{origin} was not written by pitstop"))),
+        _ => Err(failure!(Unexpected, "{origin} was not written by pitstop")),
     }
 }
 
@@ -78,9 +77,8 @@ fn expired_entries(copies: &JournalCopies, own_name: &str) -> BTreeMap<String, O
         .iter()
         .filter(|(name, _)| *name != own_name)
         .map(|(name, bytes)| {
-            let last_active = decode_copy(name, bytes, "")
-                .and_then(|copy| copy.record())
-                .map(|record| record.last_activity());
+            let record = decode_copy(name, bytes, "").and_then(|copy| copy.record());
+            let last_active = record.map(|record| record.last_activity());
             // Treat a copy written by a newer version as recent, since it cannot be decoded.
             let last_active =
                 last_active.or_else(|failure| (failure.kind == FailureKind::Local).then(now).ok_or(()));
@@ -89,31 +87,22 @@ fn expired_entries(copies: &JournalCopies, own_name: &str) -> BTreeMap<String, O
         .collect();
     others.sort_by(|a, b| b.cmp(a));
     let mut total_bytes = 0;
-    let mut should_delete = |last_active: Option<pitstop_domain::time::Stamp>, length: usize| {
+    others.retain(|(last_active, _, length)| {
         total_bytes += length;
-        last_active.is_none_or(|last_active| now().since(last_active) > RETENTION)
-            || total_bytes > OTHER_RUNS_MAX_BYTES
-    };
-    others.retain(|(last_active, _, length)| should_delete(*last_active, *length));
+        last_active.is_none_or(|at| now().since(at) > RETENTION) || total_bytes > OTHER_RUNS_MAX_BYTES
+    });
     others.into_iter().map(|(_, name, _)| (name.clone(), None)).collect()
 }
 
 impl Copier {
     pub fn new(backends: &Backends, run: &RunId, permit: &Permit) -> Self {
-        let state = CopierState {
-            packer: JournalPacker::new(&backends.settings.state_dir, run),
-            cached: None,
-            expired: BTreeMap::new(),
-            written: Vec::new(),
-            has_warned: false,
-            is_disabled: false,
-        };
+        let packer = JournalPacker::new(&backends.settings.state_dir, run);
         Self {
             cluster: backends.cluster.clone(),
             permit: permit.clone(),
             name: entry_name(run),
             path: directory(&backends.settings.state_dir).join(format!("{run}.jsonl")),
-            state: Mutex::new(state),
+            state: Mutex::new(CopierState { packer, ..CopierState::default() }),
         }
     }
 
@@ -123,9 +112,10 @@ impl Copier {
         let remote = decode_copy(&self.name, copies.entries.get(&self.name)?, "").ok()?.record().ok()?;
         let local = journal::read(&self.path).ok()?;
         let header = remote.last_header();
+        let state = remote.state().label();
         remote
             .is_ahead_of(&local)
-            .then(|| format!("{} resumed run {} (now {})", header.holder, header.run, remote.state().label()))
+            .then(|| format!("{} resumed run {} (now {state})", header.holder, header.run))
     }
 
     /// Uploads the journal if it has changed.

@@ -1,9 +1,11 @@
 //! Publishes a run's events to its journal, its own view and its listener.
 
-use super::journal::{Journal, JournalLine};
+use crate::journal::{Journal, JournalLine};
 use parking_lot::Mutex;
 use pitstop_backend::clock::now;
-use pitstop_domain::{Failure, OpId, Progress, RunChange, RunEvent, RunId, RunView};
+use pitstop_domain::{
+    Failure, OpId, Progress, RollView, RunChange, RunEvent, RunId, RunView, StepKind, StepView,
+};
 use tokio::sync::mpsc;
 
 /// The sink for all events of one run.
@@ -49,6 +51,16 @@ impl EventLog {
         drop(self.events.send(event).await);
     }
 
+    /// Adds an informational message about `step` to the run's log.
+    pub async fn note(&self, step: usize, text: impl Into<String>) {
+        self.emit(RunChange::Noted { step, text: text.into(), warn: false }).await;
+    }
+
+    /// Adds a warning about `step` to the run's log.
+    pub async fn warn(&self, step: usize, text: impl Into<String>) {
+        self.emit(RunChange::Noted { step, text: text.into(), warn: true }).await;
+    }
+
     /// Emits a step's progress. The update is dropped if the channel is full, since the next one supersedes it.
     pub fn progress(&self, step: usize, progress: Progress) {
         self.try_emit(RunChange::Progressed { step, progress });
@@ -67,6 +79,22 @@ impl EventLog {
     /// Calls `f` with the current view. Returns `None` if the run has not been planned yet.
     pub fn with_view<T>(&self, f: impl FnOnce(&RunView) -> T) -> Option<T> {
         self.view.lock().as_ref().map(f)
+    }
+
+    /// Calls `f` with the view of the roll. Returns `None` if the run is not a roll.
+    pub fn with_roll<T>(&self, f: impl FnOnce(&RollView) -> Option<T>) -> Option<T> {
+        f(self.view.lock().as_ref()?.roll.as_ref()?)
+    }
+
+    /// Calls `f` with the view of step `index`. Returns the default value if there is no such step.
+    pub fn with_step<T: Default>(&self, index: usize, f: impl FnOnce(&StepView) -> T) -> T {
+        self.with_view(|view| view.steps.get(index).map(f)).flatten().unwrap_or_default()
+    }
+
+    /// Returns whether any step of `kind` satisfies `predicate`.
+    pub fn any_step(&self, kind: StepKind, predicate: impl Fn(&StepView) -> bool) -> bool {
+        let matches = |step: &StepView| step.step.kind == kind && predicate(step);
+        self.with_view(|view| view.steps.iter().any(matches)).unwrap_or_default()
     }
 
     /// Returns a copy of the current view, or `None` if the run has not been planned yet.
@@ -91,12 +119,9 @@ impl EventLog {
     /// Writes a line that is not an event to the journal, syncing it to disk if `is_durable` is set. Fails if there is
     /// no journal.
     pub fn record(&self, line: &JournalLine, is_durable: bool) -> Result<(), Failure> {
-        match &self.journal {
-            Some(journal) => journal.write(line, is_durable),
-            None => Err(Failure::new(
-                pitstop_domain::failure::FailureKind::Local,
-                "cannot make changes without a journal",
-            )),
-        }
+        let journal = self.journal.as_ref();
+        journal
+            .ok_or_else(|| failure!(Local, "cannot make changes without a journal"))?
+            .write(line, is_durable)
     }
 }

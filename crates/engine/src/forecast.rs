@@ -39,10 +39,8 @@ impl DrainForecast {
 
     /// Returns a hint for a single-node cluster, where the pods have no other node to move to regardless of PDBs.
     pub fn single_node_hint(&self) -> Option<String> {
-        let is_single_node = self.cluster.nodes.len() == 1;
-        is_single_node.then(|| {
-            "no other node can run the pods; use --no-drain to reboot without evicting them".to_owned()
-        })
+        let hint = "no other node can run the pods; use --no-drain to reboot without evicting them";
+        (self.cluster.nodes.len() == 1).then(|| hint.to_owned())
     }
 
     /// Describes the first finding that stops a run confirmed with `--yes`.
@@ -210,20 +208,19 @@ pub fn describe_pod(pod: &Forecast) -> String {
 
 /// Summarizes a node's pods by predicted outcome, such as `4 pods: 3 can go now, 1 blocked`.
 pub fn summarize_pods(pods: &[Forecast]) -> String {
-    let count_matching =
-        |wanted: fn(&Expectation) -> bool| pods.iter().filter(|pod| wanted(&pod.expectation)).count();
-    let parts = [
-        (count_matching(|expectation| matches!(expectation, Expectation::Moves)), "evictable"),
-        (count_matching(|expectation| matches!(expectation, Expectation::Waits { .. })), "waiting"),
-        (count_matching(|expectation| matches!(expectation, Expectation::Blocked { .. })), "blocked"),
-        (count_matching(|expectation| matches!(expectation, Expectation::Unclear { .. })), "unknown"),
-        (count_matching(|expectation| matches!(expectation, Expectation::Stays)), "staying"),
-    ];
-    let labels: Vec<String> = parts
-        .iter()
-        .filter(|(count, _)| *count > 0)
-        .map(|(count, label)| format!("{count} {label}"))
-        .collect();
+    let mut counts = ["evictable", "waiting", "blocked", "unknown", "staying"].map(|label| (0, label));
+    for pod in pods {
+        let index = match pod.expectation {
+            Expectation::Moves => 0,
+            Expectation::Waits { .. } => 1,
+            Expectation::Blocked { .. } => 2,
+            Expectation::Unclear { .. } => 3,
+            Expectation::Stays => 4,
+        };
+        counts[index].0 += 1;
+    }
+    let present = counts.iter().filter(|(count, _)| *count > 0);
+    let labels: Vec<String> = present.map(|(count, label)| format!("{count} {label}")).collect();
     let total = pitstop_domain::text::pluralize(pods.len(), "pod");
     if labels.is_empty() { total } else { format!("{total}: {}", labels.join(", ")) }
 }

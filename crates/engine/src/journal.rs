@@ -24,11 +24,13 @@ pub use record::{AnnouncedChange, Record, find, list, list_all, read};
 use crate::{Checkpoint, RunSpec};
 use parking_lot::Mutex;
 use pitstop_backend::state_file::create_private_dir;
-use pitstop_domain::{Change, Failure, FailureKind, Kind, NodeName, RunChange, RunEvent, RunId, Stamp};
+use pitstop_domain::{Change, Failure, Kind, NodeName, RunChange, RunEvent, RunId, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};
+use std::fmt::Display;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// The format version that this program writes. It reads this version and all older ones.
@@ -208,9 +210,12 @@ pub fn is_run_id(run: &RunId) -> bool {
     !id.is_empty() && !id.starts_with('.') && !id.contains(|ch: char| ch.is_control() || "/\\".contains(ch))
 }
 
-fn io_failure(path: &Path, action: &str, error: &std::io::Error) -> Failure {
-    Failure::new(FailureKind::Local, format!("journal {} could not be {action}: {error}", path.display()))
-        .with_hint("pitstop makes no changes without a journal; free up disk space or set XDG_STATE_HOME")
+/// Returns a function that converts an I/O error on the journal at `path` into a failure.
+fn io_failure<E: Display>(path: &Path, action: &str) -> impl FnOnce(E) -> Failure {
+    move |error| {
+        failure!(Local, "journal {} could not be {action}: {error}", path.display())
+            .with_hint("pitstop makes no changes without a journal; free up disk space or set XDG_STATE_HOME")
+    }
 }
 
 impl Journal {
@@ -218,13 +223,10 @@ impl Journal {
     pub fn create(state_dir: &Path, header: JournalHeader) -> Result<Self, Failure> {
         let directory = directory(state_dir);
         let path = directory.join(format!("{}.jsonl", header.run));
-        create_private_dir(&directory).map_err(|error| io_failure(&path, "created", &error))?;
-        let mut options = OpenOptions::new();
-        options.append(true).create_new(true);
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let file = options.open(&path).map_err(|error| io_failure(&path, "created", &error))?;
-        file.try_lock().map_err(|error| io_failure(&path, "locked", &std::io::Error::other(error)))?;
+        create_private_dir(&directory).map_err(io_failure(&path, "created"))?;
+        let file = OpenOptions::new().append(true).create_new(true).mode(0o600).open(&path);
+        let file = file.map_err(io_failure(&path, "created"))?;
+        file.try_lock().map_err(io_failure(&path, "locked"))?;
         let journal = Self { path, writer: Mutex::new(LineWriter::new(file)) };
         journal.write(&JournalLine::Header(header), true)?;
         if let Ok(directory) = File::open(directory) {
@@ -236,19 +238,17 @@ impl Journal {
 
     /// Opens and locks an existing journal to resume its run. Fails if another process holds it.
     pub fn reopen(path: &Path) -> Result<(Self, Record), Failure> {
-        let mut options = OpenOptions::new();
         let file =
-            options.read(true).append(true).open(path).map_err(|error| io_failure(path, "opened", &error))?;
+            OpenOptions::new().read(true).append(true).open(path).map_err(io_failure(path, "opened"))?;
         match file.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => return Err(record::active_elsewhere_failure(path)),
-            Err(TryLockError::Error(error)) => return Err(io_failure(path, "locked", &error)),
+            Err(TryLockError::Error(error)) => return Err(io_failure(path, "locked")(error)),
         }
         // Read only after locking, since another process may have been writing until then.
-        let text = std::fs::read(path).map_err(|error| io_failure(path, "read", &error))?;
+        let text = std::fs::read(path).map_err(io_failure(path, "read"))?;
         let record = record::parse(path, &text, false, None)?;
-        let writer =
-            LineWriter::resume(file, record.length).map_err(|error| io_failure(path, "written", &error))?;
+        let writer = LineWriter::resume(file, record.length).map_err(io_failure(path, "written"))?;
         Ok((Self { path: path.to_owned(), writer: Mutex::new(writer) }, record))
     }
 
@@ -264,7 +264,7 @@ impl Journal {
         let text = self.encode(line)?;
         let mut writer = self.writer.lock();
         let written = writer.write(&text, is_durable || crash::is_triggered_by(&text));
-        written.map_err(|error| io_failure(&self.path, "written", &error))?;
+        written.map_err(io_failure(&self.path, "written"))?;
         crash::kill_if_triggered(&text);
         Ok(())
     }
@@ -276,15 +276,14 @@ impl Journal {
         let mut writer = self.writer.lock();
         if let Err(error) = writer.write(&text, is_durable || crash::is_triggered_by(&text)) {
             writer.buffer(text);
-            return Err(io_failure(&self.path, "written", &error));
+            return Err(io_failure(&self.path, "written")(error));
         }
         crash::kill_if_triggered(&text);
         Ok(())
     }
 
     fn encode(&self, line: &JournalLine) -> Result<Vec<u8>, Failure> {
-        let mut text = serde_json::to_vec(line)
-            .map_err(|error| io_failure(&self.path, "written", &std::io::Error::other(error)))?;
+        let mut text = serde_json::to_vec(line).map_err(io_failure(&self.path, "written"))?;
         text.push(b'\n');
         Ok(text)
     }

@@ -1,10 +1,9 @@
 //! Checks what an earlier run left behind against both the Kubernetes API and etcd.
 
-use super::{change_status, locate_etcd};
-use crate::{Backends, Record};
+use crate::{Backends, Record, change_status, locate_etcd};
 use futures::FutureExt as _;
 use pitstop_domain::undo::defrag::disarm;
-use pitstop_domain::{EtcdView, Failure, FailureKind, LeftoverChange, LeftoverState};
+use pitstop_domain::{EtcdView, Failure, LeftoverChange, LeftoverState, cmd};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(7);
@@ -20,7 +19,7 @@ pub async fn verify(backends: &Backends, record: &Record) -> Vec<LeftoverChange>
         let found = |what: &str, now| LeftoverChange { what: what.to_owned(), now: Some(now) };
         *entry = match tokio::time::timeout(TIMEOUT, has_alarm(backends).boxed()).await {
             Ok(Ok(true)) => found(
-                &format!("etcd is full and rejects writes; run {}", crate::cmd!("pitstop defrag")),
+                &format!("etcd is full and rejects writes; run {}", cmd!("pitstop defrag")),
                 LeftoverState::Still,
             ),
             Ok(Ok(false)) => found("the etcd NOSPACE alarm is no longer active", LeftoverState::PutBack),
@@ -32,15 +31,14 @@ pub async fn verify(backends: &Backends, record: &Record) -> Vec<LeftoverChange>
 }
 
 async fn has_alarm(backends: &Backends) -> Result<bool, Failure> {
-    let etcd =
-        backends.etcd.as_ref().ok_or_else(|| Failure::new(FailureKind::Local, "etcd is not configured"))?;
+    let etcd = backends.etcd.as_ref().ok_or_else(|| failure!(Local, "etcd is not configured"))?;
     locate_etcd(backends, &backends.cluster.list_node_objects().await?).await;
     let view = etcd.fetch_status().await?;
     // A member without a leader may not have seen the latest alarms.
     let is_current = |cluster: &EtcdView| cluster.members.iter().any(|member| cluster.is_led_by(member));
     match view.clusters().any(EtcdView::has_nospace) {
         false if !view.clusters().all(is_current) => {
-            Err(Failure::new(FailureKind::Unreachable, "etcd has no reachable leader"))
+            Err(failure!(Unreachable, "etcd has no reachable leader"))
         }
         has_alarm => Ok(has_alarm),
     }

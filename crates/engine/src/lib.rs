@@ -4,6 +4,10 @@
 //! ordering, confirmations, timeouts and undo. Each [`step`] makes its changes through [`context::StepContext`], which
 //! writes them to the [`journal`] first.
 
+#[macro_use]
+mod macros;
+
+mod cancel;
 pub mod change_status;
 pub mod checklist;
 pub mod checkpoint;
@@ -43,6 +47,7 @@ mod system_pods;
 
 #[cfg(test)]
 mod testing;
+mod text;
 
 pub use checkpoint::Checkpoint;
 pub use context::{StepContext, StepResult};

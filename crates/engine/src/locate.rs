@@ -1,7 +1,6 @@
 //! Passes the node list to the etcd back end, and discovers etcd's location from the control-plane pods.
 
-use super::node_cache;
-use crate::Backends;
+use crate::{Backends, node_cache};
 use pitstop_domain::etcd::discovery::{Discovery, discover};
 use pitstop_domain::{FailureKind, NodeRow};
 

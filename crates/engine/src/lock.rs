@@ -3,6 +3,7 @@
 //! The lock is lost if someone else holds it, if it was deleted, if the API server forbids renewing it, or if no
 //! renewal has succeeded within the lease duration, after which others may take it.
 
+use crate::cancel::unless_cancelled;
 use crate::copier::Copier;
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::{HeldLease, LeaseError};
@@ -37,10 +38,6 @@ struct LostLock {
 }
 
 impl LockHealth {
-    fn renewed(at: (Instant, Stamp)) -> Self {
-        Self { renewed_at: at, loss: None }
-    }
-
     fn age(&self) -> Duration {
         self.renewed_at.0.elapsed().max(now().since(self.renewed_at.1))
     }
@@ -60,7 +57,7 @@ impl LeaseRenewer {
     pub fn start(cluster: Cluster, held: HeldLease, permit: Permit) -> Self {
         let lease_duration = held.claim.duration;
         let (step, step_rx) = watch::channel(held.claim.step.clone());
-        let (health, _) = watch::channel(LockHealth::renewed((Instant::now(), now())));
+        let (health, _) = watch::channel(LockHealth { renewed_at: (Instant::now(), now()), loss: None });
         let token = CancellationToken::new();
         let handover_requested = CancellationToken::new();
         let renewal =
@@ -153,22 +150,23 @@ impl LeaseRenewer {
     pub async fn release(&self, failure_note: Option<&str>) -> Result<(), Error> {
         self.stop.cancel();
         let held = self.renewal.held.lock().await;
-        match self.renewal.cluster.release_lease(&held, failure_note, &self.renewal.permit).await {
-            Ok(()) => Ok(()),
-            Err(refused) => Err(refusal_to_error(refused)),
-        }
+        self.renewal
+            .cluster
+            .release_lease(&held, failure_note, &self.renewal.permit)
+            .await
+            .map_err(refusal_to_error)
     }
 }
 
 /// Builds the failure for a run that has lost its lock.
 pub(super) fn lock_lost_failure(reason: &str) -> Failure {
-    Failure::new(FailureKind::Denied, format!("the maintenance lock was lost: {reason}"))
+    failure!(Denied, "the maintenance lock was lost: {reason}")
         .with_hint("abort this run; it will make no further changes")
 }
 
 /// Builds the failure for a run that another process has taken over.
 pub(super) fn taken_over_failure(reason: &str) -> Failure {
-    Failure::new(FailureKind::Cancelled, format!("this run was resumed elsewhere: {reason}"))
+    failure!(Cancelled, "this run was resumed elsewhere: {reason}")
         .with_hint("this process will make no further changes")
 }
 
@@ -177,10 +175,7 @@ pub(super) fn refusal_to_error(refused: LeaseError) -> Error {
     match refused {
         LeaseError::Failed(error) => error,
         LeaseError::Held(row) => {
-            let holder = row.describe(now());
-            let failure =
-                Failure::new(FailureKind::Denied, format!("the maintenance lock is held by {holder}"));
-            Error::from(failure)
+            failure!(Denied, "the maintenance lock is held by {}", row.describe(now())).into()
         }
     }
 }
@@ -212,12 +207,9 @@ pub(super) async fn watch_idle(
     }
     let deadline = Instant::now() + watch_duration(row);
     loop {
-        tokio::select! {
-            biased;
-            () = cancel.cancelled() => {
-                return Err(Failure::new(FailureKind::Cancelled, "stopped before acquiring the lock").into());
-            }
-            () = tokio::time::sleep_until(deadline.min(Instant::now() + poll)) => {}
+        let sleep = tokio::time::sleep_until(deadline.min(Instant::now() + poll));
+        if unless_cancelled(cancel, sleep).await.is_none() {
+            return Err(failure!(Cancelled, "stopped before acquiring the lock").into());
         }
         let current = match cluster.fetch_lease(namespace).await? {
             None => return Ok(None),
@@ -258,7 +250,7 @@ impl Renewal {
     async fn run(
         self: Arc<Self>,
         period: Duration,
-        mut step_rx: watch::Receiver<String>,
+        mut step: watch::Receiver<String>,
         stop: CancellationToken,
     ) {
         let mut delay = period;
@@ -266,16 +258,14 @@ impl Renewal {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                changed = step_rx.changed() => if changed.is_err() { return },
+                changed = step.changed() => if changed.is_err() { return },
                 () = tokio::time::sleep(delay) => {}
             }
             delay = period;
-            let current = step_rx.borrow_and_update().clone();
+            let current = step.borrow_and_update().clone();
             let mut held = self.held.lock().await;
-            let renewed = tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                renewed = self.renew_once(&mut held, &current) => renewed,
+            let Some(renewed) = unless_cancelled(&stop, self.renew_once(&mut held, &current)).await else {
+                return;
             };
             match renewed {
                 Ok(()) => {}
@@ -303,7 +293,7 @@ impl Renewal {
                 if held.handover_requested_by.is_some() {
                     self.handover_requested.cancel();
                 }
-                self.health.send_replace(LockHealth::renewed(sent));
+                self.health.send_replace(LockHealth { renewed_at: sent, loss: None });
                 return renewed;
             }
             Err(LeaseError::Held(row)) => {
@@ -312,11 +302,8 @@ impl Renewal {
             }
             Err(LeaseError::Failed(error)) => match error.kind {
                 FailureKind::NotFound | FailureKind::Forbidden | FailureKind::Unauthorized => {
-                    Some(LostLock {
-                        reason: error.to_string(),
-                        is_final: error.kind == FailureKind::NotFound,
-                        is_taken_over: false,
-                    })
+                    let is_final = error.kind == FailureKind::NotFound;
+                    Some(LostLock { reason: error.to_string(), is_final, is_taken_over: false })
                 }
                 _ => None,
             },

@@ -3,13 +3,13 @@
 //! Each cluster has one file under `known/` with its control-plane and etcd nodes and the location of etcd. The file
 //! contains no secrets. Certificates are read again from the configured files or from a host.
 
-use super::rolling_updates::write_atomically;
 use crate::Backends;
+use crate::rolling_updates::write_atomically;
 use pitstop_backend::clock::now;
 use pitstop_domain::etcd::RESTORE_HINT;
 use pitstop_domain::etcd::discovery::{Discovery, EtcdLocation};
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Stamp};
+use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Stamp, cmd};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -125,29 +125,23 @@ pub async fn list_nodes(backends: &Backends) -> Result<NodeListing, Failure> {
     let cached = load(backends);
     let has_members = backends.etcd.as_ref().is_some_and(|etcd| !etcd.hosts().is_empty());
     let limit = if cached.is_some() || has_members { LIST_TIMEOUT } else { LIST_TIMEOUT_NO_FALLBACK };
-    let timed_out = || {
-        Failure::new(
-            FailureKind::Timeout,
-            format!("the API server did not respond within {}", format_duration(limit)),
-        )
-    };
     let failure = match timeout(limit, backends.cluster.list_nodes()).await {
         Ok(Ok(nodes)) => return Ok(NodeListing { nodes, warning: None }),
         Ok(Err(error)) => Failure::from(error),
-        Err(_) => timed_out(),
+        Err(_) => failure!(Timeout, "the API server did not respond within {}", format_duration(limit)),
     };
-    if let Some((nodes, saved_at)) = restore(backends) {
-        let age = format_duration(now().since(saved_at));
-        let warning =
-            format!("the API server is unreachable ({failure}); using control-plane nodes cached {age} ago");
-        return Ok(NodeListing { nodes, warning: Some(warning) });
-    }
-    if has_members {
-        let warning =
-            format!("the API server is unreachable ({failure}); using the etcd members you specified");
-        return Ok(NodeListing { nodes: Vec::new(), warning: Some(warning) });
-    }
-    Err(failure.with_hint(format!("specify a control-plane host: {}", crate::cmd!("pitstop snapshot NODE"))))
+    let (nodes, fallback) = match restore(backends) {
+        Some((nodes, saved_at)) => {
+            (nodes, format!("control-plane nodes cached {} ago", format_duration(now().since(saved_at))))
+        }
+        None if has_members => (Vec::new(), "the etcd members you specified".to_owned()),
+        None => {
+            let hint = format!("specify a control-plane host: {}", cmd!("pitstop snapshot NODE"));
+            return Err(failure.with_hint(hint));
+        }
+    };
+    let warning = format!("the API server is unreachable ({failure}); using {fallback}");
+    Ok(NodeListing { nodes, warning: Some(warning) })
 }
 
 /// Replaces an API failure with a more specific one if etcd has lost quorum, in which case no API server can read or
@@ -159,13 +153,8 @@ pub async fn diagnose_api_failure(backends: &Backends, failure: Failure) -> Fail
     }
     restore(backends);
     let Ok(Ok(view)) = timeout(ETCD_TIMEOUT, etcd.fetch_status()).await else { return failure };
-    match view.clusters().find(|cluster| cluster.has_lost_quorum()) {
-        Some(lost) => {
-            let message = format!("the API server is unreachable: {}", lost.describe_quorum_loss());
-            let hint =
-                format!("save the remaining data with {}; {RESTORE_HINT}", crate::cmd!("pitstop snapshot"));
-            Failure::new(FailureKind::Unreachable, message).with_cause(failure.to_line()).with_hint(hint)
-        }
-        None => failure,
-    }
+    let Some(lost) = view.clusters().find(|cluster| cluster.has_lost_quorum()) else { return failure };
+    let hint = format!("save the remaining data with {}; {RESTORE_HINT}", cmd!("pitstop snapshot"));
+    let unreachable = failure!(Unreachable, "the API server is unreachable: {}", lost.describe_quorum_loss());
+    unreachable.with_cause(failure.to_line()).with_hint(hint)
 }

@@ -1,10 +1,9 @@
 //! Estimates the duration of a planned outage from earlier reboots.
 
-use super::journal;
-use crate::Settings;
+use crate::{Settings, journal};
 use pitstop_domain::guard::OUTAGE_IMPACT;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Kind, NodeName, RunView, StepKind, StepState};
+use pitstop_domain::{Kind, NodeName, RunView, StepKind, StepState, StepView};
 use std::time::Duration;
 
 /// Describes the outage caused by rebooting a node that the control plane depends on, including how long the last one
@@ -25,14 +24,9 @@ pub fn describe_outage(settings: &Settings, node: &NodeName) -> String {
 }
 
 fn downtime(view: &RunView) -> Option<Duration> {
-    view.has_completed(StepKind::Back).then(|| {
-        let steps = view
-            .steps
-            .iter()
-            .filter(|step| matches!(step.step.kind, StepKind::Reboot | StepKind::Down | StepKind::Back));
-        let elapsed = |state: &StepState| {
-            if let StepState::Ended(_, elapsed) = state { *elapsed } else { Duration::ZERO }
-        };
-        steps.map(|step| elapsed(&step.state)).sum()
-    })
+    let elapsed = |step: &StepView| match (step.step.kind, &step.state) {
+        (StepKind::Reboot | StepKind::Down | StepKind::Back, StepState::Ended(_, elapsed)) => *elapsed,
+        _ => Duration::ZERO,
+    };
+    view.has_completed(StepKind::Back).then(|| view.steps.iter().map(elapsed).sum())
 }

@@ -7,17 +7,11 @@ use pitstop_domain::gate::Unacceptable;
 use pitstop_domain::{Gate, GateId, StepKind, Verdict};
 use std::collections::BTreeMap;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct CheckOverride {
-    gate: GateId,
-    is_after_reboot: bool,
-    reason: String,
-}
-
 /// The check overrides of a run.
 #[derive(Debug, Default)]
 pub struct Overrides {
-    entries: Mutex<Vec<CheckOverride>>,
+    /// The reasons, by check and by whether the override applies after the reboot.
+    reasons: Mutex<BTreeMap<(GateId, bool), String>>,
 }
 
 impl Overrides {
@@ -47,28 +41,21 @@ impl Overrides {
         if let Some(error) = gate.unacceptable(is_after_reboot) {
             return Err(error);
         }
-        let entry = CheckOverride { gate: gate.clone(), is_after_reboot, reason: reason.to_owned() };
-        let mut entries = self.entries.lock();
-        entries.retain(|existing| existing.gate != entry.gate || existing.is_after_reboot != is_after_reboot);
-        entries.push(entry);
+        self.reasons.lock().insert((gate.clone(), is_after_reboot), reason.to_owned());
         Ok(())
     }
 
     /// Returns whether the check is overridden for steps of this kind.
     pub fn contains(&self, gate: &GateId, kind: StepKind) -> bool {
-        let entries = self.entries.lock();
-        entries.iter().any(|entry| entry.gate == *gate && entry.is_after_reboot == kind.is_after_reboot())
+        self.reasons.lock().contains_key(&(gate.clone(), kind.is_after_reboot()))
     }
 
     /// Marks a check that has not passed as accepted if it is overridden and its result is not final.
     #[must_use]
     pub fn apply(&self, mut gate: Gate, kind: StepKind) -> Gate {
-        let entries = self.entries.lock();
-        let entry = entries
-            .iter()
-            .find(|entry| entry.gate == gate.name && entry.is_after_reboot == kind.is_after_reboot());
-        if let (Some(entry), false) = (entry, gate.verdict.allows_progress() || gate.is_final()) {
-            gate.verdict = Verdict::Accepted(entry.reason.clone());
+        let reason = self.reasons.lock().get(&(gate.name.clone(), kind.is_after_reboot())).cloned();
+        if let Some(reason) = reason.filter(|_| !gate.verdict.allows_progress() && !gate.is_final()) {
+            gate.verdict = Verdict::Accepted(reason);
         }
         gate
     }

@@ -1,9 +1,8 @@
 //! Gathers the cluster state and settings that plans are built from.
 
-use super::context::backoff_delay;
-use super::node_cache;
-use super::service::format_command_line;
-use crate::{Backends, Settings};
+use crate::context::backoff_delay;
+use crate::service::format_command_line;
+use crate::{Backends, Settings, node_cache};
 use pitstop_backend::Etcd;
 use pitstop_domain::etcd::discovery::{Distribution, EtcdLocation};
 use pitstop_domain::{ClusterState, Failure, NodeName, NodeRow, Table};

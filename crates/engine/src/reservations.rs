@@ -18,20 +18,11 @@ pub enum ReservationPurpose {
 }
 
 /// The PDB reservations of a process. Clones share the same state.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Reservations {
     held: Arc<watch::Sender<BTreeMap<BudgetKey, ReservationPurpose>>>,
     /// Pods that the user has chosen to skip and that no drain has acknowledged yet.
     skip_requests: Arc<watch::Sender<BTreeSet<PodKey>>>,
-}
-
-impl Default for Reservations {
-    fn default() -> Self {
-        Self {
-            held: Arc::new(watch::Sender::new(BTreeMap::new())),
-            skip_requests: Arc::new(watch::Sender::new(BTreeSet::new())),
-        }
-    }
 }
 
 impl Reservations {

@@ -3,7 +3,7 @@
 use crate::Checkpoint;
 use crate::copier::Copier;
 use crate::lock::LeaseRenewer;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use pitstop_domain::apps::{AppBefore, Application};
 use pitstop_domain::{Baseline, NodeName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,10 +46,6 @@ struct ReadyPods {
 }
 
 impl RollState {
-    fn lock_apps(&self) -> MutexGuard<'_, ReadyPods> {
-        self.apps.lock()
-    }
-
     /// Records the Ready pods on `node`, and raises the counts in `before` to the highest seen during the roll.
     pub(crate) fn record_node_pods(
         &self,
@@ -57,13 +53,13 @@ impl RollState {
         on_node: impl Iterator<Item = (Application, usize)>,
         before: &mut [AppBefore],
     ) {
-        self.lock_apps().displaced.insert(node.clone(), on_node.collect());
+        self.apps.lock().displaced.insert(node.clone(), on_node.collect());
         self.raise_baseline(before);
     }
 
     /// Merges Ready counts into the roll's baseline, which never decreases, and raises `before` to that baseline.
     pub(crate) fn raise_baseline(&self, before: &mut [AppBefore]) {
-        let mut apps = self.lock_apps();
+        let mut apps = self.apps.lock();
         for entry in before {
             match apps.expected.get(&entry.app).map(|expected| expected.ready) {
                 Some(ready) if ready >= entry.ready => entry.ready = ready,
@@ -77,14 +73,14 @@ impl RollState {
 
     /// Records how many ready endpoints a Service had before it lost some. The first count is kept.
     pub(crate) fn expect_endpoints(&self, service: String, count: usize) {
-        let mut apps = self.lock_apps();
+        let mut apps = self.apps.lock();
         apps.is_unsaved |= !apps.endpoints.contains_key(&service);
         apps.endpoints.entry(service).or_insert(count);
     }
 
     /// Returns the baseline of applications and Services if it changed since the last call.
     pub(crate) fn take_unsaved(&self) -> Option<(Vec<AppBefore>, BTreeMap<String, usize>)> {
-        let mut apps = self.lock_apps();
+        let mut apps = self.apps.lock();
         let is_unsaved = std::mem::take(&mut apps.is_unsaved);
         is_unsaved.then(|| (apps.expected.values().cloned().collect(), apps.endpoints.clone()))
     }
@@ -92,7 +88,7 @@ impl RollState {
     /// Restores the baseline and the accepted findings from the roll's checkpoint.
     pub(crate) fn restore(&self, mut checkpoint: Checkpoint) {
         self.raise_baseline(&mut checkpoint.apps);
-        self.lock_apps().endpoints = checkpoint.endpoints;
+        self.apps.lock().endpoints = checkpoint.endpoints;
         *self.accepted.lock() = checkpoint.accepted_on_resume;
     }
 
@@ -103,7 +99,7 @@ impl RollState {
 
     /// Returns how many Ready pods of `app` were on active nodes other than those in `except`.
     pub(crate) fn displaced_pods(&self, except: &[NodeName], app: &Application) -> usize {
-        let apps = self.lock_apps();
+        let apps = self.apps.lock();
         let others = apps.displaced.iter().filter(|(node, _)| !except.contains(node));
         others.filter_map(|(_, pods)| pods.get(app)).sum()
     }
@@ -131,6 +127,6 @@ impl RollState {
     /// Marks `node` as no longer in progress and drops its pod counts.
     pub(crate) fn remove_active(&self, node: &NodeName) {
         self.active_nodes.lock().remove(node);
-        self.lock_apps().displaced.remove(node);
+        self.apps.lock().displaced.remove(node);
     }
 }

@@ -3,7 +3,7 @@
 //! Each update is one file under `rollouts/CONTEXT/` in the state directory, replaced atomically on every write.
 
 use pitstop_backend::state_file::write_atomic;
-use pitstop_domain::{Failure, FailureKind, RollingUpdate, Stamp};
+use pitstop_domain::{Failure, RollingUpdate, Stamp};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -92,26 +92,25 @@ fn try_lock_dir(dir: &Path) -> io::Result<Option<File>> {
 /// Removes files that another process wrote for the same update with a slightly different start time.
 fn remove_duplicates(dir: &Path, started: Stamp) {
     for path in list_files(dir) {
-        let timestamp = path.file_stem().and_then(|name| name.to_str()?.parse().ok()).map(Stamp);
-        if timestamp.is_some_and(|timestamp| {
-            timestamp != started && timestamp.since(started).max(started.since(timestamp)) < DUPLICATE_WINDOW
-        }) {
+        let other = path.file_stem().and_then(|name| name.to_str()?.parse().ok()).map(Stamp);
+        if other
+            .is_some_and(|at| at != started && at.since(started).max(started.since(at)) < DUPLICATE_WINDOW)
+        {
             drop(fs::remove_file(path));
         }
     }
 }
 
 fn write_failure(dir: &Path, error: &io::Error) -> Failure {
-    Failure::new(FailureKind::Local, format!("could not write to {}: {error}", dir.display()))
+    failure!(Local, "could not write to {}: {error}", dir.display())
 }
 
 fn write_update(state_dir: &Path, context: &str, rolling_update: &RollingUpdate) -> Result<(), Failure> {
     let Some(started) = rolling_update.began() else { return Ok(()) };
     let dir = context_dir(state_dir, context);
     let stored = StoredUpdate { format: FORMAT_VERSION, context: context.to_owned(), rolling_update };
-    let contents = serde_json::to_vec(&stored).map_err(|error| {
-        Failure::new(FailureKind::Unexpected, format!("could not save the rolling update: {error}"))
-    })?;
+    let contents = serde_json::to_vec(&stored)
+        .map_err(|error| failure!(Unexpected, "could not save the rolling update: {error}"))?;
     write_atomically(&dir, &format!("{:015}.json", started.0), &contents)
         .map_err(|error| write_failure(&dir, &error))?;
     prune(&dir);
@@ -129,8 +128,7 @@ fn list_files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut files: Vec<PathBuf> =
         entries.filter(|path| path.extension().is_some_and(|ext| ext == "json")).collect();
-    files.sort();
-    files.reverse();
+    files.sort_by(|a, b| b.cmp(a));
     files
 }
 
@@ -145,13 +143,9 @@ fn prune(dir: &Path) {
 pub fn load(state_dir: &Path, context: &str, now: Stamp) -> Option<RollingUpdate> {
     let path = list_files(&context_dir(state_dir, context)).into_iter().next()?;
     let contents = fs::read(&path).ok()?;
-    let stored: StoredUpdate<RollingUpdate> = match serde_json::from_slice(&contents) {
-        Ok(stored) => stored,
-        Err(error) => {
-            tracing::warn!("could not read {}: {error}", path.display());
-            return None;
-        }
-    };
+    let stored: StoredUpdate<RollingUpdate> = serde_json::from_slice(&contents)
+        .inspect_err(|error| tracing::warn!("could not read {}: {error}", path.display()))
+        .ok()?;
     let is_recent = stored.rolling_update.last_observed().is_some_and(|seen| now.since(seen) < MAX_AGE);
     (stored.format == FORMAT_VERSION && stored.context == context && is_recent)
         .then_some(stored.rolling_update)

@@ -1,9 +1,8 @@
 //! Options for servicing nodes: the reboot method, user-defined commands and BMC access.
 
 use pitstop_backend::Bmc;
-use pitstop_domain::NodeName;
 use pitstop_domain::secret::redact;
-use pitstop_domain::shell;
+use pitstop_domain::{NodeName, cmd, shell};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -96,7 +95,7 @@ impl RebootMethod {
     /// Returns the equivalent command line for a user to run.
     pub fn command_line(&self, node: &NodeName, address: Option<&str>) -> String {
         match self {
-            Self::Ssh => crate::cmd!("ssh {} sudo -n /usr/bin/systemctl reboot", node),
+            Self::Ssh => cmd!("ssh {} sudo -n /usr/bin/systemctl reboot", node),
             Self::Command(argv) => format_command_line(argv, node, address),
             Self::Manual => format!("# reboot {node} manually from its console or provider"),
         }

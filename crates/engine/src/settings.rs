@@ -86,9 +86,7 @@ impl Timing {
     pub fn settle_period(&self, is_control_plane: bool) -> Duration {
         if is_control_plane { self.settle_control_plane } else { self.settle }
     }
-}
 
-impl Timing {
     /// Returns the time allowed for one round of checks: two etcd samples plus the timeouts of the individual requests.
     pub fn checks_timeout(&self) -> Duration {
         self.etcd_sample_interval + Duration::from_mins(1)

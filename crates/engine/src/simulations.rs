@@ -1,11 +1,10 @@
 //! Stores simulation results, so that a real run can be compared with the last simulation of the same operation on the
 //! same nodes.
 
-use super::journal;
-use crate::Record;
+use crate::{Record, journal};
 use pitstop_backend::state_file::{create_private_dir, write_atomic};
 use pitstop_domain::upgrade::PastUpgrade;
-use pitstop_domain::{Kind, Outcome, Plan, Rehearsal, RollAction, RunState, RunView, StepKind, StepState};
+use pitstop_domain::{Kind, NodeName, Plan, Rehearsal, RollAction, RunState, StepKind, StepState, StepView};
 use sha2::{Digest, Sha256};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,13 +13,8 @@ use std::time::Duration;
 /// Number of recent reboots used to estimate the reboot time.
 const MAX_REBOOT_SAMPLES: usize = 50;
 
-fn result_path<'a>(
-    state_dir: &Path,
-    context: &str,
-    kind: &str,
-    nodes: impl Iterator<Item = &'a str>,
-) -> PathBuf {
-    let mut nodes: Vec<&str> = nodes.collect();
+fn result_path(state_dir: &Path, context: &str, kind: &str, nodes: &[NodeName]) -> PathBuf {
+    let mut nodes: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
     nodes.sort_unstable();
     let digest = Sha256::digest(format!("{context}\n{kind}\n{}", nodes.join("\n")));
     let name: String = digest.iter().take(12).map(|byte| format!("{byte:02x}")).collect();
@@ -56,13 +50,8 @@ pub fn past_upgrades(state_dir: &Path) -> Vec<PastUpgrade> {
 
 /// Saves a simulation result atomically, replacing any earlier one for the same operation and nodes.
 pub fn save(state_dir: &Path, simulation: &Rehearsal) -> std::io::Result<()> {
-    let nodes = simulation.nodes.iter().map(|node| node.as_str());
-    let path = result_path(
-        state_dir,
-        &simulation.context,
-        &operation_key(simulation.kind, &simulation.action),
-        nodes,
-    );
+    let operation = operation_key(simulation.kind, &simulation.action);
+    let path = result_path(state_dir, &simulation.context, &operation, &simulation.nodes);
     if let Some(dir) = path.parent() {
         create_private_dir(dir)?;
     }
@@ -74,27 +63,20 @@ pub fn save(state_dir: &Path, simulation: &Rehearsal) -> std::io::Result<()> {
 pub fn median_reboot_time(state_dir: &Path, context: &str) -> Option<Duration> {
     let records = journal::list_all(state_dir).into_iter().flatten();
     let views = records.filter(|record| record.header.context == context).filter_map(|record| record.view);
-    let duration_of = |view: RunView, kind: StepKind| {
-        view.steps.into_iter().find_map(|step| match step.state {
-            StepState::Ended(Outcome::Done(_) | Outcome::Warned(_), duration_of)
-                if step.step.kind == kind =>
-            {
-                Some(duration_of)
-            }
-            _ => None,
-        })
+    let return_time = |step: &StepView| match step.state {
+        StepState::Ended(_, took) if step.step.kind == StepKind::Back && step.state.is_done() => Some(took),
+        _ => None,
     };
-    let mut durations: Vec<Duration> =
-        views.filter_map(|view| duration_of(view, StepKind::Back)).take(MAX_REBOOT_SAMPLES).collect();
+    let durations = views.filter_map(|view| view.steps.iter().find_map(return_time));
+    let mut durations: Vec<Duration> = durations.take(MAX_REBOOT_SAMPLES).collect();
     durations.sort_unstable();
     durations.get(durations.len() / 2).copied()
 }
 
 /// Annotates a plan's steps with the results of the matching simulation, if there is one.
 pub fn annotate_plan(state_dir: &Path, context: &str, plan: &mut Plan) {
-    let nodes = plan.nodes.iter().map(|node| node.as_str());
-    let action = plan.roll.as_ref().map(|roll| roll.options.action.clone()).unwrap_or_default();
-    let path = result_path(state_dir, context, &operation_key(plan.kind, &action), nodes);
+    let action = plan.roll_action().cloned().unwrap_or_default();
+    let path = result_path(state_dir, context, &operation_key(plan.kind, &action), &plan.nodes);
     let Ok(bytes) = fs::read(&path) else { return };
     match serde_json::from_slice::<Rehearsal>(&bytes) {
         Ok(simulation) => simulation.annotate_plan(plan),

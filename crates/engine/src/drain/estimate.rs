@@ -1,6 +1,6 @@
 //! Estimates the remaining time of a drain from its progress so far.
 
-use super::ledger::Ledger;
+use super::ledger::{Ledger, Wait};
 use super::node_drain::NodeDrain;
 use super::pod_drain::EvictionState;
 use pitstop_backend::clock::now as wall;
@@ -55,16 +55,10 @@ pub(super) fn estimate_remaining(drain: &NodeDrain, ledger: &Ledger, now: Instan
         let expected_stop = median_stop.unwrap_or(grace);
         match &entry.state {
             _ if entry.stuck_reason(&drain.host, wall_now).is_some() => stuck += 1,
-            EvictionState::Waiting(wait) | EvictionState::Backoff(_, wait) if wait.is_blocked() => stuck += 1,
-            EvictionState::Waiting(wait) | EvictionState::Backoff(_, wait)
-                if wait.waiting == Waiting::MayHelp =>
-            {
-                is_known = false;
-            }
-            EvictionState::Waiting(wait) if wait.budget.is_some() => {
-                if let Some(budget) = &wait.budget {
-                    *queues.entry(budget).or_default() += 1;
-                }
+            _ if entry.wait().is_some_and(Wait::is_blocked) => stuck += 1,
+            _ if entry.wait().is_some_and(|wait| wait.waiting == Waiting::MayHelp) => is_known = false,
+            EvictionState::Waiting(Wait { budget: Some(budget), .. }) => {
+                *queues.entry(budget).or_default() += 1
             }
             EvictionState::Waiting(_) | EvictionState::Backoff(..) | EvictionState::Sent => {
                 longest = longest.max(expected_stop);

@@ -25,9 +25,9 @@ pub(super) struct Feeds {
 
 fn tagged<R: Send + 'static>(
     feed: WatchStream<R>,
-    node_index: Option<usize>,
+    node: Option<usize>,
 ) -> BoxStream<'static, TaggedEvent<R>> {
-    feed.map(move |event| (node_index, event)).boxed()
+    feed.map(move |event| (node, event)).boxed()
 }
 
 impl Feeds {

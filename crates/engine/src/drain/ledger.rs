@@ -12,10 +12,9 @@ use crate::Reservations;
 use crate::reservations::{BudgetReservation, ReservationPurpose};
 use pitstop_backend::Error;
 use pitstop_backend::error::RefusalClass;
-use pitstop_domain::operators;
 use pitstop_domain::{
-    BudgetKey, BudgetRow, ClusterState, Delta, PodKey, PodPhase, PodRow, Row, TableKind, UnhealthyPolicy,
-    Waiting,
+    BudgetKey, BudgetRow, ClusterState, Delta, PodKey, PodPhase, PodRow, TableKind, UnhealthyPolicy, Waiting,
+    operators,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -141,7 +140,7 @@ impl Ledger {
                 }
             }
             Delta::Upsert(row) | Delta::Remove(row) => {
-                if let Some(usage) = self.usage.get_mut(row.key()) {
+                if let Some(usage) = self.usage.get_mut(&row.key) {
                     usage.observe_status(row);
                 }
             }
@@ -160,9 +159,8 @@ impl Ledger {
             [budget] => *budget,
             // The API server will refuse the eviction, but only after calling its webhooks.
             [_, _, ..] => {
-                return self
-                    .active_backoff(pod, now)
-                    .map_or(EvictionDecision::Now(None), EvictionDecision::Wait);
+                let backoff = self.active_backoff(pod, now);
+                return backoff.map_or(EvictionDecision::Now(None), EvictionDecision::Wait);
             }
         };
         let is_met = budget.desired > 0 && budget.healthy >= budget.desired;
@@ -192,24 +190,20 @@ impl Ledger {
         if never_allows && let Some(wait) = self.active_backoff(pod, now) {
             return Some(wait);
         }
-        if !never_allows && !budget.is_current() {
-            return Some(Wait::for_budget(name, format!("waiting for PDB {name}: status is out of date")));
-        }
-        match self.reserved.purpose(name) {
-            None => {}
-            Some(ReservationPurpose::Eviction) => {
-                return Some(Wait::for_budget(name, format!("queued for PDB {name}")));
+        let reason = match self.reserved.purpose(name) {
+            _ if !never_allows && !budget.is_current() => {
+                format!("waiting for PDB {name}: status is out of date")
             }
-            Some(ReservationPurpose::Resolution) => {
-                let reason = format!("waiting for PDB {name}: reserved for a remedy");
-                return Some(Wait::for_budget(name, reason));
+            Some(ReservationPurpose::Eviction) => format!("queued for PDB {name}"),
+            Some(ReservationPurpose::Resolution) => format!("waiting for PDB {name}: reserved for a remedy"),
+            None if never_allows
+                || budget.allowed > usage.map_or(0, |usage| usage.unreflected_count(now)) =>
+            {
+                return None;
             }
-        }
-        if !never_allows && budget.allowed - usage.map_or(0, |usage| usage.unreflected_count(now)) <= 0 {
-            let reason = format!("waiting for PDB {name} (needs {}, has {})", budget.desired, budget.healthy);
-            return Some(Wait::for_budget(name, reason));
-        }
-        None
+            None => format!("waiting for PDB {name} (needs {}, has {})", budget.desired, budget.healthy),
+        };
+        Some(Wait::for_budget(name, reason))
     }
 
     /// Reserves `budget` for evicting `pod`. Returns `false` if another drain or a resolution already holds it.
@@ -220,11 +214,8 @@ impl Ledger {
         };
         let allowed = self.cluster.budgets().get(budget).map_or(0, |row| row.allowed);
         let usage = self.usage.entry(budget.clone()).or_default();
-        let spent = SentEviction {
-            pod: pod.to_owned(),
-            allowed_before: allowed - usage.unreflected_count(now),
-            sent_at: now,
-        };
+        let allowed_before = allowed - usage.unreflected_count(now);
+        let spent = SentEviction { pod: pod.to_owned(), allowed_before, sent_at: now };
         usage.in_flight = Some((hold, spent, false));
         true
     }
@@ -324,9 +315,7 @@ impl Ledger {
     /// Drops retry delays that have expired.
     pub(super) fn expire_backoffs(&mut self, now: Instant) {
         for usage in self.usage.values_mut() {
-            if usage.not_before.as_ref().is_some_and(|(until, _)| *until <= now) {
-                usage.not_before = None;
-            }
+            usage.not_before.take_if(|(until, _)| *until <= now);
         }
         self.refused.retain(|_, wait| wait.retry_at.is_some_and(|until| now < until));
     }

@@ -2,8 +2,7 @@
 
 use crate::StepContext;
 use pitstop_backend::Error;
-use pitstop_domain::{Failure, FailureKind, PodKey};
-
+use pitstop_domain::{Failure, FailureKind, PodKey, cmd};
 use std::fs::{OpenOptions, create_dir_all};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -17,7 +16,7 @@ pub(super) async fn save(ctx: &StepContext, key: &PodKey) {
     if file.exists() {
         return;
     }
-    let saved = match ctx.backends().cluster.fetch_manifest(key).await {
+    let saved = match ctx.cluster().fetch_manifest(key).await {
         Ok(manifest) => {
             write_private_file(&file, &manifest.text).map(|()| manifest.redacted).map_err(|error| {
                 Error::new(FailureKind::Local, "write", file.display().to_string(), error.to_string())
@@ -25,7 +24,7 @@ pub(super) async fn save(ctx: &StepContext, key: &PodKey) {
         }
         Err(error) => Err(error),
     };
-    let create = crate::cmd!("kubectl create -f {}", file.display());
+    let create = cmd!("kubectl create -f {}", file.display());
     match saved {
         Ok(missing) if missing.is_empty() => {
             ctx.note(format!("{key} will not be recreated; to recreate it, run {create}")).await;
@@ -45,9 +44,8 @@ pub(super) async fn save(ctx: &StepContext, key: &PodKey) {
 }
 
 fn manifest_path(ctx: &StepContext, key: &PodKey) -> PathBuf {
-    let run = ctx.shared.run.as_str();
-    let name = format!("{}.{}.json", key.namespace, key.name);
-    ctx.backends().settings.state_dir.join("manifests").join(run).join(name)
+    let directory = ctx.settings().state_dir.join("manifests").join(ctx.shared.run.as_str());
+    directory.join(format!("{}.{}.json", key.namespace, key.name))
 }
 
 fn write_private_file(path: &Path, text: &str) -> std::io::Result<()> {

@@ -27,17 +27,16 @@ mod stop_times;
 mod tests;
 
 use crate::{StepContext, StepResult};
+use pitstop_domain::cmd;
+use pitstop_domain::command::LazyText;
 use std::time::Duration;
 
 /// Maximum number of concurrent eviction requests.
 pub const MAX_IN_FLIGHT: usize = 16;
 
 /// The hint attached to a drain that did not finish, regardless of which PDB blocked it.
-pub const REMEDY_HINT: pitstop_domain::command::LazyText = pitstop_domain::command::LazyText(|| {
-    format!(
-        "if a PDB blocks a pod, list the remedies with {}",
-        crate::cmd!("pitstop plan resolve NAMESPACE/BUDGET")
-    )
+pub const REMEDY_HINT: LazyText = LazyText(|| {
+    format!("if a PDB blocks a pod, list the remedies with {}", cmd!("pitstop plan resolve NAMESPACE/BUDGET"))
 });
 
 const TICK: Duration = Duration::from_secs(1);
@@ -48,7 +47,7 @@ pub async fn run(ctx: &StepContext) -> StepResult {
         Some(node) => vec![node.clone()],
         None => ctx.shared.plan.nodes.clone(),
     };
-    let endpoints_before = services::fetch_affected_endpoints(&ctx.backends().cluster, &nodes).await;
+    let endpoints_before = services::fetch_affected_endpoints(ctx.cluster(), &nodes).await;
     if let Ok(ready) = &endpoints_before {
         services::save_endpoint_counts(ctx, &nodes, ready)?;
     }

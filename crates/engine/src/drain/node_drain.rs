@@ -17,8 +17,7 @@ use pitstop_domain::drain::classify;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::wave::Wave;
 use pitstop_domain::{
-    BudgetKey, Delta, DrainOptions, Failure, FailureKind, NodeName, PodClass, PodKey, PodRow, Text,
-    WebhookBackends,
+    BudgetKey, Delta, DrainOptions, Failure, NodeName, PodClass, PodKey, PodRow, Text, WebhookBackends,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -48,7 +47,8 @@ pub(super) struct NodeDrain {
     options: DrainOptions,
     pub(super) host: PodHost,
     pub(super) pods: BTreeMap<PodKey, PodDrain>,
-    is_listed: bool,
+    /// Whether the initial pod list has arrived.
+    pub(super) is_listed: bool,
     /// Names of pods seen on the node, used with `owners` to recognize a pod that comes back.
     names: BTreeSet<(Text, Text)>,
     owners: BTreeSet<Text>,
@@ -61,15 +61,17 @@ pub(super) struct NodeDrain {
     in_flight: BTreeMap<PodKey, BudgetKey>,
     /// UIDs of pods that an earlier attempt evicted and that are no longer on the node.
     previously_moved: BTreeSet<String>,
-    /// UIDs of pods that were evicted or disappeared since the last call to `take_moved`.
-    newly_moved: Vec<String>,
-    lost: Vec<PodKey>,
+    /// UIDs of pods that were evicted or disappeared since the main loop last collected them.
+    pub(super) newly_moved: Vec<String>,
+    /// Removed unmanaged pods that have not been reported yet. Nothing will recreate them.
+    pub(super) lost: Vec<PodKey>,
     pub(super) removed: Vec<RemovedPod>,
     pub(super) stop_times: StopTimes,
     wave: Option<(Wave, Instant)>,
     /// Identifies pods that serve admission webhooks. Must be set before the first pod is observed.
     pub(super) admission: WebhookBackends,
-    log: Vec<LogMessage>,
+    /// Messages that have not been emitted yet.
+    pub(super) log: Vec<LogMessage>,
 }
 
 fn daemonset_exists(row: &PodRow, daemonsets: &Daemonsets) -> bool {
@@ -106,25 +108,12 @@ impl NodeDrain {
         }
     }
 
-    /// Returns whether the initial pod list has arrived.
-    pub(super) fn is_listed(&self) -> bool {
-        self.is_listed
-    }
-
-    /// Returns whether pods are deleted, bypassing their PDBs, instead of evicted.
-    pub(super) fn is_eviction_disabled(&self) -> bool {
-        self.options.disable_eviction
-    }
-
     /// Applies a pod watch event, ignoring pods on other nodes.
     pub(super) fn apply_pod_delta(&mut self, delta: &Delta<PodRow>, daemonsets: &Daemonsets, now: Instant) {
         match delta {
             Delta::Reset(rows) => {
-                let on_node: BTreeMap<&PodKey, &PodRow> = rows
-                    .iter()
-                    .filter(|row| row.node.as_ref() == Some(&self.node))
-                    .map(|row| (&row.key, row))
-                    .collect();
+                let on_node = rows.iter().filter(|row| row.node.as_ref() == Some(&self.node));
+                let on_node: BTreeMap<&PodKey, &PodRow> = on_node.map(|row| (&row.key, row)).collect();
                 let tracked = self.pods.keys().chain(self.late_arrivals.keys());
                 let missing: Vec<PodKey> =
                     tracked.filter(|key| !on_node.contains_key(key)).cloned().collect();
@@ -246,9 +235,7 @@ impl NodeDrain {
     /// stuck.
     pub(super) fn reclassify(&mut self, daemonsets: &Daemonsets) {
         let now = wall();
-        for (key, entry) in
-            self.pods.iter_mut().filter(|(_, entry)| entry.is_target() && entry.is_terminating())
-        {
+        for (key, entry) in self.pods.iter_mut().filter(|(_, pod)| pod.is_target() && pod.is_terminating()) {
             if !self.options.skip_wait_for_delete.is_zero() {
                 entry.class =
                     classify(&entry.row, &self.options, daemonset_exists(&entry.row, daemonsets), now);
@@ -264,23 +251,16 @@ impl NodeDrain {
 
     /// Returns a failure that lists the pods that may not be evicted, each with the flag that would allow it.
     pub(super) fn refusal(&self) -> Option<Failure> {
-        let refused: Vec<String> = self
-            .pods
-            .iter()
-            .filter_map(|(key, entry)| match &entry.class {
-                PodClass::Refuse(reason) => Some(format!("{key} {}", reason.join("; "))),
-                _ => None,
-            })
-            .collect();
+        let describe = |(key, entry): (&PodKey, &PodDrain)| match &entry.class {
+            PodClass::Refuse(reason) => Some(format!("{key} {}", reason.join("; "))),
+            _ => None,
+        };
+        let refused: Vec<String> = self.pods.iter().filter_map(describe).collect();
         let verb = if refused.len() == 1 { "blocks" } else { "block" };
-        let message = format!("{} {verb} the drain of {}", pluralize(refused.len(), "pod"), self.node);
-        let failure = Failure::new(FailureKind::Denied, message);
-        (!refused.is_empty()).then(|| {
-            refused
-                .into_iter()
-                .fold(failure, Failure::with_cause)
-                .with_hint("nothing was evicted; rerun with the listed flags, or move these pods manually")
-        })
+        let failure =
+            failure!(Denied, "{} {verb} the drain of {}", pluralize(refused.len(), "pod"), self.node);
+        let hint = "nothing was evicted; rerun with the listed flags, or move these pods manually";
+        (!refused.is_empty()).then(|| failure.with_causes(refused).with_hint(hint))
     }
 
     /// Returns the pods that still have to leave the node.
@@ -302,16 +282,6 @@ impl NodeDrain {
         self.previously_moved.remove(uid);
     }
 
-    /// Takes the UIDs of pods that were evicted or disappeared since the last call.
-    pub(super) fn take_moved(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.newly_moved)
-    }
-
-    /// Takes the unmanaged pods removed since the last call. Nothing will recreate them.
-    pub(super) fn take_lost(&mut self) -> Vec<PodKey> {
-        std::mem::take(&mut self.lost)
-    }
-
     /// Returns how many pods stay on the node, not counting those that the user skipped.
     pub(super) fn staying_count(&self) -> usize {
         self.pods.len() - self.targets().count() - self.skipped_pods().count()
@@ -319,10 +289,7 @@ impl NodeDrain {
 
     /// Returns the pods that the user chose to skip.
     pub(super) fn skipped_pods(&self) -> impl Iterator<Item = &PodKey> {
-        self.pods
-            .iter()
-            .filter(|(key, entry)| !entry.is_target() && self.skipped.contains(key))
-            .map(|(key, _)| key)
+        self.skipped.iter().filter(|key| self.pods.get(*key).is_some_and(|entry| !entry.is_target()))
     }
 
     /// Returns the pods whose eviction request has had no response yet.
@@ -361,11 +328,8 @@ impl NodeDrain {
             let is_redundant = entry.wave.can_evict_early()
                 && first_unsent.is_none_or(|first| first >= entry.wave)
                 && replacements.has_ready_sibling(&ledger.cluster, &entry.row);
-            if let Some(current_wave) =
-                current_wave.filter(|current_wave| entry.wave > *current_wave && !is_redundant)
-            {
-                entry.state =
-                    EvictionState::Waiting(Wait::new(format!("waiting for {}", current_wave.describe())));
+            if let Some(wave) = current_wave.filter(|wave| entry.wave > *wave && !is_redundant) {
+                entry.state = EvictionState::Waiting(Wait::new(format!("waiting for {}", wave.describe())));
                 continue;
             }
             if ready.len() >= limit {
@@ -422,18 +386,13 @@ impl NodeDrain {
         let current_wave = self.wave.map(|(wave, _)| wave);
         let timestamp = wall();
         let mut bypassed = Vec::new();
-        for (key, entry) in self.pods.iter_mut().filter(|(_, entry)| entry.is_target() && !entry.is_bypassed)
-        {
+        for (key, entry) in self.pods.iter_mut().filter(|(_, pod)| pod.is_target() && !pod.is_bypassed) {
             let is_active = current_wave.is_some_and(|current_wave| entry.wave <= current_wave);
             let reason = match entry.wait() {
-                Some(wait) if wait.is_blocked() => wait.reason.clone(),
-                Some(wait) if timed_out && is_active => wait.reason.clone(),
-                Some(_) => continue,
-                None => match entry.stuck_reason(&self.host, timestamp) {
-                    Some(reason) => reason,
-                    None => continue,
-                },
+                Some(wait) => (wait.is_blocked() || timed_out && is_active).then(|| wait.reason.clone()),
+                None => entry.stuck_reason(&self.host, timestamp),
             };
+            let Some(reason) = reason else { continue };
             entry.is_bypassed = true;
             if Some(entry.wave) < last {
                 bypassed.push(format!("{key} ({reason})"));
@@ -482,20 +441,17 @@ impl NodeDrain {
         let tries = entry.tries;
         entry.tries += 1;
         let mut response = DrainAction::Continue;
-        entry.state = match refusal_action(error, tries, now) {
+        let action = refusal_action(error, tries, now);
+        if action != RefusalAction::WaitForBudget {
+            release_budget(ledger, budget.as_ref());
+        }
+        entry.state = match action {
             RefusalAction::WaitForBudget => {
                 handle_budget_refusal(&entry.row, error, budget.as_ref(), ledger, now)
             }
-            RefusalAction::AwaitRemoval => {
-                release_budget(ledger, budget.as_ref());
-                EvictionState::Terminating(now)
-            }
-            RefusalAction::RetryAt(until, wait) => {
-                release_budget(ledger, budget.as_ref());
-                EvictionState::Backoff(until, wait)
-            }
+            RefusalAction::AwaitRemoval => EvictionState::Terminating(now),
+            RefusalAction::RetryAt(until, wait) => EvictionState::Backoff(until, wait),
             RefusalAction::PauseAll(until, wait) => {
-                release_budget(ledger, budget.as_ref());
                 response = DrainAction::PauseUntil(until);
                 EvictionState::Backoff(until, wait)
             }
@@ -505,11 +461,6 @@ impl NodeDrain {
             self.log.push((format_refusal(verb, key, error, &entry.state, now), true));
         }
         response
-    }
-
-    /// Takes the log messages produced since the last call.
-    pub(super) fn take_log(&mut self) -> Vec<LogMessage> {
-        std::mem::take(&mut self.log)
     }
 
     /// Returns the earliest time at which a refused pod is due for a retry.

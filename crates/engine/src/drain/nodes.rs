@@ -5,12 +5,12 @@ mod watch;
 use super::feeds::Feeds;
 use super::freshness::{PodFreshness, measure_clock_offset};
 use super::ledger::Ledger;
-use super::manifest;
 use super::node_drain::{Daemonsets, DrainAction, NodeDrain};
 use super::pod_drain::PodDrain;
-use super::progress::{DrainSummary, build_progress, pending_replacements};
+use super::progress::{DrainSummary, build_progress, replacement_lines};
 use super::replacement::Replacements;
-use super::{MAX_IN_FLIGHT, REMEDY_HINT, TICK};
+use super::{MAX_IN_FLIGHT, REMEDY_HINT, TICK, manifest};
+use crate::text::{join, millis};
 use crate::{StepContext, StepResult};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt, future::BoxFuture};
@@ -19,9 +19,7 @@ use pitstop_backend::kube::Eviction;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::undo::describe_deleted_pods;
-use pitstop_domain::{
-    Change, DrainOptions, Failure, FailureKind, NodeName, Outcome, PodKey, Progress, RunChange, RunView,
-};
+use pitstop_domain::{Change, DrainOptions, Failure, NodeName, Outcome, PodKey, Progress, RunChange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -31,7 +29,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a cancelled drain waits for outstanding responses. The driver allows only slightly more.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(900);
 
-type PendingEviction = BoxFuture<'static, (usize, PodKey, Result<Eviction, Error>)>;
+/// The index of a node, a pod on it, and the response to that pod's eviction.
+type EvictionResponse = (usize, PodKey, Result<Eviction, Error>);
+type PendingEvictions = FuturesUnordered<BoxFuture<'static, EvictionResponse>>;
 
 #[derive(Debug)]
 enum NodeState {
@@ -43,7 +43,7 @@ enum NodeState {
 
 /// A drain of one or more nodes.
 pub(super) struct Drain<'a> {
-    job: &'a StepContext,
+    ctx: &'a StepContext,
     options: DrainOptions,
     nodes: Vec<NodeName>,
     drains: Vec<NodeDrain>,
@@ -78,7 +78,7 @@ impl<'a> Drain<'a> {
             drain
         };
         Self {
-            job: ctx,
+            ctx,
             drains: nodes.iter().map(&mut drain).collect(),
             states: nodes.iter().map(|_| NodeState::Queued).collect(),
             cordoned_uids: vec![None; nodes.len()],
@@ -98,10 +98,10 @@ impl<'a> Drain<'a> {
 
     /// Runs the drain until it finishes, fails or is cancelled.
     pub(super) async fn run(mut self) -> StepResult {
-        let cluster = self.job.backends().cluster.clone();
-        let mut reservations = self.job.backends().reserved.subscribe();
+        let cluster = self.ctx.cluster().clone();
+        let mut reservations = self.ctx.backends().reserved.subscribe();
         let mut feeds = Feeds::open(&cluster, &self.nodes);
-        let mut in_flight: FuturesUnordered<PendingEviction> = FuturesUnordered::new();
+        let mut in_flight = PendingEvictions::new();
         let mut freshness = PodFreshness::default();
         self.load_admission_webhooks().await?;
         measure_clock_offset(&cluster, &mut self.drains).await;
@@ -109,7 +109,7 @@ impl<'a> Drain<'a> {
             let wake = self.next_wake(Instant::now());
             tokio::select! {
                 biased;
-                () = self.job.cancel.cancelled() => {
+                () = self.ctx.cancel.cancelled() => {
                     return self.stop(in_flight).await;
                 }
                 Some(response) = in_flight.next(), if !in_flight.is_empty() => {
@@ -118,14 +118,14 @@ impl<'a> Drain<'a> {
                         self.handle_response(response)?;
                     }
                     if in_flight.is_empty() {
-                        self.job.spawn_journal_sync();
+                        self.ctx.spawn_journal_sync();
                     }
                 }
                 Some(events) = feeds.pods.next() => {
                     if events.iter().any(|(_, delta)| delta.is_ok()) {
                         freshness.note_data();
                     }
-                    self.handle_pod_events(events).await?;
+                    self.apply_pods(events).await?;
                 }
                 list = freshness.response() => freshness.apply(&mut self.drains, list),
                 Some(events) = feeds.budgets.next() => for event in events {
@@ -133,7 +133,7 @@ impl<'a> Drain<'a> {
                         self.ledger.apply(delta);
                     }
                 },
-                Some(events) = feeds.nodes.next() => self.handle_node_events(events).await?,
+                Some(events) = feeds.nodes.next() => self.apply_nodes(events).await?,
                 Ok(()) = reservations.changed() => {}
                 () = tokio::time::sleep_until(wake) => {}
             }
@@ -160,7 +160,7 @@ impl<'a> Drain<'a> {
     }
 
     /// Stops sending evictions and waits briefly for the outstanding responses.
-    async fn stop(mut self, mut in_flight: FuturesUnordered<PendingEviction>) -> StepResult {
+    async fn stop(mut self, mut in_flight: PendingEvictions) -> StepResult {
         let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
         while let Ok(Some(response)) = tokio::time::timeout_at(deadline, in_flight.next()).await {
             // The drain is ending, so the resulting action does not matter.
@@ -168,24 +168,22 @@ impl<'a> Drain<'a> {
         }
         self.last_progress = None;
         self.report_progress();
-        let sent = self
-            .drains
-            .iter()
-            .flat_map(|drain| drain.in_flight_pods().map(|key| eviction_change(drain, key)));
-        let sent: Vec<String> = sent.map(|change| change.describe()).collect();
+        let sent = self.drains.iter().flat_map(|drain| drain.in_flight_pods().map(move |key| (drain, key)));
+        let sent: Vec<String> =
+            sent.map(|(drain, key)| self.eviction_change(drain, key).describe()).collect();
         if !sent.is_empty() {
-            self.job.warn(format!("eviction requested, no response received: {}", sent.join(", "))).await;
+            self.ctx.warn(format!("eviction requested, no response received: {}", sent.join(", "))).await;
         }
         self.flush_events().await;
-        Err(Failure::new(FailureKind::Cancelled, "drain stopped; no more pods will be evicted"))
+        Err(failure!(Cancelled, "drain stopped; no more pods will be evicted"))
     }
 
     /// Applies the user's requests to skip pods, saving each to the checkpoint before it takes effect.
     fn apply_skips(&mut self) -> Result<(), Failure> {
-        let reserved = &self.job.backends().reserved;
+        let reserved = &self.ctx.backends().reserved;
         for drain in &mut self.drains {
             for pod in drain.pending_skips(reserved) {
-                self.job.save(|checkpoint| checkpoint.excused.extend([pod.clone()]))?;
+                self.ctx.save(|checkpoint| checkpoint.excused.extend([pod.clone()]))?;
                 drain.skip_pod(&pod);
                 reserved.acknowledge_skip(&pod);
             }
@@ -199,30 +197,26 @@ impl<'a> Drain<'a> {
         if all.is_empty() {
             return Ok(());
         }
-        self.job.save(|checkpoint| {
+        self.ctx.save(|checkpoint| {
             for (owner, durations) in all {
-                let durations =
-                    durations.iter().map(|duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
-                checkpoint.stops.entry(owner).or_default().extend(durations);
+                checkpoint.stops.entry(owner).or_default().extend(durations.into_iter().map(millis));
             }
         })
     }
 
     fn record_moved(&mut self) {
-        let moved: Vec<String> = self.drains.iter_mut().flat_map(NodeDrain::take_moved).collect();
+        let moved: Vec<String> =
+            self.drains.iter_mut().flat_map(|drain| drain.newly_moved.drain(..)).collect();
         if !moved.is_empty() {
-            self.job.shared.record_moved(self.job.index, moved);
+            self.ctx.shared.record_moved(self.ctx.index, moved);
         }
     }
 
     fn is_synced(&self) -> bool {
+        let mut nodes = self.states.iter().zip(&self.cordoned_uids);
         self.ledger.is_synced()
-            && self.drains.iter().all(NodeDrain::is_listed)
-            && self
-                .states
-                .iter()
-                .zip(&self.cordoned_uids)
-                .all(|(state, cordoned)| matches!(state, NodeState::Failed(_)) || cordoned.is_some())
+            && self.drains.iter().all(|drain| drain.is_listed)
+            && nodes.all(|(state, cordoned)| matches!(state, NodeState::Failed(_)) || cordoned.is_some())
     }
 
     /// Fails if any node has pods that may not be evicted. Checks only once, before anything is sent.
@@ -250,15 +244,11 @@ impl<'a> Drain<'a> {
             if self.drains[index].is_done() {
                 self.states[index] = NodeState::Drained;
             } else if self.is_timed_out(since, now) {
-                let remaining =
-                    self.drains[index].targets().map(|(key, _)| key.to_string()).collect::<Vec<_>>();
-                let message = format!(
-                    "{} was not drained within {}",
-                    self.nodes[index],
-                    format_duration(self.options.timeout)
-                );
-                let failure = Failure::new(FailureKind::Timeout, message).with_hint(REMEDY_HINT);
-                self.fail(index, failure.with_cause(format!("remaining: {}", remaining.join(", "))));
+                let remaining = join(self.drains[index].targets().map(|(key, _)| key), ", ");
+                let (node, timeout) = (&self.nodes[index], format_duration(self.options.timeout));
+                let failure =
+                    failure!(Timeout, "{node} was not drained within {timeout}").with_hint(REMEDY_HINT);
+                self.fail(index, failure.with_cause(format!("remaining: {remaining}")));
             }
         }
         if self.states.iter().any(|state| matches!(state, NodeState::Failed(_))) {
@@ -278,29 +268,20 @@ impl<'a> Drain<'a> {
         self.nodes.len() > 1 && !limit.is_zero() && now.saturating_duration_since(since) >= limit
     }
 
-    fn handle_response(
-        &mut self,
-        (index, key, response): (usize, PodKey, Result<Eviction, Error>),
-    ) -> Result<(), Failure> {
-        let drain = &mut self.drains[index];
-        self.job.record_result_unsynced(&eviction_change(drain, &key), &response);
-        let action = drain.handle_response(&key, &response, &mut self.ledger, Instant::now());
+    fn handle_response(&mut self, (index, key, response): EvictionResponse) -> Result<(), Failure> {
+        self.ctx.record_result_unsynced(&self.eviction_change(&self.drains[index], &key), &response);
+        let action = self.drains[index].handle_response(&key, &response, &mut self.ledger, Instant::now());
         self.record_moved();
         match action {
-            DrainAction::Continue => Ok(()),
-            DrainAction::PauseUntil(until) => {
-                self.paused_until = self.paused_until.max(Some(until));
-                Ok(())
-            }
-            DrainAction::Stop(failure) => Err(failure),
+            DrainAction::Continue => {}
+            DrainAction::PauseUntil(until) => self.paused_until = self.paused_until.max(Some(until)),
+            DrainAction::Stop(failure) => return Err(failure),
         }
+        Ok(())
     }
 
-    async fn send_evictions(
-        &mut self,
-        in_flight: &mut FuturesUnordered<PendingEviction>,
-    ) -> Result<(), Failure> {
-        if let Err(error) = self.job.ensure_lock().await {
+    async fn send_evictions(&mut self, in_flight: &mut PendingEvictions) -> Result<(), Failure> {
+        if let Err(error) = self.ctx.ensure_lock().await {
             if !error.kind.is_transient() {
                 return Err(error.into());
             }
@@ -324,21 +305,21 @@ impl<'a> Drain<'a> {
         }
         for (index, key) in &ready {
             if self.drains[*index].pods.get(key).is_some_and(PodDrain::is_unmanaged) {
-                manifest::save(self.job, key).await;
+                manifest::save(self.ctx, key).await;
             }
         }
         let changes: Vec<Change> =
-            ready.iter().map(|(index, key)| eviction_change(&self.drains[*index], key)).collect();
-        self.job.begin_changes(&changes, crate::context::Direction::Apply).await?;
+            ready.iter().map(|(index, key)| self.eviction_change(&self.drains[*index], key)).collect();
+        self.ctx.begin_changes(&changes, crate::context::Direction::Apply).await?;
         for (index, key) in ready {
             in_flight.push(self.eviction_request(index, key));
         }
         Ok(())
     }
 
-    fn eviction_request(&self, index: usize, key: PodKey) -> PendingEviction {
-        let cluster = self.job.backends().cluster.clone();
-        let permit = self.job.permit().clone();
+    fn eviction_request(&self, index: usize, key: PodKey) -> BoxFuture<'static, EvictionResponse> {
+        let cluster = self.ctx.cluster().clone();
+        let permit = self.ctx.permit().clone();
         let node = self.nodes[index].clone();
         let grace = (self.options.grace_period >= 0).then_some(self.options.grace_period);
         let disable_eviction = self.options.disable_eviction;
@@ -360,43 +341,30 @@ impl<'a> Drain<'a> {
         let times = held.chain(self.ledger.next_wake()).chain(self.paused_until);
         let next = times.min().unwrap_or(now + TICK);
         // Do not spin on retries that are due but blocked by the lock or by a pause.
-        let earliest = if self.paused_until.is_some() || self.source_errors.contains_key("the lock") {
-            now + TICK
-        } else {
-            now
-        };
-        let progress_due = self
-            .last_progress
-            .as_ref()
-            .filter(|_| self.is_progress_stale)
-            .map(|(reported_at, _)| *reported_at + PROGRESS_INTERVAL);
+        let is_blocked = self.paused_until.is_some() || self.source_errors.contains_key("the lock");
+        let earliest = if is_blocked { now + TICK } else { now };
+        let held_back = self.last_progress.as_ref().filter(|_| self.is_progress_stale);
+        let progress_due = held_back.map(|(reported_at, _)| *reported_at + PROGRESS_INTERVAL);
         let wake = next.max(earliest).min(now + TICK);
         progress_due.map_or(wake, |progress_due| wake.min(progress_due))
     }
 
     /// Emits the log messages and permanently deleted pods accumulated since the last call.
     async fn flush_events(&mut self) {
-        let pods: Vec<PodKey> = self.drains.iter_mut().flat_map(NodeDrain::take_lost).collect();
+        let pods: Vec<PodKey> = self.drains.iter_mut().flat_map(|drain| drain.lost.drain(..)).collect();
         if !pods.is_empty() {
-            self.job.shared.events.emit(RunChange::Deleted { step: self.job.index, pods }).await;
+            self.ctx.shared.events.emit(RunChange::Deleted { step: self.ctx.index, pods }).await;
         }
-        let messages: Vec<_> = self.drains.iter_mut().flat_map(NodeDrain::take_log).collect();
-        for (text, is_warning) in messages {
-            if is_warning {
-                self.job.warn(text).await;
-            } else {
-                self.job.note(text).await;
-            }
+        let messages: Vec<_> = self.drains.iter_mut().flat_map(|drain| drain.log.drain(..)).collect();
+        for (text, warn) in messages {
+            self.ctx.shared.events.emit(RunChange::Noted { step: self.ctx.index, text, warn }).await;
         }
     }
 
     fn report_progress(&mut self) {
         let now = Instant::now();
         let is_finished = self.states.iter().all(|s| matches!(s, NodeState::Drained | NodeState::Failed(_)));
-        let is_early = self
-            .last_progress
-            .as_ref()
-            .is_some_and(|(reported_at, _)| now.saturating_duration_since(*reported_at) < PROGRESS_INTERVAL);
+        let is_early = self.last_progress.as_ref().is_some_and(|(at, _)| now - *at < PROGRESS_INTERVAL);
         self.is_progress_stale = !is_finished && is_early;
         if self.is_progress_stale {
             return;
@@ -410,10 +378,10 @@ impl<'a> Drain<'a> {
             is_listing: !self.is_synced(),
         };
         let mut progress = build_progress(&self.drains, &self.ledger, &self.replacements, &summary, now);
-        let moved = self.job.checkpoint().moved.get(&self.job.index).map_or(0, BTreeSet::len);
+        let moved = self.ctx.checkpoint().moved.get(&self.ctx.index).map_or(0, BTreeSet::len);
         progress.moved = u64::try_from(moved).ok();
         if self.last_progress.as_ref().is_none_or(|(_, previous)| *previous != progress) {
-            self.job.progress(progress.clone());
+            self.ctx.progress(progress.clone());
         }
         self.last_progress = Some((now, progress));
     }
@@ -446,24 +414,17 @@ impl<'a> Drain<'a> {
             .filter(|(other, (state, _))| *other != index && !matches!(state, NodeState::Drained))
             .map(|(_, (_, node))| node.as_str())
             .collect();
-        let mut combined = Failure { message, ..failure.clone() };
-        if !pending.is_empty() {
-            combined =
-                combined.with_cause(format!("there are pending nodes to be drained: {}", pending.join(", ")));
-        }
-        combined
+        let cause = format!("there are pending nodes to be drained: {}", pending.join(", "));
+        Failure { message, ..failure.clone() }.with_causes((!pending.is_empty()).then_some(cause))
     }
 
     fn outcome(&self) -> Outcome {
-        let deleted_in_step =
-            |view: &RunView| view.steps.get(self.job.index).map(|step| step.deleted.clone());
-        let deleted = self.job.shared.events.with_view(deleted_in_step).flatten().unwrap_or_default();
+        let deleted = self.ctx.shared.events.with_step(self.ctx.index, |step| step.deleted.clone());
         let gone: usize = self.drains.iter().map(NodeDrain::removed_count).sum();
         let moved = gone.saturating_sub(deleted.len());
         let stay: usize = self.drains.iter().map(NodeDrain::staying_count).sum();
-        let nodes: Vec<&str> = self.nodes.iter().map(NodeName::as_str).collect();
-        let mut message =
-            format!("node/{} drained: {} removed", nodes.join(", node/"), pluralize(moved, "pod"));
+        let nodes = join(&self.nodes, ", node/");
+        let mut message = format!("node/{nodes} drained: {} removed", pluralize(moved, "pod"));
         if !deleted.is_empty() {
             message.push_str(&format!(", {}", describe_deleted_pods(&deleted)));
         }
@@ -472,37 +433,37 @@ impl<'a> Drain<'a> {
             1 => message.push_str(", 1 pod remains on the node"),
             many => message.push_str(&format!(", {many} pods remain on the node")),
         }
-        match pending_replacements(&self.drains, &self.ledger, &self.replacements).as_slice() {
-            [] => {}
-            [only] => message.push_str(&format!("; no Ready replacement yet for {only}")),
-            [first, others @ ..] => message.push_str(&format!(
-                "; no Ready replacement yet for {} ({first} and {} more)",
-                pluralize(others.len() + 1, "pod"),
-                others.len()
-            )),
+        let mut pending = replacement_lines(&self.drains, &self.ledger, &self.replacements);
+        pending.retain(|line| !line.is_settled);
+        if let Some(first) = pending.first().map(|line| &line.text) {
+            message.push_str(&match pending.len() {
+                1 => format!("; no Ready replacement yet for {first}"),
+                count => {
+                    format!("; no Ready replacement yet for {count} pods ({first} and {} more)", count - 1)
+                }
+            });
         }
         for arrival in self.drains.iter().flat_map(|drain| drain.describe_late_arrivals(true)) {
             message.push_str(&format!("; {arrival}"));
         }
         let mut warnings: Vec<String> =
             self.drains.iter().flat_map(|drain| drain.describe_late_arrivals(false)).collect();
-        let skipped: Vec<String> =
-            self.drains.iter().flat_map(NodeDrain::skipped_pods).map(PodKey::to_string).collect();
+        let skipped = join(self.drains.iter().flat_map(NodeDrain::skipped_pods), ", ");
         if !skipped.is_empty() {
-            warnings.push(format!("skipped by user: {}", skipped.join(", ")));
+            warnings.push(format!("skipped by user: {skipped}"));
         }
         if warnings.is_empty() {
             return Outcome::Done(message);
         }
         Outcome::Warned(format!("{message}; {}", warnings.join("; ")))
     }
-}
 
-fn eviction_change(drain: &NodeDrain, key: &PodKey) -> Change {
-    let (node, pod) = (Some(drain.node.clone()), key.clone());
-    if drain.is_eviction_disabled() {
-        Change::Delete { node, pod, why: String::new() }
-    } else {
-        Change::Evict { node, pod }
+    fn eviction_change(&self, drain: &NodeDrain, key: &PodKey) -> Change {
+        let (node, pod) = (Some(drain.node.clone()), key.clone());
+        if self.options.disable_eviction {
+            Change::Delete { node, pod, why: String::new() }
+        } else {
+            Change::Evict { node, pod }
+        }
     }
 }

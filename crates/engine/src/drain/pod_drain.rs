@@ -153,17 +153,16 @@ impl PodDrain {
             EvictionState::Backoff(until, wait) => describe_wait(wait, Some(*until), now),
             EvictionState::Sent => "evicting".to_owned(),
             EvictionState::Terminating(_) => match self.row.deleting {
-                Some(grace_end) if grace_end >= wall && self.row.custom_finalizers().is_empty() => {
-                    format!(
-                        "terminating, grace period ends in {}",
-                        format_duration(truncate_to_secs(grace_end.since(wall)))
-                    )
+                Some(grace_end) if grace_end >= wall => {
+                    let remaining = format_duration(truncate_to_secs(grace_end.since(wall)));
+                    let text = format!("terminating, grace period ends in {remaining}");
+                    match self.row.custom_finalizers().as_slice() {
+                        [] => text,
+                        finalizers => {
+                            format!("{text}; finalizer {} must then be removed", finalizers.join(", "))
+                        }
+                    }
                 }
-                Some(grace_end) if grace_end >= wall => format!(
-                    "terminating, grace period ends in {}; finalizer {} must then be removed",
-                    format_duration(truncate_to_secs(grace_end.since(wall))),
-                    self.row.custom_finalizers().join(", ")
-                ),
                 Some(_) => "terminating, grace period expired".to_owned(),
                 None => "terminating".to_owned(),
             },

@@ -57,10 +57,8 @@ pub(super) fn build_progress(
     }
     items.sort();
     let total = gone + terminating + waiting;
-    let mut text = format!(
-        "{gone} of {} removed, {terminating} terminating, {waiting} waiting",
-        pluralize(total, "pod")
-    );
+    let pod_count = pluralize(total, "pod");
+    let mut text = format!("{gone} of {pod_count} removed, {terminating} terminating, {waiting} waiting");
     if total > gone {
         text.push_str(&time_left.describe());
     }
@@ -112,20 +110,11 @@ fn format_removed_pods(lines: Vec<ReplacementLine>) -> Vec<String> {
     texts
 }
 
-fn replacement_lines(
+/// Describes each removed pod and its replacement.
+pub(super) fn replacement_lines(
     drains: &[NodeDrain],
     ledger: &Ledger,
     replacements: &Replacements,
 ) -> Vec<ReplacementLine> {
     replacements.lines(&ledger.cluster, &drains.iter().flat_map(|drain| &drain.removed).collect::<Vec<_>>())
-}
-
-/// Describes the evicted pods that have no Ready replacement yet.
-pub(super) fn pending_replacements(
-    drains: &[NodeDrain],
-    ledger: &Ledger,
-    replacements: &Replacements,
-) -> Vec<String> {
-    let lines = replacement_lines(drains, ledger, replacements);
-    lines.into_iter().filter(|line| !line.is_settled).map(|line| line.text).collect()
 }

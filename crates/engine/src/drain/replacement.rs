@@ -50,13 +50,9 @@ impl Replacements {
         cluster: &'c ClusterState,
         namespace: &Text,
     ) -> impl Iterator<Item = &'c PodRow> {
-        let is_on_drained_node =
-            |row: &PodRow| row.node.as_ref().is_some_and(|node| self.drained.contains(node));
-        cluster
-            .pods()
-            .in_namespace(namespace)
-            .map(|row| &**row)
-            .filter(move |row| !row.is_daemon() && !is_on_drained_node(row))
+        let is_drained = |row: &PodRow| row.node.as_ref().is_some_and(|node| self.drained.contains(node));
+        let pods = cluster.pods().in_namespace(namespace).map(|row| &**row);
+        pods.filter(move |row| !row.is_daemon() && !is_drained(row))
     }
 
     /// Returns whether a Ready pod with the same owner runs on another node, so that the workload stays available
@@ -99,13 +95,11 @@ impl Replacements {
             row.owner.as_ref().is_some_and(|candidate| candidate.uid == owner.uid)
                 && (!match_by_name || row.key.name == removed.key.name)
         });
-        match position.map(|index| new_pods.remove(index)) {
-            None => make_line("; no replacement yet".to_owned(), false),
-            Some(row) => {
-                let (detail, is_ready) = describe_replacement(row);
-                make_line(format!("; {} {detail}", row.key.name), is_ready)
-            }
-        }
+        let Some(row) = position.map(|index| new_pods.remove(index)) else {
+            return make_line("; no replacement yet".to_owned(), false);
+        };
+        let (detail, is_ready) = describe_replacement(row);
+        make_line(format!("; {} {detail}", row.key.name), is_ready)
     }
 }
 

@@ -30,11 +30,8 @@ async fn fetch_endpoints(cluster: &Cluster, namespaces: BTreeSet<String>) -> Res
         let ready = cluster.list_ready_endpoints(&namespace).await?;
         Ok::<_, Error>(ready.into_iter().map(move |(name, nodes)| (format!("{namespace}/{name}"), nodes)))
     };
-    let found: Vec<_> = futures::stream::iter(namespaces)
-        .map(fetch)
-        .buffer_unordered(MAX_CONCURRENT_REQUESTS)
-        .try_collect()
-        .await?;
+    let requests = futures::stream::iter(namespaces).map(fetch).buffer_unordered(MAX_CONCURRENT_REQUESTS);
+    let found: Vec<_> = requests.try_collect().await?;
     Ok(found.into_iter().flatten().collect())
 }
 
@@ -45,19 +42,16 @@ pub(super) fn save_endpoint_counts(
     nodes: &[NodeName],
     ready: &ReadyEndpoints,
 ) -> Result<(), Failure> {
-    let is_affected = |hosts: &&Vec<NodeName>| hosts.iter().any(|node| nodes.contains(node));
-    let affected =
-        ready.iter().filter(|(_, hosts)| is_affected(hosts)).map(|(name, hosts)| (name.clone(), hosts.len()));
     ctx.save(|checkpoint| {
-        for (name, count) in affected {
-            checkpoint.endpoints.entry(name).or_insert(count);
+        for (name, hosts) in ready.iter().filter(|(_, hosts)| hosts.iter().any(|node| nodes.contains(node))) {
+            checkpoint.endpoints.entry(name.clone()).or_insert(hosts.len());
         }
     })
 }
 
 /// Warns about every Service that had a ready endpoint before and has none now.
 pub(super) async fn warn_about_lost_endpoints(ctx: &StepContext, before: Result<ReadyEndpoints, Error>) {
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     let compared = async {
         let before = before?;
         let namespaces = before.keys().filter_map(|name| Some(name.split_once('/')?.0.to_owned())).collect();

@@ -2,12 +2,13 @@
 
 use super::{Driver, probes};
 use crate::drain::REMEDY_HINT;
-use crate::step;
-use crate::{StepContext, StepResult};
+use crate::gate::describe_gates;
+use crate::text::millis;
+use crate::{StepContext, StepResult, step};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Failure, FailureKind, Outcome, RunChange, RunCommand, RunState, RunView, StepKind};
+use pitstop_domain::{Failure, FailureKind, Outcome, RunChange, RunCommand, RunState, StepKind};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +33,7 @@ impl Driver {
     /// Runs step `index` once and records its start and end.
     pub(super) async fn attempt(&mut self, index: usize) -> Attempt {
         let Some(ctx) = self.step_context(index) else {
-            return Attempt::Ended(Outcome::Failed(Failure::new(FailureKind::Unexpected, "step not found")));
+            return Attempt::Ended(Outcome::Failed(failure!(Unexpected, "step not found")));
         };
         self.set_state(RunState::Running).await;
         let attempt = self.shared.events.view().map_or(0, |view| view.steps[index].attempts) + 1;
@@ -42,7 +43,7 @@ impl Driver {
         }
         let started = Instant::now();
         let (outcome, stop) = self.supervise(&ctx).await;
-        let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let took_ms = millis(started.elapsed());
         let change = RunChange::StepEnded { step: index, outcome: outcome.clone(), took_ms };
         self.shared.events.emit(change).await;
         self.shared.sync_journal_copy(index, false).await;
@@ -57,15 +58,8 @@ impl Driver {
             step.timeout = (step.timeout + *self.shared.settle.borrow()).saturating_sub(planned);
         }
         let deadline = (!step.timeout.is_zero()).then(|| now().plus(step.timeout));
-        let cancel = CancellationToken::new();
-        Some(StepContext {
-            shared: self.shared.clone(),
-            index,
-            step,
-            cancel,
-            deadline,
-            extension: Arc::default(),
-        })
+        let (shared, cancel) = (self.shared.clone(), CancellationToken::new());
+        Some(StepContext { shared, index, step, cancel, deadline, extension: Arc::default() })
     }
 
     async fn supervise(&mut self, ctx: &StepContext) -> (Outcome, Option<Attempt>) {
@@ -122,12 +116,7 @@ impl Driver {
 
     /// Describes the step's checks that did not pass, each with its evidence.
     fn failed_gates(&self, step: usize) -> Vec<String> {
-        let describe = |view: &RunView| {
-            let gates = view.steps.get(step).into_iter().flat_map(|view| &view.gates);
-            let failed = gates.filter(|gate| !gate.verdict.allows_progress());
-            failed.map(|gate| format!("{}: {}", gate.name, gate.evidence)).collect()
-        };
-        self.shared.events.with_view(describe).unwrap_or_default()
+        self.shared.events.with_step(step, |step| describe_gates(crate::gate::failed_gates(&step.gates)))
     }
 
     fn timeout_failure(&self, ctx: &StepContext, timeout: Duration) -> Failure {
@@ -142,13 +131,8 @@ impl Driver {
         if let Some(last) = self.shared.events.last_progress(ctx.index) {
             let items = if last.items.is_empty() { self.failed_gates(ctx.index) } else { last.items };
             let more = items.len().saturating_sub(MAX_LISTED_ITEMS);
-            failure = items
-                .into_iter()
-                .take(MAX_LISTED_ITEMS)
-                .fold(failure.with_cause(last.text), Failure::with_cause);
-            if more > 0 {
-                failure = failure.with_cause(format!("and {more} more"));
-            }
+            failure = failure.with_cause(last.text).with_causes(items.into_iter().take(MAX_LISTED_ITEMS));
+            failure = failure.with_causes((more > 0).then(|| format!("and {more} more")));
         }
         failure
     }
@@ -172,16 +156,10 @@ fn step_outcome(ctx: &StepContext, result: std::thread::Result<StepResult>) -> O
         Ok(Err(failure)) if failure.kind == FailureKind::Cancelled => Outcome::Aborted,
         Ok(Err(failure)) => Outcome::Failed(failure),
         Err(panic) => {
-            let message = panic
-                .downcast_ref::<&str>()
-                .map(|text| (*text).to_owned())
-                .or_else(|| panic.downcast_ref::<String>().cloned())
-                .unwrap_or_else(|| "no message".to_owned());
-            Outcome::Failed(
-                Failure::new(FailureKind::Unexpected, format!("{} crashed", ctx.step.kind.label()))
-                    .with_cause(message)
-                    .with_hint("this is a bug in pitstop; see the log file"),
-            )
+            let message = panic.downcast_ref::<String>().map(String::as_str);
+            let message = message.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
+            let failure = failure!(Unexpected, "{} crashed", ctx.step.kind.label()).with_cause(message);
+            Outcome::Failed(failure.with_hint("this is a bug in pitstop; see the log file"))
         }
     }
 }

@@ -3,16 +3,17 @@
 use super::Driver;
 use super::attempt::Attempt;
 use super::commands::Decision;
-use pitstop_backend::Etcd;
-use pitstop_domain::etcd::discovery::control_plane_paths;
-use pitstop_domain::state_diff::{IntendedChanges, compare, compare_reverted};
-use pitstop_domain::{
-    Change, Kind, Leftover, LeftoverState, Outcome, Plan, RollAction, RunChange, RunState, RunView, StepKind,
-};
-
+use crate::cancel::unless_cancelled;
 use crate::change_status;
 use crate::observed_state::capture_state;
+use pitstop_backend::{Error, Etcd};
+use pitstop_domain::etcd::discovery::control_plane_paths;
+use pitstop_domain::state_diff::{IntendedChanges, StateSnapshot, compare, compare_reverted};
 use pitstop_domain::undo::{collect_leftovers, is_cordon_unconfirmed, marked_lock_leftover, plan_undo};
+use pitstop_domain::{
+    Change, Kind, Leftover, LeftoverState, Outcome, Plan, RollAction, RunChange, RunState, RunView, StepKind,
+    cmd,
+};
 use std::time::Duration;
 
 const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,7 +44,7 @@ impl Driver {
         let count = plan.steps.len();
         let current_step = view.current().unwrap_or(0);
         for text in plan.remaining {
-            self.shared.events.emit(RunChange::Noted { step: current_step, text, warn: true }).await;
+            self.shared.events.warn(current_step, text).await;
         }
         self.shared.events.emit(RunChange::Undoing { steps: plan.steps }).await;
         let mut has_failed = false;
@@ -70,19 +71,10 @@ impl Driver {
 
     /// Saves the state of the nodes before the run to the checkpoint. Failures are only logged.
     pub(super) async fn capture_initial_state(&self) {
-        let plan = &self.shared.plan;
-        if !plan.kind.rules().changes_cluster {
+        if !self.shared.plan.kind.rules().changes_cluster {
             return;
         }
-        let fetch = tokio::time::timeout(
-            READ_TIMEOUT,
-            capture_state(&self.shared.backends, &plan.nodes, plan.kind == Kind::Reboot),
-        );
-        let found = tokio::select! {
-            biased;
-            () = self.cancel.cancelled() => return,
-            found = fetch => found,
-        };
+        let Some(found) = unless_cancelled(&self.cancel, self.capture_state()).await else { return };
         match found {
             Ok(Ok(found)) => {
                 if let Err(failure) = self.shared.save(|checkpoint| checkpoint.found = Some(found)) {
@@ -94,6 +86,12 @@ impl Driver {
         }
     }
 
+    async fn capture_state(&self) -> Result<Result<StateSnapshot, Error>, tokio::time::error::Elapsed> {
+        let (backends, plan) = (&self.shared.backends, &self.shared.plan);
+        tokio::time::timeout(READ_TIMEOUT, capture_state(backends, &plan.nodes, plan.kind == Kind::Reboot))
+            .await
+    }
+
     /// If the run did not succeed, logs where its backups are and how to restore them.
     pub(super) async fn log_backup_locations(&self, end: RunState) {
         let (plan, checkpoint) = (&self.shared.plan, self.shared.checkpoint());
@@ -102,27 +100,21 @@ impl Driver {
             return;
         }
         let snapshots = checkpoint.snapshot.iter().chain(checkpoint.other_snapshots.values()).map(|path| {
-            let restore = crate::cmd!("pitstop plan restore --from {}", path.display());
+            let restore = cmd!("pitstop plan restore --from {}", path.display());
             format!("etcd snapshot saved to {}; if etcd loses quorum, run {restore}", path.display())
         });
         // Restoring old manifests would break a control plane that kubeadm has upgraded.
-        let is_upgrade =
-            plan.roll.as_ref().is_some_and(|roll| matches!(roll.options.action, RollAction::Upgrade(_)));
+        let is_upgrade = matches!(plan.roll_action(), Some(RollAction::Upgrade(_)));
+        let files = control_plane_paths(self.shared.backends.etcd.as_ref().and_then(Etcd::distribution));
         let archive =
             checkpoint.archive.iter().zip(&plan.nodes).filter(|_| !is_upgrade).map(|(path, node)| {
-                let read_command = if path.extension().is_some_and(|end| end == "age") {
-                    "age --decrypt -i KEY"
-                } else {
-                    "cat"
-                };
-                let files =
-                    control_plane_paths(self.shared.backends.etcd.as_ref().and_then(Etcd::distribution));
-                let extract =
-                    crate::cmd!("{} | ssh {} sudo tar -C / -xf - {}", path.display(), node, ..files);
+                let is_encrypted = path.extension().is_some_and(|end| end == "age");
+                let read_command = if is_encrypted { "age --decrypt -i KEY" } else { "cat" };
+                let extract = cmd!("{} | ssh {} sudo tar -C / -xf - {}", path.display(), node, ..files);
                 format!("to restore the original files of {node}, run {read_command} {extract}")
             });
         for text in snapshots.chain(archive) {
-            self.shared.events.emit(RunChange::Noted { step, text, warn: false }).await;
+            self.shared.events.note(step, text).await;
         }
     }
 
@@ -139,12 +131,7 @@ impl Driver {
         if !should_compare {
             return;
         }
-        let final_state = tokio::time::timeout(
-            READ_TIMEOUT,
-            capture_state(&self.shared.backends, &plan.nodes, plan.kind == Kind::Reboot),
-        )
-        .await;
-        let final_state = final_state.ok().and_then(Result::ok);
+        let final_state = self.capture_state().await.ok().and_then(Result::ok);
         let initial_state = self.shared.checkpoint().found;
         // An aborted run made none or only some of its intended changes.
         let intended =
@@ -165,20 +152,14 @@ impl Driver {
     pub(super) async fn finalize_leftovers(&mut self, end: RunState) -> Vec<Leftover> {
         let Some(view) = self.shared.events.view() else { return Vec::new() };
         let leftovers = self.verify_leftover_changes(&view, end).await;
-        if self.shared.plan.parent.is_some() {
-            // The lock belongs to the roll.
-            self.shared.replace_renewer(None);
-            return leftovers.into_iter().chain(marked_lock_leftover(&view)).collect();
-        }
-        let (Some(renewer), false) =
-            (self.shared.replace_renewer(None), matches!(end, RunState::Done | RunState::Aborted))
-        else {
+        // The lock of a node run belongs to its roll.
+        let keeps_lock =
+            self.shared.plan.parent.is_some() || matches!(end, RunState::Done | RunState::Aborted);
+        let Some(renewer) = self.shared.replace_renewer(None).filter(|_| !keeps_lock) else {
             return leftovers.into_iter().chain(marked_lock_leftover(&view)).collect();
         };
-        let step = view
-            .current()
-            .and_then(|index| view.steps.get(index))
-            .map_or("the end", |view| view.step.kind.label());
+        let step = view.current().and_then(|index| view.steps.get(index));
+        let step = step.map_or("the end", |view| view.step.kind.label());
         let ending = match end {
             RunState::Failed => "failed",
             _ if self.is_handed_over(end) => "handed over",
@@ -189,9 +170,7 @@ impl Driver {
         match tokio::time::timeout(LOCK_RELEASE_TIMEOUT, renewer.release(failure_note)).await {
             Ok(Ok(())) if failure_note.is_none() => return leftovers,
             Ok(Ok(())) => {}
-            Ok(Err(error)) => {
-                tracing::warn!("could not release or mark the maintenance lock: {error}");
-            }
+            Ok(Err(error)) => tracing::warn!("could not release or mark the maintenance lock: {error}"),
             Err(_) => tracing::warn!("timed out releasing or marking the maintenance lock"),
         }
         leftovers.into_iter().chain(marked_lock_leftover(&view)).collect()
@@ -233,7 +212,7 @@ impl Driver {
 
 fn intended_changes(plan: &Plan) -> IntendedChanges {
     let none = IntendedChanges::default();
-    match plan.roll.as_ref().map(|roll| &roll.options.action) {
+    match plan.roll_action() {
         Some(RollAction::DrainOnly) => IntendedChanges { cordons: true, ..none },
         Some(RollAction::Upgrade(upgrade)) => {
             IntendedChanges { boots: upgrade.reboots, upgrades: true, ..none }

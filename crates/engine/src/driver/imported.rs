@@ -1,6 +1,7 @@
 //! Prepares a run for takeover: restores its settings, and replaces or re-checks what an in-cluster copy cannot be trusted with.
 
 use super::Driver;
+use crate::cancel::unless_cancelled;
 use crate::journal::{self, Journal};
 use crate::spec::{self, RestoredSettings};
 use crate::{Backends, Checkpoint, PlanInput, Record};
@@ -88,12 +89,9 @@ impl Driver {
     /// Checks an imported journal against the live cluster, and replaces the node address that it recorded.
     pub(super) async fn check_imported(&self, record: &Record) -> Result<(), Failure> {
         let backends = &self.shared.backends;
-        let facts = tokio::select! {
-            biased;
-            // The first step notices the interrupt and changes nothing.
-            () = self.cancel.cancelled() => return Ok(()),
-            facts = Box::pin(PlanInput::fetch_with_retry(backends.clone())) => facts?,
-        };
+        let fetch = Box::pin(PlanInput::fetch_with_retry(backends.clone()));
+        // If the run is interrupted, its first step notices that and changes nothing.
+        let Some(facts) = unless_cancelled(&self.cancel, fetch).await.transpose()? else { return Ok(()) };
         if record.header.parent.is_none() {
             spec::check_against_cluster(record, backends, &facts.cluster)?;
         }

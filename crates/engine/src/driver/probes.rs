@@ -3,9 +3,11 @@
 
 use super::Driver;
 use super::run_probes::RunProbes;
+use crate::cancel::unless_cancelled;
 use crate::probe::Baselines;
+use crate::text::join;
 use pitstop_domain::probe::suggest_longer_interval;
-use pitstop_domain::{Confirmation, Kind, ReportTrigger, RunChange, RunCommand, RunView, StepKind};
+use pitstop_domain::{Kind, ReportTrigger, RunChange, RunCommand, RunView, StepKind};
 
 /// Waits until the error budget is exhausted. Never completes if there are no probes.
 pub(crate) async fn wait_for_alarm(run_probes: &mut Option<RunProbes>) -> String {
@@ -26,10 +28,8 @@ impl Driver {
         self.probes = RunProbes::start(&self.shared, baselines);
         let Some(run_probes) = &self.probes else { return };
         let probes = run_probes.probes().clone();
-        tokio::select! {
-            biased;
-            () = self.cancel.cancelled() => return,
-            () = probes.wait_for_baselines() => {}
+        if unless_cancelled(&self.cancel, probes.wait_for_baselines()).await.is_none() {
+            return;
         }
         self.record_readings(ReportTrigger::Baseline).await;
         if let Some(reason) = probes.baseline_failures() {
@@ -43,15 +43,11 @@ impl Driver {
     /// configuration.
     async fn warn_about_missing_probes(&self, baselines: &Baselines) {
         let names = self.shared.backends.probes.names();
-        let missing: Vec<&str> = baselines
-            .keys()
-            .map(String::as_str)
-            .filter(|name| !names.iter().any(|configured| configured == name))
-            .collect();
+        let missing = join(baselines.keys().filter(|name| !names.contains(name)), ", ");
         if !missing.is_empty() {
             let step = self.shared.events.with_view(RunView::current).flatten().unwrap_or(0);
-            let text = format!("probe {} is no longer running; specify --probe again", missing.join(", "));
-            self.shared.events.emit(RunChange::Noted { step, text, warn: true }).await;
+            let text = format!("probe {missing} is no longer running; specify --probe again");
+            self.shared.events.warn(step, text).await;
         }
     }
 
@@ -73,32 +69,26 @@ impl Driver {
     pub(crate) async fn handle_alarm(&mut self, index: usize, reason: String) {
         self.record_readings(ReportTrigger::Spent).await;
         if let Some(words) = self.settle_advice(index) {
-            self.shared.events.emit(RunChange::Noted { step: index, text: words, warn: true }).await;
+            self.shared.events.warn(index, words).await;
         }
         if self.advances_unprompted() {
             self.is_automatic = false;
-            self.emit_held(index, &reason).await;
+            self.shared.events.emit(RunChange::Held { step: index, why: reason.clone() }).await;
             // Publish the change of automatic mode, although the state is unchanged.
             self.set_state(pitstop_domain::run::RunState::Running).await;
         } else {
             let text = format!("{reason}; automatic mode disabled");
-            self.shared.events.emit(RunChange::Noted { step: index, text, warn: true }).await;
+            self.shared.events.warn(index, text).await;
         }
         self.alarm = Some(reason);
     }
 
-    async fn emit_held(&self, step: usize, reason: &str) {
-        self.shared.events.emit(RunChange::Held { step, why: reason.to_owned() }).await;
-    }
-
     fn settle_advice(&self, index: usize) -> Option<String> {
         let (interval, remaining) = if self.shared.plan.kind == Kind::Roll {
-            let roll_pacing = |view: &RunView| {
-                let roll = view.roll.as_ref()?;
+            self.shared.events.with_roll(|roll| {
                 let next = roll.node_run(*roll.queue.first()?)?;
                 Some((roll.options.interval(next.group.role()), roll.queue.len()))
-            };
-            self.shared.events.with_view(roll_pacing)??
+            })?
         } else {
             let steps = self.shared.plan.steps.iter().skip(index);
             (*self.shared.settle.borrow(), steps.filter(|step| step.kind == StepKind::Settle).count())
@@ -107,8 +97,7 @@ impl Driver {
     }
 
     fn advances_unprompted(&self) -> bool {
-        let by_flag = matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. });
-        self.is_automatic || by_flag || !self.confirms_each_step()
+        self.is_automatic || self.shared.is_confirmed_by_flag() || !self.confirms_each_step()
     }
 
     /// Returns whether the probes can delay a step. They do not delay the wait for a requested reboot, or the final
@@ -131,7 +120,7 @@ impl Driver {
         let mut slow = self.probes.as_ref()?.probes().watch_slowdown();
         let step = self.shared.plan.steps.get(index).map_or("the next step", |step| step.kind.label());
         let text = format!("{reason}; delaying {step} until latency recovers");
-        self.shared.events.emit(RunChange::Noted { step: index, text, warn: true }).await;
+        self.shared.events.warn(index, text).await;
         let command = tokio::select! {
             biased;
             () = self.cancel.cancelled() => return None,
@@ -155,21 +144,15 @@ impl Driver {
         if self.shared.plan.kind == Kind::Roll
             && let Some(text) = self.settle_advice(index)
         {
-            self.shared.events.emit(RunChange::Noted { step: index, text, warn: true }).await;
+            self.shared.events.warn(index, text).await;
         }
-        self.is_automatic = false;
-        self.is_paused |= !self.confirms_each_step();
-        self.emit_held(index, &reason).await;
+        self.hold(index, reason).await;
         true
     }
 
     /// Returns why automatic mode cannot be turned on now, if it cannot.
     pub(crate) async fn automatic_mode_blocker(&mut self, index: usize) -> Option<String> {
-        if let Some(reason) = self.window_blocker(index).await {
-            return Some(reason);
-        }
-        let reason = self.probes.as_ref().and_then(RunProbes::alarm_reason)?;
-        Some(reason)
+        self.window_blocker(index).await.or_else(|| self.probes.as_ref()?.alarm_reason())
     }
 
     /// Records the final probe readings and stops the probes.

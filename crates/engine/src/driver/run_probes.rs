@@ -1,5 +1,6 @@
 //! Runs the probes for the duration of a run, publishing their readings and exposing the error budget alarm.
 
+use crate::cancel::unless_cancelled;
 use crate::context::RunContext;
 use crate::probe::{Baselines, ProbeGuard, ProbeRunner};
 use pitstop_domain::{ProbeReading, ReportTrigger, RunChange, RunEvent};
@@ -55,12 +56,7 @@ impl RunProbes {
 
     /// Returns the readings to record at `moment`. At the end of the run they cover the whole run.
     pub fn readings_at(&self, moment: ReportTrigger) -> Vec<ProbeReading> {
-        match moment {
-            ReportTrigger::End => self.probes.overall_readings(),
-            ReportTrigger::Baseline | ReportTrigger::Spent | ReportTrigger::Recovered => {
-                self.probes.readings()
-            }
-        }
+        if moment == ReportTrigger::End { self.probes.overall_readings() } else { self.probes.readings() }
     }
 
     pub fn probes(&self) -> &ProbeRunner {
@@ -72,12 +68,7 @@ async fn publish_readings(shared: Arc<RunContext>, probes: ProbeRunner, stop: Ca
     let mut ticks = interval(PUBLISH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut published = Vec::new();
-    loop {
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            _ = ticks.tick() => {}
-        }
+    while unless_cancelled(&stop, ticks.tick()).await.is_some() {
         let probes = probes.readings();
         if probes != published {
             published.clone_from(&probes);

@@ -2,7 +2,7 @@
 
 use super::Driver;
 use pitstop_domain::resume::OnResume;
-use pitstop_domain::{Outcome, RunChange, RunCommand, RunView, StepKind, StepState};
+use pitstop_domain::{Outcome, RunCommand, RunView, StepKind, StepState};
 
 /// Returns the steps that ended with a warning and must run again before the run continues.
 ///
@@ -52,7 +52,7 @@ impl Driver {
         if !added.is_empty()
             && let Err(report) = shared.save(|checkpoint| checkpoint.accepted_on_resume.extend(added.clone()))
         {
-            shared.events.emit(RunChange::Noted { step: 0, text: report.to_line(), warn: true }).await;
+            shared.events.warn(0, report.to_line()).await;
         }
         for (gate, reason) in added {
             self.record_decision(0, RunCommand::Accept { step: 0, gate: gate.as_str().into(), reason }, ())

@@ -5,6 +5,7 @@
 
 use super::imported::{distrust, open_with_settings, verified_plan};
 use super::{Driver, Run, journal_header};
+use crate::cancel::unless_cancelled;
 use crate::context::{RunContext, backoff_delay};
 use crate::event_log::EventLog;
 use crate::journal::{self, Journal, JournalHeader, JournalLine};
@@ -16,6 +17,7 @@ use pitstop_backend::Error;
 use pitstop_domain::resume::resume_blocker;
 use pitstop_domain::{
     Failure, FailureKind, NodeName, OpId, Permit, RunChange, RunCommand, RunState, RunView, Step, StepKind,
+    cmd,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,8 +37,7 @@ pub fn resume(
     op: OpId,
     is_automatic: bool,
 ) -> Result<Run, Failure> {
-    let options = TakeoverOptions { is_automatic, aborts: false, roll: None };
-    take_over(backends, record, permit, op, options)
+    take_over(backends, record, permit, op, TakeoverOptions { is_automatic, aborts: false, roll: None })
 }
 
 /// Takes over a node run within its roll, either to resume it in automatic mode or to undo it.
@@ -81,12 +82,9 @@ fn reject_node_run(record: &Record, settings: &Settings) -> Result<(), Failure> 
     if !path.exists() {
         return Ok(());
     }
-    let message = format!("run {} is part of {roll}", record.header.run);
-    Err(Failure::new(FailureKind::Denied, message).with_hint(format!(
-        "run {} or {}",
-        crate::cmd!("pitstop runs resume {}", roll),
-        crate::cmd!("pitstop runs abort {}", roll)
-    )))
+    let (resume, abort) = (cmd!("pitstop runs resume {}", roll), cmd!("pitstop runs abort {}", roll));
+    Err(failure!(Denied, "run {} is part of {roll}", record.header.run)
+        .with_hint(format!("run {resume} or {abort}")))
 }
 
 fn check_context_and_state(record: &Record, settings: &Settings, aborts: bool) -> Result<(), Failure> {
@@ -101,10 +99,8 @@ fn check_context_and_state(record: &Record, settings: &Settings, aborts: bool) -
         return Err(denied(format!("run {run} was killed before it made any changes; nothing to resume")));
     };
     let reason = match (aborts, view.state) {
-        (true, RunState::Done | RunState::Aborted) if view.ended.is_some() => Some(format!(
-            "it is already {}",
-            if view.state == RunState::Done { "complete" } else { "aborted" }
-        )),
+        (true, RunState::Done) if view.ended.is_some() => Some("it is already complete".to_owned()),
+        (true, RunState::Aborted) if view.ended.is_some() => Some("it is already aborted".to_owned()),
         (true, _) => None,
         (false, _) => resume_blocker(view),
     };
@@ -130,8 +126,7 @@ fn take_over(
     };
     let settings = &backends.settings;
     check_context_and_state(&record, settings, aborts)?;
-    let damaged =
-        || Failure::new(FailureKind::Local, format!("journal {} contains no plan", record.path.display()));
+    let damaged = || failure!(Local, "journal {} contains no plan", record.path.display());
     let (plan, view) = verified_plan(&backends, &record)?.ok_or_else(damaged)?;
     let id = record.header.run.clone();
     let header = JournalHeader { approved, ..journal_header(&id, &plan, &backends, &permit) };
@@ -206,7 +201,7 @@ impl Driver {
     async fn fail_takeover(&self, failure: Failure) -> RunState {
         let step = self.shared.events.view().and_then(|view| view.current()).unwrap_or(0);
         let text = failure.to_line();
-        self.shared.events.emit(RunChange::Noted { step, text, warn: true }).await;
+        self.shared.events.warn(step, text).await;
         if self.cancel.is_cancelled() { RunState::Interrupted } else { RunState::Failed }
     }
 
@@ -217,12 +212,13 @@ impl Driver {
         let index = plan.steps.iter().position(is_lock).filter(|_| plan.parent.is_none());
         let Some(ctx) = index.and_then(|index| self.step_context(index)) else { return Ok(()) };
         let acquire = tokio::time::timeout(API_TIMEOUT, reacquire_for_takeover(&ctx));
-        tokio::select! {
-            biased;
-            () = self.cancel.cancelled() => Err(Failure::new(FailureKind::Cancelled, "stopped before acquiring the lock")),
-            result = acquire => result.unwrap_or_else(|_| {
-                Err(Failure::new(FailureKind::Timeout, "cannot determine who holds the maintenance lock: the API server is unreachable"))
-            }),
+        match unless_cancelled(&self.cancel, acquire).await {
+            None => Err(failure!(Cancelled, "stopped before acquiring the lock")),
+            Some(Ok(result)) => result,
+            Some(Err(_)) => bail!(
+                Timeout,
+                "cannot determine who holds the maintenance lock: the API server is unreachable"
+            ),
         }
     }
 
@@ -237,11 +233,9 @@ impl Driver {
             let uid = initial.map(|initial| initial.uid.clone()).or_else(|| checkpoint.node_uid.clone());
             let found = self.fetch_node_uid(node).await.map_err(|error| node_lookup_failure(node, error))?;
             if uid.is_some_and(|uid| uid != found) {
-                return Err(Failure::new(
-                    FailureKind::Identity,
-                    format!(
-                        "{node} was replaced by a new node with the same name; this run applies to the old node"
-                    ),
+                return Err(failure!(
+                    Identity,
+                    "{node} was replaced by a new node with the same name; this run applies to the old node"
                 )
                 .with_hint("abort the run; the new node is not affected"));
             }
@@ -261,22 +255,17 @@ impl Driver {
             if !error.kind.is_transient() || Instant::now() >= deadline {
                 return Err(error);
             }
-            tokio::select! {
-                biased;
-                () = self.cancel.cancelled() => return Err(error),
-                () = tokio::time::sleep(backoff_delay(tries)) => tries += 1,
-            }
+            let sleep = tokio::time::sleep(backoff_delay(tries));
+            unless_cancelled(&self.cancel, sleep).await.ok_or(error)?;
+            tries += 1;
         }
     }
 }
 
 fn node_lookup_failure(node: &NodeName, error: Error) -> Failure {
     if error.kind == FailureKind::NotFound {
-        return Failure::new(
-            FailureKind::NotFound,
-            format!("node {node} was deleted while this run was stopped"),
-        )
-        .with_hint("abort the run to release the lock");
+        return failure!(NotFound, "node {node} was deleted while this run was stopped")
+            .with_hint("abort the run to release the lock");
     }
     error.into()
 }

@@ -3,7 +3,7 @@
 use super::Driver;
 use pitstop_backend::clock::now;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Confirmation, RunChange, WindowState};
+use pitstop_domain::{RunChange, WindowState};
 use std::time::Duration;
 
 /// Divisor for the safety margin that is added to duration estimates.
@@ -16,7 +16,7 @@ impl Driver {
     /// individually.
     pub(super) async fn check_initial_window(&mut self) {
         let opening = self.refresh_window().await;
-        let is_interactive = !matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. });
+        let is_interactive = !self.shared.is_confirmed_by_flag();
         // A node run is confirmed as a whole when the roll starts it.
         let is_confirmed_once = !self.confirms_each_step() || self.shared.plan.parent.is_some();
         self.is_window_overridden = is_interactive && is_confirmed_once && !opening.is_open();
@@ -35,10 +35,8 @@ impl Driver {
     /// Returns whether the run is subject to the windows and proceeds without prompts, in automatic mode or confirmed
     /// by a flag.
     fn is_unattended(&self) -> bool {
-        let is_by_flag = matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. });
-        self.shared.plan.kind.rules().respects_windows
-            && !self.is_window_overridden
-            && (self.is_automatic || is_by_flag)
+        let is_unprompted = self.is_automatic || self.shared.is_confirmed_by_flag();
+        self.shared.plan.kind.rules().respects_windows && !self.is_window_overridden && is_unprompted
     }
 
     /// Returns why the window prevents the step from starting automatically, if it does.
@@ -74,9 +72,7 @@ impl Driver {
              at {} (in {remaining})",
             closes.clock
         );
-        self.is_automatic = false;
-        self.is_paused |= !self.confirms_each_step();
-        self.shared.events.emit(RunChange::Held { step: index, why: reason }).await;
+        self.hold(index, reason).await;
         true
     }
 
@@ -87,9 +83,14 @@ impl Driver {
             return false;
         }
         let Some(reason) = self.window_blocker(index).await else { return false };
+        self.hold(index, reason).await;
+        true
+    }
+
+    /// Turns off automatic mode before step `index`, and pauses a run whose steps are not confirmed individually.
+    pub(super) async fn hold(&mut self, index: usize, reason: String) {
         self.is_automatic = false;
         self.is_paused |= !self.confirms_each_step();
         self.shared.events.emit(RunChange::Held { step: index, why: reason }).await;
-        true
     }
 }

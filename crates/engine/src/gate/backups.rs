@@ -1,8 +1,8 @@
 //! Checks that the cluster's scheduled etcd backups are recent.
 
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
-use pitstop_domain::Offender;
 use pitstop_domain::etcd::scheduled::{ScheduledBackup, newest};
+use pitstop_domain::{Offender, cmd};
 
 /// Checks that the newest successful scheduled backup is within the configured maximum age. Without a maximum age, only
 /// reports what is known.
@@ -29,12 +29,9 @@ pub(super) fn check_backups(input: &GateInput) -> RuleResult {
         return pass_if_empty(vec![missing], String::new());
     };
     let is_fresh = newest.succeeded.is_some_and(|at| input.clock.since(at) <= max_age);
-    let problem = newest.status(input.clock);
-    let stale = Offender::new(&newest.kind, &newest.name, problem)
-        .in_namespace(&newest.namespace)
-        .hint(stale_backup_hint(newest));
-    let offenders = if is_fresh { Vec::new() } else { vec![stale] };
-    pass_if_empty(offenders, description)
+    let stale = Offender::new(&newest.kind, &newest.name, newest.status(input.clock));
+    let stale = stale.in_namespace(&newest.namespace).hint(stale_backup_hint(newest));
+    pass_if_empty(if is_fresh { Vec::new() } else { vec![stale] }, description)
 }
 
 fn stale_backup_hint(backup: &ScheduledBackup) -> String {
@@ -45,11 +42,7 @@ fn stale_backup_hint(backup: &ScheduledBackup) -> String {
     }
     // Job names are limited to 63 characters.
     let job_name: String = backup.name.chars().take(50).collect();
-    let create = crate::cmd!(
-        "kubectl -n {} create job --from=cronjob/{} {}-by-hand",
-        backup.namespace,
-        backup.name,
-        job_name
-    );
+    let ScheduledBackup { namespace, name, .. } = backup;
+    let create = cmd!("kubectl -n {} create job --from=cronjob/{} {}-by-hand", namespace, name, job_name);
     format!("to back up now, run {create}; {LOG_HINT}")
 }

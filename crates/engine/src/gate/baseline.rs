@@ -4,7 +4,6 @@
 //! and each failing pod of a Deployment excuses only one pod.
 
 use super::GateInput;
-use super::control_plane::Flaps;
 use super::pods::{is_critical, is_unready, is_unscheduled, workload_key};
 use pitstop_domain::{Baseline, NodeName, PodRow, Pods};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,24 +34,15 @@ pub fn build_baseline(input: &GateInput) -> Baseline {
         pods.entry(group_key(pod)).or_default().insert(pod.key.name.clone().into());
     }
     let rows = || input.cluster.nodes.values();
-    let no_flaps = Flaps::new();
-    let flaps = match &input.flaps {
-        Some(Ok(flaps)) => flaps,
-        _ => &no_flaps,
-    };
+    let flaps = || input.flaps.iter().flatten().flatten();
+    let unready = rows().filter(|row| !row.is_ready() && is_kept(Some(&row.name)));
+    let unsteady = flaps().filter(|(_, stops)| stops.recent > MAX_FLAPS);
     Baseline {
         pods,
-        nodes: rows()
-            .filter(|row| !row.is_ready() && is_kept(Some(&row.name)))
-            .map(|row| row.name.clone())
-            .collect(),
-        unsteady: flaps
-            .iter()
-            .filter(|(_, stops)| stops.recent > MAX_FLAPS)
-            .map(|(node, _)| node.clone())
-            .collect(),
+        nodes: unready.map(|row| row.name.clone()).collect(),
+        unsteady: unsteady.map(|(node, _)| node.clone()).collect(),
         cordoned: rows().filter(|row| row.cordoned).map(|row| row.name.clone()).collect(),
-        stops: flaps.iter().map(|(node, stops)| (node.clone(), stops.total)).collect(),
+        stops: flaps().map(|(node, stops)| (node.clone(), stops.total)).collect(),
         owners: BTreeSet::new(),
     }
 }
@@ -73,10 +63,7 @@ pub(super) fn new_failures<'a>(baseline: &Baseline, failing: &[&'a PodRow], all:
             .filter(|pod| failed_before.contains(pod.key.name.as_str()) && group_key(pod) == name)
             .map(|pod| pod.key.name.as_str())
             .collect();
-        let replaced = failed_before
-            .iter()
-            .filter(|failed_before| !still_present.contains(failed_before.as_str()))
-            .count();
+        let replaced = failed_before.len() - still_present.len();
         let others = pods.into_iter().filter(move |pod| !failed_before.contains(pod.key.name.as_str()));
         others.skip(replaced)
     });

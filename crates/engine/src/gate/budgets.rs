@@ -1,10 +1,11 @@
 //! Detects PodDisruptionBudgets that would block any drain.
 
 use super::{GateInput, RuleResult, pass_if_empty};
+use crate::text::join;
 use pitstop_domain::budget::find_overlaps;
 use pitstop_domain::operators::{AllowsEviction, find_budget_manager};
 use pitstop_domain::text::pluralize;
-use pitstop_domain::{BudgetRow, ClusterState, Offender, PodRow, TableKind, UnhealthyPolicy};
+use pitstop_domain::{BudgetKey, BudgetRow, ClusterState, Offender, PodRow, TableKind, UnhealthyPolicy, cmd};
 use std::collections::BTreeSet;
 
 /// Checks that no PDB forbids all disruptions or is already violated, and that no pod is covered by two PDBs.
@@ -23,33 +24,27 @@ pub(super) fn check_budgets(input: &GateInput) -> RuleResult {
             pluralize(overlap.pods.len(), "pod"),
             names[1..].join(", ")
         );
-        let owners = owner_names(overlap.pods.iter().filter_map(|key| pods.rows().get(key)));
-        offenders.push(
-            Offender::new("PodDisruptionBudget", &first.name, problem)
-                .in_namespace(&first.namespace)
-                .with_owner(owners)
-                .hint(format!(
-                    "narrow one of the selectors: {}",
-                    crate::cmd!("kubectl -n {} edit pdb {}", first.namespace, first.name)
-                )),
-        );
+        let shared = overlap.pods.iter().filter_map(|key| pods.rows().get(key));
+        let edit = cmd!("kubectl -n {} edit pdb {}", first.namespace, first.name);
+        offenders
+            .push(pdb_offender(first, problem, shared).hint(format!("narrow one of the selectors: {edit}")));
     }
     pass_if_empty(offenders, pluralize(budgets.len(), "PDB"))
 }
 
-fn owner_names<'a>(pods: impl Iterator<Item = &'a PodRow>) -> String {
-    let names: BTreeSet<String> = pods.map(super::pods::workload_label).collect();
-    names.into_iter().collect::<Vec<_>>().join(", ")
+/// Builds the offender for a PDB, with the workloads of `pods` as its owners.
+fn pdb_offender<'a>(key: &BudgetKey, problem: String, pods: impl Iterator<Item = &'a PodRow>) -> Offender {
+    let owners = join(pods.map(super::pods::workload_label).collect::<BTreeSet<_>>(), ", ");
+    Offender::new("PodDisruptionBudget", &key.name, problem).in_namespace(&key.namespace).with_owner(owners)
 }
 
 fn budget_offender(budget: &BudgetRow, cluster: &ClusterState) -> Option<Offender> {
     let covered: Vec<&PodRow> = cluster.pods_covered_by(budget).collect();
     covered.first()?;
     let covered = covered.iter().copied();
-    let namespace_pods = || {
-        cluster.pods().in_namespace(&budget.key.namespace).map(|pod| &**pod).filter(|pod| !pod.is_finished())
-    };
-    let operator_of = |pod: &PodRow| find_budget_manager(pod, namespace_pods());
+    let in_namespace = || cluster.pods().in_namespace(&budget.key.namespace).map(|pod| &**pod);
+    let operator_of =
+        |pod: &PodRow| find_budget_manager(pod, in_namespace().filter(|pod| !pod.is_finished()));
     let is_released = |pod: &PodRow| {
         operator_of(pod).is_some_and(|operator| {
             operator.is_known
@@ -71,28 +66,25 @@ fn budget_offender(budget: &BudgetRow, cluster: &ClusterState) -> Option<Offende
             unschedulable_pod(budget, covered.clone())?
         ),
     };
-    let owners = owner_names(covered);
-    let hint = format!("to list remedies, run {}", crate::cmd!("pitstop plan resolve {}", budget.key));
-    Some(
-        Offender::new("PodDisruptionBudget", &budget.key.name, problem)
-            .in_namespace(&budget.key.namespace)
-            .with_owner(owners)
-            .hint(hint),
-    )
+    let hint = format!("to list remedies, run {}", cmd!("pitstop plan resolve {}", budget.key));
+    Some(pdb_offender(&budget.key, problem, covered).hint(hint))
 }
 
 /// Returns an unschedulable pod of a PDB that allows no disruptions. Waiting does not help in that case.
 fn unschedulable_pod<'a>(budget: &BudgetRow, mut pods: impl Iterator<Item = &'a PodRow>) -> Option<&'a str> {
-    let is_full = budget.is_current() && budget.allowed == 0 && budget.disrupted.is_empty();
-    pods.find(|pod| pod.unschedulable_reason().is_some()).filter(|_| is_full).map(|pod| pod.key.name.as_str())
+    pods.find(|pod| is_exhausted(budget) && pod.unschedulable_reason().is_some())
+        .map(|pod| pod.key.name.as_str())
 }
 
 /// Returns whether the PDB has fewer healthy pods than it requires, so that even unready pods cannot be evicted.
 /// `AlwaysAllow` lifts that restriction.
 fn is_violated(budget: &BudgetRow) -> bool {
-    budget.is_current()
-        && budget.allowed == 0
-        && budget.disrupted.is_empty()
+    is_exhausted(budget)
         && budget.healthy < budget.desired
         && budget.unhealthy == UnhealthyPolicy::IfHealthyBudget
+}
+
+/// Returns whether the PDB allows no disruptions although none is in progress.
+fn is_exhausted(budget: &BudgetRow) -> bool {
+    budget.is_current() && budget.allowed == 0 && budget.disrupted.is_empty()
 }

@@ -1,11 +1,12 @@
 //! Checks the API servers, the control plane's leader leases and the user's RBAC permissions.
 
-use super::input::unavailable;
+use super::input::{PermissionCheck, unavailable};
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
+use crate::text::join;
 use pitstop_domain::actor::Leader;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{FailureKind, NodeRow, Offender};
+use pitstop_domain::{FailureKind, NodeRow, Offender, cmd};
 
 /// Checks that every API server reports ready on its own endpoint.
 ///
@@ -102,32 +103,25 @@ pub(super) fn check_endpoints(input: &GateInput) -> RuleResult {
     let control_planes: Vec<&NodeRow> =
         control_planes.into_iter().filter(|row| Some(&row.name) != lost).collect();
     if listed.len() == control_planes.len() {
-        let addresses: Vec<&str> = listed.iter().map(|address| address.as_str()).collect();
-        return pass_if_empty(Vec::new(), addresses.join(", "));
+        return pass_if_empty(Vec::new(), join(listed, ", "));
     }
     let hosts: Vec<&NodeRow> = listed.iter().filter_map(|address| node_by_address(input, address)).collect();
     let missing = control_planes.iter().filter(|row| !hosts.iter().any(|host| host.name == row.name));
     let stale = listed.iter().filter(|address| node_by_address(input, address).is_none());
-    let mut offenders: Vec<Offender> = missing
-        .map(|row| {
-            Offender::new("APIServer", row.name.as_str(), "is not an endpoint of the kubernetes Service")
-                .on_node(Some(&row.name))
-        })
-        .collect();
-    offenders.extend(stale.map(|address| {
-        Offender::new(
-            "APIServer",
-            address.as_str(),
-            "is an endpoint of the kubernetes Service but matches no node",
-        )
-        .hint("a removed API server may have left a stale endpoint lease in etcd")
-    }));
+    let mut offenders = Vec::new();
+    for row in missing {
+        let problem = "is not an endpoint of the kubernetes Service";
+        offenders.push(Offender::new("APIServer", row.name.as_str(), problem).on_node(Some(&row.name)));
+    }
+    for address in stale {
+        let problem = "is an endpoint of the kubernetes Service but matches no node";
+        let hint = "a removed API server may have left a stale endpoint lease in etcd";
+        offenders.push(Offender::new("APIServer", *address, problem).hint(hint));
+    }
     if offenders.is_empty() {
-        let problem = format!(
-            "has {} for {}",
-            pluralize(listed.len(), "address"),
-            pluralize(control_planes.len(), "control-plane node")
-        );
+        let address_count = pluralize(listed.len(), "address");
+        let problem =
+            format!("has {address_count} for {}", pluralize(control_planes.len(), "control-plane node"));
         offenders.push(Offender::new("Service", "kubernetes", problem).in_namespace("default"));
     }
     pass_if_empty(offenders, String::new())
@@ -146,22 +140,16 @@ pub(super) fn check_leaders(input: &GateInput) -> RuleResult {
     if leaders.is_empty() && control_planes.len() == 1 {
         return not_applicable("single control-plane node without leader election");
     }
-    let missing: Vec<&str> = ["kube-controller-manager", "kube-scheduler"]
-        .into_iter()
-        .filter(|name| !leaders.iter().any(|leader| leader.component == *name))
-        .collect();
-    let offenders: Vec<Offender> =
-        leaders.iter().filter_map(|leader| stale_lease_offender(input, leader)).collect();
-    let mut summaries: Vec<String> = leaders
-        .iter()
-        .map(|leader| format!("{} on {}", leader.component, holder_node(&leader.holder)))
-        .collect();
+    let has_no_lease = |name: &&str| !leaders.iter().any(|leader| leader.component == *name);
+    let missing =
+        join(["kube-controller-manager", "kube-scheduler"].into_iter().filter(has_no_lease), " or ");
+    let offenders = leaders.iter().filter_map(|leader| stale_lease_offender(input, leader)).collect();
+    let describe = |leader: &Leader| format!("{} on {}", leader.component, holder_node(&leader.holder));
+    let mut summaries: Vec<String> = leaders.iter().map(describe).collect();
     // A lease that never existed is not a lost leader. The distribution elects leaders differently or not at all.
     if !missing.is_empty() {
-        summaries.push(format!(
-            "no lease for {} in any namespace; health is based on pod status only",
-            missing.join(" or ")
-        ));
+        summaries
+            .push(format!("no lease for {missing} in any namespace; health is based on pod status only"));
     }
     pass_if_empty(offenders, summaries.join(", "))
 }
@@ -184,7 +172,7 @@ fn stale_lease_offender(input: &GateInput, leader: &Leader) -> Option<Offender> 
         }
         Some(_) => return None,
     };
-    let hint = crate::cmd!("kubectl get pods -A -o wide | grep {}", leader.component);
+    let hint = cmd!("kubectl get pods -A -o wide | grep {}", leader.component);
     let offender =
         Offender::new("Lease", &leader.component, problem).in_namespace(&leader.namespace).hint(hint);
     let offender = offender.since(leader.renewed);
@@ -193,23 +181,15 @@ fn stale_lease_offender(input: &GateInput, leader: &Leader) -> Option<Offender> 
 
 /// Checks that the user has every required RBAC permission.
 pub(super) fn check_permissions(input: &GateInput) -> RuleResult {
-    let mut offenders = Vec::new();
-    for permission in &input.permissions {
-        match &permission.result {
-            Ok(None) => {}
-            Ok(Some(reason)) => {
-                let hint = "bind the pitstop-operator role from the bundled rbac.yaml";
-                offenders.push(
-                    Offender::new("Right", &permission.permission, format!("is missing: {reason}"))
-                        .hint(hint),
-                );
-            }
-            Err(failure) => return Err(failure.clone()),
-        }
-    }
     if input.permissions.is_empty() {
         return Err(unavailable("not checked"));
     }
-    let evidence = pluralize(input.permissions.len(), "RBAC permission") + " granted";
-    pass_if_empty(offenders, evidence)
+    let mut offenders = Vec::new();
+    for PermissionCheck { permission, result } in &input.permissions {
+        if let Some(reason) = result.clone()? {
+            let hint = "bind the pitstop-operator role from the bundled rbac.yaml";
+            offenders.push(Offender::new("Right", permission, format!("is missing: {reason}")).hint(hint));
+        }
+    }
+    pass_if_empty(offenders, pluralize(input.permissions.len(), "RBAC permission") + " granted")
 }

@@ -1,12 +1,10 @@
 //! Fetches the cluster-wide check input beyond nodes and pods: leaders, DaemonSets, DNS, other tools and PDBs.
 
+use crate::{CheckPurpose, GateInput};
 use futures::FutureExt as _;
 use pitstop_backend::Cluster;
 use pitstop_backend::kube::NotReadyCount;
-use pitstop_domain::actor::{DaemonRow, Leader};
-use pitstop_domain::apps::AppSize;
-use pitstop_domain::etcd::scheduled::ScheduledBackup;
-use pitstop_domain::{Actor, BudgetRow, Failure, NodeName, Stamp};
+use pitstop_domain::{ClusterState, Failure, NodeName, Stamp, TableKind};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -16,29 +14,13 @@ pub const FLAP_PERIOD: Duration = Duration::from_mins(10);
 /// Each node's NotReady transitions: the total among retained Events, the recent count, and the time of the last one.
 pub type Flaps = BTreeMap<NodeName, NotReadyCount>;
 
-/// Selects the optional data to fetch.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct OptionalInputs {
-    pub actors: bool,
-    pub budgets: bool,
-    pub sizes: bool,
-}
-
-/// The cluster-wide data for the checks, with any failure stored per source.
-pub(super) struct ControlPlaneInput {
-    pub leaders: Result<Vec<Leader>, Failure>,
-    pub daemons: Result<Vec<DaemonRow>, Failure>,
-    pub dns: Result<Option<(usize, usize)>, Failure>,
-    pub actors: Vec<Result<Vec<Actor>, Failure>>,
-    pub budgets: Option<Result<Vec<BudgetRow>, Failure>>,
-    pub sizes: Vec<AppSize>,
-    pub flaps: Option<Result<Flaps, Failure>>,
-    pub backups: Result<Vec<ScheduledBackup>, Failure>,
-}
-
-impl ControlPlaneInput {
-    /// Fetches all sources concurrently, storing failures in the result. `clock` is the API server's time.
-    pub(super) async fn fetch(cluster: &Cluster, clock: Stamp, wanted: OptionalInputs) -> Self {
+impl GateInput {
+    /// Fetches the cluster-wide sources that the purpose needs concurrently, and stores each result or failure.
+    pub(super) async fn fetch_control_plane(&mut self, cluster: &Cluster) {
+        let is_whole = matches!(self.purpose, CheckPurpose::Check | CheckPurpose::Between { .. });
+        let is_after_reboot = self.checkpoint().is_some();
+        let wants_sizes = matches!(self.purpose, CheckPurpose::Check);
+        let clock = self.clock;
         let since = Stamp(clock.0 - i64::try_from(FLAP_PERIOD.as_millis()).unwrap_or(0));
         let ((leaders, dns, daemons), (actors, backups), (budgets, sizes), flaps) = futures::join!(
             async {
@@ -49,33 +31,28 @@ impl ControlPlaneInput {
                 )
             },
             async {
-                if !wanted.actors {
+                if is_after_reboot {
                     return (Vec::new(), Ok(Vec::new()));
                 }
                 futures::join!(cluster.detect_other_tools(clock).boxed(), cluster.list_etcd_backups().boxed())
             },
             async {
-                let budgets = if wanted.budgets { Some(cluster.list_budgets().boxed().await) } else { None };
-                let sizes = if wanted.sizes { cluster.list_app_sizes(None).boxed().await.ok() } else { None };
+                let budgets = if is_whole { Some(cluster.list_budgets().boxed().await) } else { None };
+                let sizes = if wants_sizes { cluster.list_app_sizes(None).boxed().await.ok() } else { None };
                 (budgets, sizes.unwrap_or_default())
             },
             cluster.count_not_ready_events(since).boxed(),
         );
-        let mut actors: Vec<Result<Vec<Actor>, Failure>> =
-            actors.into_iter().map(|result| result.map_err(Failure::from)).collect();
-        if wanted.actors {
-            let locks = daemons.as_ref().map(|(_, holders)| holders.clone());
-            actors.push(locks.map_err(|error| Failure::from(error.clone())));
-        }
-        Self {
-            leaders: leaders.map_err(Failure::from),
-            dns: dns.map_err(Failure::from),
-            daemons: daemons.map(|(rows, _)| rows).map_err(Failure::from),
-            actors,
-            budgets: budgets.map(|answer| answer.map_err(Failure::from)),
-            sizes,
-            flaps: Some(flaps.map_err(Failure::from)),
-            backups: backups.map_err(Failure::from),
+        let locks = (!is_after_reboot).then(|| daemons.clone().map(|(_, holders)| holders));
+        self.actors = actors.into_iter().chain(locks).map(|result| result.map_err(Failure::from)).collect();
+        self.leaders = leaders.map_err(Failure::from);
+        self.dns = dns.map_err(Failure::from);
+        self.daemons = daemons.map(|(rows, _)| rows).map_err(Failure::from);
+        self.sizes = sizes;
+        self.flaps = Some(flaps.map_err(Failure::from));
+        self.backups = backups.map_err(Failure::from);
+        if let Some(budgets) = budgets {
+            self.cluster.store_result(TableKind::Budgets, budgets, ClusterState::set_budgets);
         }
     }
 }

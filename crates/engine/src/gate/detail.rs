@@ -43,26 +43,19 @@ impl DetailCache {
             || gates.iter().filter(|gate| !gate.verdict.allows_progress()).flat_map(|gate| &gate.offenders);
         let mut to_fetch: Vec<Offender> = Vec::new();
         for offender in failing().filter(|other| is_node_or_pod(other)) {
-            let is_fresh = self
-                .entries
-                .get(&cache_key(offender))
-                .is_some_and(|(fetched_at, _)| fetched_at.elapsed() < CACHE_TTL);
+            let key = cache_key(offender);
+            let is_fresh = self.entries.get(&key).is_some_and(|(at, _)| at.elapsed() < CACHE_TTL);
             if !is_fresh
                 && to_fetch.len() < MAX_LOOKUPS
-                && !to_fetch.iter().any(|other| cache_key(other) == cache_key(offender))
+                && !to_fetch.iter().any(|other| cache_key(other) == key)
             {
                 to_fetch.push(offender.clone());
             }
         }
         let results = join_all(to_fetch.iter().map(|offender| fetch_evidence(cluster, offender)));
         if let Ok(results) = tokio::time::timeout(FETCH_TIMEOUT, results).await {
-            let fetched_at = Instant::now();
-            self.entries.extend(
-                to_fetch
-                    .iter()
-                    .map(cache_key)
-                    .zip(results.into_iter().map(|evidence| (fetched_at, evidence))),
-            );
+            let entries = results.into_iter().map(|evidence| (Instant::now(), evidence));
+            self.entries.extend(to_fetch.iter().map(cache_key).zip(entries));
         }
         let failed_gates = gates.iter_mut().filter(|gate| !gate.verdict.allows_progress());
         for offender in failed_gates.flat_map(|gate| &mut gate.offenders) {

@@ -2,13 +2,15 @@
 //! keyspace hashes.
 
 use super::input::{Samples, unavailable};
-use super::nospace;
-use super::{CheckPurpose, GateInput, RuleOutcome, RuleResult, not_applicable, pass_if_empty};
+use super::{CheckPurpose, GateInput, RuleOutcome, RuleResult, nospace, not_applicable, pass_if_empty};
 use crate::checkpoint::MemberBefore;
+use crate::text::join;
+use pitstop_domain::command::LazyText;
 use pitstop_domain::etcd::{Alarm, KeyspaceHash, LAG_LIMIT, RESTORE_HINT};
 use pitstop_domain::guard::{OUTAGE_IMPACT, is_outage_unavoidable};
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{EtcdView, Failure, MemberHealth, MemberRow, NodeRow, Offender, Table};
+use pitstop_domain::{EtcdView, Failure, MemberHealth, MemberRow, Offender, cmd};
+use std::collections::BTreeSet;
 
 /// Returns the latest etcd sample. Fails if etcd is not configured, could not be read, or has no known members.
 pub(super) fn latest_view(input: &GateInput) -> Result<&EtcdView, Failure> {
@@ -25,15 +27,15 @@ pub(super) fn latest_view(input: &GateInput) -> Result<&EtcdView, Failure> {
     Ok(view)
 }
 
-/// Returns whether cluster-wide checks skip etcd, because it is not configured and no node could host it (a managed
-/// control plane).
+/// Returns why etcd is not checked: the cluster uses another datastore or, for a cluster-wide check, etcd is not
+/// configured and no node could host it (a managed control plane).
 ///
 /// If there are control-plane nodes, an etcd that was not queried is unknown, never healthy.
-fn is_etcd_skipped(input: &GateInput) -> bool {
-    let has_control_plane = |nodes: &Table<NodeRow>| nodes.values().any(NodeRow::is_control_plane);
-    input.etcd.is_none()
+fn skip_reason(input: &GateInput) -> Option<&str> {
+    let is_managed = input.etcd.is_none()
         && matches!(input.purpose, CheckPurpose::Check | CheckPurpose::Between { .. })
-        && input.nodes().is_ok_and(|nodes| !has_control_plane(nodes))
+        && input.control_planes().is_some_and(|rows| rows.is_empty());
+    if is_managed { Some("etcd is not configured") } else { input.other_store.as_deref() }
 }
 
 /// Returns whether the node hosts no etcd member, because each is on another node or at an endpoint named in the
@@ -72,10 +74,7 @@ fn quorum_with_unmapped_members(input: &GateInput, view: &EtcdView) -> Option<(V
 
 /// Checks that every etcd cluster keeps quorum without the node's member.
 pub(super) fn check_quorum(input: &GateInput) -> RuleResult {
-    if is_etcd_skipped(input) {
-        return not_applicable("etcd is not configured");
-    }
-    if let Some(reason) = &input.other_store {
+    if let Some(reason) = skip_reason(input) {
         return not_applicable(reason);
     }
     let view = latest_view(input)?;
@@ -152,20 +151,15 @@ pub(super) fn quorum_offenders(view: &EtcdView, summary: &str) -> Vec<Offender> 
     let unhealthy = view.members.iter().filter(|member| !member.learner && !member.health.is_healthy());
     let missed = unhealthy.filter(|member| !member.has_only_nospace());
     let missed = missed.map(|member| member_offender(member, format!("is unhealthy: {summary}")));
-    let offenders: Vec<Offender> = if view.has_lost_quorum() {
-        missed.map(|offender| offender.hint(RESTORE_HINT)).collect()
-    } else {
-        missed.collect()
-    };
-    let offenders: Vec<Offender> = nospace::offender(view).into_iter().chain(offenders).collect();
+    let missed =
+        missed.map(|offender| if view.has_lost_quorum() { offender.hint(RESTORE_HINT) } else { offender });
+    let offenders: Vec<Offender> = nospace::offender(view).into_iter().chain(missed).collect();
     if offenders.is_empty() { vec![cluster_offender(view, summary.to_owned())] } else { offenders }
 }
 
-const HASH_MISMATCH_HINT: pitstop_domain::command::LazyText = pitstop_domain::command::LazyText(|| {
-    format!(
-        "stop writes and take a snapshot of each member, then rejoin the member that differs: {}",
-        crate::cmd!("pitstop replace NODE")
-    )
+const HASH_MISMATCH_HINT: LazyText = LazyText(|| {
+    let command = cmd!("pitstop replace NODE");
+    format!("stop writes and take a snapshot of each member, then rejoin the member that differs: {command}")
 });
 const STATUS_HINT: &str = "etcdctl endpoint status --cluster -w table";
 
@@ -174,10 +168,7 @@ pub(super) fn member_offender(member: &MemberRow, problem: String) -> Offender {
     let offender = Offender::new("EtcdMember", member.label(), problem)
         .since(member.status.as_ref().filter(|_| !member.is_responsive()).map(|status| status.at))
         .hint(member.remedy().unwrap_or_else(|| STATUS_HINT.to_owned()));
-    match &member.node {
-        Some(node) => offender.with_owner(format!("node {node}")),
-        None => offender,
-    }
+    Offender { owner: member.node.as_ref().map(|node| format!("node {node}")), ..offender }
 }
 
 fn cluster_offender(view: &EtcdView, problem: String) -> Offender {
@@ -204,10 +195,7 @@ fn relevant_problems(input: &GateInput, view: &EtcdView, member: &MemberRow) -> 
 
 /// Checks that all members are healthy and that the leader and term are stable across two samples.
 pub(super) fn check_health(input: &GateInput) -> RuleResult {
-    if is_etcd_skipped(input) {
-        return not_applicable("etcd is not configured");
-    }
-    if let Some(reason) = &input.other_store {
+    if let Some(reason) = skip_reason(input) {
         return not_applicable(reason);
     }
     let view = match (latest_view(input), nospace::alarm(input)) {
@@ -218,14 +206,10 @@ pub(super) fn check_health(input: &GateInput) -> RuleResult {
     let mut offenders: Vec<Offender> =
         view.clusters().flat_map(|cluster| health_offenders(input, cluster)).collect();
     if let Some(samples) = &input.etcd {
-        match stability_offenders(input, samples) {
-            Ok(found) => offenders.extend(found),
-            Err(failure) => return Err(failure),
-        }
+        offenders.extend(stability_offenders(input, samples)?);
     }
-    let evidence: Vec<String> = view.clusters().map(|cluster| health_summary(input, cluster)).collect();
-    let evidence = format!("{}{}", evidence.join("; "), format_advice(view));
-    pass_if_empty(offenders, evidence)
+    let evidence = join(view.clusters().map(|cluster| health_summary(input, cluster)), "; ");
+    pass_if_empty(offenders, evidence + &format_advice(view))
 }
 
 fn health_offenders(input: &GateInput, view: &EtcdView) -> Vec<Offender> {
@@ -242,11 +226,9 @@ fn health_offenders(input: &GateInput, view: &EtcdView) -> Vec<Offender> {
     offenders.extend(orphaned_alarms(view));
     match view.leader() {
         Some(leader) => {
-            let strays = view
-                .divergent_voters(leader)
-                .into_iter()
-                .filter(|(member, _)| !is_going_down(input, view, member));
-            offenders.extend(strays.map(|(member, problem)| member_offender(member, problem)));
+            let mut strays = view.divergent_voters(leader);
+            strays.retain(|(member, _)| !is_going_down(input, view, member));
+            offenders.extend(strays.into_iter().map(|(member, problem)| member_offender(member, problem)));
         }
         None if !view.is_unreachable() => {
             let leaderless =
@@ -264,32 +246,29 @@ fn health_summary(input: &GateInput, view: &EtcdView) -> String {
     let (leaving, staying): (Vec<_>, Vec<_>) =
         view.members.iter().partition(|member| is_going_down(input, view, member));
     let lag = staying.iter().filter_map(|member| member.lag).max().unwrap_or(0);
-    let summary =
+    let mut summary =
         format!("{}leader {leader}{term} in both samples, max lag {lag} entries", cluster_prefix(view));
-    leaving.into_iter().fold(summary, |summary, member| {
+    for member in leaving {
         let others = relevant_problems(input, view, member);
-        let own = member.concerns().into_iter().filter(|concern| !others.contains(concern));
-        own.fold(summary, |summary, concern| {
-            format!("{summary}; {} (under maintenance) {concern}", member.label())
-        })
-    })
+        for concern in member.concerns().into_iter().filter(|concern| !others.contains(concern)) {
+            summary += &format!("; {} (under maintenance) {concern}", member.label());
+        }
+    }
+    summary
 }
 
 /// Returns offenders for alarms of members that no longer exist. etcd keeps such alarms and rejects writes because of
 /// them.
 fn orphaned_alarms(view: &EtcdView) -> Vec<Offender> {
     let is_listed = |alarm: &Alarm| view.members.iter().any(|row| alarm.applies_to(row.id));
+    let problem = |alarm: Alarm| format!("has a {} alarm from an unlisted member", alarm.kind);
     let orphans = view.alarms().into_iter().filter(|alarm| !is_listed(alarm));
-    orphans
-        .map(|alarm| cluster_offender(view, format!("has a {} alarm from an unlisted member", alarm.kind)))
-        .collect()
+    orphans.map(|alarm| cluster_offender(view, problem(alarm))).collect()
 }
 
 /// Formats the members' advisories, which do not fail the check, without duplicates.
 fn format_advice(view: &EtcdView) -> String {
-    let mut advice: Vec<String> = view.all_members().flat_map(MemberRow::advisories).collect();
-    advice.sort();
-    advice.dedup();
+    let advice: BTreeSet<String> = view.all_members().flat_map(MemberRow::advisories).collect();
     advice.into_iter().fold(String::new(), |text, item| text + "; " + &item)
 }
 
@@ -300,11 +279,11 @@ fn highest_term(view: &EtcdView) -> Option<u64> {
 fn stability_offenders(input: &GateInput, samples: &Samples) -> Result<Vec<Offender>, Failure> {
     let first = samples.first.as_ref().map_err(Clone::clone)?;
     let second = samples.second.as_ref().map_err(Clone::clone)?;
-    let pairs = second.clusters().filter_map(|second| {
+    let compare = |second: &EtcdView| {
         let first = first.clusters().find(|first| first.name == second.name)?;
-        Some((first, second))
-    });
-    Ok(pairs.flat_map(|(first, second)| compare_samples(input, first, second)).collect())
+        Some(compare_samples(input, first, second))
+    };
+    Ok(second.clusters().filter_map(compare).flatten().collect())
 }
 
 fn compare_samples(input: &GateInput, first: &EtcdView, second: &EtcdView) -> Vec<Offender> {
@@ -317,17 +296,13 @@ fn compare_samples(input: &GateInput, first: &EtcdView, second: &EtcdView) -> Ve
         offenders.push(cluster_offender(second, format!("changed leader within {interval}")));
     }
     for member in &second.members {
-        let earlier =
-            first.members.iter().find(|previous| previous.id == member.id).and_then(|previous| previous.lag);
-        if let (Some(earlier_lag), Some(lag)) = (earlier, member.lag)
+        if let (Some(earlier_lag), Some(lag)) = (member_lag(first, member.id), member.lag)
             && lag >= LAG_LIMIT
             && lag > earlier_lag
             && !is_going_down(input, second, member)
         {
-            offenders.push(member_offender(
-                member,
-                format!("is falling behind: lag grew from {earlier_lag} to {lag} entries"),
-            ));
+            let problem = format!("is falling behind: lag grew from {earlier_lag} to {lag} entries");
+            offenders.push(member_offender(member, problem));
         }
     }
     offenders
@@ -345,22 +320,17 @@ pub(super) fn check_quorum_read(input: &GateInput) -> RuleResult {
     }
     match &input.quorum_read {
         Some(Ok(latency)) => pass_if_empty(Vec::new(), format!("responded in {}", format_duration(*latency))),
-        Some(Err(failure)) => pass_if_empty(
-            vec![
-                Offender::new("EtcdCluster", "etcd", format!("read failed: {}", failure.to_line()))
-                    .hint("etcdctl endpoint health --cluster -w table"),
-            ],
-            String::new(),
-        ),
+        Some(Err(failure)) => {
+            let offender = Offender::new("EtcdCluster", "etcd", format!("read failed: {failure}"));
+            pass_if_empty(vec![offender.hint("etcdctl endpoint health --cluster -w table")], String::new())
+        }
         None => Err(unavailable("etcd is not configured")),
     }
 }
 
 /// Checks that the node's member has returned with the same ID, is healthy and has caught up with the others.
 pub(super) fn check_member_returned(input: &GateInput) -> RuleResult {
-    let Some(checkpoint) = input.checkpoint() else {
-        return Err(unavailable("the original member was not recorded"));
-    };
+    let checkpoint = input.checkpoint().ok_or_else(|| unavailable("the original member was not recorded"))?;
     if let Some(reason) = &input.other_store {
         return not_applicable(reason);
     }
@@ -375,20 +345,15 @@ pub(super) fn check_member_returned(input: &GateInput) -> RuleResult {
             let reason = format!("etcd {} was present earlier but is no longer monitored", before.cluster);
             return Err(unavailable(&reason));
         };
-        let (found, evidence) = evaluate_returned_member(input, cluster, before);
+        let (found, evidence) = evaluate_return(input, cluster, before);
         offenders.extend(found);
         summaries.push(evidence);
     }
     pass_if_empty(offenders, summaries.join("; "))
 }
 
-fn evaluate_returned_member(
-    input: &GateInput,
-    view: &EtcdView,
-    before: &MemberBefore,
-) -> (Vec<Offender>, String) {
-    let row = input.node.as_ref().and_then(|node| view.member_on(node));
-    let Some(row) = row else {
+fn evaluate_return(input: &GateInput, view: &EtcdView, before: &MemberBefore) -> (Vec<Offender>, String) {
+    let Some(row) = input.node.as_ref().and_then(|node| view.member_on(node)) else {
         let name = input.node.as_ref().map_or("", |node| node.as_str());
         let problem = "is missing: no member on this node responds";
         return (vec![Offender::new("EtcdMember", name, problem)], String::new());
@@ -476,24 +441,14 @@ pub(super) fn check_hashes(input: &GateInput) -> RuleResult {
 fn compare_hashes(all: &[KeyspaceHash]) -> RuleResult {
     let (mut offenders, mut summaries) = (Vec::new(), Vec::new());
     for hash in all.iter().filter(|hash| all.len() == 1 || hash.readings.len() > 1) {
+        let KeyspaceHash { readings, revision, .. } = hash;
         match hash.is_consistent() {
-            Some(true) => {
-                summaries.push(format!(
-                    "{} members agree at revision {}",
-                    hash.readings.len(),
-                    hash.revision
-                ));
-            }
+            Some(true) => summaries.push(format!("{} members agree at revision {revision}", readings.len())),
             Some(false) => {
-                let reading: Vec<String> = hash
-                    .readings
-                    .iter()
-                    .map(|reading| format!("{} {:08x}", reading.member, reading.hash))
-                    .collect();
-                let reason =
-                    format!("keyspaces differ at revision {}: {}", hash.revision, reading.join(", "));
-                let offender = Offender::new("EtcdCluster", "etcd", reason);
-                offenders.push(offender.hint(HASH_MISMATCH_HINT));
+                let hashes =
+                    join(readings.iter().map(|one| format!("{} {:08x}", one.member, one.hash)), ", ");
+                let problem = format!("keyspaces differ at revision {revision}: {hashes}");
+                offenders.push(Offender::new("EtcdCluster", "etcd", problem).hint(HASH_MISMATCH_HINT));
             }
             None if offenders.is_empty() => {
                 return Err(unavailable("cannot compare the members right now"));

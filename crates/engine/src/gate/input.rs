@@ -1,25 +1,23 @@
 //! Gathers the snapshot that checks are evaluated against. Each source is queried once, concurrently, and failures are
 //! kept as values.
 
-use super::control_plane::{ControlPlaneInput, Flaps, OptionalInputs};
+use super::control_plane::Flaps;
 use super::loss::LossEvidence;
 use crate::plan_input::etcd_client_command;
-use crate::system_pods;
-use crate::{Backends, Checkpoint, Settings};
+use crate::{Backends, Checkpoint, Settings, system_pods};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_backend::etcd::ReadVia;
 use pitstop_backend::kube::ServerReadiness;
 use pitstop_backend::{Error, Etcd};
-use pitstop_domain::access;
 use pitstop_domain::actor::{DaemonRow, Leader};
 use pitstop_domain::apps::AppSize;
 use pitstop_domain::etcd::KeyspaceHash;
 use pitstop_domain::etcd::scheduled::ScheduledBackup;
 use pitstop_domain::host::HostReadiness;
 use pitstop_domain::{
-    Actor, Baseline, ClusterState, EtcdView, Failure, FailureKind, HostFacts, Kind, LeaseRow, LockChoice,
-    NodeName, NodeRow, PodRow, Pods, RunId, Stamp, Table, TableKind,
+    Actor, Baseline, ClusterState, EtcdView, Failure, FailureKind, HostFacts, Kind, LockChoice, NodeName,
+    NodeRow, PodRow, Pods, RunId, Stamp, Table, TableKind, access,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -167,6 +165,50 @@ pub struct GateInput {
 }
 
 impl GateInput {
+    /// Creates an input that has only `cluster`. Every other source is absent, or fails with `not watched`.
+    pub(super) fn new(
+        purpose: CheckPurpose,
+        settings: &Settings,
+        cluster: ClusterState,
+        clock: Stamp,
+    ) -> Self {
+        let not_watched = || unavailable("not watched");
+        Self {
+            purpose,
+            at: now(),
+            clock,
+            node: None,
+            is_control_plane: true,
+            sibling_nodes: BTreeSet::new(),
+            run_nodes: BTreeSet::new(),
+            settings: settings.clone(),
+            cluster,
+            endpoints: Err(not_watched()),
+            service_addresses: Err(not_watched()),
+            leaders: Err(not_watched()),
+            daemons: Err(not_watched()),
+            dns: Err(not_watched()),
+            actors: Vec::new(),
+            sizes: Vec::new(),
+            flaps: None,
+            backups: Err(not_watched()),
+            etcd: None,
+            etcdctl: None,
+            other_store: None,
+            quorum_read: None,
+            hash: None,
+            host: None,
+            readiness: None,
+            loss: None,
+            permissions: Vec::new(),
+        }
+    }
+
+    /// Returns the later etcd sample, if it could be read.
+    pub fn etcd_view(&self) -> Option<&EtcdView> {
+        self.etcd.as_ref()?.second.as_ref().ok()
+    }
+
     /// Returns the nodes, or the failure that prevented listing them.
     pub fn nodes(&self) -> Result<&Table<NodeRow>, Failure> {
         Ok(&self.cluster.require(TableKind::Nodes)?.nodes)
@@ -206,10 +248,7 @@ impl GateInput {
             CheckPurpose::Return { checkpoint, .. } | CheckPurpose::Settle { checkpoint, .. } => {
                 Some(checkpoint)
             }
-            CheckPurpose::Before { .. }
-            | CheckPurpose::Loss { .. }
-            | CheckPurpose::Check
-            | CheckPurpose::Between { .. } => None,
+            _ => None,
         }
     }
 
@@ -246,7 +285,7 @@ impl GateInput {
 
     /// Fetches everything that `purpose` requires. Never fails, because errors are stored in the result.
     pub async fn fetch(backends: &Backends, node: Option<&NodeName>, purpose: CheckPurpose) -> Self {
-        Self::fetch_with_role(backends, node, false, purpose).await
+        Self::fetch_with_role(backends, node, false, purpose).boxed().await
     }
 
     /// Fetches the input for a step whose plan knows the node's role.
@@ -258,82 +297,54 @@ impl GateInput {
         was_control_plane: bool,
         purpose: CheckPurpose,
     ) -> Self {
-        Self::gather(backends, node, was_control_plane, purpose).boxed().await
-    }
-
-    async fn gather(
-        backends: &Backends,
-        node: Option<&NodeName>,
-        was_control_plane: bool,
-        purpose: CheckPurpose,
-    ) -> Self {
         let cluster = &backends.cluster;
-        let mut state = fetch_nodes(backends).boxed().await;
+        let state = fetch_nodes(backends).boxed().await;
         let target = node.and_then(|node| state.nodes.get(node)).cloned();
         let has_control_plane =
             !state.was_listed(TableKind::Nodes) || state.nodes.values().any(NodeRow::is_control_plane);
-        let options = FetchOptions::for_purpose(&purpose);
         // Read the clock right after the nodes, so that it matches the age of their timestamps.
         let clock = cluster.server_time().await.unwrap_or_else(|_| now());
-        let (
-            (pods, (service_addresses, endpoints), lease),
-            control_plane,
-            (etcd, host, readiness, permissions),
-            loss,
-        ) = futures::join!(
-            fetch_common(backends, options.pods).boxed(),
-            ControlPlaneInput::fetch(cluster, clock, options.cluster).boxed(),
-            fetch_extra(backends, target.as_ref(), has_control_plane, was_control_plane, &options).boxed(),
-            LossEvidence::gather(backends, target.as_ref().filter(|_| options.loss)).boxed(),
+        let mut input = Self::new(purpose.clone(), &backends.settings, state, clock);
+        let is_loss = matches!(purpose, CheckPurpose::Loss { .. });
+        let to_reboot = target.as_ref().filter(|_| matches!(purpose, CheckPurpose::Before { .. }));
+        let worker = to_reboot.filter(|row| !was_control_plane && !row.is_control_plane());
+        let facts =
+            async { Some(backends.hosts.as_ref()?.fetch_facts(target.as_ref().filter(|_| !is_loss)?).await) };
+        let (pods, (addresses, servers), lease, (), etcd, host, readiness, permissions, loss) = futures::join!(
+            fetch_pods(backends, is_loss || matches!(purpose, CheckPurpose::Check)).boxed(),
+            cluster.probe_api_servers().boxed(),
+            cluster.fetch_lease(&backends.settings.lease_namespace).boxed(),
+            input.fetch_control_plane(cluster).boxed(),
+            sample_etcd(backends, has_control_plane, worker).boxed(),
+            facts.boxed(),
+            fetch_host_readiness(backends, to_reboot).boxed(),
+            review_permissions(backends, &purpose).boxed(),
+            LossEvidence::gather(backends, target.as_ref().filter(|_| is_loss)).boxed(),
         );
-        state.store_result(TableKind::Pods, pods, ClusterState::set_pods);
-        state.store_result(TableKind::Lock, lease, |state, lock| state.lock = lock);
-        if let Some(budgets) = control_plane.budgets {
-            state.store_result(TableKind::Budgets, budgets, ClusterState::set_budgets);
-        }
-        state.etcd = etcd.as_ref().and_then(|samples| samples.second.clone().ok());
-        let may_host = backends.etcd.as_ref().zip(node).is_some_and(|(etcd, node)| etcd.may_host(node));
-        let hosts = node.is_none_or(|node| state.hosts_control_plane_or_etcd(node));
-        let is_control_plane = was_control_plane || had_member(&purpose) || may_host || hosts;
+        (input.etcd, input.readiness, input.permissions, input.loss) = (etcd, readiness, permissions, loss);
+        input.host = host.map(|facts| facts.map_err(Failure::from));
+        let endpoint = |(address, result): ServerReadiness| (address, result.map_err(Failure::from));
+        input.endpoints = servers.map(|all| all.into_iter().map(endpoint).collect()).map_err(Failure::from);
+        input.service_addresses = addresses.map_err(Failure::from);
+        input.cluster.store_result(TableKind::Pods, pods, ClusterState::set_pods);
+        input.cluster.store_result(TableKind::Lock, lease, |state, lock| state.lock = lock);
+        input.cluster.etcd = input.etcd_view().cloned();
+        let client = backends.etcd.as_ref();
+        input.is_control_plane = was_control_plane
+            || input.checkpoint().is_some_and(|checkpoint| checkpoint.member_before.is_some())
+            || client.zip(node).is_some_and(|(etcd, node)| etcd.may_host(node))
+            || node.is_none_or(|node| input.cluster.hosts_control_plane_or_etcd(node));
         // Runs after the samples, which match members to their nodes.
-        let quorum_read =
-            perform_quorum_read(backends, node, options.quorum_read.filter(|_| is_control_plane))
-                .boxed()
-                .await;
-        Self {
-            purpose,
-            at: now(),
-            clock,
-            node: node.cloned(),
-            is_control_plane,
-            sibling_nodes: BTreeSet::new(),
-            run_nodes: BTreeSet::new(),
-            settings: backends.settings.clone(),
-            endpoints: endpoints.map(into_endpoints).map_err(Failure::from),
-            service_addresses: service_addresses.map_err(Failure::from),
-            leaders: control_plane.leaders,
-            daemons: control_plane.daemons,
-            dns: control_plane.dns,
-            actors: control_plane.actors,
-            sizes: control_plane.sizes,
-            flaps: control_plane.flaps,
-            backups: control_plane.backups,
-            etcd,
-            etcdctl: etcdctl_command(backends, &state.nodes),
-            cluster: state,
-            other_store: backends.etcd.as_ref().and_then(Etcd::other_datastore).map(|(reason, _)| reason),
-            quorum_read,
-            hash: None,
-            host,
-            readiness,
-            loss,
-            permissions,
+        if let (Some(etcd), Some(node), Some(via), true) =
+            (client, node, read_via(&purpose), input.is_control_plane)
+        {
+            input.quorum_read = Some(etcd.linearizable_read(node, via).boxed().await.map_err(Failure::from));
         }
+        let location = client.and_then(Etcd::location);
+        input.etcdctl = location.and_then(|at| etcd_client_command(&at, &input.cluster.nodes, |_| true));
+        input.other_store = client.and_then(Etcd::other_datastore).map(|(reason, _)| reason);
+        Self { at: now(), node: node.cloned(), ..input }
     }
-}
-
-fn etcdctl_command(backends: &Backends, nodes: &Table<NodeRow>) -> Option<String> {
-    etcd_client_command(&backends.etcd.as_ref()?.location()?, nodes, |_| true)
 }
 
 async fn fetch_nodes(backends: &Backends) -> ClusterState {
@@ -349,101 +360,34 @@ async fn fetch_nodes(backends: &Backends) -> ClusterState {
     state
 }
 
-fn into_endpoints(servers: Vec<ServerReadiness>) -> Vec<Endpoint> {
-    servers.into_iter().map(|(address, result)| (address, result.map_err(Failure::from))).collect()
+async fn fetch_pods(backends: &Backends, all_pods: bool) -> Result<Pods, Error> {
+    if all_pods { backends.cluster.list_pods().await } else { system_pods::fetch(backends).await }
 }
 
-fn had_member(purpose: &CheckPurpose) -> bool {
+/// Returns the member to use for the quorum read, or `None` if `purpose` needs no such read.
+fn read_via(purpose: &CheckPurpose) -> Option<ReadVia> {
     match purpose {
-        CheckPurpose::Return { checkpoint, .. } | CheckPurpose::Settle { checkpoint, .. } => {
-            checkpoint.member_before.is_some()
-        }
-        CheckPurpose::Before { .. }
-        | CheckPurpose::Loss { .. }
-        | CheckPurpose::Check
-        | CheckPurpose::Between { .. } => false,
+        CheckPurpose::Before { outage: true, .. } | CheckPurpose::Return { .. } => Some(ReadVia::OwnMember),
+        CheckPurpose::Before { .. } | CheckPurpose::Loss { .. } => Some(ReadVia::OtherMember),
+        _ => None,
     }
 }
 
-type CommonInput = (
-    Result<Pods, Error>,
-    (Result<Vec<String>, Error>, Result<Vec<ServerReadiness>, Error>),
-    Result<Option<LeaseRow>, Error>,
-);
-
-/// Fetches what every purpose needs: pods, API servers and the maintenance lease.
-async fn fetch_common(backends: &Backends, all_pods: bool) -> CommonInput {
-    let cluster = &backends.cluster;
-    let pods =
-        async { if all_pods { cluster.list_pods().await } else { system_pods::fetch(backends).await } };
-    futures::join!(pods, cluster.probe_api_servers(), cluster.fetch_lease(&backends.settings.lease_namespace))
+async fn review_permissions(backends: &Backends, purpose: &CheckPurpose) -> Vec<PermissionCheck> {
+    let wanted = match purpose {
+        CheckPurpose::Before { lock, .. } => access::required(Kind::Reboot, *lock),
+        CheckPurpose::Loss { lock, .. } => access::required(Kind::Replace, *lock),
+        _ => Vec::new(),
+    };
+    let reviews = wanted.into_iter().map(|permission| async move {
+        let result = backends.cluster.review_permission(&permission).await;
+        PermissionCheck { permission: permission.describe(), result: result.map_err(Failure::from) }
+    });
+    futures::future::join_all(reviews).await
 }
 
-type ExtraInput = (
-    Option<Samples>,
-    Option<Result<HostFacts, Failure>>,
-    Option<Result<HostReadiness, Failure>>,
-    Vec<PermissionCheck>,
-);
-
-/// Fetches what only some purposes need: etcd samples, host facts and permissions.
-async fn fetch_extra(
-    backends: &Backends,
-    target: Option<&NodeRow>,
-    has_control_plane: bool,
-    was_control_plane: bool,
-    options: &FetchOptions,
-) -> ExtraInput {
-    let worker = target.filter(|row| options.readiness && !was_control_plane && !row.is_control_plane());
-    futures::join!(
-        sample_etcd(backends, has_control_plane, worker),
-        fetch_host_facts(backends, target.filter(|_| !options.loss)),
-        fetch_host_readiness(backends, target, options.readiness),
-        review_permissions(backends, options.permissions.clone()),
-    )
-}
-
-/// The optional data that a purpose needs.
-struct FetchOptions {
-    pods: bool,
-    readiness: bool,
-    loss: bool,
-    permissions: Vec<access::Permission>,
-    quorum_read: Option<ReadVia>,
-    cluster: OptionalInputs,
-}
-
-impl FetchOptions {
-    fn for_purpose(purpose: &CheckPurpose) -> Self {
-        let is_before = matches!(purpose, CheckPurpose::Before { .. });
-        let is_loss = matches!(purpose, CheckPurpose::Loss { .. });
-        let is_whole = matches!(purpose, CheckPurpose::Check | CheckPurpose::Between { .. });
-        Self {
-            pods: matches!(purpose, CheckPurpose::Check | CheckPurpose::Loss { .. }),
-            readiness: is_before,
-            loss: is_loss,
-            permissions: match purpose {
-                CheckPurpose::Before { lock, .. } => access::required(Kind::Reboot, *lock),
-                CheckPurpose::Loss { lock, .. } => access::required(Kind::Replace, *lock),
-                _ => Vec::new(),
-            },
-            quorum_read: match purpose {
-                CheckPurpose::Before { outage: true, .. } | CheckPurpose::Return { .. } => {
-                    Some(ReadVia::OwnMember)
-                }
-                CheckPurpose::Before { .. } | CheckPurpose::Loss { .. } => Some(ReadVia::OtherMember),
-                _ => None,
-            },
-            cluster: OptionalInputs {
-                actors: is_before || is_loss || is_whole,
-                budgets: is_whole,
-                sizes: matches!(purpose, CheckPurpose::Check),
-            },
-        }
-    }
-}
-
-/// Two looks; none where there is no etcd to be reached and no control plane either (a managed one).
+/// Takes two samples of etcd, or none if the control plane is managed and has no reachable etcd.
+///
 /// A `worker` that hosts no member needs only one sample, because no etcd check applies to it.
 async fn sample_etcd(
     backends: &Backends,
@@ -464,21 +408,10 @@ async fn sample_etcd(
     Some(Samples { first, second })
 }
 
-async fn fetch_host_facts(
-    backends: &Backends,
-    target: Option<&NodeRow>,
-) -> Option<Result<HostFacts, Failure>> {
-    Some(backends.hosts.as_ref()?.fetch_facts(target?).boxed().await.map_err(Failure::from))
-}
-
 async fn fetch_host_readiness(
     backends: &Backends,
     target: Option<&NodeRow>,
-    is_wanted: bool,
 ) -> Option<Result<HostReadiness, Failure>> {
-    if !is_wanted {
-        return None;
-    }
     let (hosts, row) = (backends.hosts.as_ref()?, target?);
     let mut readiness = match hosts.check_readiness(row).boxed().await {
         Ok(readiness) => readiness,
@@ -489,23 +422,6 @@ async fn fetch_host_readiness(
         readiness.findings.extend(hosts.check_api_vip(row, &server).boxed().await);
     }
     Some(Ok(readiness))
-}
-
-async fn perform_quorum_read(
-    backends: &Backends,
-    node: Option<&NodeName>,
-    via: Option<ReadVia>,
-) -> Option<Result<Duration, Failure>> {
-    let (etcd, node) = (backends.etcd.as_ref()?, node?);
-    Some(etcd.linearizable_read(node, via?).await.map_err(Failure::from))
-}
-
-async fn review_permissions(backends: &Backends, wanted: Vec<access::Permission>) -> Vec<PermissionCheck> {
-    let reviews = wanted.into_iter().map(|permission| async move {
-        let result = backends.cluster.review_permission(&permission).await;
-        PermissionCheck { permission: permission.describe(), result: result.map_err(Failure::from) }
-    });
-    futures::future::join_all(reviews).await
 }
 
 /// Builds the failure for data that is not configured or not available.

@@ -3,7 +3,7 @@
 
 use super::{CheckPurpose, GateInput, RuleResult, pass_if_empty};
 use pitstop_domain::mark::NodeMark;
-use pitstop_domain::{Actor, LeaseRow, LockChoice, NodeRow, Offender, RunId, TableKind};
+use pitstop_domain::{Actor, LeaseRow, LockChoice, NodeRow, Offender, RunId, TableKind, cmd};
 
 /// The current run's relationship to the maintenance lock.
 #[derive(Debug, Clone, Copy, Default)]
@@ -28,8 +28,8 @@ pub(super) fn check_locks(input: &GateInput) -> RuleResult {
         _ => OwnLock::default(),
     };
     // If the user chose to run without the lock, being unable to read it is not a failure.
-    if let Some(failure) =
-        input.cluster.failure(TableKind::Lock).filter(|_| own.choice != LockChoice::Without)
+    if own.choice != LockChoice::Without
+        && let Some(failure) = input.cluster.failure(TableKind::Lock)
     {
         return Err(failure.clone());
     }
@@ -41,10 +41,8 @@ pub(super) fn check_locks(input: &GateInput) -> RuleResult {
             || row.is_control_plane()
             || input.run_nodes.contains(&row.name)
     };
-    let marks = nodes
-        .values()
-        .filter(is_relevant)
-        .flat_map(|row| row.foreign_locks.iter().map(move |mark| (row, mark)));
+    let relevant = nodes.values().filter(is_relevant);
+    let marks = relevant.flat_map(|row| row.foreign_locks.iter().map(move |mark| (row, mark)));
     let (active, inactive): (Vec<_>, Vec<_>) = marks.partition(|(_, mark)| mark.meaning.is_in_use());
     offenders.extend(active.into_iter().map(|(row, mark)| marked_node_offender(row, mark)));
     let actors = input.actors.iter().filter_map(|result| result.as_ref().ok()).flatten();
@@ -82,14 +80,10 @@ fn with_clear_command(description: &str, clear: Option<String>) -> String {
 }
 
 fn marked_node_offender(row: &NodeRow, mark: &NodeMark) -> Offender {
-    let offender = Offender::new("Node", row.name.as_str(), format!("is in use by {mark}"))
-        .with_owner(mark.tool.clone());
-    match mark.clear_command(row.name.as_str()) {
-        Some(command) => {
-            offender.hint(format!("wait for it to finish, or remove a stale marker with {command}"))
-        }
-        None => offender,
-    }
+    let clear = mark.clear_command(row.name.as_str());
+    let hint = clear.map(|command| format!("wait for it to finish, or remove a stale marker with {command}"));
+    let offender = Offender::new("Node", row.name.as_str(), format!("is in use by {mark}"));
+    Offender { hint, ..offender.with_owner(mark.tool.clone()) }
 }
 
 fn lease_offender(input: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>) -> Option<Offender> {
@@ -113,31 +107,22 @@ fn lease_offender(input: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>)
     };
     let offender = offender_for(problem).with_owner(row.holder.clone()).since(row.since);
     let is_abandoned = row.failure_note.is_some() || row.is_stale(input.at);
-    Some(if is_abandoned {
-        offender.hint(format!(
-            "take it over with --adopt-lock, or clear it with {}",
-            crate::cmd!("pitstop runs unlock")
-        ))
+    let unlock = cmd!("pitstop runs unlock");
+    Some(offender.hint(if is_abandoned {
+        format!("take it over with --adopt-lock, or clear it with {unlock}")
     } else {
-        offender.hint(format!(
-            "wait for that run to finish; if its process has stopped, use --adopt-lock or {}",
-            crate::cmd!("pitstop runs unlock")
-        ))
-    })
+        format!("wait for that run to finish; if its process has stopped, use --adopt-lock or {unlock}")
+    }))
 }
 
 fn actor_offender(actor: &Actor) -> Offender {
     let on = actor.node.as_ref().map_or_else(String::new, |node| format!(" on {node}"));
     let problem = format!("({}) is active{on}: {}", actor.tool, actor.what);
-    let offender = Offender::new(&actor.kind, actor.name.clone(), problem)
-        .in_namespace(&actor.namespace)
-        .with_owner(actor.tool.clone())
-        .since(actor.since);
-    match &actor.clear {
-        Some(command) => {
-            offender.hint(format!("wait for it to finish, or remove it if stale with {command}"))
-        }
-        None => offender,
+    let offender = Offender::new(&actor.kind, actor.name.clone(), problem).in_namespace(&actor.namespace);
+    let hint = |command| format!("wait for it to finish, or remove it if stale with {command}");
+    Offender {
+        hint: actor.clear.as_ref().map(hint),
+        ..offender.with_owner(actor.tool.clone()).since(actor.since)
     }
 }
 
@@ -152,7 +137,7 @@ pub(super) fn check_cordons(input: &GateInput) -> RuleResult {
 }
 
 fn cordon_offender(row: &NodeRow) -> Offender {
-    let hint = format!("when it is ready for pods, run {}", crate::cmd!("pitstop uncordon {}", row.name));
+    let hint = format!("when it is ready for pods, run {}", cmd!("pitstop uncordon {}", row.name));
     let Some(note) = &row.cordon else {
         return Offender::new("Node", row.name.as_str(), "was cordoned by an unknown user or tool")
             .hint(hint);
@@ -160,11 +145,9 @@ fn cordon_offender(row: &NodeRow) -> Offender {
     let reason = note.reason.as_ref().map_or_else(String::new, |reason| format!(", reason: {reason}"));
     let run = note.run.as_ref().map_or_else(String::new, |run| format!(", run {run}"));
     let hint = match &note.run {
-        Some(run) => format!("{}; {hint}", crate::cmd!("pitstop runs show {}", run)),
+        Some(run) => format!("{}; {hint}", cmd!("pitstop runs show {}", run)),
         None => hint,
     };
-    Offender::new("Node", row.name.as_str(), format!("is cordoned{reason}{run}"))
-        .with_owner(note.holder.clone())
-        .since(note.since)
-        .hint(hint)
+    let offender = Offender::new("Node", row.name.as_str(), format!("is cordoned{reason}{run}"));
+    offender.with_owner(note.holder.clone()).since(note.since).hint(hint)
 }

@@ -10,11 +10,10 @@ use super::input::unavailable;
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use crate::Backends;
 use futures::FutureExt;
-use pitstop_backend::Hosts;
-use pitstop_backend::local;
+use pitstop_backend::{Hosts, local};
 use pitstop_domain::power::PowerState;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Offender};
+use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Offender, cmd};
 
 /// Maximum number of other nodes probed to rule out a network problem.
 const MAX_WITNESSES: usize = 4;
@@ -45,24 +44,23 @@ impl LossEvidence {
         let (host, power, check) = futures::join!(
             probe_host(backends, row),
             fetch_power_state(backends, row),
-            run_provisioner_check(backends, row)
+            run_check(backends, row)
         );
         Some(Self { host, power, check })
     }
 
     fn signs_of_life(&self, node: &NodeName) -> Vec<String> {
-        let host = match &self.host {
-            Some(HostPresence::Reachable(detail)) => Some(detail.clone()),
-            _ => None,
-        };
-        let power = match &self.power {
-            Some(Ok(state)) if *state != PowerState::Off => Some(format!(
-                "its power is {state}; power it off with {}",
-                crate::cmd!("pitstop run power-off {}", node)
-            )),
-            _ => None,
-        };
-        host.into_iter().chain(power).collect()
+        let mut signs = Vec::new();
+        if let Some(HostPresence::Reachable(detail)) = &self.host {
+            signs.push(detail.clone());
+        }
+        if let Some(Ok(state)) = &self.power
+            && *state != PowerState::Off
+        {
+            let power_off = cmd!("pitstop run power-off {}", node);
+            signs.push(format!("its power is {state}; power it off with {power_off}"));
+        }
+        signs
     }
 
     /// Returns the failure that makes the evidence inconclusive, if any. A powered-off machine is sufficient proof even
@@ -70,9 +68,7 @@ impl LossEvidence {
     fn inconclusive_reason(&self) -> Option<Failure> {
         match (&self.power, &self.host) {
             (Some(Err(failure)), _) | (None, Some(HostPresence::Unknown(failure))) => Some(failure.clone()),
-            (Some(Ok(_)), _) | (None, Some(HostPresence::Unreachable(_) | HostPresence::Reachable(_))) => {
-                None
-            }
+            (Some(Ok(_)), _) | (None, Some(_)) => None,
             (None, None) => {
                 let reason = "neither its host nor its power can be asked: see [cluster.X.ssh] and [cluster.X.bmc.NODE]";
                 Some(unavailable(reason))
@@ -89,8 +85,7 @@ pub async fn verify_still_lost(backends: &Backends, row: &NodeRow) -> Result<(),
     if alive.is_empty() {
         return evidence.inconclusive_reason().map_or(Ok(()), Err);
     }
-    let message = format!("{} is no longer lost: {}", row.name, alive.join("; "));
-    Err(Failure::new(FailureKind::Identity, message).with_hint(
+    Err(failure!(Identity, "{} is no longer lost: {}", row.name, alive.join("; ")).with_hint(
         "permanently power off the old machine first; two machines with the same identity cause data loss",
     ))
 }
@@ -103,30 +98,29 @@ async fn fetch_power_state(backends: &Backends, row: &NodeRow) -> Option<Result<
 /// Probes a node's host over SSH. Returns `None` if SSH is not configured.
 async fn probe_host(backends: &Backends, row: &NodeRow) -> Option<HostPresence> {
     let hosts = backends.hosts.as_ref()?;
-    Some(match hosts.boot_id(row).await {
-        Ok(boot) => HostPresence::Reachable(format!("its host is reachable over SSH (boot ID {boot})")),
-        Err(error) => match error.kind {
-            // An unreachable jump host implies nothing about the node behind it.
-            FailureKind::Unreachable | FailureKind::Timeout
-                if error.target.starts_with(row.name.as_str()) =>
-            {
-                match hosts.evidence_of_running(row, &error).await {
-                    Some(detail) => HostPresence::Unknown(inconclusive_failure(row, detail)),
-                    None if can_reach_other_node(backends, hosts, row).await => {
-                        HostPresence::Unreachable(error.to_failure().to_line())
-                    }
-                    None => HostPresence::Unknown(inconclusive_failure(
-                        row,
-                        "no other node is reachable over SSH either, so the network may be the cause",
-                    )),
+    let error = match hosts.boot_id(row).await {
+        Ok(boot) => {
+            return Some(HostPresence::Reachable(format!("its host is reachable over SSH (boot ID {boot})")));
+        }
+        Err(error) => error,
+    };
+    let failure = error.to_failure();
+    Some(match error.kind {
+        // An unreachable jump host implies nothing about the node behind it.
+        FailureKind::Unreachable | FailureKind::Timeout if error.target.starts_with(row.name.as_str()) => {
+            let detail = match hosts.evidence_of_running(row, &error).await {
+                Some(detail) => detail,
+                None if can_reach_other_node(backends, hosts, row).await => {
+                    return Some(HostPresence::Unreachable(failure.to_line()));
                 }
-            }
-            FailureKind::Identity | FailureKind::Unauthorized => HostPresence::Reachable(format!(
-                "a host responds at its address: {}",
-                error.to_failure().to_line()
-            )),
-            _ => HostPresence::Unknown(error.to_failure()),
-        },
+                None => "no other node is reachable over SSH either, so the network may be the cause",
+            };
+            HostPresence::Unknown(inconclusive_failure(row, detail))
+        }
+        FailureKind::Identity | FailureKind::Unauthorized => {
+            HostPresence::Reachable(format!("a host responds at its address: {failure}"))
+        }
+        _ => HostPresence::Unknown(failure),
     })
 }
 
@@ -143,15 +137,11 @@ async fn can_reach_other_node(backends: &Backends, hosts: &Hosts, row: &NodeRow)
 
 /// Builds the failure for a host that may still be powered on. Only a BMC can prove that the machine is off.
 fn inconclusive_failure(row: &NodeRow, detail: &str) -> Failure {
-    let message = format!("{} refuses SSH connections, and {detail}", row.name);
-    Failure::new(FailureKind::Unexpected, message)
+    failure!(Unexpected, "{} refuses SSH connections, and {detail}", row.name)
         .with_hint("power it off permanently; configure [cluster.CONTEXT.bmc.NODE] so pitstop can verify its power state")
 }
 
-async fn run_provisioner_check(
-    backends: &Backends,
-    row: &NodeRow,
-) -> Option<Result<(i32, Vec<String>), Failure>> {
+async fn run_check(backends: &Backends, row: &NodeRow) -> Option<Result<(i32, Vec<String>), Failure>> {
     let check = backends.settings.service.replace.check.as_ref()?;
     let result = match local::expand_template(&check.argv, row.name.as_str(), row.address.as_deref()) {
         Ok(argv) => local::run_check(&argv, check.timeout).await,
@@ -189,11 +179,8 @@ pub(super) fn check_node_lost(input: &GateInput) -> RuleResult {
         "if the node just failed, retry in a minute; if it still responds, it is not lost, so reboot or drain {}",
         row.name
     );
-    let offenders = problems.into_iter().map(|detail| {
-        Offender::new("Node", row.name.as_str(), format!("({detail})"))
-            .on_node(Some(&row.name))
-            .hint(hint.clone())
-    });
+    let offender = |detail| Offender::new("Node", row.name.as_str(), format!("({detail})"));
+    let offenders = problems.into_iter().map(|detail| offender(detail).on_node(Some(&row.name)).hint(&hint));
     pass_if_empty(offenders.collect(), observations.join("; "))
 }
 
@@ -248,10 +235,8 @@ pub(super) fn check_provisioner(input: &GateInput) -> RuleResult {
         None => not_applicable("no check command is configured"),
         Some(Err(failure)) => Err(failure.clone()),
         Some(Ok((0, lines))) => {
-            let evidence =
-                std::iter::once("check command exited with status 0".to_owned()).chain(lines.iter().cloned());
-            let evidence = evidence.collect::<Vec<_>>().join(" | ");
-            pass_if_empty(Vec::new(), evidence)
+            let output = lines.iter().map(|line| format!(" | {line}")).collect::<String>();
+            pass_if_empty(Vec::new(), format!("check command exited with status 0{output}"))
         }
         Some(Ok((status, lines))) => {
             let detail = format!("exited with status {status}: {}", lines.join(" | "));

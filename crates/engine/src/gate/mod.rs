@@ -55,6 +55,11 @@ pub fn failed_gates(gates: &[Gate]) -> Vec<&Gate> {
     gates.iter().filter(|gate| !gate.verdict.allows_progress()).collect()
 }
 
+/// Formats each check as `name: evidence`.
+pub(crate) fn describe_gates<'a>(gates: impl IntoIterator<Item = &'a Gate>) -> Vec<String> {
+    gates.into_iter().map(|gate| format!("{}: {}", gate.name, gate.evidence)).collect()
+}
+
 /// Returns whether a check failed in a way that waiting cannot fix.
 pub fn needs_intervention(gate: &Gate) -> bool {
     gate.verdict == Verdict::Failed && gate.name.persistence() == Persistence::Lasting
@@ -72,12 +77,12 @@ enum RuleOutcome {
 /// The result of a rule. `Err` means that a source was unavailable, which counts as not passed.
 type RuleResult = Result<RuleOutcome, Failure>;
 
-#[expect(clippy::unnecessary_wraps, reason = "the last word of a rule, which may fail before")]
+#[expect(clippy::unnecessary_wraps, reason = "ends a rule, whose earlier statements can fail")]
 fn pass_if_empty(offenders: Vec<Offender>, evidence: String) -> RuleResult {
     Ok(if offenders.is_empty() { RuleOutcome::Passed(evidence) } else { RuleOutcome::Failed(offenders) })
 }
 
-#[expect(clippy::unnecessary_wraps, reason = "the last word of a rule, which may fail before")]
+#[expect(clippy::unnecessary_wraps, reason = "ends a rule, whose earlier statements can fail")]
 fn not_applicable(reason: impl Into<String>) -> RuleResult {
     Ok(RuleOutcome::NotApplicable(reason.into()))
 }

@@ -2,7 +2,7 @@
 
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty, pods};
 use pitstop_domain::actor::DaemonRow;
-use pitstop_domain::{NodeName, NodeRow, Offender, PodRow, Pods, Shared};
+use pitstop_domain::{NodeName, NodeRow, Offender, PodRow, Pods, Shared, cmd};
 
 /// Prefixes of the names or `k8s-app` labels of known CNI DaemonSets.
 const CNI_PREFIXES: [&str; 16] = [
@@ -41,12 +41,8 @@ fn is_likely_cni(daemon: &DaemonRow) -> bool {
 }
 
 fn cni_daemonsets(daemons: &[DaemonRow]) -> Vec<&DaemonRow> {
-    let known_cni: Vec<&DaemonRow> = daemons.iter().filter(|daemon| is_known_cni(daemon)).collect();
-    if known_cni.is_empty() {
-        daemons.iter().filter(|daemon| is_likely_cni(daemon)).collect()
-    } else {
-        known_cni
-    }
+    let is_cni = if daemons.iter().any(is_known_cni) { is_known_cni } else { is_likely_cni };
+    daemons.iter().filter(|daemon| is_cni(daemon)).collect()
 }
 
 /// Checks that the CNI pods exist and are Ready on the target node, or on all nodes if there is no target.
@@ -62,12 +58,9 @@ pub(super) fn check_network(input: &GateInput) -> RuleResult {
         input.baseline().is_some_and(|baseline| baseline.nodes.contains(&row.name))
             || input.is_concurrent(&row.name)
     };
-    let checked_nodes = nodes.values().filter(|row| match &input.node {
-        Some(node) => *node == row.name,
-        None => !is_excused(row),
-    });
+    let is_checked = |row: &&NodeRow| input.node.as_ref().map_or(!is_excused(row), |node| *node == row.name);
     let mut offenders = Vec::new();
-    for row in checked_nodes {
+    for row in nodes.values().filter(is_checked) {
         // A DaemonSet is expected here if it has a pod here or on every other node.
         offenders.extend(networks.iter().filter_map(|daemon| cni_offender(daemon, row, pods, nodes.len())));
     }
@@ -86,11 +79,8 @@ fn cni_offender(daemon: &DaemonRow, row: &NodeRow, pods: &Pods, nodes: usize) ->
         let other_nodes: std::collections::BTreeSet<&NodeName> =
             all.filter_map(|pod| pod.node.as_ref()).collect();
         let problem = format!("has a pod on every node except {}", row.name);
-        return (other_nodes.len() + 1 >= nodes && nodes > 1).then(|| {
-            Offender::new("DaemonSet", &daemon.name, problem)
-                .in_namespace(&daemon.namespace)
-                .on_node(Some(&row.name))
-        });
+        let offender = Offender::new("DaemonSet", &daemon.name, problem).in_namespace(&daemon.namespace);
+        return (other_nodes.len() + 1 >= nodes && nodes > 1).then(|| offender.on_node(Some(&row.name)));
     };
     (!pod.ready).then(|| pods::unhealthy_pod_offender(pod))
 }
@@ -103,24 +93,19 @@ pub(super) fn check_dns(input: &GateInput) -> RuleResult {
     };
     let mut offenders = Vec::new();
     if *ready == 0 {
-        offenders.push(
-            Offender::new(
-                "Service",
-                "kube-dns",
-                format!("(cluster DNS) has 0 of {total} endpoints ready"),
-            )
-            .hint(format!("restart CoreDNS and check its logs: {}", crate::cmd!("kubectl -n kube-system rollout restart deployment coredns; kubectl -n kube-system logs -l k8s-app=kube-dns"))),
+        let problem = format!("(cluster DNS) has 0 of {total} endpoints ready");
+        let restart = cmd!(
+            "kubectl -n kube-system rollout restart deployment coredns; kubectl -n kube-system logs -l k8s-app=kube-dns"
         );
+        let hint = format!("restart CoreDNS and check its logs: {restart}");
+        offenders.push(Offender::new("Service", "kube-dns", problem).hint(hint));
     }
     if let Some(node) = &input.node {
         let is_cache = |pod: &&Shared<PodRow>| pod.is_daemon() && pod.key.name.starts_with("node-local-dns");
-        offenders.extend(
-            input.cluster.pods().on_node(node).iter().filter(is_cache).filter(|pod| !pod.ready).map(|pod| {
-                Offender::new("Pod", &pod.key.name, "is not Ready")
-                    .in_namespace(&pod.key.namespace)
-                    .on_node(Some(node))
-            }),
-        );
+        for pod in input.cluster.pods().on_node(node).iter().filter(is_cache).filter(|pod| !pod.ready) {
+            let offender = Offender::new("Pod", &pod.key.name, "is not Ready");
+            offenders.push(offender.in_namespace(&pod.key.namespace).on_node(Some(node)));
+        }
     }
     pass_if_empty(offenders, format!("{ready} of {total} endpoints ready"))
 }

@@ -6,7 +6,7 @@ use super::{GateInput, RuleResult, nospace, not_applicable, pass_if_empty};
 use pitstop_backend::kube::NotReadyCount;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Failure, NodeName, NodeRow, Offender, Readiness};
+use pitstop_domain::{Baseline, Failure, NodeName, NodeRow, Offender, Readiness, cmd};
 use std::time::Duration;
 
 /// A node counts as stable again once it has been Ready for this long.
@@ -33,7 +33,7 @@ pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offend
         Readiness::Unknown => {
             let hint = format!(
                 "power on the machine, or power it off permanently and run {}; {kubelet_hint}",
-                crate::cmd!("pitstop replace {}", name)
+                cmd!("pitstop replace {}", name)
             );
             let problem = "is not reporting status (Ready is Unknown)".to_owned();
             return Some(offender_for(problem).since(row.ready_since).hint(hint));
@@ -88,12 +88,13 @@ pub(super) fn check_target(input: &GateInput) -> RuleResult {
     let mut offenders: Vec<Offender> =
         nospace::alarm(input).into_iter().chain(health_offender(row, input)).collect();
     offenders.extend(flap_offender(row, input));
-    if let (super::CheckPurpose::Settle { checkpoint, .. }, true) = (&input.purpose, offenders.is_empty()) {
-        let has_flapped = checkpoint.returned.is_some() && row.ready_since > checkpoint.returned;
+    if let super::CheckPurpose::Settle { checkpoint, .. } = &input.purpose
+        && offenders.is_empty()
+        && checkpoint.returned.is_some()
+        && row.ready_since > checkpoint.returned
+    {
         let problem = "became NotReady after it came back";
-        offenders.extend(
-            has_flapped.then(|| Offender::new("Node", row.name.as_str(), problem).since(row.ready_since)),
-        );
+        offenders.push(Offender::new("Node", row.name.as_str(), problem).since(row.ready_since));
     }
     let state = if row.cordoned { "Ready, cordoned" } else { "Ready" };
     require_heartbeats(input, offenders, format!("{} is {state}, boot ID {}", row.name, row.boot_id))
@@ -108,9 +109,9 @@ fn flap_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
 /// Returns the problem of a node other than the target. Ignores nodes that the roll is working on and workers that were
 /// already unhealthy.
 fn other_node_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
-    let in_baseline = input
-        .baseline()
-        .is_some_and(|baseline| baseline.nodes.contains(&row.name) || baseline.unsteady.contains(&row.name));
+    let was_unhealthy =
+        |baseline: &Baseline| baseline.nodes.contains(&row.name) || baseline.unsteady.contains(&row.name);
+    let in_baseline = input.baseline().is_some_and(was_unhealthy);
     if in_baseline && !row.is_control_plane() || input.is_concurrent(&row.name) {
         return None;
     }
@@ -131,10 +132,8 @@ fn concurrent_run_offenders(input: &GateInput) -> impl Iterator<Item = Offender>
 /// Checks that all other control-plane nodes are healthy and not under maintenance by the same roll.
 pub(super) fn check_control_planes(input: &GateInput) -> RuleResult {
     let nodes = input.nodes()?;
-    let others: Vec<&NodeRow> = nodes
-        .values()
-        .filter(|row| row.is_control_plane() && input.node.as_ref() != Some(&row.name))
-        .collect();
+    let is_other = |row: &&NodeRow| row.is_control_plane() && input.node.as_ref() != Some(&row.name);
+    let others: Vec<&NodeRow> = nodes.values().filter(is_other).collect();
     let concurrent: Vec<Offender> = concurrent_run_offenders(input).collect();
     if others.is_empty() && concurrent.is_empty() {
         return not_applicable("no other control-plane nodes");
@@ -164,30 +163,18 @@ pub(super) fn check_workers(input: &GateInput) -> RuleResult {
 /// Checks that no other node is flapping or under memory, disk or PID pressure.
 pub(super) fn check_stability(input: &GateInput) -> RuleResult {
     let nodes = input.nodes()?;
-    let flaps = match &input.flaps {
-        Some(Ok(flaps)) => flaps,
-        Some(Err(failure)) => return Err(failure.clone()),
-        None => return Err(unavailable("events were not fetched")),
-    };
+    let flaps = input.flaps.as_ref().ok_or_else(|| unavailable("events were not fetched"))?;
+    let flaps = flaps.as_ref().map_err(Clone::clone)?;
     let period = format_duration(super::control_plane::FLAP_PERIOD);
     let mut offenders = Vec::new();
     let is_other = |row: &&NodeRow| !input.is_concurrent(&row.name) && input.node.as_ref() != Some(&row.name);
     for row in nodes.values().filter(is_other) {
-        offenders.extend(
-            flaps
-                .get(&row.name)
-                .and_then(|transitions| unstable_node_offender(input, row, transitions, &period)),
-        );
+        offenders.extend(flaps.get(&row.name).and_then(|count| unstable_node_offender(input, row, count)));
         for kind in row.pressure.iter().filter(|kind| *kind != "Network") {
-            let name = &row.name;
+            let (name, top) = (&row.name, cmd!("kubectl top pods -A --sort-by=memory"));
             let hint = match kind.as_str() {
                 "Disk" => format!("on {name}, remove unused images with sudo crictl rmi --prune"),
-                "Memory" => {
-                    format!(
-                        "run {} and move the largest pods off {name}",
-                        crate::cmd!("kubectl top pods -A --sort-by=memory")
-                    )
-                }
+                "Memory" => format!("run {top} and move the largest pods off {name}"),
                 _ => {
                     format!(
                         "on {name}, find the processes with the most threads: ps -e --sort=-nlwp -o nlwp,cmd | head"
@@ -198,19 +185,14 @@ pub(super) fn check_stability(input: &GateInput) -> RuleResult {
             offenders.push(Offender::new("Node", name.as_str(), problem).hint(hint));
         }
     }
-    pass_if_empty(
-        offenders,
-        format!("{} stable for {period}", pluralize(nodes.values().filter(is_other).count(), "node")),
-    )
+    let evidence =
+        format!("{} stable for {period}", pluralize(nodes.values().filter(is_other).count(), "node"));
+    pass_if_empty(offenders, evidence)
 }
 
 /// Detects a flapping node by its recent NotReady transitions, or by those since the baseline if there is one.
-fn unstable_node_offender(
-    input: &GateInput,
-    row: &NodeRow,
-    transitions: &NotReadyCount,
-    period: &str,
-) -> Option<Offender> {
+fn unstable_node_offender(input: &GateInput, row: &NodeRow, transitions: &NotReadyCount) -> Option<Offender> {
+    let period = format_duration(super::control_plane::FLAP_PERIOD);
     let problem = match input.baseline() {
         None if transitions.recent > MAX_FLAPS => {
             format!("is flapping: NotReady {} times within {period}", transitions.recent)

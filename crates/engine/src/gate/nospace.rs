@@ -6,7 +6,7 @@ use pitstop_domain::{EtcdView, MemberHealth, MemberRow, Offender};
 
 /// Returns the NOSPACE alarm of the main etcd cluster, which stores nodes and leases.
 pub(super) fn alarm(input: &GateInput) -> Option<Offender> {
-    input.etcd.as_ref()?.second.as_ref().ok()?.nospace_offender(ALARM_KIND)
+    input.etcd_view()?.nospace_offender(ALARM_KIND)
 }
 
 /// Returns the NOSPACE alarm of `cluster`. A full secondary cluster, such as one for events, explains no stale leases.

@@ -1,9 +1,10 @@
 //! Checks the pods that the cluster depends on: the control plane's static pods and system-critical pods.
 
 use super::{CheckPurpose, GateInput, RuleResult, not_applicable, pass_if_empty};
+use crate::text::join;
 use pitstop_domain::apps::Application;
 use pitstop_domain::text::pluralize;
-use pitstop_domain::{Baseline, NodeRow, Offender, PodRow, Pods};
+use pitstop_domain::{Baseline, NodeRow, Offender, PodRow, Pods, cmd};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the manifest hash of each static pod. The same manifests must run after a reboot.
@@ -66,14 +67,12 @@ fn pod_offender(pod: &PodRow, problem: String) -> Offender {
 
 fn pod_hint(pod: &PodRow) -> String {
     let (namespace, name) = (&pod.key.namespace, &pod.key.name);
-    let logs_command = crate::cmd!("kubectl -n {} logs {} --previous", namespace, name);
+    let logs_command = cmd!("kubectl -n {} logs {} --previous", namespace, name);
     if pod.mirror || pod.owner.is_none() {
         return logs_command;
     }
-    format!(
-        "{logs_command}; to recreate the pod, run {}",
-        crate::cmd!("kubectl -n {} delete pod {}", namespace, name)
-    )
+    let command = cmd!("kubectl -n {} delete pod {}", namespace, name);
+    format!("{logs_command}; to recreate the pod, run {command}")
 }
 
 /// Returns a static pod's name without its node suffix.
@@ -98,30 +97,19 @@ pub(super) fn check_static_pods(input: &GateInput) -> RuleResult {
         return not_applicable("control-plane nodes run no static pods");
     }
     // The number of control-plane nodes that run each component.
+    let components =
+        |row: &NodeRow| mirrors(row).map(|pod| component_name(pod, row)).collect::<BTreeSet<_>>();
     let mut node_counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for row in &control_planes {
-        let components: BTreeSet<&str> = mirrors(row).map(|pod| component_name(pod, row)).collect();
-        for name in components {
-            *node_counts.entry(name).or_default() += 1;
-        }
+    for name in control_planes.iter().flat_map(|row| components(row)) {
+        *node_counts.entry(name).or_default() += 1;
     }
+    node_counts.retain(|name, on| REQUIRED_COMPONENTS.contains(name) || *on * 2 > control_planes.len());
     let mut offenders = Vec::new();
     for row in &control_planes {
-        let components: BTreeSet<&str> = mirrors(row).map(|pod| component_name(pod, row)).collect();
-        let is_required = |(name, on): &(&&str, &usize)| {
-            REQUIRED_COMPONENTS.contains(*name) || **on * 2 > control_planes.len()
-        };
-        for (name, _) in
-            node_counts.iter().filter(is_required).filter(|(name, _)| !components.contains(*name))
-        {
-            let problem = format!("is missing on {}", row.name);
-            let hint = crate::cmd!("ssh {} ls /etc/kubernetes/manifests", row.name);
-            offenders.push(
-                Offender::new("StaticPod", *name, problem)
-                    .with_owner(row.name.as_str())
-                    .on_node(Some(&row.name))
-                    .hint(hint),
-            );
+        for name in node_counts.keys().filter(|name| !components(row).contains(*name)) {
+            let offender = Offender::new("StaticPod", *name, format!("is missing on {}", row.name));
+            let hint = cmd!("ssh {} ls /etc/kubernetes/manifests", row.name);
+            offenders.push(offender.with_owner(row.name.as_str()).on_node(Some(&row.name)).hint(hint));
         }
         offenders.extend(mirrors(row).filter_map(|pod| static_pod_offender(input, pod)));
     }
@@ -212,13 +200,10 @@ pub(super) fn check_critical_pods(input: &GateInput) -> RuleResult {
     }
     let is_unclassed =
         |pod: &&PodRow| pod.key.namespace == "kube-system" && !is_critical(pod) && is_unready(pod);
-    let unclassed: Vec<String> = pods
-        .all()
-        .filter(is_unclassed)
-        .map(|pod| format!("{}{}", pod.key.name, status_suffix(pod)))
-        .collect();
+    let describe = |pod: &PodRow| format!("{}{}", pod.key.name, status_suffix(pod));
+    let unclassed = join(pods.all().filter(is_unclassed).map(describe), ", ");
     if !unclassed.is_empty() {
-        evidence.push_str(&format!("; also not Ready (no system priority class): {}", unclassed.join(", ")));
+        evidence.push_str(&format!("; also not Ready (no system priority class): {unclassed}"));
     }
     let ignored = baseline.describe();
     if !ignored.is_empty() {
@@ -230,11 +215,8 @@ pub(super) fn check_critical_pods(input: &GateInput) -> RuleResult {
 /// Builds the offender for a pod that is unscheduled or not Ready.
 pub(super) fn unhealthy_pod_offender(pod: &PodRow) -> Offender {
     if is_unscheduled(pod) {
-        return pod_offender(pod, format!("is not scheduled{}", status_suffix(pod))).hint(crate::cmd!(
-            "kubectl -n {} describe pod {}",
-            pod.key.namespace,
-            pod.key.name
-        ));
+        let hint = cmd!("kubectl -n {} describe pod {}", pod.key.namespace, pod.key.name);
+        return pod_offender(pod, format!("is not scheduled{}", status_suffix(pod))).hint(hint);
     }
     pod_offender(pod, format!("is not Ready{}", status_suffix(pod)))
 }
@@ -242,10 +224,7 @@ pub(super) fn unhealthy_pod_offender(pod: &PodRow) -> Offender {
 /// Detects a pod that is Ready in both readings but restarted in between.
 fn restart_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
     let previous = input.stability_snapshot()?.restarts.get(&pod.key.to_string())?;
-    (pod.restarts > *previous).then(|| {
-        pod_offender(
-            pod,
-            format!("restarted between two samples (restart count {previous}, now {})", pod.restarts),
-        )
-    })
+    let problem =
+        || format!("restarted between two samples (restart count {previous}, now {})", pod.restarts);
+    (pod.restarts > *previous).then(|| pod_offender(pod, problem()))
 }

@@ -4,6 +4,7 @@ use super::input::{CheckPurpose, GateInput, Samples};
 use super::{
     RuleOutcome, RuleResult, apps, backups, budgets, cluster, etcd, host, locks, loss, network, nodes, pods,
 };
+use GatePhase::{Before, Between, Check, End, Loss, Return, Settle};
 use pitstop_domain::etcd::discovery::expand_etcdctl;
 use pitstop_domain::{FailureKind, Gate, GateId, LoginFailure, Verdict};
 
@@ -40,15 +41,13 @@ impl GatePhase {
     }
 }
 
-use GatePhase::{Before, Between, Check, End, Loss, Return, Settle};
-
 /// A gate: its ID, a description that replaces the standard one in these phases, when it is read, and the rule.
 type GateRow = (GateId, Option<&'static str>, &'static [GatePhase], fn(&GateInput) -> RuleResult);
 
 macro_rules! gates {
     (@text) => { None };
-    (@text $asks:literal) => { Some($asks) };
-    ($($id:ident, $when:expr, $rule:path $(: $asks:literal)?;)*) => { &[$((GateId::$id, gates!(@text $($asks)?), $when, $rule)),*] };
+    (@text $text:literal) => { Some($text) };
+    ($($id:ident, $when:expr, $rule:path $(: $text:literal)?;)*) => { &[$((GateId::$id, gates!(@text $($text)?), $when, $rule)),*] };
 }
 
 const ALWAYS: &[GatePhase] = &[Before, Loss, Return, Settle, Check, Between, End];
@@ -117,11 +116,8 @@ fn evaluate_gate((name, description, _, rule): &GateRow, input: &GateInput) -> G
 /// check` does.
 pub fn preexisting_problems(input: &GateInput) -> Vec<Gate> {
     let names = [GateId::Workers, GateId::Steady, GateId::CriticalPods];
-    let mut gates: Vec<Gate> = COMMON_GATES
-        .iter()
-        .filter(|(name, ..)| names.contains(name))
-        .map(|row| evaluate_gate(row, input))
-        .collect();
+    let rows = COMMON_GATES.iter().filter(|(name, ..)| names.contains(name));
+    let mut gates: Vec<Gate> = rows.map(|row| evaluate_gate(row, input)).collect();
     if let Some(lost) = input.lost_node() {
         // Everything on the lost node went down with it.
         for gate in &mut gates {
@@ -146,13 +142,10 @@ pub fn is_misconfigured(gate: &Gate, input: &GateInput) -> bool {
 
 /// Evaluates all checks that apply to the input's purpose.
 pub fn evaluate_checks(input: &GateInput) -> Vec<Gate> {
-    let mut gates: Vec<Gate> =
-        rows_for_phase(GatePhase::from_purpose(&input.purpose), input.is_control_plane)
-            .map(|row| evaluate_gate(row, input))
-            .collect();
-    for hint in
-        gates.iter_mut().flat_map(|gate| &mut gate.offenders).filter_map(|offender| offender.hint.as_mut())
-    {
+    let rows = rows_for_phase(GatePhase::from_purpose(&input.purpose), input.is_control_plane);
+    let mut gates: Vec<Gate> = rows.map(|row| evaluate_gate(row, input)).collect();
+    let offenders = gates.iter_mut().flat_map(|gate| &mut gate.offenders);
+    for hint in offenders.filter_map(|offender| offender.hint.as_mut()) {
         *hint = expand_etcdctl(hint, input.etcdctl.as_deref());
     }
     gates

@@ -1,12 +1,12 @@
 //! Evaluates the checks against a cluster state that is already being watched. Nothing is fetched, and data that is not
 //! watched is not evaluated.
 
-use super::input::{CheckPurpose, GateInput, Samples, unavailable};
+use super::input::{CheckPurpose, GateInput, Samples};
 use super::{apps::STARTUP_GRACE, evaluate_checks, pods::is_critical};
 use crate::Settings;
 use pitstop_domain::apps::unready_since;
 use pitstop_domain::finding::{Finding, collect_findings};
-use pitstop_domain::{ClusterState, Failure, PodRow, Shared, Stamp, TableKind, Text};
+use pitstop_domain::{ClusterState, PodRow, Shared, Stamp, TableKind, Text};
 use std::collections::BTreeSet;
 
 /// Returns the cluster's current problems, most severe first.
@@ -31,7 +31,6 @@ fn degraded_app_pods(cluster: &ClusterState, clock: Stamp) -> impl Iterator<Item
 }
 
 fn build_input(cluster: &ClusterState, settings: &Settings, now: Stamp) -> GateInput {
-    let not_watched = || Err::<_, Failure>(unavailable("not watched"));
     // The API server dates heartbeats, so using the newest as the clock avoids depending on any local clock.
     let clock = cluster.nodes.values().filter_map(|row| row.heartbeat).max().unwrap_or(now);
     let is_watched = |pod: &&Shared<PodRow>| pod.mirror || !pod.ready && is_critical(pod);
@@ -45,33 +44,6 @@ fn build_input(cluster: &ClusterState, settings: &Settings, now: Stamp) -> GateI
         subset.set_pods(pods.cloned().collect());
     });
     subset.lock.clone_from(&cluster.lock);
-    GateInput {
-        purpose: CheckPurpose::Check,
-        at: now,
-        clock,
-        node: None,
-        is_control_plane: true,
-        sibling_nodes: BTreeSet::new(),
-        run_nodes: BTreeSet::new(),
-        settings: settings.clone(),
-        cluster: subset,
-        endpoints: not_watched().map(|()| Vec::new()),
-        service_addresses: not_watched().map(|()| Vec::new()),
-        leaders: not_watched().map(|()| Vec::new()),
-        daemons: not_watched().map(|()| Vec::new()),
-        dns: not_watched().map(|()| None),
-        actors: Vec::new(),
-        sizes: Vec::new(),
-        flaps: None,
-        backups: not_watched().map(|()| Vec::new()),
-        etcd: cluster.etcd.clone().map(|view| Samples { first: Ok(view.clone()), second: Ok(view) }),
-        etcdctl: None,
-        other_store: None,
-        quorum_read: None,
-        hash: None,
-        host: None,
-        readiness: None,
-        loss: None,
-        permissions: Vec::new(),
-    }
+    let etcd = cluster.etcd.clone().map(|view| Samples { first: Ok(view.clone()), second: Ok(view) });
+    GateInput { at: now, etcd, ..GateInput::new(CheckPurpose::Check, settings, subset, clock) }
 }

@@ -5,8 +5,7 @@
 
 use super::Record;
 use super::legacy::subject;
-use pitstop_domain::undo;
-use pitstop_domain::{CommandTarget, Leftover, RunState, RunView};
+use pitstop_domain::{CommandTarget, Leftover, RunState, RunView, undo};
 use std::sync::Arc;
 
 impl Record {

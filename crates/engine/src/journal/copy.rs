@@ -10,7 +10,7 @@ use flate2::write::GzEncoder;
 use pitstop_backend::state_file::{create_private_dir, write_atomic};
 use pitstop_domain::secret::{REDACTED, is_secret_name, redact};
 use pitstop_domain::text::sanitize;
-use pitstop_domain::{Failure, FailureKind, RunId, RunState};
+use pitstop_domain::{Failure, RunId, RunState};
 use serde_json::Value;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -46,6 +46,7 @@ enum LinePriority {
 }
 
 /// Incrementally packs a run's journal as it grows.
+#[derive(Default)]
 pub struct JournalPacker {
     directory: PathBuf,
     parts: Vec<JournalPart>,
@@ -115,11 +116,7 @@ impl JournalPart {
     }
 
     fn pack(&self, priority: LinePriority, checkpoint: &str) -> std::io::Result<Vec<u8>> {
-        let lines = self
-            .lines
-            .iter()
-            .filter(|(line_priority, _)| *line_priority <= priority)
-            .map(|(_, line)| line.as_str());
+        let lines = self.lines.iter().filter(|(own, _)| *own <= priority).map(|(_, line)| line.as_str());
         gzip_lines(lines.chain((!checkpoint.is_empty()).then_some(checkpoint)))
     }
 }
@@ -137,14 +134,13 @@ impl JournalPacker {
         for (priority, include_finished) in
             [(LinePriority::Timeline, true), (LinePriority::Timeline, false), (LinePriority::Change, false)]
         {
-            let bytes = self
-                .encode(priority, include_finished)
-                .map_err(|error| io_failure(&self.directory, "packed", &error))?;
+            let bytes =
+                self.encode(priority, include_finished).map_err(io_failure(&self.directory, "packed"))?;
             if bytes.len() <= max_bytes {
                 return Ok(bytes);
             }
         }
-        Err(Failure::new(FailureKind::Local, "the journal is too large to store in the cluster"))
+        Err(failure!(Local, "the journal is too large to store in the cluster"))
     }
 
     fn refresh(&mut self) -> Result<(), Failure> {
@@ -154,7 +150,7 @@ impl JournalPacker {
             let children = match part.read_new_lines(&path) {
                 // The node run has not created its journal yet.
                 Err(error) if index > 0 && error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-                read => read.map_err(|error| io_failure(&path, "read", &error))?,
+                read => read.map_err(io_failure(&path, "read"))?,
             };
             for run in children {
                 if !self.parts.iter().any(|part| part.run == run) {
@@ -162,7 +158,7 @@ impl JournalPacker {
                 }
             }
             if index > 0 && self.parts[index].is_done && !self.parts[index].lines.is_empty() {
-                self.parts[index].seal().map_err(|error| io_failure(&path, "packed", &error))?;
+                self.parts[index].seal().map_err(io_failure(&path, "packed"))?;
             }
             index += 1;
         }
@@ -188,12 +184,8 @@ fn remove_secrets(value: &mut Value, key: &str, names: &[String]) -> bool {
     match value {
         // A specification is redacted when it is captured.
         Value::Object(_) if key == "spec" => false,
-        Value::String(text)
-            if matches!(key, "name" | "namespace" | "run" | "child_run" | "parent")
-                || names.contains(text) =>
-        {
-            false
-        }
+        Value::String(_) if matches!(key, "name" | "namespace" | "run" | "child_run" | "parent") => false,
+        Value::String(text) if names.contains(text) => false,
         Value::String(text) => {
             let clean = if is_secret_name(key) { REDACTED.to_owned() } else { redact(text) };
             let is_changed = clean != *text;
@@ -254,7 +246,7 @@ impl JournalCopy {
     /// with `context`.
     pub fn unpack(bytes: &[u8], context: &str, origin: &str) -> Result<Arc<Self>, Failure> {
         let damaged = |reason: String| {
-            Failure::new(FailureKind::Unexpected, format!("cannot read {origin}: {reason}"))
+            failure!(Unexpected, "cannot read {origin}: {reason}")
                 .with_hint("resume the run on the machine where it was started")
         };
         let mut text = String::new();
@@ -308,7 +300,7 @@ impl JournalCopy {
     /// another name.
     pub fn install(&self, state_dir: &Path) -> Result<PathBuf, Failure> {
         let directory = directory(state_dir);
-        create_private_dir(&directory).map_err(|error| io_failure(&directory, "created", &error))?;
+        create_private_dir(&directory).map_err(io_failure(&directory, "created"))?;
         let path_of = |run: &RunId| directory.join(format!("{run}.jsonl"));
         for (run, text) in &self.parts {
             let path = path_of(run);
@@ -318,11 +310,10 @@ impl JournalCopy {
                     continue;
                 }
                 let backup_path = path.with_extension(format!("{}.before", copy.last_header().at.0));
-                std::fs::rename(&path, backup_path)
-                    .map_err(|error| io_failure(&path, "backed up", &error))?;
+                std::fs::rename(&path, backup_path).map_err(io_failure(&path, "backed up"))?;
             }
             write_atomic(&path, |out| out.write_all(text.as_bytes()))
-                .map_err(|error| io_failure(&path, "written", &error))?;
+                .map_err(io_failure(&path, "written"))?;
         }
         Ok(path_of(&self.parts[0].0))
     }

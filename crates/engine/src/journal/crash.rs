@@ -5,17 +5,10 @@
 
 /// Returns whether `line` matches `PITSTOP_DIE_AT`. Always `false` in release builds.
 pub(super) fn is_triggered_by(line: &[u8]) -> bool {
-    #[cfg(debug_assertions)]
-    {
-        let text = std::env::var("PITSTOP_DIE_AT").unwrap_or_default();
-        let line = String::from_utf8_lossy(line);
-        !text.is_empty() && text.split('&').all(|part| line.contains(part))
-    }
-    #[cfg(not(debug_assertions))]
-    {
-        let _ = line;
-        false
-    }
+    cfg!(debug_assertions)
+        && std::env::var("PITSTOP_DIE_AT").is_ok_and(|text| {
+            !text.is_empty() && text.split('&').all(|part| String::from_utf8_lossy(line).contains(part))
+        })
 }
 
 /// Kills the process if `line` matches `PITSTOP_DIE_AT`.

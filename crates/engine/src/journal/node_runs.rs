@@ -2,7 +2,7 @@
 
 use super::{JournalCopy, Record, io_failure, read};
 use pitstop_domain::resume::is_upgrading;
-use pitstop_domain::{Failure, FailureKind, Kind, RunId, RunState};
+use pitstop_domain::{Failure, Kind, RunId, RunState};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use std::sync::Arc;
 /// header and so did nothing.
 pub fn read_node_run(directory: &Path, run: &RunId) -> Result<Option<Record>, Failure> {
     if !super::is_run_id(run) {
-        return Err(Failure::new(FailureKind::Denied, format!("{:?} is not a valid run ID", run.as_str())));
+        bail!(Denied, "{:?} is not a valid run ID", run.as_str());
     }
     let path = directory.join(format!("{run}.jsonl"));
     let text = match std::fs::read(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(io_failure(&path, "read", &error)),
+        Err(error) => return Err(io_failure(&path, "read")(error)),
     };
     if !text.contains(&b'\n') {
         return Ok(None);
@@ -71,8 +71,7 @@ pub(super) fn attach(record: &mut Record) {
 
 /// Reads the journals of a roll's node runs in order, skipping unreadable ones.
 pub fn read_node_runs(record: &Record) -> Vec<Record> {
-    let nodes = record.view.iter().filter_map(|view| view.roll.as_ref()).flat_map(|roll| &roll.node_runs);
-    let runs = nodes.filter_map(|node| node.run.as_ref());
+    let runs = record.node_runs().filter_map(|node| node.run.as_ref());
     runs.filter_map(|run| read_from_same_source(&record.path, record.copy.as_ref(), run).ok().flatten())
         .collect()
 }

@@ -3,10 +3,9 @@
 use super::{JournalCopy, JournalHeader, JournalLine, VERSION, directory, io_failure, legacy};
 use crate::Checkpoint;
 use pitstop_domain::resume::{OnResume, is_upgrading, resume_actions};
-use pitstop_domain::undo;
 use pitstop_domain::{
-    Change, Failure, FailureKind, Kind, LeaseRow, Leftover, NodeName, NodeRow, Plan, Progress, Request,
-    RunChange, RunEvent, RunState, RunView, Stamp, StepKind,
+    Change, Failure, Kind, LeaseRow, Leftover, NodeName, NodeRow, NodeRunView, Plan, Progress, Request,
+    RunChange, RunEvent, RunState, RunView, Stamp, StepKind, cmd, undo,
 };
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -101,10 +100,8 @@ impl Record {
     pub fn course(&self) -> Vec<OnResume> {
         let Some(view) = &self.view else { return Vec::new() };
         // Repeating the cordon and the drain after the uncordon step would leave the node cordoned.
-        let is_back = view
-            .steps
-            .iter()
-            .any(|step| step.step.kind == StepKind::Uncordon && step.state.is_done_or_skipped());
+        let mut uncordons = view.steps.iter().filter(|step| step.step.kind == StepKind::Uncordon);
+        let is_back = uncordons.any(|step| step.state.is_done_or_skipped());
         resume_actions(view, self.may_have_sent_request() || is_upgrading(view) || is_back)
     }
 
@@ -171,11 +168,13 @@ impl Record {
         let outage = plan.is_some_and(|plan| plan.outage);
         // List unfinished nodes first, so that a user who resumes a roll confirms with the name of one of them.
         let mut nodes = header.nodes.clone();
-        let node_runs =
-            || self.view.iter().filter_map(|view| view.roll.as_ref()).flat_map(|roll| &roll.node_runs);
-        nodes
-            .sort_by_key(|node| node_runs().any(|node_run| node_run.node == *node && node_run.is_finished()));
+        nodes.sort_by_key(|node| self.node_runs().any(|run| run.node == *node && run.is_finished()));
         Request { drain, lock, outage, resolve, roll, ..Request::new(header.kind, nodes) }
+    }
+
+    /// Returns the node runs of a roll. Empty for other runs.
+    pub(super) fn node_runs(&self) -> impl Iterator<Item = &NodeRunView> {
+        self.view.iter().filter_map(|view| view.roll.as_ref()).flat_map(|roll| &roll.node_runs)
     }
 
     /// Returns the run's plan, if it was recorded.
@@ -225,7 +224,7 @@ impl Record {
 
 /// Reads a journal. A truncated last line is ignored, since the process was killed while writing it.
 pub fn read(path: &Path) -> Result<Record, Failure> {
-    let text = std::fs::read(path).map_err(|error| io_failure(path, "read", &error))?;
+    let text = std::fs::read(path).map_err(io_failure(path, "read"))?;
     parse(path, &text, is_locked(path), None)
 }
 
@@ -237,9 +236,7 @@ pub(super) fn parse(
     is_alive: bool,
     copy: Option<&Arc<JournalCopy>>,
 ) -> Result<Record, Failure> {
-    let malformed = |number: usize, reason: &str| {
-        Failure::new(FailureKind::Local, format!("{}:{number}: {reason}", path.display()))
-    };
+    let malformed = |number: usize, reason: &str| failure!(Local, "{}:{number}: {reason}", path.display());
     // A line counts only with its newline, because the run continues only once the whole line is on disk.
     let complete_len = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |index| index + 1);
     let mut is_torn = complete_len < text.len();
@@ -247,14 +244,9 @@ pub(super) fn parse(
     let header = match lines.next().map(|(_, line)| (line, serde_json::from_slice(line))) {
         Some((_, Ok(JournalLine::Header(header)))) => header,
         Some((line, _)) => return Err(malformed(1, &invalid_header_reason(line))),
-        None if is_torn => {
-            return Err(malformed(
-                1,
-                "the first line is truncated; the run was killed before it made any changes",
-            ));
-        }
         None => {
-            return Err(malformed(1, "the journal is empty; the run was killed before it made any changes"));
+            let problem = if is_torn { "the first line is truncated" } else { "the journal is empty" };
+            return Err(malformed(1, &format!("{problem}; the run was killed before it made any changes")));
         }
     };
     version_error(&header).map_or(Ok(()), |reason| Err(malformed(1, &reason)))?;
@@ -318,7 +310,7 @@ pub(super) fn active_elsewhere_failure(path: &Path) -> Failure {
         format!(" ({}, PID {})", header.holder, header.pid)
     });
     let run = path.file_stem().map_or_else(String::new, |stem| stem.to_string_lossy().into_owned());
-    Failure::new(FailureKind::Denied, format!("run {run} is active in another process{holder}"))
+    failure!(Denied, "run {run} is active in another process{holder}")
         .with_hint("use that process, or stop it first if it is stuck")
 }
 
@@ -332,25 +324,20 @@ fn apply_line(record: &mut Record, line: JournalLine) {
             }
             record.events.push(event);
         }
-        JournalLine::Intent { at: timestamp, step, change, what: structured } => {
+        JournalLine::Intent { at, step, change, what: structured } => {
             let change = structured.unwrap_or_else(|| legacy::parse_change(&change));
             if let Some(view) = record.view.as_mut().filter(|_| change.is_recorded()) {
                 view.record(step, &change, false);
             }
-            record.changes.push(AnnouncedChange {
-                step,
-                change: change.clone(),
-                at: timestamp,
-                result: None,
-            });
+            record.changes.push(AnnouncedChange { step, change: change.clone(), at, result: None });
             record.unanswered.push(change);
         }
-        JournalLine::Result { at: timestamp, step, change, done, message } => {
+        JournalLine::Result { at, step, change, done, message } => {
             let pending = |announced: &&mut AnnouncedChange| {
                 announced.change.journal_key() == change && announced.result.is_none()
             };
             if let Some(announced) = record.changes.iter_mut().rev().find(pending) {
-                announced.result = Some((timestamp, done, message));
+                announced.result = Some((at, done, message));
                 if let Some(view) = record.view.as_mut().filter(|_| done && announced.change.is_recorded()) {
                     view.record(step, &announced.change, true);
                 }
@@ -385,10 +372,10 @@ fn is_locked(path: &Path) -> bool {
 }
 
 fn journal_paths(state_dir: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = std::fs::read_dir(directory(state_dir)) else { return Vec::new() };
+    let entries = std::fs::read_dir(directory(state_dir)).into_iter().flatten().flatten();
     entries
-        .filter_map(|entry| Some(entry.ok()?.path()))
-        .filter(|path| path.extension().is_some_and(|extension| extension == "jsonl"))
+        .map(|entry| entry.path())
+        .filter(|path| path.extension().is_some_and(|end| end == "jsonl"))
         .collect()
 }
 
@@ -427,9 +414,7 @@ pub fn list_all(state_dir: &Path) -> Vec<Result<Record, Failure>> {
             record.unanswered.clear();
         }
     }
-    let started_at =
-        |record: &Result<Record, Failure>| record.as_ref().map_or(0, |record| record.header.at.0);
-    records.sort_by_key(|record| std::cmp::Reverse(started_at(record)));
+    records.sort_by_key(|record| std::cmp::Reverse(record.as_ref().map_or(0, |record| record.header.at.0)));
     records
 }
 
@@ -437,10 +422,8 @@ pub fn list_all(state_dir: &Path) -> Vec<Result<Record, Failure>> {
 pub fn find(state_dir: &Path, id: Option<&str>) -> Result<Record, Failure> {
     let Some(id) = id else {
         let newest = list(state_dir).into_iter().flatten().next();
-        return newest.ok_or_else(|| {
-            let dir = directory(state_dir);
-            Failure::new(FailureKind::NotFound, format!("no runs found in {}", dir.display()))
-        });
+        return newest
+            .ok_or_else(|| failure!(NotFound, "no runs found in {}", directory(state_dir).display()));
     };
     let stem = |path: &Path| path.file_stem().map(|stem| stem.to_string_lossy().into_owned());
     let mut found = journal_paths(state_dir);
@@ -450,14 +433,10 @@ pub fn find(state_dir: &Path, id: Option<&str>) -> Result<Record, Failure> {
     }
     match found.as_slice() {
         [one] => read(one),
-        [] => Err(Failure::new(FailureKind::NotFound, format!("run {id:?} not found on this machine"))
-            .with_hint(format!(
-                "list runs with {}; journals are stored on the machine that started the run",
-                crate::cmd!("pitstop runs list")
-            ))),
-        many => Err(Failure::new(
-            FailureKind::Local,
-            format!("{} runs match {id:?}; specify a longer ID prefix", many.len()),
-        )),
+        [] => Err(failure!(NotFound, "run {id:?} not found on this machine").with_hint(format!(
+            "list runs with {}; journals are stored on the machine that started the run",
+            cmd!("pitstop runs list")
+        ))),
+        many => Err(failure!(Local, "{} runs match {id:?}; specify a longer ID prefix", many.len())),
     }
 }

@@ -2,9 +2,8 @@
 //!
 //! Planning does no I/O. Each kind of run with more than one step has its own module.
 
-use crate::PlanInput;
 use crate::plan_input::etcd_client_command;
-use crate::step;
+use crate::{PlanInput, step};
 use pitstop_domain::etcd::discovery::expand_etcdctl;
 use pitstop_domain::guard::causes_outage;
 use pitstop_domain::kinds::Kind;
@@ -29,10 +28,8 @@ pub fn plan(request: &Request, input: &PlanInput) -> Plan {
             StepKind::Defragment | StepKind::MoveLeader => step.node.as_ref() == Some(host),
             _ => true,
         };
-        let etcdctl = input
-            .etcd_location
-            .as_ref()
-            .and_then(|location| etcd_client_command(location, &input.cluster.nodes, is_wanted));
+        let location = input.etcd_location.as_ref();
+        let etcdctl = location.and_then(|at| etcd_client_command(at, &input.cluster.nodes, is_wanted));
         step.command = expand_etcdctl(&step.command, etcdctl.as_deref());
     }
     if request.lock == LockChoice::Parent { plan } else { step::hooks::insert_hooks(plan, input) }
@@ -58,23 +55,22 @@ fn base_plan(request: &Request, input: &PlanInput) -> Plan {
         Kind::Roll => return roll::plan(request, input),
     };
     Plan {
-        kind: request.kind,
-        nodes: request.nodes.clone(),
-        steps,
-        drain: request.drain.clone(),
-        lock: request.lock,
-        outage: is_planned_outage(request, input),
-        accept: request.accept.clone(),
         resolve: request.resolve.clone(),
-        parent: None,
         next_boot: request.next_boot,
-        roll: None,
+        ..with_options(request, input, steps)
     }
 }
 
-/// Returns whether the request accepts an outage and one of its nodes actually causes one.
-fn is_planned_outage(request: &Request, input: &PlanInput) -> bool {
-    request.outage && request.nodes.iter().any(|node| causes_outage(node, &input.cluster))
+/// Builds a plan with the options that every kind of run takes from its request.
+fn with_options(request: &Request, input: &PlanInput, steps: Vec<Step>) -> Plan {
+    Plan {
+        drain: request.drain.clone(),
+        lock: request.lock,
+        // An accepted outage counts only if one of the nodes causes it.
+        outage: request.outage && request.nodes.iter().any(|node| causes_outage(node, &input.cluster)),
+        accept: request.accept.clone(),
+        ..Plan::new(request.kind, request.nodes.clone(), steps)
+    }
 }
 
 /// Marks `step` as not applicable unless the node hosts a control plane or etcd.

@@ -1,6 +1,7 @@
 //! Plans the steps for resolving a blocking PodDisruptionBudget.
 
-use pitstop_domain::{DrainOptions, NodeName, Remedy, Resolution, Step, StepKind};
+use pitstop_domain::plan::SHORT_TIMEOUT;
+use pitstop_domain::{DrainOptions, Remedy, Resolution, Step, StepKind, cmd};
 use std::time::Duration;
 
 const WAIT_TIMEOUT: Duration = Duration::from_mins(10);
@@ -9,73 +10,48 @@ const REMEDY_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// Builds the steps that diagnose the PDB and apply the chosen remedy.
 pub(super) fn steps(resolution: &Resolution, options: &DrainOptions) -> Vec<Step> {
-    let budget = &resolution.budget;
-    let node = resolution.targets.first().map(|target| target.node.clone());
-    let diagnose = new_step(
-        StepKind::Diagnose,
-        node.as_ref(),
-        format!("diagnose PDB {budget} and check that {} is possible", resolution.remedy),
-        crate::cmd!("pitstop plan resolve {}", budget),
-        Duration::from_mins(2),
-    );
-    let rounds = u32::try_from(resolution.rounds()).unwrap_or(1);
-    let timeout = if resolution.remedy == Remedy::Wait { WAIT_TIMEOUT } else { REMEDY_TIMEOUT * rounds };
-    let description = format!("{} ({budget})", resolution.remedy.title());
-    let command = crate::cmd!("pitstop run resolve {} --remedy {}", budget, resolution.remedy);
-    let mut remedy = new_step(StepKind::Remedy, node.as_ref(), description, command, timeout);
-    remedy.undo = resolution
-        .remedy
-        .makes_temporary_change()
-        .then(|| "temporary changes are reverted automatically".to_owned());
-    let mut steps = vec![diagnose];
-    match resolution.remedy {
-        Remedy::SkipNode => steps.push(uncordon_step(node.as_ref())),
-        Remedy::Wait | Remedy::SkipPod => steps.push(remedy),
-        _ => {
-            let mut recovery = new_step(
-                StepKind::WorkloadRecovery,
-                node.as_ref(),
-                format!("wait for the pods of {budget} to become Ready"),
-                crate::cmd!("kubectl -n {} get pdb {} -w", budget.namespace, budget.name),
-                WAIT_TIMEOUT,
-            );
-            recovery.may_skip = true;
-            let deletes = resolution.remedy == Remedy::DisableEviction;
-            steps
-                .extend([if deletes { forced_drain_step(node.as_ref(), options) } else { remedy }, recovery]);
+    let (budget, remedy) = (&resolution.budget, resolution.remedy);
+    let node = resolution.targets.first().map(|target| &target.node);
+    let name = node.map_or("NODE", |node| node.as_str());
+    let step = |kind, what: String, command: String, timeout| Step {
+        node: node.cloned(),
+        timeout,
+        ..Step::new(kind, what, command)
+    };
+    let what = format!("diagnose PDB {budget} and check that {remedy} is possible");
+    let diagnose = step(StepKind::Diagnose, what, cmd!("pitstop plan resolve {}", budget), SHORT_TIMEOUT);
+    let apply = match remedy {
+        Remedy::SkipNode => {
+            let command = cmd!("kubectl uncordon {}", name);
+            step(StepKind::Uncordon, format!("uncordon {name}"), command, SHORT_TIMEOUT)
         }
+        Remedy::DisableEviction => {
+            let what = format!(
+                "delete the remaining pods on {name}, bypassing all PDBs, and wait for them to terminate"
+            );
+            step(StepKind::Drain, what, cmd!("kubectl drain {} {}", name, *options), Duration::from_mins(30))
+        }
+        _ => {
+            let rounds = u32::try_from(resolution.rounds()).unwrap_or(1);
+            let timeout = if remedy == Remedy::Wait { WAIT_TIMEOUT } else { REMEDY_TIMEOUT * rounds };
+            let command = cmd!("pitstop run resolve {} --remedy {}", budget, remedy);
+            let undo = remedy
+                .makes_temporary_change()
+                .then(|| "temporary changes are reverted automatically".to_owned());
+            Step {
+                undo,
+                ..step(StepKind::Remedy, format!("{} ({budget})", remedy.title()), command, timeout)
+            }
+        }
+    };
+    if matches!(remedy, Remedy::SkipNode | Remedy::Wait | Remedy::SkipPod) {
+        return vec![diagnose, apply];
     }
-    steps
-}
-
-fn new_step(
-    kind: StepKind,
-    node: Option<&NodeName>,
-    description: String,
-    command: String,
-    timeout: Duration,
-) -> Step {
-    Step { node: node.cloned(), timeout, ..Step::new(kind, description, command) }
-}
-
-fn uncordon_step(node: Option<&NodeName>) -> Step {
-    let name = node.map_or("NODE", |node| node.as_str());
-    new_step(
-        StepKind::Uncordon,
-        node,
-        format!("uncordon {name}"),
-        crate::cmd!("kubectl uncordon {}", name),
-        Duration::from_mins(2),
-    )
-}
-
-fn forced_drain_step(node: Option<&NodeName>, options: &DrainOptions) -> Step {
-    let name = node.map_or("NODE", |node| node.as_str());
-    new_step(
-        StepKind::Drain,
-        node,
-        format!("delete the remaining pods on {name}, bypassing all PDBs, and wait for them to terminate"),
-        crate::cmd!("kubectl drain {} {}", name, *options),
-        Duration::from_mins(30),
-    )
+    let what = format!("wait for the pods of {budget} to become Ready");
+    let command = cmd!("kubectl -n {} get pdb {} -w", budget.namespace, budget.name);
+    vec![
+        diagnose,
+        apply,
+        Step { may_skip: true, ..step(StepKind::WorkloadRecovery, what, command, WAIT_TIMEOUT) },
+    ]
 }

@@ -4,13 +4,12 @@ use super::PlanInput;
 use crate::prepare::checks::HOST_BUDGET;
 use crate::step;
 use pitstop_domain::rehearsal::inherit_results;
-use pitstop_domain::roll::{RollPosition, excluded_nodes, order, up_to_date};
+use pitstop_domain::roll::{excluded_nodes, order, up_to_date};
 use pitstop_domain::secret::redact;
-use pitstop_domain::shell;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
-    GateId, Kind, LockChoice, NodeName, Plan, Request, Roll, RollAction, RollGroup, RollNode, RollOptions,
-    RunId, Step, StepKind, Upgrade,
+    GateId, Kind, LockChoice, NodeName, Plan, Request, Roll, RollAction, RollGroup, RunId, Step, StepKind,
+    Upgrade, cmd, shell,
 };
 
 /// Builds the plan of a roll, ordering its nodes and excluding those that the action does not apply to.
@@ -22,34 +21,15 @@ pub(super) fn plan(request: &Request, input: &PlanInput) -> Plan {
     let roll_nodes = order(&options, &nodes, &input.cluster);
     let nodes: Vec<NodeName> = roll_nodes.iter().map(|roll_node| roll_node.node.clone()).collect();
     let roll = Roll { options, nodes: roll_nodes, left_alone: excluded, place: None };
-    Plan {
-        kind: Kind::Roll,
-        steps: steps(request, input, &roll, &nodes),
-        nodes,
-        drain: request.drain.clone(),
-        lock: request.lock,
-        outage: super::is_planned_outage(request, input),
-        accept: request.accept.clone(),
-        resolve: None,
-        parent: None,
-        next_boot: None,
-        roll: Some(Box::new(roll)),
-    }
+    let plan = super::with_options(request, input, steps(request, input, &roll, &nodes));
+    Plan { nodes, roll: Some(Box::new(roll)), ..plan }
 }
 
 fn steps(request: &Request, input: &PlanInput, roll: &Roll, nodes: &[NodeName]) -> Vec<Step> {
     let Some(first) = nodes.first() else { return Vec::new() };
     let settings = &input.settings;
-    let control_plane_count =
-        roll.nodes.iter().filter(|roll_node| roll_node.group == RollGroup::ControlPlane).count();
-    let shared_step = |step: Step, applies: bool, reason: &str| Step {
-        not_applicable: (!applies).then(|| reason.to_owned()),
-        node: None,
-        ..step
-    };
-    let unlocked =
-        "running without the maintenance lock; another console could start maintenance concurrently";
-    let is_locked = request.lock != LockChoice::Without;
+    let lock = if request.lock == LockChoice::Without { LockChoice::Without } else { LockChoice::Take };
+    let lock_step = |step: Step| Step { node: None, ..super::if_locking(lock, step) };
     let preflight =
         step::preflight::plan(first, input.cluster.hosts_control_plane_or_etcd(first), &settings.timing);
     let mut preflight = Step { timeout: preflight.timeout + HOST_BUDGET * 2, ..preflight };
@@ -62,29 +42,23 @@ fn steps(request: &Request, input: &PlanInput, roll: &Roll, nodes: &[NodeName]) 
     if let RollAction::Upgrade(upgrade) = &roll.options.action {
         steps.push(step::upgrade::plan_versions(&pending, upgrade.to));
     }
+    let mut backup = step::backup::plan_for_roll(input);
+    if !roll.nodes.iter().any(|roll_node| roll_node.group == RollGroup::ControlPlane) {
+        backup.not_applicable = Some("no control-plane or etcd nodes are selected".to_owned());
+    }
     steps.extend([
-        shared_step(step::lock::plan(first, settings), is_locked, unlocked),
-        shared_step(
-            step::backup::plan_for_roll(input),
-            control_plane_count > 0,
-            "no control-plane or etcd nodes are selected",
-        ),
+        lock_step(step::lock::plan(first, settings)),
+        backup,
         step::predict::plan_for_roll(&pending, roll, &request.drain),
     ]);
     if let RollAction::Upgrade(upgrade) = &roll.options.action {
         steps.push(step::upgrade::plan_fetch(&pending, upgrade.to));
     }
     steps.push(step::taint::plan(&pending));
-    let total = nodes.len();
-    steps.extend(
-        roll.nodes
-            .iter()
-            .enumerate()
-            .map(|(index, roll_node)| node_run_step(roll_node, index, total, &roll.options, input)),
-    );
+    steps.extend((0..roll.nodes.len()).map(|index| node_run_step(roll, index, nodes.len(), input)));
     steps.push(step::cluster_check::plan(&settings.timing, roll.options.action == RollAction::DrainOnly));
     steps.push(step::taint::plan_untaint(&pending));
-    steps.push(shared_step(step::lock::plan_release(first, settings), is_locked, unlocked));
+    steps.push(lock_step(step::lock::plan_release(first, settings)));
     steps
 }
 
@@ -94,13 +68,8 @@ pub(crate) fn roll_in_order(request: &Request, input: &PlanInput, roll: &Roll) -
     step::hooks::insert_hooks(Plan::new(Kind::Roll, request.nodes.clone(), steps), input)
 }
 
-fn node_run_step(
-    roll_node: &RollNode,
-    index: usize,
-    total: usize,
-    options: &RollOptions,
-    input: &PlanInput,
-) -> Step {
+fn node_run_step(roll: &Roll, index: usize, total: usize, input: &PlanInput) -> Step {
+    let (roll_node, options) = (&roll.nodes[index], &roll.options);
     let node = &roll_node.node;
     let scheduling = match roll_node.group {
         RollGroup::ControlPlane => "(control plane, one at a time)".to_owned(),
@@ -112,14 +81,14 @@ fn node_run_step(
     let (description, command, undo) = match &options.action {
         RollAction::Reboot => (
             format!("reboot {node} {scheduling}"),
-            crate::cmd!("pitstop run reboot {}", node),
+            cmd!("pitstop run reboot {}", node),
             "a node that has not rebooted yet is uncordoned; a reboot cannot be undone",
         ),
         RollAction::DrainOnly => (
             format!(
                 "drain {node} {scheduling} and leave it cordoned; the rest of the cluster must pass all checks twice"
             ),
-            crate::cmd!("kubectl drain {} --ignore-daemonsets", node),
+            cmd!("kubectl drain {} --ignore-daemonsets", node),
             "the node is uncordoned; evicted pods do not move back",
         ),
         RollAction::Command(name) => {
@@ -132,21 +101,14 @@ fn node_run_step(
         }
         RollAction::Upgrade(upgrade) => (
             format!("upgrade {node} to {} {scheduling}", upgrade.to),
-            crate::cmd!("pitstop upgrade --to {} {}", upgrade.to, node),
+            cmd!("pitstop upgrade --to {} {}", upgrade.to, node),
             "the node is uncordoned but not downgraded",
         ),
     };
     let interval = options.interval(roll_node.group.role());
-    Step {
-        node: Some(node.clone()),
-        may_skip: true,
-        undo: Some(undo.to_owned()),
-        ..Step::new(
-            StepKind::NodeRun,
-            format!("{description}; {} of {total}, then wait {}", index + 1, format_duration(interval)),
-            command,
-        )
-    }
+    let what = format!("{description}; {} of {total}, then wait {}", index + 1, format_duration(interval));
+    let step = Step::new(StepKind::NodeRun, what, command);
+    Step { node: Some(node.clone()), may_skip: true, undo: Some(undo.to_owned()), ..step }
 }
 
 /// Builds the plan for the run of `node` within the roll planned as `parent`.
@@ -169,8 +131,15 @@ pub(crate) fn plan_node_run(parent: &Plan, roll: &RunId, node: &NodeName, input:
             plan.steps.push(step::cluster_check::plan_after_drain(node, &input.settings.timing));
             plan.steps.push(step::workload_recovery::plan(node));
         }
+        // A command replaces the reboot steps, and is not assumed to reboot the machine.
         RollAction::Command(name) => {
-            plan.steps = with_command(plan.steps, node, name, position.as_ref(), input);
+            let replaced = |step: Step| match step.kind {
+                StepKind::Patch | StepKind::Down | StepKind::Back => None,
+                StepKind::Reboot => Some(step::command::plan(node, name, position.as_ref(), input)),
+                StepKind::Preflight => Some(with_guard(step, &options.action, input)),
+                _ => Some(step),
+            };
+            plan.steps = plan.steps.into_iter().filter_map(replaced).collect();
         }
         RollAction::Upgrade(upgrade) => plan.steps = with_upgrade(plan.steps, node, *upgrade, input),
     }
@@ -188,11 +157,8 @@ fn with_upgrade(steps: Vec<Step>, node: &NodeName, upgrade: Upgrade, input: &Pla
         let is_reboot =
             matches!(step.kind, StepKind::Patch | StepKind::Reboot | StepKind::Down | StepKind::Back);
         if step.kind == StepKind::Reboot {
-            result.push(step::upgrade::plan_kubeadm(
-                node,
-                input.cluster.hosts_control_plane_or_etcd(node),
-                upgrade.to,
-            ));
+            let is_control_plane = input.cluster.hosts_control_plane_or_etcd(node);
+            result.push(step::upgrade::plan_kubeadm(node, is_control_plane, upgrade.to));
             result.push(step::upgrade::plan_kubelet(node, upgrade.to, input.settings.timing.ready_timeout));
         }
         if upgrade.reboots || !is_reboot {
@@ -211,21 +177,4 @@ fn with_guard(step: Step, action: &RollAction, input: &PlanInput) -> Step {
     };
     let command = format!("{}; {}", step.command, redact(&shell::join(guard)));
     Step { timeout: step.timeout + configured.timeout * 2, command, ..step }
-}
-
-/// Replaces the reboot steps with a command, which is not assumed to reboot the machine.
-fn with_command(
-    steps: Vec<Step>,
-    node: &NodeName,
-    name: &str,
-    position: Option<&RollPosition>,
-    input: &PlanInput,
-) -> Vec<Step> {
-    let replaced = |step: Step| match step.kind {
-        StepKind::Patch | StepKind::Down | StepKind::Back => None,
-        StepKind::Reboot => Some(step::command::plan(node, name, position, input)),
-        StepKind::Preflight => Some(with_guard(step, &RollAction::Command(name.to_owned()), input)),
-        _ => Some(step),
-    };
-    steps.into_iter().filter_map(replaced).collect()
 }

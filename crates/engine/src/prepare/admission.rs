@@ -2,15 +2,13 @@
 
 use super::{Caller, Prepared};
 use crate::service::missing_program_error;
-use crate::step;
-use crate::{Backends, PlanInput};
+use crate::{Backends, PlanInput, step};
 use pitstop_backend::clock::now;
-use pitstop_domain::access;
 use pitstop_domain::guard::required_level;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
     Failure, FailureKind, GuardInput, Kind, LockChoice, Plan, Policy, Request, RollAction, RunId, Step,
-    StepKind, WindowState,
+    StepKind, WindowState, access, cmd,
 };
 
 /// Builds the plan and records every reason to refuse it that needs no health check.
@@ -37,8 +35,8 @@ pub(super) async fn admit(
     refusals.extend(confirmation.as_ref().err().cloned());
     refusals.extend(request.to.as_deref().and_then(|to| check_destination(backends, to).err()));
     let plan = crate::plan(&request, &facts);
-    let steps = plan.steps.iter().filter(|step| step.not_applicable.is_none());
-    refusals.extend(steps.filter_map(|step| check_setup(backends, &plan, step, &facts).err()).take(1));
+    refusals
+        .extend(plan.applicable_steps().find_map(|step| check_setup(backends, &plan, step, &facts).err()));
     Prepared {
         confirmation: confirmation.ok(),
         request,
@@ -67,10 +65,8 @@ fn check_destination(backends: &Backends, to: &str) -> Result<(), Failure> {
     } else {
         return Ok(());
     };
-    let hint = format!(
-        "specify the new cluster's context; to list contexts, run {}",
-        crate::cmd!("kubectl config get-contexts")
-    );
+    let command = cmd!("kubectl config get-contexts");
+    let hint = format!("specify the new cluster's context; to list contexts, run {command}");
     Err(Failure::new(FailureKind::Denied, message).with_hint(hint))
 }
 
@@ -86,7 +82,7 @@ fn check_window(backends: &Backends, kind: Kind) -> Result<(), Failure> {
         }
         _ => String::new(),
     };
-    let failure = Failure::new(FailureKind::Denied, format!("{kind} is not allowed: {}", opening.describe()));
+    let failure = failure!(Denied, "{kind} is not allowed: {}", opening.describe());
     Err(failure.with_hint(format!("{opens}to run now, omit --yes and confirm each step manually")))
 }
 
@@ -112,7 +108,7 @@ async fn check_permissions(
         return Ok(None);
     };
     if !caller.has_operator() {
-        let failure = Failure::new(FailureKind::Forbidden, format!("{} is forbidden: {why}", request.kind));
+        let failure = failure!(Forbidden, "{} is forbidden: {why}", request.kind);
         return Err(failure
             .with_hint("bind the Role pitstop-operator (rbac.yaml), or run without the lock (--unlocked)"));
     }
@@ -138,8 +134,7 @@ pub async fn lock_holder(backends: &Backends, request: &Request, own: Option<&Ru
 /// Verifies that this machine has what `step` needs, so that the run does not find out after the drain.
 fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput) -> Result<(), Failure> {
     let service = &backends.settings.service;
-    let (program, table) = match (step.kind, &step.node, plan.roll.as_ref().map(|roll| &roll.options.action))
-    {
+    let (program, table) = match (step.kind, &step.node, plan.roll_action()) {
         (StepKind::Backup, node, _) => {
             return step::backup::check_destination(&backends.settings, node.as_ref(), &facts.cluster);
         }
@@ -147,7 +142,7 @@ fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput)
         (StepKind::Patch, ..) | (StepKind::NodeRun, _, Some(RollAction::Reboot))
             if service.patch.is_some() && backends.hosts.is_none() =>
         {
-            let failure = Failure::new(FailureKind::Denied, "the patch command needs SSH, which is disabled");
+            let failure = failure!(Denied, "the patch command needs SSH, which is disabled");
             return Err(failure.with_hint("enable [cluster.CONTEXT.ssh], or remove the patch command"));
         }
         (StepKind::Before, ..) => (service.before.as_ref(), "around"),
@@ -156,12 +151,8 @@ fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput)
         _ => return Ok(()),
     };
     let has_placeholder = |argv: &[String]| argv.first().is_some_and(|name| name.contains('{'));
-    match program
-        .filter(|program| !has_placeholder(&program.argv))
-        .and_then(|program| missing_program_error(&program.argv))
-    {
-        Some(why) => Err(Failure::new(FailureKind::Local, why)
-            .with_hint(format!("install it, or correct [cluster.CONTEXT.{table}] in the configuration"))),
-        None => Ok(()),
-    }
+    let program = program.filter(|program| !has_placeholder(&program.argv));
+    let Some(why) = program.and_then(|program| missing_program_error(&program.argv)) else { return Ok(()) };
+    let hint = format!("install it, or correct [cluster.CONTEXT.{table}] in the configuration");
+    Err(Failure::new(FailureKind::Local, why).with_hint(hint))
 }

@@ -44,8 +44,9 @@ impl StepChecks<'_> {
         let node = self.node().await?;
         let has_etcd_checks =
             self.step.gates.iter().any(|gate| matches!(gate, GateId::EtcdQuorum | GateId::EtcdMember));
-        let was_master = has_etcd_checks && self.step.node.as_ref() == Some(&node);
-        let mut input = GateInput::fetch_with_role(self.backends, Some(&node), was_master, purpose).await;
+        let had_etcd = has_etcd_checks && self.step.node.as_ref() == Some(&node);
+        let mut input =
+            GateInput::fetch_with_role(self.backends, Some(&node), had_etcd, purpose).boxed().await;
         input.sibling_nodes = self.siblings.clone();
         input.run_nodes = self.plan.nodes.iter().cloned().collect();
         if let (Some(hosts), Some(row), Some(Ok(readiness))) =
@@ -53,12 +54,12 @@ impl StepChecks<'_> {
         {
             patch_access::check(hosts, row, self.pending_patch(), readiness).boxed().await;
         }
-        let mut gates = self.judge(&input);
+        let mut gates = self.evaluate(&input);
         if matches!(&failed_gates(&gates)[..], [last] if last.name == GateId::EtcdHash)
             && input.etcd.is_some()
         {
             input.fetch_hashes(self.backends).await;
-            gates = self.judge(&input);
+            gates = self.evaluate(&input);
         }
         details.annotate(&self.backends.cluster, &mut gates).await;
         Ok((input, gates))
@@ -89,30 +90,26 @@ impl StepChecks<'_> {
         let pending =
             if self.is_roll_preflight() { pending_nodes(self.backends, self.plan).await.ok() } else { None };
         let node = pending.into_iter().flatten().next().or_else(|| self.step.node.clone());
-        node.ok_or_else(|| Failure::new(FailureKind::Unexpected, "the step has no node"))
+        node.ok_or_else(|| failure!(Unexpected, "the step has no node"))
     }
 
-    fn judge(&self, input: &GateInput) -> Vec<Gate> {
-        let weigh = |mut gate: Gate| {
+    fn evaluate(&self, input: &GateInput) -> Vec<Gate> {
+        let apply_overrides = |mut gate: Gate| {
             if self.only_drains() && matches!(gate.name, GateId::HostIdentity | GateId::HostReady) {
                 gate =
                     gate.name.gate(Verdict::NotApplicable, "a drain does not require host access", gate.at);
             }
             self.accepted.apply(gate, self.step.kind)
         };
-        evaluate_checks(input).into_iter().map(weigh).collect()
+        evaluate_checks(input).into_iter().map(apply_overrides).collect()
     }
 
     /// Returns the patch command that the run has yet to execute, or an empty slice if there is none.
     fn pending_patch(&self) -> &[String] {
-        let patches = match self.plan.roll.as_ref().map(|roll| &roll.options.action) {
+        let patches = match self.plan.roll_action() {
             Some(RollAction::Reboot) if self.is_roll_preflight() => true,
             Some(RollAction::Upgrade(upgrade)) if self.is_roll_preflight() => upgrade.reboots,
-            _ => self
-                .plan
-                .steps
-                .iter()
-                .any(|step| step.kind == StepKind::Patch && step.not_applicable.is_none()),
+            _ => self.plan.applicable_steps().any(|step| step.kind == StepKind::Patch),
         };
         match &self.backends.settings.service.patch {
             Some(patch) if patches && !self.is_patched => &patch.argv,
@@ -168,8 +165,8 @@ async fn run_checks(
     accepted: &Overrides,
 ) -> Result<(), Failure> {
     let plan = &prepared.plan.clone();
-    for step in plan.steps.iter().filter(|step| step.not_applicable.is_none()) {
-        match (step.kind, plan.roll.as_ref().map(|roll| &roll.options.action)) {
+    for step in plan.applicable_steps() {
+        match (step.kind, plan.roll_action()) {
             (StepKind::Preflight, _) if plan.kind == Kind::Defrag => {
                 let gates = defragment::checks(backends, &plan.nodes).boxed().await;
                 let unchecked = gates.iter().filter(|gate| gate.verdict == Verdict::NotApplicable);
@@ -177,14 +174,8 @@ async fn run_checks(
                 record_checks(prepared, gates);
             }
             (StepKind::Preflight, _) => {
-                let checks = StepChecks {
-                    backends,
-                    plan,
-                    step,
-                    accepted,
-                    siblings: BTreeSet::new(),
-                    is_patched: false,
-                };
+                let siblings = BTreeSet::new();
+                let checks = StepChecks { backends, plan, step, accepted, siblings, is_patched: false };
                 let (input, gates) =
                     checks.read(before_change(plan, None, false), &mut DetailCache::default()).await?;
                 record_checks(prepared, gates);
@@ -246,8 +237,7 @@ fn record_findings(prepared: &mut Prepared, forecast: &DrainForecast, accepted: 
         if name.weight() != Severity::StopsYes {
             continue;
         }
-        let gate = name.gate(Verdict::Failed, &evidence, now());
-        let gate = accepted.apply(gate, StepKind::Predict);
+        let gate = accepted.apply(name.gate(Verdict::Failed, &evidence, now()), StepKind::Predict);
         if !gate.verdict.allows_progress() {
             let hint = format!("to continue anyway, add --accept {name}=\"REASON\"");
             prepared.stops.push(Failure::new(FailureKind::Denied, evidence).with_hint(hint));

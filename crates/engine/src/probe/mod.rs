@@ -7,6 +7,8 @@
 
 mod task;
 
+use crate::cancel::unless_cancelled;
+use crate::text::join;
 use parking_lot::{Mutex, MutexGuard};
 use pitstop_backend::clock::now;
 use pitstop_backend::probe::Prober;
@@ -70,11 +72,9 @@ impl fmt::Debug for ProbeRunner {
 impl ProbeRunner {
     /// Creates a runner that probes over the network. No connection is made yet.
     pub fn new(specs: Vec<ProbeSpec>, cluster: &Cluster, dialer: &Dialer) -> Result<Self, Failure> {
-        let probes = specs.into_iter().map(|spec| {
-            let client = Prober::new(&spec, cluster, dialer)?;
-            Ok((spec, client))
-        });
-        Ok(Self::from_probes(probes.collect::<Result<Vec<_>, Failure>>()?))
+        let probes =
+            specs.into_iter().map(|spec| Prober::new(&spec, cluster, dialer).map(|client| (spec, client)));
+        Ok(Self::from_probes(probes.collect::<Result<_, _>>()?))
     }
 
     /// Creates a runner from probes that already have a client.
@@ -108,8 +108,7 @@ impl ProbeRunner {
         if extra.is_empty() {
             return self.clone();
         }
-        let own = self.inner.probes.iter().map(|(spec, _)| spec.clone());
-        let specs = deduplicate_names(own.chain(extra).collect());
+        let specs = deduplicate_names(self.specs().cloned().chain(extra).collect());
         let clients = self.inner.probes.iter().map(|(_, client)| Some(client.clone()));
         let probes =
             specs.into_iter().zip(clients.chain(std::iter::repeat(None))).filter_map(|(spec, client)| {
@@ -139,13 +138,11 @@ impl ProbeRunner {
         state.slow_since = None;
         let stop = CancellationToken::new();
         for (index, (spec, client)) in self.inner.probes.iter().enumerate() {
-            tokio::spawn(task::run_probe(
-                self.inner.clone(),
-                index,
-                spec.clone(),
-                client.clone(),
-                stop.clone(),
-            ));
+            let (shared, spec, client, stop) =
+                (self.inner.clone(), spec.clone(), client.clone(), stop.clone());
+            tokio::spawn(async move {
+                unless_cancelled(&stop, task::run_probe(&shared, index, &spec, &client)).await
+            });
         }
         let held = Arc::new(HeldProbes { _stop: stop.drop_guard() });
         state.guard = Arc::downgrade(&held);
@@ -209,8 +206,7 @@ impl ProbeRunner {
                 compare::summarize_baseline(baseline)
             ))
         });
-        let lines: Vec<String> = lines.collect();
-        (!lines.is_empty()).then(|| lines.join("; "))
+        Some(join(lines, "; ")).filter(|text| !text.is_empty())
     }
 }
 

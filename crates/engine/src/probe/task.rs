@@ -7,10 +7,8 @@ use futures::stream::{self, FuturesUnordered};
 use pitstop_backend::probe::Prober;
 use pitstop_domain::ProbeSpec;
 use pitstop_domain::probe::compare;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
-use tokio_util::sync::CancellationToken;
 
 /// Pause between a response and the next baseline request, so that the target is not flooded.
 const BASELINE_PAUSE: Duration = Duration::from_millis(20);
@@ -19,22 +17,8 @@ const BASELINE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of concurrent requests. Requests overlap so that a missing response does not delay sampling.
 const MAX_IN_FLIGHT: usize = 64;
 
-/// Runs the probe at `index` until `stop` is cancelled.
-pub(super) async fn run_probe(
-    shared: Arc<RunningProbes>,
-    index: usize,
-    spec: ProbeSpec,
-    client: Prober,
-    stop: CancellationToken,
-) {
-    tokio::select! {
-        biased;
-        () = stop.cancelled() => {}
-        () = sample_forever(&shared, index, &spec, &client) => {}
-    }
-}
-
-async fn sample_forever(shared: &RunningProbes, index: usize, spec: &ProbeSpec, client: &Prober) {
+/// Runs the probe at `index`. Never completes.
+pub(super) async fn run_probe(shared: &RunningProbes, index: usize, spec: &ProbeSpec, client: &Prober) {
     let has_baseline = shared.state().meters.get(index).is_some_and(|meter| meter.baseline().is_some());
     if !has_baseline {
         measure_baseline(shared, index, spec, client).await;

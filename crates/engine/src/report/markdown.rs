@@ -1,7 +1,8 @@
 //! Renders a run report as Markdown, for use in tickets or chat.
 
 use super::steps::describe_verdict;
-use super::{RunReport, escape};
+use super::{DecisionReport, DrivingProcess, ProbeReport, RunReport, escape};
+use crate::text::join;
 use pitstop_domain::checklist::Count;
 use pitstop_domain::run::text::{describe_outcome, describe_probe};
 use pitstop_domain::state_diff::StateDiff;
@@ -40,10 +41,8 @@ pub fn render_markdown(report: &RunReport) -> String {
     } else {
         page.list("Remaining changes", report.left.iter().cloned());
     }
-    page.list(
-        "Timeline",
-        report.timeline.iter().map(|moment| format!("{} {}", format_timestamp(moment.at), moment.text)),
-    );
+    let timeline = report.timeline.iter().map(|line| format!("{} {}", format_timestamp(line.at), line.text));
+    page.list("Timeline", timeline);
     page.text
 }
 
@@ -65,11 +64,7 @@ fn write_simulation(page: &mut Markdown, report: &RunReport) {
         let actual = match &step.outcome {
             None => "not reached".to_owned(),
             Some(outcome @ Outcome::Failed(_)) => {
-                format!(
-                    "{}; {}",
-                    format_millis(step.took_ms),
-                    pitstop_domain::run::text::describe_outcome(outcome)
-                )
+                format!("{}; {}", format_millis(step.took_ms), describe_outcome(outcome))
             }
             Some(_) => format_millis(step.took_ms),
         };
@@ -80,21 +75,16 @@ fn write_simulation(page: &mut Markdown, report: &RunReport) {
 
 fn write_node_runs(page: &mut Markdown, report: &RunReport) {
     let rows = report.node_runs.iter().map(|node_run| {
-        let node = node_run.nodes.first().map_or_else(String::new, |node| node.0.clone().into());
+        let node = node_run.nodes.first().map(NodeName::to_string).unwrap_or_default();
         let failed = node_run.steps.iter().find_map(|step| match &step.outcome {
             Some(outcome @ Outcome::Failed(_)) => {
-                Some(format!("{}: {}", step.label, pitstop_domain::run::text::describe_outcome(outcome)))
+                Some(format!("; {}: {}", step.label, describe_outcome(outcome)))
             }
             _ => None,
         });
-        let result = failed.map_or_else(String::new, |reason| format!("; {reason}"));
-        vec![
-            node,
-            format!("{}{result}", node_run.state.label()),
-            format_millis(node_run.duration_ms()),
-            format_timestamp(node_run.started),
-            node_run.id.0.clone(),
-        ]
+        let result = format!("{}{}", node_run.state.label(), failed.unwrap_or_default());
+        let (duration, started) = (format_millis(node_run.duration_ms()), format_timestamp(node_run.started));
+        vec![node, result, duration, started, node_run.id.0.clone()]
     });
     page.table("Nodes", &["node", "result", "duration", "started", "run"], rows);
 }
@@ -124,14 +114,9 @@ fn write_checks(page: &mut Markdown, report: &RunReport) {
 }
 
 fn write_probes(page: &mut Markdown, report: &RunReport) {
-    let rows = report.probes.iter().map(|record| {
-        let description = describe_probe(record.moment, &record.reading);
-        vec![
-            format_timestamp(record.at),
-            record.moment.label().to_owned(),
-            record.reading.target.clone(),
-            description,
-        ]
+    let rows = report.probes.iter().map(|ProbeReport { at, moment, reading }| {
+        let result = describe_probe(*moment, reading);
+        vec![format_timestamp(*at), moment.label().to_owned(), reading.target.clone(), result]
     });
     page.table("Probes", &["time", "", "target", "result"], rows);
 }
@@ -167,8 +152,7 @@ fn write_changes(page: &mut Markdown, report: &RunReport) {
 }
 
 fn write_header(page: &mut Markdown, report: &RunReport) {
-    let nodes: Vec<&str> = report.nodes.iter().map(NodeName::as_str).collect();
-    let title = format!("{} {}: {}", report.what, nodes.join(", "), report.state.label());
+    let title = format!("{} {}: {}", report.what, join(&report.nodes, ", "), report.state.label());
     page.line(&format!("# {}", escape::text(&title)));
     page.line("");
     if let Some(result) = &report.result {
@@ -182,16 +166,9 @@ fn write_header(page: &mut Markdown, report: &RunReport) {
     let until = report.ended.map_or_else(|| "(not finished)".to_owned(), format_timestamp);
     let took = format_millis(report.duration_ms());
     page.line(&format!("- from {} to {until}, {took}", format_timestamp(report.started)));
-    for (index, session) in report.sessions.iter().enumerate() {
-        let verb = if index == 0 { "started" } else { "resumed" };
-        page.item(&format!(
-            "{verb} by {} at {} (confirmed: {}; pitstop {}, PID {})",
-            session.by,
-            format_timestamp(session.at),
-            session.confirmed,
-            session.program,
-            session.pid
-        ));
+    for (index, DrivingProcess { by, confirmed, at, program, pid }) in report.sessions.iter().enumerate() {
+        let (verb, at) = (if index == 0 { "started" } else { "resumed" }, format_timestamp(*at));
+        page.item(&format!("{verb} by {by} at {at} (confirmed: {confirmed}; pitstop {program}, PID {pid})"));
     }
     let failed = report.steps.iter().find_map(|step| match &step.outcome {
         Some(Outcome::Failed(failure)) => Some(format!("failed at {}: {}", step.label, failure.to_line())),
@@ -206,14 +183,9 @@ fn write_header(page: &mut Markdown, report: &RunReport) {
 }
 
 fn write_overrides(page: &mut Markdown, report: &RunReport) {
-    let list = report.decisions.iter().filter_map(|decision| match &decision.command {
-        RunCommand::Accept { gate, reason, .. } => Some(format!(
-            "{}: check {gate} at {}, by {} ({reason})",
-            format_timestamp(decision.at),
-            decision.name,
-            decision.by
-        )),
-        _ => None,
+    let list = report.decisions.iter().filter_map(|DecisionReport { at, by, name, command, .. }| {
+        let RunCommand::Accept { gate, reason, .. } = command else { return None };
+        Some(format!("{}: check {gate} at {name}, by {by} ({reason})", format_timestamp(*at)))
     });
     page.list("Overridden checks", list);
 }
@@ -254,8 +226,7 @@ impl Markdown {
         self.line(&format!("| {} |", columns.join(" | ")));
         self.line(&format!("|{}", " --- |".repeat(columns.len())));
         for row in rows {
-            let cells: Vec<String> = row.iter().map(|text| escape::text(text)).collect();
-            self.line(&format!("| {} |", cells.join(" | ")));
+            self.line(&format!("| {} |", join(row.iter().map(|text| escape::text(text)), " | ")));
         }
     }
 }

@@ -15,6 +15,7 @@ pub use steps::{AttemptReport, GateReport, StepReport};
 
 use crate::Record;
 use crate::journal::{AnnouncedChange, JournalHeader, read_node_runs};
+use crate::text::millis;
 use pitstop_domain::run::summarize_recorded_result;
 use pitstop_domain::run::text::{self, LogEntry};
 use pitstop_domain::state_diff::StateDiff;
@@ -167,8 +168,7 @@ impl RunReport {
     /// Returns the run's duration in milliseconds. An unfinished run is measured up to its last timeline entry.
     pub fn duration_ms(&self) -> u64 {
         let last = self.ended.or_else(|| self.timeline.last().map(|entry| entry.at));
-        let elapsed = last.map_or(std::time::Duration::ZERO, |last| last.since(self.started));
-        u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
+        last.map_or(0, |last| millis(last.since(self.started)))
     }
 }
 
@@ -254,20 +254,18 @@ fn build_timeline(record: &Record) -> Vec<ReportLine> {
     let Some(view) = &record.view else { return Vec::new() };
     let mut entries: Vec<ReportLine> =
         record.events.iter().flat_map(|event| self::timeline_entries(view, event)).collect();
-    entries.extend(record.changes.iter().map(|change| ReportLine {
-        at: change.at,
-        text: format!("{}: requested to {}", step_label(view, change.step), change.change.describe()),
-    }));
-    for change in &record.changes {
-        if let Some((at, false, message)) = &change.result {
-            let text = format!(
-                "{}: request to {} refused ({message})",
-                step_label(view, change.step),
-                change.change.describe()
-            );
-            entries.push(ReportLine { at: *at, text });
+    let mut refusals = Vec::new();
+    for AnnouncedChange { step, change, at, result } in &record.changes {
+        let (label, change) = (step_label(view, *step), change.describe());
+        entries.push(ReportLine { at: *at, text: format!("{label}: requested to {change}") });
+        if let Some((at, false, message)) = result {
+            refusals.push(ReportLine {
+                at: *at,
+                text: format!("{label}: request to {change} refused ({message})"),
+            });
         }
     }
+    entries.extend(refusals);
     entries.sort_by_key(|entry| entry.at);
     entries
 }

@@ -1,6 +1,7 @@
 //! The per-step part of a run report: every attempt and the last result of every check.
 
 use crate::Record;
+use crate::text::millis;
 use pitstop_domain::rehearsal::SimulatedResult;
 use pitstop_domain::{Gate, NodeName, Outcome, RunChange, RunView, Stamp, Verdict};
 use serde::Serialize;
@@ -56,22 +57,14 @@ pub(super) fn step_reports(record: &Record) -> Vec<StepReport> {
     let mut steps = empty_reports(view);
     for event in &record.events {
         match &event.change {
-            RunChange::StepStarted { step, .. } => {
-                if let Some(report) = steps.get_mut(*step) {
-                    let began = event.at;
-                    report.attempts.push(AttemptReport { began, ended: None, took_ms: None, outcome: None });
-                }
+            RunChange::StepStarted { step, .. } if *step < steps.len() => {
+                let attempt = AttemptReport { began: event.at, ended: None, took_ms: None, outcome: None };
+                steps[*step].attempts.push(attempt);
             }
-            RunChange::StepEnded { step, outcome, took_ms } => {
-                if let Some(report) = steps.get_mut(*step) {
-                    record_step_end(report, event.at, outcome, *took_ms);
-                }
+            RunChange::StepEnded { step, outcome, took_ms } if *step < steps.len() => {
+                record_step_end(&mut steps[*step], event.at, outcome, *took_ms);
             }
-            RunChange::GateRead { step, gate } => {
-                if let Some(report) = steps.get_mut(*step) {
-                    record_gate(report, gate);
-                }
-            }
+            RunChange::GateRead { step, gate } if *step < steps.len() => record_gate(&mut steps[*step], gate),
             _ => {}
         }
     }
@@ -105,8 +98,7 @@ fn record_step_end(step: &mut StepReport, at: Stamp, outcome: &Outcome, took_ms:
         attempt.outcome = Some(outcome.clone());
     }
     for gate_report in &mut step.gates {
-        let age = at.since(gate_report.gate.at);
-        gate_report.age_ms = Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+        gate_report.age_ms = Some(millis(at.since(gate_report.gate.at)));
     }
 }
 

@@ -1,15 +1,16 @@
 //! Evicts or deletes individual pods for a remedy and waits for them to terminate. Pods are matched by UID.
 
 use super::wait::count_healthy;
-use super::{WAIT_TIMEOUT, format_pod_count, planned_resolution};
+use super::{EVICTION_TIMEOUT, WAIT_TIMEOUT, planned_resolution};
 use crate::{StepContext, StepResult};
 use futures::StreamExt;
 use pitstop_backend::Error;
 use pitstop_backend::error::RefusalClass;
 use pitstop_backend::kube::Eviction;
 use pitstop_domain::remedy::PodToMove;
+use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Change, Delta, Failure, FailureKind, Outcome, Resolution};
+use pitstop_domain::{Change, Delta, Failure, FailureKind, Outcome, Resolution, cmd};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -18,16 +19,12 @@ const SKIP_ACK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before retrying a refused eviction if the server sends no `Retry-After`.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Evicts `target`, retrying transient refusals until the timeout expires.
+/// Evicts `target`, retrying transient refusals for up to `EVICTION_TIMEOUT`.
 ///
 /// Returns a log message once the eviction is accepted or the pod is gone.
-pub(super) async fn evict(
-    ctx: &StepContext,
-    target: &PodToMove,
-    timeout: Duration,
-) -> Result<String, Failure> {
-    let deadline = Instant::now() + timeout;
-    let cluster = &ctx.backends().cluster;
+pub(super) async fn evict(ctx: &StepContext, target: &PodToMove) -> Result<String, Failure> {
+    let deadline = Instant::now() + EVICTION_TIMEOUT;
+    let cluster = ctx.cluster();
     let change = Change::Evict { node: Some(target.node.clone()), pod: target.pod.clone() };
     loop {
         let request = cluster.evict(&target.pod, &target.node, None, ctx.permit());
@@ -48,11 +45,8 @@ pub(super) async fn evict(
         let delay =
             error.retry_after.unwrap_or(RETRY_DELAY).min(deadline.saturating_duration_since(Instant::now()));
         ctx.set_status(format!("{}: {error}; retrying in {}", target.pod, format_duration(delay)));
-        tokio::select! {
-            () = ctx.cancel.cancelled() => {
-                return Err(Failure::new(FailureKind::Cancelled, "stopped before the eviction"));
-            }
-            () = tokio::time::sleep(delay) => {}
+        if ctx.cancel.run_until_cancelled(tokio::time::sleep(delay)).await.is_none() {
+            bail!(Cancelled, "stopped before the eviction");
         }
     }
 }
@@ -75,25 +69,19 @@ fn is_retryable(error: &Error) -> bool {
 }
 
 /// Watches `target` until it is deleted. On timeout, the failure explains what is delaying it.
-pub(super) async fn wait_for_deletion(
-    ctx: &StepContext,
-    target: &PodToMove,
-    timeout: Duration,
-) -> Result<(), Failure> {
-    let cluster = &ctx.backends().cluster;
-    let mut watch = cluster.watch_node_pods(&target.node);
-    let deadline = Instant::now() + timeout;
+pub(super) async fn wait_for_deletion(ctx: &StepContext, target: &PodToMove) -> Result<(), Failure> {
+    let mut watch = ctx.cluster().watch_node_pods(&target.node);
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     let mut delay_reason = String::new();
     loop {
         let change = tokio::select! {
             biased;
             () = ctx.cancel.cancelled() => {
-                return Err(Failure::new(FailureKind::Cancelled, "stopped while the pod was terminating"));
+                bail!(Cancelled, "stopped while the pod was terminating");
             }
             change = watch.next() => change,
             () = tokio::time::sleep_until(deadline) => {
-                let message = format!("{} still exists after {}", target.pod, format_duration(timeout));
-                return Err(Failure::new(FailureKind::Timeout, message).with_cause(delay_reason));
+                return Err(failure!(Timeout, "{} still exists after {}", target.pod, format_duration(WAIT_TIMEOUT)).with_cause(delay_reason));
             }
         };
         let row = match change {
@@ -125,7 +113,7 @@ pub(super) async fn delete_unready(ctx: &StepContext) -> StepResult {
     for target in &planned_resolution(ctx)?.targets {
         messages.push(delete_if_unready(ctx, target).await?);
     }
-    Ok(Outcome::Done(if messages.is_empty() { format_pod_count(0) } else { messages.join("; ") }))
+    Ok(Outcome::Done(if messages.is_empty() { pluralize(0, "pod") } else { messages.join("; ") }))
 }
 
 fn delete_change(target: &PodToMove, reason: &str) -> Change {
@@ -134,7 +122,7 @@ fn delete_change(target: &PodToMove, reason: &str) -> Change {
 
 /// Deletes `target` and waits for it to terminate. Fails if the pod has become Ready.
 async fn delete_if_unready(ctx: &StepContext, target: &PodToMove) -> Result<String, Failure> {
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     let change = delete_change(target, ", which is not Ready");
     let operation = "deleting the unready pod";
     let message = ctx
@@ -144,16 +132,8 @@ async fn delete_if_unready(ctx: &StepContext, target: &PodToMove) -> Result<Stri
                 return Ok(format!("{} was already deleted", target.pod));
             };
             if row.ready {
-                return Err(Error::from(
-                    Failure::new(
-                        FailureKind::Refused,
-                        format!("{} is now Ready and was not deleted", target.pod),
-                    )
-                    .with_hint(format!(
-                        "to see the current status, run {}",
-                        crate::cmd!("pitstop plan resolve {}", planned_resolution(ctx)?.budget)
-                    )),
-                ));
+                let failure = failure!(Refused, "{} is now Ready and was not deleted", target.pod);
+                return Err(failure.with_hint(status_hint(planned_resolution(ctx)?)).into());
             }
             if row.deleting.is_none() {
                 let request =
@@ -163,18 +143,16 @@ async fn delete_if_unready(ctx: &StepContext, target: &PodToMove) -> Result<Stri
             Ok(format!("{} was not Ready and was deleted", target.pod))
         })
         .await?;
-    wait_for_deletion(ctx, target, WAIT_TIMEOUT).await?;
+    wait_for_deletion(ctx, target).await?;
     Ok(message)
 }
 
 /// Deletes the first target pod, bypassing its PDB, and waits for it to terminate.
 pub(super) async fn delete_healthy(ctx: &StepContext) -> StepResult {
     let resolution = planned_resolution(ctx)?;
-    let target = resolution
-        .targets
-        .first()
-        .ok_or_else(|| Failure::new(FailureKind::Denied, "no pod specified for deletion"))?;
-    let cluster = &ctx.backends().cluster;
+    let target =
+        resolution.targets.first().ok_or_else(|| failure!(Denied, "no pod specified for deletion"))?;
+    let cluster = ctx.cluster();
     let change = delete_change(target, ", bypassing its PDB");
     let started = Instant::now();
     let eviction = ctx
@@ -187,18 +165,16 @@ pub(super) async fn delete_healthy(ctx: &StepContext) -> StepResult {
             }
             let budget = cluster.fetch_budget(&resolution.budget).await?.row;
             ensure_health_unchanged(resolution, count_healthy(ctx, &budget).await?)?;
-            ctx.note(format!(
-                "PDB {} has {} healthy and requires {} just before the deletion",
-                resolution.budget,
-                count_healthy(ctx, &budget).await?,
-                budget.desired
-            ))
-            .await;
+            let (key, healthy, desired) =
+                (&resolution.budget, count_healthy(ctx, &budget).await?, budget.desired);
+            let message =
+                format!("PDB {key} has {healthy} healthy and requires {desired} just before the deletion");
+            ctx.note(message).await;
             let request = cluster.delete_pod(&target.pod, &target.node, None, ctx.permit());
             ctx.apply_change(&change, request).await
         })
         .await?;
-    wait_for_deletion(ctx, target, WAIT_TIMEOUT).await?;
+    wait_for_deletion(ctx, target).await?;
     Ok(Outcome::Done(match eviction {
         Eviction::Accepted => {
             format!("{} was deleted and terminated after {}", target.pod, format_duration(started.elapsed()))
@@ -209,18 +185,16 @@ pub(super) async fn delete_healthy(ctx: &StepContext) -> StepResult {
 
 /// Fails if the PDB has fewer healthy pods than it had when the user confirmed bypassing it.
 pub(super) fn ensure_health_unchanged(resolution: &Resolution, healthy_now: i32) -> Result<(), Failure> {
-    match resolution.healthy {
-        Some(confirmed) if healthy_now < confirmed => Err(Failure::new(
-            FailureKind::Refused,
-            format!(
-                "PDB {} now has {healthy_now} healthy, down from {confirmed} when the deletion was confirmed; \
-                 nothing was deleted",
-                resolution.budget
-            ),
-        )
-        .with_hint(format!("to see the current status, run {}", crate::cmd!("pitstop plan resolve {}", resolution.budget)))),
-        _ => Ok(()),
-    }
+    let Some(confirmed) = resolution.healthy.filter(|confirmed| healthy_now < *confirmed) else {
+        return Ok(());
+    };
+    let change = format!("PDB {} now has {healthy_now} healthy, down from {confirmed}", resolution.budget);
+    let failure = failure!(Refused, "{change} when the deletion was confirmed; nothing was deleted");
+    Err(failure.with_hint(status_hint(resolution)))
+}
+
+fn status_hint(resolution: &Resolution) -> String {
+    format!("to see the current status, run {}", cmd!("pitstop plan resolve {}", resolution.budget))
 }
 
 /// Makes the drains in this process skip the target pods. Fails if no drain is waiting for any of them.
@@ -232,7 +206,7 @@ pub(super) async fn skip_pod(ctx: &StepContext) -> StepResult {
         }
     }
     if skipped.is_empty() {
-        return Err(Failure::new(FailureKind::Denied, "no drain is waiting for this pod")
+        return Err(failure!(Denied, "no drain is waiting for this pod")
             .with_hint("retry while a drain is waiting for it"));
     }
     Ok(Outcome::Done(format!("{}; the drain continues", skipped.join(", "))))

@@ -27,9 +27,8 @@ use futures::future::BoxFuture;
 use pitstop_backend::Cluster;
 use pitstop_domain::remedy::impact::data_risk;
 use pitstop_domain::remedy::{BudgetFacts, analyze, is_blocking};
-use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Analysis, BudgetKey, Failure, FailureKind, Outcome, Progress, Remedy, Resolution};
+use pitstop_domain::{Analysis, BudgetKey, Failure, FailureKind, Outcome, Progress, Remedy, Resolution, cmd};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -50,12 +49,8 @@ pub async fn diagnose_budget(
     Ok(analyze(&load_facts(cluster, budget, pod_names).await?))
 }
 
-async fn load_facts(
-    cluster: &Cluster,
-    budget: &BudgetKey,
-    pod_names: &[String],
-) -> Result<BudgetFacts, Failure> {
-    fetch_budget_facts(cluster, budget, pod_names).await.map_err(|error| match error.kind {
+async fn load_facts(cluster: &Cluster, budget: &BudgetKey, pods: &[String]) -> Result<BudgetFacts, Failure> {
+    fetch_budget_facts(cluster, budget, pods).await.map_err(|error| match error.kind {
         // Lookup errors already carry a complete message.
         FailureKind::NotFound if error.op == read::LOOKUP_OP => Failure::new(error.kind, error.message),
         _ => error.into(),
@@ -90,11 +85,7 @@ pub async fn preview_diagnosis(
 
 /// Returns the resolution that the plan applies.
 fn planned_resolution(ctx: &StepContext) -> Result<&Resolution, Failure> {
-    ctx.shared
-        .plan
-        .resolve
-        .as_ref()
-        .ok_or_else(|| Failure::new(FailureKind::Unexpected, "the plan specifies no remedy"))
+    ctx.shared.plan.resolve.as_ref().ok_or_else(|| failure!(Unexpected, "the plan specifies no remedy"))
 }
 
 /// Fetches the current state of the planned PDB, with the planned pods marked as targets.
@@ -102,7 +93,7 @@ async fn fetch_facts(ctx: &StepContext) -> Result<BudgetFacts, Failure> {
     let resolution = planned_resolution(ctx)?;
     let pod_names: Vec<String> =
         resolution.targets.iter().map(|target| target.pod.name.clone().into()).collect();
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     let mut facts = ctx
         .retry("reading the PDB and its pods", || async {
             match fetch_budget_facts(cluster, &resolution.budget, &pod_names).await {
@@ -146,27 +137,17 @@ pub(super) async fn diagnose(ctx: &StepContext) -> StepResult {
 
 /// Checks the preconditions of `remedy`, with a warning for any that cannot be determined.
 fn check_preconditions(analysis: &Analysis, remedy: Remedy) -> StepResult {
+    let (budget, summary) = (&analysis.budget, &analysis.summary);
+    let command = cmd!("pitstop plan resolve {}", budget);
     let Some(offer) = analysis.offer(remedy) else {
-        return Err(Failure::new(
-            FailureKind::Denied,
-            format!("{remedy} does not apply to {}: {}", analysis.budget, analysis.summary),
-        )
-        .with_hint(format!(
-            "to list applicable remedies, run {}",
-            crate::cmd!("pitstop plan resolve {}", analysis.budget)
-        )));
+        let failure = failure!(Denied, "{remedy} does not apply to {budget}: {summary}");
+        return Err(failure.with_hint(format!("to list applicable remedies, run {command}")));
     };
     if let Some(missing) = offer.first_unmet() {
         let reason = if missing.why.is_empty() { String::new() } else { format!(" ({})", missing.why) };
-        return Err(Failure::new(
-            FailureKind::Denied,
-            format!("{remedy} has an unmet precondition: {}{reason}", missing.what),
-        )
-        .with_cause(analysis.summary.clone())
-        .with_hint(format!(
-            "to list available remedies, run {}",
-            crate::cmd!("pitstop plan resolve {}", analysis.budget)
-        )));
+        let failure = failure!(Denied, "{remedy} has an unmet precondition: {}{reason}", missing.what);
+        let hint = format!("to list available remedies, run {command}");
+        return Err(failure.with_cause(summary).with_hint(hint));
     }
     let unknown =
         offer.conditions.iter().filter(|condition| condition.met == pitstop_domain::remedy::Met::Unknown);
@@ -214,10 +195,7 @@ async fn apply_remedy(ctx: &StepContext, remedy: Remedy) -> StepResult {
         Remedy::DeleteHealthy => eviction::delete_healthy(ctx).boxed(),
         Remedy::SkipPod => eviction::skip_pod(ctx).boxed(),
         Remedy::OutOfService => out_of_service::mark_out_of_service(ctx).boxed(),
-        other => {
-            let message = format!("{other} must be applied manually");
-            return Err(Failure::new(FailureKind::Denied, message));
-        }
+        other => bail!(Denied, "{other} must be applied manually"),
     };
     future.await
 }
@@ -235,10 +213,9 @@ async fn with_remedy_timeout(ctx: &StepContext, mut work: BoxFuture<'_, StepResu
             () = tokio::time::sleep_until(deadline) => {}
         }
         if Instant::now() >= started + limit + ctx.extra_time() {
-            let message = format!("the remedy timed out after {}", format_duration(limit + ctx.extra_time()));
-            let last_progress = ctx.shared.events.last_progress(ctx.index).map(|progress| progress.text);
-            let failure = Failure::new(FailureKind::Timeout, message);
-            return Err(last_progress.into_iter().fold(failure, Failure::with_cause));
+            let failure =
+                failure!(Timeout, "the remedy timed out after {}", format_duration(limit + ctx.extra_time()));
+            return Err(failure.with_causes(ctx.shared.events.last_progress(ctx.index).map(|last| last.text)));
         }
     }
 }
@@ -266,16 +243,10 @@ async fn finish_if_unblocked(ctx: &StepContext) -> Result<Option<Outcome>, Failu
     }
     let mut messages = vec![format!("{} now allows disruptions", resolution.budget)];
     for target in resolution.targets.iter().filter(|target| facts.pod(&target.pod).is_some()) {
-        wait::watch_budget_until(
-            ctx,
-            &resolution.budget,
-            WAIT_TIMEOUT,
-            wait::check_disruption_allowed,
-            || async { Ok(()) },
-        )
-        .await?;
-        messages.push(eviction::evict(ctx, target, EVICTION_TIMEOUT).await?);
-        eviction::wait_for_deletion(ctx, target, WAIT_TIMEOUT).await?;
+        let allowed = wait::check_disruption_allowed;
+        wait::watch_budget_until(ctx, &resolution.budget, WAIT_TIMEOUT, allowed, || async { Ok(()) }).await?;
+        messages.push(eviction::evict(ctx, target).await?);
+        eviction::wait_for_deletion(ctx, target).await?;
     }
     Ok(Some(Outcome::Done(messages.join("; "))))
 }
@@ -304,12 +275,8 @@ pub(super) async fn check_before_deletions(ctx: &StepContext) -> Result<Option<O
 /// Fails if the remedy would bypass a PDB that may guard data.
 fn deny_data_risk(facts: &BudgetFacts, remedy: Remedy) -> Result<(), Failure> {
     match data_risk(facts, remedy).filter(|_| is_blocking(facts)) {
-        Some(reason) => Err(Failure::new(FailureKind::Denied, format!("refusing to run {remedy}: {reason}"))
+        Some(reason) => Err(failure!(Denied, "refusing to run {remedy}: {reason}")
             .with_hint("choose another remedy, or move the pod with the application's own tools")),
         None => Ok(()),
     }
-}
-
-fn format_pod_count(number: usize) -> String {
-    pluralize(number, "pod")
 }

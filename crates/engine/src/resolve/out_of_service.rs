@@ -4,11 +4,11 @@
 //! out-of-service taint lets Kubernetes release them.
 
 use super::eviction::wait_for_deletion;
-use super::{WAIT_TIMEOUT, planned_resolution};
+use super::planned_resolution;
 use crate::gate::verify_still_lost;
 use crate::{StepContext, StepResult};
 use pitstop_domain::change::OUT_OF_SERVICE;
-use pitstop_domain::{Change, Confirmation, Failure, FailureKind, Outcome, Readiness};
+use pitstop_domain::{Change, Confirmation, FailureKind, Outcome, Readiness, cmd};
 
 /// Taints the node as out of service and waits for the target pods to be deleted.
 ///
@@ -16,15 +16,12 @@ use pitstop_domain::{Change, Confirmation, Failure, FailureKind, Outcome, Readin
 /// node name is accepted instead.
 pub(super) async fn mark_out_of_service(ctx: &StepContext) -> StepResult {
     let targets = &planned_resolution(ctx)?.targets;
-    let node =
-        &targets.first().ok_or_else(|| Failure::new(FailureKind::Unexpected, "no pod specified"))?.node;
-    let cluster = &ctx.backends().cluster;
-    let node_row = ctx.retry("reading the node", || cluster.fetch_node(node)).await?;
+    let node = &targets.first().ok_or_else(|| failure!(Unexpected, "no pod specified"))?.node;
+    let cluster = ctx.cluster();
+    let node_row = ctx.fetch_node(node).await?;
     if node_row.readiness != Readiness::Unknown {
-        let message = format!("{node} is reporting status again, so its pods can be evicted");
-        return Err(
-            Failure::new(FailureKind::Denied, message).with_hint(crate::cmd!("pitstop drain {}", node))
-        );
+        return Err(failure!(Denied, "{node} is reporting status again, so its pods can be evicted")
+            .with_hint(cmd!("pitstop drain {}", node)));
     }
     if let Err(failure) = verify_still_lost(ctx.backends(), &node_row).await {
         let is_typed = matches!(ctx.permit().confirmation(), Confirmation::Typed(_));
@@ -36,10 +33,10 @@ pub(super) async fn mark_out_of_service(ctx: &StepContext) -> StepResult {
     let change = Change::OutOfService(node.clone());
     ctx.apply_change(&change, cluster.taint_out_of_service(node, ctx.permit())).await?;
     for target in targets {
-        wait_for_deletion(ctx, target, WAIT_TIMEOUT).await?;
+        wait_for_deletion(ctx, target).await?;
     }
     Ok(Outcome::Done(format!(
         "{node} is marked out of service and its pods will be rescheduled; once it is back, run {}",
-        crate::cmd!("kubectl taint node {} {}-", node, OUT_OF_SERVICE)
+        cmd!("kubectl taint node {} {}-", node, OUT_OF_SERVICE)
     )))
 }

@@ -46,7 +46,7 @@ pub async fn fetch_budget_facts(
     if facts.is_unprotected() {
         let covering =
             facts.other_budgets.iter().find(|other| facts.pods.iter().any(|pod| other.covers(&pod.row)));
-        ensure_unprotected_app(key, covering, facts.pods.is_empty())?;
+        ensure_unprotected(key, covering, facts.pods.is_empty())?;
     }
     ensure_pods_covered(key, pod_names, &facts.pods)?;
     for pod in &mut facts.pods {
@@ -136,11 +136,7 @@ fn permissive_budget(key: &BudgetKey) -> BudgetDetail {
 }
 
 /// Fails unless `key` refers to an application that has pods and is not covered by a PDB.
-fn ensure_unprotected_app(
-    key: &BudgetKey,
-    covering: Option<&BudgetRow>,
-    is_empty: bool,
-) -> Result<(), Error> {
+fn ensure_unprotected(key: &BudgetKey, covering: Option<&BudgetRow>, is_empty: bool) -> Result<(), Error> {
     let message = match covering {
         Some(budget) => format!(
             "PodDisruptionBudget {key} not found; that application's pods are covered by {}",
@@ -155,13 +151,9 @@ fn ensure_unprotected_app(
 /// Fails if any of the given pod names is not covered by the PDB.
 fn ensure_pods_covered(key: &BudgetKey, pod_names: &[String], pods: &[CoveredPod]) -> Result<(), Error> {
     let missing = pod_names.iter().find(|name| !pods.iter().any(|pod| pod.row.key.name == **name));
-    match missing {
-        None => Ok(()),
-        Some(name) => {
-            let message = format!("{}/{name} is not a pod covered by PDB {key}", key.namespace);
-            Err(Error::new(FailureKind::NotFound, LOOKUP_OP, "", message))
-        }
-    }
+    let Some(name) = missing else { return Ok(()) };
+    let message = format!("{}/{name} is not a pod covered by PDB {key}", key.namespace);
+    Err(Error::new(FailureKind::NotFound, LOOKUP_OP, "", message))
 }
 
 /// Fetches the distinct workloads that own `pods`.
@@ -191,10 +183,6 @@ async fn fetch_workloads(
 
 /// Parses the minor version, for example 34 from `v1.34.2`.
 fn parse_minor_version(version: &str) -> Fetched<u32> {
-    version
-        .trim_start_matches('v')
-        .split('.')
-        .nth(1)
-        .and_then(|text| text.trim_end_matches(|ch: char| !ch.is_ascii_digit()).parse().ok())
-        .ok_or_else(|| format!("cannot parse server version {version}"))
+    let minor = version.split('.').nth(1).map(|text| text.trim_end_matches(|ch: char| !ch.is_ascii_digit()));
+    minor.and_then(|text| text.parse().ok()).ok_or_else(|| format!("cannot parse server version {version}"))
 }

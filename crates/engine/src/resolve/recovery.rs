@@ -3,7 +3,7 @@
 use super::{fetch_facts, planned_resolution, wait};
 use crate::{StepContext, StepResult};
 use pitstop_domain::remedy::BudgetFacts;
-use pitstop_domain::{Failure, FailureKind, Outcome, Remedy};
+use pitstop_domain::{Outcome, Remedy};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -19,11 +19,8 @@ pub(crate) async fn await_recovery(ctx: &StepContext) -> StepResult {
     let outcome =
         if was_unhealthy { wait_until_created(ctx).await? } else { wait::wait_for_recovery(ctx).await? };
     let Outcome::Warned(why) = outcome else { return Ok(outcome) };
-    Err(Failure::new(
-        FailureKind::Denied,
-        format!("the application did not recover after {}: {why}", chosen.remedy),
-    )
-    .with_hint(format!("check the pods and events in namespace {}", chosen.budget.namespace)))
+    Err(failure!(Denied, "the application did not recover after {}: {why}", chosen.remedy)
+        .with_hint(format!("check the pods and events in namespace {}", chosen.budget.namespace)))
 }
 
 async fn wait_until_created(ctx: &StepContext) -> StepResult {

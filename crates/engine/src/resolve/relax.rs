@@ -1,12 +1,12 @@
 //! Remedies that temporarily relax a PDB, either for a single eviction or for pods that are not Ready. The original
 //! spec is restored right afterwards.
 
-use super::{EVICTION_TIMEOUT, eviction, fetch_facts, planned_resolution, temporary, wait};
+use super::{eviction, fetch_facts, planned_resolution, temporary, wait};
 use crate::{StepContext, StepResult};
 use pitstop_backend::kube::BudgetDetail;
 use pitstop_domain::remedy::{PodToMove, analyze};
 use pitstop_domain::text::pluralize;
-use pitstop_domain::{BudgetRow, BudgetSpec, Failure, FailureKind, Outcome, Remedy, UnhealthyPolicy};
+use pitstop_domain::{BudgetRow, BudgetSpec, Failure, Outcome, PodKey, Remedy, UnhealthyPolicy};
 use std::time::Duration;
 
 /// How long to wait for the disruption controller to update the status of a changed PDB.
@@ -14,7 +14,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_mins(2);
 
 async fn fetch_budget(ctx: &StepContext) -> Result<BudgetDetail, Failure> {
     let key = &planned_resolution(ctx)?.budget;
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     ctx.retry("reading the PDB", || cluster.fetch_budget(key)).await
 }
 
@@ -24,7 +24,7 @@ async fn fetch_budget(ctx: &StepContext) -> Result<BudgetDetail, Failure> {
 pub(super) async fn relax_and_evict(ctx: &StepContext) -> StepResult {
     let targets = &planned_resolution(ctx)?.targets;
     if targets.is_empty() {
-        return Err(Failure::new(FailureKind::Denied, "no pod specified for eviction"));
+        bail!(Denied, "no pod specified for eviction");
     }
     let mut messages: Vec<String> = Vec::new();
     for (index, target) in targets.iter().enumerate() {
@@ -32,9 +32,7 @@ pub(super) async fn relax_and_evict(ctx: &StepContext) -> StepResult {
             temporary::revert_all(ctx, Ok(Outcome::Done(String::new()))).await?;
             if let Outcome::Warned(message) = wait::wait_for_recovery(ctx).await? {
                 let remaining = pluralize(targets.len() - index, "pod");
-                let failure =
-                    Failure::new(FailureKind::Timeout, format!("{remaining} not evicted: {message}"));
-                return Err(messages.into_iter().fold(failure, Failure::with_cause));
+                return Err(failure!(Timeout, "{remaining} not evicted: {message}").with_causes(messages));
             }
         }
         messages.push(evict_with_relaxed_budget(ctx, target).await?);
@@ -50,11 +48,11 @@ async fn evict_with_relaxed_budget(ctx: &StepContext, target: &PodToMove) -> Res
         return Ok(format!("{} was already deleted", target.pod));
     }
     if original.row.allows_disruption() {
-        return eviction::evict(ctx, target, EVICTION_TIMEOUT).await;
+        return eviction::evict(ctx, target).await;
     }
-    let relaxed = analyze(&facts).offer(Remedy::Relax).and_then(|offer| offer.relaxed).ok_or_else(|| {
-        Failure::new(FailureKind::Denied, "the PDB cannot be relaxed to allow exactly one eviction")
-    })?;
+    let Some(relaxed) = analyze(&facts).offer(Remedy::Relax).and_then(|offer| offer.relaxed) else {
+        bail!(Denied, "the PDB cannot be relaxed to allow exactly one eviction");
+    };
     let relaxed_spec = BudgetSpec { demand: relaxed, ..original.spec };
     temporary::change_budget(ctx, &original, relaxed_spec, &format!("the eviction of {}", target.pod))
         .await?;
@@ -69,21 +67,17 @@ async fn evict_with_relaxed_budget(ctx: &StepContext, target: &PodToMove) -> Res
         ))
     };
     wait::watch_budget_until(ctx, &original.row.key, STATUS_TIMEOUT, evaluate, || async { Ok(()) }).await?;
-    eviction::evict(ctx, target, EVICTION_TIMEOUT).await
+    eviction::evict(ctx, target).await
 }
 
 /// Sets the PDB's unhealthy pod eviction policy to `AlwaysAllow` and evicts the targets that are not Ready.
 pub(super) async fn allow_unhealthy(ctx: &StepContext) -> StepResult {
     let original = fetch_budget(ctx).await?;
     let facts = fetch_facts(ctx).await?;
-    let unready: Vec<PodToMove> = planned_resolution(ctx)?
-        .targets
-        .iter()
-        .filter(|target| {
-            facts.pod(&target.pod).is_some_and(|pod| !pod.row.ready && pod.row.deleting.is_none())
-        })
-        .cloned()
-        .collect();
+    let is_unready =
+        |pod: &PodKey| facts.pod(pod).is_some_and(|pod| !pod.row.ready && pod.row.deleting.is_none());
+    let mut unready = planned_resolution(ctx)?.targets.clone();
+    unready.retain(|target| is_unready(&target.pod));
     if unready.is_empty() {
         return Ok(Outcome::Done("no unready pods remain".to_owned()));
     }
@@ -92,12 +86,12 @@ pub(super) async fn allow_unhealthy(ctx: &StepContext) -> StepResult {
     let mut messages = Vec::new();
     for target in &unready {
         // Skip a pod that has become Ready: the policy no longer applies, so evicting it would count against the PDB.
-        let current = ctx.backends().cluster.fetch_pod_by_uid(&target.pod).await.map_err(Failure::from)?;
+        let current = ctx.cluster().fetch_pod_by_uid(&target.pod).await.map_err(Failure::from)?;
         if current.is_some_and(|(row, _)| row.ready) {
             messages.push(format!("{} is now Ready and was not evicted", target.pod));
             continue;
         }
-        messages.push(eviction::evict(ctx, target, EVICTION_TIMEOUT).await?);
+        messages.push(eviction::evict(ctx, target).await?);
     }
     Ok(Outcome::Done(messages.join("; ")))
 }

@@ -1,11 +1,10 @@
 //! The `skip-node` remedy, which uncordons a node only if this user's pitstop cordoned it and nothing is draining it.
 
-use crate::journal;
 use crate::step::cordon;
-use crate::{Settings, StepContext, StepResult};
+use crate::{Settings, StepContext, StepResult, journal};
 use pitstop_domain::remedy::ownership::foreign_cordon;
 use pitstop_domain::remedy::{Condition, Met};
-use pitstop_domain::{Analysis, ClusterState, Failure, FailureKind, NodeRow, Remedy};
+use pitstop_domain::{Analysis, ClusterState, NodeRow, Remedy};
 
 /// Describes the run that cordoned `node`, if a process on this machine is still executing it.
 fn active_run(node: &NodeRow, settings: &Settings) -> Option<String> {
@@ -20,11 +19,8 @@ pub fn restrict_skips(analysis: &mut Analysis, cluster: &ClusterState, settings:
     analysis.restrict_skips(node, &settings.holder, false);
     let offer = analysis.offers.iter_mut().find(|offer| offer.remedy == Remedy::SkipNode);
     if let (Some(offer), Some(why)) = (offer, node.and_then(|node| active_run(node, settings))) {
-        offer.conditions.push(Condition {
-            what: "no other process is draining the node".to_owned(),
-            met: Met::No,
-            why,
-        });
+        let what = "no other process is draining the node".to_owned();
+        offer.conditions.push(Condition { what, met: Met::No, why });
     }
 }
 
@@ -35,7 +31,7 @@ pub(crate) async fn skip_node(ctx: &StepContext) -> StepResult {
     let obstacle =
         foreign_cordon(&node, &backends.settings.holder).or_else(|| active_run(&node, &backends.settings));
     if let Some(why) = obstacle.filter(|_| node.cordoned) {
-        return Err(Failure::new(FailureKind::Denied, format!("cannot skip the node: {why}"))
+        return Err(failure!(Denied, "cannot skip the node: {why}")
             .with_hint("stop the drain where it was started, or choose a remedy that unblocks it"));
     }
     cordon::uncordon(ctx).await

@@ -4,13 +4,16 @@
 //! restart has the owner replace all of its pods instead.
 
 use super::wait::{self, BudgetCheck};
-use super::{EVICTION_TIMEOUT, WAIT_TIMEOUT, eviction, fetch_facts, planned_resolution};
+use super::{WAIT_TIMEOUT, eviction, fetch_facts, planned_resolution};
 use crate::{StepContext, StepResult};
 use pitstop_backend::clock::{now, rfc3339};
 use pitstop_domain::change::ObjectKey;
 use pitstop_domain::remedy::facts::{Autoscaler, Workload};
 use pitstop_domain::remedy::{BudgetFacts, analyze};
-use pitstop_domain::{BudgetRow, Change, Failure, FailureKind, Outcome, Remedy, Resolution, TemporaryChange};
+use pitstop_domain::text::pluralize;
+use pitstop_domain::{
+    BudgetRow, Change, Failure, FailureKind, Outcome, Remedy, Resolution, TemporaryChange, cmd,
+};
 use tokio::time::Instant;
 
 /// Returns the workload that owns the targets, or the PDB's only workload.
@@ -18,10 +21,8 @@ fn target_workload(facts: &BudgetFacts) -> Result<Workload, Failure> {
     let workloads =
         facts.workloads.as_ref().map_err(|reason| Failure::new(FailureKind::Unexpected, reason))?;
     let of_target = facts.targets().find_map(|pod| workloads.iter().find(|workload| workload.owns(&pod.row)));
-    of_target
-        .or_else(|| facts.single_workload())
-        .cloned()
-        .ok_or_else(|| Failure::new(FailureKind::Denied, "the pods have no scalable workload"))
+    let workload = of_target.or_else(|| facts.single_workload()).cloned();
+    workload.ok_or_else(|| failure!(Denied, "the pods have no scalable workload"))
 }
 
 /// Scales up, evicts the targets and waits until their replacements are Ready. The caller scales back down.
@@ -31,10 +32,8 @@ pub(super) async fn surge(ctx: &StepContext) -> StepResult {
         return Ok(Outcome::Done("the pods were already deleted".to_owned()));
     }
     let workload = target_workload(&facts)?;
-    let delta = analyze(&facts)
-        .offer(Remedy::Surge)
-        .and_then(|offer| offer.surge)
-        .ok_or_else(|| Failure::new(FailureKind::Denied, "scaling up would no longer help"))?;
+    let delta = analyze(&facts).offer(Remedy::Surge).and_then(|offer| offer.surge);
+    let delta = delta.ok_or_else(|| failure!(Denied, "scaling up would no longer help"))?;
     let temporary = match &workload.autoscaler {
         Ok(Some(autoscaler)) => raise_min_replicas(ctx, &workload, autoscaler, delta).await?,
         _ => scale_up(ctx, &workload, delta).await?,
@@ -58,14 +57,13 @@ pub(super) async fn resume(ctx: &StepContext, temporary: &TemporaryChange) -> St
 /// Evicts the targets that still exist, and waits until all pods of the PDB are Ready.
 async fn move_targets(ctx: &StepContext, facts: &BudgetFacts, temporary: &TemporaryChange) -> StepResult {
     let Resolution { budget: key, targets, .. } = planned_resolution(ctx)?;
+    let ensure_intact = || ensure_surge_intact(ctx, temporary);
     for target in targets.iter().filter(|target| facts.pod(&target.pod).is_some()) {
-        wait::watch_budget_until(ctx, key, WAIT_TIMEOUT, wait::check_disruption_allowed, || {
-            ensure_surge_intact(ctx, temporary)
-        })
-        .await?;
-        let message = eviction::evict(ctx, target, EVICTION_TIMEOUT).await?;
+        wait::watch_budget_until(ctx, key, WAIT_TIMEOUT, wait::check_disruption_allowed, ensure_intact)
+            .await?;
+        let message = eviction::evict(ctx, target).await?;
         ctx.note(message).await;
-        eviction::wait_for_deletion(ctx, target, WAIT_TIMEOUT).await?;
+        eviction::wait_for_deletion(ctx, target).await?;
     }
     let evaluate = |row: &BudgetRow| {
         if row.is_current() && row.healthy >= row.expected && row.disrupted.is_empty() {
@@ -76,14 +74,13 @@ async fn move_targets(ctx: &StepContext, facts: &BudgetFacts, temporary: &Tempor
             row.healthy, row.expected
         ))
     };
-    wait::watch_budget_until(ctx, key, WAIT_TIMEOUT, evaluate, || ensure_surge_intact(ctx, temporary))
-        .await?;
-    Ok(Outcome::Done(format!("{} evicted; replacements are Ready", super::format_pod_count(targets.len()))))
+    wait::watch_budget_until(ctx, key, WAIT_TIMEOUT, evaluate, ensure_intact).await?;
+    Ok(Outcome::Done(format!("{} evicted; replacements are Ready", pluralize(targets.len(), "pod"))))
 }
 
 /// Temporarily adds `delta` replicas to the workload.
 async fn scale_up(ctx: &StepContext, workload: &Workload, delta: i32) -> Result<TemporaryChange, Failure> {
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     let owner = &workload.key;
     let original = ctx.retry("reading the replica count", || cluster.fetch_scale(owner)).await?;
     let change = TemporaryChange::OwnerScaled {
@@ -116,7 +113,7 @@ async fn raise_min_replicas(
     autoscaler: &Autoscaler,
     delta: i32,
 ) -> Result<TemporaryChange, Failure> {
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     let key = &autoscaler.key;
     let replicas =
         ctx.retry("reading the replica count", || cluster.fetch_scale(&workload.key)).await?.replicas;
@@ -141,30 +138,26 @@ async fn raise_min_replicas(
 }
 
 fn concurrent_change_failure(key: &ObjectKey, value: &str) -> Failure {
-    Failure::new(FailureKind::Refused, format!("another user or tool set {key} to {value}"))
+    failure!(Refused, "another user or tool set {key} to {value}")
         .with_hint("suspend the autoscaler or GitOps tool that manages it, or choose another remedy")
 }
 
 /// Fails if another client has overwritten the surge. The remedy stops instead of reapplying it.
 async fn ensure_surge_intact(ctx: &StepContext, change: &TemporaryChange) -> Result<(), Failure> {
-    let cluster = &ctx.backends().cluster;
-    match change {
-        TemporaryChange::OwnerScaled { owner, ours: surged, .. } => {
-            let current = ctx.retry("reading the replica count", || cluster.fetch_scale(owner)).await?;
-            if current.replicas == *surged {
-                Ok(())
-            } else {
-                Err(concurrent_change_failure(owner, &current.replicas.to_string()))
-            }
+    let cluster = ctx.cluster();
+    let (key, current, surged) = match change {
+        TemporaryChange::OwnerScaled { owner, ours, .. } => (
+            owner,
+            ctx.retry("reading the replica count", || cluster.fetch_scale(owner)).await?.replicas,
+            *ours,
+        ),
+        TemporaryChange::HpaRaised { autoscaler, ours, .. } => {
+            let hpa = ctx.retry("reading the autoscaler", || cluster.fetch_min_replicas(autoscaler)).await?;
+            (autoscaler, hpa.min.unwrap_or(1), *ours)
         }
-        TemporaryChange::HpaRaised { autoscaler, ours: surged, .. } => {
-            let current =
-                ctx.retry("reading the autoscaler", || cluster.fetch_min_replicas(autoscaler)).await?;
-            let min = current.min.unwrap_or(1);
-            if min == *surged { Ok(()) } else { Err(concurrent_change_failure(autoscaler, &min.to_string())) }
-        }
-        TemporaryChange::BudgetChanged { .. } | TemporaryChange::NodesMarked { .. } => Ok(()),
-    }
+        TemporaryChange::BudgetChanged { .. } | TemporaryChange::NodesMarked { .. } => return Ok(()),
+    };
+    if current == surged { Ok(()) } else { Err(concurrent_change_failure(key, &current.to_string())) }
 }
 
 /// Restarts the rollout and waits until it is complete and the target pods are gone.
@@ -178,7 +171,7 @@ pub(super) async fn restart_rollout(ctx: &StepContext) -> StepResult {
     // If an earlier attempt already started a rollout, wait for it instead of starting another.
     if is_rollout_complete(&workload) {
         let timestamp = rfc3339(now());
-        let cluster = &ctx.backends().cluster;
+        let cluster = ctx.cluster();
         let change = Change::Restart(key.clone());
         ctx.retry("restarting the rollout", || async {
             let request = cluster.restart_rollout(&key, &timestamp, &change, ctx.permit());
@@ -188,7 +181,7 @@ pub(super) async fn restart_rollout(ctx: &StepContext) -> StepResult {
     }
     wait_for_rollout(ctx, &workload).await?;
     for target in &planned_resolution(ctx)?.targets {
-        eviction::wait_for_deletion(ctx, target, WAIT_TIMEOUT).await?;
+        eviction::wait_for_deletion(ctx, target).await?;
     }
     Ok(Outcome::Done(format!("{key} restarted; its pods have left the node")))
 }
@@ -212,43 +205,28 @@ async fn wait_for_rollout(ctx: &StepContext, before: &Workload) -> Result<(), Fa
         name: before.key.name.clone().into(),
         uid: before.key.uid.clone().into(),
     };
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     loop {
-        let current = ctx
-            .retry("reading the rollout status", || cluster.fetch_workload(&before.key.namespace, &owner))
-            .await?;
+        let fetch = || cluster.fetch_workload(&before.key.namespace, &owner);
+        let current = ctx.retry("reading the rollout status", fetch).await?;
         let rollout = &current.rollout;
         let is_new = rollout.generation > before.rollout.generation || !is_rollout_complete(before);
         if is_new && is_rollout_complete(&current) {
             return Ok(());
         }
-        let message = format!(
-            "{}: {} of {} updated, {} available",
-            current.key,
-            rollout.updated,
-            current.replicas.unwrap_or(1),
-            rollout.available
-        );
+        let (key, desired) = (&current.key, current.replicas.unwrap_or(1));
+        let message =
+            format!("{key}: {} of {desired} updated, {} available", rollout.updated, rollout.available);
         if let Some((false, reason)) = &rollout.progressing {
-            return Err(Failure::new(FailureKind::Refused, format!("{} is stuck: {reason}", current.key))
-                .with_cause(message)
-                .with_hint(crate::cmd!(
-                    "kubectl -n {} rollout undo {}",
-                    current.key.namespace,
-                    current.kubectl_name()
-                )));
+            let undo = cmd!("kubectl -n {} rollout undo {}", key.namespace, current.kubectl_name());
+            return Err(failure!(Refused, "{key} is stuck: {reason}").with_cause(message).with_hint(undo));
         }
         if Instant::now() >= deadline {
-            return Err(
-                Failure::new(FailureKind::Timeout, "timed out waiting for the rollout").with_cause(message)
-            );
+            return Err(failure!(Timeout, "timed out waiting for the rollout").with_cause(message));
         }
         ctx.set_status(message);
-        tokio::select! {
-            () = ctx.cancel.cancelled() => {
-                return Err(Failure::new(FailureKind::Cancelled, "stopped during the rollout"));
-            }
-            () = tokio::time::sleep(ctx.backends().settings.timing.poll) => {}
+        if ctx.cancel.run_until_cancelled(ctx.sleep_poll_interval()).await.is_none() {
+            bail!(Cancelled, "stopped during the rollout");
         }
     }
 }

@@ -34,23 +34,20 @@ pub(super) async fn change_budget(
         why: reason.to_owned(),
     };
     let change = Change::Borrow(temporary);
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     ctx.retry("updating the PDB", || async {
         let current = cluster.fetch_budget(&original.row.key).await?;
         if current.row.uid != original.row.uid {
-            return Err(conflicting_change_error(&format!(
-                "PDB {} was deleted and recreated",
-                original.row.key
-            )));
+            let message = format!("PDB {} was deleted and recreated", original.row.key);
+            return Err(conflicting_change_error(&message));
         }
         if current.spec == ours {
             return Ok(());
         }
         if current.spec != before {
-            return Err(conflicting_change_error(&format!(
-                "another user or tool changed PDB {} to {}",
-                original.row.key, current.spec
-            )));
+            let message =
+                format!("another user or tool changed PDB {} to {}", original.row.key, current.spec);
+            return Err(conflicting_change_error(&message));
         }
         let request = cluster.patch_budget(&current, &ours, &change, ctx.permit());
         ctx.apply_change(&change, request).await.map(drop)
@@ -60,10 +57,8 @@ pub(super) async fn change_budget(
 
 /// Builds a permanent error for a conflicting change by someone else, which a retry cannot fix.
 fn conflicting_change_error(message: &str) -> Error {
-    Error::from(
-        Failure::new(FailureKind::Refused, message)
-            .with_hint("find out who changed it, then diagnose the PDB again"),
-    )
+    let hint = "find out who changed it, then diagnose the PDB again";
+    Error::from(Failure::new(FailureKind::Refused, message).with_hint(hint))
 }
 
 /// Reverts all pending temporary changes in reverse order, and merges what happened into the step's `result`.
@@ -91,11 +86,10 @@ pub(super) async fn revert_all(ctx: &StepContext, result: StepResult) -> StepRes
 fn revert_failure(result: StepResult, change: &TemporaryChange, reason: &str) -> Failure {
     let failure = match result {
         Err(failure) => failure,
-        Ok(_) => Failure::new(FailureKind::Refused, "the pods were evicted"),
+        Ok(_) => failure!(Refused, "the pods were evicted"),
     };
-    failure
-        .with_cause(format!("{}: not reverted yet ({reason})", change.describe()))
-        .with_hint(change.revert_command())
+    let cause = format!("{}: not reverted yet ({reason})", change.describe());
+    failure.with_cause(cause).with_hint(change.revert_command())
 }
 
 /// Reverts one temporary change, retrying transient errors, and returns a description of what was done.
@@ -130,7 +124,7 @@ async fn revert_budget(ctx: &StepContext, change: &TemporaryChange) -> Result<Re
     let TemporaryChange::BudgetChanged { budget: key, uid, before, ours, .. } = change else {
         return Ok(nothing_to_revert());
     };
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     let current = cluster.fetch_budget(key).await?;
     if current.row.uid != *uid {
         return Ok(RevertOutcome::Superseded(format!("PDB {key} was deleted and recreated; not reverted")));
@@ -151,7 +145,7 @@ async fn revert_budget(ctx: &StepContext, change: &TemporaryChange) -> Result<Re
 
 async fn revert_scale(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
     let TemporaryChange::OwnerScaled { owner, before, ours } = change else { return Ok(nothing_to_revert()) };
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     let current = cluster.fetch_scale(owner).await?;
     if current.uid != owner.uid {
         return Ok(RevertOutcome::Superseded(format!("{owner} was deleted and recreated; not reverted")));
@@ -174,7 +168,7 @@ async fn revert_autoscaler(ctx: &StepContext, change: &TemporaryChange) -> Resul
     let TemporaryChange::HpaRaised { autoscaler: key, before, ours } = change else {
         return Ok(nothing_to_revert());
     };
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     let current = cluster.fetch_min_replicas(key).await?;
     let original_min = before.map_or_else(|| "the default".to_owned(), |count| count.to_string());
     if current.uid != key.uid {

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use pitstop_domain::remedy::analyze;
 use pitstop_domain::{
     Amount, BudgetConstraint, BudgetKey, BudgetRow, Delta, Failure, FailureKind, Outcome, PodRow, Progress,
-    Remedy, Resolution, Waiting,
+    Remedy, Resolution, Waiting, cmd,
 };
 use std::time::Duration;
 use tokio::time::Instant;
@@ -30,18 +30,15 @@ pub(super) enum BudgetCheck {
 /// Watches a PDB until `evaluate` is satisfied.
 ///
 /// Also calls `check` periodically and stops if it fails. Fails on timeout, on cancellation or if the PDB is deleted.
-pub(super) async fn watch_budget_until<Fut>(
+pub(super) async fn watch_budget_until<Fut: Future<Output = Result<(), Failure>>>(
     ctx: &StepContext,
     key: &BudgetKey,
     timeout: Duration,
     evaluate: impl Fn(&BudgetRow) -> BudgetCheck,
     mut check: impl FnMut() -> Fut,
-) -> Result<BudgetRow, Failure>
-where
-    Fut: Future<Output = Result<(), Failure>>,
-{
+) -> Result<BudgetRow, Failure> {
     // Start a new watch because an earlier listing may predate the last change.
-    let mut watch = ctx.backends().cluster.watch_budgets_uncached();
+    let mut watch = ctx.cluster().watch_budgets_uncached();
     let deadline = Instant::now() + timeout;
     let mut last_message = String::new();
     let mut next_poll = Instant::now() + POLL_INTERVAL;
@@ -49,7 +46,7 @@ where
         let row = tokio::select! {
             biased;
             () = ctx.cancel.cancelled() => {
-                return Err(Failure::new(FailureKind::Cancelled, "stopped while waiting"));
+                bail!(Cancelled, "stopped while waiting");
             }
             change = watch.next() => match change {
                 Some(Ok(Delta::Reset(rows))) => Some(rows.into_iter().find(|row| row.key == *key)),
@@ -66,25 +63,16 @@ where
                 None
             }
             () = tokio::time::sleep_until(deadline) => {
-                let message = format!("PDB {key} did not allow a disruption within {}", pitstop_domain::time::format_duration(timeout));
-                return Err(Failure::new(FailureKind::Timeout, message).with_cause(last_message));
+                return Err(failure!(Timeout, "PDB {key} did not allow a disruption within {}", pitstop_domain::time::format_duration(timeout)).with_cause(last_message));
             }
         };
-        match row {
-            None => {}
-            Some(None) => {
-                return Err(Failure::new(FailureKind::NotFound, format!("PDB {key} was deleted")));
-            }
-            Some(Some(row)) => match evaluate(&row) {
-                BudgetCheck::Satisfied => return Ok(row),
-                BudgetCheck::Pending(words) => {
-                    if words != last_message {
-                        ctx.set_status(words.clone());
-                    }
-                    last_message = words;
-                }
-            },
+        let Some(row) = row else { continue };
+        let row = row.ok_or_else(|| failure!(NotFound, "PDB {key} was deleted"))?;
+        let BudgetCheck::Pending(message) = evaluate(&row) else { return Ok(row) };
+        if message != last_message {
+            ctx.set_status(message.clone());
         }
+        last_message = message;
     }
 }
 
@@ -110,23 +98,15 @@ pub(super) async fn wait_for_disruption(ctx: &StepContext) -> StepResult {
 async fn ensure_waiting_helps(ctx: &StepContext) -> Result<(), Failure> {
     let facts = fetch_facts(ctx).await?;
     let analysis = analyze(&facts);
-    let items: Vec<String> = analysis
-        .findings
-        .iter()
-        .flat_map(|finding| {
-            finding.evidence.iter().map(move |evidence| format!("{evidence} ({})", finding.class.code()))
-        })
-        .collect();
+    let mut items = Vec::new();
+    for finding in &analysis.findings {
+        items.extend(finding.evidence.iter().map(|text| format!("{text} ({})", finding.class.code())));
+    }
     ctx.progress(Progress { text: analysis.summary.clone(), items, ..Progress::default() });
     let permanent = analysis.findings.iter().find(|finding| finding.waiting == Waiting::Never);
-    match permanent.filter(|_| analysis.is_blocked) {
-        Some(finding) => Err(Failure::new(
-            FailureKind::Denied,
-            format!("waiting will not unblock the PDB: {}", finding.summary()),
-        )
-        .with_hint(crate::cmd!("pitstop plan resolve {}", analysis.budget))),
-        None => Ok(()),
-    }
+    let Some(finding) = permanent.filter(|_| analysis.is_blocked) else { return Ok(()) };
+    let failure = failure!(Denied, "waiting will not unblock the PDB: {}", finding.summary());
+    Err(failure.with_hint(cmd!("pitstop plan resolve {}", analysis.budget)))
 }
 
 /// Waits for the PDB's pods to become healthy after a remedy. Returns a warning if they do not.
@@ -145,9 +125,8 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
         let mut since = empty_since.lock();
         if row.is_current() && row.expected == 0 {
             since.get_or_insert_with(Instant::now);
-            return BudgetCheck::Pending(format!(
-                "{key} covers no pods; no replacement has been created yet"
-            ));
+            let message = format!("{key} covers no pods; no replacement has been created yet");
+            return BudgetCheck::Pending(message);
         }
         *since = None;
         if row.is_current() && row.disrupted.is_empty() && row.healthy >= needed(resolution, row) {
@@ -163,8 +142,7 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
             if since.is_none_or(|since| since.elapsed() < NO_PODS_TIMEOUT) {
                 return Ok(());
             }
-            let message = format!("{key} no longer covers any pods; no replacement was created");
-            Err(Failure::new(FailureKind::NotFound, message))
+            Err(failure!(NotFound, "{key} no longer covers any pods; no replacement was created"))
         };
         let row = match watch_budget_until(ctx, key, remaining, &evaluate, ensure_pods_exist).await {
             Ok(row) => row,
@@ -188,7 +166,7 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
             return Ok(Outcome::Warned(message));
         }
         ctx.set_status(message);
-        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+        ctx.sleep_poll_interval().await;
     }
 }
 
@@ -213,7 +191,7 @@ async fn wait_for_unprotected_app(ctx: &StepContext) -> StepResult {
     loop {
         let pods = fetch_facts(ctx).await.map(|facts| facts.pods).unwrap_or_default();
         let ready = pods.iter().filter(|pod| pod.row.ready).count();
-        let sizes = ctx.backends().cluster.list_app_sizes(Some(&key.namespace)).await.unwrap_or_default();
+        let sizes = ctx.cluster().list_app_sizes(Some(&key.namespace)).await.unwrap_or_default();
         let size = sizes.iter().find(|size| size.app.name == key.name);
         let desired = size.map_or(pods.len().max(1), |size| size.desired);
         let message = format!("{ready} of {desired} pods of {key} are Ready");
@@ -224,7 +202,7 @@ async fn wait_for_unprotected_app(ctx: &StepContext) -> StepResult {
             return Ok(Outcome::Warned(message));
         }
         ctx.set_status(message);
-        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+        ctx.sleep_poll_interval().await;
     }
 }
 
@@ -235,7 +213,7 @@ pub(super) async fn count_healthy(ctx: &StepContext, budget: &BudgetRow) -> Resu
 
 /// Lists the PDB's pods and returns how many are Ready and how many have not finished.
 async fn count_ready_pods(ctx: &StepContext, budget: &BudgetRow) -> Result<(i32, i32), Failure> {
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     let pods = ctx.retry("listing pods", || cluster.list_pods_in_namespace(&budget.key.namespace)).await?;
     let count = |predicate: &dyn Fn(&PodRow) -> bool| {
         i32::try_from(pods.iter().filter(|pod| predicate(pod)).count()).unwrap_or(i32::MAX)

@@ -2,7 +2,7 @@
 
 use super::state::{Disposition, NodeRuns};
 use crate::Driver;
-use pitstop_domain::{Outcome, RunChange, RunCommand, RunState};
+use pitstop_domain::{Outcome, RunCommand, RunState};
 
 impl Driver {
     /// Handles `command`. Commands that do not apply to a roll are ignored.
@@ -10,12 +10,12 @@ impl Driver {
         // Force the state to be published again, even if unchanged, so that the client prompts again.
         self.state = None;
         let stuck = runs.first_stuck().map(|(step, _)| step);
+        let focus = stuck.or_else(|| runs.active.keys().next().copied());
         match command {
             RunCommand::Confirm(step) => self.confirm_node(runs, step).await,
             RunCommand::Automatic => self.enable_automatic_roll(runs).await,
             RunCommand::Pause => {
-                let index = stuck.or_else(|| runs.active.keys().next().copied()).unwrap_or(0);
-                self.pause(index).await;
+                self.pause(focus.unwrap_or(0)).await;
                 for child in runs.active.values() {
                     child.send_command(RunCommand::Pause).await;
                 }
@@ -26,16 +26,12 @@ impl Driver {
                 }
             }
             RunCommand::Skip => {
-                let next_step = runs.wait_status.as_ref().and_then(|(.., next)| *next);
-                if let Some(step) = stuck.or(next_step) {
+                if let Some(step) = stuck.or(runs.next_step()) {
                     self.exclude_node(runs, step).await;
                 }
             }
             RunCommand::Abort => {
-                let index = stuck
-                    .or_else(|| runs.active.keys().next().copied())
-                    .or(self.first_node_step())
-                    .unwrap_or(0);
+                let index = focus.or(self.first_node_step()).unwrap_or(0);
                 self.record_decision(index, RunCommand::Abort, ()).await;
                 runs.is_aborting = true;
                 for child in runs.active.values_mut() {
@@ -55,7 +51,7 @@ impl Driver {
     }
 
     fn first_node_step(&self) -> Option<usize> {
-        self.shared.events.with_view(|view| Some(view.roll.as_ref()?.node_runs.first()?.step)).flatten()
+        self.shared.events.with_roll(|roll| Some(roll.node_runs.first()?.step))
     }
 
     /// Confirms the current step of a waiting node run, or the start of the next node.
@@ -67,8 +63,7 @@ impl Driver {
             }
             return;
         }
-        let next_step = runs.wait_status.as_ref().and_then(|(.., next)| *next);
-        if next_step == Some(step) {
+        if runs.next_step() == Some(step) {
             self.is_paused = false;
             runs.confirmed = Some(step);
             self.record_decision(step, RunCommand::Confirm(step), ()).await;
@@ -77,11 +72,11 @@ impl Driver {
 
     /// Switches the roll and its active node runs to automatic mode, unless that is currently not allowed.
     async fn enable_automatic_roll(&mut self, runs: &mut NodeRuns) {
-        let next_step = runs.wait_status.as_ref().and_then(|(.., next)| *next);
+        let next_step = runs.next_step();
         let index =
             runs.first_stuck().map(|(step, _)| step).or(next_step).or(self.first_node_step()).unwrap_or(0);
         if let Some(reason) = self.automatic_mode_blocker(index).await {
-            self.shared.events.emit(RunChange::Noted { step: index, text: reason, warn: true }).await;
+            self.shared.events.warn(index, reason).await;
             return;
         }
         // Switching to automatic mode counts as confirming the canary.
@@ -119,16 +114,13 @@ impl Driver {
 
     /// Moves a node to the end of the queue, undoing its run if it is active. Refused once its reboot was requested.
     async fn postpone_node(&mut self, runs: &mut NodeRuns, step: usize) {
-        let queued = self
-            .shared
-            .events
-            .with_view(|view| view.roll.as_ref().is_some_and(|roll| roll.queue.contains(&step)));
+        let queued = self.shared.events.with_roll(|roll| Some(roll.queue.contains(&step)));
         let name = self.shared.plan.steps.get(step).and_then(|step| step.node.clone());
         let name = name.map_or_else(String::new, |node| node.0.into());
         if let Some(child) = runs.active.get_mut(&step) {
             if child.has_sent_request() {
                 let text = format!("{name} cannot be postponed: its patch or reboot has started");
-                self.shared.events.emit(RunChange::Noted { step, text, warn: true }).await;
+                self.shared.events.warn(step, text).await;
                 return;
             }
             self.record_decision(step, RunCommand::Postpone(step), ()).await;

@@ -1,13 +1,12 @@
 //! Estimates the duration of a roll from earlier runs, or from fixed defaults if there are none.
 
-use crate::journal;
-use crate::{Record, Settings};
+use crate::{Record, Settings, journal};
 use pitstop_domain::roll::PauseRole;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::window::Windows;
 use pitstop_domain::{
-    Kind, Roll, RollAction, RollGroup, RollView, RunState, RunView, Stamp, StepKind, WindowState,
+    Kind, Roll, RollAction, RollGroup, RollView, RunState, RunView, Stamp, StepKind, StepView, WindowState,
 };
 use serde::Serialize;
 use std::time::Duration;
@@ -103,11 +102,8 @@ pub fn estimate_roll(settings: &Settings, roll: &Roll, now: Stamp) -> RollEstima
     }
     if canaries + others > 0 {
         let at_a_time = if concurrency > 1 { format!(", {concurrency} at a time,") } else { String::new() };
-        parts.push(format!(
-            "{}{at_a_time} at {}",
-            pluralize(canaries + others, "worker"),
-            describe_estimate(worker)
-        ));
+        let worker_count = pluralize(canaries + others, "worker");
+        parts.push(format!("{worker_count}{at_a_time} at {}", describe_estimate(worker)));
     }
     let summary = format!("about {} including pauses: {}", format_duration(total), parts.join(", "));
     let (fits, window) = check_window(&settings.timing.windows, now, total);
@@ -140,10 +136,8 @@ fn historical_durations(settings: &Settings, roll: &Roll) -> (Vec<Duration>, Vec
         RollAction::Upgrade(_) => (Kind::Reboot, StepKind::Kubeadm, None),
     };
     let is_comparable = |record: &Record| {
-        let has_step = record
-            .view
-            .as_ref()
-            .is_some_and(|view| view.steps.iter().any(|step| step.step.kind == marker_step));
+        let has_step =
+            record.view.iter().flat_map(|view| &view.steps).any(|step| step.step.kind == marker_step);
         has_step && command.is_none_or(|name| record.checkpoint.serviced.as_ref() == Some(name))
     };
     let records = journal::list_all(&settings.state_dir).into_iter().flatten();
@@ -159,17 +153,12 @@ fn historical_durations(settings: &Settings, roll: &Roll) -> (Vec<Duration>, Vec
     for view in of_kind.filter_map(|record| record.view).take(MAX_SAMPLES) {
         let Some(ended) = view.ended else { continue };
         let elapsed = ended.since(view.started);
-        if is_control_plane_run(&view) { control_planes.push(elapsed) } else { workers.push(elapsed) }
+        // Only a control-plane node has an applicable backup step.
+        let is_backup =
+            |step: &StepView| step.step.kind == StepKind::Backup && step.step.not_applicable.is_none();
+        if view.steps.iter().any(is_backup) { control_planes.push(elapsed) } else { workers.push(elapsed) }
     }
     (control_planes, workers)
-}
-
-/// Returns whether the run serviced a control-plane node, as indicated by an applicable backup step.
-fn is_control_plane_run(view: &RunView) -> bool {
-    let has_step = |kind: StepKind| {
-        view.steps.iter().any(|step| step.step.kind == kind && step.step.not_applicable.is_none())
-    };
-    has_step(StepKind::Backup)
 }
 
 /// Returns whether a roll of length `total` fits the maintenance window, with a message unless the window is always

@@ -1,16 +1,14 @@
 //! Forecasts a whole roll: its drains in order, grouped by the nodes that are down together, and its duration.
 
 use super::estimate::{RollEstimate, estimate_roll};
-use crate::forecast::{describe_pod, forecast_in_waves, format_pod_line, summarize_pods};
-use crate::step::predict::ensure_pods_movable;
+use crate::forecast::{forecast_in_waves, format_pod_line, summarize_pods};
+use crate::step::predict::{emit_forecast, ensure_pods_movable, findings_outcome};
 use crate::step::upgrade::pending_nodes;
 use crate::{Backends, DrainForecast, StepContext, StepResult};
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_domain::forecast::findings;
-use pitstop_domain::run::PodForecast;
 use pitstop_domain::{
-    Expectation, Forecast, GateId, NodeName, Outcome, Plan, Progress, Roll, RollAction, RollGroup, RunChange,
+    Expectation, Forecast, GateId, NodeName, Outcome, Plan, Progress, Roll, RollAction, RollGroup,
 };
 use std::collections::BTreeSet;
 
@@ -59,8 +57,8 @@ pub async fn forecast_roll(backends: &Backends, plan: &Plan) -> Result<Option<Ro
 /// Returns `roll` without the nodes that an upgrade will skip.
 pub(crate) async fn without_skipped(backends: &Backends, plan: &Plan, roll: &Roll) -> Result<Roll, Error> {
     let pending: BTreeSet<NodeName> = pending_nodes(backends, plan).await?.into_iter().collect();
-    let turns = roll.nodes.iter().filter(|entry| pending.contains(&entry.node)).cloned().collect();
-    Ok(Roll { nodes: turns, ..roll.clone() })
+    let nodes = roll.nodes.iter().filter(|entry| pending.contains(&entry.node)).cloned().collect();
+    Ok(Roll { nodes, ..roll.clone() })
 }
 
 /// Runs the prediction step of a roll.
@@ -77,15 +75,8 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     for text in &forecast.notes {
         ctx.warn(text.clone()).await;
     }
-    let pods: Vec<&Forecast> = forecast.nodes.iter().flat_map(|node| &node.pods).collect();
-    let to_pod_forecast =
-        |pod: &&Forecast| PodForecast { pod: pod.pod.clone(), description: describe_pod(pod) };
-    let change = RunChange::Forecast {
-        step: ctx.index,
-        pods: pods.iter().filter(|pod| is_notable(pod)).map(to_pod_forecast).collect(),
-    };
-    ctx.shared.events.emit(change).await;
-    let all: Vec<Forecast> = pods.into_iter().cloned().collect();
+    let all: Vec<Forecast> = forecast.nodes.iter().flat_map(|node| node.pods.clone()).collect();
+    emit_forecast(ctx, all.iter().filter(|pod| is_notable(pod))).await;
     ensure_pods_movable(&all)?;
     Ok(evaluate_forecast(ctx, &all, &forecast, &estimate).await)
 }
@@ -122,14 +113,6 @@ async fn evaluate_forecast(
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
         parts.insert(0, format!("currently blocked: {}{more}", names.join(", ")));
     }
-    let mut all_accepted =
-        estimate.fits || ctx.is_finding_accepted(&GateId::NoWindow, &estimate.summary).await;
-    for (name, evidence) in findings(&forecast.nodes) {
-        all_accepted &= ctx.is_finding_accepted(&name, &evidence).await;
-        if !matches!(name, GateId::DrainBlocked | GateId::DrainUnclear) {
-            parts.push(evidence);
-        }
-    }
-    let message = parts.join("; ");
-    if all_accepted { Outcome::Done(message) } else { Outcome::Warned(message) }
+    let fits = estimate.fits || ctx.is_finding_accepted(&GateId::NoWindow, &estimate.summary).await;
+    findings_outcome(ctx, forecast, parts, fits).await
 }

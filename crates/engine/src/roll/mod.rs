@@ -48,13 +48,13 @@ impl Driver {
     /// Drives the node runs until they have all ended or the roll stops.
     pub(super) async fn run_nodes(&mut self) -> RollOutcome {
         let mut runs = self.resume_node_runs().await;
-        let mut accepts_commands = true;
+
         let mut wake = None;
         loop {
             if std::mem::take(&mut runs.needs_scheduling) {
                 wake = self.schedule_node_runs(&mut runs).await;
             }
-            if let Some(outcome) = self.roll_outcome(&runs, accepts_commands) {
+            if let Some(outcome) = self.roll_outcome(&runs) {
                 self.publish_wait_status(&mut runs, String::new(), None, None).await;
                 return outcome;
             }
@@ -63,12 +63,12 @@ impl Driver {
                 biased;
                 () = self.cancel.cancelled() => return self.interrupt_node_runs(runs).await,
                 () = self.shared.hand_over.cancelled(), if !runs.is_handing_over => runs.hand_over(),
-                command = self.commands.recv(), if accepts_commands => {
+                command = self.commands.recv(), if runs.accepts_commands => {
                     runs.needs_scheduling = true;
                     if let Some(command) = command {
                         self.handle_roll_command(&mut runs, command).await;
                     } else {
-                        accepts_commands = false;
+                        runs.accepts_commands = false;
                         // No more commands can arrive, so leave the waiting runs in their current state.
                         for child in runs.active.values_mut().filter(|child| child.is_stuck()) {
                             child.disposition = state::Disposition::Detach;
@@ -77,7 +77,7 @@ impl Driver {
                     }
                 }
                 Some((step, message)) = runs.receiver.recv() => {
-                    self.handle_node_message(&mut runs, step, message, accepts_commands).await;
+                    self.handle_node_message(&mut runs, step, message).await;
                 }
                 reason = probe_alarm(&mut self.probes) => {
                     let index = runs.active.keys().next().copied().or(self.first_queued()).unwrap_or(0);
@@ -97,16 +97,12 @@ impl Driver {
         let view = self.shared.events.view();
         let Some(roll) = view.as_ref().and_then(|view| view.roll.as_deref()) else { return runs };
         // If another worker had started, the earlier process was already past the canary.
-        runs.is_past_canary = roll
-            .node_runs
-            .iter()
-            .any(|node_run| node_run.group == RollGroup::Workers && node_run.began.is_some());
+        let mut begun = roll.node_runs.iter().filter(|node_run| node_run.began.is_some());
+        runs.is_past_canary = begun.any(|node_run| node_run.group == RollGroup::Workers);
         runs.siblings.restore(self.shared.checkpoint());
         let mut committed: Vec<&NodeRunView> = Vec::new();
-        for node_run in roll
-            .node_runs
-            .iter()
-            .filter(|node_run| node_run.run.is_some() && roll.queue.contains(&node_run.step))
+        for node_run in
+            roll.node_runs.iter().filter(|node| node.run.is_some() && roll.queue.contains(&node.step))
         {
             match self.resume_priority(node_run) {
                 ResumePriority::Queued => {}
@@ -126,7 +122,7 @@ impl Driver {
     }
 
     /// Returns the outcome of the per-node phase, or `None` if it has not ended.
-    fn roll_outcome(&self, runs: &NodeRuns, accepts_commands: bool) -> Option<RollOutcome> {
+    fn roll_outcome(&self, runs: &NodeRuns) -> Option<RollOutcome> {
         if !runs.active.is_empty() {
             return None;
         }
@@ -137,16 +133,14 @@ impl Driver {
         if has_failures && !self.continues_after_failure() {
             return Some(RollOutcome::Failed);
         }
-        let is_empty =
-            self.shared.events.with_view(|view| view.roll.as_ref().is_none_or(|roll| roll.queue.is_empty()));
-        if is_empty.unwrap_or(true) {
+        if self.first_queued().is_none() {
             return Some(RollOutcome::Finished(has_failures));
         }
         if runs.is_handing_over {
             return Some(RollOutcome::Interrupted);
         }
         let is_waiting = matches!(self.state, Some((RunState::Waiting | RunState::Paused, _)));
-        (!accepts_commands && is_waiting).then_some(RollOutcome::Interrupted)
+        (!runs.accepts_commands && is_waiting).then_some(RollOutcome::Interrupted)
     }
 
     /// Returns whether the remaining nodes continue after a failure.
@@ -172,14 +166,12 @@ impl Driver {
 
     /// Derives the roll's state from its node runs and publishes it.
     async fn publish_state(&mut self, runs: &NodeRuns) {
-        let next = runs.wait_status.as_ref().and_then(|(.., next)| *next);
-        let state = match runs.first_stuck().map(|(_, child)| child.state()) {
+        let stuck = runs.first_stuck().map(|(_, child)| child.state());
+        let state = match stuck {
             Some(RunState::Failed) => RunState::Failed,
-            Some(_) if self.is_paused => RunState::Paused,
-            Some(_) => RunState::Waiting,
-            None if next.is_some() && self.is_paused => RunState::Paused,
-            None if next.is_some() => RunState::Waiting,
-            None => RunState::Running,
+            None if runs.next_step().is_none() => RunState::Running,
+            _ if self.is_paused => RunState::Paused,
+            _ => RunState::Waiting,
         };
         self.set_state(state).await;
     }
@@ -203,13 +195,14 @@ impl Driver {
 
     /// Cancels the active node runs and waits for them to exit.
     async fn interrupt_node_runs(&mut self, mut runs: NodeRuns) -> RollOutcome {
+        runs.accepts_commands = false;
         for child in runs.active.values_mut() {
             child.disposition = state::Disposition::Detach;
             child.cancel.cancel();
         }
         while !runs.active.is_empty() {
             let Some((step, message)) = runs.receiver.recv().await else { break };
-            self.handle_node_message(&mut runs, step, message, false).await;
+            self.handle_node_message(&mut runs, step, message).await;
         }
         RollOutcome::Interrupted
     }

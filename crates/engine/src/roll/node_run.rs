@@ -6,6 +6,7 @@ use crate::context::RunContext;
 use crate::driver::{run_id, start_node_run};
 use crate::kinds::plan_node_run;
 use crate::roll_context::RollContext;
+use crate::text::{join, millis};
 use crate::{Driver, PlanInput};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::upgrade::KUBERNETES_COMPONENTS;
@@ -18,8 +19,7 @@ use std::time::Duration;
 impl RunContext {
     /// Returns the kind of run that each node of the roll gets.
     pub(super) fn node_run_kind(&self) -> Kind {
-        let action = self.plan.roll.as_ref().map(|roll| &roll.options.action);
-        if action == Some(&RollAction::DrainOnly) { Kind::Drain } else { Kind::Reboot }
+        if self.plan.roll_action() == Some(&RollAction::DrainOnly) { Kind::Drain } else { Kind::Reboot }
     }
 
     /// Returns whether nodes stay cordoned after their runs, as they do in a drain-only roll.
@@ -36,8 +36,7 @@ impl RunContext {
 impl Driver {
     /// Starts the node run for `step`, or resumes the one that an earlier process started.
     pub(super) async fn start_node_run(&mut self, runs: &mut NodeRuns, step: usize) {
-        let attempts = self.shared.events.with_view(|view| view.steps.get(step).map(|view| view.attempts));
-        let attempt = attempts.flatten().unwrap_or(0) + 1;
+        let attempt = self.shared.events.with_step(step, |view| view.attempts) + 1;
         let Some(node) = self.shared.plan.steps.get(step).and_then(|step| step.node.clone()) else { return };
         self.shared.events.emit(RunChange::StepStarted { step, attempt }).await;
         runs.siblings.set_baseline(self.shared.checkpoint().baseline);
@@ -81,19 +80,16 @@ impl Driver {
         if child.disposition != Disposition::Complete || self.cancel.is_cancelled() {
             return self.cancel_pending_node_run(runs, step).await;
         }
-        if let Ok(input) = &input
-            && !input.cluster.nodes.contains_key(&node)
-        {
+        let not_needed = match &input {
+            Ok(input) if !input.cluster.nodes.contains_key(&node) => Some(format!("{node} no longer exists")),
+            Ok(input) => {
+                self.already_upgraded_to(&node, input).await.map(|to| format!("{node} already runs {to}"))
+            }
+            Err(_) => None,
+        };
+        if let Some(reason) = not_needed {
             runs.remove(step);
-            let outcome = Outcome::not_needed(format!("{node} no longer exists"));
-            return self.end_step(step, outcome, Duration::ZERO).await;
-        }
-        if let Ok(input) = &input
-            && let Some(version) = self.already_upgraded_to(&node, input).await
-        {
-            runs.remove(step);
-            let outcome = Outcome::not_needed(format!("{node} already runs {version}"));
-            return self.end_step(step, outcome, Duration::ZERO).await;
+            return self.end_step(step, Outcome::not_needed(reason), Duration::ZERO).await;
         }
         let launched = match input {
             Ok(input) => self.spawn_node_run(runs, step, &node, &input).await,
@@ -112,9 +108,7 @@ impl Driver {
     /// No node is skipped if all of them started at that version: the upgrade is then deliberate, since kubeadm may
     /// still update etcd.
     async fn already_upgraded_to(&self, node: &NodeName, input: &PlanInput) -> Option<Version> {
-        let RollAction::Upgrade(Upgrade { to, reboots: false }) =
-            self.shared.plan.roll.as_ref()?.options.action
-        else {
+        let &RollAction::Upgrade(Upgrade { to, reboots: false }) = self.shared.plan.roll_action()? else {
             return None;
         };
         let matches_target = |version: &str| Version::parse_lenient(version) == Some(to);
@@ -213,17 +207,17 @@ impl Driver {
 
     /// Records a completed node run. If its final check had a warning, the next node needs confirmation.
     async fn handle_node_run_success(&mut self, step: usize, child: &NodeRun, elapsed: Duration) {
-        let verb = match self.shared.plan.roll.as_ref().map(|roll| &roll.options.action) {
+        let verb = match self.shared.plan.roll_action() {
             Some(RollAction::DrainOnly) => "drained",
             Some(RollAction::Command(_)) => "serviced",
             Some(RollAction::Upgrade(_)) => "upgraded",
             _ => "rebooted",
         };
         let message = format!("{verb} in {}{}", format_duration(elapsed), self.change_summary(step));
-        let outcome = child
-            .view
-            .as_ref()
-            .map_or(Outcome::Done(message.clone()), |view| node_run_outcome(view, message));
+        let outcome = match &child.view {
+            Some(view) => node_run_outcome(view, message),
+            None => Outcome::Done(message),
+        };
         self.complete_node_run(step, &child.node, outcome, elapsed).await;
         let warning = child.view.as_ref().and_then(final_check_warning);
         if let Some(reason) =
@@ -235,7 +229,7 @@ impl Driver {
 
     /// Returns a message suffix that describes what a command or upgrade changed on the node, if anything was recorded.
     fn change_summary(&self, step: usize) -> String {
-        let action = self.shared.plan.roll.as_ref().map(|roll| &roll.options.action);
+        let action = self.shared.plan.roll_action();
         let is_command = matches!(action, Some(RollAction::Command(_) | RollAction::Upgrade(_)));
         let record = if is_command { self.load_node_record(step).ok().flatten() } else { None };
         let changed = record.and_then(|record| record.checkpoint.changed);
@@ -245,36 +239,29 @@ impl Driver {
     /// Removes the node's taint and ends its step with `outcome`.
     async fn complete_node_run(&mut self, step: usize, node: &NodeName, outcome: Outcome, elapsed: Duration) {
         // The node is done, so the scheduler no longer needs to avoid it.
-        let untaint_failure = self.untaint_node(step, node).await;
-        if let Some(failure) = untaint_failure {
+        if let Some(failure) = self.untaint_node(step, node).await {
             let text = format!("{node} is still tainted: {}", failure.to_line());
-            self.shared.events.emit(RunChange::Noted { step, text, warn: true }).await;
+            self.shared.events.warn(step, text).await;
         }
         self.end_step(step, outcome, elapsed).await;
     }
 
     /// Removes the roll's taint from `node` if it has one. Returns the failure, if any.
     async fn untaint_node(&mut self, step: usize, node: &NodeName) -> Option<Failure> {
-        let temporary_changes = self.shared.checkpoint().pending_reverts;
-        let is_tainted = temporary_changes
-            .iter()
-            .any(|change| matches!(change, TemporaryChange::NodesMarked { nodes } if nodes.contains(node)));
-        if !is_tainted {
-            return None;
-        }
-        let ctx = self.step_context(step)?;
+        let is_taint = |change: &TemporaryChange| matches!(change, TemporaryChange::NodesMarked { nodes } if nodes.contains(node));
+        let is_tainted = self.shared.checkpoint().pending_reverts.iter().any(is_taint);
+        let ctx = is_tainted.then(|| self.step_context(step))??;
         crate::step::untaint_node(&ctx, node).await.err()
     }
 
     async fn end_step(&mut self, step: usize, outcome: Outcome, elapsed: Duration) {
-        let took_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        let took_ms = millis(elapsed);
         self.shared.events.emit(RunChange::StepEnded { step, outcome, took_ms }).await;
     }
 
     /// Moves `step` to the end of the queue.
     pub(super) async fn requeue_last(&mut self, step: usize, reason: String) {
-        let queue = self.shared.events.with_view(|view| view.roll.as_ref().map(|roll| roll.queue.clone()));
-        let mut queue = queue.flatten().unwrap_or_default();
+        let mut queue = self.shared.events.with_roll(|roll| Some(roll.queue.clone())).unwrap_or_default();
         queue.retain(|queued| *queued != step);
         queue.push(step);
         self.shared.events.emit(RunChange::Queued { queue, postponed: Some(step), why: reason }).await;
@@ -283,12 +270,7 @@ impl Driver {
     /// Records the nodes in progress in the maintenance lease.
     fn publish_active_nodes(&self, runs: &NodeRuns) {
         let Some(renewer) = self.shared.renewer() else { return };
-        let nodes: Vec<String> = runs.siblings.active_nodes().into_iter().map(|node| node.0.into()).collect();
-        let step_name = StepKind::NodeRun.name();
-        renewer.set_step(&if nodes.is_empty() {
-            step_name.to_owned()
-        } else {
-            format!("{step_name} of {}", nodes.join(", "))
-        });
+        let (name, nodes) = (StepKind::NodeRun.name(), join(runs.siblings.active_nodes(), ", "));
+        renewer.set_step(&if nodes.is_empty() { name.to_owned() } else { format!("{name} of {nodes}") });
     }
 }

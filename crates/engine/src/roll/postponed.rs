@@ -66,9 +66,8 @@ impl Driver {
         let drainable = self.drainable_steps(runs, &deferred).await;
         waiting.retain(|node_run| !is_deferred(node_run) || drainable.contains(&node_run.step));
         let blocked = deferred.iter().filter(|node_run| !drainable.contains(&node_run.step));
-        let (due, node_run) = blocked
-            .filter_map(|node_run| Some((due_at(node_run)?, *node_run)))
-            .min_by_key(|(due, _)| *due)?;
+        let due_times = blocked.filter_map(|node_run| Some((due_at(node_run)?, *node_run)));
+        let (due, node_run) = due_times.min_by_key(|(due, _)| *due)?;
         let node = &node_run.node;
         if runs.postponed.delayed.contains(&node_run.step) {
             return Some(NextNode::Wait(format!("waiting to retry {node}"), Some(due), false));
@@ -83,11 +82,8 @@ impl Driver {
 
     /// Returns the steps whose drain is no longer blocked. The forecast is cached until a PDB changes.
     async fn drainable_steps(&self, runs: &mut NodeRuns, deferred: &[&NodeRunView]) -> BTreeSet<usize> {
-        let blocked: Vec<&NodeRunView> = deferred
-            .iter()
-            .copied()
-            .filter(|node_run| !runs.postponed.delayed.contains(&node_run.step))
-            .collect();
+        let mut blocked = deferred.to_vec();
+        blocked.retain(|node_run| !runs.postponed.delayed.contains(&node_run.step));
         let cluster = &self.shared.backends.cluster;
         // On a read error, try again later. The retry delay keeps running.
         let Ok(budgets) = cluster.list_budgets().await else { return BTreeSet::new() };
@@ -99,19 +95,17 @@ impl Driver {
         for node_run in blocked {
             let prediction =
                 forecast(cluster, std::slice::from_ref(&node_run.node), &self.shared.plan.drain).await;
-            let blocker = match prediction
-                .as_ref()
-                .map(|prediction| (prediction.verdict(), prediction.first_blocker()))
-            {
-                Ok((DrainVerdict::Blocked { by }, _)) => Some(describe_blocks(&by)),
-                Ok((DrainVerdict::Unclear { why: unclear }, _)) => Some(unclear.join("; ")),
-                Ok((_, Some(finding))) => {
-                    is_cacheable = false;
-                    Some(finding)
-                }
-                Ok(_) => None,
-                Err(error) => Some(error.to_string()),
-            };
+            let blocker =
+                match prediction.map(|prediction| (prediction.verdict(), prediction.first_blocker())) {
+                    Ok((DrainVerdict::Blocked { by }, _)) => Some(describe_blocks(&by)),
+                    Ok((DrainVerdict::Unclear { why: unclear }, _)) => Some(unclear.join("; ")),
+                    Ok((_, Some(finding))) => {
+                        is_cacheable = false;
+                        Some(finding)
+                    }
+                    Ok(_) => None,
+                    Err(error) => Some(error.to_string()),
+                };
             match blocker {
                 Some(message) => drop(block_reason.get_or_insert(message)),
                 None => drop(drainable.insert(node_run.step)),

@@ -5,7 +5,7 @@
 
 use super::state::NodeRuns;
 use crate::checklist::recount;
-use crate::gate::{GatePhase, evaluate_checks, gate_names};
+use crate::gate::{GatePhase, describe_gates, evaluate_checks, gate_names};
 use crate::step::workload_recovery;
 use crate::{CheckPurpose, Driver, GateInput, StepContext};
 use pitstop_backend::clock::now;
@@ -53,19 +53,19 @@ fn has_unfinished_drain(view: &RunView) -> bool {
 
 impl Driver {
     /// Writes the baseline of the applications to the roll's checkpoint if a node has added to it.
-    pub(super) async fn save_baseline(&self, turns: &NodeRuns, step: usize) {
-        let Some((apps, endpoints)) = turns.siblings.take_unsaved().filter(|(apps, _)| !apps.is_empty())
+    pub(super) async fn save_baseline(&self, runs: &NodeRuns, step: usize) {
+        let Some((apps, endpoints)) = runs.siblings.take_unsaved().filter(|(apps, _)| !apps.is_empty())
         else {
             return;
         };
-        if let Err(report) = self.shared.save(|saved| (saved.apps, saved.endpoints) = (apps, endpoints)) {
-            self.shared.events.emit(RunChange::Noted { step, text: report.to_line(), warn: true }).await;
+        if let Err(failure) = self.shared.save(|saved| (saved.apps, saved.endpoints) = (apps, endpoints)) {
+            self.shared.events.warn(step, failure.to_line()).await;
         }
     }
 
     /// Copies the open findings of a finished node to its step in the roll, so that the user can accept them by name.
-    pub(super) async fn copy_findings(&self, turns: &NodeRuns, step: usize) {
-        let Some(view) = turns.active.get(&step).and_then(|node| node.view.as_ref()) else { return };
+    pub(super) async fn copy_findings(&self, runs: &NodeRuns, step: usize) {
+        let Some(view) = runs.active.get(&step).and_then(|node| node.view.as_ref()) else { return };
         let is_final_check = |kind| matches!(kind, StepKind::Settle | StepKind::WorkloadRecovery);
         let checks = view.steps.iter().filter(|one| has_warned(one) && is_final_check(one.step.kind));
         let is_open_finding =
@@ -78,30 +78,30 @@ impl Driver {
     }
 
     /// Schedules the check if a node ended with a warning in an earlier process. With `--keep-going` no warning stops the roll.
-    pub(super) async fn schedule_recheck(&self, turns: &mut NodeRuns) {
+    pub(super) async fn schedule_recheck(&self, runs: &mut NodeRuns) {
         let find = |view: &RunView| {
             let all = view.roll.iter().flat_map(|roll| &roll.node_runs);
             let mut warned: Vec<&NodeRunView> =
-                all.filter(|turn| view.steps.get(turn.step).is_some_and(has_warned)).collect();
-            warned.sort_by_key(|turn| turn.ended);
-            warned.iter().map(|turn| turn.step).collect::<Vec<usize>>()
+                all.filter(|node| view.steps.get(node.step).is_some_and(has_warned)).collect();
+            warned.sort_by_key(|node| node.ended);
+            warned.iter().map(|node| node.step).collect::<Vec<usize>>()
         };
         let warned = self.shared.events.with_view(find).unwrap_or_default();
         let Some(&step) = warned.last().filter(|_| !self.continues_after_failure()) else { return };
         // Older releases kept the baseline only in the journal of each node.
         for mut record in warned.iter().filter_map(|step| self.load_node_record(*step).ok().flatten()) {
-            turns.siblings.raise_baseline(&mut record.checkpoint.apps);
+            runs.siblings.raise_baseline(&mut record.checkpoint.apps);
         }
-        self.save_baseline(turns, step).await;
-        turns.recheck = ResumeCheck::Pending { step, since: None };
+        self.save_baseline(runs, step).await;
+        runs.recheck = ResumeCheck::Pending { step, since: None };
     }
 
     /// Runs the scheduled check. `Break` means that no node may start now, and holds the time of the next reading.
-    pub(super) async fn recheck_warnings(&mut self, turns: &mut NodeRuns) -> ControlFlow<Option<Stamp>> {
-        let (step, since) = match turns.recheck {
+    pub(super) async fn recheck_warnings(&mut self, runs: &mut NodeRuns) -> ControlFlow<Option<Stamp>> {
+        let (step, since) = match runs.recheck {
             ResumeCheck::NotNeeded | ResumeCheck::Passed => return ControlFlow::Continue(()),
-            ResumeCheck::Failed { .. } if turns.confirmed.is_some() || self.is_automatic => {
-                turns.recheck = ResumeCheck::NotNeeded;
+            ResumeCheck::Failed { .. } if runs.confirmed.is_some() || self.is_automatic => {
+                runs.recheck = ResumeCheck::NotNeeded;
                 return ControlFlow::Continue(());
             }
             ResumeCheck::Failed { step } => (step, None),
@@ -110,31 +110,31 @@ impl Driver {
         if self.shared.events.with_view(has_unfinished_drain).unwrap_or_default() {
             return ControlFlow::Continue(());
         }
-        let Some(ctx) = self.step_context(step).filter(|_| turns.active.is_empty()) else {
-            self.publish_wait_status(turns, String::new(), None, None).await;
+        let Some(ctx) = self.step_context(step).filter(|_| runs.active.is_empty()) else {
+            self.publish_wait_status(runs, String::new(), None, None).await;
             return ControlFlow::Break(None);
         };
         let Some(findings) = self.cancel.run_until_cancelled(Box::pin(open_findings(ctx))).await else {
             return ControlFlow::Break(None);
         };
         if findings.is_empty() {
-            turns.recheck = ResumeCheck::Passed;
+            runs.recheck = ResumeCheck::Passed;
             return ControlFlow::Continue(());
         }
         let why = format!("the cluster has not recovered from an earlier node: {}", findings.join("; "));
         if since.is_some_and(|since| since.elapsed() < GRACE_PERIOD) {
-            turns.recheck = ResumeCheck::Pending { step, since };
-            self.publish_wait_status(turns, why, None, None).await;
+            runs.recheck = ResumeCheck::Pending { step, since };
+            self.publish_wait_status(runs, why, None, None).await;
             return ControlFlow::Break(Some(now().plus(POLL_INTERVAL)));
         }
-        turns.recheck = ResumeCheck::Failed { step };
+        runs.recheck = ResumeCheck::Failed { step };
         let next = self.first_queued();
         // After the last node there is nothing to hold back, and the roll must still release its taints and its lock.
         self.is_automatic &= next.is_none();
         if since.is_some() {
             self.shared.events.emit(RunChange::Held { step: next.unwrap_or(step), why: why.clone() }).await;
         }
-        self.publish_wait_status(turns, why, None, next).await;
+        self.publish_wait_status(runs, why, None, next).await;
         ControlFlow::Break(None)
     }
 }
@@ -145,7 +145,7 @@ async fn open_findings(mut ctx: StepContext) -> Vec<String> {
     let read = tokio::time::timeout(READ_TIMEOUT, workload_recovery::check(&ctx)).await;
     let applications = match read {
         Ok(Ok(gate)) => gate,
-        Ok(Err(report)) => GateId::Applications.gate(Verdict::Unknown, report.to_line(), now()),
+        Ok(Err(failure)) => GateId::Applications.gate(Verdict::Unknown, failure.to_line(), now()),
         Err(_) => GateId::Applications.gate(Verdict::Unknown, "timed out listing pods".to_owned(), now()),
     };
     let mut open = Vec::new();
@@ -165,17 +165,16 @@ async fn last_check(ctx: &StepContext) -> Gate {
         CheckPurpose::Between { is_node_run: true, baseline, steady: None, concurrent: BTreeSet::new() };
     let input = GateInput::fetch(ctx.backends(), None, purpose).await;
     // As in the last check of a worker, etcd is not checked unless the roll includes a control-plane node.
-    let turns = ctx.shared.plan.roll.as_ref().map_or(&[][..], |roll| &roll.nodes);
-    let names = gate_names(GatePhase::Settle, turns.iter().any(|turn| turn.group == RollGroup::ControlPlane));
-    let weigh = |gate| ctx.shared.accepted.apply(gate, StepKind::Settle);
-    let mut failed: Vec<Gate> = evaluate_checks(&input).into_iter().map(weigh).collect();
+    let nodes = ctx.shared.plan.roll.as_ref().map_or(&[][..], |roll| &roll.nodes);
+    let names = gate_names(GatePhase::Settle, nodes.iter().any(|node| node.group == RollGroup::ControlPlane));
+    let apply_overrides = |gate| ctx.shared.accepted.apply(gate, StepKind::Settle);
+    let mut failed: Vec<Gate> = evaluate_checks(&input).into_iter().map(apply_overrides).collect();
     failed.retain(|gate| names.contains(&gate.name) && !gate.verdict.allows_progress());
-    let mut problems: Vec<String> =
-        failed.iter().map(|gate| format!("{}: {}", gate.name, gate.evidence)).collect();
+    let mut problems = describe_gates(&failed);
     if let Some(before) = ctx.checkpoint().components {
         match recount(ctx.backends(), &before).await {
             Ok(components) => problems.extend(regressions(&components)),
-            Err(report) => problems.push(format!("could not count the components: {}", report.to_line())),
+            Err(failure) => problems.push(format!("could not count the components: {}", failure.to_line())),
         }
     }
     if problems.is_empty() {

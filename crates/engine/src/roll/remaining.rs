@@ -2,10 +2,11 @@
 
 use crate::Driver;
 use crate::forecast::forecast;
+use crate::text::join;
 use pitstop_domain::forecast::DrainBlock;
 use pitstop_domain::{
-    BudgetKey, DrainVerdict, Kind, NodeName, NodeRunView, Roll, RollAction, RunChange, RunState, RunView,
-    StepKind, Version,
+    BudgetKey, DrainVerdict, Kind, NodeName, NodeRunView, Roll, RollAction, RunState, RunView, StepKind,
+    Version, cmd,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +25,7 @@ impl Driver {
         let messages = tokio::time::timeout(READ_TIMEOUT, self.describe_remaining_nodes(roll));
         for text in messages.await.unwrap_or_default() {
             let step = plan.steps.iter().rposition(|step| step.kind == StepKind::NodeRun).unwrap_or(0);
-            self.shared.events.emit(RunChange::Noted { step, text, warn: true }).await;
+            self.shared.events.warn(step, text).await;
         }
     }
 
@@ -35,9 +36,7 @@ impl Driver {
             roll.left_alone.iter().map(|excluded| (excluded.node.clone(), excluded.why.clone())).collect();
         for node in self.shared.events.with_view(unfinished_nodes).unwrap_or_default() {
             let prediction = forecast(cluster, std::slice::from_ref(&node), &self.shared.plan.drain).await;
-            if let Ok(DrainVerdict::Blocked { by: blocks }) =
-                prediction.map(|prediction| prediction.verdict())
-            {
+            if let Ok(DrainVerdict::Blocked { by: blocks }) = prediction.map(|drain| drain.verdict()) {
                 reasons.insert(node, describe_blocks(&blocks));
             }
         }
@@ -69,14 +68,9 @@ fn unfinished_nodes(view: &RunView) -> Vec<NodeName> {
 /// Describes which PDBs block which pods, with the command that lists remedies.
 pub(super) fn describe_blocks(blocks: &[DrainBlock]) -> String {
     let budgets: BTreeSet<&BudgetKey> = blocks.iter().filter_map(|block| block.budget.as_ref()).collect();
-    let pods: Vec<String> = blocks.iter().take(3).map(|block| block.pod.to_string()).collect();
-    let Some(first) = budgets.first() else { return format!("{} cannot be evicted", pods.join(", ")) };
-    let names: Vec<String> = budgets.iter().map(ToString::to_string).collect();
-    let noun = if names.len() == 1 { "PDB" } else { "PDBs" };
-    format!(
-        "blocked by {noun} {} ({}); for remedies, run {}",
-        names.join(", "),
-        pods.join(", "),
-        crate::cmd!("pitstop plan resolve {}", first)
-    )
+    let pods = join(blocks.iter().take(3).map(|block| &block.pod), ", ");
+    let Some(first) = budgets.first() else { return format!("{pods} cannot be evicted") };
+    let noun = if budgets.len() == 1 { "PDB" } else { "PDBs" };
+    let command = cmd!("pitstop plan resolve {}", first);
+    format!("blocked by {noun} {} ({pods}); for remedies, run {command}", join(&budgets, ", "))
 }

@@ -2,11 +2,10 @@
 
 use super::state::{Disposition, NodeRuns};
 use crate::driver::take_over_node_run;
-use crate::journal;
-use crate::{Driver, Record, Run};
+use crate::{Driver, Record, Run, journal};
 use pitstop_domain::resume::is_upgrading;
 use pitstop_domain::{
-    Failure, FailureKind, NodeName, NodeRunView, Outcome, RunState, RunView, StepKind, StepState, StepView,
+    Failure, NodeName, NodeRunView, Outcome, RunState, RunView, StepKind, StepState, StepView,
 };
 
 /// How the step for a node starts, given the journal of any earlier run.
@@ -39,8 +38,7 @@ fn has_undo_steps(view: &RunView) -> bool {
 impl Driver {
     /// Loads the journal of the node run recorded for `step`. Returns `None` if there was no run or it did nothing.
     pub(super) fn load_node_record(&self, step: usize) -> Result<Option<Record>, Failure> {
-        let run =
-            self.shared.events.with_view(|view| view.roll.as_ref()?.node_run(step)?.run.clone()).flatten();
+        let run = self.shared.events.with_roll(|roll| roll.node_run(step)?.run.clone());
         let state_dir = &self.shared.backends.settings.state_dir;
         run.map_or(Ok(None), |run| journal::read_node_run(&journal::directory(state_dir), &run))
     }
@@ -76,11 +74,8 @@ impl Driver {
     ) -> Result<NodeRunStart, Failure> {
         let Some(record) = self.load_node_record(step)? else { return Ok(NodeRunStart::Fresh) };
         let Some(view) = &record.view else { return Ok(NodeRunStart::Fresh) };
-        let is_excluded = self
-            .shared
-            .events
-            .with_view(|view| view.roll.as_ref()?.node_run(step).map(|node_run| node_run.left_out));
-        let is_excluded = is_excluded.flatten().unwrap_or_default();
+        let is_excluded =
+            self.shared.events.with_roll(|roll| Some(roll.node_run(step)?.left_out)) == Some(true);
         let run = &record.header.run;
         match record.state() {
             RunState::Done => {
@@ -90,8 +85,7 @@ impl Driver {
                 return Ok(NodeRunStart::Finished(Outcome::skipped_by_user()));
             }
             RunState::Aborted if record.may_have_sent_request() => {
-                let message = format!("run {run} was aborted after requesting a reboot of {node}");
-                return Err(Failure::new(FailureKind::Denied, message)
+                return Err(failure!(Denied, "run {run} was aborted after requesting a reboot of {node}")
                     .with_hint(format!("inspect {node}; this roll will not service it again")));
             }
             RunState::Aborted => return Ok(NodeRunStart::Fresh),
@@ -114,12 +108,8 @@ impl Driver {
 }
 
 fn step_warning(step: &StepView) -> Option<String> {
-    match &step.state {
-        StepState::Ended(Outcome::Warned(message), _) => {
-            Some(format!("{}: {message}", step.step.kind.label()))
-        }
-        _ => None,
-    }
+    let StepState::Ended(Outcome::Warned(message), _) = &step.state else { return None };
+    Some(format!("{}: {message}", step.step.kind.label()))
 }
 
 fn is_final_check(step: &StepView) -> bool {

@@ -4,14 +4,15 @@ use super::estimate::{estimate_by_role, estimate_next_run};
 use super::recheck::ResumeCheck;
 use super::state::{Canary, NodeRuns, active_pauses, finished_canary};
 use crate::Driver;
+use futures::future::OptionFuture;
 use pitstop_backend::clock::now;
 use pitstop_domain::guard::check_node_run;
 use pitstop_domain::roll::{QuotaDecision, manual_cordon_reason, next_worker, unavailable_workers};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::window::Windows;
 use pitstop_domain::{
-    ClusterState, Confirmation, GuardInput, NodeName, NodeRunView, RollAction, RollGroup, RollNode, RollView,
-    RunView, Stamp,
+    ClusterState, GuardInput, NodeName, NodeRunView, RollAction, RollGroup, RollNode, RollView, RunView,
+    Stamp,
 };
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -169,7 +170,7 @@ impl Driver {
 
     /// Returns the step at the head of the queue.
     pub(super) fn first_queued(&self) -> Option<usize> {
-        self.shared.events.with_view(|view| view.roll.as_ref()?.queue.first().copied()).flatten()
+        self.shared.events.with_roll(|roll| roll.queue.first().copied())
     }
 
     /// Picks the next node to start, honoring group order, pauses and postponements.
@@ -216,8 +217,7 @@ impl Driver {
             return self.select_control_plane(&candidates, &rows).await;
         }
         let paused_nodes: BTreeSet<NodeName> = pauses.nodes.keys().cloned().collect();
-        let next = self.select_worker(runs, &view, roll, &candidates, (&rows, paused_nodes));
-        match next {
+        match self.select_worker(runs, &view, roll, &candidates, (&rows, paused_nodes)) {
             NextNode::Wait(text, None, false) => {
                 // A slot opens when the earliest pause ends.
                 let until = pauses.nodes.values().min().copied();
@@ -246,13 +246,12 @@ impl Driver {
         };
         let is_clean = is_clean || runs.recheck == ResumeCheck::Passed;
         let needs_review = !is_clean && !self.continues_after_failure();
-        if needs_review || !matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. }) {
+        if needs_review || !self.shared.is_confirmed_by_flag() {
             let warning_suffix = if is_clean { "" } else { ", but its final check had a warning" };
             let text = format!("canary {node} is done{warning_suffix}. Verify it before continuing");
             return Some(NextNode::ConfirmCanary(text, step));
         }
-        let current_time = now();
-        if until > current_time {
+        if until > now() {
             return Some(NextNode::Wait(format!("pausing after canary {node}"), Some(until), false));
         }
         runs.is_past_canary = true;
@@ -263,12 +262,10 @@ impl Driver {
     ///
     /// A node starts only if all other control-plane nodes are Ready and etcd keeps quorum.
     async fn select_control_plane(&self, waiting: &[&NodeRunView], cluster: &ClusterState) -> NextNode {
-        let etcd = match &self.shared.backends.etcd {
-            None => None,
-            Some(etcd) => match etcd.fetch_status().await {
-                Ok(view) => Some(view),
-                Err(error) => return NextNode::Wait(format!("could not query etcd: {error}"), None, true),
-            },
+        let status = OptionFuture::from(self.shared.backends.etcd.as_ref().map(|etcd| etcd.fetch_status()));
+        let etcd = match status.await.transpose() {
+            Ok(view) => view,
+            Err(error) => return NextNode::Wait(format!("could not query etcd: {error}"), None, true),
         };
         let leader = etcd.as_ref().and_then(|etcd| etcd.leader()).and_then(|member| member.node.clone());
         let first =
@@ -297,50 +294,34 @@ impl Driver {
             group: node_run.group,
             zone: node_run.zone.clone(),
         };
-        let all: Vec<RollNode> = roll
-            .node_runs
-            .iter()
-            .filter(|node_run| node_run.group != RollGroup::ControlPlane)
-            .map(to_roll_node)
-            .collect();
+        let (control_planes, all): (Vec<RollNode>, Vec<RollNode>) =
+            roll.node_runs.iter().map(to_roll_node).partition(|node| node.group == RollGroup::ControlPlane);
         let all: Vec<&RollNode> = all.iter().collect();
         let has_active = !runs.active.is_empty() || !paused_nodes.is_empty();
         let mut own_nodes = paused_nodes;
         own_nodes.extend(runs.active.values().map(|child| child.node.clone()));
         let baseline = self.shared.checkpoint().baseline;
-        let foreign_cordons: Vec<(&NodeName, String)> = waiting
-            .iter()
-            .filter(|node_run| node_run.run.is_none() && !baseline.cordoned.contains(&node_run.node))
-            .filter_map(|node_run| {
-                Some((&node_run.node, manual_cordon_reason(cluster.nodes.get(&node_run.node)?)?))
-            })
-            .filter(|_| !self.shared.leaves_nodes_cordoned())
-            .collect();
-        let waiting: Vec<&NodeRunView> = waiting
-            .iter()
-            .copied()
-            .filter(|node_run| !foreign_cordons.iter().any(|(node, _)| **node == node_run.node))
-            .collect();
-        if let (true, Some((node, reason))) = (waiting.is_empty(), foreign_cordons.first()) {
-            return NextNode::Wait(
-                format!("not starting {node}: {reason} during this run"),
-                None,
-                !has_active,
-            );
+        let foreign_cordon = |node_run: &NodeRunView| {
+            let is_untouched = node_run.run.is_none() && !baseline.cordoned.contains(&node_run.node);
+            let reason = manual_cordon_reason(cluster.nodes.get(&node_run.node)?)?;
+            let applies = is_untouched && !self.shared.leaves_nodes_cordoned();
+            applies.then(|| format!("not starting {}: {reason} during this run", node_run.node))
+        };
+        let first_reason = waiting.iter().find_map(|node_run| foreign_cordon(node_run));
+        let mut waiting = waiting.to_vec();
+        waiting.retain(|node_run| foreign_cordon(node_run).is_none());
+        if let Some(reason) = first_reason.filter(|_| waiting.is_empty()) {
+            return NextNode::Wait(reason, None, !has_active);
         }
         let mut excluded = intentionally_cordoned(roll, view);
         // Nodes that were out of service before the roll do not count against the quota.
         excluded.extend(
             baseline.nodes.union(&baseline.cordoned).filter(|node| !own_nodes.contains(*node)).cloned(),
         );
-        let control_planes: BTreeSet<&NodeName> = roll
-            .node_runs
-            .iter()
-            .filter(|node_run| node_run.group == RollGroup::ControlPlane)
-            .map(|node_run| &node_run.node)
-            .collect();
-        let is_control_plane =
-            |node: &NodeName| control_planes.contains(node) || cluster.hosts_control_plane_or_etcd(node);
+        let is_control_plane = |node: &NodeName| {
+            control_planes.iter().any(|other| other.node == *node)
+                || cluster.hosts_control_plane_or_etcd(node)
+        };
         let unavailable_nodes = unavailable_workers(&cluster.nodes, is_control_plane, &own_nodes, &excluded);
         let queue: Vec<RollNode> = waiting.iter().map(|node_run| to_roll_node(node_run)).collect();
         let queue: Vec<&RollNode> = queue.iter().collect();

@@ -100,14 +100,17 @@ impl NodeRun {
     /// Builds the failure for a run that did not succeed.
     pub fn to_failure(&self) -> Failure {
         // A failed undo takes precedence over the failure that caused it.
-        let failed =
-            self.view.iter().flat_map(|view| view.steps.iter().rev()).find_map(|step| match &step.state {
-                StepState::Ended(Outcome::Failed(failure), _) => Some(failure.kind),
-                _ => None,
-            });
+        let failed = self.last_failure().map(|(_, failure)| failure.kind);
         // A run with no failed step was held by a warning, which is classified like a failed check.
         let kind = failed.unwrap_or(FailureKind::Denied);
         Failure::new(kind, format!("the node run for {} failed: {}", self.node, self.stop_reason()))
+    }
+
+    fn last_failure(&self) -> Option<(&StepView, &Failure)> {
+        self.view.as_ref()?.steps.iter().rev().find_map(|step| match &step.state {
+            StepState::Ended(Outcome::Failed(failure), _) => Some((step, failure)),
+            _ => None,
+        })
     }
 
     /// Returns a one-line explanation of why the run has stopped.
@@ -117,12 +120,9 @@ impl NodeRun {
         if let (Some(reason), false) = (&view.held, has_undo_steps) {
             return reason.clone();
         }
-        let failed = view.steps.iter().rev().find_map(|step| match &step.state {
-            StepState::Ended(Outcome::Failed(failure), _) => {
-                let undo = if step.is_undo { "could not undo " } else { "" };
-                Some(format!("{undo}{}: {}", step.step.kind.label(), failure.to_line()))
-            }
-            _ => None,
+        let failed = self.last_failure().map(|(step, failure)| {
+            let undo = if step.is_undo { "could not undo " } else { "" };
+            format!("{undo}{}: {failure}", step.step.kind.label())
         });
         if failed.is_none() && view.ended.is_some() && view.state == RunState::Aborted {
             return "it was aborted".to_owned();
@@ -164,6 +164,8 @@ pub(super) struct NodeRuns {
     /// Whether the roll is being handed over to another process. No new run starts, and each active run stops after its
     /// current step.
     pub is_handing_over: bool,
+    /// Whether commands can still arrive. If not, a run that waits for a decision is left as it is.
+    pub accepts_commands: bool,
     /// Whether the scheduler must run on the next loop iteration.
     pub needs_scheduling: bool,
     /// When the roll began waiting on an external cause with no active run.
@@ -191,6 +193,7 @@ impl NodeRuns {
             is_past_canary: false,
             is_aborting: false,
             is_handing_over: false,
+            accepts_commands: true,
             needs_scheduling: true,
             idle_since: None,
             postponed: PostponedNodes::default(),
@@ -214,7 +217,7 @@ impl NodeRuns {
         let (sender, cancel) = (self.sender.clone(), child.cancel.clone());
         self.active.insert(step, child);
         tokio::spawn(async move {
-            let stopped = || Err(Failure::new(FailureKind::Cancelled, "stopped before the node run started"));
+            let stopped = || Err(failure!(Cancelled, "stopped before the node run started"));
             let input = cancel.run_until_cancelled_owned(input).await.unwrap_or_else(stopped);
             let _ = sender.send((step, NodeRunMessage::Prepared(Box::new(input)))).await;
         });
@@ -255,14 +258,15 @@ impl NodeRuns {
         Some(child)
     }
 
+    /// Returns the step that is waiting for confirmation to start.
+    pub fn next_step(&self) -> Option<usize> {
+        self.wait_status.as_ref()?.2
+    }
+
     /// Returns the first run that is waiting for a decision, preferring failed runs.
     pub fn first_stuck(&self) -> Option<(usize, &NodeRun)> {
-        let find_stuck = |predicate: fn(RunState) -> bool| {
-            self.active.iter().find(move |(_, child)| child.is_stuck() && predicate(child.state()))
-        };
-        find_stuck(|state| state == RunState::Failed)
-            .or_else(|| find_stuck(|_| true))
-            .map(|(step, child)| (*step, child))
+        let stuck = self.active.iter().filter(|(_, child)| child.is_stuck());
+        stuck.map(|(step, child)| (*step, child)).min_by_key(|(_, child)| child.state() != RunState::Failed)
     }
 }
 
@@ -278,9 +282,7 @@ pub(super) struct Pauses {
 pub(super) fn active_pauses(roll: &RollView, now: Stamp) -> Pauses {
     let mut pauses = Pauses { nodes: BTreeMap::new(), control_plane: None };
     // No pause follows a node that was not serviced.
-    for node_run in
-        roll.node_runs.iter().filter(|node_run| node_run.began.is_some() && node_run.run.is_some())
-    {
+    for node_run in roll.node_runs.iter().filter(|node| node.began.is_some() && node.run.is_some()) {
         let Some(ended) = node_run.ended else { continue };
         let role = node_run.group.role();
         let until = ended.plus(roll.options.interval(role));

@@ -1,24 +1,22 @@
 //! Undoes an unfinished node run under the roll's lock.
 
 use crate::driver::take_over_node_run;
-use crate::journal;
 use crate::roll_context::RollState;
-use crate::{StepContext, StepResult};
-use pitstop_domain::{Failure, FailureKind, Outcome, RunChange, RunState};
+use crate::{StepContext, StepResult, journal};
+use pitstop_domain::{Outcome, RunChange, RunState, cmd};
 use std::sync::Arc;
 
 /// Takes over the unfinished run of the step's node, if any, and executes its undo steps.
 pub(crate) async fn undo_node_run(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
-    let node_run = ctx.shared.events.with_view(|view| {
-        let roll = view.roll.as_ref()?;
+    let node_run = ctx.shared.events.with_roll(|roll| {
         let node_run = roll.node_runs.iter().find(|node_run| node_run.node == *node)?;
         Some((node_run.step, node_run.run.clone()?))
     });
-    let Some((step, run)) = node_run.flatten() else {
+    let Some((step, run)) = node_run else {
         return Ok(Outcome::not_needed(format!("nothing to undo on {node}")));
     };
-    let state_dir = &ctx.backends().settings.state_dir;
+    let state_dir = &ctx.settings().state_dir;
     let record = journal::read_node_run(&journal::directory(state_dir), &run)?.filter(|record| {
         record.view.is_some() && !matches!(record.state(), RunState::Done | RunState::Aborted)
     });
@@ -42,7 +40,6 @@ pub(crate) async fn undo_node_run(ctx: &StepContext) -> StepResult {
             Ok(Outcome::Done(format!("reverted the changes to {node}")))
         }
         Some((RunState::Aborted, leftovers)) => Ok(Outcome::Warned(leftovers.join("; "))),
-        _ => Err(Failure::new(FailureKind::Refused, format!("could not undo run {run}"))
-            .with_hint(crate::cmd!("pitstop runs show {}", run))),
+        _ => Err(failure!(Refused, "could not undo run {run}").with_hint(cmd!("pitstop runs show {}", run))),
     }
 }

@@ -1,12 +1,11 @@
 //! Summarizes what an in-cluster copy claims, for the user to read before confirming.
 
 use super::RunSpec;
-use crate::Record;
-use crate::journal;
+use crate::{Record, journal};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
-    DrainOptions, Kind, LockChoice, NodeName, Outcome, Plan, RunChange, RunCommand, RunState, SkipReason,
-    StepState, StepView,
+    DrainOptions, Kind, LockChoice, NodeName, Outcome, Plan, RunChange, RunCommand, RunState, StepState,
+    StepView,
 };
 
 /// Lists the nodes, progress, options and accepted checks of an imported journal and of its unfinished node runs.
@@ -18,13 +17,8 @@ pub(super) fn describe(record: &Record, plan: &Plan, spec: &RunSpec) -> Vec<Stri
     lines.extend(labeled("options", options(plan, spec)));
     lines.extend(plan.accept.iter().map(|(gate, reason)| format!("accepted check: {gate} ({reason})")));
     lines.extend(progress(record));
-    lines.extend(
-        record
-            .checkpoint
-            .lost
-            .iter()
-            .filter_map(|lost| Some(format!("address of the lost node: {}", lost.row.address.as_ref()?))),
-    );
+    let address = record.checkpoint.lost.as_ref().and_then(|lost| lost.row.address.as_ref());
+    lines.extend(address.map(|address| format!("address of the lost node: {address}")));
     let is_unfinished = |child: &Record| !matches!(child.state(), RunState::Done | RunState::Aborted);
     for child in journal::read_node_runs(record).into_iter().filter(is_unfinished) {
         let node = NodeName::list(&child.header.nodes);
@@ -73,12 +67,7 @@ fn progress(record: &Record) -> Vec<String> {
     let is_skipped = |view: &StepView| match (&view.step.not_applicable, &view.state) {
         // Only the applicability of these steps is not verified.
         (Some(_), _) => record.header.kind == Kind::Defrag,
-        (None, state) => {
-            matches!(
-                state,
-                StepState::Ended(Outcome::Skipped(SkipReason::LeftOut | SkipReason::NotNeeded(_)), _)
-            )
-        }
+        (None, state) => matches!(state, StepState::Ended(Outcome::Skipped(_), _)),
     };
     let decisions = record.events.iter().filter_map(|event| match &event.change {
         RunChange::Decided { command: RunCommand::Accept { gate, reason, .. }, by, .. } => {

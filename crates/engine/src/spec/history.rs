@@ -3,8 +3,7 @@
 use super::invalid_copy;
 use super::rebuild::{MAX_DURATION, planned_control_planes, rebuild, rebuild_steps};
 use crate::driver::run_id_prefix;
-use crate::journal;
-use crate::{Backends, Record};
+use crate::{Backends, Record, journal};
 use pitstop_domain::{
     Change, ClusterState, Failure, NodeName, Outcome, Plan, RollAction, RunChange, RunCommand, RunId,
     RunState, RunView, SkipReason, StepKind, StepState, TemporaryChange,
@@ -48,7 +47,7 @@ pub(super) fn verify(record: &Record, backends: &Backends) -> Result<(), Failure
 
 /// Returns every node run that the roll has started, with its node.
 fn child_runs(record: &Record) -> Result<BTreeMap<&RunId, &NodeName>, String> {
-    let turn_node = |index: &usize| {
+    let node_of = |index: &usize| {
         let step = record.plan().and_then(|plan| plan.steps.get(*index));
         let node = step.filter(|step| step.kind == StepKind::NodeRun).and_then(|step| step.node.as_ref());
         node.ok_or_else(|| format!("step index {index} is not a node of a roll"))
@@ -57,13 +56,13 @@ fn child_runs(record: &Record) -> Result<BTreeMap<&RunId, &NodeName>, String> {
     for event in &record.events {
         match &event.change {
             RunChange::NodeRunStarted { step, run } => {
-                let node = turn_node(step)?;
+                let node = node_of(step)?;
                 if !journal::is_run_id(run) || children.insert(run, node).is_some_and(|other| other != node) {
                     return Err(format!("{:?} is not a valid run ID for {node}", run.as_str()));
                 }
             }
             RunChange::Queued { queue, postponed, .. } => {
-                queue.iter().chain(postponed).try_for_each(|step| turn_node(step).map(drop))?;
+                queue.iter().chain(postponed).try_for_each(|step| node_of(step).map(drop))?;
                 if queue.iter().collect::<BTreeSet<_>>().len() != queue.len() {
                     return Err("a node is queued twice".to_owned());
                 }
@@ -166,12 +165,12 @@ pub fn check_against_cluster(
         return invalid(format!("it treats the control-plane node {node} as a worker"));
     }
     // An etcd-only host looks like a worker while etcd is unreachable, and so may a node that is being replaced.
-    let mut untouched = view.roll.iter().flat_map(|roll| &roll.node_runs).filter(|turn| turn.run.is_none());
+    let mut untouched = view.roll.iter().flat_map(|roll| &roll.node_runs).filter(|entry| entry.run.is_none());
     let is_worker = |node: &NodeName| cluster.nodes.contains_key(node) && !actual.contains(node);
-    if let Some(turn) = untouched.find(|turn| planned.contains(&turn.node) && is_worker(&turn.node))
+    if let Some(entry) = untouched.find(|entry| planned.contains(&entry.node) && is_worker(&entry.node))
         && cluster.etcd.as_ref().is_some_and(|etcd| etcd.leader().is_some())
     {
-        return invalid(format!("it treats the worker {} as a control-plane node", turn.node));
+        return invalid(format!("it treats the worker {} as a control-plane node", entry.node));
     }
     let is_same_boot = |node: &&NodeName| {
         let before = record.checkpoint.found.as_ref().and_then(|found| found.nodes.get(*node));

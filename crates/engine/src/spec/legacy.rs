@@ -4,12 +4,10 @@
 
 use super::RunSpec;
 use super::slot::{SpecArgs, SpecSlot, SpecValue};
-use crate::journal;
-use crate::{Backends, Record};
+use crate::{Backends, Record, journal};
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::secret::REDACTED;
-use pitstop_domain::shell;
-use pitstop_domain::{Change, Kind, Plan, Step, StepKind};
+use pitstop_domain::{Change, Kind, Plan, Step, StepKind, shell};
 use std::time::Duration;
 
 /// This version has fewer steps, and may show the patch command without quotes, which cannot be parsed unambiguously.

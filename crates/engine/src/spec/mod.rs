@@ -19,10 +19,9 @@ pub use restore::{approval_required, review};
 use crate::{Backends, RebootMethod, Record, Settings};
 use pitstop_domain::checklist::ComponentSpec;
 use pitstop_domain::probe::{Budget, ProbePace};
-use pitstop_domain::shell;
 use pitstop_domain::text::sanitize;
 use pitstop_domain::{
-    Failure, FailureKind, NodeName, Plan, ProbeSpec, ProbeTarget, Request, RollAction, StepKind,
+    Failure, FailureKind, NodeName, Plan, ProbeSpec, ProbeTarget, Request, RollAction, StepKind, cmd, shell,
 };
 use serde::{Deserialize, Serialize};
 use slot::{SpecSlot, SpecValue};
@@ -157,7 +156,7 @@ fn request_of(plan: &Plan) -> Request {
     }
 }
 
-/// Returns the given step kinds of `plan`, plus the configurable steps that its node runs contain if a turn is among them.
+/// Returns the given step kinds of `plan`, plus the configurable steps that its node runs contain if a node run is among them.
 fn with_node_steps(plan: &Plan, kinds: impl Iterator<Item = StepKind>) -> BTreeSet<StepKind> {
     let mut kinds: BTreeSet<StepKind> = kinds.collect();
     let Some(roll) = plan.roll.as_ref().filter(|_| kinds.contains(&StepKind::NodeRun)) else { return kinds };
@@ -177,10 +176,11 @@ fn with_node_steps(plan: &Plan, kinds: impl Iterator<Item = StepKind>) -> BTreeS
 fn invalid_copy(record: &Record, reason: &str) -> Failure {
     let run = record.header.parent.as_ref().unwrap_or(&record.header.run);
     let message = format!("the in-cluster copy of run {run} is inconsistent: {reason}");
-    Failure::new(FailureKind::Denied, escape(&message)).with_hint(
-format!("check who edited the pitstop ConfigMap, and resume or abort the run on the machine that started it; to clean up \
-         without it, use {} and {}", crate::cmd!("pitstop uncordon NODE"), crate::cmd!("pitstop runs unlock"))
-    )
+    let (uncordon, unlock) = (cmd!("pitstop uncordon NODE"), cmd!("pitstop runs unlock"));
+    Failure::new(FailureKind::Denied, escape(&message)).with_hint(format!(
+        "check who edited the pitstop ConfigMap, and resume or abort the run on the machine that started it; to \
+         clean up without it, use {uncordon} and {unlock}"
+))
 }
 
 /// Makes control and invisible characters visible. Removing them could hide part of a command.

@@ -5,11 +5,10 @@
 
 use super::slot::{SpecArgs, SpecSlot};
 use super::{RunSpec, invalid_copy, legacy, request_of};
-use crate::kinds;
-use crate::{Backends, PlanInput, Record};
-use pitstop_domain::shell;
+use crate::{Backends, PlanInput, Record, kinds};
 use pitstop_domain::{
     ClusterState, Failure, Kind, LockChoice, NodeName, NodeRow, Plan, Request, RollGroup, Step, StepKind,
+    shell,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,9 +41,8 @@ pub(super) fn rebuild(
     roles.extend(roll.and_then(Record::plan).map(planned_control_planes).unwrap_or_default());
     roles.extend(control_planes.iter().cloned());
     let mut facts = planning_input(record, plan, roles, backends);
-    for slot in
-        SpecSlot::used_by(source_plan).chain([SpecSlot::Patch, SpecSlot::HookBefore, SpecSlot::HookAfter])
-    {
+    let always = [SpecSlot::Patch, SpecSlot::HookBefore, SpecSlot::HookAfter];
+    for slot in SpecSlot::used_by(source_plan).chain(always) {
         // A destination is irrelevant to the plan, and is validated when it is restored.
         if slot.step() != StepKind::Backup {
             slot.set(&mut facts.settings, plan, spec.values.get(&slot).map(|value| value.to_patch()))?;
@@ -87,11 +85,8 @@ pub(super) fn rebuild(
 
 fn check_bounds(spec: &RunSpec) -> Result<(), String> {
     let drain = &spec.request.drain;
-    let pauses = spec
-        .request
-        .roll
-        .iter()
-        .flat_map(|roll| [roll.control_plane_interval, roll.node_interval, roll.canary_pause]);
+    let roll = spec.request.roll.iter();
+    let pauses = roll.flat_map(|roll| [roll.control_plane_interval, roll.node_interval, roll.canary_pause]);
     let mut durations = [spec.settle, spec.settle_control_plane, drain.timeout, drain.skip_wait_for_delete]
         .into_iter()
         .chain(pauses)
@@ -111,8 +106,8 @@ fn check_bounds(spec: &RunSpec) -> Result<(), String> {
 /// Returns the nodes that `plan` treats as control-plane or etcd nodes.
 pub(super) fn planned_control_planes(plan: &Plan) -> BTreeSet<NodeName> {
     if let Some(roll) = plan.roll.as_ref().filter(|_| plan.kind == Kind::Roll) {
-        let turns = roll.nodes.iter().filter(|turn| turn.group == RollGroup::ControlPlane);
-        return turns.map(|turn| turn.node.clone()).collect();
+        let nodes = roll.nodes.iter().filter(|entry| entry.group == RollGroup::ControlPlane);
+        return nodes.map(|entry| entry.node.clone()).collect();
     }
     let is_parallel = plan.steps.iter().any(|step| step.kind == StepKind::Drain && step.node.is_none());
     if plan.drain.parallel > 1 && plan.kind == Kind::Drain && !is_parallel {
@@ -170,7 +165,7 @@ fn run_steps(plan: &Plan, request: &Request, facts: &PlanInput) -> Result<Vec<St
     }
     let Some(roll) = &plan.roll else { return Ok(kinds::plan(request, facts).steps) };
     let is_unique = plan.nodes.iter().collect::<BTreeSet<_>>().len() == plan.nodes.len();
-    if roll.place.is_some() || !is_unique || !roll.nodes.iter().map(|turn| &turn.node).eq(&plan.nodes) {
+    if roll.place.is_some() || !is_unique || !roll.nodes.iter().map(|entry| &entry.node).eq(&plan.nodes) {
         return Err("its node order does not match its specification".to_owned());
     }
     Ok(kinds::roll_in_order(request, facts, roll).steps)
@@ -208,7 +203,7 @@ fn difference(stored: &Step, expected: &Step, compares_commands: bool) -> Option
 /// The member order and the applicability of steps depend on etcd's leader, sizes and alarms at planning time, so only the
 /// step kinds and the backup are verified.
 fn merge_defrag(plan: &Plan, expected: &[Step]) -> Result<Vec<Step>, String> {
-    let mut applicable = plan.steps.iter().filter(|step| step.not_applicable.is_none());
+    let mut applicable = plan.applicable_steps();
     let first = applicable.find(|step| matches!(step.kind, StepKind::Backup | StepKind::Defragment));
     if first.is_some_and(|step| step.kind != StepKind::Backup) {
         return Err("it defragments etcd without a backup".to_owned());
@@ -217,12 +212,8 @@ fn merge_defrag(plan: &Plan, expected: &[Step]) -> Result<Vec<Step>, String> {
         let same_kind = || expected.iter().filter(|step| step.kind == stored.kind);
         let step = same_kind().find(|step| step.node == stored.node).or_else(|| same_kind().next());
         let step = step.ok_or_else(|| format!("a defragmentation has no {} step", stored.kind.label()))?;
-        Ok(Step {
-            node: stored.node.clone(),
-            what: stored.what.clone(),
-            not_applicable: stored.not_applicable.clone(),
-            ..step.clone()
-        })
+        let Step { node, what, not_applicable, .. } = stored.clone();
+        Ok(Step { node, what, not_applicable, ..step.clone() })
     };
     plan.steps.iter().map(merge).collect()
 }

@@ -2,8 +2,8 @@
 
 use super::slot::{SpecArgs, SpecSlot, SpecValue};
 use super::{RunSpec, StoredProbe, details, escape, history, invalid_copy, with_node_steps};
-use crate::journal;
-use crate::{Backends, CommandSpec, Record, Settings};
+use crate::text::join;
+use crate::{Backends, CommandSpec, Record, Settings, journal};
 use pitstop_domain::probe::ProbePace;
 use pitstop_domain::resume::OnResume;
 use pitstop_domain::review::TakeoverReview;
@@ -53,7 +53,7 @@ pub(crate) fn restore(
     mut trusted: BTreeSet<String>,
 ) -> Result<RestoredSettings, Failure> {
     let (Some(plan), Some(view)) = (record.plan(), &record.view) else {
-        return Err(Failure::new(FailureKind::Local, format!("{} contains no plan", record.path.display())));
+        bail!(Local, "{} contains no plan", record.path.display());
     };
     if record.is_imported() {
         history::verify(record, backends)?;
@@ -96,10 +96,8 @@ fn is_own(record: &Record, settings: &Settings) -> bool {
 /// Returns the digests that this machine's own journal of the run vouches for.
 fn trusted_earlier(record: &Record, backends: &Backends) -> Result<BTreeSet<String>, Failure> {
     let directory = journal::directory(&backends.settings.state_dir);
-    let replaced = match record.copy {
-        Some(_) => journal::read_node_run(&directory, &record.header.run).ok().flatten(),
-        None => None,
-    };
+    let read_local = |_| journal::read_node_run(&directory, &record.header.run).ok().flatten();
+    let replaced = record.copy.as_ref().and_then(read_local);
     if replaced.as_ref().is_some_and(|local| local.header.nodes != record.header.nodes) {
         return Err(invalid_copy(record, "its nodes differ from this machine's journal of the run"));
     }
@@ -251,11 +249,8 @@ impl SpecMerge<'_> {
             self.require(format!("a health check and a comparison against context {context}"), false);
         }
         if let Some(chosen) = self.plan.resolve.as_ref().filter(|_| !self.aborts) {
-            let pods: Vec<String> = chosen.targets.iter().map(|target| target.pod.to_string()).collect();
-            self.require(
-                format!("remedy {} for PDB {}: {}", chosen.remedy, chosen.budget, pods.join(", ")),
-                false,
-            );
+            let pods = join(chosen.targets.iter().map(|target| &target.pod), ", ");
+            self.require(format!("remedy {} for PDB {}: {pods}", chosen.remedy, chosen.budget), false);
         }
         let children = journal::read_node_runs(self.record);
         let records = std::iter::once(self.record).chain(&children);
@@ -290,17 +285,12 @@ impl SpecMerge<'_> {
     fn finish(mut self) -> Result<RestoredSettings, Failure> {
         let run = &self.record.header.run;
         // A missing hook must not keep an abort from uncordoning; its step fails and is reported as not run.
-        let is_same_lock = self
-            .record
-            .header
-            .spec
-            .as_ref()
-            .is_none_or(|spec| spec.lease_namespace == self.out.settings.lease_namespace);
-        let blocks = !(self.missing.is_empty() || self.aborts && is_same_lock);
-        if blocks {
-            let message = format!("run {run} needs settings that are missing or different on this machine");
-            let failure = Failure::new(FailureKind::Denied, message)
-                .with_hint("configure them as they were when the run started, then retry");
+        let spec = self.record.header.spec.as_ref();
+        let is_same_lock = spec.is_none_or(|spec| spec.lease_namespace == self.out.settings.lease_namespace);
+        if !(self.missing.is_empty() || self.aborts && is_same_lock) {
+            let failure =
+                failure!(Denied, "run {run} needs settings that are missing or different on this machine")
+                    .with_hint("configure them as they were when the run started, then retry");
             return Err(self.missing.iter().map(|line| escape(line)).fold(failure, Failure::with_cause));
         }
         let review = &mut self.out.review;

@@ -4,9 +4,8 @@ use super::with_node_steps;
 use crate::{CommandSpec, RebootMethod, Settings};
 use pitstop_backend::store::{S3Options, Upload};
 use pitstop_domain::secret::{REDACTED, redact};
-use pitstop_domain::shell;
 use pitstop_domain::text::matches_glob;
-use pitstop_domain::{Plan, RollAction, StepKind};
+use pitstop_domain::{Plan, RollAction, StepKind, shell};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,8 +48,7 @@ impl SpecSlot {
 
     /// Returns the slots that `plan` or its node runs read.
     pub(super) fn used_by(plan: &Plan) -> impl Iterator<Item = Self> + use<> {
-        let applicable = plan.steps.iter().filter(|step| step.not_applicable.is_none());
-        let kinds = with_node_steps(plan, applicable.map(|step| step.kind));
+        let kinds = with_node_steps(plan, plan.applicable_steps().map(|step| step.kind));
         Self::ALL.into_iter().filter(move |slot| kinds.contains(&slot.step()))
     }
 
@@ -166,7 +164,7 @@ impl SpecSlot {
 }
 
 fn command_name(plan: &Plan) -> &str {
-    match plan.roll.as_ref().map(|roll| &roll.options.action) {
+    match plan.roll_action() {
         Some(RollAction::Command(name)) => name,
         _ => "",
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 pub(super) async fn fetch_boot_id(ctx: &StepContext, row: &NodeRow) -> Result<String, Error> {
     match &ctx.backends().hosts {
         Some(hosts) => hosts.boot_id(row).await,
-        None => ctx.backends().cluster.fetch_node(&row.name).await.map(|row| row.boot_id),
+        None => ctx.cluster().fetch_node(&row.name).await.map(|row| row.boot_id),
     }
 }
 
@@ -33,7 +33,7 @@ impl BootEvidence {
     /// Fetches the boot ID and records whether the response shows that it is current.
     pub(super) async fn poll_boot_id(&mut self, ctx: &StepContext, row: &NodeRow) -> Result<String, Error> {
         let Some(hosts) = &ctx.backends().hosts else {
-            let node = ctx.backends().cluster.fetch_node(&row.name).await?;
+            let node = ctx.cluster().fetch_node(&row.name).await?;
             let is_new = self.last_heartbeat.is_some() && node.heartbeat > self.last_heartbeat;
             if is_new && node.is_ready() {
                 self.confirmed_at = Some(now());

@@ -7,10 +7,10 @@
 //! intentional cordons, its own lock, PDBs and the age of backups.
 
 use super::gates::summarize_passed;
-use crate::gate::{GatePhase, StabilitySnapshot, evaluate_checks, failed_gates, gate_names};
+use crate::gate::{GatePhase, StabilitySnapshot, describe_gates, evaluate_checks, failed_gates, gate_names};
 use crate::{CheckPurpose, DetailCache, GateInput, StepContext, StepResult, Timing};
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Baseline, Failure, FailureKind, Gate, GateId, NodeName, Outcome, Step, StepKind};
+use pitstop_domain::{Baseline, Failure, FailureKind, Gate, GateId, NodeName, Outcome, Step, StepKind, cmd};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 
@@ -18,37 +18,20 @@ use tokio::time::Instant;
 pub(crate) fn plan(timing: &Timing, leaves_cordons: bool) -> Step {
     let mut gates = gate_names(GatePhase::End, true);
     gates.retain(|name| !(leaves_cordons && *name == GateId::Cordons));
-    Step {
-        gates,
-        timeout: timing.verify_timeout + timing.verify_interval + timing.checks_timeout(),
-        may_skip: true,
-        ..Step::new(
-            StepKind::Components,
-            format!(
-                "run all cluster checks twice, {} apart, against the baseline from before the roll",
-                format_duration(timing.verify_interval)
-            ),
-            crate::cmd!("pitstop check"),
-        )
-    }
+    let interval = format_duration(timing.verify_interval);
+    let what =
+        format!("run all cluster checks twice, {interval} apart, against the baseline from before the roll");
+    let timeout = timing.verify_timeout + timing.verify_interval + timing.checks_timeout();
+    Step { gates, timeout, may_skip: true, ..Step::new(StepKind::Components, what, cmd!("pitstop check")) }
 }
 
 /// Plans the cluster check that follows a node's drain in a drain-only roll.
 pub(crate) fn plan_after_drain(node: &NodeName, timing: &Timing) -> Step {
-    Step {
-        gates: gate_names(GatePhase::Between, true),
-        timeout: timing.verify_timeout + timing.verify_interval + timing.checks_timeout(),
-        may_skip: true,
-        ..Step::for_node(
-            StepKind::Components,
-            node,
-            format!(
-                "check twice, {} apart, that the cluster is as healthy without {node} as before the roll",
-                format_duration(timing.verify_interval)
-            ),
-            crate::cmd!("pitstop check"),
-        )
-    }
+    let interval = format_duration(timing.verify_interval);
+    let what = format!(
+        "check twice, {interval} apart, that the cluster is as healthy without {node} as before the roll"
+    );
+    Step { node: Some(node.clone()), what, gates: gate_names(GatePhase::Between, true), ..plan(timing, true) }
 }
 
 /// Returns the node whose run this step belongs to, or `None` for the roll's final check.
@@ -71,7 +54,7 @@ fn roll_baseline(ctx: &StepContext) -> Baseline {
 /// In a node run, a timeout fails the step so that no other node starts. In the final check it is only a warning,
 /// because the roll is already complete.
 pub(super) async fn check_cluster(ctx: &StepContext) -> StepResult {
-    let timing = &ctx.backends().settings.timing;
+    let timing = &ctx.settings().timing;
     let deadline = Instant::now() + timing.verify_timeout;
     let mut first_pass: Option<(Instant, Box<StabilitySnapshot>)> = None;
     let mut details = DetailCache::default();
@@ -83,11 +66,8 @@ pub(super) async fn check_cluster(ctx: &StepContext) -> StepResult {
             match &first_pass {
                 Some((first, _)) if first.elapsed() >= timing.verify_interval => {
                     let interval = format_duration(first.elapsed());
-                    return success_outcome(
-                        ctx,
-                        summarize_passed(&gates, &format!(" twice, {interval} apart")),
-                    )
-                    .await;
+                    let message = summarize_passed(&gates, &format!(" twice, {interval} apart"));
+                    return success_outcome(ctx, message).await;
                 }
                 Some(_) => {}
                 None => first_pass = Some((Instant::now(), Box::new(StabilitySnapshot::capture(&input)))),
@@ -110,23 +90,16 @@ async fn check_cluster_once(
     steady: Option<Box<StabilitySnapshot>>,
     details: &mut DetailCache,
 ) -> (GateInput, Vec<Gate>) {
-    let concurrent: BTreeSet<NodeName> =
-        if drained_node(ctx).is_some() { ctx.shared.siblings() } else { BTreeSet::new() };
-    let purpose = CheckPurpose::Between {
-        is_node_run: drained_node(ctx).is_some(),
-        baseline: Box::new(roll_baseline(ctx)),
-        steady,
-        concurrent,
-    };
+    let (is_node_run, baseline) = (drained_node(ctx).is_some(), Box::new(roll_baseline(ctx)));
+    let concurrent = if is_node_run { ctx.shared.siblings() } else { BTreeSet::new() };
+    let purpose = CheckPurpose::Between { is_node_run, baseline, steady, concurrent };
     let input = GateInput::fetch(ctx.backends(), None, purpose).await;
     let apply_overrides =
         |gate: Gate| ctx.shared.accepted.apply(gate, ctx.step.kind).with_deadline(ctx.deadline);
     let gates = evaluate_checks(&input).into_iter().filter(|gate| is_applicable(ctx, gate));
     let mut gates: Vec<Gate> = gates.map(apply_overrides).collect();
-    details.annotate(&ctx.backends().cluster, &mut gates).await;
-    for gate in &gates {
-        ctx.emit_gate(gate.clone()).await;
-    }
+    details.annotate(ctx.cluster(), &mut gates).await;
+    ctx.emit_gates(&gates).await;
     (input, gates)
 }
 
@@ -141,13 +114,11 @@ async fn success_outcome(ctx: &StepContext, message: String) -> StepResult {
 }
 
 async fn handle_timeout(ctx: &StepContext, failing: &[&Gate]) -> StepResult {
-    let mut items: Vec<String> =
-        failing.iter().map(|gate| format!("{}: {}", gate.name, gate.evidence)).collect();
+    let mut items = describe_gates(failing.iter().copied());
     if drained_node(ctx).is_none() {
         items.extend(super::gates::recount_components(ctx).await.err());
         return Ok(ctx.finding_outcome(&GateId::LastCheck, items.join("; ")).await);
     }
     let failure = Failure::new(FailureKind::Denied, super::gates::summarize_failing(failing));
-    let failure = items.into_iter().fold(failure, Failure::with_cause);
-    Err(failure.with_hint("Fix the problem, then retry. No other node starts until then"))
+    Err(failure.with_causes(items).with_hint("Fix the problem, then retry. No other node starts until then"))
 }

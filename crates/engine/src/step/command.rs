@@ -1,6 +1,7 @@
 //! Runs a roll's user-defined command locally for one node, instead of rebooting the node.
 
-use super::patch::log_output;
+use super::patch::{log_output, run_logged};
+use crate::text::join;
 use crate::{Backends, Checkpoint, CommandSpec, PlanInput, StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_backend::local;
@@ -8,10 +9,9 @@ use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::roll::RollPosition;
 use pitstop_domain::rolling_update::NodeIdentity;
 use pitstop_domain::secret::redact;
-use pitstop_domain::shell;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
-    Change, Failure, FailureKind, NodeName, NodeRow, Outcome, Plan, RollAction, Step, StepKind,
+    Change, Failure, FailureKind, NodeName, NodeRow, Outcome, Plan, RollAction, Step, StepKind, shell,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,23 +22,17 @@ use tokio::time::Instant;
 pub(crate) fn plan(node: &NodeName, name: &str, position: Option<&RollPosition>, input: &PlanInput) -> Step {
     let settings = &input.settings;
     let command = settings.service.commands.get(name);
-    let argv = command
-        .map(|command| input.format_command(&fill_position(&command.argv, position), node))
-        .unwrap_or_default();
+    let argv = command.map(|command| input.format_command(&fill_position(&command.argv, position), node));
     let timeout = command.map_or(SHORT_TIMEOUT, |command| command.timeout);
+    let what = format!(
+        "run command {name} locally for {node} (timeout {}), then wait for {node} to be Ready",
+        format_duration(timeout)
+    );
     Step {
         timeout: timeout * 2 + settings.timing.ready_timeout + SHORT_TIMEOUT + CHECK_TIMEOUT,
         undo: Some("cannot be undone; the command's changes remain".to_owned()),
         unchecked: vec!["whether the command is idempotent; a retry reruns it".to_owned()],
-        ..Step::for_node(
-            StepKind::Command,
-            node,
-            format!(
-                "run command {name} locally for {node} (timeout {}), then wait for {node} to be Ready",
-                format_duration(timeout)
-            ),
-            argv,
-        )
+        ..Step::for_node(StepKind::Command, node, what, argv.unwrap_or_default())
     }
 }
 
@@ -48,13 +42,13 @@ const NO_CHANGE_MESSAGE: &str = "no change detected in Node object, boot ID, kub
 pub(super) async fn run(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     let Some((name, command)) = configured_command(ctx) else {
-        return Err(Failure::new(FailureKind::Local, "this roll's command is no longer configured")
+        return Err(failure!(Local, "this roll's command is no longer configured")
             .with_hint("set [cluster.CONTEXT.command.NAME] in the configuration"));
     };
     ensure_no_interrupted_command(ctx, &format!("command {name}"))?;
     super::recheck::recheck_if_stale(ctx).await?;
     super::node_check::recheck_node(ctx).await?;
-    let row = ctx.retry("reading the node", || ctx.backends().cluster.fetch_node(node)).await?;
+    let row = ctx.fetch_node(node).await?;
     let position = ctx.shared.plan.roll.as_ref().and_then(|roll| roll.place.as_ref());
     let fill = |argv: &[String]| {
         local::expand_template(&fill_position(argv, position), node.as_str(), row.address.as_deref())
@@ -62,7 +56,7 @@ pub(super) async fn run(ctx: &StepContext) -> StepResult {
     // Rerun the guard, whose result may have changed during the drain.
     run_guard(ctx.backends(), &ctx.shared.plan, |_| row.address.clone()).await?;
     let argv = fill(&command.argv)?;
-    let check = ctx.backends().settings.service.checks.get(&name).map(|check| fill(check)).transpose()?;
+    let check = ctx.settings().service.checks.get(&name).map(|check| fill(check)).transpose()?;
     let change = Change::Command { node: node.clone(), name: name.clone() };
     ctx.permit().check(&change)?;
     // Keep the node state from before the first attempt as the baseline for retries.
@@ -73,7 +67,7 @@ pub(super) async fn run(ctx: &StepContext) -> StepResult {
     let on_exit = |checkpoint: &mut Checkpoint, _| checkpoint.serviced = Some(name.clone());
     let status = run_journaled(ctx, &change, &argv, command.timeout, on_exit).await?;
     if status != 0 {
-        return Err(Failure::new(FailureKind::Refused, format!("{name} exited with status {status}"))
+        return Err(failure!(Refused, "{name} exited with status {status}")
             .with_hint("see the log for its output; a retry reruns it"));
     }
     let elapsed = format_duration(started.elapsed());
@@ -116,32 +110,27 @@ pub async fn run_guard(
         let (status, lines) = local::run_check(&argv, command.timeout).await?;
         let (command_line, lines) = (redact(&shell::join(&argv)), lines.join(" | "));
         if status != 0 {
-            let message = format!(
+            return Err(failure!(
+                Denied,
                 "precondition of {name} failed for {node}: {command_line} exited with status {status}"
-            );
-            return Err(Failure::new(FailureKind::Denied, message).with_cause(lines).with_hint(format!(
-                "it must exit with status 0; see [cluster.CONTEXT.command.{name}] before"
-            )));
+            )
+            .with_cause(lines)
+            .with_hint(format!("it must exit with status 0; see [cluster.CONTEXT.command.{name}] before")));
         }
         let message = format!("{command_line} succeeded{}{lines}", if lines.is_empty() { "" } else { ": " });
         outputs.insert(argv, message);
     }
-    Ok(Some(outputs.into_values().collect::<Vec<_>>().join("; ")))
+    Ok(Some(join(outputs.values(), "; ")))
 }
 
 /// Runs the command's read-only check, which must confirm that nothing is left to change. Its output goes to the log.
 async fn run_post_check(ctx: &StepContext, name: &str, argv: &[String]) -> Result<(), Failure> {
-    let (sender, receiver) = mpsc::channel(64);
-    let (status, (_, last_line)) =
-        futures::join!(local::run(argv, || CHECK_TIMEOUT, sender), log_output(ctx, receiver));
-    match status? {
-        0 => Ok(()),
-        status => Err(Failure::new(
-            FailureKind::Refused,
-            format!("{name} succeeded, but its check exited with status {status}: {last_line}"),
-        )
-        .with_hint("the check reports pending changes (see the log); a retry reruns the command")),
+    let (status, last_line) = run_logged(ctx, argv, || CHECK_TIMEOUT).await?;
+    if status == 0 {
+        return Ok(());
     }
+    Err(failure!(Refused, "{name} succeeded, but its check exited with status {status}: {last_line}")
+        .with_hint("the check reports pending changes (see the log); a retry reruns the command"))
 }
 
 /// Substitutes the placeholders for the node's position in the roll.
@@ -157,12 +146,9 @@ pub(super) fn ensure_no_interrupted_command(ctx: &StepContext, description: &str
         checkpoint.command_started = None;
         checkpoint.lost.iter_mut().for_each(|lost| lost.is_requested = true);
     })?;
-    let message = format!(
-        "{description} was started for {} {} ago by a process that has exited; its result is unknown",
+    Err(failure!(Unexpected, "{description} was started for {} {} ago by a process that has exited; its result is unknown",
         ctx.node()?,
-        format_duration(now().since(started))
-    );
-    Err(Failure::new(FailureKind::Unexpected, message)
+        format_duration(now().since(started)))
         .with_hint("check whether it is still running and what it changed; then skip this step (K), or retry to rerun it"))
 }
 
@@ -213,26 +199,24 @@ pub(super) fn record_node_changes(ctx: &StepContext, row: &NodeRow) -> Result<Op
 }
 
 fn configured_command(ctx: &StepContext) -> Option<(String, CommandSpec)> {
-    let RollAction::Command(name) = &ctx.shared.plan.roll.as_ref()?.options.action else { return None };
-    let command = ctx.backends().settings.service.commands.get(name)?;
+    let RollAction::Command(name) = ctx.shared.plan.roll_action()? else { return None };
+    let command = ctx.settings().service.commands.get(name)?;
     Some((name.clone(), command.clone()))
 }
 
 async fn wait_for_ready(ctx: &StepContext) -> Result<NodeRow, Failure> {
     let node = ctx.node()?;
-    let timing = &ctx.backends().settings.timing;
+    let timing = &ctx.settings().timing;
     let deadline = Instant::now() + timing.ready_timeout;
     loop {
-        let text = match ctx.backends().cluster.fetch_node(node).await {
+        let text = match ctx.cluster().fetch_node(node).await {
             Ok(row) if row.is_ready() => return adopt_node(ctx, &row).map(|()| row),
             Ok(_) => format!("{node} is not Ready yet"),
             Err(error) => format!("could not get node {node}: {error}"),
         };
         if Instant::now() >= deadline {
-            let message = format!(
-                "{node} is still not Ready {} after the command",
-                format_duration(timing.ready_timeout)
-            );
+            let timeout = format_duration(timing.ready_timeout);
+            let message = format!("{node} is still not Ready {timeout} after the command");
             return Err(Failure::new(FailureKind::Timeout, message).with_cause(text));
         }
         ctx.set_status(text);

@@ -6,19 +6,15 @@ use pitstop_backend::clock::now;
 use pitstop_domain::node::CordonNote;
 use pitstop_domain::node::annotation::AUTOSCALER_GUARDS;
 use pitstop_domain::{
-    Change, Failure, FailureKind, Kind, NodeName, NodeRow, Outcome, RunId, RunView, Step, StepKind,
+    Change, Failure, FailureKind, Kind, NodeName, NodeRow, Outcome, RollView, RunId, Step, StepKind, cmd,
 };
 
 /// Plans the step that cordons `node`.
 pub(crate) fn plan(node: &NodeName) -> Step {
+    let what = format!("cordon {node} and record who cordoned it");
     Step {
         undo: Some(format!("uncordon {node} if it was schedulable before")),
-        ..Step::for_node(
-            StepKind::Cordon,
-            node,
-            format!("cordon {node} and record who cordoned it"),
-            crate::cmd!("kubectl cordon {}", node),
-        )
+        ..Step::for_node(StepKind::Cordon, node, what, cmd!("kubectl cordon {}", node))
     }
 }
 
@@ -27,37 +23,20 @@ pub(crate) fn plan_for_service(node: &NodeName) -> Step {
     let guards: Vec<String> = AUTOSCALER_GUARDS.iter().map(|key| format!("{key}=true")).collect();
     Step {
         what: format!("cordon {node}, record who cordoned it, and protect it from autoscalers"),
-        command: crate::cmd!("kubectl cordon {}; kubectl annotate node {} {}", node, node, ..guards),
+        command: cmd!("kubectl cordon {}; kubectl annotate node {} {}", node, node, ..guards),
         ..plan(node)
     }
 }
 
 /// Plans the step that reverts this run's cordon.
 pub(crate) fn plan_revert(node: &NodeName) -> Step {
-    Step {
-        may_skip: true,
-        undo: None,
-        ..Step::for_node(
-            StepKind::Uncordon,
-            node,
-            format!("uncordon {node} if this run cordoned it"),
-            crate::cmd!("kubectl uncordon {}", node),
-        )
-    }
+    Step { may_skip: true, what: format!("uncordon {node} if this run cordoned it"), ..plan_uncordon(node) }
 }
 
 /// Plans a standalone uncordon, which applies regardless of who cordoned the node.
 pub(crate) fn plan_uncordon(node: &NodeName) -> Step {
-    Step {
-        may_skip: false,
-        undo: None,
-        ..Step::for_node(
-            StepKind::Uncordon,
-            node,
-            format!("uncordon {node}, regardless of who cordoned it"),
-            crate::cmd!("kubectl uncordon {}", node),
-        )
-    }
+    let what = format!("uncordon {node}, regardless of who cordoned it");
+    Step::for_node(StepKind::Uncordon, node, what, cmd!("kubectl uncordon {}", node))
 }
 
 /// Returns whether this run cordoned this Node object and has not requested an uncordon since.
@@ -69,18 +48,13 @@ pub(super) fn has_cordoned(ctx: &StepContext, row: &NodeRow) -> bool {
 /// schedulable.
 pub(super) fn owns_cordon(ctx: &StepContext, row: &NodeRow) -> bool {
     let is_of_run = |run: &RunId| *run == ctx.shared.run || is_own_node_run(ctx, run);
-    row.cordon
-        .as_ref()
-        .is_some_and(|note| note.run.as_ref().is_some_and(is_of_run) && note.prior_cordoned != Some(true))
+    let note = row.cordon.as_ref().filter(|note| note.prior_cordoned != Some(true));
+    note.and_then(|note| note.run.as_ref()).is_some_and(is_of_run)
 }
 
 fn is_own_node_run(ctx: &StepContext, run: &RunId) -> bool {
-    let has_node_run = |view: &RunView| {
-        view.roll
-            .as_ref()
-            .is_some_and(|roll| roll.node_runs.iter().any(|node_run| node_run.run.as_ref() == Some(run)))
-    };
-    ctx.shared.events.with_view(has_node_run).unwrap_or(false)
+    let has_run = |roll: &RollView| Some(roll.node_runs.iter().any(|node| node.run.as_ref() == Some(run)));
+    ctx.shared.events.with_roll(has_run) == Some(true)
 }
 
 /// Returns whether a schedulable node was cordoned by the run whose lock this run took over. If so, this run must
@@ -93,52 +67,42 @@ fn is_inherited(ctx: &StepContext, row: &NodeRow) -> bool {
 
 /// Describes who cordoned the node and why, as a phrase starting with "by".
 pub(super) fn describe_cordon_owner(row: &NodeRow) -> String {
-    match &row.cordon {
-        Some(note) => {
-            let reason = note.reason.as_deref().map_or_else(String::new, |why| format!(" ({why})"));
-            format!("by {}{reason}", note.holder)
-        }
-        None => "by an unknown user or tool".to_owned(),
-    }
+    let Some(note) = &row.cordon else { return "by an unknown user or tool".to_owned() };
+    let reason = note.reason.as_deref().map_or_else(String::new, |why| format!(" ({why})"));
+    format!("by {}{reason}", note.holder)
 }
 
 /// Cordons the node. An existing cordon by another user or tool is left in place and is not claimed.
 pub(super) async fn cordon(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
-    let result = ctx.retry("reading the node", || ctx.backends().cluster.fetch_node_object(node)).await;
+    let result = ctx.retry("reading the node", || ctx.cluster().fetch_node_object(node)).await;
     let row = result.map_err(|failure| super::node_check::explain_not_found(failure, node))?;
     ensure_same_node(ctx, &row)?;
     if has_cordoned(ctx, &row) && !row.cordoned {
         // A conflict marks the cordon as unconfirmed, so a retry applies it again.
-        let message = format!("{node} was uncordoned by another user or tool during this run");
-        return Err(Failure::new(FailureKind::Conflict, message)
+        return Err(failure!(Conflict, "{node} was uncordoned by another user or tool during this run")
             .with_hint("find out who uncordoned it; then abort, or retry to cordon it again"));
     }
     if ctx.shared.plan.drain.skip {
         // With no drain there was no forecast to record the applications, and their pods will stop with the node.
-        let pods = ctx.retry("listing pods", || ctx.backends().cluster.list_pods()).await?;
+        let pods = ctx.retry("listing pods", || ctx.cluster().list_pods()).await?;
         super::workload_recovery::record_app_baseline(ctx, node, pods.all()).await?;
     }
     let is_inherited = is_inherited(ctx, &row);
     if row.cordoned && !owns_cordon(ctx, &row) && !is_inherited {
-        return Ok(Outcome::not_needed(format!(
-            "{node} is already cordoned {}; it will stay cordoned",
-            describe_cordon_owner(&row)
-        )));
+        let message =
+            format!("{node} is already cordoned {}; it will stay cordoned", describe_cordon_owner(&row));
+        return Ok(Outcome::not_needed(message));
     }
     let mut fresh = Some(row.clone());
     let row = ctx.retry("cordoning", || try_cordon(ctx, &row, fresh.take())).await.map_err(add_rbac_hint)?;
     if row.cordoned && !owns_cordon(ctx, &row) {
-        return Ok(Outcome::not_needed(format!(
-            "{node} was just cordoned {}; it will stay cordoned",
-            describe_cordon_owner(&row)
-        )));
+        let message =
+            format!("{node} was just cordoned {}; it will stay cordoned", describe_cordon_owner(&row));
+        return Ok(Outcome::not_needed(message));
     }
     if !row.cordoned {
-        return Err(Failure::new(
-            FailureKind::Unexpected,
-            format!("{node} is still schedulable after cordoning"),
-        ));
+        bail!(Unexpected, "{node} is still schedulable after cordoning");
     }
     let state = if is_inherited { "stays cordoned (inherited from the earlier run)" } else { "is cordoned" };
     let autoscaler_note =
@@ -148,7 +112,7 @@ pub(super) async fn cordon(ctx: &StepContext) -> StepResult {
 
 /// Makes one cordon attempt and returns the resulting node. A concurrent cordon by another client is not claimed.
 async fn try_cordon(ctx: &StepContext, original: &NodeRow, fresh: Option<NodeRow>) -> Result<NodeRow, Error> {
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     // Re-read on retries: the previous request may have succeeded even though its response was lost.
     let row = match fresh {
         Some(row) => row,
@@ -162,7 +126,7 @@ async fn try_cordon(ctx: &StepContext, original: &NodeRow, fresh: Option<NodeRow
     }
     let note = CordonNote {
         run: Some(ctx.shared.run.clone()),
-        holder: ctx.backends().settings.holder.clone(),
+        holder: ctx.settings().holder.clone(),
         since: Some(now()),
         reason: Some(ctx.shared.plan.kind.to_string()),
         prior_cordoned: Some(false),
@@ -182,10 +146,7 @@ fn ensure_same_node(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
 }
 
 fn node_replaced_failure(row: &NodeRow) -> Failure {
-    Failure::new(
-        FailureKind::Identity,
-        format!("{} was replaced by another node with the same name", row.name),
-    )
+    failure!(Identity, "{} was replaced by another node with the same name", row.name)
 }
 
 fn add_rbac_hint(failure: Failure) -> Failure {
@@ -204,14 +165,14 @@ fn foreign_cordon_outcome(row: &NodeRow) -> Outcome {
 pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     let is_standalone = ctx.shared.plan.kind.rules().lifts_any_cordon;
-    let row = match ctx.retry("reading the node", || ctx.backends().cluster.fetch_node_object(node)).await {
+    let row = match ctx.retry("reading the node", || ctx.cluster().fetch_node_object(node)).await {
         Err(failure) if failure.kind == FailureKind::NotFound && !is_standalone => {
             return Ok(Outcome::not_needed(format!("Node {node} was deleted")));
         }
         row => row?,
     };
     let (uid, change) = (row.uid.clone(), Change::Uncordon(node.clone()));
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     if row.cordoned {
         super::patch::deny_uncordon_while_running(ctx)?;
     } else {
@@ -252,10 +213,7 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
         return Ok(foreign_cordon_outcome(&row));
     }
     if row.cordoned {
-        return Err(Failure::new(
-            FailureKind::Unexpected,
-            format!("{node} is still unschedulable after uncordoning"),
-        ));
+        bail!(Unexpected, "{node} is still unschedulable after uncordoning");
     }
     let owner_note =
         if is_standalone { format!("; it was cordoned {previous_owner}") } else { String::new() };

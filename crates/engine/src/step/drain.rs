@@ -1,27 +1,24 @@
 //! The drain step, which evicts or deletes a node's pods.
 
+use crate::text::join;
 use crate::{StepContext, StepResult};
-use pitstop_domain::{DrainOptions, GateId, NodeName, Outcome, Step, StepKind};
+use pitstop_domain::{DrainOptions, GateId, NodeName, Outcome, Step, StepKind, cmd};
 
 /// Plans the drain of `node`.
 pub(crate) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
     let action = if drain.disable_eviction { "delete the pods on" } else { "evict the pods on" };
     let bypass = if drain.disable_eviction { ", bypassing PDBs" } else { ", respecting PDBs" };
+    let what = format!("{action} {node}{bypass}, and wait for them to terminate");
     Step {
         timeout: drain.timeout,
         undo: Some("cannot be undone; pods do not move back".to_owned()),
-        ..Step::for_node(
-            StepKind::Drain,
-            node,
-            format!("{action} {node}{bypass}, and wait for them to terminate"),
-            crate::cmd!("kubectl drain {} {}", node, *drain),
-        )
+        ..Step::for_node(StepKind::Drain, node, what, cmd!("kubectl drain {} {}", node, *drain))
     }
 }
 
 /// Plans a single step that drains several nodes concurrently.
 pub(crate) fn plan_for_nodes(nodes: &[NodeName], options: &DrainOptions) -> Step {
-    let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
+    let (names, parallel) = (join(nodes, ", "), options.parallel);
     let first = nodes.first().cloned().unwrap_or_else(|| NodeName::from(""));
     let single = plan(&first, options);
     let rounds = nodes.len().div_ceil(options.parallel.max(1));
@@ -32,12 +29,9 @@ pub(crate) fn plan_for_nodes(nodes: &[NodeName], options: &DrainOptions) -> Step
         node: None,
         timeout: options.timeout * u32::try_from(rounds).unwrap_or(u32::MAX),
         what: format!(
-            "{action} {}, up to {} nodes in parallel{bypass}, and wait for them to terminate",
-            names.join(", "),
-            options.parallel
+            "{action} {names}, up to {parallel} nodes in parallel{bypass}, and wait for them to terminate"
         ),
-        command: crate::cmd!("kubectl drain {} {}", ..nodes, *options),
-        undo: Some("cannot be undone; pods do not move back".to_owned()),
+        command: cmd!("kubectl drain {} {}", ..nodes, *options),
         ..single
     }
 }

@@ -1,9 +1,9 @@
 //! Helpers shared by the steps that run safety checks.
 
-use crate::checklist;
 use crate::gate::{failed_gates, is_misconfigured, needs_intervention};
 use crate::prepare::checks::{StepChecks, before_change};
-use crate::{CheckPurpose, DetailCache, GateInput, StepContext};
+use crate::text::join;
+use crate::{CheckPurpose, DetailCache, GateInput, StepContext, checklist};
 use pitstop_backend::clock::now;
 use pitstop_domain::checklist::{regressions, summary};
 use pitstop_domain::etcd::space::nospace_alarm;
@@ -15,18 +15,10 @@ use tokio::time::Instant;
 
 /// Returns the checks of the current step, with the failures that were accepted for this run.
 pub(super) fn checks(ctx: &StepContext) -> StepChecks<'_> {
-    let (plan, accepted) = (&ctx.shared.plan, &ctx.shared.accepted);
-    let is_patched = ctx.shared.events.with_view(|view| {
-        view.steps.iter().any(|step| step.step.kind == StepKind::Patch && step.state.is_done_or_skipped())
-    }) == Some(true);
-    StepChecks {
-        backends: ctx.backends(),
-        plan,
-        step: &ctx.step,
-        accepted,
-        siblings: ctx.shared.siblings(),
-        is_patched,
-    }
+    let (shared, step) = (&ctx.shared, &ctx.step);
+    let is_patched = shared.events.any_step(StepKind::Patch, |step| step.state.is_done_or_skipped());
+    let (backends, plan, accepted) = (&shared.backends, &shared.plan, &shared.accepted);
+    StepChecks { backends, plan, step, accepted, siblings: shared.siblings(), is_patched }
 }
 
 /// Reads the cluster, evaluates all checks for the step's node and publishes the results.
@@ -39,13 +31,11 @@ pub(super) async fn evaluate_checks(
 ) -> Result<(GateInput, Vec<Gate>), Failure> {
     let (input, gates) = checks(ctx).read(purpose, details).await?;
     let gates: Vec<Gate> = gates.into_iter().map(|gate| gate.with_deadline(ctx.deadline)).collect();
-    for gate in &gates {
-        ctx.emit_gate(gate.clone()).await;
-    }
+    ctx.emit_gates(&gates).await;
     Ok((input, gates))
 }
 
-/// Formats a summary such as `11 gates passed, 1 accepted`, with `qualifier` inserted after "passed". Inapplicable
+/// Formats a summary such as `11 checks passed, 1 accepted`, with `qualifier` inserted after "passed". Inapplicable
 /// checks are not counted.
 pub(super) fn summarize_passed(gates: &[Gate], qualifier: &str) -> String {
     let passed = gates.iter().filter(|gate| gate.verdict == Verdict::Passed).count();
@@ -65,17 +55,13 @@ pub(crate) fn checks_failure(gates: &[Gate]) -> Option<Failure> {
         let is_in_message = message.contains(&gate.evidence);
         if is_in_message { gate.name.to_string() } else { format!("{}: {}", gate.name, gate.evidence) }
     };
-    let causes: Vec<String> = failing.iter().map(cause).collect();
-    let failure = causes.iter().fold(Failure::new(FailureKind::Denied, message), Failure::with_cause);
+    let failure = Failure::new(FailureKind::Denied, &message).with_causes(failing.iter().map(cause));
     let offenders = failing.iter().flat_map(|gate| &gate.offenders);
     let hint = nospace_alarm(gates).into_iter().chain(offenders).find_map(|offender| offender.hint.clone());
     // A check with an unknown result already includes its own hint.
     let has_definite_failure = failing.iter().any(|gate| gate.verdict != Verdict::Unknown);
     let hint = hint.or_else(|| has_definite_failure.then(|| "fix the problem, then retry".to_owned()));
-    Some(match hint {
-        Some(hint) => failure.with_hint(hint),
-        None => failure,
-    })
+    Some(Failure { hint, ..failure })
 }
 
 /// Summarizes the failing checks in one line, for example `kube-scheduler is missing on cp-2`. The check names are left
@@ -125,21 +111,16 @@ pub(super) async fn wait_until_passing(ctx: &StepContext) -> Result<(Stamp, Gate
             Some(failure) if should_fail && !super::upgrade::has_kubeadm_started(ctx) => return Err(failure),
             Some(_) => report_failing(ctx, &failing),
         }
-        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+        ctx.sleep_poll_interval().await;
     }
 }
 
 /// Fails if the plan skips the backup or the leader transfer although the node now hosts a control plane or an etcd
 /// member.
 pub(super) fn ensure_plan_still_valid(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
-    let skips = |kind: StepKind| {
-        ctx.shared
-            .plan
-            .steps
-            .iter()
-            .any(|step| step.kind == kind && step.node == ctx.step.node && step.not_applicable.is_some())
-    };
-    let skips_etcd_steps = skips(StepKind::Backup) || skips(StepKind::MoveLeader);
+    let steps = ctx.shared.plan.steps.iter().filter(|step| step.node == ctx.step.node);
+    let mut skipped = steps.filter(|step| step.not_applicable.is_some());
+    let skips_etcd_steps = skipped.any(|step| matches!(step.kind, StepKind::Backup | StepKind::MoveLeader));
     if !(input.is_control_plane && skips_etcd_steps) {
         return Ok(());
     }
@@ -179,9 +160,8 @@ pub(super) fn ensure_node_exists(ctx: &StepContext, input: &GateInput) -> Result
 
 /// Reports the failing checks as progress.
 pub(super) fn report_failing(ctx: &StepContext, failing: &[&Gate]) {
-    let names: Vec<&str> = failing.iter().map(|gate| gate.name.as_str()).collect();
-    let text = format!("waiting for {}: {}", pluralize(failing.len(), "check"), names.join(", "));
-    ctx.set_status(text);
+    let names = join(failing.iter().map(|gate| gate.name.as_str()), ", ");
+    ctx.set_status(format!("waiting for {}: {names}", pluralize(failing.len(), "check")));
 }
 
 /// Returns the other nodes of the roll whose runs are in progress.

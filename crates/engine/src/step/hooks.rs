@@ -7,8 +7,7 @@ use futures::FutureExt;
 use pitstop_backend::local;
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::secret::redact;
-use pitstop_domain::shell;
-use pitstop_domain::{Change, Failure, FailureKind, NodeName, Outcome, Plan, Step, StepKind};
+use pitstop_domain::{Change, Failure, NodeName, Outcome, Plan, Step, StepKind, shell};
 use tokio::sync::mpsc;
 
 /// Inserts the configured hooks after the lock step and before the unlock step. Node runs within a roll get no hooks.
@@ -20,8 +19,7 @@ pub(crate) fn insert_hooks(mut plan: Plan, input: &PlanInput) -> Plan {
     {
         let command = configured_hook(&input.settings.service, kind).filter(|_| needs_hooks);
         if let (Some(command), Some(index)) = (command, position_of(&plan, anchor)) {
-            let step = plan_hook(kind, command, &plan.nodes);
-            plan.steps.insert(index + offset, step);
+            plan.steps.insert(index + offset, plan_hook(kind, command, &plan.nodes));
         }
     }
     plan
@@ -55,8 +53,8 @@ fn expand_args(command: &CommandSpec, nodes: &[NodeName]) -> Result<Vec<String>,
 
 /// Runs the step's hook. The after hook runs even if the run was cancelled.
 pub(super) async fn run(ctx: &StepContext) -> StepResult {
-    let Some(command) = configured_hook(&ctx.backends().settings.service, ctx.step.kind).cloned() else {
-        return Err(Failure::new(FailureKind::Local, "this hook is not configured on this machine")
+    let Some(command) = configured_hook(&ctx.settings().service, ctx.step.kind).cloned() else {
+        return Err(failure!(Local, "this hook is not configured on this machine")
             .with_hint("run it manually, or set it in [cluster.CONTEXT.around]"));
     };
     let argv = expand_args(&command, &ctx.shared.plan.nodes)?;
@@ -72,7 +70,7 @@ pub(super) async fn run(ctx: &StepContext) -> StepResult {
     let (result, _) = futures::join!(execution, log_output(ctx, receiver));
     match result? {
         0 => Ok(Outcome::Done("succeeded".to_owned())),
-        status => Err(Failure::new(FailureKind::Refused, format!("the hook exited with status {status}"))
+        status => Err(failure!(Refused, "the hook exited with status {status}")
             .with_hint("see the log for its output; retry, or run it manually and skip the step (K)")),
     }
 }

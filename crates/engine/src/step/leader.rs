@@ -5,22 +5,14 @@ use pitstop_domain::{Change, EtcdView, Failure, FailureKind, NodeName, Outcome, 
 
 /// Plans the leadership transfer for `node`.
 pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
-    let leader_node =
-        input.cluster.etcd.as_ref().and_then(|etcd| etcd.leader()).map(|leader| leader.node.as_ref());
-    let leader_note = match leader_node {
-        Some(Some(current)) if current == node => format!(" (current leader: {node})"),
-        Some(Some(current)) => format!(" (current leader: {current})"),
-        _ => String::new(),
-    };
+    let leader = input.cluster.etcd.as_ref().and_then(|etcd| etcd.leader()?.node.as_ref());
+    let leader_note = leader.map(|current| format!(" (current leader: {current})")).unwrap_or_default();
+    let what = format!("transfer etcd leadership if {node} is the leader{leader_note}");
+    let command = "etcdctl move-leader MEMBER-ID  # on the leader".to_owned();
     Step {
         may_skip: true,
         undo: Some("not undone; leadership is not moved back".to_owned()),
-        ..Step::for_node(
-            StepKind::MoveLeader,
-            node,
-            format!("transfer etcd leadership if {node} is the leader{leader_note}"),
-            "etcdctl move-leader MEMBER-ID  # on the leader".to_owned(),
-        )
+        ..Step::for_node(StepKind::MoveLeader, node, what, command)
     }
 }
 
@@ -59,11 +51,7 @@ pub(super) async fn ensure_not_leader(
 
 async fn transfer_if_leader(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
-    let etcd = ctx
-        .backends()
-        .etcd
-        .as_ref()
-        .ok_or_else(|| Failure::new(FailureKind::Local, "etcd is not configured"))?;
+    let etcd = ctx.backends().etcd.as_ref().ok_or_else(|| failure!(Local, "etcd is not configured"))?;
     if let Some((reason, _)) = etcd.other_datastore() {
         return Ok(Outcome::not_needed(reason));
     }

@@ -4,75 +4,58 @@ use crate::lock::{LeaseRenewer, refusal_to_error, taken_over_failure, watch_dura
 use crate::{Settings, StepContext, StepResult};
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_backend::kube::{LeaseClaim, LeaseError};
+use pitstop_backend::kube::{HeldLease, LeaseClaim, LeaseError};
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Change, Failure, FailureKind, LeaseRow, NodeName, Outcome, Step, StepKind};
+use pitstop_domain::{Change, Failure, FailureKind, LeaseRow, NodeName, Outcome, Step, StepKind, cmd};
 use std::sync::Arc;
 
 /// Plans the step that acquires the maintenance lock.
 pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {
     let namespace = &settings.lease_namespace;
-    Step {
-        undo: Some("release the lock".to_owned()),
-        ..Step::for_node(
-            StepKind::Lock,
-            node,
-            format!("acquire the maintenance lock (Lease {namespace}/pitstop) as {}", settings.holder),
-            crate::cmd!(
-                "kubectl create -f -  # Lease {}/pitstop with holderIdentity {}",
-                namespace,
-                settings.holder
-            ),
-        )
-    }
+    let what = format!("acquire the maintenance lock (Lease {namespace}/pitstop) as {}", settings.holder);
+    let command =
+        cmd!("kubectl create -f -  # Lease {}/pitstop with holderIdentity {}", namespace, settings.holder);
+    Step { undo: Some("release the lock".to_owned()), ..Step::for_node(StepKind::Lock, node, what, command) }
 }
 
 /// Plans the step that releases the maintenance lock.
 pub(crate) fn plan_release(node: &NodeName, settings: &Settings) -> Step {
-    Step::for_node(
-        StepKind::Unlock,
-        node,
-        "release the maintenance lock".to_owned(),
-        crate::cmd!("kubectl -n {} delete lease pitstop", settings.lease_namespace),
-    )
+    let command = cmd!("kubectl -n {} delete lease pitstop", settings.lease_namespace);
+    Step::for_node(StepKind::Unlock, node, "release the maintenance lock".to_owned(), command)
 }
 
 /// Plans the step that clears an abandoned lock. It does not depend on the node in the lease, which may no longer
 /// exist.
 pub(crate) fn plan_clear(node: Option<&NodeName>, settings: &Settings) -> Step {
     let namespace = &settings.lease_namespace;
-    Step {
-        node: node.cloned(),
-        timeout: SHORT_TIMEOUT,
-        ..Step::new(
-            StepKind::Clear,
-            format!(
-                "clear the maintenance lock (Lease {namespace}/pitstop) if it is abandoned or no longer renewed"
-            ),
-            crate::cmd!("kubectl -n {} delete lease pitstop", namespace),
-        )
-    }
+    let what = format!(
+        "clear the maintenance lock (Lease {namespace}/pitstop) if it is abandoned or no longer renewed"
+    );
+    let command = cmd!("kubectl -n {} delete lease pitstop", namespace);
+    Step { node: node.cloned(), timeout: SHORT_TIMEOUT, ..Step::new(StepKind::Clear, what, command) }
 }
 
 /// Acquires the lock of a run that is being taken over, before anything is changed.
 ///
 /// The previous process may only be suspended, and losing the lock is how it detects the takeover.
 pub(crate) async fn reacquire_for_takeover(ctx: &StepContext) -> Result<(), Failure> {
-    let settings = &ctx.backends().settings;
-    let read = || ctx.backends().cluster.fetch_lease(&settings.lease_namespace);
-    let lease = ctx.retry("reading the maintenance lock", read).await?;
-    if lease.is_some_and(|lease| lease.run.as_ref() == Some(&ctx.shared.run)) {
+    if fetch_lease(ctx).await?.is_some_and(|lease| lease.run.as_ref() == Some(&ctx.shared.run)) {
         // Dispatch by kind of run, because a defragmentation cannot take the lock while etcd is full.
         super::execute(ctx).await?;
     }
     Ok(())
 }
 
+async fn fetch_lease(ctx: &StepContext) -> Result<Option<LeaseRow>, Failure> {
+    let fetch = || ctx.cluster().fetch_lease(&ctx.settings().lease_namespace);
+    ctx.retry("reading the maintenance lock", fetch).await
+}
+
 /// Acquires the maintenance lock and starts renewing it.
 pub(super) async fn acquire(ctx: &StepContext) -> StepResult {
     if ctx.shared.renewer().is_some_and(|renewer| renewer.permanent_loss_reason().is_none()) {
-        return Ok(Outcome::Done(format!("acquired as {}", ctx.backends().settings.holder)));
+        return Ok(Outcome::Done(format!("acquired as {}", ctx.settings().holder)));
     }
     if let Some(message) = check_shared_lock(ctx).await? {
         return Ok(Outcome::not_needed(message));
@@ -83,7 +66,7 @@ pub(super) async fn acquire(ctx: &StepContext) -> StepResult {
 
 /// Acquires the lease, and returns its renewer and a description of how it was obtained.
 async fn acquire_and_renew(ctx: &StepContext) -> Result<(Arc<LeaseRenewer>, String), Failure> {
-    let settings = &ctx.backends().settings;
+    let settings = ctx.settings();
     let claim = LeaseClaim {
         namespace: settings.lease_namespace.clone(),
         holder: settings.holder.clone(),
@@ -104,7 +87,7 @@ async fn acquire_and_renew(ctx: &StepContext) -> Result<(Arc<LeaseRenewer>, Stri
         }
         _ => format!("acquired as {}", claim.holder),
     };
-    let renewer = LeaseRenewer::start(ctx.backends().cluster.clone(), held, ctx.permit().clone());
+    let renewer = LeaseRenewer::start(ctx.cluster().clone(), held, ctx.permit().clone());
     renewer.cancel_on_takeover(ctx.shared.stop.clone(), ctx.shared.copier());
     renewer.cancel_on_handover_request(ctx.shared.hand_over.clone());
     let renewer = Arc::new(renewer);
@@ -122,10 +105,8 @@ async fn check_shared_lock(ctx: &StepContext) -> Result<Option<String>, Failure>
     if !ctx.shared.plan.kind.rules().cuts_power {
         return Ok(None);
     }
-    let settings = &ctx.backends().settings;
-    let read = || ctx.backends().cluster.fetch_lease(&settings.lease_namespace);
-    let lease = ctx.retry("reading the maintenance lock", read).await?;
-    let existing = lease.filter(|lease| {
+    let settings = ctx.settings();
+    let existing = fetch_lease(ctx).await?.filter(|lease| {
         lease.run.as_ref() != Some(&ctx.shared.run)
             && lease.is_held_for(&settings.holder, ctx.step.node.as_ref())
     });
@@ -133,11 +114,8 @@ async fn check_shared_lock(ctx: &StepContext) -> Result<Option<String>, Failure>
 }
 
 /// Makes one attempt to acquire the lease, adopting an existing one if that is allowed.
-async fn try_acquire(
-    ctx: &StepContext,
-    mut claim: LeaseClaim,
-) -> Result<pitstop_backend::kube::HeldLease, Error> {
-    let cluster = &ctx.backends().cluster;
+async fn try_acquire(ctx: &StepContext, mut claim: LeaseClaim) -> Result<HeldLease, Error> {
+    let cluster = ctx.cluster();
     if let Some(lease) = cluster.fetch_lease(&claim.namespace).await? {
         let is_of_run = lease.run.as_ref() == Some(&claim.run);
         if !is_of_run && lease.conflict(&claim.holder, ctx.shared.plan.lock, now()).is_some() {
@@ -149,7 +127,7 @@ async fn try_acquire(
         let is_idle = is_of_run && (locked.is_none() || lease.since == locked)
             || ctx.shared.idle_lock.as_ref().is_some_and(|observed| lease.is_unchanged_since(observed));
         claim.observed = match lease.failure_note {
-            None if !is_idle => confirm_abandoned(ctx, &lease, &claim.namespace).await?.map(Box::new),
+            None if !is_idle => confirm_abandoned(ctx, &lease).await?.map(Box::new),
             _ => Some(Box::new(lease)),
         };
         claim.adopt = true;
@@ -164,24 +142,21 @@ async fn try_acquire(
 }
 
 /// Observes an apparently abandoned lease to confirm that it is not being renewed.
-async fn confirm_abandoned(
-    ctx: &StepContext,
-    lease: &LeaseRow,
-    namespace: &str,
-) -> Result<Option<LeaseRow>, Error> {
+async fn confirm_abandoned(ctx: &StepContext, lease: &LeaseRow) -> Result<Option<LeaseRow>, Error> {
     let duration = format_duration(watch_duration(lease));
-    ctx.set_status(format!(
-        "the lock held by {} appears abandoned; watching {duration} for a renewal",
-        lease.holder
-    ));
-    let poll = ctx.backends().settings.timing.poll;
-    watch_idle(&ctx.backends().cluster, lease, namespace, poll, &ctx.cancel).await
+    let message =
+        format!("the lock held by {} appears abandoned; watching {duration} for a renewal", lease.holder);
+    ctx.set_status(message);
+    let Settings { lease_namespace, timing, .. } = ctx.settings();
+    watch_idle(ctx.cluster(), lease, lease_namespace, timing.poll, &ctx.cancel).await
 }
 
 fn add_acquire_hint(failure: Failure, namespace: &str) -> Failure {
     match failure.kind {
-        FailureKind::Denied => failure.with_hint(format!("wait for that run to finish; if its process has died, use --adopt-lock or clear the lock with {} \
-             (Lease {namespace}/pitstop)", crate::cmd!("pitstop runs unlock"))),
+        FailureKind::Denied => failure.with_hint(format!(
+            "wait for that run to finish; if its process has died, use --adopt-lock or clear the lock with {} \
+             (Lease {namespace}/pitstop)",
+cmd!("pitstop runs unlock"))),
         FailureKind::Forbidden if failure.hint.is_none() => failure.with_hint(format!(
             "grant RBAC permissions to get, create, update and patch leases.coordination.k8s.io in namespace \
              {namespace}, or run without the lock (--unlocked)"
@@ -218,17 +193,16 @@ async fn release_held(ctx: &StepContext, renewer: &LeaseRenewer) -> StepResult {
 
 /// Clears a lease that another run left behind, without changing anything else.
 pub(super) async fn clear(ctx: &StepContext) -> StepResult {
-    let namespace = ctx.backends().settings.lease_namespace.as_str();
-    let cluster = &ctx.backends().cluster;
-    let read = || cluster.fetch_lease(namespace);
-    let Some(lease) = ctx.retry("reading the maintenance lock", read).await? else {
+    let namespace = ctx.settings().lease_namespace.as_str();
+    let cluster = ctx.cluster();
+    let Some(lease) = fetch_lease(ctx).await? else {
         return Ok(Outcome::not_needed("the maintenance lock is not held"));
     };
     let holder = lease.describe(now());
     let attempt = || async {
         let mut observed = lease.clone();
         if lease.failure_note.is_none() {
-            match confirm_abandoned(ctx, &lease, namespace).await? {
+            match confirm_abandoned(ctx, &lease).await? {
                 Some(lease) => observed = lease,
                 None => return Ok(()),
             }
@@ -238,8 +212,7 @@ pub(super) async fn clear(ctx: &StepContext) -> StepResult {
         ctx.apply_change(&Change::ClearLock, request).await
     };
     ctx.retry("clearing the maintenance lock", attempt).await.map_err(add_active_holder_hint)?;
-    let leftover = leftover_cordon_warning(ctx, &lease).await;
-    Ok(match leftover {
+    Ok(match leftover_cordon_warning(ctx, &lease).await {
         None => Outcome::Done(format!("cleared (was held by {holder})")),
         Some(leftover) => Outcome::Warned(format!("cleared (was held by {holder}); {leftover}")),
     })
@@ -257,22 +230,15 @@ fn add_active_holder_hint(failure: Failure) -> Failure {
 /// Returns a warning if the run that held the lease left its node cordoned.
 async fn leftover_cordon_warning(ctx: &StepContext, lease: &LeaseRow) -> Option<String> {
     let (node, run) = (lease.node.as_ref()?, lease.run.as_ref()?);
-    let node_row = ctx.backends().cluster.fetch_node(node).await.ok()?;
+    let node_row = ctx.cluster().fetch_node(node).await.ok()?;
     let note = node_row.cordon.filter(|note| note.run.as_ref() == Some(run))?;
-    Some(format!(
-        "{node} is still cordoned by {} for that run; inspect it, then run {}",
-        note.holder,
-        crate::cmd!("pitstop uncordon {}", node)
-    ))
+    let command = cmd!("pitstop uncordon {}", node);
+    Some(format!("{node} is still cordoned by {} for that run; inspect it, then run {command}", note.holder))
 }
 
 /// Releases a lease that an earlier process of this run acquired but never released.
 async fn release_from_earlier_process(ctx: &StepContext) -> StepResult {
-    let cluster = &ctx.backends().cluster;
-    let namespace = ctx.backends().settings.lease_namespace.clone();
-    let operation = "reading the maintenance lock";
-    let lease = ctx.retry(operation, || cluster.fetch_lease(&namespace)).await?;
-    match lease {
+    match fetch_lease(ctx).await? {
         None => Ok(Outcome::not_needed("the maintenance lock is not held")),
         Some(lease) if lease.run.as_ref() != Some(&ctx.shared.run) => {
             let message = lease.describe(now());

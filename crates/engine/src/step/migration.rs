@@ -3,13 +3,12 @@
 //! pitstop runs the checks that can be automated. The user performs and confirms the other steps, and each confirmation
 //! is journaled.
 
-use super::patch::log_output;
+use super::patch::run_logged;
+use crate::text::join;
 use crate::{StepContext, StepResult};
-use pitstop_backend::local;
 use pitstop_domain::shell::split;
-use pitstop_domain::{Failure, FailureKind, Outcome, ProbeReading, Request, Step, StepKind};
+use pitstop_domain::{Failure, FailureKind, Outcome, ProbeReading, Request, Step, StepKind, cmd};
 use std::time::Duration;
-use tokio::sync::mpsc;
 
 /// Plans the migration from the context `from` to the one in `request`.
 pub(crate) fn plan(from: &str, request: &Request) -> Vec<Step> {
@@ -27,12 +26,12 @@ pub(crate) fn plan(from: &str, request: &Request) -> Vec<Step> {
         step(
             StepKind::Inspect,
             format!("verify that every node in {to} is Ready and nothing blocks maintenance"),
-            crate::cmd!("pitstop check --context {}", to),
+            cmd!("pitstop check --context {}", to),
         ),
         step(
             StepKind::Inspect,
             format!("verify that {to} has the same applications, images, PDBs and classes as {from}"),
-            crate::cmd!("pitstop compare --context {} --with {}", from, to),
+            cmd!("pitstop compare --context {} --with {}", from, to),
         ),
         manual_step(
             format!("migrate the data to {to} and stop all writes on {from}"),
@@ -56,7 +55,7 @@ pub(crate) fn plan(from: &str, request: &Request) -> Vec<Step> {
         ),
         manual_step(
             format!("verify that {from} receives no traffic, and keep it for rollback{until}"),
-            &crate::cmd!("pitstop watch --context {} --probe URL", from),
+            &cmd!("pitstop watch --context {} --probe URL", from),
             format!("switch traffic back to {from}"),
         ),
         Step {
@@ -74,7 +73,7 @@ pub(crate) fn plan(from: &str, request: &Request) -> Vec<Step> {
 /// Records that the user has confirmed a manual step.
 pub(super) async fn record_manual_step(ctx: &StepContext) -> StepResult {
     ctx.mark_request_sent().await;
-    Ok(Outcome::Done(format!("{}: confirmed by {}", ctx.step.what, ctx.backends().settings.holder)))
+    Ok(Outcome::Done(format!("{}: confirmed by {}", ctx.step.what, ctx.settings().holder)))
 }
 
 const INSPECT_TIMEOUT: Duration = Duration::from_mins(10);
@@ -82,24 +81,17 @@ const INSPECT_TIMEOUT: Duration = Duration::from_mins(10);
 /// Runs the step's read-only pitstop command as a subprocess. Exit code 2 is reported as a warning.
 pub(super) async fn inspect(ctx: &StepContext) -> StepResult {
     let args = split(&ctx.step.command).map_err(|reason| Failure::new(FailureKind::Unexpected, reason))?;
-    let mut argv = ctx.backends().settings.service.program.clone();
+    let mut argv = ctx.settings().service.program.clone();
     argv.extend(args.into_iter().skip(1));
     argv.extend(
         ctx.backends().probes.manual_addresses().into_iter().flat_map(|probe| ["--probe".to_owned(), probe]),
     );
-    let (sender, receiver) = mpsc::channel(64);
-    let (status, (_, last_line)) =
-        futures::join!(local::run(&argv, || INSPECT_TIMEOUT, sender), log_output(ctx, receiver));
-    match status? {
-        0 => Ok(Outcome::Done(format!("{}: {last_line}", ctx.step.what))),
-        2 => {
-            Ok(Outcome::Warned(format!("could not {}; see the log for details: {last_line}", ctx.step.what)))
-        }
-        status => Err(Failure::new(
-            FailureKind::Refused,
-            format!("{} exited with status {status}", ctx.step.command),
-        )
-        .with_cause(last_line)),
+    let (status, last_line) = run_logged(ctx, &argv, || INSPECT_TIMEOUT).await?;
+    let Step { what, command, .. } = &ctx.step;
+    match status {
+        0 => Ok(Outcome::Done(format!("{what}: {last_line}"))),
+        2 => Ok(Outcome::Warned(format!("could not {what}; see the log for details: {last_line}"))),
+        _ => Err(failure!(Refused, "{command} exited with status {status}").with_cause(last_line)),
     }
 }
 
@@ -115,8 +107,7 @@ pub(super) async fn measure_probes(ctx: &StepContext) -> StepResult {
     ctx.set_status("probing applications");
     tokio::time::sleep(PROBE_DURATION).await;
     let readings = probes.readings();
-    let message = readings.iter().map(ProbeReading::line).collect::<Vec<_>>().join("; ");
-    let message = format!("{}: {message}", ctx.step.what);
+    let message = format!("{}: {}", ctx.step.what, join(readings.iter().map(ProbeReading::line), "; "));
     let is_worse = readings.iter().any(|reading| reading.verdict.is_worse());
     Ok(if is_worse { Outcome::Warned(message) } else { Outcome::Done(message) })
 }

@@ -1,15 +1,15 @@
 //! Detects external changes to a node between its cordon and uncordon, such as deletion, replacement or a removed
 //! cordon.
 
+use super::cordon::{describe_cordon_owner, has_cordoned, owns_cordon};
 use crate::StepContext;
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow};
 
 /// Returns the failure for a Node object that was deleted during the run.
 pub(super) fn deleted_failure(node: &NodeName) -> Failure {
-    Failure::new(FailureKind::NotFound, format!("Node {node} was deleted by another user or tool")).with_hint(
-        "find out who deleted it. This run cannot continue; abort it to release the lock. When the kubelet \
-         restarts, it registers the node as schedulable, without pitstop's annotations",
-    )
+    let hint = "find out who deleted it. This run cannot continue; abort it to release the lock. When the kubelet \
+         restarts, it registers the node as schedulable, without pitstop's annotations";
+    failure!(NotFound, "Node {node} was deleted by another user or tool").with_hint(hint)
 }
 
 /// Converts a not-found failure into one that explains that the node was deleted.
@@ -19,22 +19,20 @@ pub(super) fn explain_not_found(failure: Failure, node: &NodeName) -> Failure {
 
 /// Fails if the node's UID differs from the one that the run recorded.
 pub(super) fn ensure_same_node(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
-    match ctx.checkpoint().node_uid {
-        Some(uid) if uid != row.uid => Err(Failure::new(
-            FailureKind::Identity,
-            format!(
-                "{} was replaced: its Node object was deleted and registered again under the same name",
-                row.name
-            ),
-        )
-        .with_hint("the cordon and pitstop's annotations were lost; inspect the node, then abort")),
-        _ => Ok(()),
+    if ctx.checkpoint().node_uid.is_none_or(|uid| uid == row.uid) {
+        return Ok(());
     }
+    let node = &row.name;
+    Err(failure!(
+        Identity,
+        "{node} was replaced: its Node object was deleted and registered again under the same name"
+    )
+    .with_hint("the cordon and pitstop's annotations were lost; inspect the node, then abort"))
 }
 
 /// Returns the failure for a node that was uncordoned during the run.
 pub(super) fn uncordoned_failure(node: &NodeName) -> Failure {
-    Failure::new(FailureKind::Conflict, format!("{node} was uncordoned by another user or tool"))
+    failure!(Conflict, "{node} was uncordoned by another user or tool")
         .with_hint("find out who uncordoned it; then abort, or cordon and drain it again and retry")
 }
 
@@ -55,21 +53,16 @@ pub(super) async fn ensure_unchanged(ctx: &StepContext, row: &NodeRow) -> Result
 /// Fetches the step's node and checks it with `ensure_unchanged`.
 pub(super) async fn recheck_node(ctx: &StepContext) -> Result<(), Failure> {
     let node = ctx.node()?;
-    let result = ctx.retry("reading the node", || ctx.backends().cluster.fetch_node(node)).await;
-    let row = result.map_err(|failure| explain_not_found(failure, node))?;
+    let row = ctx.fetch_node(node).await.map_err(|failure| explain_not_found(failure, node))?;
     ensure_unchanged(ctx, &row).await
 }
 
 /// Returns a warning if another user or tool has taken over this run's cordon.
 pub(super) fn cordon_takeover_warning(ctx: &StepContext, row: &NodeRow) -> Option<String> {
-    let is_lost =
-        super::cordon::has_cordoned(ctx, row) && row.cordoned && !super::cordon::owns_cordon(ctx, row);
+    let is_lost = has_cordoned(ctx, row) && row.cordoned && !owns_cordon(ctx, row);
+    let (node, owner) = (&row.name, describe_cordon_owner(row));
     is_lost.then(|| {
-        format!(
-            "this run no longer owns the cordon on {}: it is cordoned {} and will stay cordoned",
-            row.name,
-            super::cordon::describe_cordon_owner(row)
-        )
+        format!("this run no longer owns the cordon on {node}: it is cordoned {owner} and will stay cordoned")
     })
 }
 
@@ -78,10 +71,6 @@ pub(super) fn describe_external_change(ctx: &StepContext, row: &NodeRow) -> Opti
     if row.cordoned {
         return cordon_takeover_warning(ctx, row);
     }
-    super::cordon::has_cordoned(ctx, row).then(|| {
-        format!(
-            "another user or tool uncordoned {}; pods may be scheduled on it before its checks pass",
-            row.name
-        )
-    })
+    let risk = "pods may be scheduled on it before its checks pass";
+    has_cordoned(ctx, row).then(|| format!("another user or tool uncordoned {}; {risk}", row.name))
 }

@@ -7,7 +7,7 @@ use crate::{Checkpoint, StepContext, StepResult, Timing};
 use pitstop_backend::clock::now;
 use pitstop_domain::time::{format_duration, format_timer};
 use pitstop_domain::{
-    Failure, FailureKind, GateId, NodeName, NodeRow, Outcome, Progress, Stamp, Step, StepKind,
+    Failure, FailureKind, GateId, NodeName, NodeRow, Outcome, Progress, Stamp, Step, StepKind, cmd,
 };
 use std::time::Duration;
 
@@ -18,37 +18,29 @@ const HOST_KEY_GRACE: Duration = Duration::from_mins(2);
 
 /// Plans the step that waits for `node` to return.
 pub(crate) fn plan(node: &NodeName, timing: &Timing) -> Step {
+    let what = format!(
+        "wait up to {} for {node} to report a new boot ID, then up to {} for Ready",
+        format_duration(timing.boot_timeout),
+        format_duration(timing.ready_timeout)
+    );
+    let command = cmd!("kubectl get node {} -o jsonpath='{.status.nodeInfo.bootID}' -w", node);
     Step {
         timeout: timing.boot_timeout + timing.ready_timeout,
-        ..Step::for_node(
-            StepKind::Back,
-            node,
-            format!(
-                "wait up to {} for {node} to report a new boot ID, then up to {} for Ready",
-                format_duration(timing.boot_timeout),
-                format_duration(timing.ready_timeout)
-            ),
-            crate::cmd!("kubectl get node {} -o jsonpath='{.status.nodeInfo.bootID}' -w", node),
-        )
+        ..Step::for_node(StepKind::Back, node, what, command)
     }
 }
 
 /// Waits until the node has a new boot ID and is Ready.
 pub(super) async fn wait_for_return(ctx: &StepContext) -> StepResult {
     let checkpoint = ctx.checkpoint();
-    let before = checkpoint
-        .boot_before
-        .clone()
-        .ok_or_else(|| Failure::new(FailureKind::Unexpected, "the previous boot ID is unknown"))?;
+    let Some(before) = checkpoint.boot_before.clone() else {
+        bail!(Unexpected, "the previous boot ID is unknown")
+    };
     let row = last_known_node(ctx).await?;
     let started = now();
     let boot = wait_for_new_boot(ctx, &row, &before, started).await?;
-    ctx.note(format!(
-        "{} responded with boot ID {boot} after {}",
-        row.name,
-        format_timer(now().since(started))
-    ))
-    .await;
+    let (node, elapsed) = (&row.name, format_timer(now().since(started)));
+    ctx.note(format!("{node} responded with boot ID {boot} after {elapsed}")).await;
     let current = wait_for_ready(ctx, &row, &boot, &checkpoint).await?;
     ctx.save(|checkpoint| checkpoint.returned = current.ready_since)?;
     let message =
@@ -68,7 +60,7 @@ async fn wait_for_new_boot(
     before: &str,
     started: Stamp,
 ) -> Result<String, Failure> {
-    let timing = &ctx.backends().settings.timing;
+    let timing = &ctx.settings().timing;
     loop {
         let deadline = started.plus(timing.boot_timeout + ctx.extra_time());
         let result = fetch_boot_id(ctx, row).await;
@@ -90,17 +82,9 @@ async fn wait_for_new_boot(
             Err(error) => return Err(error.to_failure()),
         };
         if now() >= deadline {
-            let message = format!(
-                "{} did not report a new boot ID within {}",
-                row.name,
-                format_timer(timing.boot_timeout + ctx.extra_time())
-            );
-            return Err(add_diagnostics(
-                ctx,
-                row,
-                Failure::new(FailureKind::Timeout, message).with_cause(text),
-            )
-            .await);
+            let timeout = format_timer(timing.boot_timeout + ctx.extra_time());
+            let failure = failure!(Timeout, "{} did not report a new boot ID within {timeout}", row.name);
+            return Err(add_diagnostics(ctx, row, failure.with_cause(text)).await);
         }
         ctx.progress(Progress { text, deadline: Some(deadline), ..Progress::default() });
         tokio::time::sleep(timing.poll).await;
@@ -110,7 +94,7 @@ async fn wait_for_new_boot(
 /// Adds the node's last known state and the recovery options to the failure for a node that did not return.
 async fn add_diagnostics(ctx: &StepContext, row: &NodeRow, failure: Failure) -> Failure {
     let node = &row.name;
-    let current = match ctx.backends().cluster.fetch_node(node).await {
+    let current = match ctx.cluster().fetch_node(node).await {
         Ok(current) => {
             let heartbeat = current.heartbeat.map(|timestamp| {
                 format!("; last kubelet heartbeat {} ago", format_duration(now().since(timestamp)))
@@ -124,34 +108,26 @@ async fn add_diagnostics(ctx: &StepContext, row: &NodeRow, failure: Failure) -> 
         }
         Err(error) => format!("the API request failed: {error}"),
     };
-    let mut failure = failure.with_cause(current);
-    failure = match power::describe_power_state(ctx).await {
-        Some(message) => failure.with_cause(message),
-        None => failure.with_cause("power state unknown: no BMC is configured for the node"),
-    };
-    let service = &ctx.backends().settings.service;
-    let mut options =
-        vec!["Check the machine's console (BMC); the node stays cordoned. Retry to keep waiting".to_owned()];
-    if service.bmc.contains_key(node) {
-        options.push(format!(
-            "Power-cycle it with {} (:power-cycle {node} in the console), then retry",
-            crate::cmd!("pitstop run power-cycle {}", node)
-        ));
+    let power = power::describe_power_state(ctx).await;
+    let power = power.unwrap_or_else(|| "power state unknown: no BMC is configured for the node".to_owned());
+    let mut hint =
+        "Check the machine's console (BMC); the node stays cordoned. Retry to keep waiting".to_owned();
+    if ctx.settings().service.bmc.contains_key(node) {
+        let cycle = cmd!("pitstop run power-cycle {}", node);
+        hint += &format!(". Power-cycle it with {cycle} (:power-cycle {node} in the console), then retry");
     }
-    options.push(format!(
-        "If it is permanently lost, abort and replace it with {} (:replace {node} in the console)",
-        crate::cmd!("pitstop run replace {}", node)
-    ));
-    failure.with_hint(options.join(". "))
+    let replace = cmd!("pitstop run replace {}", node);
+    hint += &format!(
+        ". If it is permanently lost, abort and replace it with {replace} (:replace {node} in the console)"
+    );
+    failure.with_cause(current).with_cause(power).with_hint(hint)
 }
 
 /// Returns the host's unit states as a message suffix, or an empty string if they are unavailable.
 async fn describe_units(ctx: &StepContext, row: &NodeRow) -> String {
     let Some(hosts) = &ctx.backends().hosts else { return String::new() };
-    hosts
-        .describe_unit_states(row)
-        .await
-        .map_or_else(|_| String::new(), |states| format!("; on the host, {states}"))
+    let states = hosts.describe_unit_states(row).await;
+    states.map(|states| format!("; on the host, {states}")).unwrap_or_default()
 }
 
 /// Adds the last lines of the kubelet log to `failure`, or the reason that they cannot be read.
@@ -159,12 +135,8 @@ async fn add_kubelet_log(ctx: &StepContext, row: &NodeRow, failure: Failure) -> 
     let Some(hosts) = &ctx.backends().hosts else { return failure };
     match hosts.kubelet_log(row).await {
         Ok(lines) if lines.is_empty() => failure.with_cause("the kubelet log is empty"),
-        Ok(lines) => lines
-            .into_iter()
-            .fold(failure, |failure, line| failure.with_cause(format!("kubelet log: {line}"))),
-        Err(error) => {
-            failure.with_cause(format!("could not read the kubelet log: {}", error.to_failure().to_line()))
-        }
+        Ok(lines) => failure.with_causes(lines.iter().map(|line| format!("kubelet log: {line}"))),
+        Err(error) => failure.with_cause(format!("could not read the kubelet log: {}", error.to_failure())),
     }
 }
 
@@ -175,11 +147,11 @@ async fn wait_for_ready(
     boot: &str,
     checkpoint: &Checkpoint,
 ) -> Result<NodeRow, Failure> {
-    let timing = &ctx.backends().settings.timing;
+    let timing = &ctx.settings().timing;
     let started = now();
     loop {
         let deadline = started.plus(timing.ready_timeout + ctx.extra_time());
-        let text = match ctx.backends().cluster.fetch_node(&row.name).await {
+        let text = match ctx.cluster().fetch_node(&row.name).await {
             Ok(current) => {
                 super::node_check::ensure_same_node(ctx, &current)?;
                 match pending_reason(&current, boot, checkpoint) {
@@ -195,13 +167,12 @@ async fn wait_for_ready(
         };
         if now() >= deadline {
             let timeout = format_timer(timing.ready_timeout + ctx.extra_time());
-            let message =
-                format!("{} did not become Ready within {timeout} of its host responding", row.name);
-            let failure = Failure::new(FailureKind::Timeout, message).with_cause(text);
-            return Err(add_kubelet_log(ctx, row, failure).await.with_hint(format!(
-                "run {}; the node stays cordoned",
-                crate::cmd!("ssh {} sudo journalctl -u kubelet -n 50", row.name)
-            )));
+            let node = &row.name;
+            let failure =
+                failure!(Timeout, "{node} did not become Ready within {timeout} of its host responding");
+            let logs = cmd!("ssh {} sudo journalctl -u kubelet -n 50", row.name);
+            let failure = add_kubelet_log(ctx, row, failure.with_cause(text)).await;
+            return Err(failure.with_hint(format!("run {logs}; the node stays cordoned")));
         }
         ctx.progress(Progress { text, deadline: Some(deadline), ..Progress::default() });
         tokio::time::sleep(timing.poll).await;

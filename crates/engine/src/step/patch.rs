@@ -6,32 +6,30 @@ use super::boot_id::fetch_boot_id;
 use super::reboot::fetch_node;
 use crate::{Settings, StepContext, StepResult};
 use execution::PatchExecution;
+use pitstop_backend::{Error, local};
 use pitstop_domain::change::PatchState;
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::secret::redact;
-use pitstop_domain::shell;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::undo::patch_blocks_uncordon;
-use pitstop_domain::{Failure, FailureKind, NodeName, Outcome, Step, StepKind};
+use pitstop_domain::{Failure, NodeName, Outcome, Step, StepKind, cmd, shell};
+use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// Plans the patch step, or returns `None` if no patch command is configured.
 pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Option<Step> {
     let patch = settings.service.patch.as_ref()?;
+    let what = format!("run the patch command on {node} (timeout {})", format_duration(patch.timeout));
+    let command = format!("{} {}", cmd!("ssh {}", node), redact(&shell::join_for_ssh(&patch.argv)));
     Some(Step {
         // Let the command's own timeout expire first so that the failure is reported as such.
         timeout: patch.timeout + SHORT_TIMEOUT,
         may_skip: true,
         undo: Some("cannot be undone; changes to the host remain".to_owned()),
         unchecked: vec!["whether the command is idempotent; a retry after a failure reruns it".to_owned()],
-        ..Step::for_node(
-            StepKind::Patch,
-            node,
-            format!("run the patch command on {node} (timeout {})", format_duration(patch.timeout)),
-            format!("{} {}", crate::cmd!("ssh {}", node), redact(&shell::join_for_ssh(&patch.argv))),
-        )
+        ..Step::for_node(StepKind::Patch, node, what, command)
     })
 }
 
@@ -47,9 +45,21 @@ pub(super) async fn log_output(ctx: &StepContext, mut receiver: mpsc::Receiver<S
     (lines, last_line)
 }
 
+/// Runs a local program with its output in the log. Returns its exit status and its last line.
+pub(super) async fn run_logged(
+    ctx: &StepContext,
+    argv: &[String],
+    timeout: impl Fn() -> Duration + Send + Sync,
+) -> Result<(i32, String), Error> {
+    let (sender, receiver) = mpsc::channel(64);
+    let (status, (_, last_line)) =
+        futures::join!(local::run(argv, timeout, sender), log_output(ctx, receiver));
+    Ok((status?, last_line))
+}
+
 /// Runs the patch command, or follows one that is already running. Only a retry after a reported failure runs it again.
 pub(super) async fn run_patch(ctx: &StepContext) -> StepResult {
-    if is_undo(ctx) {
+    if ctx.shared.events.with_step(ctx.index, |step| step.is_undo) {
         return wait_before_abort(ctx).await;
     }
     let history = execution::history(ctx);
@@ -67,11 +77,8 @@ pub(super) async fn run_patch(ctx: &StepContext) -> StepResult {
             return Err(failure);
         }
         let when = if history.is_in_flight() { "waiting" } else { "running" };
-        format!(
-            "succeeded after {when} for {}, {} of output",
-            format_duration(started.elapsed()),
-            pluralize(end.lines, "line")
-        )
+        let (elapsed, line_count) = (format_duration(started.elapsed()), pluralize(end.lines, "line"));
+        format!("succeeded after {when} for {elapsed}, {line_count} of output")
     };
     // A reboot that happened before the command finished must not count as this run's reboot.
     let boot = ctx.retry("reading the boot ID", || fetch_boot_id(ctx, &row)).await?;
@@ -79,16 +86,11 @@ pub(super) async fn run_patch(ctx: &StepContext) -> StepResult {
     Ok(Outcome::Done(summary))
 }
 
-fn is_undo(ctx: &StepContext) -> bool {
-    ctx.shared.events.with_view(|view| view.steps.get(ctx.index).is_some_and(|step| step.is_undo))
-        == Some(true)
-}
-
 /// Waits for the command to end, and never starts it. A failed command is only a warning, so that the abort continues.
 async fn wait_before_abort(ctx: &StepContext) -> StepResult {
     let row = fetch_node(ctx).await?;
-    let end = PatchExecution::current(ctx, &row)?.follow().await.map_err(|report| {
-        report.with_hint(format!("{} stays cordoned; uncordon it after the patch command exits", row.name))
+    let end = PatchExecution::current(ctx, &row)?.follow().await.map_err(|failure| {
+        failure.with_hint(format!("{} stays cordoned; uncordon it after the patch command exits", row.name))
     })?;
     Ok(match end.failure {
         None => Outcome::Done(end.state.describe(&row.name)),
@@ -102,6 +104,6 @@ pub(super) fn deny_uncordon_while_running(ctx: &StepContext) -> Result<(), Failu
     if ctx.shared.events.with_view(patch_blocks_uncordon) != Some(true) {
         return Ok(());
     }
-    let message = format!("{} stays cordoned because the patch command may still be running", ctx.node()?);
-    Err(Failure::new(FailureKind::Denied, message).with_hint("uncordon the node after the command exits"))
+    Err(failure!(Denied, "{} stays cordoned because the patch command may still be running", ctx.node()?)
+        .with_hint("uncordon the node after the command exits"))
 }

@@ -7,7 +7,7 @@ use pitstop_backend::clock::now;
 use pitstop_backend::power::{PasswordSource, Protocol};
 use pitstop_domain::power::PowerState;
 use pitstop_domain::time::{format_duration, format_timer};
-use pitstop_domain::{Change, Failure, FailureKind, Kind, NextBoot, NodeName, Outcome, Step, StepKind};
+use pitstop_domain::{Change, Failure, FailureKind, Kind, NextBoot, NodeName, Outcome, Step, StepKind, cmd};
 use std::time::Duration;
 
 /// Plans the power step, optionally setting the next boot device.
@@ -26,48 +26,33 @@ fn chassis_command(node: &NodeName) -> String {
 }
 
 fn base_step(node: &NodeName, kind: Kind, is_locked: bool) -> Step {
-    let lock_caveat =
-        "whether another user or tool is working on the node (the maintenance lock is not acquired)"
-            .to_owned();
-    let lock_caveat = (!is_locked).then_some(lock_caveat);
-    if kind == Kind::PowerOff {
-        return Step {
-            timeout: Duration::from_mins(3),
-            undo: Some(format!("power it on with {}", crate::cmd!("pitstop run power-cycle {}", node))),
-            unchecked: lock_caveat.into_iter().collect(),
-            ..Step::for_node(
-                StepKind::Power,
-                node,
-                format!("power off {node} immediately, without a graceful shutdown; it stays off"),
-                format!("{} power off", chassis_command(node)),
-            )
-        };
-    }
-    let boot_caveat = "whether the node boots (a reboot run waiting for it verifies the boot ID)";
-    Step {
-        timeout: Duration::from_mins(4),
-        undo: Some("cannot be undone".to_owned()),
-        unchecked: lock_caveat.into_iter().chain([boot_caveat.to_owned()]).collect(),
-        ..Step::for_node(
-            StepKind::Power,
-            node,
-            format!("power-cycle {node} immediately, without a graceful shutdown"),
-            format!("{} power cycle", chassis_command(node)),
-        )
-    }
+    let caveat = "whether another user or tool is working on the node (the maintenance lock is not acquired)";
+    let mut unchecked: Vec<String> = (!is_locked).then(|| caveat.to_owned()).into_iter().collect();
+    let (action, minutes, undo, what) = if kind == Kind::PowerOff {
+        let undo = format!("power it on with {}", cmd!("pitstop run power-cycle {}", node));
+        ("off", 3, undo, format!("power off {node} immediately, without a graceful shutdown; it stays off"))
+    } else {
+        unchecked
+            .push("whether the node boots (a reboot run waiting for it verifies the boot ID)".to_owned());
+        let what = format!("power-cycle {node} immediately, without a graceful shutdown");
+        ("cycle", 4, "cannot be undone".to_owned(), what)
+    };
+    let step =
+        Step::for_node(StepKind::Power, node, what, format!("{} power {action}", chassis_command(node)));
+    Step { timeout: Duration::from_mins(minutes), undo: Some(undo), unchecked, ..step }
 }
 
 /// How long the power may take to come back on after a cycle.
 const POWER_ON_TIMEOUT: Duration = Duration::from_secs(90);
 
 fn require_bmc(ctx: &StepContext) -> Result<&Bmc, Failure> {
-    configured_bmc(&ctx.backends().settings.service, ctx.node()?)
+    configured_bmc(&ctx.settings().service, ctx.node()?)
 }
 
 /// Returns the management controller of `node`, or an error that names the missing configuration.
 fn configured_bmc<'a>(service: &'a ServiceOptions, node: &NodeName) -> Result<&'a Bmc, Failure> {
     service.bmc.get(node).ok_or_else(|| {
-        Failure::new(FailureKind::Local, format!("no BMC is configured for {node}"))
+        failure!(Local, "no BMC is configured for {node}")
             .with_hint(format!("set [cluster.CONTEXT.bmc.{node}] in the configuration"))
     })
 }
@@ -101,12 +86,8 @@ async fn power_off(ctx: &StepContext) -> StepResult {
     let change = Change::PowerOff(node.clone());
     let request = |before_send| bmc.power_off(node, ctx.permit(), ctx.shared.plan.next_boot, before_send);
     let result = ctx.apply_irreversible(&change, |_| {}, request).await;
-    let next_boot = ctx
-        .shared
-        .plan
-        .next_boot
-        .map(|next_boot| format!("; next boot device is {}", next_boot.as_str()))
-        .unwrap_or_default();
+    let describe = |device: NextBoot| format!("; next boot device is {}", device.as_str());
+    let next_boot = ctx.shared.plan.next_boot.map(describe).unwrap_or_default();
     Ok(Outcome::Done(match result? {
         PowerState::Off => format!("{node} was already powered off{next_boot}"),
         before => format!("powered off (was {before}){next_boot}"),
@@ -116,9 +97,8 @@ async fn power_off(ctx: &StepContext) -> StepResult {
 /// Cycles the power. If an earlier process was interrupted after sending the request, fails once instead of repeating it.
 async fn power_cycle(ctx: &StepContext) -> StepResult {
     super::command::ensure_no_interrupted_command(ctx, "a power cycle").map_err(|failure| {
-        failure.with_hint(
-            "check whether the node has booted; then abort the run, or resume it to power-cycle again",
-        )
+        let hint = "check whether the node has booted; then abort the run, or resume it to power-cycle again";
+        failure.with_hint(hint)
     })?;
     let result = cycle_and_wait(ctx).await;
     ctx.save(|checkpoint| checkpoint.command_started = None)?;
@@ -142,14 +122,12 @@ async fn cycle_and_wait(ctx: &StepContext) -> StepResult {
             Err(error) => format!("power state unknown: {error}"),
         };
         if now() >= deadline {
-            let message = format!(
-                "{node} did not power on within {} of the power cycle",
-                format_duration(POWER_ON_TIMEOUT)
-            );
+            let timeout = format_duration(POWER_ON_TIMEOUT);
+            let message = format!("{node} did not power on within {timeout} of the power cycle");
             return Err(Failure::new(FailureKind::Timeout, message).with_cause(text));
         }
         ctx.progress(pitstop_domain::run::Progress { text, deadline: Some(deadline), ..Default::default() });
-        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+        ctx.sleep_poll_interval().await;
     }
     Ok(Outcome::Done(format!(
         "power-cycled (was {before}, now on); check the boot ID to confirm that {node} booted"
@@ -159,7 +137,7 @@ async fn cycle_and_wait(ctx: &StepContext) -> StepResult {
 /// Queries the BMC and describes the power state. Returns `None` if the node has no BMC configured.
 pub(super) async fn describe_power_state(ctx: &StepContext) -> Option<String> {
     let node = ctx.node().ok()?;
-    let bmc = ctx.backends().settings.service.bmc.get(node)?;
+    let bmc = ctx.settings().service.bmc.get(node)?;
     Some(match bmc.fetch_power_state(node).await {
         Ok(state) => format!("the BMC reports power {state}"),
         Err(error) => {

@@ -7,36 +7,31 @@ use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::run::PodForecast;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{
-    DrainOptions, DrainVerdict, Expectation, Failure, FailureKind, Forecast, GateId, Kind, NodeName, Outcome,
-    PodClass, Progress, Roll, RunChange, Step, StepKind,
+    DrainOptions, DrainVerdict, Expectation, Failure, Forecast, GateId, Kind, NodeName, Outcome, PodClass,
+    Progress, Roll, RunChange, Step, StepKind, cmd,
 };
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Plans the drain forecast for `node`.
 pub(crate) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
+    let what = format!("forecast whether each pod on {node} is evicted, stays or is blocked");
+    let command = cmd!("kubectl drain {} {} --dry-run=server; kubectl get pdb -A", node, *drain);
     Step {
         unchecked: vec!["capacity that preemption or an autoscaler would add".to_owned()],
-        ..Step::for_node(
-            StepKind::Predict,
-            node,
-            format!("forecast whether each pod on {node} is evicted, stays or is blocked"),
-            crate::cmd!("kubectl drain {} {} --dry-run=server; kubectl get pdb -A", node, *drain),
-        )
+        ..Step::for_node(StepKind::Predict, node, what, command)
     }
 }
 
 /// Plans the forecast for a whole roll.
 pub(crate) fn plan_for_roll(nodes: &[NodeName], roll: &Roll, drain: &DrainOptions) -> Step {
     let node_count = roll.describe_node_counts();
+    let what = format!("forecast the drains of {node_count} in order, and estimate the roll's duration");
+    let command = cmd!("kubectl drain {} {} --dry-run=server; kubectl get pdb -A", ..nodes, *drain);
     Step {
         timeout: SHORT_TIMEOUT * 5,
         unchecked: vec!["external changes made before a node run starts".to_owned()],
-        ..Step::new(
-            StepKind::Predict,
-            format!("forecast the drains of {node_count} in order, and estimate the roll's duration"),
-            crate::cmd!("kubectl drain {} {} --dry-run=server; kubectl get pdb -A", ..nodes, *drain),
-        )
+        ..Step::new(StepKind::Predict, what, command)
     }
 }
 
@@ -51,7 +46,7 @@ const BUDGET_RECOVERY_GRACE: Duration = Duration::from_secs(45);
 pub(super) async fn predict(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     ctx.set_status("reading nodes, pods and PDBs");
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     let options = &ctx.shared.plan.drain;
     // The run's other nodes consume the same PDBs and are unschedulable too.
     let plan = &ctx.shared.plan;
@@ -67,15 +62,13 @@ pub(super) async fn predict(ctx: &StepContext) -> StepResult {
             DrainVerdict::Blocked { by: blocks } => blocks.iter().any(|block| block.helps.is_some()),
             _ => false,
         };
-        let should_retry = plan.parent.is_some() && waiting_helps && Instant::now() < deadline;
-        if !should_retry {
+        if plan.parent.is_none() || !waiting_helps || Instant::now() >= deadline {
             break prediction;
         }
-        ctx.set_status(format!(
-            "{}; rechecking because other nodes were just drained",
-            prediction.verdict().describe()
-        ));
-        tokio::time::sleep(ctx.backends().settings.timing.poll.max(Duration::from_secs(1))).await;
+        let message =
+            format!("{}; rechecking because other nodes were just drained", prediction.verdict().describe());
+        ctx.set_status(message);
+        tokio::time::sleep(ctx.settings().timing.poll.max(Duration::from_secs(1))).await;
     };
     let pods: Vec<&Forecast> = prediction.nodes.iter().flat_map(|node| &node.pods).collect();
     for text in &prediction.notes {
@@ -87,14 +80,9 @@ pub(super) async fn predict(ctx: &StepContext) -> StepResult {
         }
     }
     let text = format!("{} on {node}", pluralize(pods.len(), "pod"));
-    ctx.progress(Progress {
-        text,
-        items: pods.iter().map(|pod| format_pod_line(pod)).collect(),
-        ..Progress::default()
-    });
-    let forecast = |pod: &&Forecast| PodForecast { pod: pod.pod.clone(), description: describe_pod(pod) };
-    let pods = pods.iter().map(forecast).collect();
-    ctx.shared.events.emit(RunChange::Forecast { step: ctx.index, pods }).await;
+    let items = pods.iter().map(|pod| format_pod_line(pod)).collect();
+    ctx.progress(Progress { text, items, ..Progress::default() });
+    emit_forecast(ctx, pods.iter().copied()).await;
     super::workload_recovery::record_app_baseline(ctx, node, prediction.cluster.pods().rows().values())
         .await?;
     evaluate_forecast(ctx, &prediction).await
@@ -108,14 +96,30 @@ async fn evaluate_forecast(ctx: &StepContext, prediction: &DrainForecast) -> Ste
     if let DrainVerdict::Blocked { by: blocks } = &prediction.verdict() {
         let first = blocks.iter().find_map(|block| block.budget.as_ref());
         let advice = prediction.single_node_hint().filter(|_| ctx.shared.plan.kind == Kind::Reboot);
-        parts.extend(advice.or_else(|| {
-            Some(format!("for remedies, run {}", crate::cmd!("pitstop plan resolve {}", first?)))
-        }));
+        parts.extend(
+            advice.or_else(|| Some(format!("for remedies, run {}", cmd!("pitstop plan resolve {}", first?)))),
+        );
         parts.extend(pitstop_domain::forecast::DrainBlock::lines(blocks));
     }
     let waiting = pods.iter().filter(|pod| matches!(pod.expectation, Expectation::Waits { .. }));
     parts.extend(waiting.map(format_pod_line));
-    let mut all_accepted = true;
+    Ok(findings_outcome(ctx, prediction, parts, true).await)
+}
+
+/// Records the predicted outcome of `pods`, for comparison with the actual one.
+pub(crate) async fn emit_forecast(ctx: &StepContext, pods: impl Iterator<Item = &Forecast>) {
+    let pods = pods.map(|pod| PodForecast { pod: pod.pod.clone(), description: describe_pod(pod) }).collect();
+    ctx.shared.events.emit(RunChange::Forecast { step: ctx.index, pods }).await;
+}
+
+/// Adds the forecast's findings to the message `parts`. The outcome is a warning unless `all_accepted` is set and every
+/// finding is accepted.
+pub(crate) async fn findings_outcome(
+    ctx: &StepContext,
+    prediction: &DrainForecast,
+    mut parts: Vec<String>,
+    mut all_accepted: bool,
+) -> Outcome {
     for (name, evidence) in findings(&prediction.nodes) {
         all_accepted &= ctx.is_finding_accepted(&name, &evidence).await;
         if !matches!(name, GateId::DrainBlocked | GateId::DrainUnclear) {
@@ -123,7 +127,7 @@ async fn evaluate_forecast(ctx: &StepContext, prediction: &DrainForecast) -> Ste
         }
     }
     let message = parts.join("; ");
-    Ok(if all_accepted { Outcome::Done(message) } else { Outcome::Warned(message) })
+    if all_accepted { Outcome::Done(message) } else { Outcome::Warned(message) }
 }
 
 /// Fails if any pod cannot be moved with the current drain options.
@@ -133,11 +137,8 @@ pub(crate) fn ensure_pods_movable(pods: &[Forecast]) -> Result<(), Failure> {
     if refused.is_empty() {
         return Ok(());
     }
-    let message = format!("{} cannot be evicted with these options", pluralize(refused.len(), "pod"));
-    let failure = Failure::new(FailureKind::Denied, message);
-    let failure = refused
-        .iter()
-        .take(MAX_LISTED)
-        .fold(failure, |failure, pod| failure.with_cause(format_pod_line(pod)));
+    let failure =
+        failure!(Denied, "{} cannot be evicted with these options", pluralize(refused.len(), "pod"));
+    let failure = failure.with_causes(refused.into_iter().take(MAX_LISTED).map(format_pod_line));
     Err(failure.with_hint("rerun with the listed flags, or move these pods manually"))
 }

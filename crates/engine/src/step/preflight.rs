@@ -1,30 +1,22 @@
 //! Runs all checks before anything is changed and records the baseline that the node's return is compared with.
 
 use super::gates::{POST_CHANGE_GRACE, checks, checks_failure, summarize_passed, wait_until_passing};
-use crate::checklist;
 use crate::checkpoint::{LostNode, MemberBefore};
 use crate::gate::{GatePhase, build_baseline, gate_names, manifest_hashes, preexisting_problems};
-use crate::{DetailCache, GateInput, StepContext, StepResult, Timing};
+use crate::{DetailCache, GateInput, StepContext, StepResult, Timing, checklist};
 use pitstop_domain::checklist::summary;
 use pitstop_domain::finding::collect_findings;
-use pitstop_domain::{EtcdView, Failure, GateId, Kind, NodeName, Outcome, RunChange, Step, StepKind};
+use pitstop_domain::{EtcdView, Failure, GateId, Kind, NodeName, Outcome, RunChange, Step, StepKind, cmd};
 
 /// Plans the preflight step for `node`.
 pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
     let etcd = if is_control_plane { "; etcdctl endpoint status --cluster -w table" } else { "" };
+    let api = cmd!("kubectl get --raw '/readyz?verbose'; kubectl get nodes");
+    let command = format!("{api}{etcd}; {}", cmd!("ssh {} cat /proc/sys/kernel/random/boot_id", node));
     Step {
         gates: gate_names(GatePhase::Before, is_control_plane),
         timeout: timing.checks_timeout() + POST_CHANGE_GRACE,
-        ..Step::for_node(
-            StepKind::Preflight,
-            node,
-            format!("run all checks before changing {node}"),
-            format!(
-                "{}{etcd}; {}",
-                crate::cmd!("kubectl get --raw '/readyz?verbose'; kubectl get nodes"),
-                crate::cmd!("ssh {} cat /proc/sys/kernel/random/boot_id", node)
-            ),
-        )
+        ..Step::for_node(StepKind::Preflight, node, format!("run all checks before changing {node}"), command)
     }
 }
 
@@ -53,15 +45,14 @@ pub(super) async fn run_preflight(ctx: &StepContext) -> StepResult {
     if unready.is_empty() {
         return Ok(Outcome::Done(passed));
     }
-    Ok(ctx
-        .finding_outcome(&GateId::NodesAway, format!("{passed}; already NotReady: {}", unready.join(", ")))
-        .await)
+    let message = format!("{passed}; already NotReady: {}", unready.join(", "));
+    Ok(ctx.finding_outcome(&GateId::NodesAway, message).await)
 }
 
 /// Logs the problems that exist before the run, which later checks ignore.
 async fn report_existing_problems(ctx: &StepContext, input: &GateInput) {
     let mut gates = preexisting_problems(input);
-    DetailCache::default().annotate(&ctx.backends().cluster, &mut gates).await;
+    DetailCache::default().annotate(ctx.cluster(), &mut gates).await;
     for finding in collect_findings(&gates, input.clock) {
         ctx.warn(format!("ignoring pre-existing problem: {}", finding.line(input.clock))).await;
     }
@@ -83,13 +74,8 @@ async fn count_components(ctx: &StepContext, input: &GateInput) -> Result<String
 }
 
 fn unready_workers(input: &GateInput) -> Vec<String> {
-    input
-        .cluster
-        .nodes
-        .values()
-        .filter(|row| !row.is_control_plane() && !row.is_ready() && input.node.as_ref() != Some(&row.name))
-        .map(|row| row.name.0.clone().into())
-        .collect()
+    let others = input.cluster.nodes.values().filter(|row| input.node.as_ref() != Some(&row.name));
+    others.filter(|row| !row.is_control_plane() && !row.is_ready()).map(|row| row.name.to_string()).collect()
 }
 
 /// Saves the state that the node's return is compared with. A resumed run keeps the original baseline.
@@ -98,7 +84,7 @@ fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     if ctx.checkpoint().node_uid.is_some() {
         return Ok(());
     }
-    let view = input.etcd.as_ref().and_then(|samples| samples.second.as_ref().ok());
+    let view = input.etcd_view();
     let on_node = |view: &EtcdView| member_baseline(view, input.node.as_ref()?);
     let member = view.and_then(on_node);
     let extra_members: Vec<MemberBefore> =

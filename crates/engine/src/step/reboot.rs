@@ -1,21 +1,17 @@
 //! Requests a reboot exactly once and waits for the host to go down.
 
 use super::boot_id::{fetch_boot_id, has_ssh};
-use super::patch::log_output;
+use super::patch::run_logged;
 use super::reboot_check;
 use crate::{PlanInput, RebootMethod, Settings, StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_backend::host::RebootResponse;
-use pitstop_backend::local;
-use pitstop_backend::{Error, Hosts};
+use pitstop_backend::{Error, Hosts, local};
 use pitstop_domain::guard::{OUTAGE_IMPACT, causes_outage};
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::time::{format_duration, format_timer};
-use pitstop_domain::{
-    Change, Failure, FailureKind, NodeName, NodeRow, Outcome, Progress, Stamp, Step, StepKind,
-};
+use pitstop_domain::{Change, Failure, FailureKind, NodeName, NodeRow, Outcome, Stamp, Step, StepKind, cmd};
 use std::time::Duration;
-use tokio::sync::mpsc;
 
 /// How long a shutdown can be blocked before systemd forces the reboot (`JobTimeoutSec` of `reboot.target`).
 const FORCED_REBOOT_TIMEOUT: Duration = Duration::from_mins(32);
@@ -23,11 +19,7 @@ const FORCED_REBOOT_TIMEOUT: Duration = Duration::from_mins(32);
 /// Plans the step that requests the reboot of `node`.
 pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
     let (settings, service) = (&input.settings, &input.settings.service);
-    let outage = if causes_outage(node, &input.cluster) {
-        format!(". Until it is back, {OUTAGE_IMPACT}")
-    } else {
-        String::new()
-    };
+    let outage = causes_outage(node, &input.cluster).then(|| format!(". Until it is back, {OUTAGE_IMPACT}"));
     let what = match &service.reboot_method {
         RebootMethod::Ssh => format!("reboot {node}"),
         RebootMethod::Command(argv) => {
@@ -47,7 +39,7 @@ pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
         ..Step::for_node(
             StepKind::Reboot,
             node,
-            what + &outage,
+            what + &outage.unwrap_or_default(),
             service.reboot_method.command_line(node, input.address(node)),
         )
     }
@@ -60,22 +52,16 @@ pub(crate) fn plan_shutdown(node: &NodeName, settings: &Settings) -> Step {
     let is_manual = settings.service.reboot_method == RebootMethod::Manual;
     let timeout =
         if is_manual { timing.shutdown_timeout + timing.boot_timeout } else { timing.shutdown_timeout };
-    Step {
-        timeout,
-        may_skip: true,
-        ..Step::for_node(
-            StepKind::Down,
-            node,
-            format!("wait up to {} for {node} to go down or report a new boot ID", format_duration(timeout)),
-            crate::cmd!("ssh {} cat /proc/sys/kernel/random/boot_id", node),
-        )
-    }
+    let what =
+        format!("wait up to {} for {node} to go down or report a new boot ID", format_duration(timeout));
+    let command = cmd!("ssh {} cat /proc/sys/kernel/random/boot_id", node);
+    Step { timeout, may_skip: true, ..Step::for_node(StepKind::Down, node, what, command) }
 }
 
 /// Returns the SSH backend, or fails if SSH is not configured.
 pub(super) fn require_hosts(ctx: &StepContext) -> Result<&Hosts, Failure> {
     ctx.backends().hosts.as_ref().ok_or_else(|| {
-        Failure::new(FailureKind::Local, "cannot connect to the host: SSH is not configured")
+        failure!(Local, "cannot connect to the host: SSH is not configured")
             .with_hint("set [cluster.CONTEXT.ssh] in the configuration")
     })
 }
@@ -86,7 +72,7 @@ pub(super) fn require_hosts(ctx: &StepContext) -> Result<&Hosts, Failure> {
 /// ID has changed, the host has rebooted and gets no second request, whatever the response was. The same applies to a
 /// host that was rebooted externally since the run started.
 pub(super) async fn request_reboot(ctx: &StepContext) -> StepResult {
-    let method = ctx.backends().settings.service.reboot_method.clone();
+    let method = ctx.settings().service.reboot_method.clone();
     if method == RebootMethod::Ssh {
         require_hosts(ctx)?;
     }
@@ -99,13 +85,12 @@ pub(super) async fn request_reboot(ctx: &StepContext) -> StepResult {
         return Ok(outcome);
     }
     if !row.boot_id.is_empty() && row.boot_id != boot {
-        return Err(Failure::new(
-            FailureKind::Identity,
-            format!(
-                "not the same machine: the host reports boot ID {boot}, but Node {} reports {}",
-                row.name, row.boot_id
-            ),
-        ));
+        bail!(
+            Identity,
+            "not the same machine: the host reports boot ID {boot}, but Node {} reports {}",
+            row.name,
+            row.boot_id
+        );
     }
     super::recheck::recheck_if_stale(ctx).await?;
     // The check results may be 15s old, so read the node again.
@@ -144,16 +129,18 @@ async fn handle_reboot_response(
         ))),
         // failed before the request was sent
         Err(error) if ctx.checkpoint().reboot_requested.is_none() => Err(error.into()),
-        Err(error) if error.kind.is_transient() => Err(request_failure(error)),
-        // A failed command may still have sent the request, for example if the connection dropped afterwards.
-        Err(error) if matches!(method, RebootMethod::Command(_)) && error.kind == FailureKind::Refused => {
+        // The request may still have arrived after a transient error, or if a command failed after sending it.
+        Err(error)
+            if error.kind.is_transient()
+                || matches!(method, RebootMethod::Command(_)) && error.kind == FailureKind::Refused =>
+        {
             Err(Failure::from(error)
                 .with_hint("the host may have received the request; a retry checks the boot ID first"))
         }
         Err(error) => {
             // The request was definitely rejected, so no reboot is pending.
             ctx.save(|checkpoint| checkpoint.reboot_requested = None)?;
-            Err(request_failure(error))
+            Err(error.into())
         }
     }
 }
@@ -175,39 +162,20 @@ async fn send_reboot_request(
             ctx.permit().check(&Change::Reboot(row.name.clone()))?;
             let argv = local::expand_template(template, row.name.as_str(), row.address.as_deref())?;
             before_send.await?;
-            let (sender, receiver) = mpsc::channel(64);
-            let timeout = ctx.backends().settings.service.command_timeout;
-            let (status, (_, last_line)) = futures::join!(
-                local::run(&argv, || timeout + ctx.extra_time(), sender),
-                log_output(ctx, receiver)
-            );
-            match status? {
-                0 => Ok(RebootResponse::Requested { status: Some(0) }),
-                status => Err(Error::new(
-                    FailureKind::Refused,
-                    "reboot",
-                    row.name.as_str(),
-                    format!("{} exited with status {status}", argv[0]),
-                )
-                .because(last_line)),
+            let timeout = ctx.settings().service.command_timeout;
+            let (status, last_line) = run_logged(ctx, &argv, || timeout + ctx.extra_time()).await?;
+            if status == 0 {
+                return Ok(RebootResponse::Requested { status: Some(0) });
             }
+            let message = format!("{} exited with status {status}", argv[0]);
+            Err(Error::new(FailureKind::Refused, "reboot", row.name.as_str(), message).because(last_line))
         }
     }
 }
 
 /// Fetches the step's node, retrying transient errors.
 pub(super) async fn fetch_node(ctx: &StepContext) -> Result<NodeRow, Failure> {
-    let node = ctx.node()?;
-    ctx.retry("reading the node", || ctx.backends().cluster.fetch_node(node)).await
-}
-
-/// Converts a failed request into a failure. After a transient error, the request may still have arrived.
-fn request_failure(error: Error) -> Failure {
-    if error.kind.is_transient() {
-        return Failure::from(error)
-            .with_hint("the host may have received the request; a retry checks the boot ID first");
-    }
-    error.into()
+    ctx.fetch_node(ctx.node()?).await
 }
 
 /// Polls until the host stops responding or reports a new boot ID.
@@ -227,11 +195,8 @@ pub(super) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
             Ok(_) => report_pending_shutdown(ctx, &row, now().since(started)).await,
             // Without SSH, this error comes from the API server and does not show that the node is down.
             Err(error) if error.kind.is_transient() && has_ssh(ctx) => {
-                return Ok(Outcome::Done(format!(
-                    "{} stopped responding after {}",
-                    row.name,
-                    format_duration(now().since(started))
-                )));
+                let (node, elapsed) = (&row.name, format_duration(now().since(started)));
+                return Ok(Outcome::Done(format!("{node} stopped responding after {elapsed}")));
             }
             // A different host key means a different host.
             Err(error) if error.kind == FailureKind::Identity => return Err(error.into()),
@@ -244,10 +209,10 @@ pub(super) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
                     }
                     _ => format!("{}: {error}, {elapsed}", row.name),
                 };
-                ctx.progress(Progress { text, ..Progress::default() });
+                ctx.set_status(text);
             }
         }
-        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+        ctx.sleep_poll_interval().await;
     }
 }
 
@@ -257,7 +222,7 @@ pub(super) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
 /// cause of delay is visible.
 async fn report_pending_shutdown(ctx: &StepContext, row: &NodeRow, elapsed: Duration) {
     let name = &row.name;
-    let is_manual = ctx.backends().settings.service.reboot_method == RebootMethod::Manual;
+    let is_manual = ctx.settings().service.reboot_method == RebootMethod::Manual;
     let blocker = match &ctx.backends().hosts {
         Some(hosts) if !is_manual => hosts.describe_shutdown_delay(row).await.ok().flatten(),
         _ => None,
@@ -281,8 +246,8 @@ async fn detect_shutdown_via_api(ctx: &StepContext, row: &NodeRow, started: Stam
     if has_ssh(ctx) {
         return None;
     }
-    let (elapsed, timing) = (now().since(started), &ctx.backends().settings.timing);
-    match ctx.backends().cluster.fetch_node(&row.name).await {
+    let (elapsed, timing) = (now().since(started), &ctx.settings().timing);
+    match ctx.cluster().fetch_node(&row.name).await {
         Ok(node) if !node.is_ready() => {
             Some(Outcome::Done(format!("{} became NotReady after {}", row.name, format_duration(elapsed))))
         }

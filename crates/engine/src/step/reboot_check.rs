@@ -26,16 +26,12 @@ pub(super) async fn detect_completed_reboot(
         return Ok(Some(Outcome::Done(already_rebooted_message(row, boot, before))));
     }
     let Some(start) = checkpoint.boot_at_start.filter(|start| start != boot) else { return Ok(None) };
-    let (node_before, start_boot) = (row.clone(), start.clone());
-    ctx.save(|checkpoint| {
-        checkpoint.node = Some(node_before);
-        checkpoint.boot_before = Some(start_boot);
-    })?;
+    ctx.save(|saved| (saved.node, saved.boot_before) = (Some(row.clone()), Some(start.clone())))?;
     let message = format!(
         "{} has rebooted since this run started (boot ID {boot}, was {start}); not rebooting it again",
         row.name
     );
-    if ctx.backends().settings.service.reboot_method != RebootMethod::Manual {
+    if ctx.settings().service.reboot_method != RebootMethod::Manual {
         ctx.warn(message.clone()).await;
     }
     Ok(Some(Outcome::Done(message)))
@@ -57,13 +53,10 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
         return Ok(None);
     };
     let row = last_known_node(ctx).await?;
-    let timing = &ctx.backends().settings.timing;
+    let timing = &ctx.settings().timing;
     // Allow time for the next kubelet heartbeat.
-    let deadline = requested.plus(timing.shutdown_timeout).max(if has_ssh(ctx) {
-        now()
-    } else {
-        now().plus(timing.stale_after)
-    });
+    let earliest = if has_ssh(ctx) { now() } else { now().plus(timing.stale_after) };
+    let deadline = requested.plus(timing.shutdown_timeout).max(earliest);
     let (mut missed, mut evidence) = (0, BootEvidence::default());
     loop {
         match evidence.poll_boot_id(ctx, &row).await {
@@ -84,11 +77,8 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
             return Err(unknown_state_failure(&row, requested));
         }
         if now() >= deadline {
-            let message = format!(
-                "the boot ID of {} has not changed for {}",
-                row.name,
-                format_duration(timing.shutdown_timeout)
-            );
+            let (node, timeout) = (&row.name, format_duration(timing.shutdown_timeout));
+            let message = format!("the boot ID of {node} has not changed for {timeout}");
             ctx.warn(format!("{message}; resending the lost reboot request")).await;
             return Ok(None);
         }
@@ -102,12 +92,11 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
 }
 
 fn unknown_state_failure(row: &NodeRow, requested: Stamp) -> Failure {
-    let message = format!(
-        "the state of {} is unknown {} after the reboot request: it refuses SSH logins or its kubelet is not \
-         reporting",
-        row.name,
-        format_duration(now().since(requested))
-    );
-    Failure::new(FailureKind::Timeout, message)
-        .with_hint("inspect the machine; a retry always checks the boot ID before requesting a reboot")
+    let node = &row.name;
+    failure!(
+        Timeout,
+        "the state of {node} is unknown {} after the reboot request: it refuses SSH logins or its kubelet is not \
+         reporting", format_duration(now().since(requested))
+    )
+    .with_hint("inspect the machine; a retry always checks the boot ID before requesting a reboot")
 }

@@ -5,7 +5,7 @@ use crate::{GateInput, StepContext, StepResult, Timing};
 use pitstop_backend::clock::now;
 use pitstop_domain::boot::ContainerStarts;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Failure, FailureKind, Kind, NodeName, NodeRow, Outcome, Stamp, Step, StepKind};
+use pitstop_domain::{Failure, Kind, NodeName, NodeRow, Outcome, Stamp, Step, StepKind};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -34,7 +34,7 @@ pub(super) async fn run_recheck(ctx: &StepContext) -> StepResult {
             // A kubelet may have lost contact with its API server only briefly.
             Err(failure) => ctx.set_status(failure.message),
         }
-        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+        ctx.sleep_poll_interval().await;
     };
     match input.target() {
         // A lost node was never cordoned.
@@ -43,8 +43,7 @@ pub(super) async fn run_recheck(ctx: &StepContext) -> StepResult {
         None => {}
     }
     super::backup::ensure_snapshot_recent(ctx)?;
-    let view = input.etcd.as_ref().and_then(|samples| samples.second.as_ref().ok());
-    let leader_note = super::leader::ensure_not_leader(ctx, view).await?;
+    let leader_note = super::leader::ensure_not_leader(ctx, input.etcd_view()).await?;
     let containers = input.target().and_then(|row| ContainerStarts::record(row, input.cluster.pods().all()));
     ctx.save(|checkpoint| {
         (checkpoint.rechecked, checkpoint.containers_before) = (Some(started), containers);
@@ -57,29 +56,21 @@ pub(super) async fn run_recheck(ctx: &StepContext) -> StepResult {
 /// max-unavailable quota.
 fn ensure_within_quota(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     let plan = &ctx.shared.plan;
-    let (Some(roll), Ok(nodes), false) =
-        (&plan.roll, input.nodes(), input.is_control_plane || plan.parent.is_none())
-    else {
-        return Ok(());
-    };
+    let is_worker_run = !input.is_control_plane && plan.parent.is_some();
+    let (Some(roll), Ok(nodes), true) = (&plan.roll, input.nodes(), is_worker_run) else { return Ok(()) };
     let (node, concurrent, baseline) = (ctx.node()?, concurrent_nodes(ctx), ctx.checkpoint().baseline.nodes);
     let workers = || nodes.values().filter(|row| !row.is_control_plane());
     let is_known =
         |row: &NodeRow| row.name == *node || concurrent.contains(&row.name) || baseline.contains(&row.name);
     let mut unready = workers().filter(|row| !row.is_ready() && !is_known(row));
     let max_unavailable = roll.options.max_unavailable.resolve(workers().count());
-    let Some(first_unready) =
-        unready.next().filter(|_| concurrent.len() + 2 + unready.count() > max_unavailable)
-    else {
+    let Some(first) = unready.next().map(|row| &row.name) else { return Ok(()) };
+    if concurrent.len() + 2 + unready.count() <= max_unavailable {
         return Ok(());
-    };
-    let message = format!(
-        "{} became NotReady during the run; servicing {node} would exceed the maximum of {max_unavailable} \
-         unavailable",
-        first_unready.name
-    );
-    Err(Failure::new(FailureKind::Denied, message)
-        .with_hint(format!("recover {}, then retry", first_unready.name)))
+    }
+    let impact = format!("servicing {node} would exceed the maximum of {max_unavailable} unavailable");
+    let failure = failure!(Denied, "{first} became NotReady during the run; {impact}");
+    Err(failure.with_hint(format!("recover {first}, then retry")))
 }
 
 fn is_fresh(checked_at: Option<Stamp>, now: Stamp) -> bool {

@@ -1,38 +1,31 @@
 //! Verifies after a drain that only the expected pods remain on the node and that all other volumes are detached.
 
 use crate::{StepContext, StepResult};
-use pitstop_backend::Cluster;
-use pitstop_domain::selector;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{
-    Failure, GateId, NodeName, Outcome, PodKey, PodRow, Progress, RollAction, Step, StepKind, Upgrade,
+    Failure, GateId, NodeName, Outcome, PodKey, PodRow, Progress, RollAction, Step, StepKind, Upgrade, cmd,
+    selector,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Plans the post-drain check for `node`.
 pub(crate) fn plan(node: &NodeName) -> Step {
+    let what =
+        format!("verify that only DaemonSet and mirror pods remain on {node} and its volumes are detached");
+    let command =
+        cmd!("kubectl get pods -A --field-selector spec.nodeName={}; kubectl get volumeattachments", node);
     Step {
         timeout: Duration::from_mins(5),
         may_skip: true,
-        ..Step::for_node(
-            StepKind::Residual,
-            node,
-            format!(
-                "verify that only DaemonSet and mirror pods remain on {node} and its volumes are detached"
-            ),
-            crate::cmd!(
-                "kubectl get pods -A --field-selector spec.nodeName={}; kubectl get volumeattachments",
-                node
-            ),
-        )
+        ..Step::for_node(StepKind::Residual, node, what, command)
     }
 }
 
 /// Waits until only the pods that are meant to stay remain, and only their volumes are attached.
 pub(super) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     super::node_check::recheck_node(ctx).await?;
     loop {
         let pods = ctx.retry("listing the node's pods", || cluster.list_pods_on_node(node)).await?;
@@ -42,34 +35,27 @@ pub(super) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
         let skipped = ctx.checkpoint().excused;
         let (leftover, leaving): (Vec<PodRow>, Vec<PodRow>) =
             others.into_iter().partition(|pod| stay_reason(ctx, &skipped, pod).is_some());
-        let retained = retained_volumes(ctx, cluster, &attached, staying.iter().chain(&leftover)).await?;
+        let retained = retained_volumes(ctx, &attached, staying.iter().chain(&leftover)).await?;
         let volumes: Vec<&String> = attached.iter().filter(|volume| !retained.contains(*volume)).collect();
         if volumes.is_empty() && leaving.is_empty() {
             super::node_check::recheck_node(ctx).await?;
             let leftover = leftover.iter().filter_map(|pod| Some((stay_reason(ctx, &skipped, pod)?, pod)));
             let (summary, is_expected) = summarize_remaining(&staying, leftover, retained.len());
             // Pods that were left on purpose keep running through a kubelet upgrade.
-            let action = ctx.shared.plan.roll.as_ref().map(|roll| &roll.options.action);
+            let action = ctx.shared.plan.roll_action();
             let stays_up = matches!(action, Some(RollAction::Upgrade(Upgrade { reboots: false, .. })));
-            let is_acceptable = is_expected || stays_up;
-            return Ok(if is_acceptable {
+            return Ok(if is_expected || stays_up {
                 Outcome::Done(summary)
             } else {
                 ctx.finding_outcome(&GateId::PodsLeft, summary).await
             });
         }
-        let items = leaving
-            .iter()
-            .map(|pod| format!("{} is still on the node", pod.key))
-            .chain(volumes.iter().map(|volume| format!("{volume} is still attached")))
-            .collect();
-        let text = format!(
-            "{} and {} remaining",
-            pluralize(leaving.len(), "pod"),
-            pluralize(volumes.len(), "volume")
-        );
+        let pods = leaving.iter().map(|pod| format!("{} is still on the node", pod.key));
+        let items = pods.chain(volumes.iter().map(|volume| format!("{volume} is still attached"))).collect();
+        let (pod_count, volume_count) = (pluralize(leaving.len(), "pod"), pluralize(volumes.len(), "volume"));
+        let text = format!("{pod_count} and {volume_count} remaining");
         ctx.progress(Progress { text, items, ..Progress::default() });
-        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+        ctx.sleep_poll_interval().await;
     }
 }
 
@@ -111,7 +97,6 @@ fn stay_reason(ctx: &StepContext, skipped: &BTreeSet<PodKey>, pod: &PodRow) -> O
 /// Returns the attached volumes of the pods that stay. They are not detached until the node goes down.
 async fn retained_volumes<'a>(
     ctx: &StepContext,
-    cluster: &Cluster,
     attached: &[String],
     staying: impl Iterator<Item = &'a PodRow>,
 ) -> Result<BTreeSet<String>, Failure> {
@@ -121,12 +106,10 @@ async fn retained_volumes<'a>(
     if attached.is_empty() || claims.is_empty() {
         return Ok(BTreeSet::new());
     }
-    let volumes = ctx.retry("listing volumes", || cluster.list_volumes()).await?;
-    let is_retained_claim =
-        |claim: &Option<(String, String)>| claim.as_ref().is_some_and(|key| claims.contains(key));
-    let names =
-        volumes.into_iter().filter(|volume| is_retained_claim(&volume.claim)).map(|volume| volume.name);
-    Ok(names.filter(|name| attached.contains(name)).collect())
+    let volumes = ctx.retry("listing volumes", || ctx.cluster().list_volumes()).await?;
+    let claimed =
+        volumes.into_iter().filter(|volume| volume.claim.as_ref().is_some_and(|key| claims.contains(key)));
+    Ok(claimed.map(|volume| volume.name).filter(|name| attached.contains(name)).collect())
 }
 
 /// Summarizes what remains on the node. The flag is false if any pod was skipped or excluded by the selector.

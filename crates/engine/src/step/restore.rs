@@ -1,7 +1,6 @@
 //! Reverts a run's temporary changes. A value is restored only if it is still the one that the run set.
 
-use crate::resolve;
-use crate::{StepContext, StepResult};
+use crate::{StepContext, StepResult, resolve};
 use pitstop_domain::{Failure, Outcome, TemporaryChange};
 
 /// Reverts the step's own change or, if it has none, all of the run's temporary changes in reverse order.

@@ -1,26 +1,22 @@
 //! Waits for the cluster to settle and then runs the final checks.
 
 use super::gates::{concurrent_nodes, evaluate_checks, recount_components, summarize_passed};
-use crate::gate::failed_gates;
-use crate::{CheckPurpose, DetailCache, GateInput, StepContext, StepResult, Timing};
+use crate::gate::{describe_gates, failed_gates};
+use crate::{CheckPurpose, DetailCache, StepContext, StepResult, Timing};
 use pitstop_backend::clock::now;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{GateId, NodeName, NodeRow, Outcome, Progress, Step, StepKind};
+use pitstop_domain::{GateId, NodeName, NodeRow, Outcome, Progress, Step, StepKind, cmd};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Plans the settle step for `node`.
 pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
     let period = timing.settle_period(is_control_plane);
+    let what = format!("wait {}, then recheck {node} and the control plane", format_duration(period));
     Step {
         timeout: period + timing.checks_timeout(),
         may_skip: true,
-        ..Step::for_node(
-            StepKind::Settle,
-            node,
-            format!("wait {}, then recheck {node} and the control plane", format_duration(period)),
-            crate::cmd!("kubectl get nodes; kubectl get pods -A"),
-        )
+        ..Step::for_node(StepKind::Settle, node, what, cmd!("kubectl get nodes; kubectl get pods -A"))
     }
 }
 
@@ -34,23 +30,19 @@ pub(super) async fn settle(ctx: &StepContext) -> StepResult {
     wait_settle_period(ctx).await;
     let (started, mut details) = (Instant::now(), DetailCache::default());
     let (input, gates) = loop {
-        let purpose = CheckPurpose::Settle {
-            checkpoint: Box::new(ctx.checkpoint()),
-            concurrent: concurrent_nodes(ctx),
-        };
+        let checkpoint = Box::new(ctx.checkpoint());
+        let purpose = CheckPurpose::Settle { checkpoint, concurrent: concurrent_nodes(ctx) };
         let (input, gates) = evaluate_checks(ctx, purpose, &mut details).await?;
         if failed_gates(&gates).is_empty() || started.elapsed() >= FINAL_CHECK_GRACE {
             break (input, gates);
         }
-        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+        ctx.sleep_poll_interval().await;
     };
     let failing = failed_gates(&gates);
     let node = ctx.node()?;
-    let schedulable = describe_scheduling(&input);
-    let counted = recount_components(ctx).await;
-    let mut problems: Vec<String> =
-        failing.iter().map(|gate| format!("{}: {}", gate.name, gate.evidence)).collect();
-    match counted {
+    let schedulable = input.target().map_or("in an unknown state".to_owned(), NodeRow::describe_scheduling);
+    let mut problems = describe_gates(failing.iter().copied());
+    match recount_components(ctx).await {
         Ok(components) if failing.is_empty() => {
             let passed = summarize_passed(&gates, "");
             return Ok(Outcome::Done(format!("{passed}; {components}; {node} is {schedulable}")));
@@ -58,9 +50,8 @@ pub(super) async fn settle(ctx: &StepContext) -> StepResult {
         Ok(_) => {}
         Err(problem) => problems.push(problem),
     }
-    Ok(ctx
-        .finding_outcome(&GateId::LastCheck, format!("{node} is {schedulable}, but {}", problems.join("; ")))
-        .await)
+    let message = format!("{node} is {schedulable}, but {}", problems.join("; "));
+    Ok(ctx.finding_outcome(&GateId::LastCheck, message).await)
 }
 
 /// Sleeps for the settle period, which can be changed while it runs.
@@ -78,8 +69,4 @@ async fn wait_settle_period(ctx: &StepContext) {
             Ok(()) = period.changed() => {}
         }
     }
-}
-
-fn describe_scheduling(input: &GateInput) -> String {
-    input.target().map_or_else(|| "in an unknown state".to_owned(), NodeRow::describe_scheduling)
 }

@@ -7,59 +7,45 @@ use pitstop_domain::change::SCHEDULED_TAINT;
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{
-    Change, Failure, FailureKind, NodeName, Outcome, Step, StepKind, StepState, TemporaryChange,
+    Change, Failure, FailureKind, NodeName, Outcome, RunView, Step, StepKind, StepState, StepView,
+    TemporaryChange, cmd,
 };
 use std::collections::BTreeSet;
 
 /// Plans the step that taints `nodes` so that evicted pods prefer finished nodes.
 pub(crate) fn plan(nodes: &[NodeName]) -> Step {
+    let what = format!(
+        "taint {} with {SCHEDULED_TAINT} so that pods prefer completed nodes; untaint each node as it \
+                 completes",
+        pluralize(nodes.len(), "node")
+    );
+    let command = cmd!("kubectl taint nodes {} {}:PreferNoSchedule", ..nodes, SCHEDULED_TAINT);
     Step {
         timeout: SHORT_TIMEOUT * 5,
         may_skip: true,
         undo: Some("remove the taints".to_owned()),
-        ..Step::new(
-            StepKind::Taint,
-            format!(
-                "taint {} with {SCHEDULED_TAINT} so that pods prefer completed nodes; untaint each node as it \
-                 completes",
-                pluralize(nodes.len(), "node")
-            ),
-            crate::cmd!("kubectl taint nodes {} {}:PreferNoSchedule", ..nodes, SCHEDULED_TAINT),
-        )
+        ..Step::new(StepKind::Taint, what, command)
     }
 }
 
 /// Plans the step that removes any remaining taints.
 pub(crate) fn plan_untaint(nodes: &[NodeName]) -> Step {
-    Step {
-        timeout: SHORT_TIMEOUT * 5,
-        may_skip: true,
-        ..Step::new(
-            StepKind::Untaint,
-            format!("remove any remaining {SCHEDULED_TAINT} taints"),
-            crate::cmd!("kubectl taint nodes {} {}:PreferNoSchedule-", ..nodes, SCHEDULED_TAINT),
-        )
-    }
+    let what = format!("remove any remaining {SCHEDULED_TAINT} taints");
+    let command = cmd!("kubectl taint nodes {} {}:PreferNoSchedule-", ..nodes, SCHEDULED_TAINT);
+    Step { timeout: SHORT_TIMEOUT * 5, may_skip: true, ..Step::new(StepKind::Untaint, what, command) }
 }
 
 /// Taints every node of the roll whose step has not ended.
 pub(super) async fn taint_pending(ctx: &StepContext) -> StepResult {
     let pending = || super::upgrade::pending_nodes(ctx.backends(), &ctx.shared.plan);
     let pending: BTreeSet<NodeName> = ctx.retry("listing nodes", pending).await?.into_iter().collect();
-    let open: Vec<NodeName> = ctx
-        .shared
-        .events
-        .with_view(|view| {
-            let node_runs = view.roll.iter().flat_map(|roll| roll.node_runs.iter());
-            let is_pending = |step: usize| {
-                view.steps.get(step).is_some_and(|step| !matches!(step.state, StepState::Ended(..)))
-            };
-            node_runs
-                .filter(|node_run| is_pending(node_run.step) && pending.contains(&node_run.node))
-                .map(|node_run| node_run.node.clone())
-                .collect()
-        })
-        .unwrap_or_default();
+    let open_nodes = |view: &RunView| -> Vec<NodeName> {
+        let is_open = |step: &StepView| !matches!(step.state, StepState::Ended(..));
+        let node_runs = view.roll.iter().flat_map(|roll| &roll.node_runs);
+        let open = node_runs.filter(|node_run| view.steps.get(node_run.step).is_some_and(is_open));
+        open.map(|node_run| node_run.node.clone()).filter(|node| pending.contains(node)).collect()
+    };
+    let open = ctx.shared.events.with_view(open_nodes).unwrap_or_default();
     // Journal the change before the first node is tainted.
     record_tainted(ctx, open.clone()).await?;
     for (done, node) in open.iter().enumerate() {
@@ -83,15 +69,9 @@ pub(super) async fn taint_pending(ctx: &StepContext) -> StepResult {
 
 /// Removes the taint from every node that still has it.
 pub(super) async fn untaint_remaining(ctx: &StepContext) -> StepResult {
-    let tainted: Vec<NodeName> = ctx
-        .checkpoint()
-        .pending_reverts
-        .into_iter()
-        .flat_map(|change| match change {
-            TemporaryChange::NodesMarked { nodes } => nodes,
-            _ => Vec::new(),
-        })
-        .collect();
+    let nodes_of =
+        |change| if let TemporaryChange::NodesMarked { nodes } = change { nodes } else { Vec::new() };
+    let tainted: Vec<NodeName> = ctx.checkpoint().pending_reverts.into_iter().flat_map(nodes_of).collect();
     if tainted.is_empty() {
         return Ok(Outcome::not_needed("no taints to remove"));
     }
@@ -117,7 +97,7 @@ pub(crate) async fn untaint_nodes(ctx: &StepContext, nodes: &[NodeName]) -> Resu
 }
 
 async fn remove_taint(ctx: &StepContext, node: &NodeName) -> Result<(), Error> {
-    let request = ctx.backends().cluster.set_pending_taint(node, false, ctx.permit());
+    let request = ctx.cluster().set_pending_taint(node, false, ctx.permit());
     match ctx.revert_change(&Change::Unmark(node.clone()), request).await {
         Err(error) if error.kind == FailureKind::NotFound => Ok(()),
         result => result.map(drop),

@@ -4,28 +4,26 @@ use super::gates::{concurrent_nodes, ensure_node_exists, evaluate_checks, report
 use crate::gate::{GatePhase, StabilitySnapshot, detect_data_loss, failed_gates, gate_names};
 use crate::{CheckPurpose, DetailCache, GateInput, StepContext, StepResult, Timing};
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Failure, FailureKind, GateId, NodeName, NodeRow, Outcome, Stamp, Step, StepKind};
+use pitstop_domain::{Failure, FailureKind, GateId, NodeName, NodeRow, Outcome, Stamp, Step, StepKind, cmd};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Plans the verification step for `node`.
 pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
+    let what =
+        format!("verify that all checks pass twice, {} apart", format_duration(timing.verify_interval));
+    let command = cmd!("kubectl get pods -n kube-system --field-selector spec.nodeName={}", node);
     Step {
         gates: gate_names(GatePhase::Return, is_control_plane),
         timeout: timing.verify_timeout + timing.verify_interval,
         unchecked: vec!["traffic through the node's load balancer backend".to_owned()],
-        ..Step::for_node(
-            StepKind::Verify,
-            node,
-            format!("verify that all checks pass twice, {} apart", format_duration(timing.verify_interval)),
-            crate::cmd!("kubectl get pods -n kube-system --field-selector spec.nodeName={}", node),
-        )
+        ..Step::for_node(StepKind::Verify, node, what, command)
     }
 }
 
 /// Runs the checks until they pass twice in a row and the node has been Ready for long enough.
 pub(super) async fn verify(ctx: &StepContext) -> StepResult {
-    let Timing { verify_interval: interval, poll, .. } = ctx.backends().settings.timing;
+    let Timing { verify_interval: interval, poll, .. } = ctx.settings().timing;
     let mut passed_since: Option<Instant> = None;
     let mut steady: Option<Box<StabilitySnapshot>> = None;
     let mut last_warning: Option<String> = None;
@@ -54,10 +52,8 @@ pub(super) async fn verify(ctx: &StepContext) -> StepResult {
                 remaining_stability_wait(ctx, &input, began.saturating_duration_since(timer.since));
             match passed_since {
                 Some(first) if first.elapsed() >= interval && unproven.is_none() => {
-                    let mut message = summarize_passed(
-                        &gates,
-                        &format!(" twice, {} apart", format_duration(first.elapsed())),
-                    );
+                    let qualifier = format!(" twice, {} apart", format_duration(first.elapsed()));
+                    let mut message = summarize_passed(&gates, &qualifier);
                     if let Some(row) = input.target()
                         && let Some(changed) = super::command::record_node_changes(ctx, row)?
                     {
@@ -82,10 +78,9 @@ pub(super) async fn verify(ctx: &StepContext) -> StepResult {
             }
             let (delay, reason) = unproven.unwrap_or_default();
             let delay = delay.saturating_sub(began.elapsed()).max(interval);
-            ctx.set_status(format!(
-                "all checks passed once; second pass within {}{reason}",
-                format_duration(delay)
-            ));
+            let message =
+                format!("all checks passed once; second pass within {}{reason}", format_duration(delay));
+            ctx.set_status(message);
             tokio::time::sleep(delay).await;
         } else {
             (passed_since, steady) = (None, None);
@@ -124,9 +119,8 @@ impl ReadyTimer {
 /// data.
 fn ensure_member_has_data(input: &GateInput) -> Result<(), Failure> {
     let Some(evidence) = detect_data_loss(input) else { return Ok(()) };
-    Err(Failure::new(FailureKind::Identity, evidence).with_hint(
-        "leave the node cordoned; first remove the old etcd member, then add this one as a learner",
-    ))
+    let hint = "leave the node cordoned; first remove the old etcd member, then add this one as a learner";
+    Err(Failure::new(FailureKind::Identity, evidence).with_hint(hint))
 }
 
 /// Returns how much longer the node must stay Ready, and why, or `None` if it has been Ready for long enough.
@@ -138,7 +132,7 @@ fn remaining_stability_wait(
     input: &GateInput,
     observed: Duration,
 ) -> Option<(Duration, String)> {
-    let interval = ctx.backends().settings.timing.verify_interval;
+    let interval = ctx.settings().timing.verify_interval;
     let (checkpoint, row) = (ctx.checkpoint(), input.target()?);
     let has_flapped =
         row.ready_since.zip(checkpoint.returned).is_some_and(|(since, returned)| since > returned);
@@ -153,13 +147,9 @@ fn remaining_stability_wait(
     let reported = row.ready_since.filter(|_| !has_rebooted).map(|since| input.clock.since(since));
     let ready_for = observed.max(reported.unwrap_or_default());
     let remaining = required.checked_sub(ready_for).filter(|remaining| !remaining.is_zero())?;
+    let (node, ready_for, required) = (&row.name, format_duration(ready_for), format_duration(required));
     Some((
         remaining,
-        format!(
-            "; {} has been Ready for {} of the required {} ({reason})",
-            row.name,
-            format_duration(ready_for),
-            format_duration(required)
-        ),
+        format!("; {node} has been Ready for {ready_for} of the required {required} ({reason})"),
     ))
 }

@@ -3,6 +3,7 @@
 //! Each application must have as many Ready pods as before, and its Services as many endpoints. Shortfalls that predate
 //! the run are logged up front and ignored.
 
+use crate::text::join;
 use crate::{Checkpoint, DetailCache, StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_domain::apps::{
@@ -10,8 +11,8 @@ use pitstop_domain::apps::{
 };
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{
-    Failure, Gate, GateId, Kind, NodeName, Offender, Outcome, PodRow, Progress, RunView, SkipReason, Step,
-    StepKind, StepState, StepView, Text, Verdict,
+    Failure, Gate, GateId, Kind, NodeName, Offender, Outcome, PodRow, Progress, SkipReason, Step, StepKind,
+    StepState, StepView, Text, Verdict, cmd,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,23 +25,19 @@ const STARTUP_FACTOR: u32 = 3;
 
 /// Plans the workload recovery step for `node`.
 pub(crate) fn plan(node: &NodeName) -> Step {
+    let what = format!("wait for the applications that ran on {node} to regain their Ready pod count");
+    let command = cmd!("kubectl get deployments,statefulsets,daemonsets -A; kubectl get endpointslices -A");
     Step {
         // Leave enough time for the step's internal timeout to expire first.
         timeout: BASE_TIMEOUT + MAX_STARTUP_TIME * (STARTUP_FACTOR + 1),
         may_skip: true,
-        ..Step::for_node(
-            StepKind::WorkloadRecovery,
-            node,
-            format!("wait for the applications that ran on {node} to regain their Ready pod count"),
-            crate::cmd!("kubectl get deployments,statefulsets,daemonsets -A; kubectl get endpointslices -A"),
-        )
+        ..Step::for_node(StepKind::WorkloadRecovery, node, what, command)
     }
 }
 
 /// Plans a single workload recovery step for several nodes.
 pub(crate) fn plan_for_nodes(nodes: &[NodeName]) -> Step {
-    let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
-    Step { node: None, ..plan(&names.join(", ").into()) }
+    Step { node: None, ..plan(&join(nodes, ", ").into()) }
 }
 
 /// Records the Ready pod counts of the applications on `node` before it is changed. `pods` must include the pods on all
@@ -62,26 +59,20 @@ pub(crate) async fn record_app_baseline<'a>(
         baseline.extend(is_new.then(|| AppBefore { app: app.clone(), ready: pods.ready.len(), starts_in }));
     }
     if let Some(siblings) = &ctx.shared.siblings {
-        siblings.record_node_pods(
-            node,
-            local_apps.iter().map(|(app, pods)| (app.clone(), pods.ready.len())),
-            &mut baseline,
-        );
+        let on_node = local_apps.iter().map(|(app, pods)| (app.clone(), pods.ready.len()));
+        siblings.record_node_pods(node, on_node, &mut baseline);
     }
     // An application that lost Ready pods during this run is not excused.
     let is_excused = |app: &Application, pods: &AppPods<'_>| {
         !pods.unready.is_empty()
             && baseline.iter().any(|entry| entry.app == *app && entry.ready <= pods.ready.len())
     };
-    let degraded: Vec<String> = affected()
-        .filter(|(app, pods)| is_excused(app, pods))
-        .map(|(app, pods)| {
-            format!("{app} ({} of {} Ready)", pods.ready.len(), pods.ready.len() + pods.unready.len())
-        })
-        .collect();
+    let degraded = affected().filter(|(app, pods)| is_excused(app, pods)).map(|(app, pods)| {
+        format!("{app} ({} of {} Ready)", pods.ready.len(), pods.ready.len() + pods.unready.len())
+    });
+    let degraded = join(degraded, ", ");
     if !degraded.is_empty() {
-        ctx.note(format!("ignoring applications that are already under-replicated: {}", degraded.join(", ")))
-            .await;
+        ctx.note(format!("ignoring applications that are already under-replicated: {degraded}")).await;
     }
     ctx.save(|checkpoint| checkpoint.apps = baseline)
 }
@@ -97,7 +88,7 @@ async fn finding(ctx: &StepContext, offenders: Vec<Offender>, details: &mut Deta
         return GateId::Applications.gate(Verdict::Passed, "no application is under-replicated", now());
     }
     let mut gates = [GateId::Applications.failed(offenders, now())];
-    details.annotate(&ctx.backends().cluster, &mut gates).await;
+    details.annotate(ctx.cluster(), &mut gates).await;
     let [gate] = gates;
     gate
 }
@@ -109,11 +100,11 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
         return Ok(Outcome::not_needed("no applications were affected"));
     }
     let (started, mut details) = (Instant::now(), DetailCache::default());
-    let has_failed = |view: &RunView| view.steps.get(ctx.index).is_some_and(|step| !step.gates.is_empty());
+
     loop {
         let is_accepted = ctx.shared.accepted.contains(&GateId::Applications, ctx.step.kind);
         let (offenders, unschedulable) = find_shortfalls(ctx, &before).await?;
-        if offenders.is_empty() && ctx.shared.events.with_view(has_failed).unwrap_or_default() {
+        if offenders.is_empty() && ctx.shared.events.with_step(ctx.index, |step| !step.gates.is_empty()) {
             // Replace the finding of the earlier attempt.
             ctx.emit_gate(finding(ctx, Vec::new(), &mut details).await).await;
         }
@@ -123,7 +114,7 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
         }
         if offenders.is_empty() {
             let when = match ctx.node() {
-                Ok(node) => format!("{node} is schedulable ({})", crate::cmd!("pitstop uncordon {}", node)),
+                Ok(node) => format!("{node} is schedulable ({})", cmd!("pitstop uncordon {}", node)),
                 Err(_) => "a drained node is schedulable".to_owned(),
             };
             let message = format!("under-replicated until {when}: {}", unschedulable.join(", "));
@@ -144,7 +135,7 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
             deadline: Some(now().plus(timeout.saturating_sub(started.elapsed()))),
             ..Progress::default()
         });
-        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+        ctx.sleep_poll_interval().await;
     }
 }
 
@@ -169,14 +160,11 @@ async fn handle_timeout(ctx: &StepContext, gate: Gate) -> StepResult {
 fn is_last_and_stays_cordoned(ctx: &StepContext) -> bool {
     let plan = &ctx.shared.plan;
     let has_more = plan.steps.iter().skip(ctx.index).any(|step| step.kind == StepKind::Drain);
-    let was_cordoned = |view: &RunView| {
-        let was_skipped = |step: &StepView| {
-            matches!(step.state, StepState::Ended(Outcome::Skipped(SkipReason::NotNeeded(_)), _))
-        };
-        view.steps.iter().any(|step| step.step.kind == StepKind::Cordon && was_skipped(step))
+    let was_skipped = |step: &StepView| {
+        matches!(step.state, StepState::Ended(Outcome::Skipped(SkipReason::NotNeeded(_)), _))
     };
     let stays_cordoned = plan.kind.rules().leaves_cordoned
-        || plan.kind == Kind::Reboot && ctx.shared.events.with_view(was_cordoned).unwrap_or_default();
+        || plan.kind == Kind::Reboot && ctx.shared.events.any_step(StepKind::Cordon, was_skipped);
     stays_cordoned && plan.parent.is_none() && !has_more
 }
 
@@ -186,7 +174,7 @@ async fn find_shortfalls(
     ctx: &StepContext,
     before: &[AppBefore],
 ) -> Result<(Vec<Offender>, Vec<String>), Failure> {
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     let (is_last, mut unschedulable) = (is_last_and_stays_cordoned(ctx), Vec::new());
     let namespaces: BTreeSet<&Text> = before.iter().map(|entry| &entry.app.namespace).collect();
     let Checkpoint { containers_before, boot_before, .. } = ctx.checkpoint();
@@ -199,11 +187,8 @@ async fn find_shortfalls(
         }
         let (apps, empty) = (group_by_app(&rows), AppPods::default());
         let required = |entry: &AppBefore| {
-            let displaced = ctx
-                .shared
-                .siblings
-                .as_ref()
-                .map_or(0, |siblings| siblings.displaced_pods(&ctx.shared.plan.nodes, &entry.app));
+            let roll = ctx.shared.siblings.as_ref();
+            let displaced = roll.map_or(0, |roll| roll.displaced_pods(&ctx.shared.plan.nodes, &entry.app));
             entry.ready.saturating_sub(displaced)
         };
         let in_namespace = before.iter().filter(|entry| entry.app.namespace == *namespace);
@@ -220,23 +205,16 @@ async fn find_shortfalls(
             let is_listed =
                 sizes.is_some() && matches!(entry.app.kind.as_str(), "Deployment" | "StatefulSet");
             let is_deleted = is_listed && size.is_none() && !apps.contains_key(&entry.app);
-            let needed = if is_deleted {
-                0
-            } else {
-                size.map_or(usize::MAX, |size| size.desired).min(required(entry))
-            };
+            let desired = size.map_or(usize::MAX, |size| size.desired);
+            let needed = if is_deleted { 0 } else { desired.min(required(entry)) };
             is_scaled_down |= needed < required(entry);
             let ready = pods.ready.len();
             let unplaced = pods.unready.iter().filter(|pod| pod.unschedulable_reason().is_some()).count();
             if ready < needed && is_last && ready + unplaced >= needed {
                 unschedulable.push(format!("{} ({ready} of {needed} pods Ready)", entry.app));
             } else if ready < needed {
-                offenders.push(under_replicated(
-                    &entry.app,
-                    pods,
-                    needed,
-                    size.and_then(|size| size.failure.as_deref()),
-                ));
+                let failure = size.and_then(|size| size.failure.as_deref());
+                offenders.push(under_replicated(&entry.app, pods, needed, failure));
             }
         }
         if offenders.is_empty() && unschedulable.is_empty() && !is_scaled_down {
@@ -257,7 +235,7 @@ async fn find_degraded_services(ctx: &StepContext, namespace: &Text) -> Vec<Offe
     if before.is_empty() || !ctx.shared.siblings().is_empty() {
         return Vec::new();
     }
-    let Ok(ready) = ctx.backends().cluster.list_ready_endpoints(namespace).await else { return Vec::new() };
+    let Ok(ready) = ctx.cluster().list_ready_endpoints(namespace).await else { return Vec::new() };
     let current = |name: &String| ready.get(name).map_or(0, Vec::len);
     let lost = before.into_iter().filter(|(name, previous)| current(name) < *previous);
     lost.map(|(name, previous)| {
@@ -265,10 +243,8 @@ async fn find_degraded_services(ctx: &StepContext, namespace: &Text) -> Vec<Offe
             siblings.expect_endpoints(format!("{namespace}/{name}"), previous);
         }
         let problem = format!("has {} of {previous} ready endpoints", current(&name));
-        let hint = format!(
-            "make sure that its selector matches Ready pods: {}",
-            crate::cmd!("kubectl -n {} describe service {}", namespace, name)
-        );
+        let command = cmd!("kubectl -n {} describe service {}", namespace, name);
+        let hint = format!("make sure that its selector matches Ready pods: {command}");
         Offender::new("Service", name, problem).in_namespace(namespace).hint(hint)
     })
     .collect()

@@ -9,13 +9,13 @@ impl Drain<'_> {
     /// Fetches which pods serve admission webhooks, so that they are evicted after the others. Only warns if access is
     /// forbidden.
     pub(super) async fn load_admission_webhooks(&mut self) -> Result<(), Failure> {
-        let cluster = &self.job.backends().cluster;
-        let result = self.job.retry("listing admission webhooks", || cluster.fetch_admission()).await;
+        let cluster = self.ctx.cluster();
+        let result = self.ctx.retry("listing admission webhooks", || cluster.fetch_admission()).await;
         match result {
             Ok(admission) => self.drains.iter_mut().for_each(|drain| drain.admission.clone_from(&admission)),
             Err(failure) if failure.kind == FailureKind::Forbidden => {
                 let message = format!("cannot evict admission webhook pods last: {}", failure.to_line());
-                self.job.warn(message).await;
+                self.ctx.warn(message).await;
             }
             Err(failure) => return Err(failure),
         }
@@ -43,7 +43,7 @@ impl Drain<'_> {
                     let message = format!(
                         "no RBAC permission to watch {source}; polling every few seconds instead ({hint})"
                     );
-                    self.job.warn(message).await;
+                    self.ctx.warn(message).await;
                 }
                 Ok(None)
             }
@@ -57,10 +57,7 @@ impl Drain<'_> {
     }
 
     /// Applies a batch of pod events to the per-node drains.
-    pub(super) async fn handle_pod_events(
-        &mut self,
-        events: Vec<TaggedEvent<PodRow>>,
-    ) -> Result<(), Failure> {
+    pub(super) async fn apply_pods(&mut self, events: Vec<TaggedEvent<PodRow>>) -> Result<(), Failure> {
         for (node_index, event) in events {
             let Some(delta) = self.handle_event("pods", event).await? else { continue };
             let rows = match &delta {
@@ -100,18 +97,15 @@ impl Drain<'_> {
         if self.daemonsets.contains_key(&key) {
             return Ok(());
         }
-        let cluster = &self.job.backends().cluster;
+        let cluster = self.ctx.cluster();
         let exists =
-            self.job.retry("reading a DaemonSet", || cluster.daemonset_exists(&key.0, &key.1)).await?;
+            self.ctx.retry("reading a DaemonSet", || cluster.daemonset_exists(&key.0, &key.1)).await?;
         self.daemonsets.insert(key, exists);
         Ok(())
     }
 
     /// Applies a batch of node events, failing any node that can no longer be drained.
-    pub(super) async fn handle_node_events(
-        &mut self,
-        events: Vec<TaggedEvent<NodeRow>>,
-    ) -> Result<(), Failure> {
+    pub(super) async fn apply_nodes(&mut self, events: Vec<TaggedEvent<NodeRow>>) -> Result<(), Failure> {
         for (node_index, event) in events {
             let Some(delta) = self.handle_event("nodes", event).await? else { continue };
             let Some(index) = node_index else { continue };
@@ -131,30 +125,23 @@ impl Drain<'_> {
     pub(super) fn update_node(&mut self, index: usize, row: Option<NodeRow>) -> Result<(), Failure> {
         let name = &self.nodes[index];
         let Some(row) = row else {
-            return Err(Failure::new(FailureKind::NotFound, format!("node {name} was deleted")));
+            bail!(NotFound, "node {name} was deleted");
         };
         let host = &mut self.drains[index].host;
         host.is_not_ready = !row.is_ready();
         host.not_ready_since = row.ready_since.filter(|_| host.is_not_ready);
-        match &self.cordoned_uids[index] {
-            Some(uid) if *uid != row.uid => Err(Failure::new(
-                FailureKind::Identity,
-                format!("{name} was replaced by a new node with the same name"),
-            )),
-            Some(_) if !row.cordoned => Err(Failure::new(
-                FailureKind::Conflict,
-                format!("another user or tool uncordoned {name} during the drain"),
-            )
-            .with_hint("find out who uncordoned it, then abort, or cordon it and retry")),
-            None if !row.cordoned => Err(Failure::new(
-                FailureKind::Conflict,
-                format!("another user or tool uncordoned {name} before the drain; nothing was evicted"),
-            )
-            .with_hint("find out who uncordoned it, then abort, or cordon it and retry")),
-            _ => {
-                self.cordoned_uids[index] = Some(row.uid);
-                Ok(())
+        let hint = "find out who uncordoned it, then abort, or cordon it and retry";
+        let when = match &self.cordoned_uids[index] {
+            Some(uid) if *uid != row.uid => {
+                bail!(Identity, "{name} was replaced by a new node with the same name")
             }
-        }
+            _ if row.cordoned => {
+                self.cordoned_uids[index] = Some(row.uid);
+                return Ok(());
+            }
+            Some(_) => "during the drain",
+            None => "before the drain; nothing was evicted",
+        };
+        Err(failure!(Conflict, "another user or tool uncordoned {name} {when}").with_hint(hint))
     }
 }

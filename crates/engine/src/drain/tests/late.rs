@@ -31,9 +31,12 @@ async fn counts_each_moved_pod_once() {
     let now = Instant::now();
     let sent = fixture.take_ready(16, now);
     fixture.respond(&sent[0], Ok(Eviction::Accepted), now);
-    assert_eq!(fixture.drain.take_moved(), ["uid-a"], "evicted but not removed yet");
+    assert_eq!(std::mem::take(&mut fixture.drain.newly_moved), ["uid-a"], "evicted but not removed yet");
     fixture.apply(Delta::Remove(pod("b")));
-    assert_eq!((fixture.drain.take_moved(), fixture.drain.removed_count()), (vec!["uid-b".to_owned()], 1));
+    assert_eq!(
+        (std::mem::take(&mut fixture.drain.newly_moved), fixture.drain.removed_count()),
+        (vec!["uid-b".to_owned()], 1)
+    );
 }
 
 #[tokio::test(start_paused = true)]

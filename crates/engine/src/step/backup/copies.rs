@@ -21,12 +21,8 @@ pub(super) async fn upload_file(ctx: &StepContext, upload: &Upload, file: &Path)
 }
 
 /// Removes the backups beyond the retention count and returns a summary if any were removed. Errors are only logged.
-pub(super) async fn prune_old_backups(
-    ctx: &StepContext,
-    cluster_id: &str,
-    verified: &Path,
-) -> Option<String> {
-    let settings = &ctx.backends().settings;
+pub(super) async fn prune(ctx: &StepContext, cluster_id: &str, verified: &Path) -> Option<String> {
+    let settings = ctx.settings();
     let (dir, keep) = (settings.snapshot_dir.clone(), settings.backup.keep);
     let (node, cluster, verified) = (ctx.step.node.clone(), cluster_id.to_owned(), verified.to_owned());
     let listing = tokio::task::spawn_blocking(move || {
@@ -36,11 +32,10 @@ pub(super) async fn prune_old_backups(
         }
         Ok::<Vec<PathBuf>, Error>(surplus)
     });
-    let expired = listing.await.unwrap_or_else(|error| {
+    let crashed = |error: tokio::task::JoinError| {
         Err(Error::new(FailureKind::Unexpected, "prune", "old snapshots", error.to_string()))
-    });
-    let expired = match expired {
-        Ok(expired) if expired.is_empty() => return None,
+    };
+    let expired = match listing.await.unwrap_or_else(crashed) {
         Ok(expired) => expired,
         Err(error) => {
             ctx.warn(format!("old backups were not pruned: {error}")).await;

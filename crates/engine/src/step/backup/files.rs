@@ -1,7 +1,7 @@
 //! Archives the certificates and configuration that are needed to rebuild a control plane but are not stored in etcd.
 
 use super::progress::StreamProgress;
-use super::{BackupReport, REUSE_WINDOW};
+use super::{BackupReport, REUSE_WINDOW, list_paths};
 use crate::StepContext;
 use futures::FutureExt;
 use pitstop_backend::Etcd;
@@ -47,7 +47,7 @@ pub(super) async fn archive_hosts(
     let distribution = ctx.backends().etcd.as_ref().and_then(Etcd::distribution);
     let paths = control_plane_paths(distribution).iter().map(|path| (*path).to_owned()).collect();
     let contents = ArchiveContents { paths, objects: object.iter().cloned().collect() };
-    let path_list = contents.paths.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
+    let path_list = list_paths(&contents.paths);
     let mut stored = Vec::new();
     for node in &nodes {
         match archive_host(ctx, node, &contents).await {
@@ -78,7 +78,7 @@ fn is_recent(path: &Path) -> bool {
 /// kubeadm.
 async fn fetch_kubeadm_config(ctx: &StepContext, summary: &mut BackupReport) -> Option<ArchivedObject> {
     let (namespace, name) = KUBEADM_CONFIG;
-    match ctx.backends().cluster.fetch_config_map(namespace, name).await {
+    match ctx.cluster().fetch_config_map(namespace, name).await {
         Ok(data) => data
             .map(|data| (object::archive_path(namespace, name), object::to_manifest(namespace, name, &data))),
         Err(error) => {
@@ -95,12 +95,12 @@ async fn archive_host(
     contents: &ArchiveContents,
 ) -> Result<Option<(String, PathBuf)>, Failure> {
     let Some(hosts) = &ctx.backends().hosts else { return Ok(None) };
-    let row = ctx.retry("reading the node", || ctx.backends().cluster.fetch_node(node)).await?;
-    let dir = &ctx.backends().settings.snapshot_dir;
+    let row = ctx.fetch_node(node).await?;
+    let dir = &ctx.settings().snapshot_dir;
     let reporter = StreamProgress::new(ctx, "archiving host files: ");
     let progress = |done: u64| reporter.update(done, None);
     let request = hosts.archive(&row, contents, dir, progress, &ctx.cancel, ctx.permit()).boxed();
-    let path_list = contents.paths.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
+    let path_list = list_paths(&contents.paths);
     let file = ctx.apply_change(&Change::File(format!("archive {path_list} on {node}")), request).await?;
     // The archives of a roll are not checkpointed, so a retry recreates them.
     if ctx.step.node.is_some() {
@@ -109,7 +109,7 @@ async fn archive_host(
     }
     let (objects, host_files): (Vec<_>, Vec<_>) =
         file.meta.paths.iter().partition(|path| contents.objects.iter().any(|(name, _)| name == *path));
-    let mut message = host_files.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
+    let mut message = list_paths(host_files);
     if !objects.is_empty() {
         message.push_str(&format!(" and ConfigMap {}", KUBEADM_CONFIG.1));
     }
@@ -131,7 +131,7 @@ async fn store_kubeadm_config(
     summary: &mut BackupReport,
 ) -> Result<PathBuf, Failure> {
     let name = KUBEADM_CONFIG.1;
-    let dir = &ctx.backends().settings.snapshot_dir;
+    let dir = &ctx.settings().snapshot_dir;
     let storing = object::store(dir, node, KUBEADM_CONFIG, text, ctx.permit());
     let file = ctx.apply_change(&Change::File(format!("save ConfigMap {name}")), storing).await?;
     summary.add(format!("ConfigMap {name}: {}", file.path.display()));

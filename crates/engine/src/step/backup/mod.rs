@@ -5,21 +5,23 @@ mod copies;
 mod files;
 mod progress;
 
+use crate::node_cache::{self, NodeListing};
+use crate::text::join;
 use crate::{PlanInput, Settings, StepContext, StepResult};
+use futures::FutureExt;
 use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
 use pitstop_backend::store::{self, Location, SnapshotEntry, SnapshotFile, encryption, locality};
+use pitstop_domain::etcd::discovery::control_plane_paths;
 use pitstop_domain::etcd::scheduled::newest;
-use pitstop_domain::{
-    Change, ClusterState, Failure, FailureKind, GateId, Kind, NodeName, NodeRow, Outcome, Step, StepKind,
-};
-
-use crate::node_cache::{self, NodeListing};
-use futures::FutureExt;
 use pitstop_domain::text::{format_bytes, pluralize};
 use pitstop_domain::time::format_duration;
+use pitstop_domain::{
+    Change, ClusterState, Failure, FailureKind, GateId, Kind, NodeName, NodeRow, Outcome, Step, StepKind, cmd,
+};
 use progress::StreamProgress;
 use rustix::fs::Access;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -31,26 +33,22 @@ pub(crate) fn plan(node: Option<&NodeName>, input: &PlanInput, with_files: bool)
     // Use a directory that the member's pod shares with its host.
     let data_dir =
         input.etcd_location.as_ref().map_or("/var/tmp", |place| place.data_dir.trim_end_matches('/'));
-    let mut command = crate::cmd!("etcdctl snapshot save {}/snapshot.db", data_dir);
+    let mut command = cmd!("etcdctl snapshot save {}/snapshot.db", data_dir);
     let mut unchecked = vec!["whether the snapshot can be restored".to_owned()];
     if let (true, Some(node)) = (with_files, node) {
-        let files = pitstop_domain::etcd::discovery::control_plane_paths(input.distribution);
-        let path_list = files.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
+        let files = control_plane_paths(input.distribution);
+        let path_list = list_paths(files);
         if input.has_ssh {
             what.push_str(&format!("; also archive {path_list} on {node}"));
-            let archive = crate::cmd!("ssh {} sudo tar -C / -cf - {} > {}/{}.tar", node, ..files, dir, node);
+            let archive = cmd!("ssh {} sudo tar -C / -cf - {} > {}/{}.tar", node, ..files, dir, node);
             command.push_str(&format!("; {archive}"));
         } else {
             let what = "certificates, keys, configuration";
             unchecked.push(format!("{path_list} on {node} ({what}): not backed up without SSH"));
         }
     }
-    Step {
-        node: node.cloned(),
-        timeout: Duration::from_mins(30),
-        unchecked,
-        ..Step::new(StepKind::Backup, what, command)
-    }
+    let timeout = Duration::from_mins(30);
+    Step { node: node.cloned(), timeout, unchecked, ..Step::new(StepKind::Backup, what, command) }
 }
 
 /// Plans the backup before a roll. It archives every control-plane node in the roll, since a problem may affect them
@@ -60,9 +58,13 @@ pub(crate) fn plan_for_roll(input: &PlanInput) -> Step {
     if !input.has_ssh {
         return step;
     }
-    let files = pitstop_domain::etcd::discovery::control_plane_paths(input.distribution);
-    let path_list = files.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
+    let path_list = list_paths(control_plane_paths(input.distribution));
     Step { what: format!("{}; also archive {path_list} on every control-plane node", step.what), ..step }
+}
+
+/// Formats archive entry names as a list of absolute paths.
+fn list_paths(paths: impl IntoIterator<Item: Display>) -> String {
+    join(paths.into_iter().map(|path| format!("/{path}")), ", ")
 }
 
 /// The messages that the backup step has collected, and whether any is a warning.
@@ -90,7 +92,7 @@ pub(super) async fn run_backup(ctx: &StepContext) -> StepResult {
     if let Some(doubt) = &doubt {
         ctx.warn(doubt.clone()).await;
     }
-    let on_node = check_storage_node(&ctx.backends().settings, ctx.step.node.as_ref(), nodes.iter())?;
+    let on_node = check_storage_node(ctx.settings(), ctx.step.node.as_ref(), nodes.iter())?;
     let (mut stored, mut clusters) = (Vec::new(), Vec::new());
     if let Some((reason, hint)) = ctx.backends().etcd.as_ref().and_then(Etcd::other_datastore) {
         summary.add(format!("{reason}: {hint}"));
@@ -108,14 +110,14 @@ pub(super) async fn run_backup(ctx: &StepContext) -> StepResult {
     stored.extend(files::archive_hosts(ctx, &mut summary).await?);
     let files = encrypt_all(ctx, stored, &mut summary).await?;
     upload_all(ctx, &files, on_node.is_some(), &mut summary).await?;
-    if let Some(node) = on_node.filter(|_| ctx.backends().settings.backup.upload.is_none()) {
+    if let Some(node) = on_node.filter(|_| ctx.settings().backup.upload.is_none()) {
         summary.warn(format!("the backup is stored on {node} itself; copy it elsewhere"));
     }
     if doubt.is_none() {
         summary.messages.extend(describe_scheduled_backup(ctx).await);
     }
     for (cluster, verified) in clusters.iter().zip(&files) {
-        summary.messages.extend(copies::prune_old_backups(ctx, cluster, verified).await);
+        summary.messages.extend(copies::prune(ctx, cluster, verified).await);
     }
     let message = summary.messages.join("; ");
     Ok(if summary.has_warnings {
@@ -131,7 +133,7 @@ async fn fetch_nodes(ctx: &StepContext) -> Result<NodeListing, Failure> {
         ctx.set_status("listing nodes");
         return node_cache::list_nodes(ctx.backends()).await;
     }
-    let nodes = ctx.retry("listing nodes", || ctx.backends().cluster.list_nodes()).await?;
+    let nodes = ctx.retry("listing nodes", || ctx.cluster().list_nodes()).await?;
     Ok(NodeListing { nodes, warning: None })
 }
 
@@ -139,7 +141,7 @@ async fn fetch_nodes(ctx: &StepContext) -> Result<NodeListing, Failure> {
 ///
 /// Returns `None` if there is none or it cannot be read, which the `etcd-backup` check reports.
 async fn describe_scheduled_backup(ctx: &StepContext) -> Option<String> {
-    let backups = ctx.backends().cluster.list_etcd_backups().await.ok()?;
+    let backups = ctx.cluster().list_etcd_backups().await.ok()?;
     newest(&backups).map(|backup| format!("scheduled: {}", backup.describe(now())))
 }
 
@@ -155,12 +157,10 @@ fn check_storage_node<'a>(
     let rows = rows.filter(|row| target.is_none_or(|node| row.name == *node));
     let Some(row) = rows.filter(is_local).min_by_key(|row| !row.is_control_plane()) else { return Ok(None) };
     if target.is_some() && !uploads_off_machine(settings, &row.boot_id) {
-        let reason = format!(
-            "cannot store the backup in {}: it is on {}, which will be rebooted",
-            settings.snapshot_dir.display(),
-            row.name
-        );
-        return Err(Failure::new(FailureKind::Denied, reason).with_hint(
+        let (dir, node) = (settings.snapshot_dir.display(), &row.name);
+        let failure =
+            failure!(Denied, "cannot store the backup in {dir}: it is on {node}, which will be rebooted");
+        return Err(failure.with_hint(
             "run pitstop on another machine, set [cluster.CONTEXT.snapshot] dir to a network file system, or upload \
              to a bucket",
         ));
@@ -177,16 +177,11 @@ pub(crate) fn check_destination(
     check_storage_node(settings, target, cluster.nodes.values())?;
     let dir = &settings.snapshot_dir;
     let is_writable = |path: &Path| path.is_dir() && rustix::fs::access(path, Access::WRITE_OK).is_ok();
-    match dir.ancestors().find(|path| path.exists()).filter(|path| !is_writable(path)) {
-        None => Ok(()),
-        Some(path) => {
-            let failure =
-                Failure::new(FailureKind::Local, format!("cannot store a snapshot in {}", dir.display()));
-            Err(failure
-                .with_cause(format!("{} is not a writable directory", path.display()))
-                .with_hint("fix its permissions, or set dir in [cluster.CONTEXT.snapshot]"))
-        }
-    }
+    let existing = dir.ancestors().find(|path| path.exists());
+    let Some(path) = existing.filter(|path| !is_writable(path)) else { return Ok(()) };
+    Err(failure!(Local, "cannot store a snapshot in {}", dir.display())
+        .with_cause(format!("{} is not a writable directory", path.display()))
+        .with_hint("fix its permissions, or set dir in [cluster.CONTEXT.snapshot]"))
 }
 
 fn uploads_off_machine(settings: &Settings, boot_id: &str) -> bool {
@@ -210,7 +205,7 @@ pub(super) fn ensure_snapshot_recent(ctx: &StepContext) -> Result<(), Failure> {
     if age <= MAX_SNAPSHOT_AGE {
         return Ok(());
     }
-    let newest = store::list(&ctx.backends().settings.snapshot_dir).ok().and_then(|list| {
+    let newest = store::list(&ctx.settings().snapshot_dir).ok().and_then(|list| {
         list.into_iter().find_map(|item| match item {
             SnapshotEntry::Snapshot(file) if file.meta.has_quorum => Some(file.meta.taken),
             _ => None,
@@ -219,13 +214,9 @@ pub(super) fn ensure_snapshot_recent(ctx: &StepContext) -> Result<(), Failure> {
     if newest.is_some_and(|newest| newest > taken && now().since(newest) <= MAX_SNAPSHOT_AGE) {
         return Ok(());
     }
-    let reason = format!(
-        "this run's etcd snapshot is {} old (maximum {})",
-        format_duration(age),
-        format_duration(MAX_SNAPSHOT_AGE)
-    );
-    Err(Failure::new(FailureKind::Denied, reason)
-        .with_hint(format!("take a new one with {}, then retry this step", crate::cmd!("pitstop snapshot"))))
+    let (age, max_age) = (format_duration(age), format_duration(MAX_SNAPSHOT_AGE));
+    Err(failure!(Denied, "this run's etcd snapshot is {age} old (maximum {max_age})")
+        .with_hint(format!("take a new one with {}, then retry this step", cmd!("pitstop snapshot"))))
 }
 
 /// Returns the snapshot at `path` if it is valid and recent enough to reuse.
@@ -246,18 +237,15 @@ async fn snapshot_main_cluster(
         return Ok(file);
     }
     let etcd = ctx.backends().etcd.as_ref().ok_or_else(|| {
-        Failure::new(FailureKind::Local, "cannot take a snapshot: etcd is not configured")
+        failure!(Local, "cannot take a snapshot: etcd is not configured")
             .with_hint("set [cluster.CONTEXT.etcd] in the configuration")
     })?;
     if !rows.is_empty() {
         crate::locate_etcd(ctx.backends(), rows).await;
     }
     let file = take_snapshot(ctx, etcd, "store an etcd snapshot", summary).await?;
-    let (path, taken) = (file.path.clone(), file.meta.taken);
-    ctx.save(|checkpoint| {
-        checkpoint.snapshot = Some(path);
-        checkpoint.snapshot_taken = Some(taken);
-    })?;
+    let (path, taken) = (Some(file.path.clone()), Some(file.meta.taken));
+    ctx.save(|checkpoint| (checkpoint.snapshot, checkpoint.snapshot_taken) = (path, taken))?;
     Ok(file)
 }
 
@@ -273,10 +261,7 @@ async fn snapshot_extra_cluster(
         return Ok(file);
     }
     let file = take_snapshot(ctx, etcd, &format!("store a snapshot of etcd {name}"), summary).await?;
-    let (name, path) = (name.to_owned(), file.path.clone());
-    ctx.save(|checkpoint| {
-        checkpoint.other_snapshots.insert(name, path);
-    })?;
+    ctx.save(|checkpoint| checkpoint.other_snapshots.extend([(name.to_owned(), file.path.clone())]))?;
     Ok(file)
 }
 
@@ -287,7 +272,7 @@ async fn take_snapshot(
     summary: &mut BackupReport,
 ) -> Result<SnapshotFile, Failure> {
     let change = Change::File(description.to_owned());
-    let dir = &ctx.backends().settings.snapshot_dir;
+    let dir = &ctx.settings().snapshot_dir;
     let file = ctx
         .retry("taking an etcd snapshot", || {
             let reporter = StreamProgress::new(ctx, String::new());
@@ -297,18 +282,12 @@ async fn take_snapshot(
             ctx.apply_change(&change, request)
         })
         .await?;
-    summary.add(format!(
-        "verified snapshot of {} at revision {}, {}: {}",
-        file.meta.member,
-        file.meta.revision,
-        format_bytes(file.meta.size),
-        file.path.display()
-    ));
+    let (member, revision) = (&file.meta.member, file.meta.revision);
+    let (size, path) = (format_bytes(file.meta.size), file.path.display());
+    summary.add(format!("verified snapshot of {member} at revision {revision}, {size}: {path}"));
     if !file.meta.has_quorum {
-        summary.warn(format!(
-            "etcd has no quorum, so this snapshot from {} may lack the latest writes",
-            file.meta.member
-        ));
+        summary
+            .warn(format!("etcd has no quorum, so this snapshot from {member} may lack the latest writes"));
     }
     Ok(file)
 }
@@ -321,7 +300,7 @@ async fn encrypt_all(
     files: Vec<PathBuf>,
     summary: &mut BackupReport,
 ) -> Result<Vec<PathBuf>, Failure> {
-    let recipients = &ctx.backends().settings.backup.recipients;
+    let recipients = &ctx.settings().backup.recipients;
     let mut encrypted = Vec::new();
     for file in files {
         let is_plaintext = encryption::plaintext_path(&file) == file;
@@ -340,11 +319,10 @@ async fn encrypt_all(
             })?;
         ctx.save(|checkpoint| {
             let recorded = [&mut checkpoint.snapshot, &mut checkpoint.archive].into_iter().flatten();
-            for recorded_path in recorded
-                .chain(checkpoint.other_snapshots.values_mut())
-                .filter(|recorded_path| **recorded_path == file)
+            for recorded in
+                recorded.chain(checkpoint.other_snapshots.values_mut()).filter(|old| **old == file)
             {
-                recorded_path.clone_from(&path);
+                recorded.clone_from(&path);
             }
         })?;
         summary.add(format!("encrypted for {recipient_count}: {}", path.display()));
@@ -363,17 +341,13 @@ async fn upload_all(
     is_on_node: bool,
     summary: &mut BackupReport,
 ) -> Result<(), Failure> {
-    let Some(upload) = &ctx.backends().settings.backup.upload else { return Ok(()) };
+    let Some(upload) = &ctx.settings().backup.upload else { return Ok(()) };
+    let is_required = is_on_node || ctx.shared.plan.kind == Kind::Snapshot;
     for file in files {
         match copies::upload_file(ctx, upload, file).await {
             Ok(message) => summary.add(message),
-            Err(failure)
-                if is_on_node
-                    || ctx.shared.plan.kind == Kind::Snapshot
-                    || failure.kind == FailureKind::Cancelled =>
-            {
-                let message = summary.messages.join("; ");
-                return Err(failure.with_cause(format!("kept locally: {message}")));
+            Err(failure) if is_required || failure.kind == FailureKind::Cancelled => {
+                return Err(failure.with_cause(format!("kept locally: {}", summary.messages.join("; "))));
             }
             Err(failure) => summary.warn(format!("NOT uploaded to {}: {failure}", upload.destination)),
         }

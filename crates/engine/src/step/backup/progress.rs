@@ -1,6 +1,7 @@
 //! Reports the progress, rate and remaining time of a transfer.
 
 use crate::StepContext;
+use crate::text::millis;
 use parking_lot::Mutex;
 use pitstop_domain::Progress;
 use pitstop_domain::text::format_bytes;
@@ -44,12 +45,8 @@ impl<'a> StreamProgress<'a> {
             times.last = Some(now);
             now.duration_since(*times.first.get_or_insert(now))
         };
-        self.ctx.progress(Progress {
-            text: format!("{}{}", self.prefix, format_progress(done, total, elapsed)),
-            done: total.map(|_| done),
-            total,
-            ..Progress::default()
-        });
+        let text = format!("{}{}", self.prefix, format_progress(done, total, elapsed));
+        self.ctx.progress(Progress { text, done: total.map(|_| done), total, ..Progress::default() });
     }
 }
 
@@ -59,15 +56,14 @@ fn format_progress(done: u64, total: Option<u64>, elapsed: Duration) -> String {
     if let Some(total) = total {
         text.push_str(&format!(" of {}", format_bytes(total)));
     }
-    let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+
     if elapsed < WARMUP || done == 0 {
         return text;
     }
-    let rate = done.saturating_mul(1000) / millis;
+    let rate = done.saturating_mul(1000) / millis(elapsed);
     text.push_str(&format!(", {}/s", format_bytes(rate)));
-    if let Some(remaining) =
-        total.and_then(|total| total.checked_sub(done)).filter(|remaining| *remaining > 0 && rate > 0)
-    {
+    let remaining = total.map_or(0, |total| total.saturating_sub(done));
+    if remaining > 0 && rate > 0 {
         text.push_str(&format!(", {} left", format_duration(Duration::from_secs(remaining.div_ceil(rate)))));
     }
     text

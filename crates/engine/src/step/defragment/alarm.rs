@@ -12,7 +12,7 @@ use pitstop_domain::time::format_duration;
 use pitstop_domain::undo::defrag;
 use pitstop_domain::{
     Change, Failure, FailureKind, Gate, GateId, MemberRow, NodeName, Offender, Outcome, RunView, SkipReason,
-    StepKind, StepState, StepView, Verdict,
+    StepKind, StepState, StepView, Verdict, cmd,
 };
 
 /// Compacts the history of each etcd cluster that is full.
@@ -43,7 +43,9 @@ pub(in crate::step) async fn disarm(ctx: &StepContext) -> StepResult {
     let nodes: Vec<NodeName> =
         steps.iter().filter(is_allowed).filter_map(|step| step.step.node.clone()).collect();
     // The alarm was raised after the compaction step, or the user may have deleted objects since the last attempt.
-    if (!has_compacted || is_retry) && members(&clusters).any(|target| target.member.is_over_quota()) {
+    if (!has_compacted || is_retry)
+        && DefragTarget::all(&clusters).any(|target| target.member.is_over_quota())
+    {
         shrink_again(ctx, &nodes).boxed().await?;
         clusters = refresh(ctx).await?;
     }
@@ -55,12 +57,6 @@ pub(in crate::step) async fn disarm(ctx: &StepContext) -> StepResult {
     }
     let verified = verify(ctx, &clusters).boxed().await?;
     Ok(Outcome::Done(format!("{} disarmed; {verified}", pluralize(disarmed, "alarm"))))
-}
-
-fn members(clusters: &[EtcdCluster]) -> impl Iterator<Item = DefragTarget<'_>> {
-    clusters
-        .iter()
-        .flat_map(|cluster| cluster.view.members.iter().map(move |member| DefragTarget { cluster, member }))
 }
 
 /// Compacts, then defragments the members on `nodes` that are over their quota.
@@ -82,7 +78,7 @@ fn below_quota(clusters: &[EtcdCluster], nodes: &[NodeName]) -> Gate {
     let is_included =
         |member: &MemberRow| !member.learner && member.node.as_ref().is_some_and(|node| nodes.contains(node));
     let (mut offenders, mut sizes, mut verdict) = (Vec::new(), Vec::new(), Verdict::Passed);
-    for DefragTarget { cluster, member } in members(clusters) {
+    for DefragTarget { cluster, member } in DefragTarget::all(clusters) {
         let name = member_name(&cluster.view, member);
         match member.current_status() {
             None if cluster.view.is_full() => {
@@ -122,39 +118,30 @@ async fn verify(ctx: &StepContext, clusters: &[EtcdCluster]) -> Result<String, F
             if failure.kind == FailureKind::Denied { failure.with_hint(does_not_fit_hint()) } else { failure }
         })?;
     }
-    let interval = ctx.backends().settings.timing.verify_interval;
-    ctx.set_status(format!(
-        "a test write succeeded; checking that the alarm stays off for {}",
-        format_duration(interval)
-    ));
+    let interval = ctx.settings().timing.verify_interval;
+    let period = format_duration(interval);
+    ctx.set_status(format!("a test write succeeded; checking that the alarm stays off for {period}"));
     tokio::time::sleep(interval).await;
     let clusters = refresh(ctx).await?;
     for view in clusters.iter().map(|cluster| &cluster.view) {
+        let label = view.label();
         if view.is_full() {
-            let message = format!(
-                "{} is full again {} after the alarm was disarmed",
-                view.label(),
-                format_duration(interval)
-            );
-            return Err(Failure::new(FailureKind::Denied, message).with_hint(does_not_fit_hint()));
+            let failure = failure!(Denied, "{label} is full again {period} after the alarm was disarmed");
+            return Err(failure.with_hint(does_not_fit_hint()));
         }
         if !view.leader().is_some_and(MemberRow::is_serving) {
-            let message = format!(
-                "could not verify that the alarm stays off: {} has no reachable leader",
-                view.label()
+            let failure = failure!(
+                Denied,
+                "could not verify that the alarm stays off: {label} has no reachable leader"
             );
-            return Err(Failure::new(FailureKind::Denied, message)
-                .with_hint(format!("run {}, then retry", crate::cmd!("pitstop check"))));
+            return Err(failure.with_hint(format!("run {}, then retry", cmd!("pitstop check"))));
         }
     }
-    for target in members(&clusters) {
+    for target in DefragTarget::all(&clusters) {
         if let Some((percent @ 80.., false)) = target.member.quota_usage() {
-            ctx.warn(format!(
-                "{} is still at {percent}% of its quota; delete objects or raise the quota soon",
-                target.name()
-            ))
-            .await;
+            let advice = "delete objects or raise the quota soon";
+            ctx.warn(format!("{} is still at {percent}% of its quota; {advice}", target.name())).await;
         }
     }
-    Ok(format!("a test write succeeded and the alarm stayed off for {}", format_duration(interval)))
+    Ok(format!("a test write succeeded and the alarm stayed off for {period}"))
 }

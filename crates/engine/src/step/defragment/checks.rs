@@ -6,7 +6,9 @@ use pitstop_backend::clock::now;
 use pitstop_backend::etcd::EtcdCluster;
 use pitstop_domain::text::format_bytes;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{EtcdView, Failure, Gate, GateId, MemberRow, MemberStatus, NodeName, Offender, Verdict};
+use pitstop_domain::{
+    EtcdView, Failure, Gate, GateId, MemberRow, MemberStatus, NodeName, Offender, Verdict, cmd,
+};
 use std::time::Duration;
 
 pub(super) const NAMES: [GateId; 4] =
@@ -33,10 +35,14 @@ pub(super) struct DefragTarget<'a> {
 impl<'a> DefragTarget<'a> {
     /// Returns the voting members on `nodes`, or on any node if `nodes` is empty.
     pub(super) fn on(clusters: &'a [EtcdCluster], nodes: &[NodeName]) -> Vec<Self> {
-        let all = clusters
+        Self::all(clusters).filter(|target| is_selected(target.member, nodes)).collect()
+    }
+
+    /// Returns the members of all clusters, including learners.
+    pub(super) fn all(clusters: &'a [EtcdCluster]) -> impl Iterator<Item = Self> {
+        clusters
             .iter()
-            .flat_map(|cluster| cluster.view.members.iter().map(move |member| Self { cluster, member }));
-        all.filter(|target| is_selected(target.member, nodes)).collect()
+            .flat_map(|cluster| cluster.view.members.iter().map(move |member| Self { cluster, member }))
     }
 
     pub(super) fn name(self) -> String {
@@ -71,7 +77,7 @@ pub(super) fn does_not_fit_hint() -> String {
     format!(
         "delete objects (with etcdctl del if the API server rejects the deletion) or raise \
          --quota-backend-bytes on every member, then run {} again",
-        crate::cmd!("pitstop defrag")
+        cmd!("pitstop defrag")
     )
 }
 
@@ -80,7 +86,7 @@ fn failed(name: String, what: impl Into<String>, hint: impl Into<String>) -> Che
 }
 
 fn gate(name: GateId, results: impl IntoIterator<Item = CheckResult>) -> Gate {
-    let asks = if name == GateId::EtcdQuorum { QUORUM_CONDITION } else { name.description() };
+    let condition = if name == GateId::EtcdQuorum { QUORUM_CONDITION } else { name.description() };
     let (mut passed, mut unchecked, mut offenders) = (Vec::new(), Vec::new(), Vec::new());
     for result in results {
         match result {
@@ -90,14 +96,14 @@ fn gate(name: GateId, results: impl IntoIterator<Item = CheckResult>) -> Gate {
         }
     }
     if !offenders.is_empty() {
-        return Gate::failed(name, asks, offenders, now());
+        return Gate::failed(name, condition, offenders, now());
     }
     let verdict = if unchecked.is_empty() { Verdict::Passed } else { Verdict::NotApplicable };
     unchecked.extend(passed);
     unchecked.dedup();
     let evidence =
         if unchecked.is_empty() { "no member needs defragmenting".to_owned() } else { unchecked.join("; ") };
-    Gate::new(name, asks, verdict, evidence, now())
+    Gate::new(name, condition, verdict, evidence, now())
 }
 
 /// Checks whether the etcd members on `nodes` (all members if empty) can be defragmented. Read-only.
@@ -113,7 +119,7 @@ pub(crate) async fn checks(backends: &Backends, nodes: &[NodeName]) -> Vec<Gate>
         Ok(clusters) => clusters,
         Err(mut failure) => {
             let hint = failure.hint.take().unwrap_or_else(|| {
-                format!("run {} to see how pitstop connects to etcd", crate::cmd!("pitstop info"))
+                format!("run {} to see how pitstop connects to etcd", cmd!("pitstop info"))
             });
             let offender =
                 Offender::new("EtcdCluster", "etcd", format!("cannot be queried: {}", failure.to_line()));
@@ -124,17 +130,11 @@ pub(crate) async fn checks(backends: &Backends, nodes: &[NodeName]) -> Vec<Gate>
     let hosts_none =
         |node: &&NodeName| !targets.iter().any(|target| target.member.node.as_ref() == Some(node));
     let hint = "specify only nodes that host etcd, or none to defragment all members";
-    let mut strangers: Vec<CheckResult> = nodes
-        .iter()
-        .filter(hosts_none)
-        .map(|node| failed(node.to_string(), "hosts no voting etcd member", hint))
-        .collect();
+    let stranger = |node: &NodeName| failed(node.to_string(), "hosts no voting etcd member", hint);
+    let mut strangers: Vec<CheckResult> = nodes.iter().filter(hosts_none).map(stranger).collect();
     if targets.is_empty() && strangers.is_empty() {
-        strangers.push(failed(
-            "etcd".to_owned(),
-            "has no member on a known node",
-            "list the members in etcd.endpoints",
-        ));
+        let hint = "list the members in etcd.endpoints";
+        strangers.push(failed("etcd".to_owned(), "has no member on a known node", hint));
     }
     targets.retain(|target| target.skip_reason(!nodes.is_empty()).is_none());
     let (quotas, disks) = futures::join!(
@@ -144,18 +144,14 @@ pub(crate) async fn checks(backends: &Backends, nodes: &[NodeName]) -> Vec<Gate>
     vec![
         gate(GateId::EtcdQuorum, strangers.into_iter().chain(targets.iter().copied().map(quorum))),
         gate(GateId::EtcdQuota, quotas.into_iter().flatten()),
-        disk_gate(disks),
+        gate(GateId::EtcdDisk, disks),
         gate(GateId::EtcdPause, targets.iter().copied().filter_map(pause)),
     ]
 }
 
 /// Checks one member immediately before it is defragmented, after any compaction.
 pub(super) async fn before_member(target: DefragTarget<'_>) -> [Gate; 2] {
-    [gate(GateId::EtcdQuorum, [quorum(target)]), disk_gate([disk(target, true).await])]
-}
-
-fn disk_gate(results: impl IntoIterator<Item = CheckResult>) -> Gate {
-    gate(GateId::EtcdDisk, results)
+    [gate(GateId::EtcdQuorum, [quorum(target)]), gate(GateId::EtcdDisk, [disk(target, true).await])]
 }
 
 fn quorum(target: DefragTarget<'_>) -> CheckResult {
@@ -164,7 +160,7 @@ fn quorum(target: DefragTarget<'_>) -> CheckResult {
         Err(why) => failed(
             target.name(),
             format!("cannot be defragmented: {why}"),
-            format!("run {}, fix etcd, then retry", crate::cmd!("pitstop check")),
+            format!("run {}, fix etcd, then retry", cmd!("pitstop check")),
         ),
     }
 }
@@ -198,13 +194,11 @@ async fn quota(cluster: &EtcdCluster, nodes: &[NodeName]) -> Vec<CheckResult> {
 
 /// Returns the remedy for a member over its quota that the run does not defragment.
 pub(super) fn not_selected_hint(member: &MemberRow) -> String {
+    let id = member.id;
     if member.learner {
-        format!(
-            "a learner cannot be defragmented; remove it with etcdctl member remove {:x}, then retry",
-            member.id
-        )
+        format!("a learner cannot be defragmented; remove it with etcdctl member remove {id:x}, then retry")
     } else {
-        format!("run {} without node names to defragment every member", crate::cmd!("pitstop defrag"))
+        format!("run {} without node names to defragment every member", cmd!("pitstop defrag"))
     }
 }
 
@@ -217,22 +211,18 @@ async fn live_data_fits(cluster: &EtcdCluster) -> Option<CheckResult> {
     let members = members.filter_map(|member| Some((member, exceeded(member.current_status()?)?)));
     let (member, quota) = members.min_by_key(|(_, quota)| *quota)?;
     let (name, live) = (member_name(&cluster.view, member), cluster.live_data(member, quota).await);
+    let (size, hint) = (format_bytes(quota), does_not_fit_hint());
     Some(if live.bytes >= quota {
         failed(
             name,
-            format!(
-                "holds more live data than its quota of {}, so defragmenting cannot help",
-                format_bytes(quota)
-            ),
-            does_not_fit_hint(),
+            format!("holds more live data than its quota of {size}, so defragmenting cannot help"),
+            hint,
         )
     } else if live.is_complete {
         CheckResult::Passed(format!("live data: {}", format_bytes(live.bytes)))
     } else {
         CheckResult::Unchecked(format!(
-            "the data in use on {name} exceeds its quota of {}; if compaction does not free enough, {}",
-            format_bytes(quota),
-            does_not_fit_hint()
+            "the data in use on {name} exceeds its quota of {size}; if compaction does not free enough, {hint}"
         ))
     })
 }
@@ -259,9 +249,8 @@ async fn disk(target: DefragTarget<'_>, is_compacted: bool) -> CheckResult {
             needed = needed.min(live.bytes.saturating_mul(2));
         } else if live.bytes < free && !is_compacted {
             let free = format_bytes(free);
-            return CheckResult::Unchecked(format!(
-                "{name} has only {free} free; pitstop will recheck after compaction"
-            ));
+            let message = format!("{name} has only {free} free; pitstop will recheck after compaction");
+            return CheckResult::Unchecked(message);
         }
     }
     let sizes = format!("{} of free disk space and needs {}", format_bytes(free), format_bytes(needed));

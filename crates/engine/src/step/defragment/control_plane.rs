@@ -10,7 +10,7 @@ use crate::step::gates::{checks_failure, report_failing};
 use pitstop_backend::Cluster;
 use pitstop_backend::clock::now;
 use pitstop_domain::actor::Leader;
-use pitstop_domain::{Failure, Gate, GateId, Offender, Verdict};
+use pitstop_domain::{Failure, Gate, GateId, Offender, Verdict, cmd};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -44,11 +44,8 @@ async fn healthy_parts(cluster: &Cluster) -> BTreeSet<ControlPlanePart> {
         listed.into_iter().flatten().filter(|address| !has_failed(address)).map(ControlPlanePart::Server);
     let is_fresh =
         |leader: &Leader| leader.renewed.is_some_and(|renewed| clock.since(renewed) <= leader.lasts);
-    let leaders = leaders
-        .into_iter()
-        .flatten()
-        .filter(is_fresh)
-        .map(|leader| ControlPlanePart::Leader(leader.component));
+    let leaders = leaders.into_iter().flatten().filter(is_fresh);
+    let leaders = leaders.map(|leader| ControlPlanePart::Leader(leader.component));
     api.into_iter().chain(servers).chain(leaders).collect()
 }
 
@@ -57,7 +54,7 @@ pub(super) async fn baseline(ctx: &StepContext) -> Result<BTreeSet<ControlPlaneP
     if let Some(parts) = ctx.checkpoint().healthy_before_defrag {
         return Ok(parts);
     }
-    let parts = healthy_parts(&ctx.backends().cluster).await;
+    let parts = healthy_parts(ctx.cluster()).await;
     ctx.save(|checkpoint| checkpoint.healthy_before_defrag = Some(parts.clone()))?;
     Ok(parts)
 }
@@ -67,7 +64,7 @@ pub(super) async fn baseline(ctx: &StepContext) -> Result<BTreeSet<ControlPlaneP
 pub(super) async fn wait(ctx: &StepContext) -> Result<(), Failure> {
     let (baseline, started) = (baseline(ctx).await?, Instant::now());
     loop {
-        let healthy = healthy_parts(&ctx.backends().cluster).await;
+        let healthy = healthy_parts(ctx.cluster()).await;
         let missing: Vec<&ControlPlanePart> = baseline.difference(&healthy).collect();
         let is_full =
             !missing.is_empty() && read(ctx.backends()).await.is_ok_and(|all| blocks_api_writes(&all));
@@ -76,15 +73,11 @@ pub(super) async fn wait(ctx: &StepContext) -> Result<(), Failure> {
         let failure = checks_failure(&gates);
         if failure.is_some() && started.elapsed() < timeout {
             report_failing(ctx, &crate::gate::failed_gates(&gates));
-            tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+            ctx.sleep_poll_interval().await;
             continue;
         }
-        if let Some(report) = failure.filter(|_| is_full) {
-            ctx.warn(format!(
-                "{}; continuing, because it may not recover while etcd is full",
-                report.message
-            ))
-            .await;
+        if let Some(Failure { message, .. }) = failure.filter(|_| is_full) {
+            ctx.warn(format!("{message}; continuing, because it may not recover while etcd is full")).await;
             return Ok(());
         }
         return super::require(ctx, &gates).await;
@@ -92,40 +85,27 @@ pub(super) async fn wait(ctx: &StepContext) -> Result<(), Failure> {
 }
 
 fn gates(missing: &[&ControlPlanePart], is_full: bool) -> [Gate; 2] {
-    let (mut servers, mut leases) = (Vec::new(), Vec::new());
-    for part in missing {
-        let (list, offender) = match part {
-            ControlPlanePart::Api => (&mut servers, Offender::new("APIServer", "the API", "is not ready")),
-            ControlPlanePart::Server(address) => {
-                (&mut servers, Offender::new("APIServer", address, "is not ready"))
-            }
-            ControlPlanePart::Leader(name) => {
-                (&mut leases, Offender::new("Lease", name, "is not being renewed"))
-            }
-        };
-        list.push(offender.hint(format!(
-            "it was healthy before this run; run {}, fix it, then resume",
-            crate::cmd!("pitstop check")
-        )));
-    }
-    let gate = |name, asks, offenders: Vec<Offender>| {
+    let hint = format!("it was healthy before this run; run {}, fix it, then resume", cmd!("pitstop check"));
+    let offender = |part: &&ControlPlanePart| match part {
+        ControlPlanePart::Api => Offender::new("APIServer", "the API", "is not ready"),
+        ControlPlanePart::Server(address) => Offender::new("APIServer", address, "is not ready"),
+        ControlPlanePart::Leader(name) => Offender::new("Lease", name, "is not being renewed"),
+    };
+    let offenders = missing.iter().map(|part| offender(part).hint(&hint));
+    let (leases, servers) = offenders.partition(|offender| offender.kind == "Lease");
+    let gate = |name, condition, offenders: Vec<Offender>| {
         if offenders.is_empty() {
-            Gate::new(name, asks, Verdict::Passed, "no worse than before this run", now())
+            Gate::new(name, condition, Verdict::Passed, "no worse than before this run", now())
         } else {
-            Gate::failed(name, asks, offenders, now())
+            Gate::failed(name, condition, offenders, now())
         }
     };
-    let asks = "leader leases that were current before this run are still renewed";
+    let condition = "leader leases that were current before this run are still renewed";
     let leaders = if is_full {
-        Gate::new(
-            GateId::Leaders,
-            asks,
-            Verdict::NotApplicable,
-            "leases cannot be renewed while etcd is full",
-            now(),
-        )
+        let evidence = "leases cannot be renewed while etcd is full";
+        Gate::new(GateId::Leaders, condition, Verdict::NotApplicable, evidence, now())
     } else {
-        gate(GateId::Leaders, asks, leases)
+        gate(GateId::Leaders, condition, leases)
     };
     [gate(GateId::Api, "API servers that were ready before this run are still ready", servers), leaders]
 }

@@ -37,22 +37,18 @@ pub(crate) fn plan_steps(request: &Request, input: &PlanInput) -> Vec<Step> {
         nodes.extend(&input.cluster.etcd_hosts);
     }
     nodes.retain(|node| request.nodes.is_empty() || request.nodes.contains(node));
+    let what = "check quorum, and each member's quota and free disk space";
     let preflight = Step {
         gates: checks::NAMES.to_vec(),
         timeout: SHORT_TIMEOUT,
-        ..Step::new(
-            StepKind::Preflight,
-            "check quorum, and each member's quota and free disk space",
-            "etcdctl endpoint status --cluster -w table",
-        )
+        ..Step::new(StepKind::Preflight, what, "etcdctl endpoint status --cluster -w table")
     };
     let Some(first) = nodes.first() else { return vec![preflight] };
     let without_lock = (request.lock == LockChoice::Without).then(|| "running without the lock".to_owned());
     let lock = |step: Step| Step { not_applicable: without_lock.clone(), ..step };
-    let compact = Step {
-        timeout: MEMBER_TIMEOUT,
-        ..Step::new(StepKind::Compact, "if etcd is full, compact its key history", "etcdctl compact REVISION")
-    };
+    let what = "if etcd is full, compact its key history";
+    let compact =
+        Step { timeout: MEMBER_TIMEOUT, ..Step::new(StepKind::Compact, what, "etcdctl compact REVISION") };
     let disarm = Step {
         timeout: nodes.iter().map(|_| MEMBER_TIMEOUT).sum(),
         ..Step::new(
@@ -76,16 +72,12 @@ fn member_step(node: &NodeName) -> Step {
     let what = format!(
         "defragment etcd on {node}, then wait for the API servers; a leader transfers leadership first"
     );
+    let command = "etcdctl defrag --command-timeout=10m  # on that member";
     Step {
         gates: vec![GateId::EtcdQuorum, GateId::EtcdDisk, GateId::Api, GateId::Leaders],
         timeout: MEMBER_TIMEOUT,
         may_skip: true,
-        ..Step::for_node(
-            StepKind::Defragment,
-            node,
-            what,
-            "etcdctl defrag --command-timeout=10m  # on that member",
-        )
+        ..Step::for_node(StepKind::Defragment, node, what, command)
     }
 }
 

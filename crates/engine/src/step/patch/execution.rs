@@ -1,8 +1,8 @@
 //! One execution of the patch command: started at most once, and followed to its end by whichever process drives the run.
 
-use super::super::reboot::require_hosts;
-use super::super::{node_check, recheck};
 use crate::StepContext;
+use crate::step::reboot::require_hosts;
+use crate::step::{node_check, recheck};
 use futures::FutureExt as _;
 use pitstop_backend::host::{
     PatchLaunch, PatchProcess, PatchStatus, PolledOutput, patch_directory, unit_name,
@@ -29,7 +29,7 @@ pub(super) struct PatchEnd {
 
 /// The execution that is in flight or, if there is none, the next one.
 pub(super) struct PatchExecution<'a> {
-    job: &'a StepContext,
+    ctx: &'a StepContext,
     hosts: &'a Hosts,
     row: &'a NodeRow,
     /// The name of its unit and directory.
@@ -47,12 +47,12 @@ impl<'a> PatchExecution<'a> {
             1 => "patch".to_owned(),
             number => format!("patch-{number}"),
         };
-        Ok(Self { job: ctx, hosts: require_hosts(ctx)?, row, name: unit_name(&ctx.shared.run, &task) })
+        Ok(Self { ctx, hosts: require_hosts(ctx)?, row, name: unit_name(&ctx.shared.run, &task) })
     }
 
     /// Starts the command, unless the host or the journal shows that it was started before.
     pub(super) async fn ensure_started(&self) -> Result<(), Failure> {
-        let (ctx, node) = (self.job, &self.row.name);
+        let (ctx, node) = (self.ctx, &self.row.name);
         let recorded = history(ctx).state().filter(|state| state.is_in_flight());
         let status = self.poll(0).await?;
         if status.process == PatchProcess::Absent && recorded != Some(PatchState::Running) {
@@ -78,9 +78,9 @@ impl<'a> PatchExecution<'a> {
     }
 
     async fn start(&self) -> Result<(), Failure> {
-        let (ctx, node) = (self.job, &self.row.name);
-        let Some(patch) = &ctx.backends().settings.service.patch else {
-            return Err(Failure::new(FailureKind::Local, "the patch command is no longer configured")
+        let (ctx, node) = (self.ctx, &self.row.name);
+        let Some(patch) = &ctx.settings().service.patch else {
+            return Err(failure!(Local, "the patch command is no longer configured")
                 .with_hint("stop the run and resume it to approve its patch command, or skip this step"));
         };
         let argv: Vec<&str> = patch.argv.iter().map(String::as_str).collect();
@@ -117,7 +117,7 @@ impl<'a> PatchExecution<'a> {
 
     /// Logs the command's output until it ends, then journals the outcome. After an error it may still be running.
     pub(super) async fn follow(&self) -> Result<PatchEnd, Failure> {
-        let (ctx, began) = (self.job, Instant::now());
+        let (ctx, began) = (self.ctx, Instant::now());
         let (mut splitter, mut tail, mut lines) = (PolledOutput::default(), Vec::new(), 0);
         let (mut offset, mut was_missing) = (0, false);
         let process = loop {
@@ -144,7 +144,7 @@ impl<'a> PatchExecution<'a> {
             if began.elapsed() >= ctx.step.timeout.saturating_sub(SHORT_TIMEOUT) + ctx.extra_time() {
                 return Err(self.with_output(self.timed_out(began), &tail));
             }
-            tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+            ctx.sleep_poll_interval().await;
         };
         let (state, failure) = self.outcome(process);
         let failure = failure.map(|report| self.with_output(report, &tail));
@@ -155,16 +155,16 @@ impl<'a> PatchExecution<'a> {
     /// A package manager can outlive a killed wrapper script, or the earlier pitstop version that started it.
     async fn is_package_manager_active(&self) -> Result<bool, Failure> {
         let check = || self.hosts.package_activity(self.row).boxed();
-        let activity = self.job.retry("checking the package manager", check).await?;
+        let activity = self.ctx.retry("checking the package manager", check).await?;
         if let Some(activity) = &activity {
-            self.job.set_status(format!("waiting: {activity}"));
+            self.ctx.set_status(format!("waiting: {activity}"));
         }
         Ok(activity.is_some())
     }
 
     fn outcome(&self, process: PatchProcess) -> (PatchState, Option<Failure>) {
         let node = &self.row.name;
-        let is_unconfirmed = history(self.job).state() == Some(PatchState::Requested);
+        let is_unconfirmed = history(self.ctx).state() == Some(PatchState::Requested);
         let (state, kind, message) = match process {
             PatchProcess::Exited(0) => return (PatchState::Succeeded, None),
             PatchProcess::Exited(code) => {
@@ -184,8 +184,7 @@ impl<'a> PatchExecution<'a> {
 
     fn timed_out(&self, began: Instant) -> Failure {
         let (node, waited) = (&self.row.name, format_duration(began.elapsed()));
-        let message = format!("the patch command is still running on {node} after {waited}");
-        Failure::new(FailureKind::Timeout, message).with_hint(
+        failure!(Timeout, "the patch command is still running on {node} after {waited}").with_hint(
             "pitstop does not kill it, because that can break packages; retry or resume to keep waiting",
         )
     }
@@ -201,17 +200,17 @@ impl<'a> PatchExecution<'a> {
 
     async fn poll(&self, offset: u64) -> Result<PatchStatus, Failure> {
         let status = || self.hosts.patch_status(self.row, &self.name, offset);
-        self.job.retry("checking the patch command", status).await
+        self.ctx.retry("checking the patch command", status).await
     }
 
     fn change(&self) -> Change {
-        Change::Patch { node: self.row.name.clone(), command: history(self.job).command }
+        Change::Patch { node: self.row.name.clone(), command: history(self.ctx).command }
     }
 
     async fn record(&self, state: PatchState) {
-        let (step, what) = (self.job.index, self.change());
+        let (step, what) = (self.ctx.index, self.change());
         let event = RunChange::Recorded { step, what, is_made: false, patch: Some(state) };
-        self.job.shared.events.emit(event).await;
+        self.ctx.shared.events.emit(event).await;
     }
 
     /// Journals the outcome as the result of the change, which another process may have begun.
@@ -219,6 +218,6 @@ impl<'a> PatchExecution<'a> {
         self.record(state).await;
         let error =
             |report: &Failure| Error::new(report.kind, "patch", self.row.name.as_str(), &report.message);
-        self.job.record_result(&self.change(), &failure.map_or(Ok(()), |report| Err(error(report))));
+        self.ctx.record_result(&self.change(), &failure.map_or(Ok(()), |report| Err(error(report))));
     }
 }

@@ -7,7 +7,9 @@ use crate::step::preflight::member_baseline;
 use crate::{Settings, StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_domain::time::{format_duration, format_timer};
-use pitstop_domain::{EtcdView, Failure, FailureKind, NodeName, NodeRow, Outcome, Progress, Step, StepKind};
+use pitstop_domain::{
+    EtcdView, Failure, FailureKind, NodeName, NodeRow, Outcome, Progress, Step, StepKind, cmd,
+};
 use std::time::Duration;
 
 /// Plans the step that waits for the replacement of `node`.
@@ -16,24 +18,18 @@ pub(crate) fn plan(node: &NodeName, has_member: bool, settings: &Settings) -> St
     let manual_timeout = if replace.command.is_none() { replace.manual_timeout } else { Duration::ZERO };
     let timeout = timing.boot_timeout + timing.ready_timeout + manual_timeout;
     let member = if has_member { ", with a responsive voting etcd member" } else { "" };
-    Step {
-        timeout: timeout + Duration::from_mins(1),
-        ..Step::for_node(
-            StepKind::Join,
-            node,
-            format!(
-                "wait up to {} for the new {node} to join and become Ready{member}",
-                format_duration(timeout)
-            ),
-            crate::cmd!("kubectl get node {} -w", node),
-        )
-    }
+    let what = format!(
+        "wait up to {} for the new {node} to join and become Ready{member}",
+        format_duration(timeout)
+    );
+    let command = cmd!("kubectl get node {} -w", node);
+    Step { timeout: timeout + Duration::from_mins(1), ..Step::for_node(StepKind::Join, node, what, command) }
 }
 
 /// Waits for the new node and its etcd members, and records them as the run's node.
 pub(in crate::step) async fn wait_for_join(ctx: &StepContext) -> StepResult {
     let (node, lost) = (ctx.node()?, lost_node(ctx)?);
-    let timing = &ctx.backends().settings.timing;
+    let timing = &ctx.settings().timing;
     // Time out before the driver does, in order to report more detail.
     let timeout = ctx.step.timeout.saturating_sub(Duration::from_mins(1));
     let started = now();
@@ -44,9 +40,7 @@ pub(in crate::step) async fn wait_for_join(ctx: &StepContext) -> StepResult {
             Err(text) => text,
         };
         if now() >= deadline {
-            let message =
-                format!("the new {node} did not join within {}", format_timer(timeout + ctx.extra_time()));
-            return Err(Failure::new(FailureKind::Timeout, message).with_cause(text).with_hint(
+            return Err(failure!(Timeout, "the new {node} did not join within {}", format_timer(timeout + ctx.extra_time())).with_cause(text).with_hint(
                 "Check the machine's console (BMC) and kubelet, or provision it if it does not exist yet. Retry to \
                  keep waiting",
             ));
@@ -72,7 +66,7 @@ async fn check_joined(ctx: &StepContext, lost: &LostNode) -> Result<Result<Joine
             format!("the old machine is running and has re-registered {node} (boot ID {})", row.boot_id);
         return Err(Failure::new(FailureKind::Identity, message).with_hint(format!(
             "power it off permanently, run {}, provision the new machine, then retry",
-            crate::cmd!("kubectl delete node {}", node)
+            cmd!("kubectl delete node {}", node)
         )));
     }
     if !row.is_ready() {
@@ -83,12 +77,9 @@ async fn check_joined(ctx: &StepContext, lost: &LostNode) -> Result<Result<Joine
 
 /// Returns the node's new member in each etcd cluster that needs one, or a description of what is still pending.
 async fn new_members(ctx: &StepContext, lost: &LostNode) -> Result<Vec<MemberBefore>, String> {
-    let Some(etcd) =
-        ctx.backends().etcd.as_ref().filter(|_| lost.row.is_control_plane() || !lost.members.is_empty())
-    else {
-        return Ok(Vec::new());
-    };
-    let rows = ctx.backends().cluster.list_node_objects().await.map_err(|error| error.to_string())?;
+    let needs_member = lost.row.is_control_plane() || !lost.members.is_empty();
+    let Some(etcd) = ctx.backends().etcd.as_ref().filter(|_| needs_member) else { return Ok(Vec::new()) };
+    let rows = ctx.cluster().list_node_objects().await.map_err(|error| error.to_string())?;
     crate::locate_etcd(ctx.backends(), &rows).await;
     let view = etcd.fetch_status().await.map_err(|error| error.to_string())?;
     let clusters = view.clusters().filter(|cluster| expects_member(cluster, lost, &rows));

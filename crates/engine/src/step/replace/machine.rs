@@ -3,13 +3,14 @@
 use super::{current_node, lost_node};
 use crate::gate::verify_still_lost;
 use crate::step::command::{ensure_no_interrupted_command, run_journaled};
+use crate::text::join;
 use crate::{Checkpoint, PlanInput, StepContext, StepResult};
 use pitstop_backend::local;
 use pitstop_domain::etcd::discovery::Distribution;
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::restore::{join_commands, join_credential_commands};
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Change, Failure, FailureKind, NodeName, Outcome, Step, StepKind};
+use pitstop_domain::{Change, NodeName, NodeRow, Outcome, Step, StepKind, cmd};
 use tokio::time::Instant;
 
 /// Plans the provisioning step for `node`.
@@ -17,41 +18,29 @@ pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
     let undo = Some("cannot be undone by pitstop".to_owned());
     let Some(command) = &input.settings.service.replace.command else {
         let description = format!("manually provision a new machine named {node} and join it to the cluster");
-        return Step {
-            undo,
-            ..Step::for_node(StepKind::Provision, node, description, manual_join_command(node, input))
-        };
+        let command = manual_join_command(node, input);
+        return Step { undo, ..Step::for_node(StepKind::Provision, node, description, command) };
     };
     let program = command.argv.first().map_or("", String::as_str);
+    let timeout = format_duration(command.timeout);
+    let what = format!("provision a new machine named {node} using {program} (timeout {timeout})");
     Step {
         timeout: command.timeout + SHORT_TIMEOUT,
         may_skip: true,
         undo,
-        ..Step::for_node(
-            StepKind::Provision,
-            node,
-            format!(
-                "provision a new machine named {node} using {program} (timeout {})",
-                format_duration(command.timeout)
-            ),
-            input.format_command(&command.argv, node),
-        )
+        ..Step::for_node(StepKind::Provision, node, what, input.format_command(&command.argv, node))
     }
 }
 
 /// Returns the commands that join the new machine. For distributions other than kubeadm, returns only a generic hint.
 fn manual_join_command(node: &NodeName, input: &PlanInput) -> String {
-    let control_planes =
-        input.cluster.nodes.values().filter(|row| row.is_control_plane() && row.name != *node);
-    let source_node = control_planes.into_iter().find(|row| row.is_ready()).map(|row| row.name.as_str());
+    let is_source = |row: &&NodeRow| row.is_control_plane() && row.name != *node && row.is_ready();
+    let source_node = input.cluster.nodes.values().find(is_source).map(|row| row.name.as_str());
     match (source_node, input.distribution) {
         (Some(source_node), Some(Distribution::Kubeadm | Distribution::External)) => {
             let is_control_plane = input.cluster.hosts_control_plane_or_etcd(node);
-            join_credential_commands(source_node, is_control_plane)
-                .into_iter()
-                .chain(join_commands(node.as_str(), is_control_plane))
-                .collect::<Vec<_>>()
-                .join("; ")
+            let credentials = join_credential_commands(source_node, is_control_plane);
+            join(credentials.into_iter().chain(join_commands(node.as_str(), is_control_plane)), "; ")
         }
         _ => format!(
             "ssh-keygen -R {node}  # new SSH host key; then follow your distribution's join procedure"
@@ -65,26 +54,24 @@ pub(in crate::step) async fn provision(ctx: &StepContext) -> StepResult {
     let (node, lost) = (ctx.node()?, lost_node(ctx)?);
     if let Some(row) = current_node(ctx).await? {
         if row.uid == lost.row.uid {
-            let message = format!("the old Node object for {node} still exists");
-            return Err(Failure::new(FailureKind::Conflict, message).with_hint("abort, then start a new run"));
+            return Err(failure!(Conflict, "the old Node object for {node} still exists")
+                .with_hint("abort, then start a new run"));
         }
         let is_same_id = |current: &str, previous: &str| !current.is_empty() && current == previous;
         if !lost.is_requested
             && (is_same_id(&row.machine_id, &lost.row.machine_id)
                 || is_same_id(&row.boot_id, &lost.row.boot_id))
         {
-            let message = format!("the old machine is running and has re-registered {node}");
-            return Err(Failure::new(FailureKind::Identity, message).with_hint(format!(
-                "power it off permanently, run {}, then retry",
-                crate::cmd!("kubectl delete node {}", node)
-            )));
+            let command = cmd!("kubectl delete node {}", node);
+            return Err(failure!(Identity, "the old machine is running and has re-registered {node}")
+                .with_hint(format!("power it off permanently, run {command}, then retry")));
         }
         return Ok(Outcome::Done(format!("a new Node {node} already exists (UID {})", row.uid)));
     }
     if lost.is_made {
         return Ok(Outcome::Done("the new machine is already provisioned but has not joined yet".to_owned()));
     }
-    let Some(command) = ctx.backends().settings.service.replace.command.clone() else {
+    let Some(command) = ctx.settings().service.replace.command.clone() else {
         ctx.mark_request_sent().await;
         let message = manual_instructions(node, !lost.members.is_empty());
         ctx.warn(message.clone()).await;
@@ -107,7 +94,7 @@ pub(in crate::step) async fn provision(ctx: &StepContext) -> StepResult {
     let status = run_journaled(ctx, &change, &argv, command.timeout, on_exit).await?;
     if status != 0 {
         ctx.save(|checkpoint| checkpoint.lost.iter_mut().for_each(|lost| lost.is_requested = true))?;
-        return Err(Failure::new(FailureKind::Refused, format!("{program} exited with status {status}"))
+        return Err(failure!(Refused, "{program} exited with status {status}")
             .with_hint("see the log for its output; a retry reruns it unless the new node has registered"));
     }
     Ok(Outcome::Done(format!("{program} succeeded after {}", format_duration(started.elapsed()))))

@@ -8,15 +8,12 @@ use pitstop_domain::{Change, EtcdView, Failure, FailureKind, NodeName, Outcome, 
 
 /// Plans the removal of the etcd members of `node`.
 pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {
+    let what = format!("permanently remove the etcd member on {node}, via another member");
+    let command = "etcdctl member remove MEMBER-ID  # the lost node's member".to_owned();
     Step {
         timeout: SHORT_TIMEOUT + loss_checks_timeout(settings),
         undo: Some(NO_UNDO.to_owned()),
-        ..Step::for_node(
-            StepKind::RemoveMember,
-            node,
-            format!("permanently remove the etcd member on {node}, via another member"),
-            "etcdctl member remove MEMBER-ID  # the lost node's member".to_owned(),
-        )
+        ..Step::for_node(StepKind::RemoveMember, node, what, command)
     }
 }
 
@@ -24,10 +21,9 @@ pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {
 pub(in crate::step) async fn remove_members(ctx: &StepContext) -> StepResult {
     let (node, lost) = (ctx.node()?, lost_node(ctx)?);
     let etcd = ctx.backends().etcd.as_ref().ok_or_else(|| {
-        Failure::new(FailureKind::Local, "etcd is not configured")
-            .with_hint("set [cluster.CONTEXT.etcd] in the configuration")
+        failure!(Local, "etcd is not configured").with_hint("set [cluster.CONTEXT.etcd] in the configuration")
     })?;
-    let rows = ctx.retry("listing nodes", || ctx.backends().cluster.list_node_objects()).await?;
+    let rows = ctx.retry("listing nodes", || ctx.cluster().list_node_objects()).await?;
     crate::locate_etcd(ctx.backends(), &rows).await;
     let view = ctx.retry("querying etcd", || etcd.fetch_status()).await?;
     let is_known = |cluster: &EtcdView| {
@@ -38,9 +34,8 @@ pub(in crate::step) async fn remove_members(ctx: &StepContext) -> StepResult {
     };
     if let Some(cluster) = view.clusters().find(|cluster| !is_known(cluster)) {
         let messages = format!("the {} member on {node} has changed since this run started", cluster.label());
-        return Err(Failure::new(FailureKind::Identity, messages).with_hint(
-            "another user or tool is already working on it; check etcdctl member list, then abort",
-        ));
+        let hint = "another user or tool is already working on it; check etcdctl member list, then abort";
+        return Err(Failure::new(FailureKind::Identity, messages).with_hint(hint));
     }
     if lost.members.is_empty() {
         return Ok(Outcome::not_needed(format!("{node} had no etcd member")));
@@ -56,9 +51,7 @@ pub(in crate::step) async fn remove_members(ctx: &StepContext) -> StepResult {
 async fn remove_one_member(ctx: &StepContext, member: &MemberBefore) -> Result<String, Failure> {
     let (node, id) = (ctx.node()?, member.id);
     let client = ctx.backends().etcd.as_ref().and_then(|etcd| etcd.cluster_by_name(&member.cluster));
-    let etcd = client.ok_or_else(|| {
-        Failure::new(FailureKind::NotFound, format!("etcd {} is no longer monitored", member.cluster))
-    })?;
+    let etcd = client.ok_or_else(|| failure!(NotFound, "etcd {} is no longer monitored", member.cluster))?;
     let already_removed = format!("member {id:x} was already removed");
     let view = ctx.retry("querying etcd", || etcd.fetch_status()).await?;
     if view.unseen.is_none() && !view.members.iter().any(|row| row.id == id) {

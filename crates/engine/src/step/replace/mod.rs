@@ -17,7 +17,7 @@ use super::gates::POST_CHANGE_GRACE;
 use crate::checkpoint::LostNode;
 use crate::gate::{GatePhase, gate_names};
 use crate::{Settings, StepContext};
-use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Step, StepKind};
+use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Step, StepKind, cmd};
 use std::time::Duration;
 
 /// Plans the checks that `node` is really lost and that the cluster can tolerate its removal.
@@ -28,20 +28,14 @@ pub(crate) fn plan_preflight(node: &NodeName, is_control_plane: bool, settings: 
             "whether {node} is powered off (no BMC is configured); make sure that it stays off"
         ));
     }
+    let what = format!("verify that {node} is lost and that the cluster can tolerate its removal");
+    let command =
+        cmd!("kubectl get node {}; ssh {} true; etcdctl endpoint status --cluster -w table", node, node);
     Step {
         gates: gate_names(GatePhase::Loss, is_control_plane),
         timeout: loss_checks_timeout(settings),
         unchecked,
-        ..Step::for_node(
-            StepKind::Preflight,
-            node,
-            format!("verify that {node} is lost and that the cluster can tolerate its removal"),
-            crate::cmd!(
-                "kubectl get node {}; ssh {} true; etcdctl endpoint status --cluster -w table",
-                node,
-                node
-            ),
-        )
+        ..Step::for_node(StepKind::Preflight, node, what, command)
     }
 }
 
@@ -66,18 +60,15 @@ fn loss_checks_timeout(settings: &Settings) -> Duration {
 /// Returns the lost node as recorded by the preflight step.
 fn lost_node(ctx: &StepContext) -> Result<LostNode, Failure> {
     ctx.checkpoint().lost.ok_or_else(|| {
-        Failure::new(
-            FailureKind::Unexpected,
-            "cannot determine what to remove: the preflight checks did not run",
-        )
-        .with_hint("abort, then start a new run")
+        failure!(Unexpected, "cannot determine what to remove: the preflight checks did not run")
+            .with_hint("abort, then start a new run")
     })
 }
 
 /// Fetches the Node object that currently has the lost node's name, if any.
 async fn current_node(ctx: &StepContext) -> Result<Option<NodeRow>, Failure> {
     let node = ctx.node()?;
-    match ctx.retry("reading the node", || ctx.backends().cluster.fetch_node_object(node)).await {
+    match ctx.retry("reading the node", || ctx.cluster().fetch_node_object(node)).await {
         Ok(row) => Ok(Some(row)),
         Err(failure) if failure.kind == FailureKind::NotFound => Ok(None),
         Err(failure) => Err(failure),

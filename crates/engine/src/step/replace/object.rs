@@ -5,20 +5,16 @@ use crate::gate::verify_still_lost;
 use crate::{Settings, StepContext, StepResult};
 use pitstop_backend::Error;
 use pitstop_domain::plan::SHORT_TIMEOUT;
-use pitstop_domain::{Change, Failure, FailureKind, NodeName, Outcome, Step, StepKind};
+use pitstop_domain::{Change, FailureKind, NodeName, Outcome, Step, StepKind, cmd};
 
 /// Plans the deletion of the Node object.
 pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {
+    let what = format!("delete Node {node}; its pods are deleted and recreated elsewhere if possible");
     Step {
         timeout: SHORT_TIMEOUT + loss_checks_timeout(settings),
         undo: Some(NO_UNDO.to_owned()),
         unchecked: vec!["data on its local volumes, which is lost with the machine".to_owned()],
-        ..Step::for_node(
-            StepKind::DeleteNode,
-            node,
-            format!("delete Node {node}; its pods are deleted and recreated elsewhere if possible"),
-            crate::cmd!("kubectl delete node {}", node),
-        )
+        ..Step::for_node(StepKind::DeleteNode, node, what, cmd!("kubectl delete node {}", node))
     }
 }
 
@@ -31,14 +27,13 @@ pub(in crate::step) async fn delete_node_object(ctx: &StepContext) -> StepResult
         return Ok(Outcome::Done(format!("Node {node} (UID {}) was already deleted", lost.uid)));
     };
     if row.is_ready() {
-        let message = format!("{node} is Ready again, so it is not lost");
-        return Err(Failure::new(FailureKind::Identity, message)
+        return Err(failure!(Identity, "{node} is Ready again, so it is not lost")
             .with_hint("abort; its etcd member may need to rejoin"));
     }
     crate::step::recheck::recheck_if_stale(ctx).await?;
     verify_still_lost(ctx.backends(), &lost).await?;
     let change = Change::DeleteNode(node.clone());
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     let attempt = || async {
         match cluster.fetch_node_object(node).await {
             Ok(row) if is_lost_uid(&row.uid) => {
@@ -55,7 +50,7 @@ pub(in crate::step) async fn delete_node_object(ctx: &StepContext) -> StepResult
     ctx.retry("deleting the Node object", attempt).await?;
     while current_node(ctx).await?.is_some_and(|row| is_lost_uid(&row.uid)) {
         ctx.set_status(format!("{node} is terminating; waiting for its finalizers to be removed"));
-        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+        ctx.sleep_poll_interval().await;
     }
     Ok(Outcome::Done(format!("deleted Node {node} (UID {}); its pods will be garbage-collected", lost.uid)))
 }

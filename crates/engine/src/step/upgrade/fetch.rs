@@ -6,7 +6,7 @@ use crate::{StepContext, StepResult};
 use futures::StreamExt;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::upgrade::{HostSoftware, Image, Task, etcd_downgrade, import_images_task};
-use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Outcome, Progress, Step, StepKind, Version};
+use pitstop_domain::{Failure, NodeName, NodeRow, Outcome, Progress, Step, StepKind, Version};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -17,21 +17,19 @@ const LOCK_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Plans the step that fetches kubeadm and the images on `nodes`.
 pub(crate) fn plan(nodes: &[NodeName], target: Version) -> Step {
+    let what = format!(
+        "install kubeadm {target} from its minor version's repository and pull its images on {}",
+        pluralize(nodes.len(), "host")
+    );
+    let command = format!(
+        "apt-get install kubeadm={}-*; kubeadm config images pull --kubernetes-version {target}",
+        target.without_prefix()
+    );
     Step {
         timeout: FETCH_TIMEOUT,
         undo: Some("not undone; nothing runs the new version yet".to_owned()),
         unchecked: vec!["images with a custom registry or tag in the kubeadm configuration".to_owned()],
-        ..Step::new(
-            StepKind::Fetch,
-            format!(
-                "install kubeadm {target} from its minor version's repository and pull its images on {}",
-                pluralize(nodes.len(), "host")
-            ),
-            format!(
-                "apt-get install kubeadm={}-*; kubeadm config images pull --kubernetes-version {target}",
-                target.without_prefix()
-            ),
-        )
+        ..Step::new(StepKind::Fetch, what, command)
     }
 }
 
@@ -42,7 +40,7 @@ pub(super) async fn install_kubeadm(
     row: &NodeRow,
     target: Version,
 ) -> Result<HostSoftware, Failure> {
-    let hosts = super::super::reboot::require_hosts(ctx)?;
+    let hosts = crate::step::reboot::require_hosts(ctx)?;
     let software = ctx.retry("querying installed software", || hosts.fetch_software(row)).await?;
     let mut output = Vec::new();
     for task in software.kubeadm_tasks(target) {
@@ -76,7 +74,7 @@ async fn run_with_lock_retry(
 /// Prepares all hosts concurrently. Fails if any host fails or if kubeadm would downgrade etcd.
 pub(crate) async fn prefetch(ctx: &StepContext) -> StepResult {
     let target = super::planned_upgrade(ctx)?.to;
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     let rows = ctx.retry("listing nodes", || cluster.list_node_objects()).await?;
     let control_planes =
         ctx.retry("listing control-plane components", || cluster.list_control_plane_components()).await?;
@@ -84,12 +82,11 @@ pub(crate) async fn prefetch(ctx: &StepContext) -> StepResult {
         ctx.retry("reading the kubeadm configuration", || cluster.fetch_kubeadm_config()).await?;
     let components = ctx.retry("reading component versions", || cluster.list_components(&rows)).await?;
     let has_proxy = components.iter().any(|component| component.name == "kube-proxy");
-    let archive = ctx.backends().settings.service.images.as_deref();
-    let control_plane_nodes: Vec<NodeRow> =
-        rows.iter().filter(|row| row.is_control_plane()).cloned().collect();
+    let archive = ctx.settings().service.images.as_deref();
+
     let pending = || super::pending_nodes(ctx.backends(), &ctx.shared.plan);
     let pending = ctx.retry("listing nodes", pending).await?;
-    let rows = rows.into_iter().filter(|row| pending.contains(&row.name));
+    let hosts = rows.iter().filter(|row| pending.contains(&row.name)).cloned();
     let runs_control_plane =
         |row: &NodeRow| control_planes.iter().any(|component| component.node.as_ref() == Some(&row.name));
     let images = |row: &NodeRow, software: &HostSoftware| match (archive, &configured) {
@@ -98,7 +95,7 @@ pub(crate) async fn prefetch(ctx: &StepContext) -> StepResult {
         (None, Some(config)) if has_proxy => config.pull_proxy_task(target),
         _ => None,
     };
-    let work: Vec<_> = rows.map(|row| prepare_host(ctx, row, target, &images)).collect();
+    let work: Vec<_> = hosts.map(|row| prepare_host(ctx, row, target, &images)).collect();
     let total = work.len();
     let mut work = futures::stream::iter(work).buffer_unordered(HOST_CONCURRENCY);
     let (mut done, mut failed) = (0, Vec::new());
@@ -111,21 +108,17 @@ pub(crate) async fn prefetch(ctx: &StepContext) -> StepResult {
     // Each failure names its host. The step uses the hint of the first one.
     let mut failed = failed.into_iter();
     if let Some(first) = failed.next() {
-        return Err(failed.fold(first, |first, more| first.with_cause(more.to_line())));
+        return Err(first.with_causes(failed.map(|more| more.to_line())));
     }
     let done = format!("kubeadm {target} is installed on {}", pluralize(total, "host"));
-    let bundled = super::versions::fetch_bundled_images(ctx.backends(), &control_plane_nodes, target).await;
+    let bundled = super::versions::fetch_bundled_images(ctx.backends(), &rows, target).await;
     // for the next minor, the images are known only now that the new kubeadm is installed
     if let Some(etcd) = etcd_downgrade(&components, &bundled) {
-        let failure = Failure::new(FailureKind::Denied, format!("{done}, but {}", etcd.describe()));
+        let failure = failure!(Denied, "{done}, but {}", etcd.describe());
         return Err(Failure { hint: etcd.hint, ..failure });
     }
-    let bundled = if bundled.is_empty() {
-        String::new()
-    } else {
-        format!("; it includes {}", Image::describe_all(&bundled))
-    };
-    Ok(Outcome::Done(format!("{done}{bundled}")))
+    let includes = (!bundled.is_empty()).then(|| format!("; it includes {}", Image::describe_all(&bundled)));
+    Ok(Outcome::Done(done + &includes.unwrap_or_default()))
 }
 
 async fn prepare_host(

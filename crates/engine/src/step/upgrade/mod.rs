@@ -19,17 +19,16 @@ pub use versions::{UpgradePlan, check_version_skew, plan_upgrade};
 pub(crate) use versions::{check_upgrade, check_versions, plan as plan_versions};
 
 use crate::StepContext;
-use pitstop_domain::{Failure, FailureKind, RollAction, StepKind, StepView, Upgrade};
+use pitstop_domain::{Failure, RollAction, StepKind, Upgrade};
 
 /// Returns whether the run's kubeadm step has been attempted.
 pub(super) fn has_kubeadm_started(ctx: &StepContext) -> bool {
-    let is_started = |step: &StepView| step.step.kind == StepKind::Kubeadm && step.attempts > 0;
-    ctx.shared.events.with_view(|view| view.steps.iter().any(is_started)).unwrap_or_default()
+    ctx.shared.events.any_step(StepKind::Kubeadm, |step| step.attempts > 0)
 }
 
 fn planned_upgrade(ctx: &StepContext) -> Result<Upgrade, Failure> {
-    match ctx.shared.plan.roll.as_ref().map(|roll| &roll.options.action) {
+    match ctx.shared.plan.roll_action() {
         Some(RollAction::Upgrade(upgrade)) => Ok(*upgrade),
-        _ => Err(Failure::new(FailureKind::Unexpected, "this plan has no target version")),
+        _ => Err(failure!(Unexpected, "this plan has no target version")),
     }
 }

@@ -1,7 +1,7 @@
 //! Upgrades one node: kubeadm upgrades its control plane or configuration, and then the kubelet is upgraded.
 
-use super::super::{command, node_check, reboot, recheck};
 use super::{fetch, unit};
+use crate::step::{command, node_check, reboot, recheck};
 use crate::{StepContext, StepResult};
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::text::pluralize;
@@ -21,48 +21,36 @@ const NO_ROLLBACK: &str = "no rollback; the same version can be reapplied";
 
 /// Plans the `kubeadm upgrade` step for `node`.
 pub(crate) fn plan_kubeadm(node: &NodeName, is_control_plane: bool, target: Version) -> Step {
-    let (description, command) = if is_control_plane {
-        (
-            format!("upgrade the control plane on {node} to {target} with kubeadm"),
-            format!("kubeadm upgrade apply {target} --yes, or kubeadm upgrade node"),
-        )
-    } else {
-        (
-            format!("upgrade the configuration of {node} to {target} with kubeadm"),
-            "kubeadm upgrade node".to_owned(),
-        )
-    };
+    let part = if is_control_plane { "control plane on" } else { "configuration of" };
+    let description = format!("upgrade the {part} {node} to {target} with kubeadm");
+    let apply =
+        if is_control_plane { format!("kubeadm upgrade apply {target} --yes, or ") } else { String::new() };
     Step {
         timeout: KUBEADM_TIMEOUT,
         undo: Some(NO_ROLLBACK.to_owned()),
         unchecked: vec!["manual changes in /etc/kubernetes/manifests, which kubeadm overwrites".to_owned()],
-        ..Step::for_node(StepKind::Kubeadm, node, description, command)
+        ..Step::for_node(StepKind::Kubeadm, node, description, apply + "kubeadm upgrade node")
     }
 }
 
 /// Plans the kubelet upgrade step for `node`.
 pub(crate) fn plan_kubelet(node: &NodeName, target: Version, ready_timeout: Duration) -> Step {
+    let what = format!("install kubelet and kubectl {target} on {node}, then wait for Ready");
+    let command = format!(
+        "apt-get install kubelet={0}-* kubectl={0}-*; systemctl restart kubelet",
+        target.without_prefix()
+    );
     Step {
         timeout: KUBEADM_TIMEOUT / 2 + ready_timeout,
         undo: Some(NO_ROLLBACK.to_owned()),
-        ..Step::for_node(
-            StepKind::Kubelet,
-            node,
-            format!("install kubelet and kubectl {target} on {node}, then wait for Ready"),
-            format!(
-                "apt-get install kubelet={0}-* kubectl={0}-*; systemctl restart kubelet",
-                target.without_prefix()
-            ),
-        )
+        ..Step::for_node(StepKind::Kubelet, node, what, command)
     }
 }
 
 /// Runs `kubeadm upgrade` and waits until the upgraded components are running.
 pub(crate) async fn run_kubeadm(ctx: &StepContext) -> StepResult {
     let row = reboot::fetch_node(ctx).await?;
-    if ctx.shared.events.with_view(|view| view.steps.get(ctx.index).is_some_and(|step| step.is_undo))
-        == Some(true)
-    {
+    if ctx.shared.events.with_step(ctx.index, |step| step.is_undo) {
         return await_running_kubeadm(ctx, &row).await;
     }
     let target = super::planned_upgrade(ctx)?.to;
@@ -81,15 +69,14 @@ pub(crate) async fn run_kubeadm(ctx: &StepContext) -> StepResult {
     if !is_running {
         fetch::install_kubeadm(ctx, &row, target).await?;
     }
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     let node_components = check_upgrade_order(ctx, &row, target).await?;
     let configured =
         ctx.retry("reading the kubeadm configuration", || cluster.fetch_kubeadm_config()).await?;
     let configured = configured.map(|config| config.version).unwrap_or_default();
     let is_first = Version::parse_lenient(&configured) != Some(target);
     if is_first && node_components.is_empty() {
-        let message = format!("kubeadm would upgrade {} to {configured}, not {target}", row.name);
-        return Err(Failure::new(FailureKind::Denied, message)
+        return Err(failure!(Denied, "kubeadm would upgrade {} to {configured}, not {target}", row.name)
             .with_hint("upgrade the control plane first; it determines the version for all other nodes"));
     }
     let version = target.to_string();
@@ -99,7 +86,7 @@ pub(crate) async fn run_kubeadm(ctx: &StepContext) -> StepResult {
         &["kubeadm", "upgrade", "node"]
     };
     let started = Instant::now();
-    let flags = ctx.backends().settings.service.kubeadm_flags.iter().map(String::as_str);
+    let flags = ctx.settings().service.kubeadm_flags.iter().map(String::as_str);
     let task = Task::new(KUBEADM, argv.iter().copied().chain(flags));
     // The impact of a failure depends on which node this is.
     let impact = match (is_first, node_components.is_empty()) {
@@ -132,10 +119,9 @@ async fn await_running_kubeadm(ctx: &StepContext, row: &NodeRow) -> StepResult {
 
 /// Requires the checks to pass just before kubeadm runs. On a retry, waits for the node's own pods to recover.
 async fn ensure_checks_pass(ctx: &StepContext) -> Result<(), Failure> {
-    let timing = &ctx.backends().settings.timing;
-    let attempts =
-        ctx.shared.events.with_view(|view| view.steps.get(ctx.index).map_or(0, |step| step.attempts));
-    let deadline = Instant::now() + if attempts > Some(1) { timing.ready_timeout } else { Duration::ZERO };
+    let timing = &ctx.settings().timing;
+    let is_retry = ctx.shared.events.with_step(ctx.index, |step| step.attempts > 1);
+    let deadline = Instant::now() + if is_retry { timing.ready_timeout } else { Duration::ZERO };
     loop {
         match recheck::recheck_if_stale(ctx).await {
             Err(failure) if Instant::now() < deadline => ctx.set_status(failure.to_line()),
@@ -170,7 +156,7 @@ async fn check_upgrade_order(
 }
 
 async fn fetch_control_planes(ctx: &StepContext) -> Result<Vec<Component>, Failure> {
-    let cluster = &ctx.backends().cluster;
+    let cluster = ctx.cluster();
     ctx.retry("listing control-plane components", || cluster.list_control_plane_components()).await
 }
 
@@ -183,7 +169,7 @@ fn components_on_node(components: &[Component], row: &NodeRow) -> Vec<Component>
 
 /// Polls until the node's control-plane components are running the target version.
 async fn wait_for_control_plane(ctx: &StepContext, row: &NodeRow, target: Version) -> Result<(), Failure> {
-    let timing = &ctx.backends().settings.timing;
+    let timing = &ctx.settings().timing;
     let deadline = Instant::now() + timing.ready_timeout;
     loop {
         let on_node = components_on_node(&fetch_control_planes(ctx).await?, row);
@@ -214,7 +200,7 @@ pub(crate) async fn upgrade_kubelet(ctx: &StepContext) -> StepResult {
     let mut since = None;
     for task in software.kubelet_tasks(target) {
         // Use the API server's clock, since this is compared with the node's heartbeat.
-        let cluster = &ctx.backends().cluster;
+        let cluster = ctx.cluster();
         since = Some(ctx.retry("reading the server time", || cluster.server_time()).await?);
         unit::run(ctx, &row, &task).await?;
     }
@@ -235,19 +221,17 @@ pub(crate) async fn upgrade_kubelet(ctx: &StepContext) -> StepResult {
 /// A kubelet of a new minor version restarts all static pods, including etcd, and this shows in the API within 90s. The
 /// next node must wait for it. A timeout is not an error, because the kubelet may have no reason to restart them.
 async fn wait_for_static_pods(ctx: &StepContext, row: &NodeRow, since: Option<Stamp>) -> Result<(), Failure> {
-    let (cluster, deadline) = (&ctx.backends().cluster, Instant::now() + STATIC_POD_RESTART_TIMEOUT);
+    let (cluster, deadline) = (ctx.cluster(), Instant::now() + STATIC_POD_RESTART_TIMEOUT);
     loop {
         let pods = ctx.retry("listing static pods", || cluster.list_pods_on_node(&row.name)).await?;
         let old = pods.iter().filter(|pod| pod.mirror && pod.created < since).count();
         if old == 0 || Instant::now() >= deadline {
             return Ok(());
         }
-        ctx.set_status(format!(
-            "the new kubelet on {} is restarting {}",
-            row.name,
-            pluralize(old, "static pod")
-        ));
-        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+        let message =
+            format!("the new kubelet on {} is restarting {}", row.name, pluralize(old, "static pod"));
+        ctx.set_status(message);
+        ctx.sleep_poll_interval().await;
     }
 }
 
@@ -257,7 +241,7 @@ async fn wait_for_kubelet(
     target: Version,
     since: Option<Stamp>,
 ) -> Result<NodeRow, Failure> {
-    let timing = &ctx.backends().settings.timing;
+    let timing = &ctx.settings().timing;
     let deadline = Instant::now() + timing.ready_timeout + SHORT_TIMEOUT;
     loop {
         let row = reboot::fetch_node(ctx).await?;
@@ -274,9 +258,7 @@ async fn wait_for_kubelet(
             let failure = Failure::new(FailureKind::Timeout, text)
                 .with_hint("find out why the kubelet is not running, then retry");
             let log_lines = reboot::require_hosts(ctx)?.kubelet_log(&row).await.unwrap_or_default();
-            return Err(log_lines
-                .iter()
-                .fold(failure, |failure, line| failure.with_cause(format!("kubelet log: {line}"))));
+            return Err(failure.with_causes(log_lines.iter().map(|line| format!("kubelet log: {line}"))));
         }
         ctx.set_status(text);
         tokio::time::sleep(timing.poll).await;

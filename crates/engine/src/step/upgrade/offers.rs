@@ -1,46 +1,43 @@
 //! Queries a control-plane host for the available upgrade versions. Read-only.
 
 use crate::Backends;
+use pitstop_domain::command::LazyText;
 use pitstop_domain::upgrade::{AvailableUpgrades, Image};
-use pitstop_domain::{Failure, FailureKind, NodeRow, Version};
+use pitstop_domain::{Failure, NodeRow, Version, cmd};
 
-const EXPLICIT_VERSION_HINT: pitstop_domain::command::LazyText = pitstop_domain::command::LazyText(|| {
-    format!("specify the version, for example {}", crate::cmd!("pitstop upgrade --to v1.36.3"))
-});
+const EXPLICIT_VERSION_HINT: LazyText =
+    LazyText(|| format!("specify the version, for example {}", cmd!("pitstop upgrade --to v1.36.3")));
 
 /// Returns the versions that the cluster can be upgraded to, and the nodes that are behind its current version.
 ///
 /// Fails if kubeadm does not manage the cluster or no control-plane host can list the versions.
 pub async fn fetch_available_upgrades(backends: &Backends) -> Result<AvailableUpgrades, Failure> {
-    let denied = |message: &str| Failure::new(FailureKind::Denied, message);
     let config = backends.cluster.fetch_kubeadm_config().await?;
     let current = config.and_then(|config| Version::parse_lenient(&config.version)).ok_or_else(|| {
-        denied("this cluster is not managed by kubeadm")
+        failure!(Denied, "this cluster is not managed by kubeadm")
             .with_hint("see docs/upgrading.md for other distributions")
     })?;
     let rows = backends.cluster.list_node_objects().await?;
     let row = rows.iter().find(|row| row.is_control_plane() && row.is_ready());
     let (Some(hosts), Some(row)) = (&backends.hosts, row) else {
-        return Err(denied("cannot query any control-plane host for available versions")
+        return Err(failure!(Denied, "cannot query any control-plane host for available versions")
             .with_hint(EXPLICIT_VERSION_HINT));
     };
-    let offered = hosts
-        .list_available_versions(row, [current.minor, current.minor + 1])
-        .await
-        .map_err(|error| error.to_failure().with_hint(EXPLICIT_VERSION_HINT))?;
+    let offered = hosts.list_available_versions(row, [current.minor, current.minor + 1]).await;
+    let offered = offered.map_err(|error| error.to_failure().with_hint(EXPLICIT_VERSION_HINT))?;
     if offered.is_empty() {
-        return Err(denied(&format!("no kubeadm version found in the package repositories of {}", row.name))
+        return Err(failure!(Denied, "no kubeadm version found in the package repositories of {}", row.name)
             .with_hint(EXPLICIT_VERSION_HINT));
     }
     let offers = AvailableUpgrades::new(current, &offered, Vec::new());
-    let beside = match offers.patch {
+    let bundled = match offers.patch {
         Some(patch) => bundled_images(backends, row, patch).await,
         None => Vec::new(),
     };
     let is_behind =
         |row: &&NodeRow| Version::parse_lenient(&row.version).is_some_and(|version| version < current);
     let behind = rows.iter().filter(is_behind).map(|row| row.name.clone()).collect();
-    Ok(AvailableUpgrades { bundled_images: beside, behind, ..offers })
+    Ok(AvailableUpgrades { bundled_images: bundled, behind, ..offers })
 }
 
 /// Returns the images that kubeadm on the host lists for a version. Empty if they cannot be listed, as with an older

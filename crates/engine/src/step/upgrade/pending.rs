@@ -10,8 +10,7 @@ use pitstop_domain::{ClusterState, NodeName, Plan, RollAction};
 ///
 /// A control-plane node is skipped only if its static pods have the target version too.
 pub(crate) async fn pending_nodes(backends: &Backends, plan: &Plan) -> Result<Vec<NodeName>, Error> {
-    let Some(action @ RollAction::Upgrade(upgrade)) = plan.roll.as_ref().map(|roll| &roll.options.action)
-    else {
+    let Some(action @ RollAction::Upgrade(upgrade)) = plan.roll_action() else {
         return Ok(plan.nodes.clone());
     };
     let cluster = ClusterState::from_nodes(backends.cluster.list_node_objects().await?);

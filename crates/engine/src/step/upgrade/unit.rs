@@ -1,24 +1,19 @@
 //! Runs a command on a host as a systemd unit and logs its output. The command starts only once, and a resumed run can
 //! reattach to it.
 
-use super::super::reboot::require_hosts;
 use crate::StepContext;
+use crate::step::reboot::require_hosts;
 use pitstop_backend::host::{Unit, unit_name};
 use pitstop_domain::secret::redact;
-use pitstop_domain::{Change, Failure, FailureKind, NodeRow};
-
 use pitstop_domain::upgrade::{Task, diagnose_failure, error_lines};
+use pitstop_domain::{Change, Failure, NodeRow, cmd};
 
 /// Maximum number of output lines included in a failure.
 const MAX_ERROR_LINES: usize = 5;
 
-fn task_unit_name(ctx: &StepContext, task: &str) -> String {
-    unit_name(&ctx.shared.run, task)
-}
-
 /// Returns whether this run's unit for `task` exists on the host.
 pub(super) async fn exists(ctx: &StepContext, row: &NodeRow, task: &str) -> Result<bool, Failure> {
-    let (hosts, name) = (require_hosts(ctx)?, task_unit_name(ctx, task));
+    let (hosts, name) = (require_hosts(ctx)?, unit_name(&ctx.shared.run, task));
     Ok(ctx.retry("querying the host", || hosts.fetch_unit(row, &name)).await?.is_some())
 }
 
@@ -36,7 +31,7 @@ pub(super) async fn run_with_output(
     output: &mut Vec<String>,
 ) -> Result<(), Failure> {
     let hosts = require_hosts(ctx)?;
-    let name = task_unit_name(ctx, task.name);
+    let name = unit_name(&ctx.shared.run, task.name);
     let command = redact(&task.argv.join(" "));
     let change = Change::Patch { node: row.name.clone(), command: command.clone() };
     let fetch_unit = || hosts.fetch_unit(row, &name);
@@ -66,7 +61,7 @@ pub(super) async fn run_with_output(
             output.extend(lines);
             return check_exit_status(row, task, status, output);
         }
-        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
+        ctx.sleep_poll_interval().await;
     }
 }
 
@@ -84,7 +79,7 @@ fn check_exit_status(row: &NodeRow, task: &Task, status: i32, lines: &[String]) 
     let exit = if status < 0 { "was killed".to_owned() } else { format!("exited with status {status}") };
     let diagnosis = diagnose_failure(lines);
     let cause = diagnosis.map(|(cause, ..)| format!("{cause}: ")).unwrap_or_default();
-    let failure = Failure::new(FailureKind::Refused, format!("{cause}{program} {exit} on {}", row.name));
+    let failure = failure!(Refused, "{cause}{program} {exit} on {}", row.name);
     let mut relevant = error_lines(lines);
     // kubeadm's individual checks state the problem, whereas its last line only reports that there is one.
     if relevant.iter().any(|line| line.contains("[ERROR ")) {
@@ -93,14 +88,13 @@ fn check_exit_status(row: &NodeRow, task: &Task, status: i32, lines: &[String]) 
         relevant = lines.iter().map(String::as_str).collect();
     }
     let start = relevant.len().saturating_sub(MAX_ERROR_LINES);
-    let failure = relevant[start..]
-        .iter()
-        .fold(failure, |failure, line| failure.with_cause(format!("output: {}", line.trim())));
+    let failure =
+        failure.with_causes(relevant[start..].iter().map(|line| format!("output: {}", line.trim())));
     Err(match diagnosis {
         Some((_, state, hint)) => failure.with_cause(format!("{} {state}", row.name)).with_hint(hint),
         None => failure.with_cause(format!("the state of {} is unknown", row.name)).with_hint(format!(
             "inspect the host with {}, then retry",
-            crate::cmd!("ssh {} sudo journalctl -e", row.name)
+            cmd!("ssh {} sudo journalctl -e", row.name)
         )),
     })
 }

@@ -1,7 +1,7 @@
 //! Pre-upgrade checks: the version of each component, whether the target version is compatible, and whether each host
 //! can be upgraded.
 
-use super::super::gates::checks_failure;
+use crate::step::gates::checks_failure;
 use crate::{Backends, StepContext, StepResult};
 use futures::StreamExt;
 use pitstop_backend::clock::now;
@@ -93,24 +93,20 @@ pub async fn check_version_skew(backends: &Backends) -> [Gate; 2] {
         let components = cluster.list_components(&rows).await?;
         Ok::<_, Error>((rows, components))
     };
-    match read.await {
-        Ok((rows, components)) => {
-            let consistency = match cluster.list_control_plane_pods().await {
-                Err(error) => CONSISTENCY_CHECK.gate(Verdict::Unknown, Failure::from(error).to_line(), now()),
-                Ok(pods) => CONSISTENCY_CHECK.result(
-                    differences(&pods, &components, &rows.into_iter().collect()),
-                    "no differences",
-                    now(),
-                ),
-            };
-            [evaluate_version_skew(&components, now()), consistency]
-        }
+    let unknown = |id: GateId, error: &Error| id.gate(Verdict::Unknown, error.to_failure().to_line(), now());
+    let (rows, components) = match read.await {
+        Ok(found) => found,
         // Without read access to everything, report both checks as unknown.
-        Err(error) => {
-            let reason = Failure::from(error).to_line();
-            [GateId::VersionSkew, CONSISTENCY_CHECK].map(|id| id.gate(Verdict::Unknown, &reason, now()))
+        Err(error) => return [GateId::VersionSkew, CONSISTENCY_CHECK].map(|id| unknown(id, &error)),
+    };
+    let consistency = match cluster.list_control_plane_pods().await {
+        Err(error) => unknown(CONSISTENCY_CHECK, &error),
+        Ok(pods) => {
+            let offenders = differences(&pods, &components, &rows.into_iter().collect());
+            CONSISTENCY_CHECK.result(offenders, "no differences", now())
         }
-    }
+    };
+    [evaluate_version_skew(&components, now()), consistency]
 }
 
 /// Timeout for reading the member lists from the etcd databases.
@@ -156,6 +152,8 @@ async fn etcd_members(etcd: &Etcd, view: &EtcdView, target: Version) -> Vec<Etcd
 
 /// Plans the version check step.
 pub(crate) fn plan(nodes: &[NodeName], target: Version) -> Step {
+    let host_count = pluralize(nodes.len(), "host");
+    let what = format!("verify that all components and {host_count} can be upgraded to {target}");
     Step {
         gates: GateId::all_in(GateGroup::Upgrade).chain([GateId::UpgradeHosts]).collect(),
         timeout: SHORT_TIMEOUT * 3,
@@ -163,14 +161,7 @@ pub(crate) fn plan(nodes: &[NodeName], target: Version) -> Step {
             "deprecated API versions in manifests that were not applied recently".to_owned(),
             "the network plugin and other add-ons".to_owned(),
         ],
-        ..Step::new(
-            StepKind::Versions,
-            format!(
-                "verify that all components and {} can be upgraded to {target}",
-                pluralize(nodes.len(), "host")
-            ),
-            format!("kubeadm upgrade plan {target}"),
-        )
+        ..Step::new(StepKind::Versions, what, format!("kubeadm upgrade plan {target}"))
     }
 }
 
@@ -185,9 +176,7 @@ pub(crate) async fn check_versions(ctx: &StepContext) -> StepResult {
     }
     let apply_overrides = |gate: Gate| ctx.shared.accepted.apply(gate, ctx.step.kind);
     let gates: Vec<Gate> = gates.into_iter().map(apply_overrides).collect();
-    for gate in &gates {
-        ctx.emit_gate(gate.clone()).await;
-    }
+    ctx.emit_gates(&gates).await;
     match checks_failure(&gates) {
         Some(failure) => Err(failure),
         None => Ok(Outcome::Done(format!("{} passed", pluralize(gates.len(), "check")))),
@@ -196,40 +185,29 @@ pub(crate) async fn check_versions(ctx: &StepContext) -> StepResult {
 
 async fn check_hosts(backends: &Backends, nodes: &[NodeName], target: Version) -> Result<Gate, Error> {
     let Some(hosts) = &backends.hosts else {
-        return Ok(GateId::UpgradeHosts.gate(
-            Verdict::Unknown,
-            "an upgrade needs SSH, which is disabled",
-            now(),
-        ));
+        let evidence = "an upgrade needs SSH, which is disabled";
+        return Ok(GateId::UpgradeHosts.gate(Verdict::Unknown, evidence, now()));
     };
     // The upgrade applies this configuration to every kubelet.
     let kubelet =
         backends.cluster.fetch_config_map("kube-system", "kubelet-config").await?.unwrap_or_default();
-    let may_cgroup_1 = kubelet.values().any(|config| allows_cgroup_v1(config));
+    let allows_v1 = kubelet.values().any(|config| allows_cgroup_v1(config));
     let rows =
         backends.cluster.list_node_objects().await?.into_iter().filter(|row| nodes.contains(&row.name));
-    let queries: Vec<_> = rows.map(|row| host_offenders(hosts.clone(), row, target, may_cgroup_1)).collect();
+    let queries: Vec<_> = rows.map(|row| host_offenders(hosts.clone(), row, target, allows_v1)).collect();
     let per_host: Vec<Vec<Offender>> =
         futures::stream::iter(queries).buffered(HOST_CONCURRENCY).collect().await;
-    Ok(GateId::UpgradeHosts.result(
-        per_host.concat(),
-        format!("{} checked", pluralize(nodes.len(), "host")),
-        now(),
-    ))
+    let evidence = format!("{} checked", pluralize(nodes.len(), "host"));
+    Ok(GateId::UpgradeHosts.result(per_host.concat(), evidence, now()))
 }
 
 fn allows_cgroup_v1(kubelet_config: &str) -> bool {
     yaml_field(kubelet_config, "/failCgroupV1") == Some(Value::Bool(false))
 }
 
-async fn host_offenders(
-    hosts: Hosts,
-    row: NodeRow,
-    target: Version,
-    allows_cgroup_v1: bool,
-) -> Vec<Offender> {
+async fn host_offenders(hosts: Hosts, row: NodeRow, target: Version, allows_v1: bool) -> Vec<Offender> {
     let problems = match hosts.fetch_software(&row).await {
-        Ok(software) => software.upgrade_blockers(target, allows_cgroup_v1),
+        Ok(software) => software.upgrade_blockers(target, allows_v1),
         Err(error) => vec![Failure::from(error).to_line()],
     };
     let offender = |problem| Offender::new("Host", row.name.as_str(), problem).on_node(Some(&row.name));
