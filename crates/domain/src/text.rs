@@ -114,6 +114,11 @@ pub fn pluralize(number: usize, noun: &str) -> String {
     if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
 }
 
+/// Abbreviates a boot ID to the first eight characters of its UUID. Other text is returned unchanged.
+pub fn short_boot_id(id: &str) -> &str {
+    id.split_once('-').filter(|(start, _)| id.len() == 36 && start.len() == 8).map_or(id, |(start, _)| start)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -128,6 +133,12 @@ mod tests {
         let mut names = ["worker-10", "worker-2", "cp-1", "worker-02", "worker", "worker-2a"];
         names.sort_by(|a, b| natural_cmp(a, b));
         assert_eq!(names, ["cp-1", "worker", "worker-02", "worker-2", "worker-2a", "worker-10"]);
+    }
+
+    #[test]
+    fn abbreviates_only_uuid_boot_ids() {
+        assert_eq!(short_boot_id("b7e1c2d3-0a1b-4c2d-8e3f-0123456789ab"), "b7e1c2d3");
+        assert_eq!(short_boot_id("boot-worker-1"), "boot-worker-1");
     }
 
     #[test]

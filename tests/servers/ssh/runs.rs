@@ -124,11 +124,15 @@ async fn reboot_is_requested_once_and_verified_by_boot_id() {
         let before = fixture.machine.boot_id();
         let view = fixture.run_reboot().await;
         assert_eq!(view.state, RunState::Done, "{}", describe_steps(&view));
-        assert_step_contains(&view, StepKind::Reboot, &format!("done: {NODE} {expected} (boot ID {before})"));
+        assert_step_contains(
+            &view,
+            StepKind::Reboot,
+            &format!("done: {NODE} {expected} (boot ID {})", &before[..8]),
+        );
         assert_step_contains(
             &view,
             StepKind::Back,
-            &format!("with boot ID {} (was {before})", fixture.machine.boot_id()),
+            &format!("with boot ID {} (was {})", &fixture.machine.boot_id()[..8], &before[..8]),
         );
         assert_eq!(fixture.host.reboot_requests(), SINGLE_REBOOT_REQUEST);
         assert_eq!(

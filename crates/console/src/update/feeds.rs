@@ -170,7 +170,8 @@ fn describe_node_changes(old: &NodeRow, row: &NodeRow) -> Vec<(Level, String)> {
         lines.push((Level::Info, text));
     }
     if !old.boot_id.is_empty() && old.boot_id != row.boot_id {
-        lines.push((Level::Info, format!("{name} rebooted (boot ID {})", row.boot_id)));
+        let boot = pitstop_domain::text::short_boot_id(&row.boot_id);
+        lines.push((Level::Info, format!("{name} rebooted (boot ID {boot})")));
     }
     if old.readiness != row.readiness {
         let (level, status) = match row.readiness {

@@ -5,11 +5,17 @@ use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use crate::RebootMethod;
 use crate::service::missing_program_error;
 use pitstop_domain::host::Privilege;
-use pitstop_domain::{Failure, Offender};
+use pitstop_domain::text::short_boot_id;
+use pitstop_domain::{Failure, NodeRow, Offender};
 
 fn no_ssh() -> Failure {
     failure!(Denied, "cannot reach the host because SSH is disabled")
         .with_hint("enable [cluster.CONTEXT.ssh], or configure another method in [cluster.CONTEXT.reboot]")
+}
+
+fn boot_mismatch(host_boot_id: &str, row: &NodeRow) -> String {
+    let (host, node) = (short_boot_id(host_boot_id), short_boot_id(&row.boot_id));
+    format!("the host reports boot ID {host}, but the node reports {node}")
 }
 
 /// Checks that the host reached over SSH is the node, by comparing boot IDs and machine IDs.
@@ -21,11 +27,8 @@ pub(super) fn check_identity(input: &GateInput) -> RuleResult {
     }
     let mut offenders = Vec::new();
     if facts.boot_id != row.boot_id {
-        offenders.push(format!(
-            "the host reports boot ID {}, but the node reports {}; either this is the wrong host or the kubelet has \
-             not reported a reboot",
-            facts.boot_id, row.boot_id
-        ));
+        let advice = "either this is the wrong host or the kubelet has not reported a reboot";
+        offenders.push(format!("{}; {advice}", boot_mismatch(&facts.boot_id, row)));
     }
     if !facts.machine_id.is_empty() && !row.machine_id.is_empty() && facts.machine_id != row.machine_id {
         offenders.push(format!(
@@ -33,7 +36,7 @@ pub(super) fn check_identity(input: &GateInput) -> RuleResult {
             facts.machine_id, row.machine_id
         ));
     }
-    host_result(input, offenders, format!("host and node report boot ID {}", facts.boot_id))
+    host_result(input, offenders, format!("host and node report boot ID {}", short_boot_id(&facts.boot_id)))
 }
 
 /// Checks that pitstop can reboot the host and that nothing on it blocks a reboot.
@@ -77,17 +80,13 @@ pub(super) fn check_rebooted(input: &GateInput) -> RuleResult {
         return not_applicable("a new machine has no previous boot ID");
     }
     let (before, row) = checkpoint.boot_before.as_ref().zip(input.target()).ok_or_else(unknown)?;
+    let (old, new) = (short_boot_id(before), short_boot_id(&row.boot_id));
     let mut offenders = Vec::new();
     if row.boot_id == *before {
-        offenders.push(format!("the node still reports boot ID {before}"));
+        offenders.push(format!("the node still reports boot ID {old}"));
     }
     match &input.host {
-        Some(Ok(facts)) if facts.boot_id != row.boot_id => {
-            offenders.push(format!(
-                "the host reports boot ID {}, but the node reports {}",
-                facts.boot_id, row.boot_id
-            ));
-        }
+        Some(Ok(facts)) if facts.boot_id != row.boot_id => offenders.push(boot_mismatch(&facts.boot_id, row)),
         Some(Err(failure)) => return Err(failure.clone()),
         None if input.settings.service.reboot_method == RebootMethod::Ssh => {
             return Err(no_ssh());
@@ -95,7 +94,7 @@ pub(super) fn check_rebooted(input: &GateInput) -> RuleResult {
         // Both report the same boot ID, or only the kubelet's is available.
         Some(Ok(_)) | None => {}
     }
-    host_result(input, offenders, format!("boot ID changed from {before} to {}", row.boot_id))
+    host_result(input, offenders, format!("boot ID changed from {old} to {new}"))
 }
 
 /// Returns the result of a host check when SSH is not configured. The check does not apply if the node is rebooted by

@@ -12,6 +12,7 @@ use crate::Backends;
 use futures::FutureExt;
 use pitstop_backend::{Hosts, local};
 use pitstop_domain::power::PowerState;
+use pitstop_domain::text::short_boot_id;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Offender, cmd};
 
@@ -100,7 +101,8 @@ async fn probe_host(backends: &Backends, row: &NodeRow) -> Option<HostPresence> 
     let hosts = backends.hosts.as_ref()?;
     let error = match hosts.boot_id(row).await {
         Ok(boot) => {
-            return Some(HostPresence::Reachable(format!("its host is reachable over SSH (boot ID {boot})")));
+            let detail = format!("its host is reachable over SSH (boot ID {})", short_boot_id(&boot));
+            return Some(HostPresence::Reachable(detail));
         }
         Err(error) => error,
     };

@@ -4,7 +4,7 @@ use super::baseline::MAX_FLAPS;
 use super::input::unavailable;
 use super::{GateInput, RuleResult, nospace, not_applicable, pass_if_empty};
 use pitstop_backend::kube::NotReadyCount;
-use pitstop_domain::text::pluralize;
+use pitstop_domain::text::{pluralize, short_boot_id};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Baseline, Failure, NodeName, NodeRow, Offender, Readiness, cmd};
 use std::time::Duration;
@@ -97,7 +97,11 @@ pub(super) fn check_target(input: &GateInput) -> RuleResult {
         offenders.push(Offender::new("Node", row.name.as_str(), problem).since(row.ready_since));
     }
     let state = if row.cordoned { "Ready, cordoned" } else { "Ready" };
-    require_heartbeats(input, offenders, format!("{} is {state}, boot ID {}", row.name, row.boot_id))
+    require_heartbeats(
+        input,
+        offenders,
+        format!("{} is {state}, boot ID {}", row.name, short_boot_id(&row.boot_id)),
+    )
 }
 
 /// Detects a node that is Ready in both readings but was not in between.

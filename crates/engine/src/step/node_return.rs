@@ -5,6 +5,7 @@ use super::power;
 use super::reboot::last_known_node;
 use crate::{Checkpoint, StepContext, StepResult, Timing};
 use pitstop_backend::clock::now;
+use pitstop_domain::text::short_boot_id;
 use pitstop_domain::time::{format_duration, format_timer};
 use pitstop_domain::{
     Failure, FailureKind, GateId, NodeName, NodeRow, Outcome, Progress, Stamp, Step, StepKind, cmd,
@@ -40,11 +41,12 @@ pub(super) async fn wait_for_return(ctx: &StepContext) -> StepResult {
     let started = now();
     let boot = wait_for_new_boot(ctx, &row, &before, started).await?;
     let (node, elapsed) = (&row.name, format_timer(now().since(started)));
-    ctx.note(format!("{node} responded with boot ID {boot} after {elapsed}")).await;
+    let (old, new) = (short_boot_id(&before), short_boot_id(&boot));
+    ctx.note(format!("{node} responded with boot ID {new} after {elapsed}")).await;
     let current = wait_for_ready(ctx, &row, &boot, &checkpoint).await?;
     ctx.save(|checkpoint| checkpoint.returned = current.ready_since)?;
     let message =
-        format!("Ready after {} with boot ID {boot} (was {before})", format_timer(now().since(started)));
+        format!("Ready after {} with boot ID {new} (was {old})", format_timer(now().since(started)));
     Ok(match super::node_check::describe_external_change(ctx, &current) {
         None => Outcome::Done(message),
         Some(external_change) => {
@@ -183,7 +185,7 @@ async fn wait_for_ready(
 fn pending_reason(current: &NodeRow, boot: &str, checkpoint: &Checkpoint) -> Option<String> {
     let name = &current.name;
     if current.boot_id != boot {
-        return Some(format!("{name}: the kubelet has not reported boot ID {boot} yet"));
+        return Some(format!("{name}: the kubelet has not reported boot ID {} yet", short_boot_id(boot)));
     }
     if !current.is_ready() {
         return Some(format!("{name} reports the new boot ID but is not Ready yet"));

@@ -9,6 +9,7 @@ use pitstop_backend::host::RebootResponse;
 use pitstop_backend::{Error, Hosts, local};
 use pitstop_domain::guard::{OUTAGE_IMPACT, causes_outage};
 use pitstop_domain::plan::SHORT_TIMEOUT;
+use pitstop_domain::text::short_boot_id;
 use pitstop_domain::time::{format_duration, format_timer};
 use pitstop_domain::{Change, Failure, FailureKind, NodeName, NodeRow, Outcome, Stamp, Step, StepKind, cmd};
 use std::time::Duration;
@@ -85,11 +86,10 @@ pub(super) async fn request_reboot(ctx: &StepContext) -> StepResult {
         return Ok(outcome);
     }
     if !row.boot_id.is_empty() && row.boot_id != boot {
+        let (host, node, reported) = (short_boot_id(&boot), &row.name, short_boot_id(&row.boot_id));
         bail!(
             Identity,
-            "not the same machine: the host reports boot ID {boot}, but Node {} reports {}",
-            row.name,
-            row.boot_id
+            "not the same machine: the host reports boot ID {host}, but Node {node} reports {reported}"
         );
     }
     super::recheck::recheck_if_stale(ctx).await?;
@@ -103,7 +103,7 @@ pub(super) async fn request_reboot(ctx: &StepContext) -> StepResult {
     };
     let request = |before_send| send_reboot_request(ctx, &method, &row, before_send);
     let response = ctx.apply_irreversible(&Change::Reboot(row.name.clone()), save, request).await;
-    handle_reboot_response(ctx, &method, response, &row, &boot).await
+    handle_reboot_response(ctx, &method, response, &row, short_boot_id(&boot)).await
 }
 
 /// Converts the response to a reboot request into the step's result.
@@ -190,6 +190,7 @@ pub(super) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
         }
         match fetch_boot_id(ctx, &row).await {
             Ok(boot) if boot != before => {
+                let boot = short_boot_id(&boot);
                 return Ok(Outcome::Done(format!("{} already has new boot ID {boot}", row.name)));
             }
             Ok(_) => report_pending_shutdown(ctx, &row, now().since(started)).await,

@@ -5,6 +5,7 @@ use super::boot_id::{BootEvidence, has_ssh};
 use super::reboot::last_known_node;
 use crate::{RebootMethod, StepContext};
 use pitstop_backend::clock::now;
+use pitstop_domain::text::short_boot_id;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, NodeRow, Outcome, Stamp};
 
@@ -27,6 +28,7 @@ pub(super) async fn detect_completed_reboot(
     }
     let Some(start) = checkpoint.boot_at_start.filter(|start| start != boot) else { return Ok(None) };
     ctx.save(|saved| (saved.node, saved.boot_before) = (Some(row.clone()), Some(start.clone())))?;
+    let (boot, start) = (short_boot_id(boot), short_boot_id(&start));
     let message = format!(
         "{} has rebooted since this run started (boot ID {boot}, was {start}); not rebooting it again",
         row.name
@@ -38,7 +40,12 @@ pub(super) async fn detect_completed_reboot(
 }
 
 fn already_rebooted_message(row: &NodeRow, boot: &str, before: &str) -> String {
-    format!("{} has already rebooted (boot ID {boot}, was {before})", row.name)
+    format!(
+        "{} has already rebooted (boot ID {}, was {})",
+        row.name,
+        short_boot_id(boot),
+        short_boot_id(before)
+    )
 }
 
 /// Determines the result of an earlier reboot request whose response was lost, for example because the process was
@@ -66,9 +73,10 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
             // A single lost response does not indicate a reboot.
             Err(error) if error.kind.is_transient() && missed < 2 => missed += 1,
             Err(error) if error.kind.is_transient() && has_ssh(ctx) => {
-                let message =
-                    format!("{} is unreachable after an earlier reboot request (boot ID {before})", row.name);
-                return Ok(Some(message));
+                let (node, boot) = (&row.name, short_boot_id(&before));
+                return Ok(Some(format!(
+                    "{node} is unreachable after an earlier reboot request (boot ID {boot})"
+                )));
             }
             // A host that is shutting down refuses logins.
             Err(error) => ctx.set_status(format!("{}: {error}", row.name)),

@@ -6,6 +6,7 @@ use crate::checkpoint::{LostNode, MemberBefore};
 use crate::step::preflight::member_baseline;
 use crate::{Settings, StepContext, StepResult};
 use pitstop_backend::clock::now;
+use pitstop_domain::text::short_boot_id;
 use pitstop_domain::time::{format_duration, format_timer};
 use pitstop_domain::{
     EtcdView, Failure, FailureKind, NodeName, NodeRow, Outcome, Progress, Step, StepKind, cmd,
@@ -62,8 +63,8 @@ async fn check_joined(ctx: &StepContext, lost: &LostNode) -> Result<Result<Joine
         return Ok(Err(format!("waiting for the new {node} to register")));
     };
     if !row.boot_id.is_empty() && row.boot_id == lost.row.boot_id {
-        let message =
-            format!("the old machine is running and has re-registered {node} (boot ID {})", row.boot_id);
+        let boot = short_boot_id(&row.boot_id);
+        let message = format!("the old machine is running and has re-registered {node} (boot ID {boot})");
         return Err(Failure::new(FailureKind::Identity, message).with_hint(format!(
             "power it off permanently, run {}, provision the new machine, then retry",
             cmd!("kubectl delete node {}", node)
