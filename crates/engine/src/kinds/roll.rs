@@ -106,7 +106,13 @@ fn node_run_step(roll: &Roll, index: usize, total: usize, input: &PlanInput) -> 
         ),
     };
     let interval = options.interval(roll_node.group.role());
-    let what = format!("{description}; {} of {total}, then wait {}", index + 1, format_duration(interval));
+    let pause = match roll_node.group {
+        RollGroup::Canary => {
+            format!("for confirmation ({} with --yes)", format_duration(options.canary_pause.max(interval)))
+        }
+        RollGroup::ControlPlane | RollGroup::Workers => format_duration(interval),
+    };
+    let what = format!("{description}; {} of {total}, then wait {pause}", index + 1);
     let step = Step::new(StepKind::NodeRun, what, command);
     Step { node: Some(node.clone()), may_skip: true, undo: Some(undo.to_owned()), ..step }
 }

@@ -225,3 +225,28 @@ fn hooks_run_inside_lock_and_not_in_node_runs() {
         roll.steps.iter().find(|step| step.kind == StepKind::Before).map(|step| step.command.as_str());
     assert_eq!(hook_command, Some("silence worker-1"));
 }
+
+#[test]
+fn roll_plan_shows_canary_pause() {
+    let options = pitstop_domain::RollOptions {
+        canary: true,
+        canary_pause: Duration::from_secs(45),
+        node_interval: Duration::from_secs(15),
+        ..Default::default()
+    };
+    let nodes = ["worker-1", "worker-2", "worker-3"];
+    let plan = plan(&Request { roll: Some(Box::new(options)), ..request(Kind::Roll, &nodes) }, &plan_input());
+    let steps: Vec<&Step> = plan.steps.iter().filter(|step| step.kind == StepKind::NodeRun).collect();
+    assert!(steps[0].what.ends_with("then wait for confirmation (45s with --yes)"), "{}", steps[0].what);
+    assert!(steps[1].what.ends_with("then wait 15s"), "{}", steps[1].what);
+}
+
+#[test]
+fn unlock_commands_keep_the_lease() {
+    for kind in [Kind::Reboot, Kind::Unlock] {
+        let plan = plan(&request(kind, &["cp-1"]), &plan_input());
+        let command = &plan.steps.last().expect("a step").command;
+        let patch = r#"patch lease pitstop --type merge -p '{"spec":{"holderIdentity":null}}'"#;
+        assert!(command.ends_with(patch), "{command}");
+    }
+}

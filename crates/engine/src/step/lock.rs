@@ -21,8 +21,13 @@ pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {
 
 /// Plans the step that releases the maintenance lock.
 pub(crate) fn plan_release(node: &NodeName, settings: &Settings) -> Step {
-    let command = cmd!("kubectl -n {} delete lease pitstop", settings.lease_namespace);
-    Step::for_node(StepKind::Unlock, node, "release the maintenance lock".to_owned(), command)
+    Step::for_node(StepKind::Unlock, node, "release the maintenance lock", release_command(settings))
+}
+
+/// Returns the command that frees the lock. Like pitstop, it keeps the Lease, which the operator role may not delete.
+fn release_command(settings: &Settings) -> String {
+    let patch = r#"{"spec":{"holderIdentity":null}}"#;
+    cmd!("kubectl -n {} patch lease pitstop --type merge -p {}", settings.lease_namespace, patch)
 }
 
 /// Plans the step that clears an abandoned lock. It does not depend on the node in the lease, which may no longer
@@ -32,7 +37,7 @@ pub(crate) fn plan_clear(node: Option<&NodeName>, settings: &Settings) -> Step {
     let what = format!(
         "clear the maintenance lock (Lease {namespace}/pitstop) if it is abandoned or no longer renewed"
     );
-    let command = cmd!("kubectl -n {} delete lease pitstop", namespace);
+    let command = release_command(settings);
     Step { node: node.cloned(), timeout: SHORT_TIMEOUT, ..Step::new(StepKind::Clear, what, command) }
 }
 
