@@ -6,7 +6,7 @@ use super::{GateInput, RuleResult, nospace, not_applicable, pass_if_empty};
 use pitstop_backend::kube::NotReadyCount;
 use pitstop_domain::text::{pluralize, short_boot_id};
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Baseline, Failure, NodeName, NodeRow, Offender, Readiness, cmd};
+use pitstop_domain::{Baseline, Failure, FailureKind, NodeName, NodeRow, Offender, Readiness, cmd};
 use std::time::Duration;
 
 /// A node counts as stable again once it has been Ready for this long.
@@ -22,10 +22,15 @@ const STABLE_AFTER: Duration = Duration::from_mins(2);
 /// nothing.
 pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
     let name = &row.name;
-    // If the machine is up, the kubelet's log explains the problem.
-    let kubelet_hint = format!(
-        "on {name}, run sudo systemctl restart kubelet; for the cause, see sudo journalctl -u kubelet -n 50"
-    );
+    let is_unreachable = input.node.as_ref() == Some(name)
+        && matches!(&input.host, Some(Err(failure)) if matches!(failure.kind, FailureKind::Unreachable | FailureKind::Timeout));
+    let kubelet_hint = if is_unreachable {
+        format!("{name} is unreachable over SSH; check its power and network")
+    } else {
+        format!(
+            "if {name} is reachable, check its kubelet with sudo journalctl -u kubelet -n 50, then run sudo systemctl restart kubelet"
+        )
+    };
     let offender_for = |problem: String| Offender::new("Node", name.as_str(), problem).hint(&kubelet_hint);
     match row.readiness {
         Readiness::Ready => {}
@@ -65,10 +70,8 @@ pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offend
             Offender::new("Lease", name.as_str(), format!("was not renewed for {}", format_duration(age)));
         return Some(Offender { hint: alarm.hint, ..lease.in_namespace("kube-node-lease") });
     }
-    (age > max_age).then(|| {
-        offender_for(format!("is Ready, but its last heartbeat is {} old", format_duration(age)))
-            .since(Some(heartbeat))
-    })
+    let problem = format!("is Ready, but its last heartbeat is {} old", format_duration(age));
+    (age > max_age).then(|| offender_for(problem))
 }
 
 /// Returns the rule's result, which is unknown if the node leases are unreadable and there are no offenders anyway.
@@ -185,7 +188,7 @@ pub(super) fn check_stability(input: &GateInput) -> RuleResult {
                     )
                 }
             };
-            let problem = format!("is under {} pressure", kind.to_lowercase());
+            let problem = format!("has {kind}Pressure");
             offenders.push(Offender::new("Node", name.as_str(), problem).hint(hint));
         }
     }

@@ -201,6 +201,18 @@ pub(super) fn assert_fails(input: &GateInput, name: &str, expected: &str) {
 }
 
 #[test]
+fn stale_heartbeat_of_unreachable_host_has_one_age_and_no_kubelet_hint() {
+    let mut input = GateInput { host: Some(Err(unreachable_failure())), ..healthy_input() };
+    set_node(&mut input, "cp-2", |row| row.heartbeat = Some(Stamp(NOW.0 - 98_000)));
+    let gates = evaluate_checks(&input);
+    let line = gates.iter().find(|gate| gate.name == "node").unwrap().offenders[0].line(NOW);
+    assert!(
+        line.ends_with(" old | hint: cp-2 is unreachable over SSH; check its power and network"),
+        "{line}"
+    );
+}
+
+#[test]
 fn healthy_cluster_passes_all_checks() {
     for input in [healthy_input(), rebooted_input(initial_checkpoint())] {
         let gates = evaluate_checks(&input);
