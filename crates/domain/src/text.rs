@@ -111,7 +111,12 @@ pub fn format_bytes(count: u64) -> String {
 
 /// Formats a number with its noun, such as `1 pod` or `2 pods`.
 pub fn pluralize(number: usize, noun: &str) -> String {
-    if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
+    let suffix = match number {
+        1 => "",
+        _ if noun.ends_with("ss") => "es",
+        _ => "s",
+    };
+    format!("{number} {noun}{suffix}")
 }
 
 /// Abbreviates a boot ID to the first eight characters of its UUID. Other text is returned unchanged.
@@ -139,6 +144,12 @@ mod tests {
     fn abbreviates_only_uuid_boot_ids() {
         assert_eq!(short_boot_id("b7e1c2d3-0a1b-4c2d-8e3f-0123456789ab"), "b7e1c2d3");
         assert_eq!(short_boot_id("boot-worker-1"), "boot-worker-1");
+    }
+
+    #[test]
+    fn pluralizes_nouns() {
+        assert_eq!([pluralize(1, "address"), pluralize(2, "address")], ["1 address", "2 addresses"]);
+        assert_eq!(pluralize(0, "pod"), "0 pods");
     }
 
     #[test]

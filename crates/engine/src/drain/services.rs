@@ -60,7 +60,8 @@ pub(super) async fn warn_about_lost_endpoints(ctx: &StepContext, before: Result<
     };
     match compared.await {
         Ok(lost) if lost.is_empty() => {}
-        Ok(lost) => ctx.warn(format!("Service {} has no ready endpoints", lost.join(", "))).await,
+        Ok(lost) if lost.len() == 1 => ctx.warn(format!("Service {} has no ready endpoints", lost[0])).await,
+        Ok(lost) => ctx.warn(format!("Services {} have no ready endpoints", lost.join(", "))).await,
         Err(error) => ctx.set_status(format!("could not verify Service endpoints: {error}")),
     }
 }

@@ -5,7 +5,6 @@ use super::Driver;
 use super::run_probes::RunProbes;
 use crate::cancel::unless_cancelled;
 use crate::probe::Baselines;
-use crate::text::join;
 use pitstop_domain::probe::suggest_longer_interval;
 use pitstop_domain::{Kind, ReportTrigger, RunChange, RunCommand, RunView, StepKind};
 
@@ -43,11 +42,12 @@ impl Driver {
     /// configuration.
     async fn warn_about_missing_probes(&self, baselines: &Baselines) {
         let names = self.shared.backends.probes.names();
-        let missing = join(baselines.keys().filter(|name| !names.contains(name)), ", ");
-        if !missing.is_empty() {
+        for name in baselines.keys().filter(|name| !names.contains(name)) {
             let step = self.shared.events.with_view(RunView::current).flatten().unwrap_or(0);
-            let text = format!("probe {missing} is no longer running; specify --probe again");
-            self.shared.events.warn(step, text).await;
+            self.shared
+                .events
+                .warn(step, format!("probe {name} is no longer running; specify --probe again"))
+                .await;
         }
     }
 

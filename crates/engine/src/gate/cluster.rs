@@ -59,11 +59,9 @@ pub(super) fn check_api_servers(input: &GateInput) -> RuleResult {
         ));
     }
     if offenders.is_empty() && !unreachable.is_empty() {
-        let reason = format!(
-            "API server {} is unreachable and not reported Ready by a kubelet; {evidence}",
-            unreachable.join(", ")
-        );
-        return Err(unavailable(&reason));
+        let (servers, are) = if unreachable.len() == 1 { ("server", "is") } else { ("servers", "are") };
+        let subject = format!("API {servers} {} {are}", unreachable.join(", "));
+        bail!(Local, "{subject} unreachable and not reported Ready by a kubelet; {evidence}");
     }
     pass_if_empty(offenders, evidence)
 }

@@ -246,8 +246,9 @@ fn health_summary(input: &GateInput, view: &EtcdView) -> String {
     let (leaving, staying): (Vec<_>, Vec<_>) =
         view.members.iter().partition(|member| is_going_down(input, view, member));
     let lag = staying.iter().filter_map(|member| member.lag).max().unwrap_or(0);
+    let entries = if lag == 1 { "entry" } else { "entries" };
     let mut summary =
-        format!("{}leader {leader}{term} in both samples, max lag {lag} entries", cluster_prefix(view));
+        format!("{}leader {leader}{term} in both samples, max lag {lag} {entries}", cluster_prefix(view));
     for member in leaving {
         let others = relevant_problems(input, view, member);
         for concern in member.concerns().into_iter().filter(|concern| !others.contains(concern)) {

@@ -71,7 +71,7 @@ impl LossEvidence {
             (Some(Err(failure)), _) | (None, Some(HostPresence::Unknown(failure))) => Some(failure.clone()),
             (Some(Ok(_)), _) | (None, Some(_)) => None,
             (None, None) => {
-                let reason = "neither its host nor its power can be asked: see [cluster.X.ssh] and [cluster.X.bmc.NODE]";
+                let reason = "cannot query its host or its power state: set [cluster.CONTEXT.ssh] or [cluster.CONTEXT.bmc.NODE]";
                 Some(unavailable(reason))
             }
         }

@@ -151,7 +151,7 @@ async fn revert_scale(ctx: &StepContext, change: &TemporaryChange) -> Result<Rev
         return Ok(RevertOutcome::Superseded(format!("{owner} was deleted and recreated; not reverted")));
     }
     if current.replicas == *before {
-        return Ok(RevertOutcome::Reverted(format!("{owner} already has {before} replicas")));
+        return Ok(RevertOutcome::Reverted(format!("{owner} is already scaled to {before}")));
     }
     if current.replicas != *ours {
         return Ok(RevertOutcome::Superseded(format!(

@@ -6,6 +6,7 @@
 use super::slot::{SpecArgs, SpecSlot};
 use super::{RunSpec, invalid_copy, legacy, request_of};
 use crate::{Backends, PlanInput, Record, kinds};
+use pitstop_domain::text::pluralize;
 use pitstop_domain::{
     ClusterState, Failure, Kind, LockChoice, NodeName, NodeRow, Plan, Request, RollGroup, Step, StepKind,
     shell,
@@ -65,11 +66,8 @@ pub(super) fn rebuild(
         return merge_defrag(plan, &expected);
     }
     if plan.steps.len() != expected.len() {
-        return Err(format!(
-            "it has {} steps, but its specification has {}",
-            plan.steps.len(),
-            expected.len()
-        ));
+        let steps = pluralize(plan.steps.len(), "step");
+        return Err(format!("it has {steps}, but its specification has {}", expected.len()));
     }
     let merge = |(index, (stored, expected)): (usize, (&Step, Step))| {
         if let Some(field) = difference(stored, &expected, compares_commands) {
