@@ -58,7 +58,7 @@ pub(super) fn estimate_remaining(drain: &NodeDrain, ledger: &Ledger, now: Instan
             _ if entry.wait().is_some_and(Wait::is_blocked) => stuck += 1,
             _ if entry.wait().is_some_and(|wait| wait.waiting == Waiting::MayHelp) => is_known = false,
             EvictionState::Waiting(Wait { budget: Some(budget), .. }) => {
-                *queues.entry(budget).or_default() += 1
+                *queues.entry(budget).or_default() += 1;
             }
             EvictionState::Waiting(_) | EvictionState::Backoff(..) | EvictionState::Sent => {
                 longest = longest.max(expected_stop);

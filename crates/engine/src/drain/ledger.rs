@@ -190,17 +190,14 @@ impl Ledger {
         if never_allows && let Some(wait) = self.active_backoff(pod, now) {
             return Some(wait);
         }
+        let allowed = budget.allowed - usage.map_or(0, |usage| usage.unreflected_count(now));
         let reason = match self.reserved.purpose(name) {
             _ if !never_allows && !budget.is_current() => {
                 format!("waiting for PDB {name}: status is out of date")
             }
             Some(ReservationPurpose::Eviction) => format!("queued for PDB {name}"),
             Some(ReservationPurpose::Resolution) => format!("waiting for PDB {name}: reserved for a remedy"),
-            None if never_allows
-                || budget.allowed > usage.map_or(0, |usage| usage.unreflected_count(now)) =>
-            {
-                return None;
-            }
+            None if never_allows || allowed > 0 => return None,
             None => format!("waiting for PDB {name} (needs {}, has {})", budget.desired, budget.healthy),
         };
         Some(Wait::for_budget(name, reason))
@@ -250,10 +247,10 @@ impl Ledger {
         let reason = self.cluster.budgets().get(budget)?.permanent_block_reason()?;
         let pods = self.cluster.pods();
         // In a large cluster the drain does not follow all pods, and cannot see whether there is a standby.
-        let keeper =
+        let manager =
             operators::find_budget_manager(pod, pods.in_namespace(&pod.key.namespace).map(|pod| &**pod))
                 .filter(|_| pods.rows().contains_key(&pod.key));
-        let is_alone = keeper.is_some_and(|keeper| keeper.allows == operators::AllowsEviction::Never);
+        let is_alone = manager.is_some_and(|manager| manager.allows == operators::AllowsEviction::Never);
         Some(match operators::awaited_condition(pod).filter(|_| !is_alone) {
             Some(description) => {
                 Wait::for_budget(budget, format!("refused by PDB {budget}: {description}")).uncertain()

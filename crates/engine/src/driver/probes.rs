@@ -68,8 +68,8 @@ impl Driver {
     /// Handles the error budget running out during a step. The step finishes, and the next one waits.
     pub(crate) async fn handle_alarm(&mut self, index: usize, reason: String) {
         self.record_readings(ReportTrigger::Spent).await;
-        if let Some(words) = self.settle_advice(index) {
-            self.shared.events.warn(index, words).await;
+        if let Some(advice) = self.settle_advice(index) {
+            self.shared.events.warn(index, advice).await;
         }
         if self.advances_unprompted() {
             self.is_automatic = false;

@@ -39,8 +39,8 @@ impl Driver {
         }
         self.accept_on_resume().await;
         // Probes start without samples, which would look like an error budget that is intact.
-        if let Some(beside) = &self.probes {
-            self.cancel.run_until_cancelled(beside.probes().wait_for_samples()).await;
+        if let Some(probes) = &self.probes {
+            self.cancel.run_until_cancelled(probes.probes().wait_for_samples()).await;
         }
     }
 
@@ -50,9 +50,10 @@ impl Driver {
         let mut added = shared.permit.accepted().clone();
         added.retain(|name, reason| shared.plan.accept.get(name) != Some(&*reason));
         if !added.is_empty()
-            && let Err(report) = shared.save(|checkpoint| checkpoint.accepted_on_resume.extend(added.clone()))
+            && let Err(failure) =
+                shared.save(|checkpoint| checkpoint.accepted_on_resume.extend(added.clone()))
         {
-            shared.events.warn(0, report.to_line()).await;
+            shared.events.warn(0, failure.to_line()).await;
         }
         for (gate, reason) in added {
             self.record_decision(0, RunCommand::Accept { step: 0, gate: gate.as_str().into(), reason }, ())

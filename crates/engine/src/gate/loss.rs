@@ -71,8 +71,8 @@ impl LossEvidence {
             (Some(Err(failure)), _) | (None, Some(HostPresence::Unknown(failure))) => Some(failure.clone()),
             (Some(Ok(_)), _) | (None, Some(_)) => None,
             (None, None) => {
-                let reason = "cannot query its host or its power state: set [cluster.CONTEXT.ssh] or [cluster.CONTEXT.bmc.NODE]";
-                Some(unavailable(reason))
+                let settings = "[cluster.CONTEXT.ssh] or [cluster.CONTEXT.bmc.NODE]";
+                Some(failure!(Local, "cannot query its host or its power state: set {settings}"))
             }
         }
     }

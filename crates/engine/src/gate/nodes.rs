@@ -22,13 +22,14 @@ const STABLE_AFTER: Duration = Duration::from_mins(2);
 /// nothing.
 pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
     let name = &row.name;
-    let is_unreachable = input.node.as_ref() == Some(name)
-        && matches!(&input.host, Some(Err(failure)) if matches!(failure.kind, FailureKind::Unreachable | FailureKind::Timeout));
-    let kubelet_hint = if is_unreachable {
+    let is_down = |failure: &Failure| matches!(failure.kind, FailureKind::Unreachable | FailureKind::Timeout);
+    let is_target = input.node.as_ref() == Some(name);
+    let kubelet_hint = if is_target && matches!(&input.host, Some(Err(failure)) if is_down(failure)) {
         format!("{name} is unreachable over SSH; check its power and network")
     } else {
         format!(
-            "if {name} is reachable, check its kubelet with sudo journalctl -u kubelet -n 50, then run sudo systemctl restart kubelet"
+            "if {name} is reachable, check its kubelet with sudo journalctl -u kubelet -n 50, then run \
+             sudo systemctl restart kubelet"
         )
     };
     let offender_for = |problem: String| Offender::new("Node", name.as_str(), problem).hint(&kubelet_hint);

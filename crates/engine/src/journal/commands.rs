@@ -41,7 +41,7 @@ impl Record {
 
 /// Node runs come first, because a roll repeats the recorded text of those that have ended.
 fn descriptions(view: &RunView, end: RunState) -> Vec<Leftover> {
-    let children = view.roll.iter().flat_map(|roll| &roll.node_runs).filter_map(|turn| turn.child.as_deref());
+    let children = view.roll.iter().flat_map(|roll| &roll.node_runs).filter_map(|node| node.child.as_deref());
     let ended = children.filter(|child| child.ended.is_some());
     ended
         .flat_map(|child| undo::collect_leftovers(child, child.state))

@@ -97,7 +97,7 @@ async fn check_permissions(
     let mut needed = access::required(request.kind, request.lock);
     if request.kind == Kind::Drain && !matches!(caller, Caller::Plan) {
         // the drain exercises these before its first change, so a review would only add requests
-        needed.retain(|right| !right.is_used_before_changes());
+        needed.retain(|permission| !permission.is_used_before_changes());
     }
     let Ok(answers) = backends.cluster.review_permissions(needed).await else { return Ok(None) };
     if let Some(failure) = access::denial_failure(&answers, request.kind) {

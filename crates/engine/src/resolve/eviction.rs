@@ -81,7 +81,8 @@ pub(super) async fn wait_for_deletion(ctx: &StepContext, target: &PodToMove) -> 
             }
             change = watch.next() => change,
             () = tokio::time::sleep_until(deadline) => {
-                return Err(failure!(Timeout, "{} still exists after {}", target.pod, format_duration(WAIT_TIMEOUT)).with_cause(delay_reason));
+                let (pod, timeout) = (&target.pod, format_duration(WAIT_TIMEOUT));
+                return Err(failure!(Timeout, "{pod} still exists after {timeout}").with_cause(delay_reason));
             }
         };
         let row = match change {

@@ -63,7 +63,9 @@ pub(super) async fn watch_budget_until<Fut: Future<Output = Result<(), Failure>>
                 None
             }
             () = tokio::time::sleep_until(deadline) => {
-                return Err(failure!(Timeout, "PDB {key} did not allow a disruption within {}", pitstop_domain::time::format_duration(timeout)).with_cause(last_message));
+                let timeout = pitstop_domain::time::format_duration(timeout);
+                let failure = failure!(Timeout, "PDB {key} did not allow a disruption within {timeout}");
+                return Err(failure.with_cause(last_message));
             }
         };
         let Some(row) = row else { continue };

@@ -38,9 +38,9 @@ impl Driver {
         let is_transient = matches!(event.change, RunChange::Progressed { .. } | RunChange::Probed { .. });
         let change = RunChange::Child { step, child: event };
         if is_transient {
-            self.shared.events.try_emit(change)
+            self.shared.events.try_emit(change);
         } else {
-            self.shared.events.emit(change).await
+            self.shared.events.emit(change).await;
         }
         let Some(state) = state else { return };
         runs.needs_scheduling = true;

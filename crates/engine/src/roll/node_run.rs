@@ -248,8 +248,10 @@ impl Driver {
 
     /// Removes the roll's taint from `node` if it has one. Returns the failure, if any.
     async fn untaint_node(&mut self, step: usize, node: &NodeName) -> Option<Failure> {
-        let is_taint = |change: &TemporaryChange| matches!(change, TemporaryChange::NodesMarked { nodes } if nodes.contains(node));
-        let is_tainted = self.shared.checkpoint().pending_reverts.iter().any(is_taint);
+        let is_tainted = self.shared.checkpoint().pending_reverts.iter().any(|change| match change {
+            TemporaryChange::NodesMarked { nodes } => nodes.contains(node),
+            _ => false,
+        });
         let ctx = is_tainted.then(|| self.step_context(step))??;
         crate::step::untaint_node(&ctx, node).await.err()
     }

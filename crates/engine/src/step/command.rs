@@ -146,10 +146,14 @@ pub(super) fn ensure_no_interrupted_command(ctx: &StepContext, description: &str
         checkpoint.command_started = None;
         checkpoint.lost.iter_mut().for_each(|lost| lost.is_requested = true);
     })?;
-    Err(failure!(Unexpected, "{description} was started for {} {} ago by a process that has exited; its result is unknown",
-        ctx.node()?,
-        format_duration(now().since(started)))
-        .with_hint("check whether it is still running and what it changed; then skip this step (K), or retry to rerun it"))
+    let (node, age) = (ctx.node()?, format_duration(now().since(started)));
+    let failure = failure!(
+        Unexpected,
+        "{description} was started for {node} {age} ago by a process that has exited; its result is unknown"
+    );
+    Err(failure.with_hint(
+        "check whether it is still running and what it changed; then skip this step (K), or retry to rerun it",
+    ))
 }
 
 /// Runs a local program as a journaled change, logs its output and returns its exit status.

@@ -100,11 +100,8 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
 }
 
 fn unknown_state_failure(row: &NodeRow, requested: Stamp) -> Failure {
-    let node = &row.name;
-    failure!(
-        Timeout,
-        "the state of {node} is unknown {} after the reboot request: it refuses SSH logins or its kubelet is not \
-         reporting", format_duration(now().since(requested))
-    )
-    .with_hint("inspect the machine; a retry always checks the boot ID before requesting a reboot")
+    let (node, age) = (&row.name, format_duration(now().since(requested)));
+    let reason = "it refuses SSH logins or its kubelet is not reporting";
+    failure!(Timeout, "the state of {node} is unknown {age} after the reboot request: {reason}")
+        .with_hint("inspect the machine; a retry always checks the boot ID before requesting a reboot")
 }

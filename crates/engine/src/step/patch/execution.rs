@@ -147,7 +147,7 @@ impl<'a> PatchExecution<'a> {
             ctx.sleep_poll_interval().await;
         };
         let (state, failure) = self.outcome(process);
-        let failure = failure.map(|report| self.with_output(report, &tail));
+        let failure = failure.map(|failure| self.with_output(failure, &tail));
         self.finish(state, failure.as_ref()).await;
         Ok(PatchEnd { state, failure, lines })
     }
@@ -217,7 +217,7 @@ impl<'a> PatchExecution<'a> {
     async fn finish(&self, state: PatchState, failure: Option<&Failure>) {
         self.record(state).await;
         let error =
-            |report: &Failure| Error::new(report.kind, "patch", self.row.name.as_str(), &report.message);
-        self.ctx.record_result(&self.change(), &failure.map_or(Ok(()), |report| Err(error(report))));
+            |failure: &Failure| Error::new(failure.kind, "patch", self.row.name.as_str(), &failure.message);
+        self.ctx.record_result(&self.change(), &failure.map_or(Ok(()), |failure| Err(error(failure))));
     }
 }

@@ -41,7 +41,9 @@ pub(in crate::step) async fn wait_for_join(ctx: &StepContext) -> StepResult {
             Err(text) => text,
         };
         if now() >= deadline {
-            return Err(failure!(Timeout, "the new {node} did not join within {}", format_timer(timeout + ctx.extra_time())).with_cause(text).with_hint(
+            let timeout = format_timer(timeout + ctx.extra_time());
+            let failure = failure!(Timeout, "the new {node} did not join within {timeout}").with_cause(text);
+            return Err(failure.with_hint(
                 "Check the machine's console (BMC) and kubelet, or provision it if it does not exist yet. Retry to \
                  keep waiting",
             ));
