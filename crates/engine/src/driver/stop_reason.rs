@@ -2,7 +2,7 @@
 
 use super::Driver;
 use pitstop_domain::resume::OnResume;
-use pitstop_domain::{Outcome, RunChange, RunCommand, RunView, StepKind, StepState};
+use pitstop_domain::{Outcome, RunCommand, RunView, StepKind, StepState};
 
 /// Returns the steps that ended with a warning and must run again before the run continues.
 ///
@@ -39,8 +39,8 @@ impl Driver {
         }
         self.accept_on_resume().await;
         // Probes start without samples, which would look like an error budget that is intact.
-        if let Some(beside) = &self.probes {
-            self.cancel.run_until_cancelled(beside.probes().wait_for_samples()).await;
+        if let Some(probes) = &self.probes {
+            self.cancel.run_until_cancelled(probes.probes().wait_for_samples()).await;
         }
     }
 
@@ -50,9 +50,10 @@ impl Driver {
         let mut added = shared.permit.accepted().clone();
         added.retain(|name, reason| shared.plan.accept.get(name) != Some(&*reason));
         if !added.is_empty()
-            && let Err(report) = shared.save(|checkpoint| checkpoint.accepted_on_resume.extend(added.clone()))
+            && let Err(failure) =
+                shared.save(|checkpoint| checkpoint.accepted_on_resume.extend(added.clone()))
         {
-            shared.events.emit(RunChange::Noted { step: 0, text: report.to_line(), warn: true }).await;
+            shared.events.warn(0, failure.to_line()).await;
         }
         for (gate, reason) in added {
             self.record_decision(0, RunCommand::Accept { step: 0, gate: gate.as_str().into(), reason }, ())
