@@ -139,7 +139,7 @@ mod tests {
         let error = stream.read_u8().await.expect_err("ended");
         assert_eq!(error.to_string(), "sh: connection refused");
         let mut quiet = spawn_stream(&argv(&["true"])).expect("started");
-        assert_eq!(quiet.read_u8().await.expect_err("ended").to_string(), "true ended");
+        assert_eq!(quiet.read_u8().await.expect_err("ended").to_string(), "true exited");
         let missing = spawn_stream(&argv(&["/no/such/program"])).err().expect("none");
         assert_eq!(missing.kind, FailureKind::Local);
     }

@@ -76,7 +76,7 @@ mod tests {
         assert!(evaluate_df(&df_output("20000")).is_some_and(|finding| !finding.blocks));
         assert!(
             evaluate_df(&CommandOutput { status: Some(1), ..df_output("1") })
-                .is_some_and(|finding| finding.text.contains("unknown"))
+                .is_some_and(|finding| finding.text.contains("could not determine"))
         );
     }
 

@@ -219,9 +219,9 @@ mod tests {
         assert_eq!(evaluate(&certificate(2027, 1, 1), KUBEADM), None);
         assert_eq!(evaluate(&certificate(2126, 1, 1), KUBEADM), None, "GeneralizedTime");
         let (blocks, text) = evaluate(&certificate(2026, 11, 24), KUBEADM).expect("soon");
-        assert!(blocks && text.contains("ends in 4d") && text.contains("kubeadm certs renew"), "{text}");
+        assert!(blocks && text.contains("expires in 4d") && text.contains("kubeadm certs renew"), "{text}");
         let (blocks, text) = evaluate(&certificate(2026, 11, 10), KUBEADM).expect("ended");
-        assert!(blocks && text.contains("ended 10d"), "{text}");
+        assert!(blocks && text.contains("expired 10d"), "{text}");
     }
 
     #[test]
@@ -230,7 +230,7 @@ mod tests {
         for renewal in [Renewal::AtStart, Renewal::Never] {
             assert_eq!(evaluate(&soon, renewal), None);
             let (blocks, text) = evaluate(&expired, renewal).expect("said");
-            assert!(!blocks && text.contains("ended 10d"), "{text}");
+            assert!(!blocks && text.contains("expired 10d"), "{text}");
         }
         // Short-lived certificates are renewed days before they expire.
         assert_eq!(evaluate(&soon, Renewal::ByKubelet), None);
