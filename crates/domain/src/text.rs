@@ -117,7 +117,17 @@ pub fn prefixed(prefix: &str, value: Option<impl Display>) -> String {
 
 /// Formats a number with its noun, such as `1 pod` or `2 pods`.
 pub fn pluralize(number: usize, noun: &str) -> String {
-    if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
+    let suffix = match number {
+        1 => "",
+        _ if noun.ends_with("ss") => "es",
+        _ => "s",
+    };
+    format!("{number} {noun}{suffix}")
+}
+
+/// Abbreviates a boot ID to the first eight characters of its UUID. Other text is returned unchanged.
+pub fn short_boot_id(id: &str) -> &str {
+    id.split_once('-').filter(|(start, _)| id.len() == 36 && start.len() == 8).map_or(id, |(start, _)| start)
 }
 
 #[cfg(test)]
@@ -134,6 +144,18 @@ mod tests {
         let mut names = ["worker-10", "worker-2", "cp-1", "worker-02", "worker", "worker-2a"];
         names.sort_by(|a, b| natural_cmp(a, b));
         assert_eq!(names, ["cp-1", "worker", "worker-02", "worker-2", "worker-2a", "worker-10"]);
+    }
+
+    #[test]
+    fn abbreviates_only_uuid_boot_ids() {
+        assert_eq!(short_boot_id("b7e1c2d3-0a1b-4c2d-8e3f-0123456789ab"), "b7e1c2d3");
+        assert_eq!(short_boot_id("boot-worker-1"), "boot-worker-1");
+    }
+
+    #[test]
+    fn pluralizes_nouns() {
+        assert_eq!([pluralize(1, "address"), pluralize(2, "address")], ["1 address", "2 addresses"]);
+        assert_eq!(pluralize(0, "pod"), "0 pods");
     }
 
     #[test]

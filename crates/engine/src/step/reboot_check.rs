@@ -5,6 +5,7 @@ use super::boot_id::{BootEvidence, has_ssh};
 use super::reboot::last_known_node;
 use crate::{RebootMethod, StepContext};
 use pitstop_backend::clock::now;
+use pitstop_domain::text::short_boot_id;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, NodeRow, Outcome, Stamp};
 
@@ -26,23 +27,25 @@ pub(super) async fn detect_completed_reboot(
         return Ok(Some(Outcome::Done(already_rebooted_message(row, boot, before))));
     }
     let Some(start) = checkpoint.boot_at_start.filter(|start| start != boot) else { return Ok(None) };
-    let (node_before, start_boot) = (row.clone(), start.clone());
-    ctx.save(|checkpoint| {
-        checkpoint.node = Some(node_before);
-        checkpoint.boot_before = Some(start_boot);
-    })?;
+    ctx.save(|saved| (saved.node, saved.boot_before) = (Some(row.clone()), Some(start.clone())))?;
+    let (boot, start) = (short_boot_id(boot), short_boot_id(&start));
     let message = format!(
         "{} has rebooted since this run started (boot ID {boot}, was {start}); not rebooting it again",
         row.name
     );
-    if ctx.backends().settings.service.reboot_method != RebootMethod::Manual {
+    if ctx.settings().service.reboot_method != RebootMethod::Manual {
         ctx.warn(message.clone()).await;
     }
     Ok(Some(Outcome::Done(message)))
 }
 
 fn already_rebooted_message(row: &NodeRow, boot: &str, before: &str) -> String {
-    format!("{} has already rebooted (boot ID {boot}, was {before})", row.name)
+    format!(
+        "{} has already rebooted (boot ID {}, was {})",
+        row.name,
+        short_boot_id(boot),
+        short_boot_id(before)
+    )
 }
 
 /// Determines the result of an earlier reboot request whose response was lost, for example because the process was
@@ -57,13 +60,10 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
         return Ok(None);
     };
     let row = last_known_node(ctx).await?;
-    let timing = &ctx.backends().settings.timing;
+    let timing = &ctx.settings().timing;
     // Allow time for the next kubelet heartbeat.
-    let deadline = requested.plus(timing.shutdown_timeout).max(if has_ssh(ctx) {
-        now()
-    } else {
-        now().plus(timing.stale_after)
-    });
+    let earliest = if has_ssh(ctx) { now() } else { now().plus(timing.stale_after) };
+    let deadline = requested.plus(timing.shutdown_timeout).max(earliest);
     let (mut missed, mut evidence) = (0, BootEvidence::default());
     loop {
         match evidence.poll_boot_id(ctx, &row).await {
@@ -73,9 +73,10 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
             // A single lost response does not indicate a reboot.
             Err(error) if error.kind.is_transient() && missed < 2 => missed += 1,
             Err(error) if error.kind.is_transient() && has_ssh(ctx) => {
-                let message =
-                    format!("{} is unreachable after an earlier reboot request (boot ID {before})", row.name);
-                return Ok(Some(message));
+                let (node, boot) = (&row.name, short_boot_id(&before));
+                return Ok(Some(format!(
+                    "{node} is unreachable after an earlier reboot request (boot ID {boot})"
+                )));
             }
             // A host that is shutting down refuses logins.
             Err(error) => ctx.set_status(format!("{}: {error}", row.name)),
@@ -84,11 +85,8 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
             return Err(unknown_state_failure(&row, requested));
         }
         if now() >= deadline {
-            let message = format!(
-                "the boot ID of {} has not changed for {}",
-                row.name,
-                format_duration(timing.shutdown_timeout)
-            );
+            let (node, timeout) = (&row.name, format_duration(timing.shutdown_timeout));
+            let message = format!("the boot ID of {node} has not changed for {timeout}");
             ctx.warn(format!("{message}; resending the lost reboot request")).await;
             return Ok(None);
         }
@@ -102,12 +100,8 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
 }
 
 fn unknown_state_failure(row: &NodeRow, requested: Stamp) -> Failure {
-    let message = format!(
-        "the state of {} is unknown {} after the reboot request: it refuses SSH logins or its kubelet is not \
-         reporting",
-        row.name,
-        format_duration(now().since(requested))
-    );
-    Failure::new(FailureKind::Timeout, message)
+    let (node, age) = (&row.name, format_duration(now().since(requested)));
+    let reason = "it refuses SSH logins or its kubelet is not reporting";
+    failure!(Timeout, "the state of {node} is unknown {age} after the reboot request: {reason}")
         .with_hint("inspect the machine; a retry always checks the boot ID before requesting a reboot")
 }
