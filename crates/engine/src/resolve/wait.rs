@@ -100,10 +100,8 @@ pub(super) async fn wait_for_disruption(ctx: &StepContext) -> StepResult {
 async fn ensure_waiting_helps(ctx: &StepContext) -> Result<(), Failure> {
     let facts = fetch_facts(ctx).await?;
     let analysis = analyze(&facts);
-    let mut items = Vec::new();
-    for finding in &analysis.findings {
-        items.extend(finding.evidence.iter().map(|text| format!("{text} ({})", finding.class.code())));
-    }
+    let items: Vec<String> =
+        analysis.findings.iter().flat_map(|finding| finding.evidence.iter().cloned()).collect();
     ctx.progress(Progress { text: analysis.summary.clone(), items, ..Progress::default() });
     let permanent = analysis.findings.iter().find(|finding| finding.waiting == Waiting::Never);
     let Some(finding) = permanent.filter(|_| analysis.is_blocked) else { return Ok(()) };
