@@ -14,14 +14,14 @@ use tokio::process::{Child, Command};
 const WRAPPER_SCRIPT: &str = r#"name=$1
 shift
 if [ -n "$name" ]; then
-  printf 'SSH is not set up. This makes a privileged pod on the node:\n  %s\nType %s to go on: ' "$*" "$name"
+  printf 'SSH is not configured. This command creates a privileged pod on the node:\n  %s\nType %s to continue: ' "$*" "$name"
   read -r typed
   [ "$typed" = "$name" ] || exit 0
 fi
 "$@"
 code=$?
 if [ $code -eq 255 ] || { [ $code -ne 0 ] && [ "$1" = kubectl ]; }; then
-  printf '\n[Enter: back to pitstop] '
+  printf '\nPress Enter to return to pitstop '
   read -r _
 fi
 exit $code"#;

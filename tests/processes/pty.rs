@@ -112,7 +112,7 @@ fn node_shell_suspends_and_restores_console() {
     terminal.wait_for_text("worker-2");
     terminal.send_keys("x");
     terminal.wait_for_text("This host is simulated");
-    terminal.wait_for_text("[Enter: back to pitstop]");
+    terminal.wait_for_text("Press Enter to return to pitstop");
     assert!(!terminal.is_alternate_screen(), "the terminal is the shell's");
     terminal.send_keys("\r");
     terminal.wait_for_text("could not open a shell on cp-1");
