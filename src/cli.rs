@@ -5,6 +5,7 @@ use crate::backend::store::Location;
 use crate::config::{KeyPreset, ThemeName};
 use crate::domain::time::parse_duration;
 use crate::domain::{ProbeTarget, Stamp};
+use clap::builder::FalseyValueParser;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use std::time::Duration;
 mod accept;
 pub mod complete;
 mod drain;
+mod help;
 pub mod manual;
 mod parse;
 mod patch;
@@ -31,12 +33,10 @@ pub use start::{
 };
 
 const ABOUT: &str = "Kubernetes node maintenance, one confirmed step at a time";
-const AFTER_HELP: &str = "With no command, pitstop opens the console on the current kubeconfig context.\n\nExit codes: 0 success; 1 \
-     error; 2 findings or a failed check; 3 stopped by the user; 130 interrupted.";
 
 /// The arguments of `pitstop`, or of `kubectl pitstop` when installed as kubectl-pitstop
 #[derive(Debug, Parser)]
-#[command(name = "pitstop", version = env!("PITSTOP_VERSION"), about = ABOUT, after_help = AFTER_HELP, max_term_width = 100, args_override_self = true)]
+#[command(name = "pitstop", version = env!("PITSTOP_VERSION"), about = ABOUT, max_term_width = 100, args_override_self = true)]
 pub struct Cli {
     /// Flags accepted by every command
     #[command(flatten)]
@@ -48,8 +48,38 @@ pub struct Cli {
 
 /// Flags accepted by every command
 #[derive(Debug, Clone, Default, Args)]
-#[command(next_help_heading = "Cluster options (same as kubectl)")]
+#[command(next_help_heading = "Global options")]
 pub struct GlobalFlags {
+    /// Print every step, check and command
+    #[arg(short, long, global = true)]
+    pub verbose: bool,
+    /// Refuse all changes; snapshots are still allowed
+    #[arg(long, global = true, env = "PITSTOP_READ_ONLY", hide_env_values = true, value_parser = FalseyValueParser::new())]
+    pub read_only: bool,
+    /// Path to the configuration file [default: ~/.config/pitstop/config.toml]
+    #[arg(long, global = true, env = "PITSTOP_CONFIG", hide_env_values = true, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Probe this endpoint during runs, in addition to the configured ones: http(s)://..., tcp://HOST:PORT,
+    /// dns://[SERVER/]NAME or service://NAMESPACE/NAME:PORT/PATH; can be repeated
+    #[arg(long, global = true, value_name = "URL", value_parser = ProbeTarget::parse)]
+    pub probe: Vec<ProbeTarget>,
+    /// Color theme: auto (detected from the terminal background; the default), dark, light or mono
+    #[arg(long, global = true, env = "PITSTOP_THEME", hide_env_values = true, hide_possible_values = true)]
+    pub theme: Option<ThemeName>,
+    /// Key bindings of the console: pitstop (the default) or k9s
+    #[arg(long, global = true, env = "PITSTOP_KEYS", hide_env_values = true, hide_possible_values = true)]
+    pub keys: Option<KeyPreset>,
+    /// Use only ASCII characters
+    #[arg(long, global = true, env = "PITSTOP_ASCII", hide_env_values = true, value_parser = FalseyValueParser::new())]
+    pub ascii: bool,
+    /// Disable mouse capture in the console
+    #[arg(long, global = true, env = "PITSTOP_NO_MOUSE", hide_env_values = true, value_parser = FalseyValueParser::new())]
+    pub no_mouse: bool,
+    /// Log file verbosity: error, warn, info, debug, trace, or a filter such as info,kube=debug
+    #[arg(long, global = true, env = "PITSTOP_LOG_LEVEL", hide_env_values = true)]
+    #[arg(value_name = "LEVEL", default_value = "info")]
+    pub log_level: String,
+
     /// Path to the kubeconfig file [default: $KUBECONFIG, then ~/.kube/config]
     #[arg(long, global = true, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
@@ -77,73 +107,17 @@ pub struct GlobalFlags {
     /// Ignored, because nodes are not namespaced
     #[arg(short, long, global = true, hide = true, value_name = "NAME")]
     pub namespace: Option<String>,
-    /// Ignored; use --log-level
-    #[arg(short = 'v', long = "v", global = true, hide = true, value_name = "LEVEL")]
+    /// kubectl's log level, also given as -v=LEVEL. Ignored; use --log-level
+    #[arg(long = "v", global = true, hide = true, value_name = "LEVEL")]
     pub verbosity: Option<String>,
-
-    /// Path to the configuration file [default: ~/.config/pitstop/config.toml]
-    #[arg(
-        long,
-        global = true,
-        env = "PITSTOP_CONFIG",
-        hide_env_values = true,
-        value_name = "FILE",
-        help_heading = "pitstop"
-    )]
-    pub config: Option<PathBuf>,
-    /// Refuse all changes; snapshots are still allowed
-    #[arg(long, global = true, env = "PITSTOP_READ_ONLY", hide_env_values = true, value_parser = clap::builder::FalseyValueParser::new(), help_heading = "pitstop")]
-    pub read_only: bool,
-    /// Probe this endpoint during runs, in addition to the configured ones: http(s)://..., tcp://HOST:PORT,
-    /// dns://[SERVER/]NAME, or service://NAMESPACE/NAME:PORT/PATH through the API server; can be repeated
-    #[arg(long, global = true, value_name = "URL", value_parser = ProbeTarget::parse, help_heading = "pitstop")]
-    pub probe: Vec<ProbeTarget>,
-    /// Color theme [default: auto, detected from the terminal background]
-    #[arg(
-        long,
-        global = true,
-        env = "PITSTOP_THEME",
-        hide_env_values = true,
-        value_name = "THEME",
-        help_heading = "pitstop"
-    )]
-    pub theme: Option<ThemeName>,
-    /// Key bindings [default: pitstop]
-    #[arg(
-        long,
-        global = true,
-        env = "PITSTOP_KEYS",
-        hide_env_values = true,
-        value_name = "PRESET",
-        help_heading = "pitstop"
-    )]
-    pub keys: Option<KeyPreset>,
-    /// Use only ASCII characters
-    #[arg(long, global = true, env = "PITSTOP_ASCII", hide_env_values = true, value_parser = clap::builder::FalseyValueParser::new(), help_heading = "pitstop")]
-    pub ascii: bool,
-    /// Disable mouse capture
-    #[arg(long, global = true, env = "PITSTOP_NO_MOUSE", hide_env_values = true, value_parser = clap::builder::FalseyValueParser::new(), help_heading = "pitstop")]
-    pub no_mouse: bool,
-    /// Log file verbosity: error, warn, info, debug, trace, or a filter such as info,kube=debug
-    #[arg(
-        long,
-        global = true,
-        env = "PITSTOP_LOG_LEVEL",
-        hide_env_values = true,
-        value_name = "LEVEL",
-        default_value = "info",
-        hide_default_value = false,
-        help_heading = "pitstop"
-    )]
-    pub log_level: String,
 }
 
 /// The top-level commands
 #[derive(Debug, Subcommand)]
 pub enum CliCommand {
-    /// Open the console on a simulated cluster; requires no setup
+    /// Open the console on a simulated cluster
     Demo(DemoOptions),
-    /// Check the cluster's health; exits 0 if it passes, 2 on findings, 1 if unknown
+    /// Check whether the cluster is ready for maintenance
     Check {
         /// Also check SSH access, sudo and reboot blockers on every node
         #[arg(long)]
@@ -152,35 +126,29 @@ pub enum CliCommand {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Show the steps and predicted evictions of a run without changing anything
+    /// Preview a run without changing anything
     Plan(PlanArgs),
-    /// Simulate a run on a copy of the cluster to see its duration and blockers
-    #[command(
-        after_help = "Exit codes: 0 the run would complete; 2 it would need intervention, or a pod is unschedulable."
-    )]
+    /// Simulate a run to see its duration and blockers
     Rehearse(RehearseArgs),
-    /// Run without the console, prompting before each step unless --yes is given
+    /// Start any kind of run without the console
     Run(RunArgs),
-    /// Mark nodes as unschedulable; short for run cordon
+    /// Mark nodes as unschedulable
     Cordon(CordonArgs),
-    /// Mark nodes as schedulable; short for run uncordon
+    /// Mark nodes as schedulable
     Uncordon(CordonArgs),
-    /// Cordon nodes and evict their pods, with kubectl's flags; short for run drain
+    /// Cordon nodes and evict their pods
     Drain(DrainArgs),
-    /// Check, lock, back up, drain, reboot, verify and uncordon a node; short for run reboot
+    /// Drain, reboot, verify and uncordon a node
     Reboot(RebootArgs),
-    /// Reboot nodes in sequence, control plane first; short for run roll
+    /// Reboot nodes in sequence, control plane first
     Roll(RollArgs),
     /// Upgrade a kubeadm cluster, one node at a time
     Upgrade(UpgradeArgs),
-    /// Replace a failed node with a new machine; short for run replace
+    /// Replace a failed node with a new machine
     Replace(ReplaceArgs),
-    /// Defragment etcd, one member at a time; short for run defrag
+    /// Defragment etcd, one member at a time
     Defrag(CordonArgs),
-    /// Watch a rolling update by any tool until it ends, without changing anything
-    #[command(
-        after_help = "Exit codes: 0 completed; 2 ended with failed or remaining nodes; 130 interrupted."
-    )]
+    /// Follow a rolling update by any tool until it ends
     Watch {
         /// Target kubelet version [default: detected from the nodes]
         #[arg(long, value_name = "VERSION")]
@@ -197,7 +165,7 @@ pub enum CliCommand {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Show, resume or undo past runs
+    /// List, show, resume or abort runs
     Runs {
         /// The action to perform
         #[command(subcommand)]
@@ -209,14 +177,14 @@ pub enum CliCommand {
         #[arg(value_name = "NODE")]
         nodes: Vec<String>,
         /// Directory to save to, or a bucket (s3://bucket/prefix, gs://bucket/prefix, az://container/prefix) to upload
-        /// to in addition to the configured snapshot dir [default: as configured]
+        /// to in addition to the configured directory
         #[arg(long, value_name = "LOCATION")]
         to: Option<Location>,
         /// Output format; json prints one event per line
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Replay a console recording (key w) without changing anything
+    /// Replay a console recording
     Replay {
         /// Recording to replay
         #[arg(value_name = "FILE")]
@@ -230,8 +198,7 @@ pub enum CliCommand {
     },
     /// Save the cluster's state to a file for demo, sim and rehearse
     Capture {
-        /// Output file, such as tonight.json; contains no secrets, environment variables or command lines [default: -,
-        /// standard output]
+        /// File to write [default: standard output]
         #[arg(long, value_name = "FILE")]
         to: Option<PathBuf>,
         /// Anonymize the names of nodes, namespaces, workloads, images and labels
@@ -239,7 +206,6 @@ pub enum CliCommand {
         anonymous: bool,
     },
     /// Compare two clusters, listing migration blockers first
-    #[command(after_help = "Exit codes: 0 no differences; 2 differences found.")]
     Compare {
         /// Context or capture file to compare with
         #[arg(long, value_name = "CONTEXT|FILE", add = complete::contexts())]
@@ -251,7 +217,7 @@ pub enum CliCommand {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Serve the simulated cluster to kubectl, k9s or another pitstop until Ctrl-C
+    /// Serve a simulated cluster to kubectl, k9s or pitstop
     Sim {
         /// Directory to write the kubeconfig, configuration, host keys and SSH key to
         #[arg(long, value_name = "DIR")]
@@ -273,15 +239,14 @@ pub enum CliCommand {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Print a shell completion script that completes contexts, nodes, runs and scenarios
-    #[command(after_help = complete::INSTALL_HELP)]
+    /// Print a shell completion script
     Completions {
         /// Shell to generate the script for; use kubectl to complete the kubectl plugin in any shell
         shell: complete::Shell,
     },
-    /// Print a manual page, or write all of them to a directory
+    /// Print or install the man pages
     Man {
-        /// Command to document [default: pitstop itself]
+        /// Command to document [default: the main page]
         #[arg(value_name = "COMMAND")]
         command: Vec<String>,
         /// Write the pages for all commands to this directory
@@ -293,7 +258,7 @@ pub enum CliCommand {
 /// Options for the simulated cluster
 #[derive(Debug, Clone, Args)]
 pub struct DemoOptions {
-    /// Built-in scenario, or path to a TOML scenario or capture file
+    /// Built-in scenario (listed below), TOML scenario file or capture file
     #[arg(long, default_value = "default", value_name = "NAME|FILE", add = complete::scenarios())]
     pub scenario: String,
     /// Speed up the simulated cluster by this factor

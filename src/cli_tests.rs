@@ -120,7 +120,7 @@ fn rejects_unsupported_arguments() {
 
 #[test]
 fn help_texts() {
-    let mut command = Cli::command().term_width(100);
+    let mut command = Cli::build_command().term_width(100);
     command.build();
     let mut pages = vec![command.render_long_help().to_string()];
     for name in ["plan", "run", "drain", "snapshot", "sim", "runs", "completions"] {
@@ -231,6 +231,10 @@ fn generates_man_page_for_every_command() {
     let page = |name: &str| std::fs::read_to_string(dir.path().join("man1").join(name)).unwrap();
     assert!(page("pitstop.1").contains("pitstop\\-drain(1)"));
     assert!(page("pitstop-drain.1").contains("delete\\-emptydir\\-data"));
+    assert!(
+        page("pitstop-drain.1").contains(".SH EXAMPLES\n.nf\n") && page("pitstop.1").contains(".SH FILES")
+    );
+    assert!(page("pitstop-drain.1").contains("User to impersonate"), "flags that -h hides are described");
     assert!(page("pitstop-runs-resume.1").contains(".TH pitstop-runs-resume 1"));
     let rendered = manual::render_page(&["runs".to_owned(), "resume".to_owned()]).unwrap();
     assert_eq!(rendered, page("pitstop-runs-resume.1").trim_end());
@@ -251,4 +255,44 @@ fn parses_rehearse_args_built_by_console() {
         assert!(Cli::try_parse_from(std::iter::once("pitstop".to_owned()).chain(args)).is_ok(), "{kind}");
     }
     assert_eq!(rehearse_args(&Request::new(Kind::Cordon, vec!["worker-1".into()])), None);
+}
+
+#[test]
+fn verbose_flag_does_not_take_kubectls_log_level() {
+    for (flags, is_verbose) in
+        [("-v", true), ("-yv", true), ("-v=6", false), ("-v 6", false), ("-v6", false), ("--v=6", false)]
+    {
+        let line = format!("pitstop drain {flags} w1");
+        assert_eq!(parse(&line).unwrap().global.verbose, is_verbose, "{flags}");
+        assert_eq!(parse_run(&line).target.nodes, ["w1"], "{flags}");
+    }
+}
+
+#[test]
+fn every_command_has_examples_that_parse() {
+    fn visit(command: &clap::Command, path: &str) {
+        let sections = help::Entry::find(path).sections;
+        let (_, examples) = sections.iter().find(|(title, _)| *title == "Examples").expect(path);
+        for example in examples.lines().filter(|line| line.starts_with("  pitstop")) {
+            let args = crate::domain::shell::split(
+                example.split(['|', '>']).next().unwrap().replace('~', "").trim(),
+            );
+            let args: Vec<OsString> = args.unwrap().into_iter().map(OsString::from).collect();
+            assert!(Cli::parse_args(&args).is_ok() && example.len() <= 80, "{example}");
+        }
+        for subcommand in command.get_subcommands() {
+            visit(subcommand, &format!("{path} {}", subcommand.get_name()));
+        }
+    }
+    visit(&Cli::command(), "pitstop");
+}
+
+#[test]
+fn demo_and_sim_help_list_every_scenario() {
+    for command in ["demo", "sim"] {
+        let help = parse(&format!("pitstop {command} --help")).unwrap_err().to_string();
+        for (name, _) in crate::sim::scenario::BUILT_IN {
+            assert!(help.contains(&format!("\n  {name} ")), "{name}: {help}");
+        }
+    }
 }

@@ -27,10 +27,6 @@ const API_TIMEOUT: Duration = Duration::from_secs(3);
 const SHELLS: Shells = Shells(&[&Bash, &Elvish, &Fish, &Powershell, &Zsh, &Kubectl]);
 
 /// Help text that lists where to install each script.
-pub(super) const INSTALL_HELP: &str = "Install the script as:\n  bash     ~/.local/share/bash-completion/completions/pitstop\n  zsh      _pitstop in \
-     a directory in $fpath\n  fish     ~/.config/fish/completions/pitstop.fish\n  kubectl  kubectl_complete-pitstop \
-     in a directory in $PATH; make it executable";
-
 /// A shell to generate completions for
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Shell {

@@ -1,12 +1,15 @@
 //! Generates man pages for the program and each subcommand.
 
 use super::Cli;
+use super::help::Entry;
 use crate::domain::{Failure, FailureKind};
-use clap::CommandFactory;
+use clap::Command;
+use clap_mangen::Man;
+use clap_mangen::roff::{Roff, roman};
 use std::path::Path;
 
-fn build_command() -> clap::Command {
-    let mut command = Cli::command().disable_help_subcommand(true);
+fn build_command() -> Command {
+    let mut command = Cli::build_command().disable_help_subcommand(true);
     command.build();
     command
 }
@@ -25,8 +28,7 @@ pub fn render_page(names: &[String]) -> Result<String, Failure> {
                 .with_hint("run pitstop --help to list commands")
         })?;
     }
-    let mut text = Vec::new();
-    clap_mangen::Man::new(command.clone()).render(&mut text).map_err(|error| {
+    let text = render(command).map_err(|error| {
         Failure::new(FailureKind::Unexpected, format!("could not write the man page: {error}"))
     })?;
     Ok(String::from_utf8_lossy(&text).trim_end().to_owned())
@@ -37,7 +39,29 @@ pub fn render_page(names: &[String]) -> Result<String, Failure> {
 /// # Errors
 /// Fails if the directory or a page cannot be written.
 pub fn write_pages(dir: &Path) -> Result<(), Failure> {
-    std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Cli::command(), dir)).map_err(
-        |error| Failure::new(FailureKind::Local, format!("could not write to {}: {error}", dir.display())),
-    )
+    std::fs::create_dir_all(dir).and_then(|()| write_tree(&build_command(), dir)).map_err(|error| {
+        Failure::new(FailureKind::Local, format!("could not write to {}: {error}", dir.display()))
+    })
+}
+
+fn write_tree(command: &Command, dir: &Path) -> std::io::Result<()> {
+    std::fs::write(dir.join(Man::new(command.clone()).get_filename()), render(command)?)?;
+    command.get_subcommands().try_for_each(|subcommand| write_tree(subcommand, dir))
+}
+
+/// Renders a page. The examples and other preformatted text get their own sections, so that their lines are kept.
+fn render(command: &Command) -> std::io::Result<Vec<u8>> {
+    let mut page = Vec::new();
+    let source = concat!("pitstop ", env!("CARGO_PKG_VERSION"));
+    Man::new(command.clone().after_help(None::<&str>)).source(source).render(&mut page)?;
+    let mut roff = Roff::new();
+    for (title, body) in Entry::find(command.get_bin_name().unwrap_or(command.get_name())).sections {
+        roff.control("SH", [title.to_uppercase().as_str()]).control("nf", []);
+        for line in body.lines() {
+            roff.text([roman(line.strip_prefix("  ").unwrap_or(line))]);
+        }
+        roff.control("fi", []);
+    }
+    page.extend(roff.render().into_bytes());
+    Ok(page)
 }

@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 impl Cli {
-    /// Builds the clap command, treating empty environment variables as unset.
+    /// Builds the clap command with its full help, treating empty environment variables as unset.
     pub fn build_command() -> Command {
         let ignore_empty_env = |arg: clap::Arg| {
             let variable = arg.get_env().and_then(std::env::var_os);
@@ -20,7 +20,7 @@ impl Cli {
                 arg
             }
         };
-        Self::command().mut_args(ignore_empty_env)
+        super::help::annotate(Self::command().mut_args(ignore_empty_env), "pitstop")
     }
 
     /// Parses `args`, which start with the program name.
@@ -57,15 +57,26 @@ fn boolean_flags(command: &Command) -> BTreeSet<&str> {
 /// Rewrites kubectl-style arguments into a form that clap accepts.
 ///
 /// `--flag=true` becomes `--flag`. `--flag=false` removes any earlier `--flag` and adds `--no-flag` if that exists.
-/// Deprecated flags are replaced with their current names.
+/// Deprecated flags are replaced with their current names. `-v` with a number is kubectl's log level, not `--verbose`.
 fn normalize_args(args: &[OsString], command: &Command) -> Vec<OsString> {
     let booleans = boolean_flags(command);
     let mut out: Vec<OsString> = Vec::with_capacity(args.len());
-    let mut args = args.iter();
-    for arg in args.by_ref() {
+    let mut args = args.iter().peekable();
+    while let Some(arg) = args.next() {
         if arg == "--" {
             out.push(arg.clone());
             break;
+        }
+        let is_level = |text: &str| text.parse::<u8>().is_ok();
+        let level = match arg.to_str().and_then(|arg| arg.strip_prefix("-v")) {
+            Some("") => {
+                args.next_if(|next| next.to_str().is_some_and(is_level)).and_then(|next| next.to_str())
+            }
+            rest => rest.map(|rest| rest.trim_start_matches('=')).filter(|rest| is_level(rest)),
+        };
+        if let Some(level) = level {
+            out.push(format!("--v={level}").into());
+            continue;
         }
         // Accept `upgrade v1.35.1` without `--to`, as the console does.
         let is_version = |arg: &OsString| {

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 /// Flags that configure the patch command.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
-#[command(next_help_heading = "Reboot")]
+#[command(next_help_heading = "Reboot options")]
 pub struct PatchFlags {
-    /// For reboot and roll: run this on the host before it reboots, as the SSH user and with stdin closed. Split into arguments;
-    /// not run in a shell. Example: 'sudo -n env DEBIAN_FRONTEND=noninteractive apt-get -y -o Dpkg::Options::=--force-confold
-    /// upgrade'. '' = nothing [default: [cluster.X.reboot] patch]
+    /// Command to run on the host before it reboots, as the SSH user and with stdin closed. Split into arguments; not run
+    /// in a shell. '' disables it [default: reboot.patch in the configuration]
     #[arg(long, value_name = "COMMAND", value_parser = Argv::parse)]
     pub patch_command: Option<Argv>,
-    /// How long to wait for it; on timeout the run stops and the command keeps running [default: [cluster.X.reboot] patch_timeout]
-    #[arg(long, value_name = "TIME", value_parser = super::parse_timeout)]
+    /// Timeout for the patch command; the run then stops, but the command is not killed [default: reboot.patch_timeout in
+    /// the configuration]
+    #[arg(long, value_name = "DURATION", value_parser = super::parse_timeout)]
     pub patch_timeout: Option<Duration>,
 }
 

@@ -9,51 +9,51 @@ use std::time::Duration;
 /// Per-role overrides for the settle time before a run's final check, or for the pause after each node of a roll.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct Intervals {
-    /// Settle time before the final check of a control-plane node [default: [cluster.X.timing] settle_control_plane];
-    /// for roll: the pause after each node [default: 15s]
+    /// Time to wait before the final check of a control-plane node [default: timing.settle_control_plane in the
+    /// configuration], or after each one in a roll [default: 15s]
     #[arg(long = "control-plane-interval", visible_alias = "master-interval", value_name = "DURATION", value_parser = super::parse_timeout)]
     pub control_plane: Option<Duration>,
-    /// Settle time or roll pause for a worker [default: [cluster.X.timing] settle; for roll: 15s]
+    /// Time to wait before the final check of a worker [default: timing.settle in the configuration], or after each one
+    /// in a roll [default: 15s]
     #[arg(long = "node-interval", value_name = "DURATION", value_parser = super::parse_timeout)]
     pub node: Option<Duration>,
 }
 
 /// Flags that configure an upgrade.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Args)]
-#[command(next_help_heading = "Upgrade")]
+#[command(next_help_heading = "Upgrade options")]
 pub struct UpgradeFlags {
-    /// For upgrade: the target version, such as v1.36.3
+    /// Target version, such as v1.36.3
     #[arg(long, value_name = "VERSION")]
     pub to: Option<Version>,
-    /// For upgrade: also reboot each node, which applies pending system updates
+    /// Also reboot each node, which applies pending system updates
     #[arg(long, requires = "to")]
     pub reboot: bool,
 }
 
 /// Flags that configure a roll.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-#[command(next_help_heading = "Roll")]
+#[command(next_help_heading = "Roll options")]
 pub struct RollFlags {
-    /// For roll: the action for each node: reboot, drain-only, or command:NAME of [cluster.X.command.NAME]
+    /// Action for each node: reboot, drain-only, or command:NAME for a command in the configuration
     #[arg(long, default_value = "reboot", value_name = "ACTION")]
     pub action: RollAction,
-    /// For roll: how many workers may be unavailable at once, excluding those already down, as a number or a percentage
-    /// of the rolled workers
+    /// Number or percentage of the selected workers to update at once, excluding those already down
     #[arg(long, default_value = "1", value_name = "N|P%")]
     pub max_unavailable: MaxUnavailable,
-    /// For roll: update one worker first, then wait for confirmation (the default)
+    /// Update one worker first, then wait for confirmation (the default)
     #[arg(long, overrides_with = "no_canary")]
     pub canary: bool,
-    /// For roll: do not pause after the first worker
+    /// Do not pause after the first worker
     #[arg(long, overrides_with = "canary")]
     pub no_canary: bool,
-    /// For roll with --yes: how long to pause after the canary
+    /// How long --yes pauses after the first worker
     #[arg(long, default_value = "1m", value_name = "DURATION", value_parser = super::parse_timeout)]
     pub canary_pause: Duration,
-    /// For roll: continue with the remaining nodes after a failure
+    /// Continue with the remaining nodes after a failure
     #[arg(long)]
     pub keep_going: bool,
-    /// For roll: select every node in the cluster
+    /// Select every node in the cluster
     #[arg(long, conflicts_with_all = ["nodes", "selector"])]
     pub all: bool,
 }

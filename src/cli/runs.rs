@@ -14,7 +14,7 @@ pub enum Runs {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Show a run's steps, their results and any leftover changes
+    /// Show a run's steps, their results and any remaining changes
     Show {
         /// Run ID or a prefix of it [default: the newest run]
         #[arg(add = complete::runs(), value_parser = NonEmptyStringValueParser::new())]
@@ -23,7 +23,7 @@ pub enum Runs {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Release a stale maintenance lock without changing anything else
+    /// Release a stale maintenance lock
     Unlock {
         /// Skip the confirmation prompt; a protected context also requires --context
         #[arg(short, long)]
@@ -32,7 +32,7 @@ pub enum Runs {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Show a run's full report: timeline, confirmations, checks, changes and leftovers
+    /// Show a run's timeline, confirmations, checks and changes
     Report {
         /// Run ID or a prefix of it [default: the newest run]
         #[arg(add = complete::runs(), value_parser = NonEmptyStringValueParser::new())]
@@ -48,11 +48,11 @@ pub enum Runs {
         /// The patch command that the run was started with, if its journal omits a secret or comes from another machine
         #[arg(long, value_name = "COMMAND", value_parser = Argv::parse)]
         patch_command: Option<Argv>,
-        /// Continue despite this finding for the rest of the run, with the reason for the journal; may be repeated
+        /// Continue despite this finding for the rest of the run, and record the reason in the journal; can be repeated
         #[arg(long, value_name = "NAME=REASON", value_parser = super::accept::parse_acceptance)]
         accept: Vec<(String, String)>,
     },
-    /// Stop a run after its current step so that a colleague can resume it from any machine
+    /// Stop a run so that a colleague can resume it from any machine
     Handover {
         /// Run ID or a prefix of it
         #[arg(add = complete::runs(), value_parser = NonEmptyStringValueParser::new())]
@@ -61,7 +61,7 @@ pub enum Runs {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Undo a run's leftover changes, step by step
+    /// Undo a run's remaining changes
     Abort(EarlierRunArgs),
 }
 
@@ -71,7 +71,7 @@ pub struct EarlierRunArgs {
     /// Run ID or a prefix of it
     #[arg(add = complete::runs(), value_parser = NonEmptyStringValueParser::new())]
     pub id: String,
-    /// Run all steps without prompting; a protected context also requires --context
+    /// Run without prompting; a protected context also requires --context
     #[arg(short, long)]
     pub yes: bool,
     /// Approve commands from the in-cluster copy, using the digest that was printed with them; --yes does not approve them

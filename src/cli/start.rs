@@ -88,8 +88,8 @@ impl TryFrom<Action> for Kind {
 /// Flags that select the pods to unblock with `resolve`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct PodFlags {
-    /// For resolve: a pod to evict, as NAMESPACE/NAME; may be repeated [default: the covered pods on cordoned nodes]
-    #[arg(long = "pod", value_name = "NAMESPACE/NAME", help_heading = "Resolve")]
+    /// Pod to evict; can be repeated [default: the covered pods on cordoned nodes]
+    #[arg(long = "pod", value_name = "NAMESPACE/NAME", help_heading = "Resolve options")]
     pub pods: Vec<String>,
 }
 
@@ -103,15 +103,15 @@ fn parse_remedy(text: &str) -> Result<Remedy, String> {
 
 /// Flags for `pitstop plan restore`.
 #[derive(Debug, Clone, Default, Args)]
-#[command(next_help_heading = "Restore")]
+#[command(next_help_heading = "Restore options")]
 pub struct RestoreFlags {
-    /// For restore: use this snapshot instead of the newest valid one
+    /// Use this snapshot instead of the newest valid one
     #[arg(long, value_name = "FILE")]
     pub from: Option<PathBuf>,
-    /// For restore: omit the first command, which stops the recipe while etcd has quorum
+    /// Omit the first command, which stops the restore if etcd has quorum
     #[arg(long)]
     pub despite_quorum: bool,
-    /// For restore: print no recipe; exit 0 only if etcd has lost quorum
+    /// Print no commands; exit 0 only if etcd has lost quorum
     #[arg(long, conflicts_with = "despite_quorum")]
     pub require_quorum_lost: bool,
 }
@@ -119,11 +119,11 @@ pub struct RestoreFlags {
 /// Flags that apply only to specific run kinds.
 #[derive(Debug, Clone, Args)]
 pub struct KindFlags {
-    /// For move: how long to keep the old cluster for rollback before removing it
-    #[arg(long, value_name = "DURATION", default_value = "14d", value_parser = super::parse_timeout, help_heading = "Move")]
+    /// How long to keep the old cluster for rollback
+    #[arg(long, value_name = "DURATION", default_value = "14d", value_parser = super::parse_timeout, help_heading = "Move options")]
     pub keep_old: Duration,
-    /// For power-off and power-cycle: the device for the next boot only: pxe, disk, cdrom or bios
-    #[arg(long, value_name = "DEVICE", value_parser = NextBoot::from_str, help_heading = "Power")]
+    /// Device for the next boot only: pxe, disk, cdrom or bios
+    #[arg(long, value_name = "DEVICE", value_parser = NextBoot::from_str, help_heading = "Power options")]
     pub next_boot: Option<NextBoot>,
 }
 
@@ -174,7 +174,7 @@ pub struct PlanArgs {
 /// Flags that control a run's confirmation, locking and output.
 #[derive(Debug, Clone, Args)]
 pub struct StartFlags {
-    /// Run all steps without prompting; a protected context also requires --context
+    /// Run without prompting; a protected context also requires --context
     #[arg(short, long)]
     pub yes: bool,
     /// Print the plan without changing anything, like pitstop plan
@@ -202,8 +202,8 @@ pub struct RunArgs {
     pub how: ExecutionFlags,
     #[command(flatten)]
     pub own: KindFlags,
-    /// For resolve: the remedy to apply, as listed by plan resolve
-    #[arg(long, value_name = "NAME", value_parser = parse_remedy, add = complete::remedies(), help_heading = "Resolve")]
+    /// Remedy to apply, as listed by plan resolve
+    #[arg(long, value_name = "NAME", value_parser = parse_remedy, add = complete::remedies(), help_heading = "Resolve options")]
     pub remedy: Option<Remedy>,
     #[command(flatten)]
     pub pods: PodFlags,
