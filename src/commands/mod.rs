@@ -20,8 +20,10 @@ use crate::cli::{
 };
 use crate::commands::compare::Side;
 use crate::commands::headless::run::{self, RunOptions};
+use crate::commands::headless::status::Painter;
 use crate::commands::headless::{Exit, Format, check, info, print_line, print_notice, watch};
 use crate::config;
+use crate::console::model::Theme;
 use crate::domain::text::sanitize;
 use crate::domain::typo::{did_you_mean, is_equivalent};
 use crate::domain::{DrainOptions, Failure, FailureKind, Kind, LockChoice, ProbeSpec};
@@ -30,7 +32,7 @@ use crate::engine::node_cache;
 use crate::engine::simulations::median_reboot_time;
 use crate::logging::{self, LogFile};
 use crate::setup::{Environment, build_backends, set_command_target};
-use crate::tui::launch::run_console;
+use crate::tui::launch::{resolve_appearance, run_console};
 use crate::tui::replay;
 use std::path::Path;
 use std::time::Duration;
@@ -270,11 +272,14 @@ fn run_options(
     output: Output,
 ) -> Result<RunOptions, Failure> {
     let context = global.context.clone();
+    let appearance = resolve_appearance(global, environment, &|name| std::env::var(name).ok());
     Ok(RunOptions {
         is_confirmed,
         context,
         is_dry_run,
         format: output.into(),
+        is_verbose: global.verbose,
+        painter: Painter::detect(appearance.ascii, appearance.theme != Theme::Mono),
         notifier: environment.notifier(true)?,
     })
 }

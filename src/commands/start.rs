@@ -48,18 +48,24 @@ pub(super) async fn plan(global: &GlobalFlags, args: PlanArgs) -> Result<Exit, F
     if target.kind == Action::Run(Kind::Resolve) {
         let args =
             ResolveArgs { budgets: target.nodes, remedy: None, pods: pods.pods, drain: drain.options()? };
-        return resolve::plan(&backends, &policy, &args, output.into()).await;
+        return resolve::plan(&backends, &policy, &args, output.into(), global.verbose).await;
     }
     if target.kind == Action::Run(Kind::Move) {
-        return plan::plan(&backends, &policy, &move_request(&target, &kind_flags, false)?, output.into())
-            .await;
+        return plan::plan(
+            &backends,
+            &policy,
+            &move_request(&target, &kind_flags, false)?,
+            output.into(),
+            global.verbose,
+        )
+        .await;
     }
     let wanted = RunFlags { target, accept, intervals, roll, drain };
     let request = kind_flags.apply_next_boot(wanted.to_request(&backends, LockChoice::Take).await?)?;
     if request.nodes.is_empty() && request.kind.rules().nodes != NodeScope::None {
         return Ok(no_resources_found());
     }
-    plan::plan(&backends, &policy, &request, output.into()).await
+    plan::plan(&backends, &policy, &request, output.into(), global.verbose).await
 }
 
 /// Implements `pitstop run`.

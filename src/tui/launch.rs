@@ -106,7 +106,7 @@ fn keymap_preset(preset: KeyPreset) -> keymap::Preset {
 /// Determines the theme and character set.
 ///
 /// A flag overrides `NO_COLOR`, which overrides the configuration. ASCII is also used if the locale is not UTF-8.
-fn resolve_appearance(
+pub(crate) fn resolve_appearance(
     global: &GlobalFlags,
     environment: &Environment,
     env: &dyn Fn(&str) -> Option<String>,

@@ -40,13 +40,17 @@ fn serve_scenario(scenario: &str) -> ServedCluster {
 }
 
 /// Starts a reboot whose drain takes about half a minute, and returns once the node is cordoned.
-fn start_slow_reboot() -> (ServedCluster, Child, Lines<BufReader<ChildStdout>>) {
+fn start_slow_reboot(flags: &[&str]) -> (ServedCluster, Child, Lines<BufReader<ChildStdout>>) {
     let served = serve_scenario(
         "[size]\ncontrol_planes = 3\nworkers = 2\n\n[[workload]]\nkind = \"Deployment\"\nnamespace = \"lab\"\n\
          name = \"held\"\nreplicas = 4\ngrace = 1500\nstop = \"1500s\"\n",
     );
     let mut command = served.command();
-    command.args(["run", "reboot", "worker-1", "--yes"]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+        .args(["run", "reboot", "worker-1", "--yes"])
+        .args(flags)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
     let mut child = command.spawn().expect("pitstop runs");
     let mut lines = BufReader::new(child.stdout.take().expect("its output")).lines();
     let cordoned =
@@ -145,22 +149,25 @@ fn interrupted_run_reports_leftovers() {
 }
 
 fn assert_graceful_shutdown(signal: &str) {
-    let (_served, mut child, lines) = start_slow_reboot();
+    let (_served, mut child, lines) = start_slow_reboot(&[]);
     let killed = Command::new("kill").args([signal, &child.id().to_string()]).status().expect("kill");
     assert!(killed.success());
     let rest: Vec<String> = lines.map(|line| line.expect("a line")).collect();
     assert_eq!(child.wait().expect("an end").code(), Some(130));
-    assert!(rest.iter().any(|line| line.contains("left: worker-1 is cordoned by this run")), "{rest:#?}");
+    assert!(
+        rest.iter().any(|line| line.contains("remaining: worker-1 is cordoned by this run")),
+        "{rest:#?}"
+    );
 }
 
 #[test]
 fn closed_stdout_stops_run_and_reports_leftovers() {
-    let (served, child, lines) = start_slow_reboot();
+    let (served, child, lines) = start_slow_reboot(&["--verbose"]);
     drop(lines);
     let output = child.wait_with_output().expect("an end");
     let stderr = lossy_text(&output.stderr);
     assert_eq!(exit_code(&output), 1, "{stderr}");
-    assert!(stderr.contains("left: worker-1 is cordoned by this run"), "{stderr}");
+    assert!(stderr.contains("not reverted: worker-1 is cordoned by this run"), "{stderr}");
     assert!(stderr.contains("could not write to stdout"), "{stderr}");
     let runs = json_lines(&run(&served, &["runs", "list", "-o", "json"]));
     assert_eq!(runs[0]["state"], "interrupted");
@@ -177,11 +184,7 @@ fn yes_flag_stops_at_blocked_drain() {
     assert_eq!(exit_code(&output), 2, "{} {stderr}", lossy_text(&output.stdout));
     assert!(stderr.contains("lab/held"), "{stderr}");
     assert!(stderr.contains("--accept drain-blocked"), "{stderr}");
-    assert!(
-        !lossy_text(&output.stdout).contains("drain             started"),
-        "{}",
-        lossy_text(&output.stdout)
-    );
+    assert!(!lossy_text(&output.stdout).contains("Drain  "), "{}", lossy_text(&output.stdout));
 }
 
 #[test]
@@ -405,9 +408,9 @@ fn plan_predicts_drain() {
     let refused = run(&served, &["plan", "drain", "worker-1", "worker-2", "worker-3"]);
     assert_eq!(exit_code(&refused), 2);
     let lines = lossy_text(&refused.stdout);
-    assert_eq!(lines.lines().nth(1), Some("result: the run would be refused"), "{lines}");
+    assert_eq!(lines.lines().next(), Some("result: the run would be refused"), "{lines}");
     assert!(lines.lines().any(|line| line.starts_with("verdict: will not finish")), "{lines}");
-    let long = lines.lines().find(|line| line.chars().count() > 80 && !line.contains("command"));
+    let long = lines.lines().find(|line| line.chars().count() > 80 && !line.contains("pitstop "));
     assert_eq!(long, None);
 
     let options = ["--force", "--delete-emptydir-data", "--timeout", "90s", "-o", "json"];

@@ -68,6 +68,6 @@ fn killed_power_run_resumes_and_releases_the_lock() {
 fn abort_of_a_killed_power_run_reports_the_request_and_releases_the_lock() {
     let (served, id) = killed("power-off");
     let (_, output) = run(&served, &format!("runs abort {id} --yes"));
-    assert!(output.contains("left: cp-2 may have been powered off"), "{output}");
+    assert!(output.contains("remaining: cp-2 may have been powered off"), "{output}");
     assert_unlocked(&served);
 }

@@ -9,6 +9,11 @@ fn run(served: &ServedCluster, args: &str) -> (i32, String) {
     (output.status.code().expect("an exit code"), String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
+/// Joins the lines of wrapped text.
+fn unwrapped(output: &str) -> String {
+    output.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
 fn serve(scenario: &str) -> ServedCluster {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("scenario.toml");
@@ -25,13 +30,16 @@ fn missing_sudo_is_reported_by_check_plan_and_run() {
         ["check --hosts", "plan reboot worker-2", "reboot worker-2 --dry-run", "reboot worker-2 --yes"]
     {
         let (code, output) = run(&served, args);
-        assert!(code == 2 && output.contains("could not verify sudo permission"), "{args}: {output}");
+        assert!(
+            code == 2 && unwrapped(&output).contains("could not verify sudo permission"),
+            "{args}: {output}"
+        );
     }
     let page: Value = serde_json::from_str(&run(&served, "plan reboot worker-2 -o json").1).expect("JSON");
     assert_eq!(page["result"], "refused");
     assert!(page["confirm"].is_null() && page["denied"]["message"].is_string(), "{page}");
     let (code, output) = run(&served, "plan reboot worker-1");
-    assert_eq!((code, output.lines().nth(1)), (0, Some("result: ready to start")), "{output}");
+    assert_eq!((code, output.lines().next()), (0, Some("result: ready to start")), "{output}");
 }
 
 #[test]
@@ -42,7 +50,7 @@ fn roll_plan_lists_lost_data_and_downtime() {
     );
     let (code, output) = run(&served, "plan roll worker-1 worker-2 --delete-emptydir-data");
     assert!(
-        code == 0 && output.contains("local data will be lost") && output.contains("! lab/db-"),
+        code == 0 && unwrapped(&output).contains("local data will be lost") && output.contains("! lab/db-"),
         "{output}"
     );
 }
@@ -95,8 +103,5 @@ fn plan_repeats_identity_and_configuration_flags() {
 fn plan_does_not_wrap_a_command_in_a_reason() {
     let served = serve("[[node]]\nname = 'worker-2'\nhost = { half_configured = 'grub-pc' }\n");
     let (_, output) = run(&served, "plan reboot worker-2");
-    assert!(
-        output.contains("run sudo dpkg --configure -a on the host, and sudo apt-get -f install"),
-        "{output}"
-    );
+    assert!(output.contains("sudo dpkg --configure -a on the host, and sudo apt-get -f install"), "{output}");
 }

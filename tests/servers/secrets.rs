@@ -50,7 +50,7 @@ fn start_terminal(fixture: &SecretsFixture, args: &[&str]) -> Terminal {
 
 /// Runs a complete reboot, entering the SSH key's passphrase at the prompt.
 fn run_reboot(fixture: &SecretsFixture, captured: &mut Captured) {
-    let mut terminal = start_terminal(fixture, &["run", "reboot", "cp-2", "--yes"]);
+    let mut terminal = start_terminal(fixture, &["run", "reboot", "cp-2", "--yes", "--verbose"]);
     terminal.wait_for_text("Enter passphrase for key");
     terminal.send_keys(&format!("{PASSPHRASE}\r"));
     let code = terminal.wait_for_exit();

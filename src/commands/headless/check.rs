@@ -65,7 +65,9 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
         (&[GateId::HostAccess], "; not checked: SSH and sudo on the nodes (add --hosts)")
     };
     DetailCache::default().annotate(&backends.cluster, &mut gates).await;
-    let all_findings = collect_findings(&gates, input.clock);
+    let mut all_findings = collect_findings(&gates, input.clock);
+    Box::pin(super::interrupted::merge_findings(backends, &input.cluster, &mut all_findings, input.clock))
+        .await;
     let exit = exit_status(&gates);
     let context = backends.settings.context.as_str();
     match format {

@@ -1,6 +1,6 @@
 //! Formats a drain forecast as text, or as JSON with stable field names.
 
-use super::text::wrap_labeled;
+use super::text::{width, wrap_labeled};
 use crate::domain::forecast::{DrainBlock, NodeForecast};
 use crate::domain::{DrainVerdict, Expectation, Forecast, PodClass, PodKey, Replacement};
 use crate::engine::DrainForecast;
@@ -181,31 +181,28 @@ impl PodJson {
     }
 }
 
-/// The line width in columns.
-const WIDTH: usize = 80;
-
-/// Formats a forecast for 80 columns: the verdict first, then the blockers, then the remaining pods.
-pub(super) fn format_forecast(label: &str, forecast: &DrainForecast) -> Vec<String> {
-    let mut lines = wrap_labeled(label, &forecast.verdict().describe(), WIDTH);
+/// Formats a forecast: the verdict, the blockers, then the other pods. Pods that stay are listed only with `is_verbose`.
+pub(super) fn format_forecast(label: &str, forecast: &DrainForecast, is_verbose: bool) -> Vec<String> {
+    let mut lines = wrap_labeled(label, &forecast.verdict().describe(), width());
     for note in &forecast.notes {
-        lines.extend(wrap_labeled("note: ", note, WIDTH));
+        lines.extend(wrap_labeled("note: ", note, width()));
     }
     for node in &forecast.nodes {
-        lines.push(String::new());
         if forecast.nodes.len() > 1 {
-            lines.extend(wrap_labeled(&format!("{}: ", node.node), &node.verdict.describe(), WIDTH));
-            lines.extend(wrap_labeled("  ", &summarize_pods(&node.pods), WIDTH));
+            lines.push(String::new());
+            lines.extend(wrap_labeled(&format!("{}: ", node.node), &node.verdict.describe(), width()));
+            lines.extend(wrap_labeled("  ", &summarize_pods(&node.pods), width()));
         } else {
-            lines.extend(wrap_labeled(&format!("{}: ", node.node), &summarize_pods(&node.pods), WIDTH));
+            lines.extend(wrap_labeled(&format!("{}: ", node.node), &summarize_pods(&node.pods), width()));
         }
-        lines.extend(format_pods(&node.pods));
+        lines.extend(format_pods(&node.pods, is_verbose));
     }
     lines
 }
 
 /// Formats a node's pods. Pods that delay or block the drain are listed individually, and the rest are grouped by
 /// outcome.
-fn format_pods(pods: &[Forecast]) -> Vec<String> {
+fn format_pods(pods: &[Forecast], is_verbose: bool) -> Vec<String> {
     let mut lines = Vec::new();
     let (mut evictable, mut rest): (Vec<&PodKey>, BTreeMap<String, Vec<&PodKey>>) =
         (Vec::new(), BTreeMap::new());
@@ -214,26 +211,27 @@ fn format_pods(pods: &[Forecast]) -> Vec<String> {
             lines.extend(wrap_labeled(
                 &format!("  {} ", status_marker(pod)),
                 &format!("{}: {}", pod.pod, describe_pod(pod)),
-                WIDTH,
+                width(),
             ));
         }
     }
     for pod in pods.iter().filter(|pod| sort_rank(pod) == 4) {
         match (&pod.class, &pod.expectation) {
             (PodClass::Evict, Expectation::Moves) => evictable.push(&pod.pod),
+            (_, Expectation::Stays) if !is_verbose => {}
             _ => rest.entry(describe_pod(pod)).or_default().push(&pod.pod),
         }
     }
     let list = |pods: &[&PodKey]| pods.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     if !evictable.is_empty() {
-        lines.extend(wrap_labeled("  evictable now: ", &list(&evictable), WIDTH));
+        lines.extend(wrap_labeled("  evictable now: ", &list(&evictable), width()));
     }
     for (description, pods) in &rest {
-        lines.extend(wrap_labeled(&format!("  {description}: "), &list(pods), WIDTH));
+        lines.extend(wrap_labeled(&format!("  {description}: "), &list(pods), width()));
     }
     for pod in pods {
         for warning in &pod.warnings {
-            lines.extend(wrap_labeled("  ! ", &format!("{}: {warning}", pod.pod), WIDTH));
+            lines.extend(wrap_labeled("  ! ", &format!("{}: {warning}", pod.pod), width()));
         }
     }
     lines

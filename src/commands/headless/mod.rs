@@ -10,6 +10,7 @@ mod forecast;
 pub mod handover;
 mod hosts;
 pub mod info;
+mod interrupted;
 mod no_drain;
 mod notifications;
 pub mod plan;
@@ -21,6 +22,8 @@ mod roll;
 pub mod run;
 pub mod runs;
 mod signals;
+pub mod status;
+mod summary;
 pub mod takeover;
 pub mod text;
 mod timeline;
@@ -91,6 +94,7 @@ fn printable(text: &str) -> String {
 }
 
 fn write_line(text: &str) -> Result<(), Failure> {
+    status::clear();
     let mut out = std::io::stdout().lock();
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => {
@@ -119,6 +123,7 @@ pub fn print_json(value: &impl serde::Serialize) -> Result<(), Failure> {
 
 /// Writes a line to stderr.
 pub fn print_notice(text: &str) {
+    status::clear();
     // A failure to write to stderr cannot be reported.
     drop(writeln!(std::io::stderr().lock(), "{}", printable(text)));
 }
@@ -131,6 +136,7 @@ pub fn print_error_json(failure: &Failure) {
 
 /// Writes a failure to stderr with its message, causes and hint.
 pub fn print_error(failure: &Failure) {
+    status::clear();
     let mut out = std::io::stderr().lock();
     // A failure to write to stderr cannot be reported.
     drop(write!(out, "{}", printable(&text::format_error(failure))));

@@ -1,10 +1,10 @@
 //! `pitstop plan` and `--dry-run`: prints whether the run can start, the drain forecast and the steps. Changes nothing.
 
 use super::forecast::{self, ForecastJson};
-use super::text::wrap_labeled;
-use super::{Exit, Format, no_drain, print_json, print_line, text};
+use super::summary::Summary;
+use super::text::{format_step, width, wrap_labeled};
+use super::{Exit, Format, no_drain, print_json, print_line};
 use crate::domain::checklist::summary;
-use crate::domain::text::pluralize;
 use crate::domain::upgrade::AvailableUpgrades;
 use crate::domain::{
     ConfirmLevel, ExpectedComponent, Failure, Gate, GateId, Kind, NodeName, Plan, Policy, Request, Verdict,
@@ -16,8 +16,6 @@ use crate::engine::roll::RollEstimate;
 use crate::engine::simulations::annotate_plan;
 use crate::engine::{Backends, Caller, DrainForecast, Prepared, UpgradePlan};
 use serde::Serialize;
-
-const WIDTH: usize = 80;
 
 /// The JSON output of `pitstop plan`. Durations are in seconds.
 #[derive(Debug, Serialize)]
@@ -51,6 +49,7 @@ pub async fn plan(
     policy: &Policy,
     request: &Request,
     format: Format,
+    is_verbose: bool,
 ) -> Result<Exit, Failure> {
     if request.kind.rules().drains && !request.drain.skip {
         backends.cluster.prefetch_pods();
@@ -79,10 +78,11 @@ pub async fn plan(
             plan: &prepared.plan,
         })?,
         Format::Text => {
-            let mut details = details(backends, &prepared);
+            let mut details = details(backends, &prepared, is_verbose);
             details.extend(no_drain::describe_impact(backends, request).await?);
-            details.extend(components.map(|list| format!("checklist: {}", summary(&list))));
-            print_plan_text(policy, &prepared, &details)?;
+            let mut overview = Summary::of_run(backends, &prepared);
+            overview.add("Components", components.map(|list| summary(&list)));
+            print_plan_text(&prepared, &overview, details, is_verbose)?;
         }
     }
     // The process is about to exit. Freeing 150,000 pods one by one would take a tenth of its run time.
@@ -113,70 +113,40 @@ pub(super) fn result_label(result: Readiness) -> &'static str {
     }
 }
 
-/// Formats a reason against a run. Its message and causes are wrapped to `width`.
-pub(super) fn reason_lines(reason: &Failure, width: usize) -> Vec<String> {
-    let mut lines = wrap_labeled("  ", &reason.message, width);
-    lines.extend(reason.causes.iter().flat_map(|cause| wrap_labeled("    cause: ", cause, width)));
-    lines.extend(reason.hint.iter().map(|hint| format!("    hint: {hint}")));
-    lines
-}
-
-/// Formats the result, each reason with its hint, and the checks that did not pass.
-///
-/// Only text from the drain forecast is wrapped. Other reasons may contain a command, which must stay on one line.
-fn result_lines(prepared: &Prepared) -> Vec<String> {
-    let mut lines = vec![result_label(prepared.readiness()).to_owned()];
-    for (index, reason) in prepared.refusals.iter().enumerate() {
-        lines.extend(reason_lines(
-            reason,
-            if prepared.pod_refusal == Some(index) { WIDTH } else { usize::MAX },
-        ));
-    }
-    lines.extend(prepared.stops.iter().flat_map(|reason| reason_lines(reason, WIDTH)));
-    let total =
-        |wanted: fn(&Verdict) -> bool| prepared.checks.iter().filter(|gate| wanted(&gate.verdict)).count();
-    let (passed, failed) =
-        (total(|verdict| *verdict == Verdict::Passed), total(|verdict| !verdict.allows_progress()));
-    if passed > 0 {
-        let failed = if failed > 0 { format!(", {failed} failed") } else { String::new() };
-        lines.push(format!("preflight: {} passed{failed}", pluralize(passed, "check")));
-    }
-    lines.extend(prepared.warnings.iter().map(|warning| format!("  warning: {warning}")));
-    for gate in &prepared.checks {
-        match &gate.verdict {
-            Verdict::Accepted(_) => {
-                lines.push(format!("  accepted: {}: {}", gate.name, gate.evidence));
-            }
-            Verdict::Passed if gate.name == GateId::HostAccess => {
-                lines.extend(wrap_labeled("  later nodes: ", &gate.evidence, WIDTH));
-            }
-            _ => {}
-        }
-    }
+/// Formats a reason against a run, with its causes and hint.
+pub(super) fn reason_lines(reason: &Failure) -> Vec<String> {
+    let mut lines = wrap_labeled("  ", &reason.message, width());
+    lines.extend(reason.causes.iter().flat_map(|cause| wrap_labeled("    cause: ", cause, width())));
+    lines.extend(reason.hint.iter().flat_map(|hint| wrap_labeled("    hint: ", hint, width())));
     lines
 }
 
 /// Formats the forecast, the order of a roll and the versions of an upgrade.
-fn details(backends: &Backends, prepared: &Prepared) -> Vec<String> {
+fn details(backends: &Backends, prepared: &Prepared, is_verbose: bool) -> Vec<String> {
     let Prepared { plan, request, facts: input, .. } = prepared;
     let mut lines = Vec::new();
-    match (&prepared.forecast, &prepared.estimate) {
-        (Some(drains), Some(estimate)) => lines.extend(super::roll::format_roll(plan, drains, estimate)),
-        (Some(drains), None) => {
+    match &prepared.forecast {
+        Some(drains) if prepared.estimate.is_some() => lines.extend(super::roll::format_roll(plan, drains)),
+        Some(drains) => {
             lines.extend(
                 drains.single_node_hint().filter(|_| request.kind == Kind::Reboot && request.blocked),
             );
             // "verdict: will finish" must not be read as the result of the whole run
             let is_verdict = request.kind == Kind::Drain && (prepared.refusals.is_empty() || request.blocked);
             let label = if is_verdict { "verdict: " } else { "drain forecast: " };
-            lines.extend(forecast::format_forecast(label, drains));
+            lines.extend(forecast::format_forecast(label, drains, is_verbose));
         }
-        (None, _) => {}
+        None => {}
     }
     lines.extend(
         prepared.upgrade.iter().flat_map(|upgrade| super::roll::format_upgrade(upgrade, input.distribution)),
     );
     lines.extend(super::roll::format_preconditions(backends, plan, prepared.guard_output.clone()));
+    let hosts = prepared
+        .checks
+        .iter()
+        .filter(|gate| gate.name == GateId::HostAccess && gate.verdict == Verdict::Passed);
+    lines.extend(hosts.flat_map(|gate| wrap_labeled("  later nodes    ", &gate.evidence, width())));
     lines
 }
 
@@ -195,22 +165,29 @@ async fn count_components(
     }))
 }
 
-fn print_plan_text(policy: &Policy, prepared: &Prepared, details: &[String]) -> Result<(), Failure> {
-    let plan = &prepared.plan;
-    print_line(&format!("{} in context {}", crate::domain::run::text::title(plan), policy.context))?;
-    result_lines(prepared).iter().chain(details).try_for_each(|text| print_line(text))?;
-    print_line("")?;
-    for (index, step) in plan.steps.iter().enumerate() {
-        print_line(text::format_step(index + 1, step).trim_end())?;
-    }
-    match (prepared.refusals.first(), &prepared.confirmation) {
-        (Some(_), _) | (None, None) => print_line("this run cannot start now; see the result above"),
-        (None, Some(ConfirmLevel::Key)) => print_line("to start, confirm with y or use --yes"),
-        (None, Some(ConfirmLevel::TypeName(name))) => {
-            print_line(&format!("to start, type {name} or use --yes"))
+/// Prints the result, the summary, `details` and the steps, separated by blank lines.
+fn print_plan_text(
+    prepared: &Prepared,
+    summary: &Summary,
+    details: Vec<String>,
+    is_verbose: bool,
+) -> Result<(), Failure> {
+    let mut result = vec![result_label(prepared.readiness()).to_owned()];
+    result.extend(prepared.refusals.iter().chain(&prepared.stops).flat_map(reason_lines));
+    let steps =
+        prepared.plan.steps.iter().zip(1..).flat_map(|(step, number)| format_step(number, step, is_verbose));
+    let next = match prepared.confirmation.as_ref().filter(|_| prepared.refusals.is_empty()) {
+        None => "this run cannot start now; see the result above".to_owned(),
+        Some(ConfirmLevel::Key) => "to start, confirm with y or use --yes".to_owned(),
+        Some(ConfirmLevel::TypeName(name)) => format!("to start, type {name} or use --yes"),
+        Some(ConfirmLevel::TypeContext(name)) => {
+            format!("to start, type {name} or use --yes with --context {name}")
         }
-        (None, Some(ConfirmLevel::TypeContext(name))) => {
-            print_line(&format!("to start, type {name} or use --yes with --context {name}"))
-        }
-    }
+    };
+    let more = if is_verbose { "" } else { "; for more detail, add --verbose" };
+    let next = wrap_labeled("", &format!("{next}{more}"), width());
+    let sections = [result, summary.lines(width()), details, steps.collect(), next];
+    let sections: Vec<String> =
+        sections.iter().filter(|lines| !lines.is_empty()).map(|lines| lines.join("\n")).collect();
+    print_line(&sections.join("\n\n"))
 }

@@ -29,6 +29,7 @@ impl LinePrompt {
         let to_failure = |error: std::io::Error| {
             Failure::new(FailureKind::Local, format!("could not read from the terminal: {error}"))
         };
+        super::status::clear();
         loop {
             {
                 let mut out = std::io::stderr().lock();

@@ -5,6 +5,7 @@
 
 use super::plan::{reason_lines, result_label};
 use super::run::RunOptions;
+use super::text::{width, wrap_command, wrap_labeled};
 use super::{Exit, Format, print_json, print_line};
 use crate::domain::guard::required_level;
 use crate::domain::remedy::{Met, Offer, PodToMove};
@@ -115,8 +116,9 @@ pub async fn plan(
     policy: &Policy,
     args: &ResolveArgs,
     format: Format,
+    is_verbose: bool,
 ) -> Result<Exit, Failure> {
-    explain(backends, policy, args, format, None).await
+    explain(backends, policy, args, format, is_verbose, None).await
 }
 
 /// Prints the diagnosis. In a dry run of one remedy, `refusals` is printed first and determines the exit status.
@@ -125,6 +127,7 @@ async fn explain(
     policy: &Policy,
     args: &ResolveArgs,
     format: Format,
+    is_verbose: bool,
     refusals: Option<&[Failure]>,
 ) -> Result<Exit, Failure> {
     let budget = args.budget()?;
@@ -165,10 +168,9 @@ async fn explain(
         })?,
         Format::Text => {
             let label = result.map(|result| result_label(result).to_owned());
-            let reasons =
-                refusals.into_iter().flatten().flat_map(|refusal| reason_lines(refusal, usize::MAX));
-            label.into_iter().chain(reasons).try_for_each(|line| print_line(&line))?;
-            print_analysis(policy, &analysis, &offers)?;
+            let reasons = refusals.into_iter().flatten().flat_map(reason_lines);
+            let body = format_analysis(policy, &analysis, &offers, is_verbose);
+            label.into_iter().chain(reasons).chain(body).try_for_each(|line| print_line(&line))?;
         }
     }
     Ok(if result.map_or(analysis.is_blocked, |result| result != Readiness::Ready) {
@@ -195,32 +197,40 @@ fn evaluate_offer<'a>(
     OfferJson { rank: offer.remedy.rank(), offer, may_run: confirm.is_some(), confirm, denied }
 }
 
-fn print_analysis(policy: &Policy, analysis: &Analysis, offers: &[OfferJson<'_>]) -> Result<(), Failure> {
-    print_line(&format!("{} in context {}: {}", analysis.budget, policy.context, analysis.summary))?;
+fn format_analysis(
+    policy: &Policy,
+    analysis: &Analysis,
+    offers: &[OfferJson<'_>],
+    is_verbose: bool,
+) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut add = |label: &str, text: &str| lines.extend(wrap_labeled(label, text, width()));
+    add("", &format!("{} in context {}: {}", analysis.budget, policy.context, analysis.summary));
     for finding in &analysis.findings {
-        print_line(&format!("{} ({})", finding.class.description(), finding.class.code()))?;
-        for evidence in &finding.evidence {
-            print_line(&format!("    {evidence}"))?;
-        }
+        add("", finding.class.description());
+        finding.evidence.iter().for_each(|evidence| add("    ", evidence));
     }
     for target in &analysis.targets {
         let ready = if target.is_ready { "Ready" } else { "not Ready" };
-        print_line(&format!("to evict: {} on {}, {ready}", target.pod, target.node))?;
+        add("to evict: ", &format!("{} on {}, {ready}", target.pod, target.node));
     }
+    analysis.notes.iter().for_each(|note| add("note: ", note));
     if !offers.is_empty() {
-        print_line("remedies (safest first):")?;
+        lines.extend([String::new(), "remedies (safest first):".to_owned()]);
     }
-    for evaluated in offers {
-        print_offer(evaluated)?;
+    lines.extend(offers.iter().flat_map(|offer| format_offer(offer, is_verbose)));
+    if offers.iter().any(|offer| offer.may_run) {
+        let command = crate::cmd!("pitstop run resolve {} --remedy NAME", analysis.budget);
+        lines.extend([String::new(), "to apply a remedy, run".to_owned()]);
+        lines.extend(wrap_command("  ", &command, width()));
     }
-    for note in &analysis.notes {
-        print_line(&format!("note: {note}"))?;
-    }
-    Ok(())
+    lines
 }
 
-fn print_offer(evaluated: &OfferJson<'_>) -> Result<(), Failure> {
-    let offer = evaluated.offer;
+/// Formats a remedy. Without `is_verbose`, omits the conditions that are met, the commands of a remedy that pitstop applies,
+/// and everything but the reason for a remedy that is unavailable.
+fn format_offer(evaluated: &OfferJson<'_>, is_verbose: bool) -> Vec<String> {
+    let (offer, width) = (evaluated.offer, width());
     let state = match (&evaluated.confirm, &evaluated.denied) {
         (Some(ConfirmLevel::Key), _) => "available; confirm with y".to_owned(),
         (Some(ConfirmLevel::TypeName(name)), _) => format!("available; type {name} to confirm"),
@@ -232,25 +242,24 @@ fn print_offer(evaluated: &OfferJson<'_>) -> Result<(), Failure> {
     };
     let size = offer.surge.map(|delta| format!(" (+{delta})")).unwrap_or_default();
     let relaxed = offer.relaxed.map(|demand| format!(" (to {demand})")).unwrap_or_default();
-    print_line(&format!("  {}: {}{size}{relaxed}", offer.remedy, offer.title))?;
-    print_line(&format!("      {state}"))?;
-    print_line(&format!("      effect    {}", offer.effect))?;
-    for condition in &offer.conditions {
-        let mark = match condition.met {
-            Met::Yes => "+",
-            Met::No => "-",
-            Met::Unknown => "?",
-        };
+    let mut lines =
+        wrap_labeled(&format!("  {}: ", offer.remedy), &format!("{}{size}{relaxed}", offer.title), width);
+    lines.extend(wrap_labeled("      ", &state, width));
+    if !is_verbose && offer.first_unmet().is_some() {
+        return lines;
+    }
+    let row = |label: &str, text: &str| wrap_labeled(&format!("      {label:<9} "), text, width);
+    lines.extend(row("effect", &offer.effect));
+    for condition in offer.conditions.iter().filter(|condition| is_verbose || condition.met != Met::Yes) {
         let reason = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
-        print_line(&format!("      requires  {mark} {} ({}){reason}", condition.what, condition.met))?;
+        lines.extend(row("requires", &format!("{} ({}){reason}", condition.what, condition.met)));
     }
-    for command in &offer.commands {
-        print_line(&format!("      manually  {command}"))?;
+    for command in offer.commands.iter().filter(|_| is_verbose || !evaluated.may_run) {
+        lines.extend(wrap_command("      $ ", command, width));
     }
-    for warning in &offer.traps {
-        print_line(&format!("      warning   {warning}"))?;
-    }
-    print_line(&format!("      after     {}", offer.restores))
+    lines.extend(offer.traps.iter().flat_map(|warning| row("warning", warning)));
+    lines.extend(row("after", &offer.restores));
+    lines
 }
 
 /// Applies the remedy selected with `--remedy`, or reports on a dry run whether it would start.
@@ -262,7 +271,7 @@ pub async fn run(
 ) -> Result<Exit, Failure> {
     let budget = args.budget()?;
     if options.is_dry_run && args.remedy.is_none() {
-        return plan(&backends, policy, args, options.format).await;
+        return plan(&backends, policy, args, options.format, options.is_verbose).await;
     }
     let Some(remedy) = args.remedy else {
         let names: Vec<&str> =
@@ -286,13 +295,15 @@ pub async fn run(
             Ok(request) => prepare(&backends, policy, &request, &Caller::Plan).await?.refusals,
             Err(refusal) => vec![refusal],
         };
-        return explain(&backends, policy, args, options.format, Some(&refusals)).await;
+        return explain(&backends, policy, args, options.format, options.is_verbose, Some(&refusals)).await;
     }
     let request = request?;
-    if let Some(offer) = analysis.offer(remedy).filter(|offer| offer.downtime) {
-        super::print_notice(&format!("{remedy}: {}", offer.effect));
-    }
-    super::run::run(backends, policy, request, options).await
+    let offer = analysis.offer(remedy).into_iter();
+    let rows = offer.flat_map(|offer| {
+        let warnings = offer.traps.iter().map(|warning| ("Warning", warning.clone()));
+        [("Effect", offer.effect.clone()), ("After", offer.restores.clone())].into_iter().chain(warnings)
+    });
+    super::run::run_with_rows(backends, policy, request, options, rows.collect()).await
 }
 
 /// Fails unless `remedy` applies to the PDB and can be run from the command line now.

@@ -1,22 +1,20 @@
-//! Formats a roll forecast as text: its node groups, blockers and estimated duration.
+//! Formats a roll forecast as text: its node groups, blockers and version changes.
 
-use super::text::wrap_labeled;
+use super::text::{check_label, width, wrap_labeled};
 use crate::backend::clock::now;
 use crate::domain::etcd::discovery::Distribution;
 use crate::domain::text::pluralize;
 use crate::domain::upgrade::{describe_previous_upgrade, summarize_changes};
 use crate::domain::{Expectation, NodeName, Plan, PodClass, Replacement, RollAction, RollGroup, RollNode};
 use crate::engine::forecast::format_pod_line;
-use crate::engine::roll::RollEstimate;
 use crate::engine::simulations::past_upgrades;
-use crate::engine::{Backends, DrainForecast, Prepared, UpgradePlan};
+use crate::engine::{Backends, DrainForecast, UpgradePlan};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_LISTED_PODS: usize = 20;
-const WIDTH: usize = 80;
 
 /// Formats the forecast for a roll. Returns no lines if `plan` is not a roll.
-pub(super) fn format_roll(plan: &Plan, forecast: &DrainForecast, estimate: &RollEstimate) -> Vec<String> {
+pub(super) fn format_roll(plan: &Plan, forecast: &DrainForecast) -> Vec<String> {
     let Some(roll) = &plan.roll else { return Vec::new() };
     let mut lines = Vec::new();
     let drained: BTreeSet<&NodeName> = forecast.nodes.iter().map(|node| &node.node).collect();
@@ -29,25 +27,21 @@ pub(super) fn format_roll(plan: &Plan, forecast: &DrainForecast, estimate: &Roll
             continue;
         }
         let names: Vec<&str> = roll_nodes.iter().map(|roll_node| roll_node.node.as_str()).collect();
-        lines.extend(wrap_labeled(&format!("  {:<14} ", group.name()), &names.join(" "), WIDTH));
+        lines.extend(wrap_labeled(&format!("  {:<14} ", group.name()), &names.join(" "), width()));
     }
     if !skipped.is_empty() {
         let names: Vec<&str> = skipped.iter().map(|roll_node| roll_node.node.as_str()).collect();
-        lines.extend(wrap_labeled("  up to date     ", &names.join(" "), WIDTH));
+        lines.extend(wrap_labeled("  up to date     ", &names.join(" "), width()));
     }
     let mut alone: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for entry in &roll.left_alone {
         alone.entry(&entry.why).or_default().push(entry.node.as_str());
     }
     for (reason, nodes) in alone {
-        lines.extend(wrap_labeled("  excluded       ", &format!("{}: {reason}", nodes.join(", ")), WIDTH));
-    }
-    lines.extend(wrap_labeled("  duration       ", &estimate.summary, WIDTH));
-    if let Some(window) = &estimate.window {
-        lines.extend(wrap_labeled("  window         ", window, WIDTH));
+        lines.extend(wrap_labeled("  excluded       ", &format!("{}: {reason}", nodes.join(", ")), width()));
     }
     lines.extend(impact(forecast));
-    lines.extend(forecast.notes.iter().map(|note| format!("  {note}")));
+    lines.extend(forecast.notes.iter().flat_map(|note| wrap_labeled("  ", note, width())));
     let rollback = match &roll.options.action {
         RollAction::Reboot => "none; a reboot cannot be undone",
         RollAction::DrainOnly => &format!(
@@ -58,7 +52,7 @@ pub(super) fn format_roll(plan: &Plan, forecast: &DrainForecast, estimate: &Roll
         RollAction::Command(_) => "none; the command's changes remain",
         RollAction::Upgrade(_) => "none; fix the cause, then rerun the upgrade",
     };
-    lines.extend(wrap_labeled("  rollback       ", rollback, WIDTH));
+    lines.extend(wrap_labeled("  rollback       ", rollback, width()));
     lines
 }
 
@@ -85,7 +79,7 @@ fn impact(forecast: &DrainForecast) -> Vec<String> {
     let mut lines = Vec::new();
     for section in [blocked, data, down, other] {
         for (node, text) in section.iter().take(MAX_LISTED_PODS) {
-            lines.extend(wrap_labeled(&format!("  {node}: "), text, WIDTH));
+            lines.extend(wrap_labeled(&format!("  {node}: "), text, width()));
         }
         if section.len() > MAX_LISTED_PODS {
             lines.push(format!("  and {} more", pluralize(section.len() - MAX_LISTED_PODS, "pod")));
@@ -97,21 +91,21 @@ fn impact(forecast: &DrainForecast) -> Vec<String> {
 /// Formats an upgrade's version changes and the checks that block it.
 pub(super) fn format_upgrade(plan: &UpgradePlan, distribution: Option<Distribution>) -> Vec<String> {
     let mut lines: Vec<String> =
-        summarize_changes(&plan.versions).iter().map(|line| format!("  {line}")).collect();
+        summarize_changes(&plan.versions).iter().flat_map(|line| wrap_labeled("  ", line, width())).collect();
     if distribution == Some(Distribution::External) {
         lines.push("  etcd first     etcd is external; pitstop does not upgrade it".to_owned());
     }
-    let failed: Vec<_> = plan.gates.iter().filter(|gate| !gate.verdict.allows_progress()).collect();
-    if failed.is_empty() {
-        lines.push(format!("  checks         {} passed", plan.gates.len()));
-    }
-    for gate in failed {
-        lines.extend(wrap_labeled("  failed         ", &format!("{}: {}", gate.name, gate.evidence), WIDTH));
+    for gate in plan.gates.iter().filter(|gate| !gate.verdict.allows_progress()) {
+        lines.extend(wrap_labeled(
+            "  failed         ",
+            &format!("{}: {}", check_label(&gate.name), gate.evidence),
+            width(),
+        ));
         // Print a hint only once if several offenders share it.
         let hints: BTreeSet<&String> =
             gate.offenders.iter().filter_map(|offender| offender.hint.as_ref()).collect();
         for hint in hints {
-            lines.extend(wrap_labeled("                 ", hint, WIDTH));
+            lines.extend(wrap_labeled("                 ", hint, width()));
         }
     }
     lines
@@ -119,28 +113,17 @@ pub(super) fn format_upgrade(plan: &UpgradePlan, distribution: Option<Distributi
 
 /// Formats the upgrade history and the result of the precondition command, if any.
 pub(super) fn format_preconditions(backends: &Backends, plan: &Plan, allowed: Option<String>) -> Vec<String> {
-    let history = upgrade_history(backends, plan).map(|text| format!("  history        {text}"));
-    let precondition = allowed.iter().flat_map(|output| wrap_labeled("  precondition   ", output, WIDTH));
-    history.into_iter().chain(precondition).collect()
+    let history =
+        upgrade_history(backends, plan).map(|text| wrap_labeled("  history        ", &text, width()));
+    let precondition = allowed.iter().flat_map(|output| wrap_labeled("  precondition   ", output, width()));
+    history.into_iter().flatten().chain(precondition).collect()
 }
 
 /// Describes earlier upgrades from this machine to the same version. Returns `None` if `plan` is not an upgrade.
-fn upgrade_history(backends: &Backends, plan: &Plan) -> Option<String> {
+pub(super) fn upgrade_history(backends: &Backends, plan: &Plan) -> Option<String> {
     let RollAction::Upgrade(upgrade) = &plan.roll.as_ref()?.options.action else { return None };
     let past = past_upgrades(&backends.settings.state_dir);
     Some(describe_previous_upgrade(&past, &backends.settings.context, upgrade.to, now()))
-}
-
-/// Prints a roll's upgrade history, estimated duration and maintenance window to stderr.
-pub(super) fn print_estimate(backends: &Backends, prepared: &Prepared) {
-    let Some(estimate) = &prepared.estimate else { return };
-    if let Some(text) = upgrade_history(backends, &prepared.plan) {
-        super::print_notice(&text);
-    }
-    super::print_notice(&format!("estimated duration: {}", estimate.summary));
-    if let Some(window) = &estimate.window {
-        super::print_notice(window);
-    }
 }
 
 #[cfg(test)]

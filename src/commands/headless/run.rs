@@ -1,22 +1,30 @@
 //! `pitstop run` and `pitstop snapshot`: confirms a run, starts it and prints its events.
 
+mod actions;
 mod driver;
+mod output;
+mod progress;
 
 use super::prompt::{self, LinePrompt};
 use super::signals::Signals;
-use super::timeline::PROGRESS_INTERVAL;
+use super::status::Painter;
+use super::summary::Summary;
 use super::{Exit, Format, plan};
 use crate::backend::clock::now;
 use crate::backend::notifier::Notifier;
-use crate::domain::forecast::DrainBlock;
-use crate::domain::guard::{causes_outage, grant_for, required_level_for};
+use crate::domain::guard::{grant_for, required_level_for};
 use crate::domain::{
-    ConfirmLevel, Confirmation, DrainVerdict, Failure, FailureKind, GuardInput, Kind, NodeRow, OpId, Permit,
-    PermitPurpose, Policy, Request,
+    ConfirmLevel, Confirmation, Failure, FailureKind, GuardInput, Kind, NodeRow, OpId, Permit, PermitPurpose,
+    Policy, Request,
 };
-use crate::engine::{Backends, Caller, DrainForecast, Prepared, Run};
+use crate::engine::{Backends, Caller, Run};
 use crate::engine::{node_cache, prepare, start};
 use driver::{Reply, RunDriver};
+use std::time::Duration;
+use tokio::time::MissedTickBehavior;
+
+/// How often progress is refreshed while no events arrive.
+const TICK: Duration = Duration::from_millis(100);
 
 /// Options that control how a run is confirmed and reported.
 #[derive(Debug, Clone)]
@@ -28,7 +36,17 @@ pub struct RunOptions {
     /// Whether `--dry-run` was given.
     pub is_dry_run: bool,
     pub format: Format,
+    /// Whether `--verbose` was given.
+    pub is_verbose: bool,
+    pub painter: Painter,
     pub notifier: Notifier,
+}
+
+impl RunOptions {
+    /// Returns whether to print a summary before the run. With JSON output, it is printed only above a prompt.
+    pub(super) fn shows_summary(&self) -> bool {
+        self.format == Format::Text || !self.is_confirmed && prompt::is_interactive()
+    }
 }
 
 /// Plans, confirms and starts a run, then follows it to its end.
@@ -38,10 +56,21 @@ pub async fn run(
     request: Request,
     options: &RunOptions,
 ) -> Result<Exit, Failure> {
+    run_with_rows(backends, policy, request, options, Vec::new()).await
+}
+
+/// Like [`run`], with additional labeled rows in the summary.
+pub(super) async fn run_with_rows(
+    backends: Backends,
+    policy: &Policy,
+    request: Request,
+    options: &RunOptions,
+    rows: Vec<(&'static str, String)>,
+) -> Result<Exit, Failure> {
     let mut prompt = LinePrompt::new();
     prepare_ssh(&backends, &request, &mut prompt).await?;
     if options.is_dry_run {
-        return plan::plan(&backends, policy, &request, options.format).await;
+        return plan::plan(&backends, policy, &request, options.format, options.is_verbose).await;
     }
     let caller =
         if options.is_confirmed || !prompt::is_interactive() { Caller::Unattended } else { Caller::Prompt };
@@ -49,7 +78,14 @@ pub async fn run(
     if let Some(refusal) = prepared.refusals.first() {
         return Err(refusal.clone());
     }
-    announce(&backends, &prepared);
+    let mut summary = Summary::of_run(&backends, &prepared).with_details(&backends, &prepared);
+    for (label, text) in rows {
+        summary.add(label, [text]);
+    }
+    // The duration of a roll and an API outage are announced in every output format.
+    if options.shows_summary() || prepared.estimate.is_some() || prepared.plan.outage {
+        summary.print();
+    }
     let (request, guard_input) = (&prepared.request, prepared.guard_input());
     let confirmation = ConfirmationInput { permit_for: PermitPurpose::Begin, policy, request, guard_input };
     let permit = confirm(confirmation, options, &mut prompt).await?;
@@ -59,22 +95,6 @@ pub async fn run(
     drop(prepared);
     let run = start(backends, plan, permit, OpId(1), is_automatic);
     follow(run, options, policy.context.clone(), prompt).await
-}
-
-/// Prints what the operator should know before confirming.
-fn announce(backends: &Backends, prepared: &Prepared) {
-    let Prepared { plan, facts: input, .. } = prepared;
-    let stops = prepared.stops.iter().map(|stop| &stop.message);
-    stops.chain(&prepared.warnings).for_each(|text| super::print_notice(text));
-    if let Some(DrainVerdict::Blocked { by }) = prepared.forecast.as_ref().map(DrainForecast::verdict) {
-        for line in DrainBlock::lines(&by) {
-            super::print_notice(&format!("  {line}"));
-        }
-    }
-    super::roll::print_estimate(backends, prepared);
-    if let Some(node) = plan.nodes.iter().find(|node| plan.outage && causes_outage(node, &input.cluster)) {
-        super::print_notice(&crate::engine::outage::describe_outage(&backends.settings, node));
-    }
 }
 
 /// Releases a stale maintenance lock (`pitstop runs unlock`).
@@ -139,19 +159,11 @@ pub(super) async fn confirm(
         )
         .with_hint("cannot prompt without a terminal; use --yes"));
     }
-    let nodes: Vec<&str> = request.nodes.iter().map(crate::domain::ids::NodeName::as_str).collect();
-    let object = match &request.resolve {
-        Some(chosen) => format!("{} with {}", chosen.budget, chosen.remedy),
-        None if nodes.len() > 8 => format!("{} and {} more nodes", nodes[..4].join(", "), nodes.len() - 4),
-        None => nodes.join(", "),
-    };
-    let summary = format!("{verb}{} {object} in context {}", request.kind, policy.context);
+    // The summary above the prompt names the action and the context.
     let question = match &level {
-        ConfirmLevel::Key => format!("{summary}? Type y to confirm:"),
-        ConfirmLevel::TypeName(name) => format!("{summary}? Type {name} to confirm:"),
-        ConfirmLevel::TypeContext(context) => {
-            format!("{summary}? Type the context name ({context}) to confirm:")
-        }
+        ConfirmLevel::Key => "Type y to continue:".to_owned(),
+        ConfirmLevel::TypeName(name) => format!("Type {name} to continue:"),
+        ConfirmLevel::TypeContext(context) => format!("Type the context name ({context}) to continue:"),
     };
     let response = prompt.read_line(&question).await?.unwrap_or_default();
     if level == ConfirmLevel::Key && response != "y" {
@@ -179,6 +191,8 @@ pub(super) async fn follow(
     let mut driver = RunDriver::new(commands, options, context, prompt);
     let mut signals = Signals::new()?;
     let mut interrupts = 0;
+    let mut ticks = tokio::time::interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let event = tokio::select! {
             biased;
@@ -193,7 +207,7 @@ pub(super) async fn follow(
                 continue;
             }
             event = events.recv() => event,
-            () = tokio::time::sleep(PROGRESS_INTERVAL) => {
+            _ = ticks.tick() => {
                 if let Err(error) = driver.print_delayed_progress() {
                     cancel.cancel();
                     return Err(driver.shut_down(error, events).await);

@@ -3,7 +3,7 @@
 use super::{Exit, Format, print_error, print_json, print_line, text};
 use crate::backend::clock::now;
 use crate::domain::resume::resume_blocker;
-use crate::domain::run::text::operation_name;
+use crate::domain::run::text::{operation_name, step_name};
 use crate::domain::run::{summarize_recorded_result, uncordon_reminder};
 use crate::domain::text::pluralize;
 use crate::domain::time::format_duration;
@@ -227,8 +227,12 @@ pub async fn show(
             StepState::Pending if view.attempts > 0 => "not finished".to_owned(),
             StepState::Pending => "not started".to_owned(),
             StepState::Running(_) => "in progress".to_owned(),
-            StepState::Ended(Outcome::Failed(failure), took) if missing_flags.is_some() => {
-                format!("FAILED: {} ({})", Failure { hint: None, ..failure.clone() }, format_duration(*took))
+            StepState::Ended(Outcome::Failed(failure), took) => {
+                let causes = failure.causes.iter().map(|cause| format!("\n      cause: {cause}"));
+                let hint = failure.hint.iter().filter(|_| missing_flags.is_none());
+                let details: String =
+                    causes.chain(hint.map(|hint| format!("\n      hint: {hint}"))).collect();
+                format!("FAILED: {} ({}){details}", failure.message, format_duration(*took))
             }
             StepState::Ended(outcome, took) => {
                 format!(
@@ -239,7 +243,7 @@ pub async fn show(
             }
         };
         let undo = if view.is_undo { "undo: " } else { "" };
-        print_line(&format!("{:>2}. {undo}{:<17} {status}", index + 1, view.step.kind.label()))?;
+        print_line(&format!("{:>2}. {undo}{:<17} {status}", index + 1, step_name(&view.step)))?;
         for gate in view.gates.iter().filter(|gate| !gate.verdict.allows_progress()) {
             print_line(&format!("      {}", text::format_gate(gate)))?;
         }

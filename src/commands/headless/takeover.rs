@@ -3,7 +3,11 @@
 
 use super::prompt::{self, LinePrompt};
 use super::run::{ConfirmationInput, RunOptions, confirm, follow};
-use super::{Exit, Format, print_line, print_notice};
+use super::summary::{Summary, name_nodes};
+use super::{Exit, print_notice};
+use crate::backend::clock::now;
+use crate::domain::run::text::step_name;
+use crate::domain::time::format_age;
 use crate::domain::undo::{UndoPlan, plan_undo};
 use crate::domain::{
     CommandTarget, Failure, FailureKind, GuardInput, Kind, OpId, PermitPurpose, Policy, RunState, RunView,
@@ -86,6 +90,11 @@ pub async fn resume(
     spec::check_against_cluster(record, &backends, &input.cluster)?;
     let mut prompt = LinePrompt::new();
     approve(&backends, record, false, options, &mut prompt).await?;
+    if options.shows_summary() {
+        let mut summary = summarize("Resume", record);
+        summary.add("Changes", record.describe_leftovers());
+        summary.print();
+    }
     let lock = lock_holder(&backends, &request, Some(&record.header.run)).await;
     let guard_input = GuardInput { cluster: Some(&input.cluster), lock: lock.as_deref() };
     let permit_for = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
@@ -109,11 +118,9 @@ pub async fn abort(
     let mut prompt = LinePrompt::new();
     approve(&backends, record, true, options, &mut prompt).await?;
     let request = record.request();
-    if options.format == Format::Text {
-        let view = verified_plan(&backends, record)?.map(|(_, view)| view);
-        for text in format_undo_plan(&view.as_ref().map(plan_undo).unwrap_or_default(), view.as_ref()) {
-            print_line(&text)?;
-        }
+    if options.shows_summary() {
+        let plan = verified_plan(&backends, record)?.map(|(_, view)| plan_undo(&view));
+        summarize_undo(record, plan.unwrap_or_default(), options.is_verbose).print();
     }
     let guard_input = GuardInput::default();
     let confirmation =
@@ -128,20 +135,29 @@ pub async fn abort(
     Ok(if exit == Exit::Stopped && is_aborted { Exit::Done } else { exit })
 }
 
-fn format_undo_plan(plan: &UndoPlan, view: Option<&RunView>) -> Vec<String> {
-    let mut lines = Vec::new();
-    if let Some(view) = view {
-        lines.push(format!("aborting run {}:", view.id));
+/// Starts the summary of a resume or an abort, such as `Resume the reboot of cp-2 in prod`.
+fn summarize(verb: &str, record: &Record) -> Summary {
+    let header = &record.header;
+    let operation = record.view.as_ref().map_or_else(|| header.kind.to_string(), RunView::operation_name);
+    let nodes =
+        if header.nodes.is_empty() { String::new() } else { format!(" of {}", name_nodes(&header.nodes)) };
+    let mut summary = Summary::new(format!("{verb} the {operation}{nodes} in {}", header.context));
+    let step = record.view.as_ref().and_then(|view| view.steps.get(view.current()?));
+    let step = step.map(|step| format!(" at \"{}\"", step_name(&step.step))).unwrap_or_default();
+    let age = format_age(now().since(record.last_activity()));
+    summary.add("Stopped", [format!("{age} ago{step}; run by {}", record.last_header().holder)]);
+    summary
+}
+
+fn summarize_undo(record: &Record, plan: UndoPlan, is_verbose: bool) -> Summary {
+    let mut summary = summarize("Abort", record);
+    for step in &plan.steps {
+        summary.add("Undo", [step.what.clone()]);
+        summary.add("Undo", is_verbose.then(|| format!("  command: {}", step.command)));
     }
-    for (index, step) in plan.steps.iter().enumerate() {
-        lines.push(format!("{:>2}. {:<17} {}", index + 1, step.kind.label(), step.what));
-        lines.push(format!("      command   {}", step.command));
-    }
-    if plan.steps.is_empty() {
-        lines.push("nothing to undo".to_owned());
-    }
-    lines.extend(plan.remaining.iter().map(|stays| format!("not reverted: {stays}")));
-    lines
+    summary.add("Undo", plan.steps.is_empty().then(|| "nothing to undo".to_owned()));
+    summary.add("Remains", plan.remaining);
+    summary
 }
 
 /// Returns a failure that names the holder if the lock or a cordon refers to run `id`, whose journal is unavailable.

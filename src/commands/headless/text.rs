@@ -38,24 +38,46 @@ pub fn format_gate(gate: &Gate) -> String {
         Verdict::NotApplicable => ("-", String::new()),
         Verdict::Accepted(reason) => ("ok", format!(" (accepted: {reason})")),
     };
-    format!("{mark:<3}{:<16} {}{note}", gate.name, gate.evidence)
+    format!("{mark:<3}{:<16} {}{note}", check_label(&gate.name), gate.evidence)
 }
 
-/// The line width in columns.
-const WIDTH: usize = 80;
+/// Returns a check's name without the rule code that some stored names start with, such as `V7-`.
+pub fn check_label(id: &GateId) -> &str {
+    match id.as_str().split_once('-') {
+        Some((code, name)) if code.starts_with(|ch: char| ch.is_ascii_uppercase()) => name,
+        _ => id.as_str(),
+    }
+}
+
+/// Converts the first letter to uppercase.
+pub fn capitalize(text: &str) -> String {
+    let mut chars = text.chars();
+    chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).collect()
+}
+
+/// Returns the line width: that of the terminal, up to 120 columns, or 80 if stdout is not a terminal.
+pub fn width() -> usize {
+    match rustix::termios::tcgetwinsize(std::io::stdout()) {
+        Ok(size) if size.ws_col > 0 => usize::from(size.ws_col).min(120),
+        _ => 80,
+    }
+}
 
 /// Word-wraps `text` after `label` to `width` columns.
 ///
-/// Continuation lines align with the text, or are indented four columns if the label is long. Words are never split.
+/// Continuation lines align with the text, or are indented four columns if the label is long. Words are never split, and
+/// neither is the rest of a sentence that contains a command, so that the command can be pasted.
 pub fn wrap_labeled(label: &str, text: &str, width: usize) -> Vec<String> {
     let indent = match label.chars().count() {
         short @ 0..=24 => short,
         _ => 4,
     };
+    let (prose, command) = text.split_at(find_command(text).unwrap_or(text.len()));
+    let words = prose.split_terminator(' ').chain(Some(command).filter(|command| !command.is_empty()));
     let mut lines = Vec::new();
     let mut line = label.to_owned();
     let mut has_text = false;
-    for word in text.split(' ') {
+    for word in words {
         if has_text && line.chars().count() + 1 + word.chars().count() > width {
             lines.push(std::mem::replace(&mut line, " ".repeat(indent)));
             has_text = false;
@@ -70,38 +92,130 @@ pub fn wrap_labeled(label: &str, text: &str, width: usize) -> Vec<String> {
     lines
 }
 
-/// Formats a numbered plan step with its command, checks, timeout and undo action.
-pub fn format_step(number: usize, step: &Step) -> String {
-    let head = wrap_labeled(&format!("{number:>2}. {:<17} ", step.kind.label()), &step.what, WIDTH);
-    let mut text = format!("{}\n", head.join("\n"));
-    let mut add = |label: &str, value: &str| {
-        // Never wrap a command. The undo action of a power step contains one.
-        let has_command = label == "command" || (label == "undo" && step.kind == StepKind::Power);
-        let width = if has_command { usize::MAX } else { WIDTH };
-        let lines = wrap_labeled(&format!("      {label:<9} "), value, width);
-        let _ = writeln!(text, "{}", lines.join("\n"));
-    };
-    if let Some(reason) = &step.not_applicable {
-        add("n/a", reason);
-        return text;
+/// Splits a message into rows at its semicolons. A command is never split, and a short remark stays with the clause before it.
+pub fn split_clauses(text: &str) -> Vec<String> {
+    let mut rows: Vec<String> = Vec::new();
+    for clause in text.split("; ") {
+        let continues = |row: &&mut String| match find_command(row) {
+            Some(_) => row.matches('\'').count() % 2 == 1 || find_command(clause) == Some(0),
+            None => clause.len() < 45 && !clause.contains(": "),
+        };
+        match rows.last_mut().filter(continues) {
+            Some(row) => row.push_str(&format!("; {clause}")),
+            None => rows.push(clause.to_owned()),
+        }
     }
-    add("command", &step.command);
-    if !step.gates.is_empty() {
-        add("checks", &GateId::join(&step.gates));
+    rows
+}
+
+/// Returns the offset of the first word that appears to start a command: a program that is not the subject of a clause.
+fn find_command(text: &str) -> Option<usize> {
+    const PROGRAMS: [&str; 8] =
+        ["pitstop", "kubectl", "etcdctl", "kubeadm", "ssh", "sudo", "systemctl", "apt-get"];
+    let (mut offset, mut previous) = (0, "run");
+    for word in text.split(' ') {
+        let is_introduced =
+            ["run", "with", "or", "see", "use"].contains(&previous) || previous.ends_with(':');
+        if (is_introduced || word.starts_with('(')) && PROGRAMS.contains(&word.trim_start_matches('(')) {
+            return Some(offset);
+        }
+        (offset, previous) = (offset + word.len() + 1, word);
     }
-    if !step.timeout.is_zero() {
-        add("timeout", &format_duration(step.timeout));
+    None
+}
+
+/// Wraps a shell command after `label` so that pasting all of its lines runs the same command.
+///
+/// Lines break after `;`, or with a backslash between arguments. A trailing comment gets its own lines.
+pub fn wrap_command(label: &str, command: &str, width: usize) -> Vec<String> {
+    let indent = " ".repeat(label.chars().count());
+    let (words, comment) = split_command(command);
+    let (mut lines, mut line, mut previous) = (Vec::new(), label.to_owned(), "");
+    for word in words {
+        if previous.ends_with(';') && !previous.ends_with("\\;") {
+            lines.push(std::mem::replace(&mut line, indent.clone()));
+        } else if !previous.is_empty() && line.chars().count() + word.chars().count() + 3 > width {
+            lines.push(std::mem::replace(&mut line, format!("{indent}  ")) + " \\");
+        } else if !previous.is_empty() {
+            line.push(' ');
+        }
+        line.push_str(word);
+        previous = word;
     }
-    if let Some(undo) = &step.undo {
+    lines.extend(Some(line).filter(|_| !previous.is_empty()));
+    if let Some(comment) = comment {
+        let rows = wrap_labeled("", comment.trim(), width.saturating_sub(indent.len() + 2));
+        lines.extend(rows.iter().map(|row| format!("{indent}# {row}")));
+    }
+    lines
+}
+
+/// Splits a command at unquoted spaces, keeping the quotes. Also returns the text of its trailing comment.
+fn split_command(command: &str) -> (Vec<&str>, Option<&str>) {
+    let (mut words, mut start, mut quote, mut is_escaped) = (Vec::new(), 0, None, false);
+    for (at, ch) in command.char_indices() {
+        match (ch, quote) {
+            _ if is_escaped => is_escaped = false,
+            ('\\', None | Some('"')) => is_escaped = true,
+            ('\'' | '"', None) => quote = Some(ch),
+            (_, Some(open)) if ch == open => quote = None,
+            ('#', None) if at == start => return (words, Some(&command[at + 1..])),
+            (' ', None) => {
+                words.extend(Some(&command[start..at]).filter(|word| !word.is_empty()));
+                start = at + 1;
+            }
+            _ => {}
+        }
+    }
+    words.extend(Some(&command[start..]).filter(|word| !word.is_empty()));
+    (words, None)
+}
+
+/// Formats the command of a step that changes a node, or of any step with `is_verbose`.
+fn command_lines(step: &Step, label: &str, is_verbose: bool) -> Vec<String> {
+    use StepKind as S;
+    let is_routine = matches!(step.kind, S::Lock | S::Unlock | S::Backup | S::MoveLeader | S::NodeRun);
+    let is_shown = is_verbose || step.kind.is_mutating() && !is_routine;
+    if is_shown { wrap_command(label, &step.command, width()) } else { Vec::new() }
+}
+
+/// Describes the step that a prompt confirms.
+pub fn describe_step(step: &Step, is_verbose: bool) -> String {
+    [wrap_labeled("Next: ", &step.what, width()), command_lines(step, "    $ ", is_verbose)]
+        .concat()
+        .join("\n")
+}
+
+/// Formats a numbered plan step, with its command if it changes a node. With `is_verbose`, shows every command, and the
+/// checks, timeout and undo action.
+pub fn format_step(number: usize, step: &Step, is_verbose: bool) -> Vec<String> {
+    let width = width();
+    let what =
+        step.not_applicable.as_ref().map_or_else(|| step.what.clone(), |reason| format!("skipped: {reason}"));
+    let name = crate::domain::run::text::step_name(step);
+    let mut lines = wrap_labeled(&format!("{number:>2}. {name:<17} "), &what, width);
+    if step.not_applicable.is_some() {
+        return lines;
+    }
+    lines.extend(command_lines(step, "      $ ", is_verbose));
+    let mut add =
+        |label: &str, value: &str| lines.extend(wrap_labeled(&format!("      {label:<9} "), value, width));
+    if let Some(undo) = step.undo.as_ref().filter(|_| is_verbose || step.kind == StepKind::Power) {
         add("undo", undo);
-    }
-    for note in &step.unchecked {
-        add("unchecked", note);
     }
     if let Some(rehearsed) = &step.rehearsed {
         add("simulated", &rehearsed.describe());
     }
-    text
+    if is_verbose {
+        if !step.gates.is_empty() {
+            add("checks", &step.gates.iter().map(check_label).collect::<Vec<_>>().join(", "));
+        }
+        if !step.timeout.is_zero() {
+            add("timeout", &format_duration(step.timeout));
+        }
+        step.unchecked.iter().for_each(|note| add("unchecked", note));
+    }
+    lines
 }
 
 #[cfg(test)]
@@ -116,5 +230,38 @@ mod tests {
             wrap_labeled(&"x".repeat(30), "a b", 32),
             [format!("{}a", "x".repeat(30)), "    b".to_owned()]
         );
+    }
+
+    #[test]
+    fn command_in_a_sentence_stays_on_one_line() {
+        assert_eq!(
+            wrap_labeled("", "to fix it, run sudo dpkg --configure -a", 12),
+            ["to fix it,", "run", "sudo dpkg --configure -a"]
+        );
+        assert_eq!(wrap_labeled("", "verify sudo permission", 12), ["verify sudo", "permission"]);
+    }
+
+    #[test]
+    fn wrapped_command_has_the_same_effect_in_a_shell() {
+        let command =
+            r#"printf '[%s]' 'a; b # c' "d \" e" it\'s \; last; printf '<%s>' x#y z  # it's a long comment"#;
+        let run = |script: &str| std::process::Command::new("sh").args(["-c", script]).output().unwrap();
+        for width in [10, 20, 30, 200] {
+            let lines = wrap_command("  ", command, width);
+            assert_eq!(run(&lines.join("\n")), run(command), "{lines:#?}");
+            assert!(width < 20 || lines.iter().all(|line| line.len() <= width), "{lines:#?}");
+        }
+    }
+
+    #[test]
+    fn splits_clauses_but_not_commands() {
+        let rows =
+            ["a/b: blocked; waiting will not help", "to fix it: kubectl get 'a; b'; kubectl get c", "done"];
+        assert_eq!(split_clauses(&rows.join("; ")), rows);
+    }
+
+    #[test]
+    fn check_labels_omit_rule_codes() {
+        assert_eq!([&GateId::OneMinor, &GateId::EtcdQuorum].map(check_label), ["one-minor", "etcd-quorum"]);
     }
 }

@@ -1,4 +1,4 @@
-//! Formats a run's events as log lines with a time and step, omitting repeats.
+//! Formats a run's events for `--verbose`: log lines with a time and step, omitting repeats.
 
 use super::probe_output::ProbeFormatter;
 use super::text::format_time;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The minimum interval between progress lines, so that a countdown does not flood the log.
-pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The interval at which unchanged progress is repeated, so that a long wait is not mistaken for a hang.
 const REPEAT_INTERVAL: Duration = Duration::from_mins(1);

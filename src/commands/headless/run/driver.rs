@@ -1,14 +1,13 @@
 //! Drives a headless run: prints its events and responds when it waits for input.
 
 use super::RunOptions;
-use crate::backend::clock::now;
+use super::output::RunOutput;
 use crate::commands::headless::notifications::RunNotifier;
 use crate::commands::headless::prompt::{self, LinePrompt};
+use crate::commands::headless::status;
 use crate::commands::headless::takeover::print_recovery_hint;
-use crate::commands::headless::timeline::TimelineFormatter;
-use crate::commands::headless::{
-    Exit, Format, is_stdout_closed, print_json, print_line, print_notice, stdout_error,
-};
+use crate::commands::headless::text::describe_step;
+use crate::commands::headless::{Exit, is_stdout_closed, print_notice, stdout_error};
 use crate::domain::run::text::step_name;
 use crate::domain::undo::{descriptions, unfinished_run_leftovers};
 use crate::domain::{
@@ -32,9 +31,8 @@ pub(super) struct RunDriver {
     pub(super) commands: Option<Sender<RunCommand>>,
     /// The terminal prompt, or `None` if the run is unattended.
     prompt: Option<LinePrompt>,
-    timeline: TimelineFormatter,
+    output: RunOutput,
     view: Option<RunView>,
-    format: Format,
     final_state: Option<RunState>,
     /// The step name and message of the first warning that stops an unattended run.
     warning: Option<(String, String)>,
@@ -53,9 +51,8 @@ impl RunDriver {
         Self {
             commands: Some(commands),
             prompt: (!options.is_confirmed && prompt::is_interactive()).then_some(prompt),
-            timeline: TimelineFormatter::default(),
+            output: RunOutput::new(options),
             view: None,
-            format: options.format,
             final_state: None,
             warning: None,
             hold_reason: None,
@@ -143,7 +140,10 @@ impl RunDriver {
             self.warning.as_ref().map(|(step, message)| format!("{step} finished with a warning: {message}"));
         let held = self.hold_reason.clone().filter(|_| self.is_in_window());
         let Some(reason) = warning.or(held) else { return };
-        print_notice(&reason);
+        // On a terminal, the reason is already on the screen.
+        if !self.output.is_live() {
+            print_notice(&reason);
+        }
         let is_held = self.hold_reason.is_some() && self.final_state != Some(RunState::Failed);
         if is_held || self.final_state == Some(RunState::Interrupted) {
             print_notice("--yes stops at the first warning; omit it to confirm each step");
@@ -218,21 +218,14 @@ impl RunDriver {
     /// Records `event` and prints it. Fails if stdout is closed.
     pub(super) fn print_event(&mut self, event: &RunEvent) -> Result<(), Failure> {
         self.record(event);
-        match self.format {
-            Format::Json if !self.timeline.should_emit_json(event) => {}
-            Format::Json => print_json(event)?,
-            Format::Text => self.timeline.format_event(event).iter().try_for_each(|text| print_line(text))?,
-        }
+        self.output.print_event(self.view.as_ref(), event)?;
         // A run changes the cluster, so it must not continue unobserved.
         if is_stdout_closed() { Err(stdout_error(ErrorKind::BrokenPipe.into())) } else { Ok(()) }
     }
 
     /// Prints progress lines that have become due since the last event.
     pub(super) fn print_delayed_progress(&mut self) -> Result<(), Failure> {
-        match self.format {
-            Format::Json => Ok(()),
-            Format::Text => self.timeline.delayed_lines(now()).iter().try_for_each(|text| print_line(text)),
-        }
+        self.output.refresh(self.view.as_ref())
     }
 
     /// Sends a command to the run.
@@ -289,8 +282,7 @@ impl RunDriver {
 
     fn describe_step(&self, index: usize) -> String {
         let Some(step) = self.step(index) else { return String::new() };
-        let total = self.view.as_ref().map_or(0, |view| view.steps.len());
-        format!("[{:>2}/{total}] {}: {}\n        {}", index + 1, step.kind.label(), step.what, step.command)
+        describe_step(step, matches!(self.output, RunOutput::Verbose(_)))
     }
 
     async fn prompt_before_step(&mut self, index: usize) -> Result<Reply, Failure> {
@@ -307,8 +299,8 @@ impl RunDriver {
 
     async fn prompt_after_failure(&mut self, index: usize) -> Result<Reply, Failure> {
         let question = format!(
-            "{} failed\n  t retry, {}{}x abort, q quit:",
-            self.describe_step(index),
+            "{} failed. t retry, {}{}x abort, q quit:",
+            self.step(index).map(step_name).unwrap_or_default(),
             self.skip_hint(index),
             self.postpone_hint(index)
         );
@@ -340,6 +332,10 @@ impl RunDriver {
                 ("q", _) => return Ok(Reply::Quit),
                 _ => continue,
             };
+            // The action's own line replaces the prompt.
+            if self.output.is_live() {
+                status::erase_prompt(&format!("{question} {response}"));
+            }
             return Ok(Reply::Command(command));
         }
     }
