@@ -1,14 +1,9 @@
 //! Differential tests against kubectl, if it is installed. Given the same arguments and files, both tools must reject
 //! the same input and otherwise select the same nodes and server.
 
-#![expect(clippy::expect_used, reason = "a test fails by panicking")]
-
-#[path = "support/served.rs"]
-mod served;
-
+use crate::served::{ServedCluster, pitstop};
 use pitstop::domain::selector;
 use serde_json::Value;
-use served::{Served, pitstop};
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
 
@@ -61,8 +56,8 @@ fn rejects_same_selectors_as_kubectl() {
 
 /// Returns the nodes that `kubectl drain` would drain, or `None` if it rejected the arguments.
 fn drained_by_kubectl(output: &Output) -> Option<BTreeSet<String>> {
-    let told = text(&output.stdout);
-    let nodes = told.lines().filter(|line| line.contains("cordoned"));
+    let printed = text(&output.stdout);
+    let nodes = printed.lines().filter(|line| line.contains("cordoned"));
     let names = nodes.filter_map(|line| Some(line.strip_prefix("node/")?.split(' ').next()?.to_owned()));
     let names: BTreeSet<String> = names.collect();
     (!names.is_empty()).then_some(names)
@@ -78,8 +73,8 @@ fn drain_selects_same_nodes_as_kubectl() {
     if kubectl(&["version", "--client"]).is_none() {
         return;
     }
-    let served = Served::start("default");
-    let kubeconfig = served.sim().join("kubeconfig").display().to_string();
+    let served = ServedCluster::start("default");
+    let kubeconfig = served.sim_dir().join("kubeconfig").display().to_string();
     let cases: [&[&str]; 18] = [
         &["worker-1"],
         &["node/worker-1"],

@@ -6,6 +6,8 @@
 mod certificates;
 mod headless;
 mod kills;
+mod kubectl;
+mod output;
 mod pasted;
 mod power_kills;
 mod preflight;
