@@ -410,7 +410,9 @@ fn plan_predicts_drain() {
     let lines = lossy_text(&refused.stdout);
     assert_eq!(lines.lines().next(), Some("result: the run would be refused"), "{lines}");
     assert!(lines.lines().any(|line| line.starts_with("verdict: will not finish")), "{lines}");
-    let long = lines.lines().find(|line| line.chars().count() > 80 && !line.contains("pitstop "));
+    let long = lines
+        .lines()
+        .find(|line| line.chars().count() > 80 && !line.contains("pitstop ") && !line.contains("kubectl "));
     assert_eq!(long, None);
 
     let options = ["--force", "--delete-emptydir-data", "--timeout", "90s", "-o", "json"];

@@ -89,7 +89,7 @@ fn drain_selects_same_nodes_as_kubectl() {
         &["worker-1", "--force=true", "--delete-emptydir-data=false", "--disable-eviction=0"],
         &["worker-1", "--force", "--force", "--grace-period=5", "--grace-period", "7"],
         &["worker-1", "--ignore-daemonset"],
-        &["worker-1", "--timeout=30"],
+        &["worker-1", "--timeout=30s"],
         &["worker1"],
         &["worker-1,worker-2"],
         &["pods/worker-1"],
