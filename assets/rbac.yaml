@@ -70,6 +70,10 @@ rules:
   # - apiGroups: [""]
   #   resources: ["services/proxy"]
   #   verbs: ["get"]
+  # CPU and memory usage in the node table; without it, the table shows requests
+  - apiGroups: ["metrics.k8s.io"]
+    resources: ["nodes"]
+    verbs: ["list"]
   - apiGroups: ["scheduling.k8s.io"]
     resources: ["priorityclasses"]
     verbs: ["get", "list", "watch"]

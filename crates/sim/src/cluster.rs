@@ -122,6 +122,7 @@ impl Cluster {
             etcd_timeout: pace.scale(Options::default().etcd_timeout),
             network: Network::new(move |node| machines.machine(node).is_some_and(Machine::is_on), pace),
             provisioner: Provisioner::new(move |node| provisioner.replace(node)),
+            metrics: scenario.cluster.metrics,
             ..Options::default()
         };
         let api = Api::new(infra.store.clone(), faults.clone(), options);

@@ -43,6 +43,11 @@ impl Attributes {
                 name: target.name().to_owned(),
                 ..base
             },
+            // The path sets the request apart from a list of Node objects, for fault rules and request counts.
+            Route::NodeMetrics => {
+                let [verb, group, plural] = ["list", "metrics.k8s.io", "nodes"].map(str::to_owned);
+                Attributes { verb, group, plural, path: call.path.clone(), ..base }
+            }
             _ => Attributes { path: call.path.clone(), ..base },
         }
     }

@@ -61,6 +61,7 @@ impl RequestFilter {
         let field_matches =
             |pattern: &Option<String>, text: &str| pattern.as_deref().is_none_or(|p| matches_glob(p, text));
         (self.verbs.is_empty() || self.verbs.iter().any(|verb| verb == "*" || *verb == attributes.verb))
+            && (self.resource.is_none() || attributes.path.is_empty())
             && field_matches(&self.resource, &attributes.resource())
             && field_matches(&self.namespace, &attributes.namespace)
             && field_matches(&self.name, &attributes.name)

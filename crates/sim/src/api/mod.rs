@@ -19,6 +19,7 @@ mod fields;
 mod forward;
 mod health;
 mod logs;
+mod metrics;
 mod openapi;
 mod paging;
 mod patch;
@@ -83,6 +84,8 @@ pub struct Options {
     pub loopbacks: Loopbacks,
     /// Provisions replacement machines.
     pub provisioner: Provisioner,
+    /// Whether the metrics API is installed.
+    pub metrics: bool,
 }
 
 impl Default for Options {
@@ -96,6 +99,7 @@ impl Default for Options {
             network: Network::default(),
             loopbacks: Loopbacks::default(),
             provisioner: Provisioner::default(),
+            metrics: true,
         }
     }
 }
@@ -227,7 +231,11 @@ async fn respond(api: &Api, call: &Call) -> Result<Response, Rejection> {
             let start: u32 = call.server.node.bytes().map(u32::from).sum();
             return Ok(response::text(200, format!("{METRICS}process_start_time_seconds {start}\n")));
         }
-        Route::Unknown => return Ok(response::text(404, "404 page not found\n")),
+        Route::NodeMetrics if api.options.metrics => {
+            api.faults.authorize(call)?;
+            return Ok(metrics::list_nodes(api));
+        }
+        Route::Unknown | Route::NodeMetrics => return Ok(response::text(404, "404 page not found\n")),
         Route::NoResource => return Err(Status::no_such_path().into()),
         Route::Proxy(target_service) => {
             api.faults.authorize(call)?;

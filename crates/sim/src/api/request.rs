@@ -80,6 +80,8 @@ pub(super) enum Route {
     /// A Service reached through the API server's proxy.
     Proxy(ProxyTarget),
     Control(String),
+    /// The node list of the metrics API.
+    NodeMetrics,
     /// The group and version exist but have no such resource.
     NoResource,
     Unknown,
@@ -293,6 +295,7 @@ fn resolve_route(path: &str, kinds: &Kinds) -> Route {
         ["version" | "api" | "apis"] | ["api", "v1"] | ["apis", _] | ["apis", _, _] => Route::Discovery,
         ["healthz" | "livez" | "readyz", ..] => Route::Health(trimmed.to_owned()),
         ["openapi", rest @ ..] => Route::OpenApi(rest.join("/")),
+        ["apis", "metrics.k8s.io", "v1beta1", "nodes"] => Route::NodeMetrics,
         ["sim", rest @ ..] => Route::Control(rest.join("/")),
         ["apis", "authorization.k8s.io" | "authentication.k8s.io", "v1", kind] => {
             Route::Review((*kind).to_owned())

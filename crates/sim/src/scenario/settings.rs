@@ -40,6 +40,8 @@ pub struct ClusterSpec {
     pub runtime: String,
     /// The age of the cluster at the start, which determines the age of its objects.
     pub age: Span,
+    /// Whether the metrics API is installed.
+    pub metrics: bool,
 }
 
 impl Default for ClusterSpec {
@@ -51,6 +53,7 @@ impl Default for ClusterSpec {
             os: "Ubuntu 24.04.3 LTS".to_owned(),
             runtime: "containerd://2.1.5".to_owned(),
             age: Span(Duration::from_hours(23 * 24)),
+            metrics: true,
         }
     }
 }

@@ -216,6 +216,7 @@ impl Capture {
         };
         let defaults = ClusterSpec::default();
         let cluster = ClusterSpec {
+            metrics: true,
             version: self.header.version.clone(),
             etcd: self.etcd_version().unwrap_or(defaults.etcd),
             kernel: info("kernelVersion").unwrap_or(defaults.kernel),
