@@ -11,11 +11,10 @@
 use super::{Exit, Format, print_json, print_line, print_notice};
 use crate::domain::finding::{Finding, collect_findings};
 use crate::domain::text::pluralize;
-use crate::domain::{Failure, Gate, GateId, Stamp, Verdict};
-use crate::engine::check_version_skew;
+use crate::domain::{Failure, Gate, GateId, Pods, Stamp, Verdict};
 use crate::engine::gate::{evaluate_checks, host_access};
 use crate::engine::node_cache::diagnose_api_failure;
-use crate::engine::{Backends, CheckPurpose, DetailCache, GateInput};
+use crate::engine::{Backends, DetailCache, GateInput, check_version_skew};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -42,13 +41,18 @@ struct UnknownCheckJson<'a> {
     why: &'a str,
 }
 
-/// Checks the whole cluster. With `with_hosts`, also logs in to the host of every Ready Linux node.
-pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Result<Exit, Failure> {
+/// Evaluates the cluster-wide checks for `pitstop check` and the console's `:check`. With `with_hosts`, also logs in to
+/// the host of every Ready Linux node.
+pub async fn evaluate(
+    backends: &Backends,
+    with_hosts: bool,
+    watched_pods: Option<Pods>,
+) -> Result<(GateInput, Vec<Gate>), Failure> {
     // No check can run without the API server, so report one error instead of a list of unknowns.
     if let Err(error) = backends.cluster.version().await {
         return Err(diagnose_api_failure(backends, error.into()).await);
     }
-    let input = GateInput::fetch(backends, None, CheckPurpose::Check).await;
+    let input = GateInput::fetch_for_check(backends, watched_pods).await;
     if let Err(failure) = input.nodes() {
         return Err(diagnose_api_failure(backends, failure).await);
     }
@@ -59,12 +63,18 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
         let patch = backends.settings.service.patch.as_ref().map_or(&[][..], |patch| &patch.argv);
         gates.push(host_access(backends, &input, rows.cloned().collect(), patch, Duration::MAX).await);
     }
+    DetailCache::default().annotate(&backends.cluster, &mut gates).await;
+    Ok((input, gates))
+}
+
+/// Checks the whole cluster and prints the result.
+pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Result<Exit, Failure> {
+    let (input, gates) = evaluate(backends, with_hosts, None).await?;
     let (not_checked, omitted): (&[GateId], _) = if with_hosts {
         (&[], "")
     } else {
         (&[GateId::HostAccess], "; not checked: SSH and sudo on the nodes (add --hosts)")
     };
-    DetailCache::default().annotate(&backends.cluster, &mut gates).await;
     let all_findings = collect_findings(&gates, input.clock);
     let exit = exit_status(&gates);
     let context = backends.settings.context.as_str();

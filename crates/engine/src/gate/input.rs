@@ -297,6 +297,21 @@ impl GateInput {
         was_control_plane: bool,
         purpose: CheckPurpose,
     ) -> Self {
+        Self::gather(backends, node, was_control_plane, purpose, None).boxed().await
+    }
+
+    /// Fetches the input for the cluster-wide checks. If a live watch supplies `pods`, they are not listed again.
+    pub async fn fetch_for_check(backends: &Backends, pods: Option<Pods>) -> Self {
+        Self::gather(backends, None, false, CheckPurpose::Check, pods).boxed().await
+    }
+
+    async fn gather(
+        backends: &Backends,
+        node: Option<&NodeName>,
+        was_control_plane: bool,
+        purpose: CheckPurpose,
+        watched_pods: Option<Pods>,
+    ) -> Self {
         let cluster = &backends.cluster;
         let state = fetch_nodes(backends).boxed().await;
         let target = node.and_then(|node| state.nodes.get(node)).cloned();
@@ -311,7 +326,7 @@ impl GateInput {
         let facts =
             async { Some(backends.hosts.as_ref()?.fetch_facts(target.as_ref().filter(|_| !is_loss)?).await) };
         let (pods, (addresses, servers), lease, (), etcd, host, readiness, permissions, loss) = futures::join!(
-            fetch_pods(backends, is_loss || matches!(purpose, CheckPurpose::Check)).boxed(),
+            fetch_pods(backends, is_loss || matches!(purpose, CheckPurpose::Check), watched_pods).boxed(),
             cluster.probe_api_servers().boxed(),
             cluster.fetch_lease(&backends.settings.lease_namespace).boxed(),
             input.fetch_control_plane(cluster).boxed(),
@@ -360,8 +375,12 @@ async fn fetch_nodes(backends: &Backends) -> ClusterState {
     state
 }
 
-async fn fetch_pods(backends: &Backends, all_pods: bool) -> Result<Pods, Error> {
-    if all_pods { backends.cluster.list_pods().await } else { system_pods::fetch(backends).await }
+async fn fetch_pods(backends: &Backends, all_pods: bool, watched: Option<Pods>) -> Result<Pods, Error> {
+    match watched {
+        Some(pods) => Ok(pods),
+        None if all_pods => backends.cluster.list_pods().await,
+        None => system_pods::fetch(backends).await,
+    }
 }
 
 /// Returns the member to use for the quorum read, or `None` if `purpose` needs no such read.
