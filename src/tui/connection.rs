@@ -5,15 +5,13 @@ use crate::backend::Cluster;
 use crate::backend::etcd::observe_etcd;
 use crate::backend::kube::observe;
 use crate::console::{Msg, UnfinishedRun};
-use crate::domain::access;
 use crate::domain::etcd::EtcdUpdate;
 use crate::domain::{
-    Generation, LeftoverState, Liveness, NodeName, NodeRow, Observation, RunId, Source, Table,
+    Generation, LeftoverState, Liveness, NodeName, NodeRow, Observation, RunId, Source, Table, access,
 };
-use crate::engine::Backends;
 use crate::engine::leftovers::verify;
 use crate::engine::node_cache::restore;
-use crate::engine::{journal, locate_etcd};
+use crate::engine::{Backends, journal, locate_etcd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -60,6 +58,8 @@ impl ClusterConnection {
         let token = cancel.child_token();
         let actors_task = poll_actors(backends.cluster.clone(), generation, tx.clone());
         tokio::spawn(async move { token.run_until_cancelled(actors_task).await });
+        let usage_task = super::fetch::poll_usage(backends.cluster.clone(), generation, tx.clone());
+        tokio::spawn(cancel.child_token().run_until_cancelled_owned(usage_task));
         let probes = if let Some(hosts) = &backends.hosts {
             let (probe_tx, probe_rx) = mpsc::channel(PROBE_QUEUE_CAPACITY);
             probe::spawn(hosts.clone(), generation, probe_rx, tx.clone(), cancel.child_token());

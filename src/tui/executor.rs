@@ -248,8 +248,8 @@ impl Executor {
                 self.timeline_store.load(context, self.tx.clone());
                 None
             }
-            effect @ (Effect::Inspect(_) | Effect::ReadLog { .. } | Effect::CloseLog) => {
-                self.pod_reader.execute(effect, self.connection.as_ref(), self.generation, &self.tx);
+            Effect::Fetch(_) | Effect::Inspect(_) | Effect::ReadLog { .. } | Effect::CloseLog => {
+                self.pod_reader.execute(effect, self.connection.as_ref(), model, &self.tx);
                 None
             }
             Effect::Copy(_)

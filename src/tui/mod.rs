@@ -9,6 +9,7 @@ mod child;
 mod connection;
 pub mod control;
 mod executor;
+mod fetch;
 mod history;
 mod hosts;
 mod input;
@@ -81,7 +82,7 @@ pub async fn run(options: ConsoleOptions) -> Result<Vec<String>, Failure> {
     let model = Model::new(options.setup.clone(), (size.width, size.height), now());
     let input = input::events();
     input::spawn_exit_watchdog();
-    let result = app::run_event_loop(&mut screen, model, input, options, control::Stdout).await;
+    let result = Box::pin(app::run_event_loop(&mut screen, model, input, options, control::Stdout)).await;
     input::set_signal_state(input::SignalState::Exited);
     drop(guard);
     result.map(|model| exit_summary(&model)).map_err(terminal_failure)

@@ -1,39 +1,53 @@
-//! Fetches pod details and streams container logs.
+//! Runs the read-only requests of dialogs: page content, pod details and container logs.
 
 use super::connection::ClusterConnection;
 use crate::backend::kube::LogRequest;
 use crate::console::tail::LogUpdate;
-use crate::console::{Effect, Msg};
-use crate::domain::{Failure, FailureKind, Generation};
+use crate::console::{Effect, Model, Msg};
+use crate::domain::{Failure, FailureKind};
 use tokio::sync::mpsc;
-use tokio::task::AbortHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 /// The number of log chunks to buffer. Beyond that, backpressure keeps a fast log from using more memory.
 const LOG_BUFFER_CHUNKS: usize = 4;
 
-/// Streams at most one container log at a time. Dropping it stops the stream.
+/// Loads at most one page and streams at most one container log at a time. Dropping it stops both.
 #[derive(Debug, Default)]
-pub(super) struct PodReader(Option<AbortHandle>);
+pub(super) struct PodReader {
+    page: Option<AbortOnDropHandle<()>>,
+    log: Option<AbortOnDropHandle<()>>,
+}
 
 impl PodReader {
-    fn stop(&mut self) {
-        if let Some(task) = self.0.take() {
-            task.abort();
-        }
-    }
-
-    /// Executes `Effect::Inspect` or `Effect::ReadLog` in the background. Any other effect stops the current stream.
+    /// Executes `Effect::Fetch`, `Effect::Inspect` or `Effect::ReadLog` in the background. Any other effect stops the
+    /// log stream.
     pub(super) fn execute(
         &mut self,
         effect: Effect,
         connection: Option<&ClusterConnection>,
-        generation: Generation,
+        model: &Model,
         tx: &mpsc::Sender<Msg>,
     ) {
         let cluster = connection.map(|connection| connection.backends.cluster.clone());
-        let tx = tx.clone();
+        let (tx, generation) = (tx.clone(), model.known.generation);
         let not_connected = || Failure::new(FailureKind::Local, "not connected to a cluster");
         match effect {
+            Effect::Fetch(request) => {
+                let load = connection.map(|connection| {
+                    super::fetch::load(
+                        connection.backends.clone(),
+                        request.clone(),
+                        super::fetch::watched_pods(model),
+                    )
+                });
+                self.page = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+                    let result = match load {
+                        Some(load) => load.await,
+                        None => Err(not_connected()),
+                    };
+                    let _ = tx.send(Msg::Fetched(generation, request, Box::new(result))).await;
+                })));
+            }
             Effect::Inspect(pod) => {
                 tokio::spawn(async move {
                     let result = match cluster {
@@ -46,7 +60,6 @@ impl PodReader {
                 });
             }
             Effect::ReadLog { reading: stream_id, pod, container, previous } => {
-                self.stop();
                 let request = LogRequest { pod, container, previous };
                 let task = tokio::spawn(async move {
                     let (chunk_tx, mut chunk_rx) = mpsc::channel(LOG_BUFFER_CHUNKS);
@@ -70,15 +83,9 @@ impl PodReader {
                     let (end, ()) = tokio::join!(stream, forward);
                     let _ = tx.send(Msg::ContainerLog(stream_id, LogUpdate::End(end))).await;
                 });
-                self.0 = Some(task.abort_handle());
+                self.log = Some(AbortOnDropHandle::new(task));
             }
-            _ => self.stop(),
+            _ => self.log = None,
         }
-    }
-}
-
-impl Drop for PodReader {
-    fn drop(&mut self) {
-        self.stop();
     }
 }

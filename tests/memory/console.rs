@@ -1,6 +1,7 @@
 //! End-to-end tests of the console against the simulated cluster. They run the real event loop, executor, engine and
 //! backends with scripted keys, an in-memory screen and a paused clock.
 
+mod browse;
 mod ssh;
 
 use crate::driver::{self, ConsoleDriver, with_console};
@@ -164,7 +165,7 @@ fn shows_kubeconfig_error_and_retries() {
             driver.wait_for("could not read the kubeconfig /nonexistent: no such file").await;
             driver.wait_for("not connected to a cluster").await;
             driver.wait_for("worker-3").await;
-            driver.type_text("y").await;
+            driver.type_text("c").await;
             driver.wait_for("copied cp-1").await;
             assert_eq!(*driver.copied.lock().unwrap(), ["cp-1"]);
             driver.type_text("q").await;

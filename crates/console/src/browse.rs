@@ -5,7 +5,8 @@
 
 use super::filter::Filter;
 use super::list::ListState;
-use super::panes::{filter_and_sort, pods::COLUMNS, sortable_names};
+use super::panes::pods::COLUMNS;
+use super::panes::{filter_and_sort, sortable_names};
 use crate::Model;
 use pitstop_domain::text::natural_cmp;
 use pitstop_domain::{NodeName, OpId, PodKey, PodRow, Text};
@@ -77,7 +78,7 @@ impl PodBrowser {
             let by_name = || natural_cmp(&a.key.name, &b.key.name);
             a.key.namespace.cmp(&b.key.namespace).then_with(by_name)
         });
-        self.keys = filter_and_sort(model, COLUMNS, &self.list, rows)
+        self.keys = filter_and_sort(model, COLUMNS, &self.list.query, rows)
             .into_iter()
             .map(|row| row.key.clone())
             .collect();

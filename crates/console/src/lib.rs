@@ -11,6 +11,7 @@ pub mod browse;
 pub mod cell;
 pub mod dialog;
 pub mod evicted;
+pub mod fetch;
 pub mod filter;
 pub mod forecast;
 pub mod glyph;
@@ -35,6 +36,7 @@ pub mod stalled;
 pub mod tail;
 pub mod title;
 pub mod update;
+pub mod usage;
 pub mod view;
 
 pub use cell::{Cell, StatusBadge, Tone};

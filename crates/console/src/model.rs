@@ -6,6 +6,8 @@ use super::glyph::{self, Glyphs};
 use super::history::RunHistory;
 use super::keymap::Preset;
 use super::list::{ListState, Query};
+use super::page::PageState;
+use super::panes::OrderCache;
 use super::rolling_update::RollWatch;
 use super::stalled::StalledDrain;
 use super::tail::LogTail;
@@ -18,6 +20,7 @@ use pitstop_domain::host::RebootNeed;
 use pitstop_domain::notice::Cause;
 use pitstop_domain::power::PowerReading;
 use pitstop_domain::rollout::Rollouts;
+use pitstop_domain::usage::UsageReading;
 use pitstop_domain::{
     Analysis, BudgetKey, ClusterState, DrainOptions, Failure, Generation, HostFacts, Level, Liveness,
     LockChoice, LogLine, NodeName, Notice, OpId, PodKey, Policy, Rehearsal, Request, RunView, Source,
@@ -113,6 +116,9 @@ pub struct ClusterData {
     #[serde(rename = "asked_need")]
     pub pending_reboot_checks: BTreeSet<NodeName>,
     pub power: BTreeMap<NodeName, PowerReading>,
+    /// The latest result from the metrics API.
+    #[serde(default)]
+    pub usage: Option<UsageReading>,
     /// The SSH prompts that await an answer.
     pub questions: Vec<SshPrompt>,
     pub version: Option<String>,
@@ -187,6 +193,10 @@ pub struct Lists {
     #[serde(default)]
     #[serde(rename = "rollout")]
     pub rolling_update: ListState<NodeName>,
+    #[serde(skip)]
+    pub node_order: OrderCache,
+    #[serde(skip)]
+    pub budget_order: OrderCache,
 }
 
 impl Lists {
@@ -346,6 +356,8 @@ pub struct Model {
     pub inspected: Option<Inspected>,
     #[serde(default)]
     pub tail: LogTail,
+    #[serde(default)]
+    pub page: PageState,
     /// The search text being typed, if any.
     #[serde(default)]
     pub searching: Option<String>,
@@ -394,6 +406,7 @@ impl Model {
             preflight: None,
             inspected: None,
             tail: LogTail::default(),
+            page: PageState::default(),
             searching: None,
             clicked: None,
             flash: None,

@@ -1,5 +1,6 @@
 //! The messages that the console core receives and the effects that it returns, as plain data.
 
+use super::fetch::{Content, FetchRequest};
 use super::history::RunHistory;
 use super::mouse::Gesture;
 use super::preflight::PreflightResult;
@@ -11,6 +12,7 @@ use pitstop_domain::finding::Finding;
 use pitstop_domain::host::RebootNeed;
 use pitstop_domain::power::PowerReading;
 use pitstop_domain::review::TakeoverReviews;
+use pitstop_domain::usage::UsageReading;
 use pitstop_domain::{
     Actor, Analysis, BudgetKey, EtcdView, Failure, Generation, HostFacts, LeftoverChange, LeftoverState,
     Liveness, LogLine, NodeName, Notice, Observation, OpId, Permit, PodKey, Rehearsal, Request,
@@ -126,6 +128,10 @@ pub enum Msg {
     Diagnosed(Generation, BudgetKey, Box<Result<Analysis, Failure>>),
     /// The preflight of a request has finished.
     Prepared(Generation, Box<Request>, PreflightResult),
+    /// The result of polling the metrics API.
+    Usage(Generation, UsageReading),
+    /// The content that a page requested.
+    Fetched(Generation, FetchRequest, Box<Result<Content, Failure>>),
     Inspected(Generation, PodKey, Box<Result<PodDetail, Failure>>),
     /// An update from a container log stream, identified by its stream number.
     #[serde(rename = "heard")]
@@ -183,6 +189,8 @@ pub enum Effect {
     Diagnose(BudgetKey),
     /// Run the read-only preflight for the request in the confirmation dialog.
     Prepare(Box<Request>),
+    /// Loads the content of a page, cancelling the previous request.
+    Fetch(FetchRequest),
     Inspect(PodKey),
     /// Streams a container's log, replacing the current stream.
     ReadLog {

@@ -87,7 +87,10 @@ const COMMANDS: &[PaletteCommand] = &[
     entry("events", T::Nothing, Some(C::Events), "show node and pod events in the log"),
     entry("ctx", T::Context, None, "switch context"),
     entry("log", T::Nothing, Some(C::Focus(Pane::Log)), "show the log"),
-    entry("runs", T::Nothing, Some(C::Runs), "list past runs, newest first"),
+    entry("check", T::Nothing, Some(C::Check), "run the cluster-wide checks"),
+    entry("describe", T::Node, Some(C::Describe), "describe the selected object, or the given node"),
+    entry("yaml", T::Node, Some(C::Yaml), "show the YAML of the selected object, or the given node"),
+    entry("runs", T::Nothing, Some(C::Runs), "list past runs and open their reports"),
     entry("run", T::Run, Some(C::Focus(Pane::Run)), "show the open or specified run"),
     entry("rollout", T::Nothing, Some(C::Focus(Pane::RollingUpdate)), "show the rolling update in progress"),
     entry("timeline", T::Nothing, Some(C::Timeline), "show the rolling update timeline"),
@@ -114,6 +117,8 @@ const COMMANDS: &[PaletteCommand] = &[
 const ALIASES: &[(&str, &str)] = &[
     ("q", "quit"),
     ("q!", "quit"),
+    ("checks", "check"),
+    ("history", "runs"),
     ("pdb", "budgets"),
     ("no", "nodes"),
     ("node", "nodes"),
@@ -276,7 +281,7 @@ fn complete_argument(model: &Model, spec: &PaletteCommand, rest: &str) -> Vec<Pa
     let choices: Vec<String> = match spec.argument {
         T::Node => model.known.cluster.nodes.keys().map(|node| node.0.clone().into()).collect(),
         T::Budget => model.known.cluster.budgets().keys().map(ToString::to_string).collect(),
-        T::Column => panes::sort_columns(model.focus).into_iter().map(str::to_owned).collect(),
+        T::Column => panes::sort_columns(model).into_iter().map(str::to_owned).collect(),
         T::Theme => ["dark", "light", "mono"].map(str::to_owned).to_vec(),
         T::Run => model.runs.iter().map(|run| run.op.0.to_string()).collect(),
         T::Pods | T::Namespace => {

@@ -1,7 +1,74 @@
-//! Pod details that are fetched on demand and not kept in the cluster tables.
+//! Details of nodes, pods and PDBs that are fetched on demand and not kept in the cluster tables.
 
-use crate::Stamp;
+use super::ids::{BudgetKey, NodeName, PodKey};
+use super::time::Stamp;
 use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// Identifies an object that can be described or shown as YAML.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ObjectRef {
+    Node(NodeName),
+    Pod(PodKey),
+    Budget(BudgetKey),
+}
+
+impl fmt::Display for ObjectRef {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Node(name) => write!(f, "Node {name}"),
+            Self::Pod(key) => write!(f, "Pod {key}"),
+            Self::Budget(key) => write!(f, "PDB {key}"),
+        }
+    }
+}
+
+/// An entry of `status.conditions`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Condition {
+    /// The condition's `type`, such as `Ready`.
+    pub kind: String,
+    /// `True`, `False` or `Unknown`.
+    pub status: String,
+    pub reason: String,
+    pub message: String,
+    pub since: Option<Stamp>,
+}
+
+impl Condition {
+    /// Returns whether the status is abnormal. For an unfamiliar type, only `Unknown` is.
+    pub fn is_abnormal(&self) -> bool {
+        match self.kind.as_str() {
+            "Ready" | "ContainersReady" | "Initialized" | "PodScheduled" | "DisruptionAllowed" => {
+                self.status != "True"
+            }
+            "MemoryPressure" | "DiskPressure" | "PIDPressure" | "NetworkUnavailable" | "DisruptionTarget" => {
+                self.status != "False"
+            }
+            _ => self.status == "Unknown",
+        }
+    }
+}
+
+/// A Kubernetes Event about an object.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObjectEvent {
+    pub at: Option<Stamp>,
+    pub is_warning: bool,
+    /// The reason, message and count, such as `BackOff: back-off restarting failed container (x5)`.
+    pub text: String,
+}
+
+/// The parts of an object's description that its table row does not hold. Secrets are redacted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObjectDetail {
+    pub conditions: Vec<Condition>,
+    /// The Events, newest first, or the reason why they could not be listed.
+    pub events: Result<Vec<ObjectEvent>, String>,
+    /// Other fields, such as the annotations, each with a label and one or more lines.
+    pub fields: Vec<(String, Vec<String>)>,
+}
 
 /// The status of one container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -10,7 +77,7 @@ pub struct ContainerDetails {
     pub is_init: bool,
     pub image: String,
     pub ready: bool,
-    /// The current state, such as `running`, `waiting: CrashLoopBackOff` or `ended with code 1`.
+    /// The current state, such as `running` or `waiting: CrashLoopBackOff`.
     pub state: String,
     pub since: Option<Stamp>,
     pub restarts: u32,
@@ -18,27 +85,13 @@ pub struct ContainerDetails {
     pub last: Option<String>,
 }
 
-/// A Kubernetes event about a pod.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PodEvent {
-    pub at: Option<Stamp>,
-    pub is_warning: bool,
-    /// The reason, message and count, such as `BackOff: back-off restarting failed container (x5)`.
-    pub text: String,
-}
-
-/// The containers, conditions and events of a pod.
+/// The containers of a pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodDetail {
     /// The containers, with init containers first.
     pub containers: Vec<ContainerDetails>,
     /// The container that `kubectl logs` selects by default.
     pub main: String,
-    /// Conditions that are not met, such as `Ready: ContainersNotReady: …`.
-    pub unmet: Vec<String>,
-    pub events: Vec<PodEvent>,
-    /// The reason why events could not be fetched, if any.
-    pub no_events: Option<String>,
 }
 
 impl PodDetail {

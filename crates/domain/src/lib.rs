@@ -66,6 +66,7 @@ pub mod time;
 pub mod typo;
 pub mod undo;
 pub mod upgrade;
+pub mod usage;
 pub mod version;
 pub mod wave;
 pub mod window;

@@ -16,6 +16,7 @@ mod pod;
 mod quantity;
 mod rules;
 mod selector;
+mod usage;
 mod volume;
 
 pub use attachment::AttachmentWire;
@@ -28,6 +29,7 @@ pub use lease::{Heartbeat, HeartbeatWire, LeaseWire, Lock, LockWire, step as lea
 pub use node::{FIELD_MANAGER, NodeWire};
 pub use page::{PageMeta, ParsedPage};
 pub use pod::{PodWire, SharedPodWire};
+pub use usage::UsageWire;
 pub use volume::VolumeWire;
 
 use pitstop_domain as domain;

@@ -1,15 +1,15 @@
-//! Fetches the details of one pod: its containers, Events and logs.
+//! Fetches the containers of one pod and streams their logs.
 
 use super::Cluster;
 use super::request::{ApiRequest, core_path};
-use super::rows::{Annotations, EventWire, WireCondition, nullable};
+use super::rows::{Annotations, nullable};
 use super::shapes::{ContainerWire, KubeObject, PodSpec};
 use super::transport::{connection_lost_error, next_chunk};
 use crate::error::affix;
 use crate::{Error, Result};
 use k8s_openapi::api::core::v1::ContainerState;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use pitstop_domain::detail::{ContainerDetails, PodDetail, PodEvent};
+use pitstop_domain::detail::{ContainerDetails, PodDetail};
 use pitstop_domain::text::sanitize;
 use pitstop_domain::{FailureKind, PodKey, Stamp};
 use serde::Deserialize;
@@ -18,7 +18,6 @@ use tokio::sync::mpsc;
 const DEFAULT_CONTAINER_ANNOTATION: &str = "kubectl.kubernetes.io/default-container";
 const TAIL_LINES: &str = "1000";
 const MAX_LINE_BYTES: usize = 4096;
-const MAX_EVENTS: usize = 50;
 
 /// Identifies the container log to stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,8 +33,6 @@ type PodWithContainers = KubeObject<PodSpec, PodStatus, Annotations>;
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct PodStatus {
-    #[serde(deserialize_with = "nullable")]
-    conditions: Vec<WireCondition>,
     #[serde(deserialize_with = "nullable")]
     init_container_statuses: Vec<ContainerStatus>,
     #[serde(deserialize_with = "nullable")]
@@ -101,31 +98,12 @@ impl PodWithContainers {
         let init = init.map(|container| describe(container, &self.status.init_container_statuses, true));
         let regular = self.spec.containers.iter();
         let regular = regular.map(|container| describe(container, &self.status.container_statuses, false));
-        let unmet = self.status.conditions.iter().filter(|condition| condition.status != "True");
-        let unmet = unmet.map(|condition| {
-            let parts = [condition.kind.trim(), condition.reason.trim(), condition.message.trim()];
-            sanitize(&parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": "))
-        });
-        PodDetail {
-            containers: init.chain(regular).collect(),
-            main: main.unwrap_or_default(),
-            unmet: unmet.collect(),
-            events: Vec::new(),
-            no_events: None,
-        }
+        PodDetail { containers: init.chain(regular).collect(), main: main.unwrap_or_default() }
     }
 }
 
-fn to_pod_event(event: &EventWire) -> PodEvent {
-    let text = sanitize(&format!("{}{}", event.reason, event.message_suffix()));
-    PodEvent { at: event.last_seen(), is_warning: event.is_warning(), text }
-}
-
 impl Cluster {
-    /// Fetches a pod's containers, unmet conditions and newest Events.
-    ///
-    /// Fails if the pod was replaced by another with the same name. A failure to list Events is reported in the result
-    /// instead.
+    /// Fetches a pod's containers. Fails if the pod was replaced by another with the same name.
     pub async fn fetch_pod_detail(&self, pod: &PodKey) -> Result<PodDetail> {
         let wire: PodWithContainers =
             self.get("read pod", pod, core_path(&pod.namespace, &["pods", &pod.name])).await?;
@@ -133,18 +111,7 @@ impl Cluster {
             let message = "replaced by a new pod with the same name";
             return Err(Error::new(FailureKind::NotFound, "read pod", pod, message));
         }
-        let mut detail = wire.into_detail();
-        let events = ApiRequest::list("list pod events", core_path(&pod.namespace, &["events"]))
-            .query("fieldSelector", &format!("involvedObject.uid={}", pod.uid));
-        match self.fetch_items(&events).await {
-            Ok(events) => {
-                detail.events = events.iter().map(to_pod_event).collect();
-                detail.events.sort_by_key(|event| std::cmp::Reverse(event.at));
-                detail.events.truncate(MAX_EVENTS);
-            }
-            Err(error) => detail.no_events = Some(error.to_failure().to_line()),
-        }
-        Ok(detail)
+        Ok(wire.into_detail())
     }
 
     /// Sends batches of sanitized log lines to the channel, until the log ends or the receiver is dropped.
@@ -230,19 +197,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn detail_includes_containers_events_and_conditions() {
-        let (cluster, _) = mock_cluster(|request| async move {
-            if request.uri.contains("/events") {
-                let event = json!({"reason": "BackOff", "message": "again", "type": "Warning", "count": 5});
-                return json_response(200, &json!({"items": [event]}));
-            }
+    async fn detail_lists_containers_and_their_states() {
+        let (cluster, _) = mock_cluster(|_| async move {
             json_response(
                 200,
                 &json!({
                     "metadata": {"uid": "u1", "annotations": {DEFAULT_CONTAINER_ANNOTATION: "app"}},
                     "spec": {"initContainers": [{"name": "setup"}], "containers": [{"name": "proxy"}, {"name": "app"}]},
                     "status": {
-                        "conditions": [{"type": "Ready", "status": "False", "reason": "ContainersNotReady"}],
                         "containerStatuses": [{"name": "app", "restartCount": 5,
                             "state": {"waiting": {"reason": "CrashLoopBackOff"}},
                             "lastState": {"terminated": {"exitCode": 1, "reason": "Error"}}}]
@@ -256,8 +218,6 @@ mod tests {
         let app = detail.containers.last().unwrap();
         assert_eq!((app.state.as_str(), app.restarts), ("waiting: CrashLoopBackOff", 5));
         assert_eq!(app.last.as_deref(), Some("exited with status 1 (Error)"));
-        assert_eq!(detail.unmet, ["Ready: ContainersNotReady"]);
-        assert_eq!(detail.events.first().map(|item| item.text.as_str()), Some("BackOff: again (x5)"));
         let other = pod_key("web-1", "u0");
         let error = cluster.fetch_pod_detail(&other).await.unwrap_err();
         assert!(error.to_failure().to_line().contains("replaced by a new pod with the same name"));

@@ -26,6 +26,7 @@ mod control_plane;
 mod cordon;
 mod daemonsets;
 mod denial;
+mod describe;
 mod diagnostics;
 mod endpoints;
 mod events;
@@ -54,6 +55,7 @@ mod survey;
 mod taint;
 mod temporary;
 mod transport;
+mod usage;
 mod versions;
 mod watch;
 

@@ -18,6 +18,7 @@ pub mod step;
 use super::browse::PodBrowser;
 use super::tail::LogViewer;
 use crate::Command;
+use pitstop_domain::detail::ObjectRef;
 use pitstop_domain::{
     BudgetKey, ConfirmLevel, Confirmation, Level, NodeName, OpId, PodKey, Remedy, Request, RunId, Source,
     Stamp,
@@ -235,6 +236,12 @@ pub enum Subject {
     #[serde(rename = "story")]
     Timeline,
     Source(Source),
+    Yaml(ObjectRef),
+    Report(RunId),
+    /// The results of the cluster-wide checks. With `hosts`, they include SSH access.
+    Checks {
+        hosts: bool,
+    },
 }
 
 /// A scrollable details page.

@@ -50,6 +50,7 @@ const LISTS: KeyScope =
     KeyScope::In(&[Pane::Nodes, Pane::Etcd, Pane::Budgets, Pane::Log, Pane::RollingUpdate]);
 const NODES: KeyScope = KeyScope::In(&[Pane::Nodes]);
 const ROLLING_UPDATE: KeyScope = KeyScope::In(&[Pane::RollingUpdate]);
+const LOG_AND_RUN: KeyScope = KeyScope::In(&[Pane::Log, Pane::Run]);
 const RUN: KeyScope = KeyScope::In(&[Pane::Run]);
 use Command as C;
 use KeyScope::{Everywhere, OpenRun};
@@ -121,13 +122,6 @@ const COMMON: &[Binding] = &[
         "reboot",
         "reboot the selected node, or the marked nodes in sequence",
     ),
-    bind(
-        &[Key::char('S')],
-        C::Run(Kind::Snapshot),
-        Everywhere,
-        "snapshot",
-        "take and verify an etcd snapshot",
-    ),
     bind(&[Key::char('t')], C::Timeline, ROLLING_UPDATE, "timeline", "show the rolling update's timeline"),
     bind(
         &[Key::new(Code::Enter)],
@@ -136,17 +130,34 @@ const COMMON: &[Binding] = &[
         "details",
         "show details of the selected row, or a node's pods",
     ),
+    bind(&[Key::char('d')], C::Describe, ROWS, "describe", "describe the selected node, pod or PDB"),
+    bind(&[Key::char('y')], C::Yaml, ROWS, "YAML", "show the YAML of the selected node, pod or PDB"),
+    bind(
+        &[Key::char('d')],
+        C::Describe,
+        LOG_AND_RUN,
+        "",
+        "describe the node of the selected step or log line",
+    ),
+    bind(
+        &[Key::char('S')],
+        C::Run(Kind::Snapshot),
+        Everywhere,
+        "snapshot",
+        "take and verify an etcd snapshot",
+    ),
     bind(
         &[Key::char('/')],
         C::Filter,
         LISTS,
         "filter",
-        "filter rows by word, !word, ^pattern$ or column:value (state:cordoned; level:warn in the log)",
+        "filter rows by word, !word, ^pattern$, column:value (state:cordoned; level:warn in the log) or label selector (pool=gpu,zone in (a,b))",
     ),
-    bind(&[Key::char('s')], C::Sort, ROWS, "sort", "sort by the next column"),
+    bind(&[Key::char('s'), Key::char('o')], C::Sort, ROWS, "sort", "sort by the next column"),
     bind(&[Key::char('r')], C::Reverse, ROWS, "", "reverse the sort order"),
     bind(&[Key::char(' ')], C::Mark, NODES, "mark", "mark the selected row"),
-    bind(&[Key::char('y')], C::Copy, Everywhere, "copy", "copy the selected name or line"),
+    bind(&[Key::char('c'), Key::ctrl('y')], C::Copy, Everywhere, "copy", "copy the selected name or line"),
+    bind(&[Key::char('y')], C::Copy, LOG_AND_RUN, "", "copy the selected log line or step command"),
     bind(&[Key::char('e')], C::Report, RUN, "report", "copy the open run's report as Markdown"),
     bind(&[Key::char('j'), Key::new(Code::Down)], C::Down, Everywhere, "", "next row"),
     bind(&[Key::char('k'), Key::new(Code::Up)], C::Up, Everywhere, "", "previous row"),

@@ -1,11 +1,10 @@
 //! Builds the key hints for the footer and the help, including why a key is currently unavailable.
 
-use super::{Command, Key, KeyScope, bindings};
+use super::{Binding, Command, Key, KeyScope, bindings, command_for_key};
 use crate::blocks::pdb_to_open;
 use crate::dialog::entry::{acceptable_checks, has_pending_wait};
 use crate::{Model, Pane};
-use pitstop_domain::access;
-use pitstop_domain::{RunState, RunView, Stamp, StepKind, WindowState};
+use pitstop_domain::{RunState, RunView, Stamp, StepKind, WindowState, access};
 
 /// A key and its description, as shown in the footer or the help.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,13 +27,22 @@ pub fn footer_hints(model: &Model) -> Vec<Hint> {
             let is_optional = binding.scope == KeyScope::OpenRun || binding.command == Command::Block;
             !is_optional || rejection_reason(model, binding.command).is_none()
         })
-        .map(|binding| Hint {
-            key: binding.keys.first().copied(),
-            keys: binding.keys.first().map(ToString::to_string).unwrap_or_default(),
+        .filter_map(|binding| Some((binding, usable_keys(model, binding).next()?)))
+        .map(|(binding, key)| Hint {
+            key: Some(key),
+            keys: key.to_string(),
             label: binding.label.to_owned(),
             disabled_reason: rejection_reason(model, binding.command),
         })
         .collect()
+}
+
+/// Returns the keys of `binding`, except those that the preset rebinds in the focused pane.
+fn usable_keys(model: &Model, binding: &Binding) -> impl Iterator<Item = Key> {
+    binding.keys.iter().copied().filter(|key| {
+        !binding.scope.applies_to(model.focus)
+            || command_for_key(model.setup.preset, model.focus, *key) == Some(binding.command)
+    })
 }
 
 /// Returns the help sections: keys available now, navigation keys, keys of other panes, and then unavailable keys
@@ -42,14 +50,12 @@ pub fn footer_hints(model: &Model) -> Vec<Hint> {
 pub fn help_sections(model: &Model) -> Vec<(String, Vec<Hint>)> {
     let mut sections: Vec<(String, Vec<Hint>)> =
         ["Available", "Navigation", "Other panes"].map(|title| (title.to_owned(), Vec::new())).into();
-    let mut seen: Vec<Key> = Vec::new();
     for binding in bindings(model.setup.preset) {
         let is_in_scope = binding.scope.applies_to(model.focus);
-        // Skip keys that an earlier binding already uses.
-        if binding.keys.iter().all(|key| seen.contains(key)) {
+        let keys: Vec<Key> = usable_keys(model, binding).collect();
+        if keys.is_empty() {
             continue;
         }
-        seen.extend(binding.keys);
         let disabled_reason = rejection_reason(model, binding.command);
         let title = match &disabled_reason {
             Some(reason) => format!("Unavailable: {reason}"),
@@ -58,8 +64,8 @@ pub fn help_sections(model: &Model) -> Vec<(String, Vec<Hint>)> {
             None => "Other panes".to_owned(),
         };
         let hint = Hint {
-            key: binding.keys.first().copied(),
-            keys: binding.keys.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),
+            key: keys.first().copied(),
+            keys: keys.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),
             label: binding.help.to_owned(),
             disabled_reason,
         };

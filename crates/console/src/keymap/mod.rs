@@ -12,7 +12,7 @@ pub use hints::{Hint, footer_hints, help_sections, rejection_reason};
 
 use crate::Pane;
 use crossterm::event::{KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
-use pitstop_domain::kinds::Kind;
+use pitstop_domain::Kind;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -149,6 +149,12 @@ pub enum Command {
     Report,
     Mark,
     Details,
+    /// Describes the selected node, pod or PDB.
+    Describe,
+    /// Shows the YAML of the selected node, pod or PDB.
+    Yaml,
+    /// Runs the cluster-wide checks.
+    Check,
     /// Lists the pods that the open run evicts, and their replacements.
     Moved,
     /// Shows only Kubernetes Events in the log.

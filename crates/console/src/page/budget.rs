@@ -1,8 +1,8 @@
 //! The details page for a PDB and what it blocks.
 
-use super::labeled_list;
+use super::{describe, labeled_list};
 use crate::panes::{block_reason, budget_nodes};
-use crate::{Fact, FactTone, Model};
+use crate::{Fact, FactTone, Model, Subject};
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{BudgetRow, PodRow, UnhealthyPolicy};
 
@@ -28,6 +28,9 @@ pub(super) fn facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
         "disrupted",
         row.disrupted.iter().map(|pod| format!("{pod}: being evicted")),
     ));
+    let subject = Subject::Budget(row.key.clone());
+    facts.extend(describe::status_facts(model, &subject));
+    facts.extend(describe::field_facts(model, &subject));
     let nodes = budget_nodes(model, row)
         .into_iter()
         .map(|(node, pods)| format!("{node}: {}", pluralize(pods, "pod")));

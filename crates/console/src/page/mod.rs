@@ -1,31 +1,35 @@
 //! Details pages, as lists of labeled lines. They are computed at render time, so they stay current.
 
 mod budget;
+mod checks;
+mod describe;
+mod document;
 mod etcd;
 mod lock;
 mod lost_node;
 mod node;
 mod node_run;
 mod pod;
+mod rows;
 mod source;
+mod state;
 mod step;
 mod timeline;
 
 pub use node::summary_facts;
+pub use rows::{body_height, fact_tone, frame_width, row_text, rows, text_width};
+pub use state::{Fetch, PageState, Search};
 
 use super::dialog::resolve::offer_facts;
-use super::history::PastRun;
 use crate::{Fact, FactTone, Model, Subject, UnfinishedRun};
-use pitstop_domain::time::{format_age, format_rounded};
-use pitstop_domain::{
-    BudgetKey, LeftoverChange, LeftoverState, Level, LogLine, Origin, Remedy, RunState, Stamp,
-};
+use pitstop_domain::time::format_age;
+use pitstop_domain::{BudgetKey, LeftoverChange, LeftoverState, Level, LogLine, Origin, Remedy, Stamp};
 
 /// Returns the title of the page for `subject`.
 pub fn title(subject: &Subject) -> String {
     match subject {
-        Subject::Node(node) => format!("node {node}"),
-        Subject::Pod(pod) => format!("pod {pod}"),
+        Subject::Node(node) => format!("Node {node}"),
+        Subject::Pod(pod) => format!("Pod {pod}"),
         Subject::Member(id) => format!("etcd member {id:x}"),
         Subject::Budget(key) => format!("PDB {key}"),
         Subject::Remedy(key, remedy) => format!("{key}: {remedy}"),
@@ -36,6 +40,9 @@ pub fn title(subject: &Subject) -> String {
         Subject::Step(op, step) => format!("run {op}, step {}", step + 1),
         Subject::NodeRun(node) => format!("node run {node}"),
         Subject::Source(source) => format!("{source:?} connection status"),
+        Subject::Yaml(object) => format!("{object}: YAML (read-only, secrets removed)"),
+        Subject::Report(run) => format!("Report of run {run}"),
+        Subject::Checks { .. } => "Cluster checks".to_owned(),
         Subject::Timeline => "Rolling update timeline (newest first)".to_owned(),
     }
 }
@@ -50,7 +57,9 @@ pub fn facts(model: &Model, subject: &Subject) -> Vec<Fact> {
         Subject::Remedy(key, remedy) => remedy_facts(model, key, *remedy),
         Subject::Unfinished => Some(unfinished_run_facts(model)),
         Subject::Lock => Some(lock::facts(model)),
-        Subject::Runs => Some(run_history_facts(model)),
+        Subject::Runs | Subject::Yaml(_) | Subject::Report(_) | Subject::Checks { .. } => {
+            Some(vec![placeholder(model, subject)])
+        }
         Subject::Line(number) => model.log.get(*number).map(|line| self::log_line_facts(model, line)),
         Subject::Step(op, step) => step::facts(model, *op, *step),
         Subject::NodeRun(node) => node_run::facts(model, node),
@@ -72,33 +81,16 @@ fn remedy_facts(model: &Model, key: &BudgetKey, remedy: Remedy) -> Option<Vec<Fa
     Some(facts)
 }
 
-fn run_history_facts(model: &Model) -> Vec<Fact> {
-    let line = |run: &PastRun| {
-        let tone = if run.state == RunState::Done { FactTone::Plain } else { FactTone::Attention };
-        let took = run.took.map(|took| format!(" in {}", format_rounded(took))).unwrap_or_default();
-        let context = if run.context == model.setup.policy.context { "" } else { run.context.as_str() };
-        Fact::with_tone(
-            tone,
-            &format_ago(model, run.at),
-            format!("{} {}{took}  {context}  {}", run.title, run.state.label(), run.run),
-        )
-    };
-    let past = &model.known.past.runs;
-    let current = model.runs.iter().rev().filter(|run| past.iter().all(|past_run| past_run.run != run.id));
-    let current = current.map(|run| {
-        let text = format!("{} {}  {}", run.operation_name(), run.state.label(), run.id);
-        Fact::plain(&format_ago(model, run.started), text)
-    });
-    let mut facts: Vec<Fact> = current.chain(past.iter().map(line)).collect();
-    facts.push(match &facts[..] {
-        [] => Fact::plain("", "no runs found"),
-        _ => Fact::with_tone(
-            FactTone::Dim,
-            "",
-            format!("{}   show the full report", crate::cmd!("pitstop runs report ID")),
-        ),
-    });
-    facts
+/// Returns the line that a page shows in place of content that is still loading, could not be loaded or is empty.
+fn placeholder(model: &Model, subject: &Subject) -> Fact {
+    match (model.page.content(subject), subject) {
+        (Some(Err(failure)), _) => {
+            Fact::with_tone(FactTone::Bad, "", format!("{} (press r to retry)", failure.to_line()))
+        }
+        (Some(Ok(_)), _) => Fact::plain("", "No runs have been started on this machine"),
+        (None, Subject::Checks { .. }) => Fact::with_tone(FactTone::Dim, "", "Running checks…"),
+        (None, _) => Fact::with_tone(FactTone::Dim, "", "Loading…"),
+    }
 }
 
 fn unfinished_run_facts(model: &Model) -> Vec<Fact> {

@@ -1,11 +1,12 @@
 //! The details page for a node.
 
-use super::{format_ago, labeled_list};
+use super::{describe, format_ago, labeled_list};
 use crate::alarm::is_unreachable;
 use crate::dialog::host::unreachable_fact;
 use crate::panes::pod_count;
 use crate::phase::{NodePhase, SourceState, boot_time, node_phase, source_state};
-use crate::{Fact, FactTone, Model};
+use crate::usage::{self, NodeLoad};
+use crate::{Fact, FactTone, Model, Subject};
 use pitstop_domain::host::RebootRequirement;
 use pitstop_domain::placement::UnreachableToleration;
 use pitstop_domain::text::{format_bytes, pluralize};
@@ -18,7 +19,10 @@ use std::time::Duration;
 pub(super) fn facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     let mut facts = vec![state_fact(model, row)];
     facts.extend(unreachable_fact(model, &row.name).filter(|_| is_unreachable(model, &row.name)));
-    facts.push(Fact::plain("roles", row.roles.join(", ")));
+    facts.push(Fact::plain(
+        "roles",
+        if row.roles.is_empty() { "<none>".to_owned() } else { row.roles.join(", ") },
+    ));
     facts.extend(row.ready_since.map(|since| Fact::plain("since", format_ago(model, since))));
     facts.extend(row.heartbeat.map(|at| Fact::plain("heartbeat", format_ago(model, at))));
     facts.extend(cordon_facts(model, row));
@@ -31,6 +35,16 @@ pub(super) fn facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
         "annotated by",
         informational.into_iter().map(ToString::to_string),
     ));
+    facts.extend(labeled_list(FactTone::Plain, "taints", row.taints.iter().cloned()));
+    facts.extend(etcd_member_facts(model, row));
+    facts.push(
+        usage::measured(model, row)
+            .map_or_else(|| missing_usage_fact(model), |load| load_fact("usage", load)),
+    );
+    facts.extend(usage::requested(model, row).map(|load| load_fact("requests", load)));
+    facts.extend(eviction_facts(model, row));
+    let subject = Subject::Node(row.name.clone());
+    facts.extend(describe::status_facts(model, &subject));
     facts.push(Fact::plain("kubelet", &*row.version));
     facts.push(Fact::plain("kernel", format!("{}, {}", row.kernel, row.os_image)));
     facts.extend(row.address.iter().map(|address| Fact::plain("address", &**address)));
@@ -45,16 +59,13 @@ pub(super) fn facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     facts.push(Fact::with_tone(FactTone::Dim, "boot ID", &*row.boot_id));
     facts.push(Fact::with_tone(FactTone::Dim, "machine ID", &*row.machine_id));
     facts.push(Fact::with_tone(FactTone::Dim, "UID", &*row.uid));
-    facts.extend(labeled_list(FactTone::Plain, "taints", row.taints.iter().cloned()));
-    facts.extend(etcd_member_facts(model, row));
-    facts.extend(requests_fact(model, row));
-    facts.extend(eviction_facts(model, row));
     facts.extend(pod_facts(model, row));
     facts.extend(labeled_list(
         FactTone::Dim,
         "labels",
         row.labels.iter().map(|(key, value)| format!("{key}={value}")),
     ));
+    facts.extend(describe::field_facts(model, &subject));
     facts
 }
 
@@ -90,7 +101,7 @@ fn eviction_facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     )
 }
 
-/// Returns the summary shown above a node's pods: its state, problems and resource requests.
+/// Returns the summary shown above a node's pods: its state, problems, usage and requests.
 pub fn summary_facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     let mut facts = vec![state_fact(model, row)];
     facts.extend(unreachable_fact(model, &row.name).filter(|_| is_unreachable(model, &row.name)));
@@ -98,24 +109,30 @@ pub fn summary_facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     if !row.pressure.is_empty() {
         facts.push(Fact::with_tone(FactTone::Attention, "pressure", row.pressure.join(", ")));
     }
-    facts.extend(requests_fact(model, row));
+    facts.extend(usage::measured(model, row).map(|load| load_fact("usage", load)));
+    facts.extend(usage::requested(model, row).map(|load| load_fact("requests", load)));
     facts
 }
 
-fn requests_fact(model: &Model, row: &NodeRow) -> Option<Fact> {
-    let allocatable = row.allocatable.as_ref()?;
-    let load = model.known.cluster.pods().load(&row.name);
-    let percent = |used: u64, allocatable: u64| used.saturating_mul(100) / allocatable.max(1);
+fn load_fact(label: &str, NodeLoad { cpu, memory }: NodeLoad) -> Fact {
     let text = format!(
-        "cpu {}m of {}m ({}%), memory {} of {} ({}%)",
-        load.used.cpu_milli,
-        allocatable.cpu_milli,
-        percent(load.used.cpu_milli, allocatable.cpu_milli),
-        format_bytes(load.used.memory),
-        format_bytes(allocatable.memory),
-        percent(load.used.memory, allocatable.memory),
+        "cpu {}m/{}m ({}%), memory {}/{} ({}%)",
+        cpu.used,
+        cpu.allocatable,
+        cpu.percent(),
+        format_bytes(memory.used),
+        format_bytes(memory.allocatable),
+        memory.percent(),
     );
-    Some(Fact::plain("requests", text))
+    Fact::plain(label, text)
+}
+
+fn missing_usage_fact(model: &Model) -> Fact {
+    let reason = match model.known.usage.as_ref().map(|reading| &reading.nodes) {
+        Some(Err(failure)) => failure.to_line(),
+        _ => "no recent sample from the metrics API".to_owned(),
+    };
+    Fact::with_tone(FactTone::Dim, "usage", format!("unknown: {reason}"))
 }
 
 fn state_fact(model: &Model, row: &NodeRow) -> Fact {

@@ -1,9 +1,9 @@
 //! The details page for a pod. Cached data is shown immediately, and further details once the API server responds.
 
-use super::{format_ago, labeled_list};
+use super::{describe, format_ago, labeled_list};
 use crate::panes::pods::pod_status;
-use crate::{Fact, FactTone, Model};
-use pitstop_domain::detail::{ContainerDetails, PodDetail, PodEvent};
+use crate::{Fact, FactTone, Model, Subject};
+use pitstop_domain::detail::{ContainerDetails, PodDetail};
 use pitstop_domain::text::{format_bytes, pluralize};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{PodKey, PodRow};
@@ -39,6 +39,8 @@ pub(super) fn facts(model: &Model, key: &PodKey) -> Option<Vec<Fact>> {
         Some(Err(failure)) => facts.push(Fact::with_tone(FactTone::Bad, "containers", failure.to_line())),
         Some(Ok(detail)) => facts.extend(detail_facts(model, detail)),
     }
+    let subject = Subject::Pod(key.clone());
+    facts.extend(describe::status_facts(model, &subject));
     facts.extend(row.created.map(|at| Fact::plain("created", format_ago(model, at))));
     let requests = &row.requests;
     let text = format!("cpu {}m, memory {}", requests.cpu_milli, format_bytes(requests.memory));
@@ -52,6 +54,7 @@ pub(super) fn facts(model: &Model, key: &PodKey) -> Option<Vec<Fact>> {
     facts.extend(labeled_list(FactTone::Attention, "finalizers", row.finalizers.iter().cloned()));
     let labels = row.labels.iter().map(|(name, value)| format!("{name}={value}"));
     facts.extend(labeled_list(FactTone::Dim, "labels", labels));
+    facts.extend(describe::field_facts(model, &subject));
     facts.push(Fact::with_tone(FactTone::Dim, "UID", row.key.uid.to_string()));
     Some(facts)
 }
@@ -87,26 +90,12 @@ fn detail_facts(model: &Model, detail: &PodDetail) -> Vec<Fact> {
     for (index, item) in detail.containers.iter().enumerate() {
         let label = if index == 0 { "containers" } else { "" };
         facts.push(container_fact(model, label, item));
+        facts.push(Fact::with_tone(FactTone::Dim, "", format!("  image: {}", item.image)));
         facts.extend(
             item.last
                 .as_ref()
                 .map(|last| Fact::with_tone(FactTone::Attention, "", format!("  last state: {last}"))),
         );
-    }
-    facts.extend(labeled_list(FactTone::Attention, "unmet", detail.unmet.iter().cloned()));
-    match &detail.no_events {
-        Some(reason) => {
-            facts.push(Fact::with_tone(FactTone::Attention, "events", format!("unknown: {reason}")));
-        }
-        None if detail.events.is_empty() => {
-            facts.push(Fact::with_tone(FactTone::Dim, "events", "none in the last hour"));
-        }
-        None => {
-            let label = |index: usize| if index == 0 { "events" } else { "" };
-            facts.extend(
-                detail.events.iter().enumerate().map(|(index, item)| event_fact(model, label(index), item)),
-            );
-        }
     }
     facts
 }
@@ -129,13 +118,4 @@ fn container_fact(model: &Model, label: &str, container: &ContainerDetails) -> F
         since.unwrap_or_default()
     );
     Fact::with_tone(if is_healthy { FactTone::Plain } else { FactTone::Attention }, label, text)
-}
-
-fn event_fact(model: &Model, label: &str, event: &PodEvent) -> Fact {
-    let at = event.at.map(|at| format!("{}: ", format_ago(model, at))).unwrap_or_default();
-    Fact::with_tone(
-        if event.is_warning { FactTone::Attention } else { FactTone::Plain },
-        label,
-        format!("{at}{}", event.text),
-    )
 }

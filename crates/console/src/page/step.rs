@@ -1,17 +1,36 @@
 //! The details page for a step of a run.
 
-use super::{format_ago, labeled_list};
-use crate::{Fact, FactTone, Model};
+use super::rows::Rows;
+use super::{checks, labeled_list};
+use crate::{Fact, FactTone, Model, Subject};
 use pitstop_domain::probe::compare;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{GateId, OpId, Outcome, RunView, StepKind, StepState, StepView, Verdict};
+use pitstop_domain::{GateId, OpId, Outcome, RunView, StepKind, StepState, StepView};
 
-/// Returns the lines of a step's page, or `None` if the step does not exist.
+/// Writes a step's page: its state, its checks and then its other details.
+pub(super) fn write(out: &mut Rows, model: &Model, op: OpId, index: usize) {
+    let details = super::facts(model, &Subject::Step(op, index));
+    let Some(view) = model.run(op).and_then(|run| resolve_step(run, index)) else {
+        return out.facts(&details);
+    };
+    let mut summary = vec![Fact::plain("step", view.step.kind.label())];
+    summary.extend(state_facts(model, view));
+    let is_pending = |name: &&GateId| view.gates.iter().all(|gate| gate.name != **name);
+    let pending: Vec<&GateId> = view.step.gates.iter().filter(is_pending).collect();
+    if view.gates.is_empty() && pending.is_empty() {
+        return out.facts(&[summary, details].concat());
+    }
+    out.facts(&summary);
+    checks::checklist(out, model, &view.gates, &pending, model.now);
+    out.gap();
+    out.facts(&details);
+}
+
+/// Returns a step's details other than its state and checks, or `None` if the step does not exist.
 pub(super) fn facts(model: &Model, op: OpId, step: usize) -> Option<Vec<Fact>> {
     let view = resolve_step(model.run(op)?, step)?;
     let step = &view.step;
-    let mut facts = state_facts(model, view);
-    facts.extend([Fact::plain("step", step.kind.label()), Fact::plain("action", &*step.what)]);
+    let mut facts = vec![Fact::plain("action", &*step.what)];
     facts.extend(
         step.not_applicable.iter().map(|reason| Fact::with_tone(FactTone::Dim, "not applicable", &**reason)),
     );
@@ -23,7 +42,6 @@ pub(super) fn facts(model: &Model, op: OpId, step: usize) -> Option<Vec<Fact>> {
     }
     facts.extend(labeled_list(FactTone::Attention, "not checked", step.unchecked.iter().cloned()));
     facts.extend(progress_facts(model, view));
-    facts.extend(check_facts(model, view));
     facts.extend(probe_facts(model, op, view));
     facts.extend(super::lost_node::facts(model, op, view));
     Some(facts)
@@ -118,36 +136,5 @@ fn probe_facts(model: &Model, op: OpId, view: &StepView) -> Vec<Fact> {
             facts.push(Fact::with_tone(tone, "checklist", component.describe()));
         }
     }
-    facts
-}
-
-fn check_facts(model: &Model, view: &StepView) -> Vec<Fact> {
-    let mut facts = Vec::new();
-    for gate in &view.gates {
-        let (tone, verdict) = match &gate.verdict {
-            Verdict::Passed => (FactTone::Good, "passed".to_owned()),
-            Verdict::Failed => (FactTone::Bad, "FAILED".to_owned()),
-            Verdict::Unknown => (FactTone::Bad, "UNKNOWN (counts as failed)".to_owned()),
-            Verdict::NotApplicable => (FactTone::Dim, "not applicable".to_owned()),
-            Verdict::Accepted(reason) => (FactTone::Attention, format!("accepted: {reason}")),
-        };
-        facts.push(Fact::with_tone(tone, "check", format!("{}: {verdict}", gate.name)));
-        if gate.verdict.allows_progress() || gate.offenders.is_empty() {
-            facts.push(Fact::plain(
-                "",
-                format!("{}? {} ({})", gate.condition, gate.evidence, format_ago(model, gate.at)),
-            ));
-            continue;
-        }
-        facts.push(Fact::plain("", format!("{}? ({})", gate.condition, format_ago(model, gate.at))));
-        facts.extend(labeled_list(
-            FactTone::Bad,
-            "affected",
-            gate.offenders.iter().map(|offender| offender.line(model.now)),
-        ));
-    }
-    let is_evaluated = |name: &GateId| view.gates.iter().any(|gate| gate.name == *name);
-    let pending = view.step.gates.iter().filter(|name| !is_evaluated(name));
-    facts.extend(labeled_list(FactTone::Dim, "pending checks", pending.map(GateId::to_string)));
     facts
 }

@@ -1,9 +1,7 @@
 //! Declarative table columns. One definition holds a column's title, width, cell, filter values and sort key.
 
-use crate::filter::Filter;
-use crate::list::ListState;
 use crate::{Cell, Model};
-use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// The width constraints of a column, and its priority when space runs out.
 #[derive(Debug, Clone, Copy)]
@@ -41,6 +39,9 @@ impl ColumnWidth {
 /// A row's sort key: a number, with text to break ties.
 pub type SortKey = (i64, String);
 
+/// Looks up the Kubernetes labels of a row.
+type LabelsFn<R> = for<'m> fn(&'m Model, &'m R) -> Option<&'m BTreeMap<String, String>>;
+
 /// A column of a table whose rows have type `R`.
 pub struct Column<R: 'static> {
     pub title: &'static str,
@@ -48,13 +49,14 @@ pub struct Column<R: 'static> {
     pub cell: fn(&Model, &R) -> Cell,
     /// The names that `:sort` and `name:value` filters accept. The first is canonical.
     pub names: &'static [&'static str],
-    values: fn(&Model, &R) -> Vec<String>,
-    sort_key: Option<fn(&Model, &R) -> SortKey>,
+    pub(super) values: fn(&Model, &R) -> Vec<String>,
+    pub(super) sort_key: Option<fn(&Model, &R) -> SortKey>,
+    pub(super) labels: Option<LabelsFn<R>>,
 }
 
 impl<R> Column<R> {
     pub const fn new(title: &'static str, width: ColumnWidth, cell: fn(&Model, &R) -> Cell) -> Self {
-        Self { title, width, cell, names: &[], values: |_, _| Vec::new(), sort_key: None }
+        Self { title, width, cell, names: &[], values: |_, _| Vec::new(), sort_key: None, labels: None }
     }
 
     /// Sets the column's names and the values that filters match.
@@ -73,6 +75,12 @@ impl<R> Column<R> {
         Self { sort_key: Some(sort_key), ..self }
     }
 
+    /// Enables label selectors in the table's filter. One column of a table supplies the labels.
+    #[must_use]
+    pub const fn with_labels(self, labels: LabelsFn<R>) -> Self {
+        Self { labels: Some(labels), ..self }
+    }
+
     /// Returns the column's canonical name, or an empty string if it has none.
     pub fn name(&self) -> &'static str {
         self.names.first().copied().unwrap_or_default()
@@ -82,41 +90,4 @@ impl<R> Column<R> {
 /// Returns the names of the sortable columns.
 pub fn sortable_names<R>(columns: &[Column<R>]) -> Vec<&'static str> {
     columns.iter().filter(|column| column.sort_key.is_some()).map(Column::name).collect()
-}
-
-/// Joins the filter values of all columns of `row`.
-pub fn searchable_text<R>(model: &Model, columns: &[Column<R>], row: &R) -> String {
-    columns.iter().flat_map(|column| (column.values)(model, row)).collect::<Vec<_>>().join(" ")
-}
-
-/// Filters `rows` and sorts them in the selected order. The sort is stable.
-pub fn filter_and_sort<'m, R, K: Ord>(
-    model: &Model,
-    columns: &[Column<R>],
-    list: &ListState<K>,
-    mut rows: Vec<&'m R>,
-) -> Vec<&'m R> {
-    let names: Vec<&str> = columns.iter().flat_map(|column| column.names).copied().collect();
-    let filter = Filter::parse(&list.query.filter, &names);
-    if !filter.is_empty() {
-        let column_values = |row: &R, name: &str| {
-            let column = columns.iter().find(|column| column.names.contains(&name));
-            column.map(|column| (column.values)(model, row)).unwrap_or_default()
-        };
-        rows.retain(|row| {
-            filter.matches(|| searchable_text(model, columns, row), |name| column_values(row, name))
-        });
-    }
-    let order =
-        columns.iter().find(|column| column.name() == list.query.sort).and_then(|column| column.sort_key);
-    match order {
-        // The rows are already sorted by name.
-        _ if list.query.sort == "name" && list.query.descending => rows.reverse(),
-        Some(sort_key) if list.query.descending => {
-            rows.sort_by_cached_key(|row| Reverse(sort_key(model, row)));
-        }
-        Some(sort_key) => rows.sort_by_cached_key(|row| sort_key(model, row)),
-        None => {}
-    }
-    rows
 }

@@ -8,19 +8,23 @@ mod column;
 mod etcd;
 mod log;
 mod nodes;
+mod order;
 pub mod pods;
 mod rolling_update;
+pub mod runs;
 #[cfg(test)]
 mod tests;
 
 pub use budgets::{COLUMNS as BUDGETS, block_reason, budget_nodes, waiting_effect};
-pub use column::{Column, ColumnWidth, SortKey, filter_and_sort, sortable_names};
+pub use column::{Column, ColumnWidth, SortKey, sortable_names};
 pub use etcd::COLUMNS as MEMBERS;
 pub use log::visible_log;
-pub use nodes::{COLUMNS as NODES, pod_count};
+pub use nodes::{node_columns, pod_count};
+pub use order::{OrderCache, filter_and_sort, parse_filter};
 pub use rolling_update::COLUMNS as TRACKS;
 
 use crate::{Model, Pane, Tone};
+use pitstop_domain::table::KeySetId;
 use pitstop_domain::text::natural_cmp;
 use pitstop_domain::{BudgetKey, BudgetRow, MemberRow, NodeName, NodeRow, NodeTracker, Source, TableKind};
 
@@ -45,10 +49,10 @@ pub fn summarize(model: &Model, pane: Pane) -> Option<PaneSummary<'_>> {
     }
 }
 
-/// Returns the columns that `pane` can be sorted by, in the order that `s` cycles through them.
-pub fn sort_columns(pane: Pane) -> Vec<&'static str> {
-    match pane {
-        Pane::Nodes => sortable_names(NODES),
+/// Returns the columns that the focused pane can be sorted by, in the order that `s` cycles through them.
+pub fn sort_columns(model: &Model) -> Vec<&'static str> {
+    match model.focus {
+        Pane::Nodes => sortable_names(node_columns(model)),
         Pane::Etcd => sortable_names(MEMBERS),
         Pane::Budgets => sortable_names(BUDGETS),
         Pane::RollingUpdate => sortable_names(TRACKS),
@@ -58,7 +62,28 @@ pub fn sort_columns(pane: Pane) -> Vec<&'static str> {
 
 /// Returns the filtered and sorted nodes.
 pub fn visible_nodes(model: &Model) -> Vec<&NodeRow> {
-    filter_and_sort(model, NODES, &model.lists.nodes, model.known.cluster.sorted_nodes())
+    model.lists.node_order.visible(model, node_columns(model), &model.lists.nodes.query, all_nodes(model))
+}
+
+fn all_nodes(model: &Model) -> (KeySetId, Vec<&NodeRow>) {
+    (model.known.cluster.nodes.key_set_id(), model.known.cluster.sorted_nodes())
+}
+
+fn all_budgets(model: &Model) -> (KeySetId, Vec<&BudgetRow>) {
+    let budgets = model.known.cluster.budgets();
+    (budgets.key_set_id(), budgets.values().collect())
+}
+
+/// Returns why the filter of `pane` is invalid, if it is.
+pub fn filter_error(model: &Model, pane: Pane) -> Option<String> {
+    let text = &model.lists.query(pane).filter;
+    match pane {
+        Pane::Nodes => parse_filter(node_columns(model), text).error(),
+        Pane::Budgets if text.contains('=') => {
+            Some("Label selectors apply to nodes and pods only".to_owned())
+        }
+        _ => None,
+    }
 }
 
 /// Returns the filtered and sorted etcd members.
@@ -66,12 +91,12 @@ pub fn visible_members(model: &Model) -> Vec<&MemberRow> {
     let etcd = model.known.cluster.etcd.iter();
     let mut rows: Vec<&MemberRow> = etcd.flat_map(|etcd| etcd.all_members()).collect();
     rows.sort_by_key(|row| (&row.name, row.id));
-    filter_and_sort(model, MEMBERS, &model.lists.etcd, rows)
+    filter_and_sort(model, MEMBERS, &model.lists.etcd.query, rows)
 }
 
 /// Returns the filtered and sorted PDBs.
 pub fn visible_budgets(model: &Model) -> Vec<&BudgetRow> {
-    filter_and_sort(model, BUDGETS, &model.lists.budgets, model.known.cluster.budgets().values().collect())
+    model.lists.budget_order.visible(model, BUDGETS, &model.lists.budgets.query, all_budgets(model))
 }
 
 /// Returns the nodes of a roll and any extra nodes. Outside a roll, returns only the nodes that are or were under
@@ -84,16 +109,20 @@ pub fn visible_tracks(model: &Model) -> Vec<&NodeTracker> {
         roll.touched_nodes().collect()
     };
     rows.sort_by(|a, b| a.role.cmp(&b.role).then_with(|| natural_cmp(a.name.as_str(), b.name.as_str())));
-    filter_and_sort(model, TRACKS, &model.lists.rolling_update, rows)
+    filter_and_sort(model, TRACKS, &model.lists.rolling_update.query, rows)
 }
 
 /// Returns the index of the selected row among the visible rows of `pane`, if there is one.
 pub fn selected_index(model: &Model, pane: Pane) -> Option<usize> {
     let lists = &model.lists;
     match pane {
-        Pane::Nodes => lists.nodes.position(&node_keys(model)),
+        Pane::Nodes => {
+            visible_nodes(model).iter().position(|row| Some(&row.name) == lists.nodes.selected.as_ref())
+        }
         Pane::Etcd => lists.etcd.position(&member_keys(model)),
-        Pane::Budgets => lists.budgets.position(&budget_keys(model)),
+        Pane::Budgets => {
+            visible_budgets(model).iter().position(|row| Some(&row.key) == lists.budgets.selected.as_ref())
+        }
         Pane::Log => {
             let number = lists.log.selected?;
             let keys = line_keys(model);
@@ -140,15 +169,15 @@ pub fn contains_term(model: &Model, pane: Pane, term: &str) -> bool {
         mut rows: impl Iterator<Item = &'m R>,
         term: &str,
     ) -> bool {
-        rows.any(|row| column::searchable_text(model, columns, row).to_lowercase().contains(term))
+        rows.any(|row| order::searchable_text(model, columns, row).contains(term))
     }
     let cluster = &model.known.cluster;
     match pane {
-        Pane::Nodes => any_row_contains(model, NODES, cluster.nodes.values(), term),
+        Pane::Nodes => model.lists.node_order.contains(model, node_columns(model), term, all_nodes(model)),
         Pane::Etcd => {
             any_row_contains(model, MEMBERS, cluster.etcd.iter().flat_map(|etcd| etcd.all_members()), term)
         }
-        Pane::Budgets => any_row_contains(model, BUDGETS, cluster.budgets().values(), term),
+        Pane::Budgets => model.lists.budget_order.contains(model, BUDGETS, term, all_budgets(model)),
         Pane::Log => {
             model.log.iter().any(|(_, line)| log::searchable_text(line).to_lowercase().contains(term))
         }

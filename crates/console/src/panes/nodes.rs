@@ -1,8 +1,9 @@
 //! The nodes pane.
 
-use super::{Column, ColumnWidth, PaneSummary};
+use super::{Column, ColumnWidth, PaneSummary, SortKey};
 use crate::cell::{age_cell, text_cell, text_or_placeholder};
 use crate::phase::{NodePhase, boot_time, node_phase, overdue_heartbeat_age};
+use crate::usage::{self, Share};
 use crate::{Cell, Model, StatusBadge, Tone};
 use pitstop_domain::host::RebootRequirement;
 use pitstop_domain::time::{format_age, format_duration, format_timer};
@@ -13,65 +14,149 @@ const REBOOT_CHECK_STALE_AFTER: Duration = Duration::from_mins(10);
 
 type NodeColumn = Column<NodeRow>;
 
-/// The columns of the node table.
-pub const COLUMNS: &[NodeColumn] = &[
-    NodeColumn::new("NAME", ColumnWidth::name(14, 48), |_, row| text_cell(Tone::Strong, row.name.as_str()))
-        .filter_by(&["name", "node"], |_, row| vec![row.name.to_string()])
-        .sort_by(|_, _| (0, String::new())),
-    NodeColumn::new("STATUS", ColumnWidth::fit_content(0), |model, row| state_badge(model, row).cell())
-        .filter_by(&["state"], |model, row| {
-            let phase = node_phase(model, row);
-            let also = [(row.cordoned, "cordoned"), (phase.is_down(), "down")];
-            let also = also.into_iter().filter(|(is_so, _)| *is_so).map(|(_, word)| word);
-            also.chain([phase.label()]).map(str::to_owned).collect()
-        })
-        .sort_by(|model, row| (node_phase(model, row).sort_rank().into(), String::new())),
-    NodeColumn::new("ROLES", ColumnWidth::flexible(4, 13, 24), |model, row| {
-        text_or_placeholder(model.glyphs(), Tone::Text, row.roles.join(","))
-    })
-    .filter_by(&["roles", "role"], |_, row| row.roles.clone())
-    .sort_by(|_, row| ((!row.is_control_plane()).into(), String::new())),
-    NodeColumn::new("ETCD", ColumnWidth::fit_content(2), etcd_cell).filter_by(&["etcd"], |model, row| {
-        let member = model.known.cluster.etcd.as_ref().and_then(|etcd| etcd.member_on(&row.name));
-        member
-            .map(|member| if member.is_leader() { "leader" } else { "voter" }.to_owned())
-            .into_iter()
-            .collect()
-    }),
-    NodeColumn::new("PODS", ColumnWidth::right_aligned(1), pods_cell)
-        .filter_by(&["pods"], |_, _| Vec::new())
-        .sort_by(|model, row| {
-            let count = pod_count(model, &row.name).and_then(|count| i64::try_from(count).ok());
-            (count.map_or(i64::MAX, |count| -count), String::new())
-        }),
-    NodeColumn::new("BOOTED", ColumnWidth::right_aligned(6), |model, row| {
-        age_cell(model.glyphs(), boot_time(model, row), model.now)
-    })
-    .filter_by(&["boot"], |_, _| Vec::new())
-    .sort_by(|model, row| newest_first_key(boot_time(model, row))),
-    NodeColumn::new("VERSION", ColumnWidth::fit_content(5), |model, row| {
-        text_or_placeholder(model.glyphs(), Tone::Text, &*row.version)
-    })
-    .filter_by(&["version"], |_, row| {
-        vec![row.version.clone(), row.version.trim_start_matches('v').to_owned()]
-    })
-    .sort_by(|_, row| (0, row.version.clone())),
-    NodeColumn::new("REBOOT", ColumnWidth::fit_content(3), reboot_needed_cell),
-    NodeColumn::new("NOTES", ColumnWidth::flexible(3, 16, 90), notes_cell)
-        .filter_by(&["pressure"], |_, row| row.pressure.clone()),
-    // Left blank because it would seem to contradict BOOTED. The node's page shows the age.
-    NodeColumn::new("AGE", ColumnWidth::right_aligned(8), |_, _| Cell::new())
-        .filter_by(&["age"], |_, _| Vec::new())
-        .sort_by(|_, row| newest_first_key(row.created)),
-    NodeColumn::new("KERNEL", ColumnWidth::flexible(9, 16, 26), |model, row| {
-        text_or_placeholder(model.glyphs(), Tone::Muted, &*row.kernel)
-    })
-    .filter_by(&["kernel"], |_, row| vec![row.kernel.clone()]),
-    NodeColumn::new("OS", ColumnWidth::flexible(10, 20, 28), |model, row| {
-        text_or_placeholder(model.glyphs(), Tone::Muted, &*row.os_image)
-    })
-    .filter_by(&["os"], |_, row| vec![row.os_image.clone()]),
+/// The labels that hold a node's zone, in order of preference.
+const ZONE_LABELS: &[&str] = &["topology.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/zone"];
+
+/// The labels that hold the name of a node's pool, in order of preference.
+const POOL_LABELS: &[&str] = &[
+    "karpenter.sh/nodepool",
+    "karpenter.sh/provisioner-name",
+    "eks.amazonaws.com/nodegroup",
+    "alpha.eksctl.io/nodegroup-name",
+    "cloud.google.com/gke-nodepool",
+    "kubernetes.azure.com/agentpool",
+    "agentpool",
+    "doks.digitalocean.com/node-pool",
+    "kops.k8s.io/instancegroup",
+    "cluster.x-k8s.io/deployment-name",
+    "cluster.x-k8s.io/pool-name",
+    "node.cluster.x-k8s.io/pool",
 ];
+
+/// Returns the columns of the node table. The CPU and memory titles show whether the figures are usage or requests.
+pub fn node_columns(model: &Model) -> &'static [NodeColumn] {
+    const USAGE: &[NodeColumn] = &columns("CPU USE", "MEM USE");
+    const REQUESTS: &[NodeColumn] = &columns("CPU REQ", "MEM REQ");
+    if usage::has_metrics(model) { USAGE } else { REQUESTS }
+}
+
+const fn columns(cpu_title: &'static str, memory_title: &'static str) -> [NodeColumn; 16] {
+    [
+        NodeColumn::new("NAME", ColumnWidth::name(14, 48), |_, row| {
+            text_cell(Tone::Strong, row.name.as_str())
+        })
+        .filter_by(&["name", "node"], |_, row| vec![row.name.to_string()])
+        .with_labels(|_, row| Some(&row.labels))
+        .sort_by(|_, _| (0, String::new())),
+        NodeColumn::new("STATUS", ColumnWidth::fit_content(0), |model, row| state_badge(model, row).cell())
+            .filter_by(&["state", "status"], state_words)
+            .sort_by(|model, row| (node_phase(model, row).sort_rank().into(), String::new())),
+        NodeColumn::new("ROLES", ColumnWidth::flexible(5, 13, 24), |model, row| {
+            text_or_placeholder(model.glyphs(), Tone::Text, row.roles.join(","))
+        })
+        .filter_by(&["roles", "role"], |_, row| row.roles.clone())
+        .sort_by(|_, row| ((!row.is_control_plane()).into(), String::new())),
+        NodeColumn::new("ETCD", ColumnWidth::fit_content(4), etcd_cell).filter_by(&["etcd"], etcd_words),
+        NodeColumn::new("PODS", ColumnWidth::right_aligned(1), pods_cell)
+            .filter_by(&["pods"], |_, _| Vec::new())
+            .sort_by(|model, row| largest_first_key(pod_count(model, &row.name))),
+        NodeColumn::new(cpu_title, ColumnWidth::right_aligned(2), |model, row| {
+            share_cell(model, cpu(model, row))
+        })
+        .filter_by(&["cpu"], |_, _| Vec::new())
+        .sort_by(|model, row| largest_first_key(cpu(model, row).map(Share::percent))),
+        NodeColumn::new(memory_title, ColumnWidth::right_aligned(2), |model, row| {
+            share_cell(model, memory(model, row))
+        })
+        .filter_by(&["memory", "mem"], |_, _| Vec::new())
+        .sort_by(|model, row| largest_first_key(memory(model, row).map(Share::percent))),
+        NodeColumn::new("ZONE", ColumnWidth::fit_content(6), |_, row| label_cell(row, ZONE_LABELS))
+            .filter_by(&["zone"], |_, row| label(row, ZONE_LABELS).into_iter().collect())
+            .sort_by(|_, row| label_key(row, ZONE_LABELS)),
+        NodeColumn::new("POOL", ColumnWidth::flexible(6, 16, 32), |_, row| label_cell(row, POOL_LABELS))
+            .filter_by(&["pool"], |_, row| label(row, POOL_LABELS).into_iter().collect())
+            .sort_by(|_, row| label_key(row, POOL_LABELS)),
+        NodeColumn::new("BOOTED", ColumnWidth::right_aligned(8), |model, row| {
+            age_cell(model.glyphs(), boot_time(model, row), model.now)
+        })
+        .filter_by(&["boot"], |_, _| Vec::new())
+        .sort_by(|model, row| newest_first_key(boot_time(model, row))),
+        NodeColumn::new("VERSION", ColumnWidth::fit_content(7), |model, row| {
+            text_or_placeholder(model.glyphs(), Tone::Text, &*row.version)
+        })
+        .filter_by(&["version"], |_, row| {
+            vec![row.version.clone(), row.version.trim_start_matches('v').to_owned()]
+        })
+        .sort_by(|_, row| (0, row.version.clone())),
+        NodeColumn::new("REBOOT", ColumnWidth::fit_content(3), reboot_needed_cell),
+        NodeColumn::new("NOTES", ColumnWidth::flexible(3, 16, 90), notes_cell)
+            .filter_by(&["pressure"], |_, row| row.pressure.clone()),
+        // Left blank because it would seem to contradict BOOTED. The node's page shows the age.
+        NodeColumn::new("AGE", ColumnWidth::right_aligned(8), |_, _| Cell::new())
+            .filter_by(&["age"], |_, _| Vec::new())
+            .sort_by(|_, row| newest_first_key(row.created)),
+        NodeColumn::new("KERNEL", ColumnWidth::flexible(9, 16, 26), |model, row| {
+            text_or_placeholder(model.glyphs(), Tone::Muted, &*row.kernel)
+        })
+        .filter_by(&["kernel"], |_, row| vec![row.kernel.clone()]),
+        NodeColumn::new("OS", ColumnWidth::flexible(10, 20, 28), |model, row| {
+            text_or_placeholder(model.glyphs(), Tone::Muted, &*row.os_image)
+        })
+        .filter_by(&["os"], |_, row| vec![row.os_image.clone()]),
+    ]
+}
+
+fn state_words(model: &Model, row: &NodeRow) -> Vec<String> {
+    let phase = node_phase(model, row);
+    let also = [(row.cordoned, "cordoned"), (phase.is_down(), "down")];
+    let also = also.into_iter().filter(|(is_so, _)| *is_so).map(|(_, word)| word);
+    also.chain([phase.label()]).map(str::to_owned).collect()
+}
+
+fn etcd_words(model: &Model, row: &NodeRow) -> Vec<String> {
+    let member = model.known.cluster.etcd.as_ref().and_then(|etcd| etcd.member_on(&row.name));
+    member.map(|member| if member.is_leader() { "leader" } else { "voter" }.to_owned()).into_iter().collect()
+}
+
+fn cpu(model: &Model, row: &NodeRow) -> Option<Share> {
+    usage::displayed(model, row).map(|load| load.cpu)
+}
+
+fn memory(model: &Model, row: &NodeRow) -> Option<Share> {
+    usage::displayed(model, row).map(|load| load.memory)
+}
+
+fn share_cell(model: &Model, share: Option<Share>) -> Cell {
+    let Some(percent) = share.map(Share::percent) else {
+        return text_cell(Tone::Unknown, model.glyphs().unknown);
+    };
+    let tone = match percent {
+        90.. => Tone::Bad,
+        75.. => Tone::Warn,
+        _ => Tone::Text,
+    };
+    text_cell(tone, format!("{percent}%"))
+}
+
+/// Returns the value of the first of `keys` that the node has as a label.
+fn label(row: &NodeRow, keys: &[&str]) -> Option<String> {
+    keys.iter().find_map(|key| row.labels.get(*key)).cloned()
+}
+
+/// Returns an empty cell if the label is missing, so that the column is hidden in clusters without it.
+fn label_cell(row: &NodeRow, keys: &[&str]) -> Cell {
+    text_cell(Tone::Text, label(row, keys).unwrap_or_default())
+}
+
+/// Returns a key that sorts by a label's value, with unlabeled nodes last.
+fn label_key(row: &NodeRow, keys: &[&str]) -> SortKey {
+    label(row, keys).map_or((1, String::new()), |value| (0, value))
+}
+
+/// Returns a key that sorts the largest numbers first and unknown ones last.
+fn largest_first_key(number: Option<impl TryInto<i64>>) -> SortKey {
+    (number.and_then(|number| number.try_into().ok()).map_or(i64::MAX, |number| -number), String::new())
+}
 
 /// Counts the nodes that are down, cordoned or marked.
 pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {

@@ -11,6 +11,7 @@ type PodColumn = Column<PodRow>;
 pub const COLUMNS: &[PodColumn] = &[
     PodColumn::new("NAME", ColumnWidth::name(38, 70), |_, pod| text_cell(Tone::Text, pod.key.to_string()))
         .filter_by(&["name"], |_, pod| vec![pod.key.name.to_string(), pod.key.to_string()])
+        .with_labels(|_, pod| Some(&*pod.labels))
         .sort_by(|_, pod| (0, pod.key.to_string())),
     PodColumn::new("STATUS", ColumnWidth::flexible(1, 12, 24), |model, pod| status_badge(model, pod).cell())
         .filter_by(&["state"], |_, pod| vec![pod_status(pod).1.to_owned()])

@@ -15,6 +15,7 @@ pub const COLUMNS: &[TrackColumn] = &[
         text_cell(Tone::Strong, track.name.to_string())
     })
     .filter_by(&["name", "node"], |_, track| vec![track.name.to_string()])
+    .with_labels(|model, track| Some(&model.known.cluster.nodes.get(&track.name)?.labels))
     .sort_by(|_, _| (0, String::new())),
     TrackColumn::new("PHASE", ColumnWidth::fit_content(0), |model, track| phase_badge(model, track).cell())
         .filter_by(&["state", "phase"], |_, track| vec![track.phase.to_string()])

@@ -5,6 +5,7 @@
 //! correct is kept. Lengths are preserved so that Backspace has the same effect on replay.
 
 use crate::dialog::entry::InputPurpose;
+use crate::fetch::Content;
 use crate::palette::{parse, suggestions};
 use crate::panes;
 use crate::record::RecordedEvent;
@@ -33,6 +34,7 @@ fn focused_field(model: &Model) -> Option<InputField<'_>> {
         Some(Dialog::Palette(palette)) => Some(InputField::CommandLine(&palette.text)),
         Some(Dialog::Entry(entry)) => Some(InputField::FreeText(entry.purpose == InputPurpose::Settle)),
         Some(Dialog::Help(_)) if model.searching.is_some() => Some(InputField::FreeText(false)),
+        Some(Dialog::Page(_)) if model.page.search.is_typing => Some(InputField::FreeText(false)),
         Some(dialog @ (Dialog::Pods(_) | Dialog::Tail(_))) if dialog.accepts_text() => {
             Some(InputField::FreeText(false))
         }
@@ -41,7 +43,7 @@ fn focused_field(model: &Model) -> Option<InputField<'_>> {
     }
 }
 
-/// Converts `msg` to the event to record, masking typed text and container logs.
+/// Converts `msg` to the event to record, masking typed text, container logs and the contents of objects.
 pub(super) fn mask_message(model: &Model, msg: &Msg) -> RecordedEvent {
     match msg {
         Msg::Key(key, at) => mask_key(model, *key, *at),
@@ -50,6 +52,16 @@ pub(super) fn mask_message(model: &Model, msg: &Msg) -> RecordedEvent {
         Msg::ContainerLog(stream_id, LogUpdate::Lines(lines)) => {
             let masked = vec!["(logs are not recorded)".to_owned(); lines.len()];
             RecordedEvent::Msg(Msg::ContainerLog(*stream_id, LogUpdate::Lines(masked)))
+        }
+        // Redaction is a heuristic, so YAML, annotations and reports are not recorded either.
+        Msg::Fetched(generation, request, result) => {
+            let mut result = result.clone();
+            match &mut *result {
+                Ok(Content::Text(text)) => *text = "(not recorded)".to_owned(),
+                Ok(Content::Detail(detail)) => detail.fields.clear(),
+                _ => {}
+            }
+            RecordedEvent::Msg(Msg::Fetched(*generation, request.clone(), result))
         }
         msg => RecordedEvent::Msg(msg.clone()),
     }
@@ -144,6 +156,8 @@ pub(super) fn mask_model(model: &mut Model) {
             model.lists.query_mut(pane).filter = masked;
         }
     }
+    model.page.search.text = mask_text(&model.page.search.text);
+    model.page.fetch = None;
     let mut dialogs = std::mem::take(&mut model.dialogs);
     for dialog in &mut dialogs {
         match dialog {
@@ -189,8 +203,23 @@ fn is_known_command(model: &Model, line: &str) -> bool {
 }
 
 /// The column names accepted in filters.
-const FILTER_COLUMNS: [&str; 12] =
-    ["name", "node", "op", "state", "phase", "role", "roles", "version", "etcd", "namespace", "ns", "kernel"];
+const FILTER_COLUMNS: [&str; 15] = [
+    "name",
+    "node",
+    "op",
+    "state",
+    "phase",
+    "role",
+    "roles",
+    "version",
+    "etcd",
+    "namespace",
+    "ns",
+    "kernel",
+    "status",
+    "zone",
+    "pool",
+];
 
 /// Returns `true` if every term of `text` is filter syntax or occurs in the pane's rows, and is therefore safe to
 /// record.

@@ -119,7 +119,11 @@ impl Recorder {
 
 /// Estimates the size of `msg` in table rows.
 fn message_row_count(msg: &Msg) -> usize {
-    let Msg::Seen(_, observation) = msg else { return 0 };
+    let observation = match msg {
+        Msg::Seen(_, observation) => observation,
+        Msg::Usage(_, reading) => return reading.nodes.as_ref().map_or(0, |nodes| nodes.len() / 4),
+        _ => return 0,
+    };
     match observation {
         Observation::Nodes(delta) => delta_row_count(delta),
         Observation::Pods(deltas) => deltas.iter().map(delta_row_count).sum(),

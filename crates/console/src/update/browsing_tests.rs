@@ -139,11 +139,11 @@ fn tab_completes_command() {
 }
 
 #[test]
-fn enter_opens_details_without_effects() {
+fn enter_opens_details_without_changing_anything() {
     let mut model = samples::model();
     for pane in ["2", "3", "4"] {
         type_keys(&mut model, pane);
-        assert!(enter(&mut model).is_empty());
+        assert!(enter(&mut model).iter().all(|effect| matches!(effect, Effect::Fetch(_))));
         let Some(Dialog::Page(page)) = model.dialog() else { panic!("{pane}") };
         assert!(crate::page::facts(&model, &page.subject).len() > 1);
         enter(&mut model);

@@ -3,21 +3,12 @@
 //! Only `y`, or the exact name followed by Enter, confirms a dialog, and only if the dialog is armed and the key is not
 //! a repeat. Every other key cancels, scrolls, types or is ignored.
 
-use super::{actions, flash, hosts, palette, pods, remedies, runs, text_prompts, typing};
+use super::{actions, flash, hosts, pages, palette, pods, remedies, runs, text_prompts, typing};
 use crate::dialog::confirm::with_option_toggled;
-use crate::dialog::rehearsal;
-use crate::dialog::{Choice, Page, QuitDialog, Toggle};
+use crate::dialog::{Choice, Page, QuitDialog, Toggle, rehearsal};
 use crate::layout::is_large_enough;
-use crate::page;
 use crate::{Code, ConfirmDialog, Dialog, Effect, Key, Model, Prompt, Subject};
 use pitstop_domain::{ConfirmLevel, Kind, Level, LockChoice, Stamp};
-
-/// The number of rows of a page that hold no text.
-const PAGE_CHROME_ROWS: usize = 5;
-/// The maximum width of a page in columns.
-const MAX_PAGE_WIDTH: u16 = 106;
-/// The number of columns of a page that hold no text.
-const PAGE_CHROME_COLUMNS: usize = 16;
 
 /// Passes a key to the topmost dialog.
 pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
@@ -51,7 +42,6 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         Some(Dialog::Remedies(_)) => remedies::handle_key(model, key),
         Some(Dialog::Pods(_)) => pods::handle_list_key(model, key),
         Some(Dialog::Tail(_)) => pods::handle_log_key(model, key),
-        Some(Dialog::Page(_)) if key.is_same_key(Key::char('y')) => copy_page(model),
         Some(Dialog::Page(Page { subject: Subject::Unfinished, .. })) if is_unfinished_page_key(key) => {
             match key.code {
                 Code::Tab => {
@@ -65,10 +55,7 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         Some(Dialog::Page(Page { subject: Subject::Lock, .. })) if is_lock_page_key(key) => {
             handle_lock_page_key(model, key)
         }
-        Some(Dialog::Page(_)) => pods::handle_page_key(model, key).unwrap_or_else(|| {
-            scroll_page(model, key);
-            Vec::new()
-        }),
+        Some(Dialog::Page(_)) => pages::handle_key(model, key),
         Some(Dialog::Message(_)) => {
             if matches!(key.code, Code::Esc | Code::Enter | Code::Char('q')) && !key.repeat {
                 model.dialogs.pop();
@@ -107,22 +94,6 @@ pub(super) fn handle_resize(model: &mut Model, size: (u16, u16)) {
     }
     if let Some(prompt) = model.dialogs.last_mut().and_then(Dialog::prompt_mut) {
         prompt.shown = now;
-    }
-}
-
-/// Scrolls a page, first clamping an offset that is far past the end so that scrolling up takes effect immediately.
-fn scroll_page(model: &mut Model, key: Key) {
-    let Some(Dialog::Page(page)) = model.dialog() else { return };
-    let text_width = usize::from(model.size.0.min(MAX_PAGE_WIDTH)).saturating_sub(PAGE_CHROME_COLUMNS).max(1);
-    let facts = page::facts(model, &page.subject);
-    let lines: usize = facts.iter().map(|fact| fact.text.chars().count() / text_width + 1).sum();
-    let visible_rows = usize::from(model.size.1).saturating_sub(PAGE_CHROME_ROWS);
-    let Some(Dialog::Page(page)) = model.dialogs.last_mut() else { return };
-    if page.scroll > lines.saturating_mul(4) {
-        page.scroll = lines.saturating_sub(visible_rows);
-    }
-    if scroll_or_close(&mut page.scroll, key, false) {
-        model.dialogs.pop();
     }
 }
 
@@ -184,22 +155,6 @@ fn handle_lock_page_key(model: &mut Model, key: Key) -> Vec<Effect> {
         flash(model, Level::Info, "The next drain or reboot will adopt the lock");
     }
     Vec::new()
-}
-
-/// Copies the open page to the clipboard. For a log line, only its text is copied.
-fn copy_page(model: &mut Model) -> Vec<Effect> {
-    let Some(Dialog::Page(Page { subject, .. })) = model.dialog() else { return Vec::new() };
-    let text = match subject {
-        Subject::Line(number) => model.log.get(*number).map(|line| line.text.clone()).unwrap_or_default(),
-        subject => {
-            let facts = page::facts(model, subject);
-            let lines: Vec<String> =
-                facts.iter().map(|fact| format!("{}\t{}", fact.label, fact.text)).collect();
-            lines.join("\n")
-        }
-    };
-    flash(model, Level::Info, "copied");
-    vec![Effect::Copy(text)]
 }
 
 /// Applies a scroll key. Returns `true` if the key closes the dialog instead.

@@ -1,6 +1,6 @@
 //! Routes keys and pasted text to the topmost dialog, the filter being edited or a pane command.
 
-use super::{actions, dialogs, flash, hosts, lists, pods, remedies, runs, text_prompts, typing};
+use super::{actions, dialogs, flash, hosts, lists, pages, pods, remedies, runs, text_prompts, typing};
 use crate::alarm;
 use crate::browse::BrowseScope;
 use crate::dialog::{Page, PaletteDialog};
@@ -8,8 +8,8 @@ use crate::keymap::{bindings, command_for_key, rejection_reason};
 use crate::layout::is_large_enough;
 use crate::panes;
 use crate::{Code, Command, Dialog, Effect, Key, Model, Pane, Subject};
-use pitstop_domain::kinds::Kind;
-use pitstop_domain::{ConfirmLevel, Level, NodeName, NodeScope, OpId, RunView, Source};
+use pitstop_domain::detail::ObjectRef;
+use pitstop_domain::{ConfirmLevel, Kind, Level, NodeName, NodeScope, OpId, RunView, Source};
 use std::time::Duration;
 
 /// Characters that follow each other within this time count as one word.
@@ -26,12 +26,13 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
     }
     let is_typing = model.editing.is_some()
         || model.searching.is_some()
+        || model.page.search.is_typing
         || model.dialog().is_some_and(Dialog::accepts_text);
     if key.is_same_key(Key::ctrl('w')) && !is_typing {
         return vec![Effect::Record];
     }
     if !model.dialogs.is_empty() {
-        return dialogs::handle_key(model, key);
+        return pages::intercept_key(model, key).unwrap_or_else(|| dialogs::handle_key(model, key));
     }
     if swallow_after_cancel(model, key) {
         return Vec::new();
@@ -41,6 +42,8 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         return Vec::new();
     }
     match command_for_key(model.setup.preset, model.focus, key) {
+        // A `y` that is still held after a confirmation must not open a page.
+        Some(Command::Yaml) if key.repeat => Vec::new(),
         Some(command) => execute(model, command, None),
         None => handle_other_pane_key(model, key),
     }
@@ -107,6 +110,7 @@ pub(super) fn handle_paste(model: &mut Model, text: &str) -> Vec<Effect> {
             trust.prompt.typed.push_str(line.trim());
         }
         Some(Dialog::Entry(entry)) => entry.prompt.typed.push_str(line.trim()),
+        Some(Dialog::Page(_)) => pages::handle_paste(model, line.trim()),
         Some(_) => pods::handle_paste(model, line.trim()),
         None => {
             if let Some(filter) = model.editing.and_then(|pane| lists::filter_mut(model, pane)) {
@@ -164,6 +168,11 @@ pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
         C::Report => return lists::copy_report(model),
         C::Mark => lists::toggle_mark(model),
         C::Details => open_page(model),
+        C::Describe | C::Yaml => {
+            let object = target.map(ObjectRef::Node).or_else(|| pages::selected_object(model));
+            return pages::open_object(model, command, object);
+        }
+        C::Check => pages::open(model, Subject::Checks { hosts: false }),
         C::Moved => pods::open_evicted(model),
         C::Events => show_events(model),
         C::Block => return remedies::open_current(model),
@@ -177,9 +186,9 @@ pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
             return vec![Effect::Reconnect];
         }
         C::Record => return vec![Effect::Record],
-        C::Timeline => model.dialogs.push(Dialog::Page(Page { subject: Subject::Timeline, scroll: 0 })),
-        C::Lock => model.dialogs.push(Dialog::Page(Page { subject: Subject::Lock, scroll: 0 })),
-        C::Runs => model.dialogs.push(Dialog::Page(Page { subject: Subject::Runs, scroll: 0 })),
+        C::Timeline => pages::open(model, Subject::Timeline),
+        C::Lock => pages::open(model, Subject::Lock),
+        C::Runs => pages::open(model, Subject::Runs),
         C::Zoom => model.is_zoomed ^= true,
         C::Accept | C::Settle => text_prompts::open(model, command),
         C::NextRun => next_run(model),

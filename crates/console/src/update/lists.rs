@@ -3,9 +3,48 @@
 use super::flash;
 use crate::layout;
 use crate::list::ListState;
-use crate::panes;
-use crate::{Command, Effect, Model, Pane};
-use pitstop_domain::{Level, NodeName};
+use crate::model::Lists;
+use crate::panes::{self, OrderCache};
+use crate::{Command, Effect, Model, Msg, Pane};
+use pitstop_domain::{Level, NodeName, Observation};
+
+/// The cached table orders that a message can make outdated.
+#[derive(Clone, Copy)]
+pub(super) enum RowChanges {
+    None,
+    Pods,
+    Nodes,
+    Budgets,
+    All,
+}
+
+impl RowChanges {
+    pub(super) fn of(msg: &Msg) -> Self {
+        match msg {
+            Msg::Seen(_, Observation::Pods(_)) => Self::Pods,
+            Msg::Seen(_, Observation::Nodes(_)) => Self::Nodes,
+            Msg::Seen(_, Observation::Budgets(_)) => Self::Budgets,
+            Msg::Seen(..)
+            | Msg::Key(..)
+            | Msg::Paste(_)
+            | Msg::Mouse(..)
+            | Msg::Log(_)
+            | Msg::ContainerLog(..) => Self::None,
+            _ => Self::All,
+        }
+    }
+
+    pub(super) fn invalidate(self, lists: &mut Lists) {
+        let (nodes, budgets) = (&mut lists.node_order, &mut lists.budget_order);
+        match self {
+            Self::None => {}
+            Self::Pods => [nodes, budgets].into_iter().for_each(OrderCache::pods_changed),
+            Self::Nodes => nodes.clear(),
+            Self::Budgets => budgets.clear(),
+            Self::All => [nodes, budgets].into_iter().for_each(OrderCache::clear),
+        }
+    }
+}
 
 /// Moves the selection in the focused pane according to a navigation command.
 pub(super) fn navigate(model: &mut Model, command: Command) {
@@ -91,15 +130,16 @@ fn move_log_selection(model: &mut Model, delta: isize) {
 
 /// Sorts the focused list by its next column.
 pub(super) fn cycle_sort(model: &mut Model) {
+    let columns = panes::sort_columns(model);
     let query = model.lists.query_mut(model.focus);
-    query.cycle_sort(&panes::sort_columns(model.focus));
+    query.cycle_sort(&columns);
     let message = format!("sorted by {}", query.sort);
     flash(model, Level::Info, message);
 }
 
 /// Sorts the focused list by `column`. Returns `false` if it has no such column.
 pub(super) fn sort_by(model: &mut Model, column: &str) -> bool {
-    let is_known = panes::sort_columns(model.focus).contains(&column);
+    let is_known = panes::sort_columns(model).contains(&column);
     if is_known {
         model.lists.query_mut(model.focus).sort_by(column);
     }

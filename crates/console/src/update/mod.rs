@@ -11,6 +11,7 @@ mod keys;
 mod lists;
 mod mouse;
 mod notices;
+mod pages;
 mod palette;
 mod pods;
 mod probes;
@@ -31,8 +32,11 @@ const FLASH_DURATION: Duration = Duration::from_secs(8);
 
 /// Applies `msg` to `model` and returns the effects to execute.
 pub fn update(model: &mut Model, msg: Msg) -> Vec<Effect> {
-    let effects = dispatch(model, msg);
+    let changes = lists::RowChanges::of(&msg);
+    let mut effects = dispatch(model, msg);
+    changes.invalidate(&mut model.lists);
     reconcile(model);
+    effects.extend(pages::fetch_if_due(model));
     effects
 }
 
@@ -67,7 +71,9 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
         | Msg::Need(..)
         | Msg::Questions(..)
         | Msg::Power(..)) => handle_host_msg(model, msg),
-        msg @ (Msg::Inspected(..) | Msg::ContainerLog(..)) => handle_pod_msg(model, msg),
+        msg @ (Msg::Usage(..) | Msg::Fetched(..) | Msg::Inspected(..) | Msg::ContainerLog(..)) => {
+            handle_detail_msg(model, msg)
+        }
         Msg::Masked(dots) => hosts::set_passphrase_length(model, dots),
         Msg::Unlocked(path, outcome) => hosts::handle_unlock_result(model, &path, outcome),
         Msg::Trusted(name, outcome) => hosts::handle_trust_result(model, &name, outcome),
@@ -148,7 +154,10 @@ fn handle_terminal_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
             return mouse::handle_gesture(model, gesture, spot);
         }
         Msg::Paste(text) => return keys::handle_paste(model, &text),
-        Msg::Resize(columns, lines) => dialogs::handle_resize(model, (columns, lines)),
+        Msg::Resize(columns, lines) => {
+            dialogs::handle_resize(model, (columns, lines));
+            pages::reflow(model);
+        }
         // A theme that the user chose in the meantime takes precedence.
         Msg::Background(is_light) if std::mem::take(&mut model.setup.auto_theme) => {
             model.setup.appearance.theme = if is_light { Theme::Light } else { Theme::Dark };
@@ -172,8 +181,15 @@ fn tick(model: &mut Model, at: Stamp) -> Vec<Effect> {
     effects
 }
 
-fn handle_pod_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
+fn handle_detail_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
     match msg {
+        Msg::Usage(generation, reading) => when_current(model, generation, |model| {
+            model.known.usage = Some(reading);
+            Vec::new()
+        }),
+        Msg::Fetched(generation, request, result) => {
+            when_current(model, generation, |model| pages::handle_content(model, &request, *result))
+        }
         Msg::Inspected(generation, pod, result) => {
             when_current(model, generation, |model| pods::handle_details(model, &pod, *result))
         }
@@ -250,6 +266,8 @@ fn reconcile(model: &mut Model) {
 mod browsing_tests;
 #[cfg(test)]
 mod hosts_tests;
+#[cfg(test)]
+mod pages_tests;
 #[cfg(test)]
 mod pods_tests;
 #[cfg(test)]

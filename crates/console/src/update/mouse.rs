@@ -51,6 +51,9 @@ fn handle_click(model: &mut Model, target: MouseTarget) -> Vec<Effect> {
                 return keys::handle_key(model, Key::char(' '));
             }
         }
+        MouseTarget::Item(index) if matches!(model.dialog(), Some(Dialog::Page(_))) => {
+            super::pages::handle_click(model, index, is_double);
+        }
         MouseTarget::Item(index) => return pods::handle_click(model, index, is_double),
         MouseTarget::Remedy(index) => return remedies::handle_click(model, index, is_double),
         MouseTarget::Dialog => {}

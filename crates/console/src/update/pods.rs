@@ -1,13 +1,13 @@
 //! Handles the pod list, the pod details page and the container log viewer.
 
-use super::{flash, remedies, typing};
+use super::{flash, pages, remedies, typing};
 use crate::browse::{BrowseScope, PodBrowser};
 use crate::dialog::Page;
 use crate::layout::{self, Breakpoint};
 use crate::model::Inspected;
 use crate::tail::{LogUpdate, LogViewer};
-use crate::{Code, Dialog, Effect, Key, Model, Subject};
-use pitstop_domain::detail::PodDetail;
+use crate::{Code, Command, Dialog, Effect, Key, Model, Subject};
+use pitstop_domain::detail::{ObjectRef, PodDetail};
 use pitstop_domain::{BudgetKey, Failure, Level, PodKey};
 use std::time::Duration;
 
@@ -87,7 +87,7 @@ pub(super) fn handle_details(
 /// Opens the details page of `pod`.
 pub(super) fn open_page(model: &mut Model, pod: PodKey) -> Vec<Effect> {
     let effect = inspect(model, &pod);
-    model.dialogs.push(Dialog::Page(Page { subject: Subject::Pod(pod), scroll: 0 }));
+    pages::open(model, Subject::Pod(pod));
     vec![effect]
 }
 
@@ -128,7 +128,8 @@ fn page_height(model: &Model) -> isize {
     isize::try_from(model.size.1.saturating_sub(frame).max(1)).unwrap_or(1)
 }
 
-fn scroll_delta(key: Key, page: isize) -> Option<isize> {
+/// Returns the number of rows that a navigation key moves by, down if positive.
+pub(super) fn scroll_delta(key: Key, page: isize) -> Option<isize> {
     Some(match key.code {
         Code::Down => 1,
         Code::Up => -1,
@@ -160,6 +161,9 @@ pub(super) fn handle_list_key(model: &mut Model, key: Key) -> Vec<Effect> {
         return Vec::new();
     }
     let selected = browse.selected().cloned();
+    if let Some(command) = pages::object_command(key) {
+        return pages::open_object(model, command, selected.map(ObjectRef::Pod));
+    }
     match key.code {
         Code::Esc if !browse.list.query.filter.is_empty() => {
             modify_list(model, |browse| browse.list.query.filter.clear());
@@ -168,12 +172,14 @@ pub(super) fn handle_list_key(model: &mut Model, key: Key) -> Vec<Effect> {
         Code::Char('/') => browse.is_typing = true,
         Code::Char('s') => modify_list(model, PodBrowser::cycle_sort),
         Code::Char('r') => modify_list(model, |browse| browse.list.query.descending ^= true),
-        Code::Char('d') => {
-            if let BrowseScope::Node(node) = browse.scope.clone() {
-                model.dialogs.push(Dialog::Page(Page { subject: Subject::Node(node), scroll: 0 }));
-            }
+        Code::Char('n') => {
+            let node = match &browse.scope {
+                BrowseScope::Node(node) => Some(node.clone()),
+                _ => selected.and_then(|pod| model.known.cluster.pods().rows().get(&pod)?.node.clone()),
+            };
+            return pages::open_object(model, Command::Describe, node.map(ObjectRef::Node));
         }
-        Code::Char('y') => return selected.map(|pod| copy_name(model, &pod)).unwrap_or_default(),
+        Code::Char('c') => return selected.map(|pod| copy_name(model, &pod)).unwrap_or_default(),
         Code::Char('B') => return selected.map(|pod| open_remedies(model, &pod)).unwrap_or_default(),
         Code::Enter if !key.repeat => return selected.map(|pod| open_page(model, pod)).unwrap_or_default(),
         Code::Char('l') => return selected.map(|pod| open_log(model, pod)).unwrap_or_default(),

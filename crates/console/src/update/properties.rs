@@ -107,6 +107,7 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
         | Effect::Reconnect
         | Effect::Record
         | Effect::Inspect(_)
+        | Effect::Fetch(_)
         | Effect::ReadLog { .. }
         | Effect::CloseLog
         | Effect::Switch(_)
@@ -133,7 +134,10 @@ fn check_trust(host: &pitstop_domain::host::UnknownHost, key: Key, before: &Befo
 }
 
 fn only_reads(effect: &Effect) -> bool {
-    matches!(effect, Effect::Diagnose(_) | Effect::Probe(_) | Effect::Inspect(_) | Effect::Prepare(_))
+    matches!(
+        effect,
+        Effect::Diagnose(_) | Effect::Probe(_) | Effect::Inspect(_) | Effect::Fetch(_) | Effect::Prepare(_)
+    )
 }
 
 fn is_roll_effect(effect: &Effect) -> bool {
@@ -155,7 +159,8 @@ fn perform(model: &mut Model, act: &Action) {
             let row = NodeRow { boot_id, ..samples::node(name) };
             let observation = Observation::Nodes(Delta::Upsert(row));
             let effects = update(model, Msg::Seen(Generation(1), observation));
-            assert!(effects.iter().all(is_roll_effect), "{effects:?}");
+            let is_allowed = |effect| is_roll_effect(effect) || matches!(effect, &Effect::Fetch(_));
+            assert!(effects.iter().all(is_allowed), "{effects:?}");
         }
         Action::StepEnds(succeeded) => {
             let Some(step) = model.runs.first().and_then(RunView::current) else { return };

@@ -72,7 +72,8 @@ fn cannot_confirm_dialog_that_is_not_drawn() {
     assert!(type_keys(&mut model, "yCyDy").is_empty() && model.dialogs.is_empty());
     assert!(update(&mut model, Msg::Paste("worker-2".into())).is_empty());
     update(&mut model, Msg::Resize(100, 30));
-    assert_eq!(type_keys(&mut model, "y"), [Effect::Copy("worker-2".into())], "it confirms nothing");
+    assert!(matches!(type_keys(&mut model, "y")[..], [Effect::Fetch(_)]), "it confirms nothing");
+    type_keys(&mut model, "q");
     type_keys(&mut model, "C");
     update(&mut model, Msg::Resize(90, 30));
     let soon = Stamp(model.now.0 + 100);

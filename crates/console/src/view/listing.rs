@@ -27,7 +27,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pan
             let rows = panes::visible_nodes(model);
             let list = TablePane {
                 pane,
-                columns: panes::NODES,
+                columns: panes::node_columns(model),
                 rows: &rows,
                 is_marked: &|row| marked.contains(&row.name),
             };
@@ -181,6 +181,9 @@ fn empty_message(model: &Model, pane: Pane, info: &PaneSummary<'_>) -> (Tone, St
     };
     if let Some(reason) = source::unavailable_message(model, info.source).or_else(table_error) {
         return reason;
+    }
+    if let Some(error) = panes::filter_error(model, pane) {
+        return (Tone::Warn, error);
     }
     let text = match table_kind {
         _ if !model.lists.query(pane).filter.is_empty() => NO_MATCH,

@@ -15,7 +15,7 @@ mod text_prompt;
 pub use sheet::clear_area;
 
 use super::style::FrameStyle;
-use super::theme::Tone;
+use crate::page::fact_tone;
 use crate::{Dialog, Model};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -37,16 +37,5 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
         Dialog::Pods(browse) => pods::draw(style, model, buf, area, browse),
         Dialog::Tail(viewer) => tail::draw(style, model, buf, area, viewer),
         Dialog::Message(message) => page::draw_message(style, buf, area, message),
-    }
-}
-
-fn fact_tone(tone: crate::dialog::FactTone) -> Tone {
-    use crate::dialog::FactTone as Fact;
-    match tone {
-        Fact::Plain => Tone::Text,
-        Fact::Good => Tone::Good,
-        Fact::Attention => Tone::Warn,
-        Fact::Bad => Tone::Bad,
-        Fact::Dim => Tone::Muted,
     }
 }

@@ -6,13 +6,13 @@ use crate::browse::{BrowseScope, MAX_PODS, PodBrowser};
 use crate::layout::{inset, rows, split_bottom, split_top};
 use crate::list::visible_range;
 use crate::page::summary_facts;
+use crate::panes::parse_filter;
 use crate::panes::pods::COLUMNS;
 use crate::view::listing;
 use crate::view::style::FrameStyle;
 use crate::view::table::{self, ColumnHeader, TableRow};
 use crate::view::text::saturating_u16;
-use crate::view::theme::Tone;
-use crate::{Column, Model, MouseTarget};
+use crate::{Column, Model, MouseTarget, Tone};
 use pitstop_domain::{PodRow, TableKind};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -78,17 +78,17 @@ fn draw_footer(style: &FrameStyle, buf: &mut Buffer, rect: Rect, browse: &PodBro
     if !filter.is_empty() {
         spans.push(style.span(Tone::Accent, format!("/{filter}  ")));
     }
-    let node = if matches!(browse.scope, BrowseScope::Node(_)) { "  d node" } else { "" };
-    let keys = format!("Enter open  l logs{node}  B PDB  / filter  s sort  y copy  Esc close");
+    let keys = "d describe  y YAML  l log  n node  B PDB  / filter  s sort  c copy  Esc back";
     spans.push(style.span(Tone::Muted, keys));
     style.draw_line(buf, rect, Line::from(spans));
 }
 
 fn draw_table(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, browse: &PodBrowser) {
     if browse.keys.is_empty() {
+        let error = parse_filter(COLUMNS, &browse.list.query.filter).error();
         let message = match () {
             () if !model.known.cluster.was_listed(TableKind::Pods) => "not loaded yet",
-            () if !browse.list.query.filter.is_empty() => listing::NO_MATCH,
+            () if !browse.list.query.filter.is_empty() => error.as_deref().unwrap_or(listing::NO_MATCH),
             () => "no pods found",
         };
         return style.draw_line(buf, inset(area, 2), style.line(Tone::Muted, message));

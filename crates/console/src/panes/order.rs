@@ -1,0 +1,140 @@
+//! Filters and sorts the rows of a table, and caches the result so that frames and navigation keys do not repeat it.
+
+use super::Column;
+use crate::Model;
+use crate::filter::Filter;
+use crate::list::Query;
+use pitstop_domain::table::KeySetId;
+use std::cell::OnceCell;
+use std::cmp::Reverse;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The cached order of one table. It is derived data, so a clone starts empty and all caches compare equal.
+#[derive(Debug, Default)]
+pub struct OrderCache(Mutex<CachedOrder>);
+
+#[derive(Debug, Default)]
+struct CachedOrder {
+    /// The keys of the table that the indexes refer to.
+    key_set: KeySetId,
+    /// The searchable text of each row, built when a filter first needs it.
+    texts: Vec<OnceCell<String>>,
+    /// The indexes of the visible rows, and the query that selected them.
+    order: Option<(Query, Vec<usize>)>,
+}
+
+impl Clone for OrderCache {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+impl PartialEq for OrderCache {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl OrderCache {
+    /// Discards everything, because the rows have changed.
+    pub fn clear(&mut self) {
+        *self = Self::default();
+    }
+
+    /// Discards a custom order, which can depend on pods. The searchable text is kept until the next `clear`.
+    pub fn pods_changed(&mut self) {
+        let cached = self.0.get_mut().unwrap_or_else(PoisonError::into_inner);
+        cached.order.take_if(|(query, _)| !query.is_default());
+    }
+
+    /// Returns the rows that match `query`, in its order. `table` must list all rows, always in the same order.
+    pub(super) fn visible<'m, R>(
+        &self,
+        model: &Model,
+        columns: &[Column<R>],
+        query: &Query,
+        table: (KeySetId, Vec<&'m R>),
+    ) -> Vec<&'m R> {
+        let (mut cached, rows) = (self.lock(table.0, table.1.len()), table.1);
+        let CachedOrder { texts, order, .. } = &mut *cached;
+        order.take_if(|(previous, _)| previous != query);
+        let (_, indexes) = order
+            .get_or_insert_with(|| (query.clone(), ordered_indexes(model, columns, query, &rows, texts)));
+        indexes.iter().map(|index| rows[*index]).collect()
+    }
+
+    /// Returns whether the lowercase `term` occurs in the searchable text of any row.
+    pub(super) fn contains<R>(
+        &self,
+        model: &Model,
+        columns: &[Column<R>],
+        term: &str,
+        (key_set, rows): (KeySetId, Vec<&R>),
+    ) -> bool {
+        let cached = self.lock(key_set, rows.len());
+        let mut texts = rows.into_iter().zip(&cached.texts);
+        texts.any(|(row, text)| text.get_or_init(|| searchable_text(model, columns, row)).contains(term))
+    }
+
+    fn lock(&self, key_set: KeySetId, len: usize) -> MutexGuard<'_, CachedOrder> {
+        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if cached.key_set != key_set || cached.texts.len() != len {
+            *cached = CachedOrder { key_set, texts: vec![OnceCell::new(); len], order: None };
+        }
+        cached
+    }
+}
+
+/// Filters `rows` and sorts them in the selected order, without caching. The sort is stable.
+pub fn filter_and_sort<'m, R>(
+    model: &Model,
+    columns: &[Column<R>],
+    query: &Query,
+    rows: Vec<&'m R>,
+) -> Vec<&'m R> {
+    OrderCache::default().visible(model, columns, query, (KeySetId::default(), rows))
+}
+
+/// Parses a filter for a table. Label selectors are recognized only if its rows have labels.
+pub fn parse_filter<R>(columns: &[Column<R>], text: &str) -> Filter {
+    let names: Vec<&str> = columns.iter().flat_map(|column| column.names).copied().collect();
+    let has_labels = columns.iter().any(|column| column.labels.is_some());
+    if has_labels { Filter::parse_with_selectors(text, &names) } else { Filter::parse(text, &names) }
+}
+
+/// Joins the filter values of all columns of `row`, in lowercase.
+pub(super) fn searchable_text<R>(model: &Model, columns: &[Column<R>], row: &R) -> String {
+    columns.iter().flat_map(|column| (column.values)(model, row)).collect::<Vec<_>>().join(" ").to_lowercase()
+}
+
+fn ordered_indexes<R>(
+    model: &Model,
+    columns: &[Column<R>],
+    query: &Query,
+    rows: &[&R],
+    texts: &[OnceCell<String>],
+) -> Vec<usize> {
+    let filter = parse_filter(columns, &query.filter);
+    let labels = columns.iter().find_map(|column| column.labels);
+    let is_match = |index: &usize| {
+        let row = rows[*index];
+        let column_values = |name: &str| {
+            let column = columns.iter().find(|column| column.names.contains(&name));
+            column.map(|column| (column.values)(model, row)).unwrap_or_default()
+        };
+        let text = || texts[*index].get_or_init(|| searchable_text(model, columns, row)).as_str();
+        filter.is_empty()
+            || filter.matches_row(text, column_values, labels.and_then(|labels| labels(model, row)))
+    };
+    let mut indexes: Vec<usize> = (0..rows.len()).filter(is_match).collect();
+    match columns.iter().find(|column| column.name() == query.sort).and_then(|column| column.sort_key) {
+        // The rows are already sorted by name.
+        _ if query.sort == "name" && query.descending => indexes.reverse(),
+        Some(key) if query.descending => {
+            indexes.sort_by_cached_key(|index| Reverse(key(model, rows[*index])));
+        }
+        Some(key) => indexes.sort_by_cached_key(|index| key(model, rows[*index])),
+        None => {}
+    }
+    indexes
+}

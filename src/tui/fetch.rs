@@ -1,0 +1,69 @@
+//! Loads the content of pages, and polls the metrics API.
+
+use crate::backend::Cluster;
+use crate::backend::clock::now;
+use crate::commands::headless::check;
+use crate::console::fetch::{Content, FetchRequest};
+use crate::console::phase::{SourceState, source_state};
+use crate::console::{Model, Msg};
+use crate::domain::usage::{POLL_INTERVAL, UsageReading};
+use crate::domain::{Failure, FailureKind, Generation, Pods, Source, TableKind};
+use crate::engine::report::{RunReport, render_markdown};
+use crate::engine::{Backends, journal};
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// The polling interval while the metrics API is not installed or not permitted, which rarely changes.
+const ABSENT_POLL_INTERVAL: Duration = Duration::from_mins(5);
+
+/// Loads the content for `request`. Changes nothing in the cluster or on its hosts.
+pub(super) async fn load(
+    backends: Backends,
+    request: FetchRequest,
+    watched_pods: Option<Pods>,
+) -> Result<Content, Failure> {
+    let (cluster, settings) = (&backends.cluster, backends.settings.clone());
+    let target = cluster.command_target();
+    let task = match request {
+        FetchRequest::Describe(object) => {
+            return Ok(Content::Detail(cluster.describe_object(&object).await?));
+        }
+        FetchRequest::Yaml(object) => return Ok(Content::Text(cluster.fetch_object_yaml(&object).await?)),
+        FetchRequest::Checks { hosts } => {
+            let (input, gates) =
+                target.scope(Box::pin(check::evaluate(&backends, hosts, watched_pods))).await?;
+            return Ok(Content::Checks(gates, input.clock));
+        }
+        FetchRequest::History => tokio::task::spawn_blocking(move || {
+            Ok(Content::History(super::history::load(&settings.state_dir, &settings.context)))
+        }),
+        FetchRequest::Report(run) => tokio::task::spawn_blocking(move || {
+            let _target = target.enter();
+            let record = journal::find(&settings.state_dir, Some(run.as_str()))?;
+            Ok(Content::Text(render_markdown(&RunReport::new(&record))))
+        }),
+    };
+    task.await.map_err(|error| {
+        Failure::new(FailureKind::Unexpected, format!("could not read the journal: {error}"))
+    })?
+}
+
+/// Returns the console's pods if their watch is live. In a large cluster, listing them again would double its memory.
+pub(super) fn watched_pods(model: &Model) -> Option<Pods> {
+    let cluster = &model.known.cluster;
+    let is_live = matches!(source_state(model, Source::Api), SourceState::Live(_));
+    (is_live && cluster.is_available(TableKind::Pods)).then(|| cluster.pods().clone())
+}
+
+/// Polls the usage of the nodes. A failure is not logged, because many clusters have no metrics API.
+pub(super) async fn poll_usage(cluster: Cluster, generation: Generation, tx: mpsc::Sender<Msg>) {
+    loop {
+        let result = cluster.fetch_node_usage().await;
+        let is_absent = result.as_ref().is_err_and(|error| matches!(error.code, Some(403 | 404)));
+        let nodes = result.map(Into::into).map_err(Failure::from);
+        if tx.send(Msg::Usage(generation, UsageReading { at: now(), nodes })).await.is_err() {
+            return;
+        }
+        tokio::time::sleep(if is_absent { ABSENT_POLL_INTERVAL } else { POLL_INTERVAL }).await;
+    }
+}
