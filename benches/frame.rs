@@ -1,39 +1,56 @@
-//! Benchmarks rendering with 500 nodes, 10,000 pods and 100 PDBs: one frame, key to frame, and event to frame during a
-//! roll. Run with `cargo bench --bench frame`.
+//! Benchmarks the console's core at 5,000 nodes, 150,000 pods and 15,000 PDBs: the time from a message to a finished
+//! frame, beside its target. `large` measures the whole program, including its memory.
+//!
+//! ```text
+//! cargo bench --bench frame            # 5,000 nodes
+//! cargo bench --bench frame -- 500     # 500 nodes, with 30 pods and 3 PDBs for each
+//! ```
 
-use pitstop::console::keymap::Key;
-use pitstop::console::model::{Model, Setup};
-use pitstop::console::msg::Msg;
+use pitstop::console::model::Setup;
+use pitstop::console::record::Recorder;
 use pitstop::console::update::update;
 use pitstop::console::view::draw;
-use pitstop::domain::budget::{self, Amount, BudgetConstraint, BudgetRow};
-use pitstop::domain::feed::{Delta, Observation};
-use pitstop::domain::ids::Generation;
-use pitstop::domain::node::{NodeRow, Readiness};
-use pitstop::domain::pod::{PodRow, sample_of};
-use pitstop::domain::time::Stamp;
+use pitstop::console::{Code, Dialog, Key, Model, Msg};
+use pitstop::domain::placement::ResourceAmounts;
+use pitstop::domain::pod::sample_of;
+use pitstop::domain::usage::{NodeUsage, UsageReading};
+use pitstop::domain::{
+    Amount, BudgetConstraint, BudgetRow, Delta, Generation, NodeRow, Observation, PodRow, Readiness, Stamp,
+    budget,
+};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use std::io::Write as _;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const NODES: usize = 500;
-const PODS: usize = 10_000;
-const NAMESPACES: usize = 50;
-const BUDGETS: usize = 100;
-const ROUNDS: usize = 300;
-/// The nodes that are being drained in the mid-roll model.
-const DRAINED: [usize; 3] = [401, 402, 403];
+const DEFAULT_NODES: usize = 5_000;
+const PODS_PER_NODE: usize = 30;
+const PODS_PER_BUDGET: usize = 10;
+const NAMESPACES: usize = 500;
+const ROUNDS: usize = 20;
+const AREA: Rect = Rect::new(0, 0, 200, 60);
+const GENERATION: Generation = Generation(1);
+const KEY_TARGET: Duration = Duration::from_millis(16);
+const DIALOG_TARGET: Duration = Duration::from_millis(100);
+
+fn amounts(cpu_milli: u64, mebibytes: u64) -> ResourceAmounts {
+    ResourceAmounts { cpu_milli, memory: mebibytes << 20, others: None }
+}
 
 fn node(number: usize) -> NodeRow {
+    let labels = [
+        ("kubernetes.io/hostname", format!("worker-{number}")),
+        ("kubernetes.io/os", "linux".to_owned()),
+        ("topology.kubernetes.io/zone", format!("zone-{}", number % 3)),
+        ("karpenter.sh/nodepool", format!("pool-{}", number % 20)),
+    ];
     NodeRow {
         uid: format!("uid-{number}"),
         roles: vec!["worker".to_owned()],
         readiness: Readiness::Ready,
         ready_since: Some(Stamp(0)),
         heartbeat: Some(Stamp(0)),
-        cordoned: number.is_multiple_of(17),
         version: "v1.34.2".to_owned(),
         kernel: "6.1.0-40-amd64".to_owned(),
         os_image: "Debian GNU/Linux 12".to_owned(),
@@ -41,114 +58,166 @@ fn node(number: usize) -> NodeRow {
         machine_id: format!("machine-{number}"),
         created: Some(Stamp(0)),
         pod_capacity: Some(110),
-        ..NodeRow::placeholder(format!("worker-{number:03}").into())
+        allocatable: Some(amounts(16_000, 65_536)),
+        labels: labels.into_iter().map(|(key, value)| (key.to_owned(), value)).collect(),
+        ..NodeRow::placeholder(format!("worker-{number}").into())
     }
 }
 
-fn namespace(number: usize) -> String {
-    format!("team-{:02}", number % NAMESPACES)
+fn namespace(app: usize) -> String {
+    format!("team-{}", app % NAMESPACES)
 }
 
-fn pod(number: usize) -> PodRow {
-    let app = format!("app-{}", number % BUDGETS);
-    let row = sample_of(&namespace(number), &app, &format!("{app}-{number}"));
-    PodRow { node: Some(format!("worker-{:03}", number % NODES).into()), created: Some(Stamp(0)), ..row }
-}
-
-fn budget(number: usize) -> BudgetRow {
-    let demand = BudgetConstraint::MaxUnavailable(Amount::Percent(10));
-    budget::sample_of(&namespace(number), &format!("app-{number}"), demand, [100, 90, 100])
-}
-
-fn idle_model() -> Model {
-    let generation = Generation(1);
-    let mut model = Model::new(Setup::default(), (200, 60), Stamp(1_000));
-    for msg in [
-        Msg::Joined(generation, "bench".to_owned()),
-        Msg::Seen(generation, Observation::Nodes(Delta::Reset((0..NODES).map(node).collect()))),
-        Msg::Seen(
-            generation,
-            Observation::Pods(vec![Delta::Reset((0..PODS).map(pod).map(Into::into).collect())]),
-        ),
-        Msg::Seen(generation, Observation::Budgets(Delta::Reset((0..BUDGETS).map(budget).collect()))),
-    ] {
-        update(&mut model, msg);
+fn pod(number: usize, nodes: usize) -> PodRow {
+    let app = number / PODS_PER_BUDGET;
+    PodRow {
+        node: Some(format!("worker-{}", number % nodes).into()),
+        created: Some(Stamp(0)),
+        requests: amounts(50 + number as u64 % 401, 512),
+        ..sample_of(&namespace(app), &format!("app-{app}"), &format!("app-{app}-{number}"))
     }
-    model
 }
 
-/// Returns the model in the middle of a roll, with 40% of the nodes updated and three being drained.
-fn mid_roll_model() -> Model {
-    let generation = Generation(1);
-    let mut model = idle_model();
-    for number in (0..NODES * 2 / 5).filter(|number| !number.is_multiple_of(17)) {
-        let updated =
-            NodeRow { version: "v1.35.1".to_owned(), boot_id: format!("boot-{number}-2"), ..node(number) };
-        update(&mut model, Msg::Seen(generation, Observation::Nodes(Delta::Upsert(updated))));
-    }
-    for number in DRAINED {
-        let drained = NodeRow { cordoned: true, ..node(number) };
-        update(&mut model, Msg::Seen(generation, Observation::Nodes(Delta::Upsert(drained))));
-    }
-    update(&mut model, Msg::Key(Key::char('6'), Stamp(2_000)));
-    model
+fn budget(app: usize) -> BudgetRow {
+    let demand = BudgetConstraint::MaxUnavailable(Amount::Pods(1));
+    budget::sample_of(&namespace(app), &format!("app-{app}"), demand, [10, 9, 10])
 }
 
-/// Runs `round` repeatedly and returns the median and 95th percentile of its duration.
-fn measure(mut round: impl FnMut()) -> (Duration, Duration) {
-    let mut durations: Vec<Duration> = (0..ROUNDS)
-        .map(|_| {
-            let start = Instant::now();
-            round();
-            start.elapsed()
-        })
-        .collect();
+/// The console's core, driven as the event loop drives it.
+struct Console {
+    model: Model,
+    recorder: Recorder,
+    buffer: Buffer,
+    nodes: usize,
+}
+
+impl Console {
+    fn new(nodes: usize) -> Self {
+        let mut model = Model::new(Setup::default(), (AREA.width, AREA.height), Stamp(1_000));
+        let pods = nodes * PODS_PER_NODE;
+        update(&mut model, Msg::Joined(GENERATION, "bench".to_owned()));
+        for observation in [
+            Observation::Nodes(Delta::Reset((0..nodes).map(node).collect())),
+            Observation::Budgets(Delta::Reset((0..pods / PODS_PER_BUDGET).map(budget).collect())),
+            Observation::Pods(vec![Delta::Reset(
+                (0..pods).map(|number| pod(number, nodes).into()).collect(),
+            )]),
+        ] {
+            update(&mut model, Msg::Seen(GENERATION, observation));
+        }
+        Self { recorder: Recorder::new(&model), model, buffer: Buffer::empty(AREA), nodes }
+    }
+
+    /// Applies `msg`, draws a frame and returns the time that both took.
+    fn send(&mut self, msg: Msg) -> Duration {
+        let start = Instant::now();
+        self.recorder.record(&self.model, &msg, self.model.now);
+        update(&mut self.model, msg);
+        self.buffer.reset();
+        draw(&self.model, &mut self.buffer, AREA);
+        start.elapsed()
+    }
+
+    /// Presses each key and returns the durations. A newline is Enter, and `~` is Esc.
+    fn press(&mut self, keys: &str) -> Vec<Duration> {
+        let key = |ch| match ch {
+            '\n' => Key::new(Code::Enter),
+            '~' => Key::new(Code::Esc),
+            ch => Key::char(ch),
+        };
+        keys.chars().map(|ch| self.send(Msg::Key(key(ch), self.model.now))).collect()
+    }
+
+    /// Measures `keys` repeatedly. A tick before each round discards the cached order, as it does once per second.
+    fn measure(&mut self, before: &str, keys: &str, after: &str) -> Vec<Duration> {
+        let mut durations = Vec::new();
+        for _ in 0..ROUNDS {
+            self.press(before);
+            update(&mut self.model, Msg::Tick(Stamp(1_000)));
+            durations.extend(self.press(keys));
+            self.press(after);
+        }
+        durations
+    }
+
+    fn report_usage(&mut self) {
+        let sample = |(index, row): (u64, &NodeRow)| NodeUsage {
+            node: row.name.clone(),
+            cpu_milli: index * 7919 % 16_000,
+            memory: (index * 104_729 % 65_536) << 20,
+        };
+        let nodes: Vec<_> = (0..).zip(self.model.known.cluster.nodes.values()).map(sample).collect();
+        self.send(Msg::Usage(GENERATION, UsageReading { at: self.model.now, nodes: Ok(nodes.into()) }));
+    }
+
+    /// Starts a rolling update with 40% of the nodes updated and one being drained, and measures pod events on that node.
+    fn measure_rolling_update(&mut self) -> Vec<Duration> {
+        let drained = self.nodes - 1;
+        let updated = (0..self.nodes * 2 / 5).map(|number| NodeRow {
+            version: "v1.35.1".to_owned(),
+            boot_id: "new".to_owned(),
+            ..node(number)
+        });
+        for row in updated.chain([NodeRow { cordoned: true, ..node(drained) }]) {
+            update(&mut self.model, Msg::Seen(GENERATION, Observation::Nodes(Delta::Upsert(row))));
+        }
+        self.send(Msg::Tick(Stamp(2_000)));
+        self.press("6");
+        let rounds = (0..ROUNDS).map(|round| {
+            let row =
+                PodRow { deleting: (round % 2 == 0).then_some(Stamp(60_000)), ..pod(drained, self.nodes) };
+            self.send(Msg::Seen(GENERATION, Observation::Pods(vec![Delta::Upsert(row.into())])))
+        });
+        rounds.collect()
+    }
+}
+
+/// Prints the median, 95th percentile and maximum. The target applies to the 95th percentile.
+fn report(name: &str, target: Duration, mut durations: Vec<Duration>) -> std::io::Result<()> {
     durations.sort();
-    (durations[ROUNDS / 2], durations[ROUNDS * 95 / 100])
+    let [median, p95, max] = [50, 95, 100].map(|percent| durations[(durations.len() - 1) * percent / 100]);
+    let result = if p95 <= target { "ok" } else { "MISSED" };
+    writeln!(std::io::stdout(), "{name:<34}{median:>10.2?}{p95:>10.2?}{max:>10.2?}{target:>8.0?}  {result}")
 }
 
 fn main() -> std::io::Result<()> {
-    let mut model = idle_model();
-    let area = Rect::new(0, 0, 200, 60);
-    let mut buffer = Buffer::empty(area);
-    let frame = measure(|| {
-        buffer.reset();
-        draw(&model, &mut buffer, area);
-    });
-    let mut down = true;
-    let key = measure(|| {
-        down = !down;
-        let at = model.now;
-        update(&mut model, Msg::Key(Key::char(if down { 'j' } else { 'k' }), at));
-        buffer.reset();
-        draw(&model, &mut buffer, area);
-    });
-    let mut roll = mid_roll_model();
-    let rolling_update = measure(|| {
-        buffer.reset();
-        draw(&roll, &mut buffer, area);
-    });
-    let mut round = 0;
-    let pod_event = measure(|| {
-        // A pod on a draining node starts or stops terminating.
-        round += 1;
-        let row = PodRow { deleting: (round % 2 == 0).then_some(Stamp(60_000)), ..pod(DRAINED[round % 3]) };
-        update(&mut roll, Msg::Seen(Generation(1), Observation::Pods(vec![Delta::Upsert(row.into())])));
-        buffer.reset();
-        draw(&roll, &mut buffer, area);
-    });
-    let mut out = std::io::stdout().lock();
-    writeln!(
-        out,
-        "{NODES} nodes, {PODS} pods, {BUDGETS} budgets, 200x60, median and 95th percentile of {ROUNDS}"
-    )?;
-    for (name, (median, p95)) in [
-        ("frame", frame),
-        ("key to frame", key),
-        ("rollout pane", rolling_update),
-        ("roll, pod event to frame", pod_event),
+    let nodes = std::env::args().find_map(|argument| argument.parse().ok()).unwrap_or(DEFAULT_NODES);
+    let mut console = Console::new(nodes);
+    let mut out = std::io::stdout();
+    writeln!(out, "{nodes} nodes, {} pods, 200x60", nodes * PODS_PER_NODE)?;
+    writeln!(out, "{:<34}{:>10}{:>10}{:>10}{:>8}", "", "median", "95%", "max", "target")?;
+    report("move", KEY_TARGET, console.measure("", "jjGkg", ""))?;
+    report("move, sorted by CPU requests", KEY_TARGET, console.measure(":sort cpu\n", "jjGkg", ""))?;
+    console.report_usage();
+    let selector = "/topology.kubernetes.io/zone in (zone-0,zone-1),karpenter.sh/nodepool!=pool-3\n";
+    for (name, before, keys, after) in [
+        ("move, sorted by memory usage", ":sort memory\n", "jjGkg", ""),
+        ("sort by each column", "", "sssssssssss", ":sort state\n"),
+        ("type a word filter", "", "/worker-49\n", "~"),
+        ("type a label selector", "", selector, "~"),
+        ("move, with a label selector", selector, "jjGkg", "~"),
+        ("move in PDBs", "3", "jjGkg", "1"),
+        ("type a PDB filter", "3", "/team-7/app-10\n", "~1"),
     ] {
-        writeln!(out, "{name:<26}{:>8.2} ms{:>8.2} ms", median.as_secs_f64() * 1e3, p95.as_secs_f64() * 1e3)?;
+        report(name, KEY_TARGET, console.measure(before, keys, after))?;
     }
-    Ok(())
+    for (name, key, confirms) in [
+        ("drain dialog", "D", true),
+        ("reboot dialog", "R", true),
+        ("describe", "d", false),
+        ("pods of a node", "\n", false),
+    ] {
+        console.press(key);
+        let dialog = console.model.dialog();
+        assert_eq!(
+            dialog.map(|dialog| matches!(dialog, Dialog::Confirm(_))),
+            Some(confirms),
+            "{name}: {dialog:?}"
+        );
+        console.press("~");
+        report(name, DIALOG_TARGET, console.measure("", key, "~"))?;
+    }
+    report("all pods", DIALOG_TARGET, console.measure(":pods", "\n", "~"))?;
+    report("rolling update, pod event", KEY_TARGET, console.measure_rolling_update())?;
+    report("rolling update, move", KEY_TARGET, console.measure("", "jjGkg", ""))
 }

@@ -2,8 +2,9 @@
 //! downloads the same pods.
 //!
 //! ```text
-//! cargo bench --bench large                                  # 1,000 nodes, 30,000 pods
-//! cargo bench --bench large -- big:workers=5000,pods=150000
+//! cargo bench --bench large                                  # 5,000 nodes, 150,000 pods
+//! cargo bench --bench large -- console                       # only the console, beside its targets
+//! cargo bench --bench large -- big:workers=1000,pods=30000
 //! ```
 
 #![expect(clippy::expect_used, reason = "a benchmark fails by panicking")]
@@ -20,7 +21,10 @@ use std::time::Duration;
 use terminal::Terminal;
 use tokio::time::Instant;
 
-const DEFAULT_SCENARIO: &str = "big:workers=1000,pods=30000";
+const DEFAULT_SCENARIO: &str = "big:workers=5000,pods=150000,zones=3";
+const KEY_TARGET: Duration = Duration::from_millis(16);
+const DIALOG_TARGET: Duration = Duration::from_millis(100);
+const MEMORY_TARGET_MB: u64 = 200;
 /// How long the idle console is measured.
 const IDLE_PERIOD: Duration = Duration::from_secs(20);
 /// How many times the plan is measured, alternating with a raw download of the same data.
@@ -124,15 +128,61 @@ fn child_pids() -> Vec<u32> {
         .collect()
 }
 
-/// Returns the time from a key press to the first byte of output.
-fn key_latency(terminal: &mut Terminal, key: &str) -> Duration {
-    let before = terminal.raw_output().len();
-    let start = Instant::now();
-    terminal.send_keys(key);
-    while terminal.raw_output().len() == before && start.elapsed() < IDLE_PERIOD {
-        std::thread::sleep(POLL_INTERVAL / 10);
-    }
-    start.elapsed()
+fn screen_text(terminal: &Terminal) -> String {
+    let text = std::cell::OnceCell::new();
+    terminal.wait_until("the screen is read", |screen| text.get_or_init(|| screen.to_owned()) == screen);
+    text.into_inner().unwrap_or_default()
+}
+
+fn format_result(is_met: bool) -> &'static str {
+    if is_met { "ok" } else { "MISSED" }
+}
+
+/// Presses each key and prints the time until the screen changed. The target applies to the 95th percentile.
+fn report_keys(terminal: &mut Terminal, name: &str, keys: &str) {
+    let press = |key: char| {
+        // Stay below the frame rate limit, as a person does.
+        std::thread::sleep(Duration::from_millis(50));
+        let before = screen_text(terminal);
+        let start = Instant::now();
+        terminal.send_keys(&key.to_string());
+        terminal.wait_until("the key changes the screen", |screen| screen != before);
+        start.elapsed()
+    };
+    let mut times: Vec<Duration> = keys.chars().map(press).collect();
+    times.sort();
+    let [median, p95, max] = [50, 95, 100].map(|percent| times[(times.len() - 1) * percent / 100]);
+    let result = format_result(p95 <= KEY_TARGET);
+    print_line(&format!(
+        "console: {name:<23} {median:>8.2?}, 95% {p95:.2?}, max {max:.2?}  target {KEY_TARGET:?}  {result}"
+    ));
+}
+
+/// Prints the longest of five waits for the dialog that `key` opens. Only dialogs mention Esc.
+fn report_dialog(terminal: &mut Terminal, name: &str, key: &str) {
+    let open = |_| {
+        let start = Instant::now();
+        terminal.send_keys(key);
+        terminal.wait_for_text("Esc ");
+        let elapsed = start.elapsed();
+        // Let the dialog's background work run, so that its memory counts.
+        std::thread::sleep(Duration::from_secs(2));
+        terminal.send_keys("\u{1b}");
+        terminal.wait_until_gone("Esc ");
+        std::thread::sleep(Duration::from_millis(200));
+        elapsed
+    };
+    let max = (0..5).map(open).max().unwrap_or_default();
+    let result = format_result(max <= DIALOG_TARGET);
+    print_line(&format!("console: {name:<23} {max:>8.2?}  target {DIALOG_TARGET:?}  {result}"));
+}
+
+fn report_memory(pid: u32, name: &str) {
+    let (resident, peak) = (memory_mb(pid, "VmRSS:"), memory_mb(pid, "VmHWM:"));
+    let result = format_result(resident <= MEMORY_TARGET_MB);
+    print_line(&format!(
+        "console: {name:<23} {resident:>5} MB, peak {peak} MB  target {MEMORY_TARGET_MB} MB  {result}"
+    ));
 }
 
 fn bench_console(home: &Path) {
@@ -142,7 +192,8 @@ fn bench_console(home: &Path) {
     let start = Instant::now();
     let mut terminal = Terminal::start(home, 200, 60, &["--kubeconfig", &kubeconfig, "--config", &config]);
     terminal.wait_for_text("worker-1 ");
-    terminal.wait_until("the pods are counted", |screen| !screen.contains("reading"));
+    terminal.wait_for_text("/110");
+    terminal.wait_for_text("CPU USE");
     print_line(&format!("console: nodes shown after       {:>8.2?}", start.elapsed()));
     let pid = child_pids().into_iter().find(|pid| !others.contains(pid)).expect("the console");
     std::thread::sleep(IDLE_PERIOD / 2); // what is read at the start
@@ -150,38 +201,38 @@ fn bench_console(home: &Path) {
     std::thread::sleep(IDLE_PERIOD);
     let idle = cpu_time(pid).saturating_sub(before).as_secs_f64() / IDLE_PERIOD.as_secs_f64() * 100.0;
     print_line(&format!("console: CPU when nothing happens {idle:>7.2} % of a core"));
-    print_line(&format!("console: resident memory         {:>8} MB", memory_mb(pid, "VmRSS:")));
-    let mut times: Vec<Duration> = ["j", "k", "2", "1", "G", "g", "o", "o"]
-        .iter()
-        .cycle()
-        .take(40)
-        .map(|key| {
-            std::thread::sleep(Duration::from_millis(50));
-            key_latency(&mut terminal, key)
-        })
-        .collect();
-    times.sort();
-    print_line(&format!(
-        "console: a key                   {:>8.2?}, the slowest {:.2?}",
-        times[20], times[39]
-    ));
-    for key in ["D", "R"] {
-        let elapsed = key_latency(&mut terminal, key);
-        print_line(&format!("console: confirmation after {key}    {elapsed:>8.2?}"));
-        terminal.send_keys("\u{1b}");
-        std::thread::sleep(Duration::from_millis(500));
+    report_memory(pid, "resident, idle");
+    report_keys(&mut terminal, "move", &"jjkGkg".repeat(7));
+    report_keys(&mut terminal, "sort by each column", &"s".repeat(22));
+    terminal.send_keys(":sort cpu\r");
+    report_keys(&mut terminal, "move, sorted by CPU", &"Gkkg".repeat(10));
+    let selector = "/topology.kubernetes.io/zone!=zone-c,!node-role.kubernetes.io/control-plane\r";
+    report_keys(&mut terminal, "type a label selector", selector);
+    terminal.send_keys("g");
+    report_keys(&mut terminal, "move, with a selector", &"Gkkg".repeat(10));
+    for (name, key) in [("drain dialog", "D"), ("reboot dialog", "R"), ("describe", "d"), ("YAML", "y")] {
+        report_dialog(&mut terminal, name, key);
     }
-    terminal.send_keys("qy");
+    report_memory(pid, "resident, after dialogs");
+    terminal.send_keys(":check\r");
+    terminal.wait_for_text("Checks: ");
+    report_memory(pid, "resident, after :check");
+    terminal.send_keys("qq");
 }
 
 fn main() {
-    let scenario = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
+    let scenario =
+        std::env::args().skip(1).find(|argument| !argument.starts_with('-') && argument != "console");
     let scenario = scenario.unwrap_or_else(|| DEFAULT_SCENARIO.to_owned());
     let home = tempfile::tempdir().expect("a directory");
     let start = Instant::now();
     let _served = serve(home.path(), &scenario);
     print_line(&format!("{scenario}: ready after {:.1?}", start.elapsed()));
     std::thread::sleep(IDLE_PERIOD / 2); // what it puts off until after its start
+    bench_console(home.path());
+    if std::env::args().any(|argument| argument == "console") {
+        return;
+    }
     let kubeconfig = home.path().join("sim/kubeconfig");
     let command = |args: &[&str]| {
         let mut command = pitstop(home.path());
@@ -209,5 +260,4 @@ fn main() {
     let mut kubectl = Command::new("kubectl");
     kubectl.arg("--kubeconfig").arg(&kubeconfig).args(["get", "pods", "-A", "-o", "name"]);
     run_and_print("kubectl get pods -A", kubectl);
-    bench_console(home.path());
 }
