@@ -11,8 +11,10 @@ use pitstop::domain::feed::{Delta, Liveness, Observation, Source};
 use pitstop::domain::ids::{Generation, NodeName, PodKey};
 use pitstop::domain::log::{Level, LogLine, Origin};
 use pitstop::domain::node::{CordonNote, NodeRow, Readiness};
+use pitstop::domain::placement::ResourceAmounts;
 use pitstop::domain::pod::{PodRow, sample_of};
 use pitstop::domain::shared::Shared;
+use pitstop::domain::usage::{NodeUsage, UsageReading};
 use std::time::Duration;
 
 /// The generation of the first connection.
@@ -37,6 +39,7 @@ pub fn node(name: &str) -> NodeRow {
         created: Some(ago(212 * DAY_SECS)),
         booted: control_plane.then(|| ago(41 * DAY_SECS)),
         pod_capacity: Some(110),
+        allocatable: Some(ResourceAmounts { cpu_milli: 8_000, memory: 32 << 30, others: None }),
         ..NodeRow::placeholder(name.into())
     }
 }
@@ -199,6 +202,13 @@ pub fn connecting() -> Model {
 pub fn connected() -> Model {
     let mut model = loaded();
     send(&mut model, Msg::Tick(NOW));
+    let sample = |(index, row): (u64, &NodeRow)| NodeUsage {
+        node: row.name.clone(),
+        cpu_milli: 900 + index * 2_300 % 5_000,
+        memory: (if row.pressure.is_empty() { 7 + index * 5 % 13 } else { 31 }) << 30,
+    };
+    let nodes: Vec<_> = (0..).zip(model.known.cluster.nodes.values()).map(sample).collect();
+    send(&mut model, Msg::Usage(FIRST_GENERATION, UsageReading { at: NOW, nodes: Ok(nodes.into()) }));
     model
 }
 

@@ -161,22 +161,23 @@ fn checklist_starts_with_failures_and_their_fixes() {
     type_keys(&mut model, ":check");
     let request = FetchRequest::Checks { hosts: false };
     assert_eq!(enter(&mut model), [Effect::Fetch(request.clone())]);
+    let now = model.now;
     let gates = vec![
-        Gate::new(GateId::Api, "servers are ready", Verdict::Passed, "3 of 3", NOW),
-        Gate::new(GateId::Dns, "DNS works", Verdict::Unknown, "forbidden", NOW),
+        Gate::new(GateId::Api, "servers are ready", Verdict::Passed, "3 of 3", now),
+        Gate::new(GateId::Dns, "DNS works", Verdict::Unknown, "forbidden", now),
         Gate::failed(
             GateId::Workers,
             "all Ready",
             vec![Offender::new("Node", "w", "is down").hint("reboot it")],
-            NOW,
+            now,
         ),
     ];
-    update(&mut model, fetched(request, Content::Checks(gates, NOW)));
+    update(&mut model, fetched(request, Content::Checks(gates, now)));
     let rows = page_rows(&model);
     assert_eq!(
         rows[..9],
         [
-            "Checks: 1 failed, 1 unknown, 1 passed (evaluated 2s ago)",
+            "Checks: 1 failed, 1 unknown, 1 passed (evaluated <1s ago)",
             "",
             "Failed",
             "✗ workers  Node w is down",
