@@ -197,6 +197,8 @@ pub struct Lists {
     pub node_order: OrderCache,
     #[serde(skip)]
     pub budget_order: OrderCache,
+    #[serde(skip)]
+    pub track_order: OrderCache,
 }
 
 impl Lists {

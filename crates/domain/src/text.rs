@@ -58,7 +58,10 @@ pub fn matches_glob(pattern: &str, text: &str) -> bool {
 
 /// Compares two names, treating runs of digits as numbers, so that `worker-2` precedes `worker-10`.
 pub fn natural_cmp(a: &str, b: &str) -> std::cmp::Ordering {
-    let (mut a_rest, mut b_rest) = (a, b);
+    // Names often share a long prefix. Skip it, except for a number that may continue after it.
+    let common = a.bytes().zip(b.bytes()).take_while(|(lhs, rhs)| lhs == rhs && lhs.is_ascii()).count();
+    let start = a[..common].trim_end_matches(|ch: char| ch.is_ascii_digit()).len();
+    let (mut a_rest, mut b_rest) = (&a[start..], &b[start..]);
     loop {
         let (a_digits, b_digits) = (leading_digits(a_rest), leading_digits(b_rest));
         if !a_digits.is_empty() && !b_digits.is_empty() {

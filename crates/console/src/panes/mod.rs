@@ -62,7 +62,13 @@ pub fn sort_columns(model: &Model) -> Vec<&'static str> {
 
 /// Returns the filtered and sorted nodes.
 pub fn visible_nodes(model: &Model) -> Vec<&NodeRow> {
-    model.lists.node_order.visible(model, node_columns(model), &model.lists.nodes.query, all_nodes(model))
+    model.lists.node_order.visible(
+        model,
+        node_columns(model),
+        &model.lists.nodes.query,
+        all_nodes(model),
+        None,
+    )
 }
 
 fn all_nodes(model: &Model) -> (KeySetId, Vec<&NodeRow>) {
@@ -96,20 +102,28 @@ pub fn visible_members(model: &Model) -> Vec<&MemberRow> {
 
 /// Returns the filtered and sorted PDBs.
 pub fn visible_budgets(model: &Model) -> Vec<&BudgetRow> {
-    model.lists.budget_order.visible(model, BUDGETS, &model.lists.budgets.query, all_budgets(model))
+    model.lists.budget_order.visible(model, BUDGETS, &model.lists.budgets.query, all_budgets(model), None)
 }
 
 /// Returns the nodes of a roll and any extra nodes. Outside a roll, returns only the nodes that are or were under
 /// maintenance.
 pub fn visible_tracks(model: &Model) -> Vec<&NodeTracker> {
     let roll = &model.watch.rolling_update;
-    let mut rows: Vec<&NodeTracker> = if roll.is_roll() {
-        roll.members().into_iter().chain(roll.surge_nodes()).collect()
+    let rows: Vec<&NodeTracker> = if roll.is_roll() {
+        roll.counted_nodes().chain(roll.surge_nodes()).collect()
     } else {
         roll.touched_nodes().collect()
     };
-    rows.sort_by(|a, b| a.role.cmp(&b.role).then_with(|| natural_cmp(a.name.as_str(), b.name.as_str())));
-    filter_and_sort(model, TRACKS, &model.lists.rolling_update.query, rows)
+    let by_name: fn(&NodeTracker, &NodeTracker) -> _ =
+        |a, b| a.role.cmp(&b.role).then_with(|| natural_cmp(a.name.as_str(), b.name.as_str()));
+    let lists = &model.lists;
+    lists.track_order.visible(
+        model,
+        TRACKS,
+        &lists.rolling_update.query,
+        (KeySetId::default(), rows),
+        Some(by_name),
+    )
 }
 
 /// Returns the index of the selected row among the visible rows of `pane`, if there is one.
@@ -183,7 +197,7 @@ pub fn contains_term(model: &Model, pane: Pane, term: &str) -> bool {
         }
         Pane::Run => false,
         Pane::RollingUpdate => {
-            any_row_contains(model, TRACKS, model.watch.rolling_update.members().into_iter(), term)
+            any_row_contains(model, TRACKS, model.watch.rolling_update.counted_nodes(), term)
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::filter::Filter;
 use crate::list::Query;
 use pitstop_domain::table::KeySetId;
 use std::cell::OnceCell;
-use std::cmp::Reverse;
+use std::cmp::{Ordering, Reverse};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The cached order of one table. It is derived data, so a clone starts empty and all caches compare equal.
@@ -47,19 +47,22 @@ impl OrderCache {
         cached.order.take_if(|(query, _)| !query.is_default());
     }
 
-    /// Returns the rows that match `query`, in its order. `table` must list all rows, always in the same order.
+    /// Returns the rows that match `query`, in its order. `table` must list all rows, always in the same order. If
+    /// that is not the order by name, `by_name` must establish it.
     pub(super) fn visible<'m, R>(
         &self,
         model: &Model,
         columns: &[Column<R>],
         query: &Query,
         table: (KeySetId, Vec<&'m R>),
+        by_name: Option<fn(&R, &R) -> Ordering>,
     ) -> Vec<&'m R> {
         let (mut cached, rows) = (self.lock(table.0, table.1.len()), table.1);
         let CachedOrder { texts, order, .. } = &mut *cached;
         order.take_if(|(previous, _)| previous != query);
-        let (_, indexes) = order
-            .get_or_insert_with(|| (query.clone(), ordered_indexes(model, columns, query, &rows, texts)));
+        let (_, indexes) = order.get_or_insert_with(|| {
+            (query.clone(), ordered_indexes(model, columns, query, &rows, texts, by_name))
+        });
         indexes.iter().map(|index| rows[*index]).collect()
     }
 
@@ -92,7 +95,7 @@ pub fn filter_and_sort<'m, R>(
     query: &Query,
     rows: Vec<&'m R>,
 ) -> Vec<&'m R> {
-    OrderCache::default().visible(model, columns, query, (KeySetId::default(), rows))
+    OrderCache::default().visible(model, columns, query, (KeySetId::default(), rows), None)
 }
 
 /// Parses a filter for a table. Label selectors are recognized only if its rows have labels.
@@ -113,6 +116,7 @@ fn ordered_indexes<R>(
     query: &Query,
     rows: &[&R],
     texts: &[OnceCell<String>],
+    by_name: Option<fn(&R, &R) -> Ordering>,
 ) -> Vec<usize> {
     let filter = parse_filter(columns, &query.filter);
     let labels = columns.iter().find_map(|column| column.labels);
@@ -127,6 +131,9 @@ fn ordered_indexes<R>(
             || filter.matches_row(text, column_values, labels.and_then(|labels| labels(model, row)))
     };
     let mut indexes: Vec<usize> = (0..rows.len()).filter(is_match).collect();
+    if let Some(compare) = by_name {
+        indexes.sort_by(|a, b| compare(rows[*a], rows[*b]));
+    }
     match columns.iter().find(|column| column.name() == query.sort).and_then(|column| column.sort_key) {
         // The rows are already sorted by name.
         _ if query.sort == "name" && query.descending => indexes.reverse(),

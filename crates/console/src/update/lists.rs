@@ -12,6 +12,8 @@ use pitstop_domain::{Level, NodeName, Observation};
 #[derive(Clone, Copy)]
 pub(super) enum RowChanges {
     None,
+    /// Only the rolling update, which any observation can advance.
+    Tracks,
     Pods,
     Nodes,
     Budgets,
@@ -24,20 +26,19 @@ impl RowChanges {
             Msg::Seen(_, Observation::Pods(_)) => Self::Pods,
             Msg::Seen(_, Observation::Nodes(_)) => Self::Nodes,
             Msg::Seen(_, Observation::Budgets(_)) => Self::Budgets,
-            Msg::Seen(..)
-            | Msg::Key(..)
-            | Msg::Paste(_)
-            | Msg::Mouse(..)
-            | Msg::Log(_)
-            | Msg::ContainerLog(..) => Self::None,
+            Msg::Seen(..) => Self::Tracks,
+            Msg::Key(..) | Msg::Paste(_) | Msg::Mouse(..) | Msg::Log(_) | Msg::ContainerLog(..) => Self::None,
             _ => Self::All,
         }
     }
 
     pub(super) fn invalidate(self, lists: &mut Lists) {
+        if !matches!(self, Self::None) {
+            lists.track_order.clear();
+        }
         let (nodes, budgets) = (&mut lists.node_order, &mut lists.budget_order);
         match self {
-            Self::None => {}
+            Self::None | Self::Tracks => {}
             Self::Pods => [nodes, budgets].into_iter().for_each(OrderCache::pods_changed),
             Self::Nodes => nodes.clear(),
             Self::Budgets => budgets.clear(),

@@ -168,7 +168,7 @@ impl RollingUpdate {
         if !self.aim.identifies_pending_nodes() && self.args.since.is_none() {
             return None;
         }
-        let members = self.members();
+        let members: Vec<&NodeTracker> = self.counted_nodes().collect();
         let done = members.iter().filter(|track| track.phase == NodePhase::Done);
         let mut stamps: Vec<Stamp> =
             done.filter_map(|track| track.done_at).filter(|at| now.since(*at) < RECENT).collect();

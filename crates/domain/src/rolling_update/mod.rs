@@ -147,7 +147,7 @@ impl RollingUpdate {
     }
 
     /// Returns the nodes that are part of the update, in no particular order.
-    fn counted_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
+    pub fn counted_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
         let is_included =
             |track: &NodeTracker| track.was_listed || track.updates > 0 || track.phase.is_unfinished();
         let first = self.first_role();
