@@ -1,11 +1,15 @@
 //! The events and commands of a run, and the view built from them that the console, CLI and report share.
 
+mod estimate;
 mod monitoring;
+pub mod phase;
 mod result;
 pub mod text;
 mod view;
 
+pub use estimate::{Estimate, RunEstimate, TypicalDurations};
 pub use monitoring::Monitoring;
+pub use phase::{PhaseState, PhaseView, RunPhase};
 pub use result::{summarize_recorded_result, summarize_result, uncordon_reminder};
 #[cfg(test)]
 pub(crate) use view::sample;
