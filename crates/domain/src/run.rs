@@ -144,6 +144,39 @@ pub struct Progress {
     /// The pods whose eviction a PDB currently blocks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<BudgetWait>,
+    /// Every pod of a drain, those that need attention first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pods: Vec<PodProgress>,
+}
+
+/// The state of one pod in a drain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PodProgress {
+    pub pod: PodKey,
+    pub status: EvictionStatus,
+    /// The PDB that delays or blocks the eviction.
+    pub budget: Option<BudgetKey>,
+    /// What the pod is waiting for or, once it is gone, what became of its replacement.
+    pub reason: String,
+}
+
+/// How far a pod's eviction has come, ordered from most to least in need of attention.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EvictionStatus {
+    /// The eviction is refused, and waiting will not change that.
+    Blocked,
+    /// The pod is still terminating after its grace period.
+    Stuck,
+    /// The pod was terminating when the API server became unreachable.
+    Unknown,
+    Waiting,
+    Evicting,
+    Terminating,
+    /// The pod is gone, and its replacement is not Ready yet.
+    Replacing,
+    /// The pod is gone, and there is no replacement left to wait for.
+    Done,
 }
 
 /// A pod that is waiting for its PDB to allow a disruption.
@@ -382,4 +415,17 @@ pub struct RunEvent {
     pub at: Stamp,
     #[serde(flatten)]
     pub change: RunChange,
+}
+
+impl RunEvent {
+    /// Removes the per-pod states of a drain, which are for display and not part of the JSON output.
+    #[must_use]
+    pub fn without_pod_states(mut self) -> Self {
+        match &mut self.change {
+            RunChange::Progressed { progress, .. } => progress.pods.clear(),
+            RunChange::Child { child, .. } => **child = child.as_ref().clone().without_pod_states(),
+            _ => {}
+        }
+        self
+    }
 }

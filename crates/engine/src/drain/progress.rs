@@ -8,7 +8,7 @@ use super::pod_drain::{EvictionState, PodDrain, truncate_to_secs};
 use super::replacement::{ReplacementLine, Replacements};
 use pitstop_backend::clock::now as wall;
 use pitstop_domain::Progress;
-use pitstop_domain::run::BudgetWait;
+use pitstop_domain::run::{BudgetWait, EvictionStatus, PodProgress};
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
 use tokio::time::Instant;
@@ -38,7 +38,7 @@ pub(super) fn build_progress(
 ) -> Progress {
     let wall_now = wall();
     let is_multi_node = drains.len() > 1;
-    let (mut items, mut waits) = (Vec::new(), Vec::new());
+    let (mut items, mut waits, mut pods) = (Vec::new(), Vec::new(), Vec::new());
     let (mut gone, mut terminating, mut waiting) = (0, 0, 0);
     let mut time_left = TimeLeft::About(std::time::Duration::ZERO);
     for drain in drains {
@@ -52,10 +52,14 @@ pub(super) fn build_progress(
             let line = format!("{prefix}{key}: {}", entry.describe(&drain.host, now, wall_now));
             items.push((entry.rank(&drain.host, wall_now), line));
             waits.extend(budget_wait(drain, entry));
+            pods.push(pod_progress(drain, entry, ledger, now));
         }
         time_left = time_left.merge(estimate_remaining(drain, ledger, now));
     }
     items.sort();
+    let removed = replacement_lines(drains, ledger, replacements);
+    pods.extend(removed.iter().map(|line| line.progress.clone()));
+    pods.sort_by_key(|pod| pod.status);
     let total = gone + terminating + waiting;
     let pod_count = pluralize(total, "pod");
     let mut text = format!("{gone} of {pod_count} removed, {terminating} terminating, {waiting} waiting");
@@ -82,9 +86,32 @@ pub(super) fn build_progress(
         moved: None,
         deadline: None,
         items: items.into_iter().map(|(_, line)| line).collect(),
-        ended: format_removed_pods(replacement_lines(drains, ledger, replacements)),
+        ended: format_removed_pods(removed),
         waits,
+        pods,
     }
+}
+
+fn pod_progress(drain: &NodeDrain, entry: &PodDrain, ledger: &Ledger, now: Instant) -> PodProgress {
+    let (host, budget) = (&drain.host, entry.wait().and_then(|wait| wait.budget.clone()));
+    let stuck = entry.stuck_reason(host, wall());
+    let status = match &entry.state {
+        _ if stuck.is_some() => EvictionStatus::Stuck,
+        EvictionState::Waiting(wait) | EvictionState::Backoff(_, wait) if wait.is_blocked() => {
+            EvictionStatus::Blocked
+        }
+        EvictionState::Waiting(_) | EvictionState::Backoff(..) => EvictionStatus::Waiting,
+        EvictionState::Sent => EvictionStatus::Evicting,
+        EvictionState::Terminating(_) if host.unknown_since.is_some() => EvictionStatus::Unknown,
+        EvictionState::Terminating(_) => EvictionStatus::Terminating,
+    };
+    let row = budget.as_ref().and_then(|key| ledger.cluster.budgets().get(key));
+    let exhausted =
+        row.filter(|row| row.has_valid_status() && row.allowed <= 0 && row.healthy <= row.desired);
+    let exhausted =
+        exhausted.map(|row| format!("0 disruptions allowed ({}/{} required)", row.healthy, row.desired));
+    let reason = stuck.or(exhausted).unwrap_or_else(|| entry.describe(host, now, wall()));
+    PodProgress { pod: entry.row.key.clone(), status, budget, reason }
 }
 
 fn budget_wait(drain: &NodeDrain, entry: &PodDrain) -> Option<BudgetWait> {

@@ -1,6 +1,7 @@
 //! Matches evicted pods to their replacements by owner and describes the state of each replacement.
 
 use pitstop_domain::pod::Owner;
+use pitstop_domain::run::{EvictionStatus, PodProgress};
 use pitstop_domain::{ClusterState, Delta, NodeName, PodKey, PodPhase, PodRow, Shared, Table, Text};
 use std::collections::BTreeSet;
 
@@ -27,6 +28,7 @@ pub(super) struct ReplacementLine {
     pub(super) text: String,
     /// Whether there is no replacement left to wait for.
     pub(super) is_settled: bool,
+    pub(super) progress: PodProgress,
 }
 
 impl Replacements {
@@ -83,6 +85,12 @@ impl Replacements {
         let make_line = |detail: String, is_settled| ReplacementLine {
             text: format!("{}: removed{detail}", removed.key),
             is_settled,
+            progress: PodProgress {
+                pod: removed.key.clone(),
+                status: if is_settled { EvictionStatus::Done } else { EvictionStatus::Replacing },
+                budget: None,
+                reason: detail.trim_start_matches("; ").to_owned(),
+            },
         };
         let Some(owner) = &removed.owner else {
             return make_line("; will not be recreated".to_owned(), true);
@@ -99,7 +107,9 @@ impl Replacements {
             return make_line("; no replacement yet".to_owned(), false);
         };
         let (detail, is_ready) = describe_replacement(row);
-        make_line(format!("; {} {detail}", row.key.name), is_ready)
+        let mut line = make_line(format!("; {} {detail}", row.key.name), is_ready);
+        line.progress.reason = format!("replacement {detail}");
+        line
     }
 }
 

@@ -220,7 +220,7 @@ impl RunDriver {
         self.record(event);
         match self.format {
             Format::Json if !self.timeline.should_emit_json(event) => {}
-            Format::Json => print_json(event)?,
+            Format::Json => print_json(&event.clone().without_pod_states())?,
             Format::Text => self.timeline.format_event(event).iter().try_for_each(|text| print_line(text))?,
         }
         // A run changes the cluster, so it must not continue unobserved.
