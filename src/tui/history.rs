@@ -5,14 +5,14 @@ use crate::console::view::run_title;
 use crate::console::{Msg, UnfinishedRun};
 use crate::domain::resume::resume_blocker;
 use crate::domain::review::{TakeoverReview, TakeoverReviews};
+use crate::domain::run::TypicalDurations;
 use crate::domain::undo::{plan_undo, summarize_changes};
-use crate::domain::{Failure, FailureKind, Outcome, StepKind, StepState};
+use crate::domain::{Failure, FailureKind};
 use crate::engine::journal;
 use crate::engine::simulations::past_upgrades;
 use crate::engine::{Backends, Record};
 use crate::engine::{remote_runs, spec};
 use std::path::Path;
-use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// The number of most recent runs to read.
@@ -21,17 +21,11 @@ const MAX_RUNS: usize = 50;
 /// Reads the most recent journals in `state_dir`. Typical step durations use only the runs in `context`.
 pub(super) fn load(state_dir: &Path, context: &str) -> RunHistory {
     let mut history = RunHistory { upgrades: past_upgrades(state_dir), ..RunHistory::default() };
-    let mut durations: Vec<(StepKind, Vec<Duration>)> = Vec::new();
-    for record in journal::list_all(state_dir).into_iter().flatten().take(MAX_RUNS) {
+    let records: Vec<Record> = journal::list_all(state_dir).into_iter().flatten().take(MAX_RUNS).collect();
+    let in_context = records.iter().filter(|record| record.header.context == context);
+    history.typical = TypicalDurations::learn(in_context.filter_map(|record| record.view.as_ref()));
+    for record in &records {
         let Some(view) = &record.view else { continue };
-        let ended = view.steps.iter().filter(|_| record.header.context == context);
-        for step in ended {
-            let StepState::Ended(Outcome::Done(_) | Outcome::Warned(_), took) = &step.state else { continue };
-            match durations.iter_mut().find(|(kind, _)| *kind == step.step.kind) {
-                Some((_, samples)) => samples.push(*took),
-                None => durations.push((step.step.kind, vec![*took])),
-            }
-        }
         history.runs.push(PastRun {
             run: record.header.run.clone(),
             title: run_title(view),
@@ -41,13 +35,6 @@ pub(super) fn load(state_dir: &Path, context: &str) -> RunHistory {
             took: view.ended.map(|ended| ended.since(view.started)),
         });
     }
-    history.usual = durations
-        .into_iter()
-        .filter_map(|(kind, mut durations)| {
-            durations.sort_unstable();
-            Some((kind, *durations.get(durations.len() / 2)?))
-        })
-        .collect();
     history
 }
 

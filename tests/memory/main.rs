@@ -28,6 +28,7 @@ mod roll;
 mod rolling_update;
 #[path = "../support/rows.rs"]
 mod rows;
+mod run_screen;
 mod runs;
 mod scenarios;
 mod screens;

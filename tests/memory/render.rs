@@ -191,38 +191,21 @@ fn ascii_mode_uses_only_ascii_and_keeps_labels() {
 }
 
 #[test]
-fn all_steps_are_visible_at_80x24() {
-    let screen = frame_text(&render_frame(&runs::waiting(), 80, 24));
-    for name in step_labels() {
-        assert!(screen.contains(name), "{name} in\n{screen}");
-    }
-    assert!(screen.contains("cp-1: next step is drain"), "{screen}");
-    assert!(screen.contains("waiting"), "{screen}");
-}
-
-fn step_labels() -> Vec<&'static str> {
-    let model = runs::waiting();
-    model.runs[0].steps.iter().map(|view| view.step.kind.label()).collect()
-}
-
-#[test]
 fn fifty_node_roll_summary_fits_80x24() {
     let screen = frame_text(&render_frame(&rolling_update::stuck(), 80, 24));
     let line = |label: &str| {
-        let found = screen.lines().find(|line| line.starts_with(&format!(" {label} ")));
+        let found = screen.lines().find(|line| line.starts_with(&format!("│ {label} ")));
         found.unwrap_or_default().to_owned()
     };
     assert!(line("done").contains("6/50") && line("done").contains("workers 3/47"), "{screen}");
     assert!(line("now").contains("worker-4 draining 3/4"), "{screen}");
     assert!(line("next").contains("(43 left)"), "{screen}");
     let stuck = line("stuck");
-    assert!(
-        stuck.contains("for 14m: worker-4 is draining, blocked by shop/web (requires 3, has 3)"),
-        "{screen}"
-    );
+    assert!(stuck.contains("worker-4 is draining, blocked by shop/web (requires 3, has 3)"), "{screen}");
+    assert!(screen.contains("Roll stuck for 14m") && screen.contains("B resolve"), "{screen}");
     assert!(line("ETA").contains("about 0"), "{screen}");
     let moving = frame_text(&render_frame(&rolling_update::in_progress(), 80, 24));
-    assert!(moving.contains("rolling 5/50, ETA 0"), "{moving}");
+    assert!(moving.contains("5 of 50") && moving.contains("ETA    about 0"), "{moving}");
 }
 
 #[test]

@@ -195,15 +195,15 @@ fn timeline_survives_console_restart() {
         driver::run_console(connect.clone(), env.dir.path(), async |console| {
             console.wait_for("rolling update by kubectl-cordon").await;
             console.type_text("6").await;
-            console.wait_for("6  Rolling update 1 of 9").await;
-            console.wait_for("6  Rolling update 2 of 9").await;
+            console.wait_for("6 Rolling update  1 of 9").await;
+            console.wait_for("6 Rolling update  2 of 9").await;
             console.type_text("q").await;
         })
         .await;
         let model = driver::run_console(connect, env.dir.path(), async |console| {
             console.wait_for(": 2/9").await;
             console.type_text("6").await;
-            console.wait_for("6  Rolling update 3 of 9").await;
+            console.wait_for("6 Rolling update  3 of 9").await;
             console.type_text("q").await;
         })
         .await;

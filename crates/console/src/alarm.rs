@@ -3,13 +3,13 @@
 //! This is the first finding that `pitstop check` lists, ignoring findings that only block maintenance, which the panes
 //! already count.
 
-use super::phase::{SourceState, source_state};
+use super::phase::{SourceState, is_isolated, planned_outage, source_state};
 use crate::{Model, Pane};
 use pitstop_domain::etcd::Quorum;
 use pitstop_domain::etcd::space::ALARM_KIND;
 use pitstop_domain::finding::Finding;
 use pitstop_domain::time::format_rounded;
-use pitstop_domain::{EtcdView, GateId, NodeName, Source};
+use pitstop_domain::{EtcdView, GateId, NodeName, Offender, PodKey, Source, Text};
 use std::time::Duration;
 
 const NEW_NODE_GRACE_PERIOD: Duration = Duration::from_mins(3);
@@ -30,25 +30,34 @@ pub struct TopProblem {
 pub fn top_problem(model: &Model) -> Option<TopProblem> {
     let observed = &model.known;
     if let SourceState::Lost(Some(age)) = source_state(model, Source::Api) {
-        let text = format!("API server unreachable for {}; showing stale data", format_rounded(age));
-        return Some(TopProblem { is_critical: true, text, key: None });
+        let age = format_rounded(age);
+        let mut control_planes = observed.cluster.control_planes();
+        let serviced = control_planes.find(|row| planned_outage(model, &row.name).is_some());
+        let (is_critical, text) = match serviced {
+            _ if is_isolated(model) => (
+                true,
+                format!("API server and etcd unreachable for {age}; check this machine's network or VPN"),
+            ),
+            Some(row) => (false, format!("API server unreachable for {age} while {} restarts", row.name)),
+            None => (true, format!("API server unreachable for {age}; showing stale data")),
+        };
+        return Some(TopProblem { is_critical, text, key: None });
     }
     if observed.cluster.etcd.as_ref().is_some_and(EtcdView::has_nospace) {
         let text = "etcd is full: the cluster is read-only".to_owned();
-        let key = if model.focus == Pane::Etcd { "D defragment" } else { "2 open" };
+        let key = if model.focus == Pane::Etcd { "D defragment" } else { "2 etcd" };
         return Some(TopProblem { is_critical: true, text, key: Some(key.to_owned()) });
     }
     let finding = observed.findings.iter().find(|finding| is_alarming(model, finding))?;
     let offender = &finding.offender;
-    let node = affected_node(model);
-    let is_down = offender.kind == "Node" && node.as_ref().is_some_and(|node| is_down(model, node));
+    let is_down = offender.kind == "Node" && is_down(model, &offender.name.as_str().into());
     let description = describe_finding(model, finding);
     let since = offender.since.map(|since| format!(" for {}", format_rounded(model.now.since(since))));
     let text = format!("{description}{}{}", since.unwrap_or_default(), quorum_suffix(model));
     Some(TopProblem {
         is_critical: is_down || offender.kind == "EtcdCluster",
         text,
-        key: key_hint(model, node.as_ref(), is_down),
+        key: key_hint(model, offender, is_down),
     })
 }
 
@@ -128,11 +137,19 @@ fn quorum_suffix(model: &Model) -> &'static str {
     }
 }
 
-fn key_hint(model: &Model, node: Option<&NodeName>, is_down: bool) -> Option<String> {
-    let Some(node) = node else { return Some("2 open".to_owned()) };
+fn key_hint(model: &Model, offender: &Offender, is_down: bool) -> Option<String> {
+    if offender.kind != "Node" {
+        let hint = match pod_name(offender) {
+            Some(_) => "! open pod",
+            None if offender.kind.starts_with("Etcd") && model.focus != Pane::Etcd => "2 etcd",
+            None => "! details",
+        };
+        return Some(hint.to_owned());
+    }
+    let node = &NodeName::from(offender.name.as_str());
     let list = &model.lists.nodes;
     if model.focus != Pane::Nodes {
-        return Some("1 open".to_owned());
+        return Some("1 nodes".to_owned());
     }
     if list.selected.as_ref() != Some(node) || !list.marked.is_empty() {
         return list.marked.is_empty().then(|| "1 select".to_owned());
@@ -150,9 +167,25 @@ fn key_hint(model: &Model, node: Option<&NodeName>, is_down: bool) -> Option<Str
     )
 }
 
+/// Returns the object behind the most serious finding that is worth an alarm.
+pub fn top_offender(model: &Model) -> Option<&Offender> {
+    model.known.findings.iter().find(|finding| is_alarming(model, finding)).map(|finding| &finding.offender)
+}
+
+fn pod_name(offender: &Offender) -> Option<&str> {
+    offender.pod.as_deref().or((offender.kind == "Pod").then_some(offender.name.as_str()))
+}
+
+/// Returns the pod that `offender` is or blames, if it still exists.
+pub fn offending_pod(model: &Model, offender: &Offender) -> Option<PodKey> {
+    let (name, namespace) = (pod_name(offender)?, Text::from(offender.namespace.as_deref()?));
+    let mut pods = model.known.cluster.pods().in_namespace(&namespace);
+    pods.find(|pod| pod.key.name == name).map(|pod| pod.key.clone())
+}
+
 /// Returns the node that the top finding concerns, if any.
 pub fn affected_node(model: &Model) -> Option<NodeName> {
-    let offender = &model.known.findings.iter().find(|finding| is_alarming(model, finding))?.offender;
+    let offender = top_offender(model)?;
     if offender.kind == "Node" { Some(offender.name.as_str().into()) } else { offender.node.clone() }
 }
 
@@ -192,6 +225,17 @@ mod tests {
         assert_eq!(key(&model).as_deref(), Some("Enter details"), "no BMC is configured");
         model.setup.powered.insert("worker-2".into());
         assert_eq!(key(&model).as_deref(), Some("p check power"));
+    }
+
+    #[test]
+    fn key_of_a_workload_problem_opens_its_pod() {
+        let mut model = samples::model();
+        let workload = Offender::new("Deployment", "web", "has 2 of 3 pods Ready").in_namespace("team-b");
+        model.known.findings =
+            vec![finding("applications", Offender { pod: Some("web-2".into()), ..workload })];
+        assert_eq!(top_problem(&model).and_then(|alarm| alarm.key).as_deref(), Some("! open pod"));
+        let effects = update(&mut model, Msg::Key(Key::char('!'), samples::NOW));
+        assert!(matches!(&effects[..], [crate::Effect::Inspect(pod)] if pod.name == "web-2"), "{effects:?}");
     }
 
     #[test]

@@ -51,7 +51,7 @@ pub fn pdb_to_open(model: &Model) -> Option<BudgetKey> {
 fn pdbs_blocking_run(model: &Model) -> Vec<BudgetKey> {
     let blocked = || model.held.keys().next().and_then(|op| model.run(*op));
     let run = model.open_run().filter(|run| !run.state.is_terminal()).or_else(blocked);
-    let nodes: Vec<&NodeName> = run.map(|run| run.nodes.iter().collect()).unwrap_or_default();
+    let nodes = run.map(nodes_in_progress).unwrap_or_default();
     let cluster = &model.known.cluster;
     if let Some(blocked) = run.and_then(|run| model.held.get(&run.op)) {
         return if blocked.budgets.is_empty() {
@@ -67,4 +67,12 @@ fn pdbs_blocking_run(model: &Model) -> Vec<BudgetKey> {
     let is_blocking =
         |budget: &&BudgetRow| !budget.allows_disruption() || panes::block_reason(model, budget).is_some();
     covering.into_values().filter(is_blocking).map(|budget| budget.key.clone()).collect()
+}
+
+/// Returns the nodes that `run` is working on. For a roll, these are only the nodes that have started.
+fn nodes_in_progress(run: &pitstop_domain::RunView) -> Vec<&NodeName> {
+    match &run.roll {
+        Some(roll) => roll.running(run).map(|node_run| &node_run.node).collect(),
+        None => run.nodes.iter().collect(),
+    }
 }

@@ -5,6 +5,8 @@
 pub struct Glyphs {
     /// Ready, healthy, done or live.
     pub good: &'static str,
+    /// A completed phase, step or check.
+    pub done: &'static str,
     pub cordoned: &'static str,
     pub draining: &'static str,
     pub rebooting: &'static str,
@@ -32,13 +34,14 @@ pub struct Glyphs {
     pub up: &'static str,
     pub down: &'static str,
     pub dot: &'static str,
-    /// The corners of a dialog: top left, top right, bottom left and bottom right.
+    /// The corners of a frame: top left, top right, bottom left and bottom right.
     pub corners: [&'static str; 4],
 }
 
 /// The glyphs for terminals that support UTF-8.
 pub const UNICODE: Glyphs = Glyphs {
     good: "●",
+    done: "✓",
     cordoned: "◐",
     draining: "◑",
     rebooting: "↻",
@@ -69,6 +72,7 @@ pub const UNICODE: Glyphs = Glyphs {
 /// The glyphs for ASCII-only terminals.
 pub const ASCII: Glyphs = Glyphs {
     good: "o",
+    done: "+",
     cordoned: "c",
     draining: "d",
     rebooting: "r",
@@ -121,6 +125,7 @@ mod tests {
     fn all_glyphs(glyphs: &Glyphs) -> Vec<&'static str> {
         let mut all = vec![
             glyphs.good,
+            glyphs.done,
             glyphs.cordoned,
             glyphs.draining,
             glyphs.rebooting,

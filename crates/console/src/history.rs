@@ -1,9 +1,9 @@
 //! Run history read from the journals, and the typical step durations derived from it.
 
 use crate::Model;
-use pitstop_domain::time::format_rounded;
+use pitstop_domain::run::{Estimate, TypicalDurations};
 use pitstop_domain::upgrade::PastUpgrade;
-use pitstop_domain::{RunId, RunState, Stamp, StepKind, StepState, StepView};
+use pitstop_domain::{RunId, RunState, RunView, Stamp, StepKind, StepState, StepView};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -11,14 +11,15 @@ use std::time::Duration;
 const SLOW_FACTOR: u64 = 3;
 /// How long a boot may take before it counts as slow, if no typical duration is known.
 const DEFAULT_SLOW_BOOT: Duration = Duration::from_mins(3);
-/// Typical durations shorter than this are ignored.
+/// Shorter typical durations count as this long, so that a brief delay is not reported.
 const MIN_TYPICAL_DURATION: Duration = Duration::from_secs(5);
 
 /// A summary of the journals of earlier runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunHistory {
-    /// The median duration of each kind of step in the current context.
-    pub usual: Vec<(StepKind, Duration)>,
+    /// The step durations of earlier runs in the current context.
+    #[serde(default)]
+    pub typical: TypicalDurations,
     /// Recent runs, newest first.
     pub runs: Vec<PastRun>,
     #[serde(default)]
@@ -39,23 +40,23 @@ pub struct PastRun {
     pub took: Option<Duration>,
 }
 
-fn typical_duration(model: &Model, view: &StepView) -> Option<Duration> {
-    let entry = model.known.past.usual.iter().find(|(kind, _)| *kind == view.step.kind);
-    entry.map(|(_, typical)| *typical).filter(|typical| *typical >= MIN_TYPICAL_DURATION)
+/// Returns how long a step of `run` typically takes.
+pub fn typical_duration(model: &Model, run: &RunView, view: &StepView) -> Estimate {
+    model.known.past.typical.of_step(view.step.kind, run.is_on_control_plane())
 }
 
-/// Returns the typical duration of a step as a label, such as `usually 30 s`.
-pub fn typical_duration_label(model: &Model, view: &StepView) -> Option<String> {
-    Some(format!("typically {}", format_rounded(typical_duration(model, view)?)))
-}
-
-/// Returns a warning if a running step is taking much longer than usual and may need attention.
-pub fn slow_step_warning(model: &Model, view: &StepView) -> Option<String> {
+/// Returns a warning if a running step is taking much longer than usual and may need attention. There is none while
+/// the whole cluster is unreachable, because the step may have finished unobserved.
+pub fn slow_step_warning(model: &Model, run: &RunView, view: &StepView) -> Option<String> {
     let StepState::Running(since) = view.state else { return None };
-    let elapsed = model.now.since(since);
-    let Some(typical) = typical_duration(model, view) else {
-        return (view.step.kind == StepKind::Back && elapsed >= DEFAULT_SLOW_BOOT).then(|| "slow".to_owned());
-    };
-    let factor = elapsed.as_secs() / typical.as_secs().max(1);
+    if view.step.kind == StepKind::NodeRun || crate::phase::is_isolated(model) {
+        return None;
+    }
+    let (elapsed, typical) = (model.now.since(since), typical_duration(model, run, view));
+    if !typical.is_measured {
+        let is_slow = view.step.kind == StepKind::Back && elapsed >= DEFAULT_SLOW_BOOT;
+        return is_slow.then(|| "slower than expected".to_owned());
+    }
+    let factor = elapsed.as_secs() / typical.duration.max(MIN_TYPICAL_DURATION).as_secs();
     (factor >= SLOW_FACTOR).then(|| format!("{factor}x slower than usual"))
 }

@@ -1,12 +1,11 @@
 //! Computes the screen layout from the terminal size, the open run and the focus.
 //!
-//! Panes keep their relative positions at every size. From 120x30 there are four: nodes at the top, etcd and PDBs side
-//! by side, and the log at the bottom. An open run takes the left two thirds, and the other panes stack to its right.
-//! From 80x24 the layout is the same but narrower. Below that, one pane is shown with tabs, and below 60x15 only a
-//! message. The rolling update pane fills the screen while it has the focus.
+//! From top to bottom, the screen shows the header, up to two banners, a status line if there is anything to report, the
+//! open run, the nodes, etcd and the PDBs, and the log. The run and the log always get the full width.
 //!
-//! Panes are separated by a blank line. Below the header, up to two banner lines report problems and pending input,
-//! followed by a status line that is often empty.
+//! From 120x30 every pane has a frame. From 80x24 only the run and the focused pane do, and the other tables lose their
+//! column headers while a run is open. Below that, one pane is shown with tabs, and below 60x15 only a message. The
+//! rolling update pane fills the screen while it has the focus.
 //!
 //! Layout is part of the core because key handling depends on it: nothing can be confirmed unless it is drawn, and
 //! paging moves by the visible rows.
@@ -18,10 +17,10 @@ use ratatui::layout::Rect;
 pub const MIN_SIZE: (u16, u16) = (60, 15);
 /// The maximum number of banner lines.
 pub const MAX_BANNERS: u16 = 2;
-/// The number of columns between adjacent panes.
-const GUTTER: u16 = 3;
-/// The width of the run pane in an 80-column terminal.
-const RUN_PANE_WIDTH: u16 = 45;
+/// The width of the etcd pane when it shares a narrow terminal with the PDB pane.
+const NARROW_ETCD_WIDTH: u16 = 36;
+/// From this terminal height, etcd and the PDBs get the full width unless a run is open.
+const TALL_HEIGHT: u16 = 40;
 
 /// The layout class for a terminal size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,56 +54,108 @@ pub fn is_large_enough((width, height): (u16, u16)) -> bool {
 #[derive(Debug, Clone, Copy)]
 pub struct LayoutInput {
     pub nodes: usize,
+    /// The number of rows that show every etcd member and any cluster-wide warning.
     pub members: usize,
     pub budgets: usize,
-    pub has_blocking_pdbs: bool,
     pub has_open_run: bool,
+    /// Whether the run pane lists all steps instead of showing the current action.
+    pub lists_steps: bool,
     /// The number of banner lines.
     pub banners: u16,
+    pub has_status: bool,
     pub focus: Pane,
-    /// Whether only the focused pane is shown.
     pub is_zoomed: bool,
 }
 
 impl LayoutInput {
-    /// Extracts the layout input from `model`. The view supplies the number of `banners`.
-    pub fn from_model(model: &Model, banners: u16) -> Self {
+    /// Extracts the layout input from `model`, without banners or a status line, which the view adds.
+    pub fn from_model(model: &Model) -> Self {
         Self {
             nodes: model.known.cluster.nodes.len(),
-            members: model.known.cluster.etcd.as_ref().map_or(0, |view| view.all_members().count()),
+            members: crate::panes::etcd_row_count(model),
             budgets: model.known.cluster.budgets().len(),
-            has_blocking_pdbs: !model.blocking_pdbs.is_empty(),
             has_open_run: model.open.is_some(),
-            banners,
+            lists_steps: model.lists_steps(),
+            banners: 0,
+            has_status: false,
             focus: model.focus,
-            is_zoomed: model.is_zoomed || model.focus == Pane::RollingUpdate,
+            is_zoomed: model.is_zoomed,
         }
+    }
+
+    /// Returns the pane that fills the screen, or `None` if all panes are shown.
+    pub fn single_pane(&self, area: Rect) -> Option<Pane> {
+        let is_single = match breakpoint_for(area) {
+            Breakpoint::TooSmall | Breakpoint::One => true,
+            Breakpoint::Two if self.lists_steps => true,
+            Breakpoint::Two | Breakpoint::Four => self.is_zoomed || self.focus == Pane::RollingUpdate,
+        };
+        is_single.then_some(if self.focus == Pane::Run && !self.has_open_run {
+            Pane::Nodes
+        } else {
+            self.focus
+        })
     }
 }
 
-fn pane_height(model: &Model, pane: Pane, banners: u16) -> usize {
+/// Returns the number of list rows that `pane` has below the given number of banner and status lines.
+fn list_height(model: &Model, pane: Pane, banners: u16, has_status: bool) -> usize {
     let area = Rect::new(0, 0, model.size.0, model.size.1);
-    let panes = compute_regions(area, &LayoutInput::from_model(model, banners)).panes;
-    panes.iter().find(|(candidate, _)| *candidate == pane).map_or(0, |(_, rect)| rect.height.into())
+    let input = LayoutInput { banners, has_status, ..LayoutInput::from_model(model) };
+    let found = compute_regions(area, &input).panes.into_iter().find(|area| area.pane == pane);
+    found.map_or(0, PaneArea::list_height)
 }
 
-/// Returns the number of rows of the focused list that are always visible, for paging. A summary above the list counts
-/// toward its rows.
+/// Returns the number of rows of the focused list that are always visible, for paging.
 pub fn page_size(model: &Model) -> usize {
-    let height = (0..=MAX_BANNERS).map(|banners| pane_height(model, model.focus, banners)).min().unwrap_or(0);
-    // Subtract the title and the table header.
-    let rows = match model.focus {
-        Pane::Log => height.saturating_sub(1),
-        Pane::Nodes | Pane::Etcd | Pane::Budgets => height.saturating_sub(2),
-        // The content around these lists leaves them at least a third of the pane.
-        Pane::Run | Pane::RollingUpdate => height / 3,
-    };
-    rows.max(1)
+    let height = list_height(model, model.focus, MAX_BANNERS, true);
+    // The content around these lists leaves them at least a third of the pane.
+    let is_shared = matches!(model.focus, Pane::Run | Pane::RollingUpdate);
+    if is_shared { height / 3 } else { height }.max(1)
 }
 
 /// Returns the maximum number of node rows on screen.
 pub fn max_visible_nodes(model: &Model) -> usize {
-    pane_height(model, Pane::Nodes, 0).saturating_sub(2)
+    list_height(model, Pane::Nodes, 0, false)
+}
+
+/// How a pane is set apart from its neighbors.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Border {
+    /// A frame on all four sides.
+    Frame,
+    /// A horizontal rule that holds the title.
+    Rule,
+    /// A rule, above a table without column headers.
+    Compact,
+}
+
+impl Border {
+    /// Returns the number of rows of `pane` that hold no content: the title, column headers and the bottom of the frame.
+    fn overhead(self, pane: Pane) -> u16 {
+        let has_headers = self != Self::Compact && matches!(pane, Pane::Nodes | Pane::Etcd | Pane::Budgets);
+        1 + u16::from(has_headers) + u16::from(self == Self::Frame)
+    }
+}
+
+/// A pane's place on the screen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PaneArea {
+    pub pane: Pane,
+    pub rect: Rect,
+    pub border: Border,
+}
+
+impl PaneArea {
+    /// Returns the number of list rows that fit.
+    pub fn list_height(self) -> usize {
+        self.rect.height.saturating_sub(self.border.overhead(self.pane)).into()
+    }
+
+    /// Returns the area inside the border.
+    pub fn body(self) -> Rect {
+        inset(split_bottom(first_row(self.rect).1, u16::from(self.border == Border::Frame)).0, 1)
+    }
 }
 
 /// The screen area of each part of the console.
@@ -116,124 +167,138 @@ pub struct Regions {
     pub status: Rect,
     /// The tab bar, if only one pane fits.
     pub tabs: Option<Rect>,
-    pub panes: Vec<(Pane, Rect)>,
-    /// The latest flash message. It covers the last row of a pane if there is no spare row.
+    pub panes: Vec<PaneArea>,
+    /// The latest flash message. It covers the last row of a pane.
     pub message: Rect,
     pub footer: Rect,
 }
 
 /// Divides `area` into the console's regions.
 pub fn compute_regions(area: Rect, input: &LayoutInput) -> Regions {
-    let breakpoint = breakpoint_for(area);
     let (header, rest) = first_row(area);
     let (body, footer) = split_bottom(rest, 1);
     let (banners, body) = split_top(body, input.banners);
-    let (status, body) = first_row(body);
-    let (above, message) = split_bottom(body, 1);
-    let body = if breakpoint == Breakpoint::One { body } else { above };
-    let mut regions = Regions { header, banners, status, tabs: None, panes: Vec::new(), message, footer };
-    let shown = if input.focus == Pane::Run && !input.has_open_run { Pane::Nodes } else { input.focus };
-    match (breakpoint, input.has_open_run) {
-        (Breakpoint::TooSmall, _) => {}
-        (Breakpoint::One, _) => {
-            let (tabs, pane) = first_row(body);
-            regions.tabs = Some(tabs);
-            regions.panes.push((shown, pane));
+    let (status, body) = split_top(body, input.has_status.into());
+    let message = split_bottom(body, 1).1;
+    let mut tabs = None;
+    let panes = match (breakpoint_for(area), input.single_pane(area)) {
+        (Breakpoint::TooSmall, _) => Vec::new(),
+        (Breakpoint::One, Some(pane)) => {
+            let (row, rect) = first_row(body);
+            tabs = Some(row);
+            vec![PaneArea { pane, rect, border: Border::Rule }]
         }
-        (Breakpoint::Two | Breakpoint::Four, _) if input.is_zoomed => regions.panes.push((shown, body)),
-        (Breakpoint::Two, true) if matches!(input.focus, Pane::Budgets | Pane::Log) => {
-            layout_below_run(&mut regions, body, input);
+        (_, Some(pane)) => vec![PaneArea { pane, rect: body, border: Border::Frame }],
+        (breakpoint, None) => {
+            Grid { input, is_large: breakpoint == Breakpoint::Four, is_tall: area.height >= TALL_HEIGHT }
+                .arrange(body)
         }
-        (Breakpoint::Two, false) if input.focus == Pane::Budgets => {
-            layout_wide_pdbs(&mut regions, body, input);
-        }
-        (Breakpoint::Two | Breakpoint::Four, false) => layout_grid(&mut regions, body, input),
-        (Breakpoint::Two | Breakpoint::Four, true) => layout_with_run(&mut regions, body, input, breakpoint),
-    }
-    regions
-}
-
-fn table_height(count: usize, min: u16, max: u16) -> u16 {
-    u16::try_from(count).unwrap_or(u16::MAX).saturating_add(2).clamp(min, max.max(min))
-}
-
-/// Splits off a pane at the top, followed by a blank line, and returns it with the remaining area.
-fn split_stacked(area: Rect, height: u16) -> (Rect, Rect) {
-    let (pane, rest) = split_top(area, height);
-    (pane, split_top(rest, 1).1)
-}
-
-/// Splits `area` into two columns separated by a gutter.
-fn split_columns(area: Rect, width: u16) -> (Rect, Rect) {
-    let (left, rest) = split_left(area, width);
-    (left, split_left(rest, GUTTER).1)
-}
-
-fn layout_grid(regions: &mut Regions, body: Rect, input: &LayoutInput) {
-    let total_height = body.height;
-    let (nodes, rest) = split_stacked(body, table_height(input.nodes, 6, total_height / 2));
-    let (pair, log) =
-        split_stacked(rest, table_height(input.members.max(input.budgets), 5, total_height * 3 / 10));
-    let (etcd, budgets) = split_columns(pair, body.width / 2 - 1);
-    let panes = [(Pane::Nodes, nodes), (Pane::Etcd, etcd), (Pane::Budgets, budgets), (Pane::Log, log)];
-    regions.panes.extend(panes);
-}
-
-/// Gives the focused PDB or log pane the full width, because half is too narrow for its text. The run and the nodes are
-/// placed above it.
-fn layout_below_run(regions: &mut Regions, body: Rect, input: &LayoutInput) {
-    let max = body.height * 3 / 5;
-    let lower = if input.focus == Pane::Log { max } else { table_height(input.budgets, 6, max) };
-    let (above, wide) = split_stacked(body, body.height - lower - 1);
-    let (run, nodes) = split_columns(above, RUN_PANE_WIDTH + (body.width - 80) / 2);
-    regions.panes.extend([(Pane::Run, run), (Pane::Nodes, nodes), (input.focus, wide)]);
-}
-
-/// Gives the focused PDB pane the full width when no run is open. The nodes are placed above it.
-fn layout_wide_pdbs(regions: &mut Regions, body: Rect, input: &LayoutInput) {
-    let total_height = body.height;
-    let (nodes, rest) = split_stacked(body, table_height(input.nodes, 5, total_height * 2 / 5));
-    let pdb_height = table_height(input.budgets, 6, total_height * 3 / 5);
-    // The log gets the remaining space if that fits a line or two.
-    let has_log = rest.height >= pdb_height + 5;
-    let (budgets, log) = if has_log { split_stacked(rest, pdb_height) } else { (rest, rest) };
-    regions.panes.extend([(Pane::Nodes, nodes), (Pane::Budgets, budgets)]);
-    regions.panes.extend(has_log.then_some((Pane::Log, log)));
-}
-
-fn layout_with_run(regions: &mut Regions, body: Rect, input: &LayoutInput, breakpoint: Breakpoint) {
-    let columns = if breakpoint == Breakpoint::Four {
-        body.width * 2 / 3
-    } else {
-        RUN_PANE_WIDTH + (body.width - 80) / 2
     };
-    let (run, right) = split_columns(body, columns);
-    regions.panes.push((Pane::Run, run));
-    let total_height = right.height;
-    let (nodes, rest) = split_stacked(
-        right,
-        table_height(
-            input.nodes,
-            5,
-            if breakpoint == Breakpoint::Four { total_height / 3 } else { total_height * 2 / 5 },
-        ),
-    );
-    regions.panes.push((Pane::Nodes, nodes));
-    let has_budgets = input.has_blocking_pdbs || input.focus == Pane::Budgets;
-    // If three panes do not fit below the nodes, the PDB pane replaces the etcd pane while it has the focus.
-    let mut below = Vec::new();
-    if breakpoint == Breakpoint::Four || input.focus != Pane::Budgets {
-        below.push((Pane::Etcd, table_height(input.members, 4, total_height / 5)));
+    Regions { header, banners, status, tabs, panes, message, footer }
+}
+
+/// The minimum and maximum height of a band of the screen.
+type Heights = (u16, u16);
+
+/// Arranges all panes on one screen.
+struct Grid<'a> {
+    input: &'a LayoutInput,
+    is_large: bool,
+    is_tall: bool,
+}
+
+impl Grid<'_> {
+    /// Returns whether the tables are reduced to what matters at a glance, to leave room for something else.
+    fn is_compact(&self) -> bool {
+        !self.is_large && (self.input.has_open_run || self.input.focus == Pane::Budgets)
     }
-    if has_budgets && (breakpoint == Breakpoint::Four || input.focus == Pane::Budgets) {
-        below.push((Pane::Budgets, table_height(input.budgets, 5, total_height / 5)));
+
+    fn border(&self, pane: Pane) -> Border {
+        match pane {
+            _ if self.is_large || pane == Pane::Run || pane == self.input.focus => Border::Frame,
+            _ if self.is_compact() => Border::Compact,
+            _ => Border::Rule,
+        }
     }
-    let log = below.into_iter().fold(rest, |rest, (pane, height)| {
-        let (rect, rest) = split_stacked(rest, height);
-        regions.panes.push((pane, rect));
-        rest
-    });
-    regions.panes.push((Pane::Log, log));
+
+    /// Returns the heights of a list pane that needs `min` rows and has no use for more than `max`.
+    fn heights(&self, pane: Pane, min: usize, max: usize) -> Heights {
+        let overhead = self.border(pane).overhead(pane);
+        let height = |rows: usize| u16::try_from(rows).unwrap_or(u16::MAX).saturating_add(overhead);
+        (height(min), height(max.max(min)))
+    }
+
+    fn arrange(&self, body: Rect) -> Vec<PaneArea> {
+        let LayoutInput { nodes, members, budgets, focus, has_open_run, .. } = *self.input;
+        let members = members.clamp(2, usize::from(body.height / 2).saturating_sub(2).max(2));
+        let nodes = self.heights(Pane::Nodes, 3, nodes);
+        let etcd = self.heights(Pane::Etcd, members, members);
+        let is_pdb_focused = focus == Pane::Budgets;
+        let pdbs = self.heights(Pane::Budgets, 1 + usize::from(is_pdb_focused), budgets.max(2));
+        let log = self.heights(Pane::Log, 1 + usize::from(focus == Pane::Log), usize::MAX);
+        let beside = |a: Heights, b: Heights| (a.0.max(b.0), a.1.max(b.1));
+        let run = match (has_open_run, self.input.lists_steps) {
+            (false, _) => (0, 0),
+            (true, false) => (7, 16),
+            (true, true) => (7, 28),
+        };
+        let rects = if self.is_compact() {
+            let turns: &[usize] = match focus {
+                Pane::Nodes => &[0, 0, 0, 1, 0, 1, 3, 2],
+                Pane::Budgets => &[2, 2, 2, 0, 0, 0, 3, 1],
+                Pane::Log => &[3, 3, 3, 0, 0, 0, 1, 2],
+                _ => &[0, 0, 0, 3, 0, 0, 3, 1, 2],
+            };
+            let [run, pair, pdbs, log] = stack(body, [run, beside(nodes, etcd), pdbs, log], turns);
+            let (nodes, etcd) = split_left(pair, body.width / 2);
+            [run, nodes, etcd, pdbs, log]
+        } else if has_open_run {
+            let tables = beside(nodes, (etcd.0 + pdbs.0, etcd.1.saturating_add(pdbs.1)));
+            let turns: &[usize] =
+                if self.input.lists_steps { &[0, 0, 0, 0, 0, 0, 2] } else { &[0, 0, 0, 2, 2, 1] };
+            let [run, tables, log] = stack(body, [run, tables, log], turns);
+            let (nodes, right) = split_left(tables, body.width / 2);
+            let (etcd, pdbs) = split_top(right, etcd.0);
+            [run, nodes, etcd, pdbs, log]
+        } else if self.is_large && self.is_tall {
+            let [nodes, etcd, pdbs, log] = stack(body, [nodes, etcd, pdbs, log], &[0, 0, 0, 0, 2, 3]);
+            [Rect::ZERO, nodes, etcd, pdbs, log]
+        } else {
+            let turns: &[usize] = if focus == Pane::Log { &[2, 2, 0] } else { &[0, 0, 0, 0, 1, 2] };
+            let [nodes, pair, log] = stack(body, [nodes, beside(etcd, pdbs), log], turns);
+            let is_etcd_narrow = !self.is_large && focus != Pane::Etcd;
+            let narrow = NARROW_ETCD_WIDTH + (body.width - 80) / 2;
+            let (etcd, pdbs) = split_left(pair, if is_etcd_narrow { narrow } else { body.width * 9 / 20 });
+            [Rect::ZERO, nodes, etcd, pdbs, log]
+        };
+        let panes = [Pane::Run, Pane::Nodes, Pane::Etcd, Pane::Budgets, Pane::Log].into_iter().zip(rects);
+        let areas = panes.map(|(pane, rect)| PaneArea { pane, rect, border: self.border(pane) });
+        areas.filter(|area| !area.rect.is_empty()).collect()
+    }
+}
+
+/// Stacks bands in `area`. Each gets its minimum height, at the expense of the first if necessary. The spare rows are
+/// dealt to the bands whose indices `turns` lists, round after round, and the last band has no maximum.
+fn stack<const N: usize>(area: Rect, bands: [Heights; N], turns: &[usize]) -> [Rect; N] {
+    let mut heights = bands.map(|(min, _)| min);
+    let needed: u16 = heights.iter().sum();
+    heights[0] = heights[0].saturating_sub(needed.saturating_sub(area.height));
+    let mut spare = area.height.saturating_sub(needed);
+    for &band in turns.iter().cycle() {
+        if spare == 0 {
+            break;
+        }
+        if band == N - 1 || heights[band] < bands[band].1 {
+            heights[band] += 1;
+            spare -= 1;
+        }
+    }
+    let mut rest = area;
+    heights.map(|height| {
+        let (band, below) = split_top(rest, height);
+        rest = below;
+        band
+    })
 }
 
 /// Iterates over the rows of `area`, each one line high.
@@ -276,21 +341,18 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn layout_input(run: bool, focus: Pane) -> LayoutInput {
+    fn layout_input(has_open_run: bool, focus: Pane) -> LayoutInput {
         LayoutInput {
             nodes: 6,
-            members: 3,
+            members: 5,
             budgets: 8,
-            has_blocking_pdbs: true,
-            has_open_run: run,
-            banners: run.into(),
+            has_open_run,
+            lists_steps: false,
+            banners: MAX_BANNERS,
+            has_status: true,
             focus,
             is_zoomed: false,
         }
-    }
-
-    fn regions_at(width: u16, height: u16, run: bool) -> Regions {
-        compute_regions(Rect::new(0, 0, width, height), &layout_input(run, Pane::Nodes))
     }
 
     #[test]
@@ -302,31 +364,31 @@ mod tests {
     }
 
     #[test]
-    fn sixteen_steps_fit_with_other_panes_at_80x24() {
-        let regions = regions_at(80, 24, true);
-        let (_, run) = regions.panes.iter().find(|(pane, _)| *pane == Pane::Run).copied().unwrap();
-        assert!(run.height > 16 && run.width >= 45, "{run:?}");
-        let shown: Vec<Pane> = regions.panes.iter().map(|(pane, _)| *pane).collect();
-        assert_eq!(shown, [Pane::Run, Pane::Nodes, Pane::Etcd, Pane::Log]);
-        assert_eq!((regions.banners.width, regions.banners.height), (80, 1));
-    }
-
-    #[test]
-    fn shows_all_panes_at_120x30() {
-        assert_eq!(regions_at(120, 30, true).panes.len(), 5);
-        assert_eq!(regions_at(120, 30, false).panes.len(), 4);
+    fn every_pane_and_etcd_member_stays_visible_with_any_focus() {
+        for (width, height) in [(80, 24), (120, 30), (160, 45)] {
+            for (focus, has_run) in Pane::ALL[..5].iter().flat_map(|pane| [(*pane, true), (*pane, false)]) {
+                let panes =
+                    compute_regions(Rect::new(0, 0, width, height), &layout_input(has_run, focus)).panes;
+                assert_eq!(panes.len(), 4 + usize::from(has_run), "{panes:?}");
+                for area in panes {
+                    let rows = area.list_height();
+                    assert!(rows >= if area.pane == Pane::Etcd { 5 } else { 1 }, "{focus:?} {area:?}");
+                    assert!(area.rect.width == width || !matches!(area.pane, Pane::Run | Pane::Log));
+                }
+            }
+        }
     }
 
     proptest! {
         #[test]
         fn regions_stay_on_the_screen_and_do_not_overlap(
-            width in 0u16..260, height in 0u16..90, run: bool, calls in 0..=MAX_BANNERS, blocks: bool, focus in 0usize..6, alone: bool,
+            width in 0u16..260, height in 0u16..90, run: bool, banners in 0..=MAX_BANNERS, has_status: bool, lists_steps: bool, focus in 0usize..6, alone: bool,
             nodes in 0usize..600, members in 0usize..9, budgets in 0usize..90,
         ) {
             let area = Rect::new(0, 0, width, height);
-            let wants = LayoutInput { nodes, members, budgets, has_blocking_pdbs: blocks, has_open_run: run, banners: calls, focus: Pane::ALL[focus], is_zoomed: alone };
+            let wants = LayoutInput { nodes, members, budgets, has_status, lists_steps, has_open_run: run, banners, focus: Pane::ALL[focus], is_zoomed: alone };
             let regions = compute_regions(area, &wants);
-            let mut all: Vec<Rect> = regions.panes.iter().map(|(_, place)| *place).collect();
+            let mut all: Vec<Rect> = regions.panes.iter().map(|area| area.rect).collect();
             all.extend(regions.tabs);
             all.extend([regions.header, regions.banners, regions.status, regions.footer]);
             for (at, one) in all.iter().enumerate() {
@@ -336,7 +398,7 @@ mod tests {
                 }
             }
             if breakpoint_for(area) != Breakpoint::TooSmall {
-                prop_assert!(regions.panes.iter().all(|(_, place)| place.height >= 2 && place.width >= 20));
+                prop_assert!(regions.panes.iter().all(|area| area.rect.height >= 2 && area.rect.width >= 20));
             }
         }
     }

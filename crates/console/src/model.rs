@@ -182,7 +182,7 @@ pub struct Lists {
     pub budgets: ListState<BudgetKey>,
     /// Log lines by sequence number. Without a selection, the pane follows the log.
     pub log: ListState<u64>,
-    /// The open run's steps by index. Without a selection, the current step is shown.
+    /// The open run's steps by index. Without a selection, the current action is shown instead of the list.
     pub run: ListState<usize>,
     #[serde(default)]
     #[serde(rename = "rollout")]
@@ -306,9 +306,6 @@ pub struct Model {
     pub starting: BTreeMap<OpId, Request>,
     /// The run that the run pane shows and that the run keys (`N A P T K X`) control.
     pub open: Option<OpId>,
-    /// A finished run whose steps were dismissed. It is still summarized in one line.
-    #[serde(default)]
-    pub closed: Option<OpId>,
     /// Whether the banner about unfinished runs is showing, because it has not been dismissed or opened yet.
     pub is_calling: bool,
     pub calling: BTreeMap<OpId, PendingNotification>,
@@ -378,7 +375,6 @@ impl Model {
             background_runs: Vec::new(),
             starting: BTreeMap::new(),
             open: None,
-            closed: None,
             is_calling: false,
             calling: BTreeMap::new(),
             held: BTreeMap::new(),
@@ -416,6 +412,11 @@ impl Model {
     /// run is open.
     pub fn shows_unfinished(&self) -> bool {
         self.is_calling || self.open_run().is_none() && !self.known.unfinished.is_empty()
+    }
+
+    /// Returns whether the run pane lists all steps, which it does while it has the focus and a step is selected.
+    pub fn lists_steps(&self) -> bool {
+        self.focus == Pane::Run && self.lists.run.selected.is_some() && self.open_run().is_some()
     }
 
     /// Returns the run with the given ID.

@@ -70,7 +70,10 @@ impl NodePhase {
 
 /// Returns the display state of a node. A drain or reboot in progress takes precedence over the node's status.
 pub fn node_phase(model: &Model, row: &NodeRow) -> NodePhase {
-    if let Some(phase) = model.run_on(&row.name).and_then(|run| phase_from_run(run, &row.name)) {
+    // A roll can span thousands of nodes, but it cordons those that it works on.
+    let may_be_serviced = |run: &&RunView| run.roll.is_none() || row.cordoned || !row.is_ready();
+    let run = model.live_runs().filter(may_be_serviced).find(|run| run.nodes.contains(&row.name));
+    if let Some(phase) = run.and_then(|run| phase_from_run(run, &row.name)) {
         return phase;
     }
     match row.readiness {
@@ -119,6 +122,36 @@ fn phase_from_run(run: &RunView, node: &NodeName) -> Option<NodePhase> {
         }
         _ => None,
     }
+}
+
+/// Describes what a run is doing to `node`, such as `rebooting`, if that is expected to interrupt its API server or etcd
+/// member. Returns `None` once the run has failed.
+pub fn planned_outage(model: &Model, node: &NodeName) -> Option<&'static str> {
+    let node_runs = model.live_runs().flat_map(|run| run.roll.iter().flat_map(move |roll| roll.running(run)));
+    let runs = model.live_runs().chain(node_runs.filter_map(|node_run| node_run.child.as_deref()));
+    runs.filter(|run| run.state != RunState::Failed).find_map(|run| {
+        let view = run.steps.get(run.current()?).filter(|view| view.step.node.as_ref() == Some(node))?;
+        let is_running = matches!(view.state, StepState::Running(_));
+        match view.step.kind {
+            StepKind::Reboot if view.request_sent => Some("rebooting"),
+            StepKind::Down | StepKind::Back => Some("rebooting"),
+            StepKind::Verify => Some("rejoining"),
+            StepKind::Kubeadm | StepKind::Kubelet | StepKind::Command if is_running => Some("restarting"),
+            StepKind::Defragment if is_running => Some("defragmenting"),
+            _ => None,
+        }
+    })
+}
+
+/// Returns whether no part of the cluster responds, which suggests a problem with this machine's own connection. An etcd
+/// cluster of one member proves nothing, because it goes down together with its API server.
+pub fn is_isolated(model: &Model) -> bool {
+    let is_lost = |source| matches!(source_state(model, source), SourceState::Lost(_));
+    let is_etcd_silent =
+        |etcd: &EtcdView| etcd.members.len() > 1 && (etcd.is_unreachable() || is_lost(Source::Etcd));
+    is_lost(Source::Api)
+        && model.known.cluster.etcd.as_ref().is_some_and(is_etcd_silent)
+        && !matches!(source_state(model, Source::Ssh), SourceState::Live(_))
 }
 
 /// Returns the operation ID and index of the open run's current step, if it is running and has a timeout to extend.

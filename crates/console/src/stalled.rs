@@ -30,14 +30,16 @@ pub struct StalledDrain {
 }
 
 impl StalledDrain {
-    /// Describes the stall, as in `8 pods blocked by budgets`.
+    /// Describes the stall, as in `8 pods blocked by PDBs`.
     pub fn describe(&self) -> String {
         let pods = pitstop_domain::text::pluralize(self.pods, "pod");
         if self.budgets.is_empty() {
             return format!("{pods} stuck in Terminating");
         }
-        let budgets = if self.budgets.len() == 1 { "a PDB" } else { "PDBs" };
-        format!("{pods} blocked by {budgets}")
+        match self.budgets.as_slice() {
+            [budget] => format!("{pods} blocked by PDB {budget}"),
+            _ => format!("{pods} blocked by PDBs"),
+        }
     }
 }
 

@@ -364,7 +364,7 @@ fn console_shows_the_commands_of_a_copy_before_resuming() {
             desk.wait_for_dialog("Approve these commands and resume").await;
             desk.wait_for("patch command (runs on the node): uname -r").await;
             desk.type_line("worker-1").await;
-            desk.wait_for("verify drained").await;
+            desk.wait_for("5 Reboot worker-1").await;
             desk.hang_up();
         };
         Box::pin(driver::run_console(connect, stage.dir.path(), script)).await;

@@ -11,8 +11,10 @@ use pitstop::domain::ids::{NodeName, OpId, RunId};
 use pitstop::domain::lock::LeaseRow;
 use pitstop::domain::node::{CordonNote, NodeRow};
 use pitstop::domain::plan::{Kind, Plan, Step, StepKind};
+use pitstop::domain::run::{EvictionStatus, PodProgress};
 use pitstop::domain::run::{Outcome, Progress, RunChange, RunEvent, RunState};
 use pitstop::domain::time::Stamp;
+use pitstop::domain::{BudgetKey, PodKey};
 use std::time::Duration;
 
 const OP: OpId = OpId(7);
@@ -193,7 +195,7 @@ fn passed_gate(name: &str) -> Gate {
 }
 
 /// Starts the run and completes its first `done` steps, updating the cluster state to match.
-fn after_steps(done: usize) -> Model {
+pub fn after_steps(done: usize) -> Model {
     let mut model = loaded();
     let elapsed_ms: u64 = STEP_RESULTS[..done].iter().map(|(took, _)| took + 4_000).sum();
     let mut at = Stamp(NOW.0 - i64::try_from(elapsed_ms).unwrap() - 110_000);
@@ -288,6 +290,32 @@ pub fn before_reboot() -> Model {
     model
 }
 
+/// Returns the twelve pods of the fixture's drain, five of which are gone.
+fn drained_pods() -> Vec<PodProgress> {
+    use EvictionStatus as S;
+    let rows = [
+        (1, "payments", "ledger", S::Blocked, "0 disruptions allowed (1/1 required)"),
+        (5, "web", "cart", S::Waiting, "0 disruptions allowed (2/3 required)"),
+        (1, "web", "front", S::Terminating, "terminating, grace period ends in 24s"),
+        (1, "web", "search", S::Replacing, "replacement is starting on worker-3"),
+        (4, "web", "docs", S::Done, "replacement is Ready on worker-3"),
+    ];
+    let pods = rows.into_iter().flat_map(|(count, namespace, app, status, reason)| {
+        (1..=count).map(move |number| PodProgress {
+            pod: PodKey {
+                namespace: namespace.into(),
+                name: format!("{app}-6d4cf56db6-x7k2{number}").into(),
+                uid: "u".into(),
+            },
+            status,
+            budget: (status <= S::Waiting)
+                .then(|| BudgetKey { namespace: namespace.into(), name: app.into() }),
+            reason: reason.to_owned(),
+        })
+    });
+    pods.collect()
+}
+
 /// Returns a run whose drain is in progress, with two pods blocked by PDBs.
 pub fn draining() -> Model {
     let mut model = after_steps(6);
@@ -310,6 +338,7 @@ pub fn draining() -> Model {
         ],
         ended: vec!["web/front-5c9f4bd7c-tt8lm: gone; front-5c9f4bd7c-qk4zz runs on worker-3, Ready".to_owned()],
         waits: Vec::new(),
+        pods: drained_pods(),
     };
     emit(&mut model, ago(1), RunChange::Progressed { step: 6, progress });
     model

@@ -165,6 +165,7 @@ const COMMON: &[Binding] = &[
     bind(&[Key::char('5')], C::Focus(Pane::Run), Everywhere, "", "steps of the current or last run"),
     bind(&[Key::char('6')], C::Focus(Pane::RollingUpdate), Everywhere, "", "rolling update, by any tool"),
     bind(&[Key::char('l')], C::Lock, Everywhere, "", "show the maintenance lock; adopt or clear a stale one"),
+    bind(&[Key::char('!')], C::Problem, Everywhere, "", "open the problem in the banner"),
     bind(&[Key::char('z')], C::Zoom, Everywhere, "", "toggle pane zoom"),
     bind(&[Key::char('n')], C::NextRun, Everywhere, "", "show the next run"),
     bind(&[Key::new(Code::Esc)], C::Back, Everywhere, "", "close, clear the filter and marks, or go back"),

@@ -126,6 +126,8 @@ impl fmt::Display for Key {
 #[serde(rename_all = "snake_case")]
 pub enum Command {
     Focus(Pane),
+    /// Opens the object that the problem banner is about.
+    Problem,
     NextPane,
     PriorPane,
     Up,

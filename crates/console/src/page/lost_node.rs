@@ -11,8 +11,8 @@ const MAX_LOG_LINES: usize = 6;
 /// Returns the diagnostics, or nothing unless the step is waiting for a reboot and is late or has failed.
 pub(super) fn facts(model: &Model, op: OpId, view: &StepView) -> Vec<Fact> {
     let has_failed = matches!(view.state, StepState::Ended(Outcome::Failed(_), _));
-    let is_lost = matches!(view.step.kind, StepKind::Down | StepKind::Back)
-        && (has_failed || history::slow_step_warning(model, view).is_some());
+    let is_slow = model.run(op).is_some_and(|run| history::slow_step_warning(model, run, view).is_some());
+    let is_lost = matches!(view.step.kind, StepKind::Down | StepKind::Back) && (has_failed || is_slow);
     let Some(node) = view.step.node.as_ref().filter(|_| is_lost) else { return Vec::new() };
     let observed = &model.known;
     let mut facts = vec![Fact::plain("", "")];

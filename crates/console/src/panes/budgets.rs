@@ -12,10 +12,10 @@ type PdbColumn = Column<BudgetRow>;
 
 /// The columns of the PDB table.
 pub const COLUMNS: &[PdbColumn] = &[
-    PdbColumn::new("NAME", ColumnWidth::name(16, 48), |_, row| text_cell(Tone::Strong, row.key.to_string()))
+    PdbColumn::new("NAME", ColumnWidth::name(27, 60), |_, row| text_cell(Tone::Strong, row.key.to_string()))
         .filter_by(&["name"], |_, row| vec![row.key.name.to_string(), row.key.to_string()])
         .sort_by(|_, _| (0, String::new())),
-    PdbColumn::new("ALLOWED", ColumnWidth::fit_content(0), |model, row| allowed_badge(model, row).cell())
+    PdbColumn::new("DISRUPTIONS", ColumnWidth::fit_content(0), |model, row| allowed_badge(model, row).cell())
         .filter_by(&["state"], |_, row| match urgency(row) {
             0 => vec!["never".to_owned(), "blocked".to_owned()],
             1 => vec!["blocked".to_owned()],
@@ -47,23 +47,26 @@ pub const COLUMNS: &[PdbColumn] = &[
         .filter_by(&["namespace", "ns"], |_, row| vec![row.key.namespace.to_string()]),
 ];
 
-/// Counts the PDBs that block a drain and those that never allow a disruption.
+/// Counts the PDBs that block a drain or, if there are none, those that never allow a disruption.
 pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     let pdbs = model.known.cluster.budgets();
     let (blocking, never) = (
         model.blocking_pdbs.len(),
         pdbs.values().filter(|row| row.permanent_block_reason().is_some()).count(),
     );
-    let verb = |number: usize, singular, plural| if number == 1 { singular } else { plural };
-    let counts = [
-        (blocking, Tone::Warn, verb(blocking, "blocks a drain", "block a drain")),
-        (never, Tone::Text, verb(never, "always blocks", "always block")),
-    ];
-    let counts = counts.into_iter().filter(|(number, ..)| *number > 0);
+    let verb = |number: usize| if number == 1 { "blocks" } else { "block" };
+    let has_run = model.open_run().is_some_and(|run| !run.state.is_terminal());
+    // The run counts blocked pods, and a different number next to it would only confuse.
+    let count = match (blocking, has_run) {
+        (0, _) => (never > 0).then(|| (Tone::Text, format!("{never} always {}", verb(never)))),
+        (1, true) => Some((Tone::Warn, "1 blocks this drain".to_owned())),
+        (_, true) => Some((Tone::Warn, "blockers of this drain first".to_owned())),
+        (_, false) => Some((Tone::Warn, format!("{blocking} {} a drain", verb(blocking)))),
+    };
     PaneSummary {
         source: Source::Api,
         table: Some((TableKind::Budgets, pdbs.len())),
-        counts: counts.map(|(number, tone, text)| (tone, format!("{number} {text}"))).collect(),
+        counts: count.into_iter().collect(),
         empty_message: "no PodDisruptionBudgets found",
         footnote: None,
     }
@@ -86,13 +89,13 @@ fn status_tone(row: &BudgetRow) -> Tone {
 fn allowed_badge(model: &Model, row: &BudgetRow) -> StatusBadge {
     let glyphs = model.glyphs();
     if row.permanent_block_reason().is_some() {
-        return StatusBadge::new(glyphs.bad, "never", Tone::Warn);
+        return StatusBadge::new(glyphs.bad, "0 allowed", Tone::Warn);
     }
     match row.allowed {
         _ if !row.is_current() => StatusBadge::new(glyphs.unknown, "stale", Tone::Unknown),
         _ if row.expected == 0 => StatusBadge::new(glyphs.skipped, "no pods", Tone::Muted),
-        ..=0 => StatusBadge::new(glyphs.warn, "0 now", Tone::Warn),
-        allowed => StatusBadge::new(glyphs.good, allowed.to_string(), Tone::Good),
+        ..=0 => StatusBadge::new(glyphs.warn, "0 allowed", Tone::Warn),
+        allowed => StatusBadge::new(glyphs.good, format!("{allowed} allowed"), Tone::Good),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Column, ColumnWidth, PaneSummary};
 use crate::cell::text_cell;
-use crate::phase::{quorum_summary, quorum_tone};
+use crate::phase::{planned_outage, quorum_summary, quorum_tone};
 use crate::{Cell, Model, StatusBadge, Tone};
 use pitstop_domain::text::format_bytes;
 use pitstop_domain::time::format_duration;
@@ -74,7 +74,10 @@ pub const COLUMNS: &[MemberColumn] = &[
     })
     .filter_by(&["version"], |_, row| row.status.iter().map(|status| status.version.clone()).collect())
     .sort_by(|_, row| (0, row.status.as_ref().map(|status| status.version.clone()).unwrap_or_default())),
-    MemberColumn::new("NOTES", ColumnWidth::flexible(2, 24, 90), |_, row| {
+    MemberColumn::new("NOTES", ColumnWidth::flexible(2, 24, 90), |model, row| {
+        if expected_outage(model, row).is_some() {
+            return text_cell(Tone::Muted, "expected during this run");
+        }
         let tone = if row.health.is_healthy() { Tone::Warn } else { Tone::Bad };
         text_cell(tone, [row.concerns(), row.advisories()].concat().join("; "))
     }),
@@ -92,6 +95,19 @@ pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
         empty_message: if access.is_empty() { "no members found" } else { access },
         footnote: view.and_then(|view| view.clusters().find_map(cluster_problem)),
     }
+}
+
+/// Returns the number of rows that the pane needs for all members and any cluster-wide problem.
+pub fn row_count(model: &Model) -> usize {
+    model.known.cluster.etcd.as_ref().map_or(0, |view| {
+        view.all_members().count() + usize::from(view.clusters().find_map(cluster_problem).is_some())
+    })
+}
+
+/// Describes the work that explains why a member is not healthy, unless its outage has cost the quorum.
+fn expected_outage(model: &Model, row: &MemberRow) -> Option<&'static str> {
+    let is_harmless = !row.health.is_healthy() && !cluster_of(model, row)?.has_lost_quorum();
+    planned_outage(model, row.node.as_ref().filter(|_| is_harmless)?)
 }
 
 fn cluster_problem(view: &EtcdView) -> Option<String> {
@@ -131,6 +147,9 @@ fn cluster_of<'m>(model: &'m Model, row: &MemberRow) -> Option<&'m EtcdView> {
 /// Returns a member's health. For an unreachable member, includes the time since it last responded.
 pub(super) fn health_badge(model: &Model, row: &MemberRow) -> StatusBadge {
     let glyphs = model.glyphs();
+    if let Some(activity) = expected_outage(model, row) {
+        return StatusBadge::new(glyphs.rebooting, activity, Tone::Busy);
+    }
     let last_response =
         row.status.as_ref().map(|status| format!(" {}", format_duration(model.now.since(status.at))));
     match &row.health {

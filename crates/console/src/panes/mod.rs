@@ -15,7 +15,7 @@ mod tests;
 
 pub use budgets::{COLUMNS as BUDGETS, block_reason, budget_nodes, waiting_effect};
 pub use column::{Column, ColumnWidth, SortKey, filter_and_sort, sortable_names};
-pub use etcd::COLUMNS as MEMBERS;
+pub use etcd::{COLUMNS as MEMBERS, row_count as etcd_row_count};
 pub use log::visible_log;
 pub use nodes::{COLUMNS as NODES, pod_count};
 pub use rolling_update::COLUMNS as TRACKS;

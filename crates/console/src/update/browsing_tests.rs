@@ -221,15 +221,14 @@ fn confirmation_warns_about_stale_data() {
 #[test]
 fn slow_step_shows_warning_and_power_cycle_hint() {
     let mut model = with_run(&[StepKind::Back]);
-    model.known.past.usual = vec![(StepKind::Back, Duration::from_secs(30))];
+    let mut earlier = model.runs[0].clone();
+    earlier.steps[0].state =
+        pitstop_domain::StepState::Ended(Outcome::Done(String::new()), Duration::from_secs(30));
+    model.known.past.typical = pitstop_domain::run::TypicalDurations::learn([&earlier]);
     emit(&mut model, RunChange::StepStarted { step: 0, attempt: 1 });
-    let warning = |model: &Model| history::slow_step_warning(model, &model.runs[0].steps[0]);
+    let warning = |model: &Model| history::slow_step_warning(model, &model.runs[0], &model.runs[0].steps[0]);
     model.now = model.now.plus(Duration::from_secs(80));
     assert_eq!(warning(&model), None);
-    assert_eq!(
-        history::typical_duration_label(&model, &model.runs[0].steps[0]).as_deref(),
-        Some("typically 30s")
-    );
     model.now = model.now.plus(Duration::from_secs(45));
     assert_eq!(warning(&model).as_deref(), Some("4x slower than usual"));
     type_keys(&mut model, "5");
@@ -266,13 +265,4 @@ fn name_starting_with_y_must_be_typed_in_full() {
     type_keys(&mut model, "D");
     assert!(type_keys(&mut model, "yak-1").is_empty(), "no letter starts it");
     assert_eq!(enter(&mut model).len(), 1);
-}
-
-#[test]
-fn flashes_step_result() {
-    let mut model = with_run(&[StepKind::Predict, StepKind::Cordon]);
-    emit(&mut model, RunChange::StepStarted { step: 0, attempt: 1 });
-    let outcome = Outcome::Done("will finish (5 pods)".into());
-    emit(&mut model, RunChange::StepEnded { step: 0, outcome, took_ms: 20 });
-    assert!(model.flash.as_ref().is_some_and(|flash| flash.text.contains("will finish (5 pods)")));
 }

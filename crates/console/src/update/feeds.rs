@@ -47,7 +47,6 @@ pub(super) fn handle_connected(model: &mut Model, generation: Generation, contex
 fn reset_for_new_context(model: &mut Model) {
     background_runs::detach(model);
     model.open = None;
-    model.closed = None;
     model.held.clear();
     model.moved.clear();
     model.analyses.clear();

@@ -165,6 +165,7 @@ pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
         C::Mark => lists::toggle_mark(model),
         C::Details => open_page(model),
         C::Moved => pods::open_evicted(model),
+        C::Problem => return open_problem(model),
         C::Events => show_events(model),
         C::Block => return remedies::open_current(model),
         C::Extend => return hosts::extend_timeout(model),
@@ -188,6 +189,21 @@ pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
         C::Confirm | C::Automatic | C::Pause | C::HandOver | C::Retry | C::Skip | C::Last | C::Abort => {
             return runs::handle_command(model, command);
         }
+    }
+    Vec::new()
+}
+
+/// Opens the pod behind the problem in the banner or, if there is none, shows the problem in full.
+fn open_problem(model: &mut Model) -> Vec<Effect> {
+    match alarm::top_offender(model).map(|offender| (alarm::offending_pod(model, offender), offender)) {
+        Some((Some(pod), _)) => return pods::open_page(model, pod),
+        Some((None, offender)) => {
+            let hint = offender.hint.iter().map(|hint| format!("hint: {hint}"));
+            let lines = std::iter::once(offender.describe()).chain(hint).collect();
+            let title = format!("{} {}", offender.kind, offender.title());
+            model.dialogs.push(Dialog::Message(crate::dialog::Message { level: Level::Warn, title, lines }));
+        }
+        None => flash(model, Level::Info, "no problems found"),
     }
     Vec::new()
 }
@@ -252,31 +268,29 @@ fn cycle_focus(model: &mut Model, offset: isize) {
     focus(model, next);
 }
 
-/// Handles Esc by clearing the first of these that applies: the filter, the marks, an alert, the zoom, the log
-/// selection, a finished run, its summary line and the focus.
+/// Handles Esc by clearing the first of these that applies: the filter, the marks, the list of steps, everything that a
+/// banner offers to hide or close, the zoom, the log selection and the focus.
 fn go_back(model: &mut Model) {
     let pane = model.focus;
+    let is_run_over = model.open_run().is_some_and(|run| run.state.is_terminal());
     if let Some(filter) = lists::filter_mut(model, pane)
         && !filter.is_empty()
     {
         filter.clear();
     } else if pane == Pane::Nodes && !model.lists.nodes.marked.is_empty() {
         model.lists.nodes.marked.clear();
-    } else if model.is_calling {
-        model.is_calling = false;
-    } else if model.watch.is_called {
-        model.watch.is_called = false;
+    } else if model.lists_steps() {
+        model.lists.run.selected = None;
+    } else if model.is_calling || model.watch.is_called || is_run_over {
+        (model.is_calling, model.watch.is_called) = (false, false);
+        model.open.take_if(|_| is_run_over);
+        if pane == Pane::Run && is_run_over {
+            model.focus = Pane::Nodes;
+        }
     } else if model.is_zoomed {
         model.is_zoomed = false;
     } else if pane == Pane::Log && model.lists.log.selected.is_some() {
         model.lists.log.selected = None;
-    } else if model.open_run().is_some_and(|run| run.state.is_terminal()) {
-        model.closed = model.open.take();
-        if pane == Pane::Run {
-            model.focus = Pane::Nodes;
-        }
-    } else if model.closed.is_some() {
-        model.closed = None;
     } else {
         model.focus = Pane::Nodes;
     }

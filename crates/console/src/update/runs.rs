@@ -7,11 +7,9 @@ use crate::evicted::EvictedPods;
 use crate::keymap::rejection_reason;
 use crate::stalled;
 use crate::{Command, Dialog, Effect, Model, Pane};
-use pitstop_domain::run::text::step_name;
 use pitstop_domain::undo::{descriptions, unfinished_run_leftovers};
 use pitstop_domain::{
-    Failure, Kind, Level, LogLine, OpId, Origin, Outcome, RunChange, RunCommand, RunEvent, RunState, RunView,
-    StepKind,
+    Failure, Kind, Level, LogLine, OpId, Origin, RunChange, RunCommand, RunEvent, RunState, RunView, StepKind,
 };
 
 /// Returns `true` if `run` is still active and `remedy_run` works on one of its nodes.
@@ -38,7 +36,7 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
         let is_remedy_for_open_run =
             run.kind == Kind::Resolve && model.open_run().is_some_and(|open| is_unblocked_by(open, &run));
         if !is_remedy_for_open_run {
-            (model.open, model.closed) = (Some(event.op), None);
+            model.open = Some(event.op);
             model.lists.run.selected = None;
         }
         if (run.kind.rules().confirms_each_step || run.kind == Kind::Resolve) && model.dialogs.is_empty() {
@@ -49,7 +47,6 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
         run.apply(event);
         track_evicted_pods(model, event);
         show_waiting_step(model, event);
-        flash_step_result(model, event);
         reopen_blocked_run(model, event);
     }
     run_log::log_event(model, event);
@@ -102,21 +99,6 @@ fn show_waiting_step(model: &mut Model, event: &RunEvent) {
     }
     if has_stopped && model.open == Some(event.op) {
         model.lists.run.selected = None;
-    }
-}
-
-/// Flashes the result of a step, because its row may be too narrow to show it.
-fn flash_step_result(model: &mut Model, event: &RunEvent) {
-    let RunChange::StepEnded { step, outcome, .. } = &event.change else { return };
-    let (level, message) = match outcome {
-        Outcome::Done(message) => (Level::Info, message),
-        Outcome::Warned(message) => (Level::Warn, message),
-        _ => return,
-    };
-    let view =
-        model.run(event.op).filter(|run| model.open == Some(run.op)).and_then(|run| run.steps.get(*step));
-    if let Some(text) = view.map(|view| format!("{}: {message}", step_name(&view.step))) {
-        flash(model, level, text);
     }
 }
 

@@ -232,9 +232,7 @@ fn escape_closes_finished_run_from_any_pane() {
     finish_drain(&mut model);
     model.focus = Pane::Nodes;
     press(&mut model, Key::new(Code::Esc));
-    assert_eq!((model.open, model.closed), (None, Some(OpId(1))));
-    press(&mut model, Key::new(Code::Esc));
-    assert_eq!(model.closed, None);
+    assert_eq!(model.open, None);
     type_keys(&mut model, "5");
     assert_eq!(model.open, Some(OpId(1)), "its steps can be looked at again");
 }

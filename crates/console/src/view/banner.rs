@@ -1,12 +1,11 @@
-//! Draws up to two banner lines across the screen.
+//! Draws up to two banner lines across the screen, with the worst news first.
 //!
-//! The first shows the cluster's most serious problem and the second the state of the open run. Each starts with its
-//! subject and has key hints on the right. A run that needs the user gets a style that nothing else uses, so that it
-//! stands out most.
+//! Each starts with its subject and has key hints on the right. A run that needs the user gets a style that nothing else
+//! uses, so that it stands out most.
 
 use super::labels;
 use super::style::FrameStyle;
-use super::text::{saturating_u16, truncate, width};
+use super::text::{shorten_uuids, truncate, width};
 use super::theme::Tone;
 use crate::alarm::{TopProblem, top_problem};
 use crate::history;
@@ -15,68 +14,91 @@ use crate::layout::MAX_BANNERS;
 use crate::outcome::summarize_run;
 use crate::stalled::StalledDrain;
 use crate::{Command, Model, Pane};
-use pitstop_domain::time::format_timer;
-use pitstop_domain::{Outcome, RollPace, RunState, RunView, StepKind, StepState, StepView};
+use pitstop_domain::run::phase::describe_activity;
+use pitstop_domain::time::{format_age, format_timer};
+use pitstop_domain::{Outcome, RollEnd, RollPace, RollStage, RunState, RunView, StepState, StepView};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
+use std::time::Duration;
 
-struct Banner {
+/// How long a banner that reports success stays on screen.
+const SUCCESS_DURATION: Duration = Duration::from_secs(20);
+
+/// One line of news with its key hints.
+pub struct Banner {
     urgent: bool,
     tone: Tone,
     text: String,
-    /// Key hints such as `N run` and `X abort`. The first is always shown, the others if they fit.
+    /// Key hints such as `N run`. The first is always shown, the others if they fit.
     keys: Vec<String>,
+    /// The hint for aborting the run, which no other hint displaces.
+    abort: Option<String>,
 }
 
 impl Banner {
     fn new(tone: Tone, text: impl Into<String>, keys: Vec<String>) -> Self {
-        Self { urgent: false, tone, text: text.into(), keys }
+        Self { urgent: false, tone, text: text.into(), keys, abort: None }
     }
 
     fn urgent(self) -> Self {
         Self { urgent: true, ..self }
     }
+
+    /// Returns a sort key that puts failures first and good news last.
+    fn rank(&self) -> u8 {
+        match self.tone {
+            Tone::Bad => 0,
+            _ if self.urgent => 1,
+            Tone::Warn | Tone::Unknown => 2,
+            Tone::Good => 4,
+            _ => 3,
+        }
+    }
 }
 
-/// Returns the number of rows that the banners need.
-pub fn height(style: &FrameStyle, model: &Model) -> u16 {
-    saturating_u16(collect_banners(style, model).len()).min(MAX_BANNERS)
-}
-
-/// Returns `true` if a banner shows the rolling update, so that the header can omit it.
-pub fn shows_rolling_update(style: &FrameStyle, model: &Model) -> bool {
-    unfinished_banner(style, model).is_none()
-        && featured_run(model).is_none()
-        && rolling_update_banner(style, model).is_some()
-}
-
-fn collect_banners(style: &FrameStyle, model: &Model) -> Vec<Banner> {
-    let problem = top_problem(model).map(|TopProblem { is_critical: is_severe, text, key }| {
+/// Returns the banners to show, worst first. An active run's banner is never left out, unless the run needs no attention
+/// and its pane is on screen.
+pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>) -> Vec<Banner> {
+    let problem = top_problem(model).map(|TopProblem { is_critical, text, key }| {
         let (tone, glyph) =
-            if is_severe { (Tone::Bad, style.glyphs.bad) } else { (Tone::Warn, style.glyphs.warn) };
+            if is_critical { (Tone::Bad, style.glyphs.bad) } else { (Tone::Warn, style.glyphs.warn) };
         Banner::new(tone, format!("{glyph} {text}"), key.into_iter().collect())
     });
-    let run = unfinished_banner(style, model)
-        .or_else(|| featured_run(model).map(|run| run_banner(style, model, run)))
-        .or_else(|| rolling_update_banner(style, model))
-        .or_else(|| finished_run(model).map(|run| finished_banner(style, model, run)));
-    problem.into_iter().chain(run).collect()
+    let shown = model.open.filter(|_| single_pane.is_none_or(|pane| pane == Pane::Run));
+    let active = featured_run(model).and_then(|run| {
+        let can_abort =
+            model.open == Some(run.op) && keymap::rejection_reason(model, Command::Abort).is_none();
+        let abort = key_hints(model, &[(Command::Abort, "abort")]).pop().filter(|_| can_abort);
+        Some(Banner { abort, ..run_banner(style, model, run, shown == Some(run.op))? })
+    });
+    let finished = model.open_run().and_then(|run| finished_banner(style, model, run));
+    let others = [problem, unfinished_banner(style, model), rolling_update_banner(style, model), finished];
+    let mut banners: Vec<Banner> = others.into_iter().flatten().collect();
+    banners.sort_by_key(Banner::rank);
+    banners.truncate(usize::from(MAX_BANNERS) - usize::from(active.is_some()));
+    banners.extend(active);
+    banners.sort_by_key(Banner::rank);
+    banners
 }
 
 /// Draws one banner per row of `area`.
-pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
-    for (row, banner) in crate::layout::rows(area).zip(collect_banners(style, model)) {
+pub fn draw(style: &FrameStyle, buf: &mut Buffer, area: Rect, banners: Vec<Banner>) {
+    for (row, banner) in crate::layout::rows(area).zip(banners) {
         let row_width = usize::from(row.width);
+        let abort = banner.abort.map(|hint| format!("  {hint}")).unwrap_or_default();
+        // The text takes precedence over all hints but the first, which the footer repeats.
+        let spare = row_width.saturating_sub(width(&banner.text) + 3).max(row_width / 4);
         let mut keys = String::new();
         for key in &banner.keys {
-            if !keys.is_empty() && width(&keys) + width(key) + 2 > row_width / 2 {
+            if !keys.is_empty() && width(&keys) + width(key) + 2 + width(&abort) > spare {
                 break;
             }
             keys.push_str(&format!("  {key}"));
         }
+        keys.push_str(&abort);
         let text_width = row_width.saturating_sub(width(&keys) + 3);
-        let text = truncate(&banner.text, text_width, style.glyphs.ellipsis).into_owned();
+        let text = truncate(&shorten_uuids(&banner.text), text_width, style.glyphs.ellipsis).into_owned();
         let tone = if banner.urgent { Tone::Call } else { banner.tone };
         style.draw_line(buf, row, style.line(tone, format!(" {text}")));
         style.draw_line_right(buf, row, Line::from(vec![style.span(Tone::Accent, keys), Span::raw(" ")]));
@@ -95,12 +117,6 @@ fn featured_run(model: &Model) -> Option<&RunView> {
     let urgent = |run: &&RunView| is_urgent(model, run);
     let open = model.open_run().filter(|run| !run.state.is_terminal());
     open.filter(urgent).or_else(|| model.live_runs().find(urgent)).or(open)
-}
-
-/// Returns the finished run that has not been dismissed: the open one, or else the one last closed.
-fn finished_run(model: &Model) -> Option<&RunView> {
-    let closed = || model.run(model.closed?);
-    model.open_run().or_else(closed).filter(|run| run.state.is_terminal())
 }
 
 /// Builds the banner for unfinished runs until it is viewed or dismissed. A run that needs the user takes precedence.
@@ -125,35 +141,54 @@ fn unfinished_banner(style: &FrameStyle, model: &Model) -> Option<Banner> {
     )
 }
 
-/// Builds the banner for a rolling update that was detected, is stuck or has ended, until it is viewed or dismissed.
-fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner> {
-    let message = model.watch.banner(model.now).filter(|_| model.focus != Pane::RollingUpdate)?;
-    let open = (Command::Focus(Pane::RollingUpdate), "open");
-    let roll = &model.watch.rolling_update;
-    if let RollPace::Stuck(stall) = roll.pace(model.now) {
-        let text = format!("{} Roll stuck: {}", style.glyphs.warn, stall.why);
-        let resolve = stall.budget.is_some().then_some((Command::Block, "remedies"));
-        let hints: Vec<_> = resolve.into_iter().chain([open, (Command::Back, "hide")]).collect();
+/// Builds the banner for a rolling update that was detected, is stuck or has ended, until it is viewed or dismissed. Its
+/// own pane shows only that it is stuck.
+pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner> {
+    if featured_run(model).is_some() {
+        return None;
+    }
+    let (roll, is_open) = (&model.watch.rolling_update, model.focus == Pane::RollingUpdate);
+    let message = model.watch.banner(model.now).filter(|_| !is_open);
+    let hints = [(Command::Focus(Pane::RollingUpdate), "open"), (Command::Back, "hide")];
+    if (is_open || message.is_some())
+        && let RollPace::Stuck(stall) = roll.pace(model.now)
+    {
+        let detail = if is_open {
+            format!(" for {}", format_age(model.now.since(stall.since)))
+        } else {
+            format!(": {}", stall.why)
+        };
+        let text = format!("{} Roll stuck{detail}", style.glyphs.warn);
+        let resolve = stall.budget.is_some().then_some((Command::Block, "resolve"));
+        let hints: Vec<_> = resolve.into_iter().chain(hints.into_iter().filter(|_| !is_open)).collect();
         return Some(Banner::new(Tone::Warn, text, key_hints(model, &hints)));
     }
-    Some(Banner::new(Tone::Busy, message, key_hints(model, &[open, (Command::Back, "hide")])))
+    let tone = match roll.stage {
+        RollStage::Ended { how: RollEnd::Complete, at, .. } if model.now.since(at) > SUCCESS_DURATION => {
+            return None;
+        }
+        RollStage::Ended { how: RollEnd::Complete, .. } => Tone::Good,
+        RollStage::Ended { .. } => Tone::Warn,
+        _ => Tone::Busy,
+    };
+    Some(Banner::new(tone, message?, key_hints(model, &hints)))
 }
 
-fn run_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Banner {
+/// Builds the banner for an active run. There is none if the run is progressing normally and its pane `is_shown`.
+fn run_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: bool) -> Option<Banner> {
     let step = run.current().and_then(|index| run.steps.get(index));
-    let node = step.and_then(|view| view.step.node.as_ref()).or_else(|| run.single_node());
-    let subject = node.map_or_else(|| run.operation_name(), ToString::to_string);
+    let subject = super::roll::featured_node(run).map_or_else(|| run.operation_name(), ToString::to_string);
     let name = step.map_or("the end", |view| view.step.kind.label());
     let badge = labels::run_state_badge(style, run.state);
     let make_banner =
         |text: String| Banner::new(badge.tone, format!("{} {text}", badge.glyph), run_key_hints(model, run));
     if run.state == RunState::Running && model.held.contains_key(&run.op) {
-        return blocked_banner(style, model, run, &subject);
+        return Some(blocked_banner(style, model, run, &subject));
     }
     if let Some(banner) = roll_banner(style, model, run) {
-        return banner;
+        return (!is_shown || run.state != RunState::Running).then_some(banner);
     }
-    match run.state {
+    Some(match run.state {
         RunState::Waiting => {
             let description = step.map(|view| view.step.what.clone()).unwrap_or_default();
             let previous = run.current().and_then(|index| run.steps.get(index.checked_sub(1)?));
@@ -177,24 +212,23 @@ fn run_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Banner {
             make_banner(format!("{subject}: paused before {name}{reason}"))
         }
         _ => {
-            let progress = step.and_then(|view| view.progress.as_ref());
-            let text = progress.map(|progress| progress.text.clone()).filter(|text| !text.is_empty());
-            let description = || step.map(|view| view.step.what.clone());
-            let detail = run.held.clone().or(text).or_else(description).unwrap_or_default();
-            let slow_warning = step.and_then(|view| history::slow_step_warning(model, view));
-            let mut banner = match &slow_warning {
-                Some(slow_warning) => make_banner(format!("{subject}: {name} {slow_warning}   {detail}")),
-                None => make_banner(format!("{subject}: {name}   {detail}")),
-            };
+            let activity = describe_activity(&step?.step);
             // A held run finishes its current step but does not continue on its own.
-            banner.tone = if run.held.is_some() || slow_warning.is_some() { Tone::Warn } else { badge.tone };
-            banner.keys = vec![deadline_label(model, step)];
-            if slow_warning.is_some() {
-                banner.keys = key_hints(model, &[(Command::Details, "help")]);
+            match (history::slow_step_warning(model, run, step?), &run.held) {
+                (Some(warning), _) => {
+                    let details =
+                        if model.focus == Pane::Run { Command::Details } else { Command::Focus(Pane::Run) };
+                    let text = format!("{} {subject}: {name} is {warning}", style.glyphs.warn);
+                    Banner::new(Tone::Warn, text, key_hints(model, &[(details, "details")]))
+                }
+                (None, Some(reason)) => {
+                    Banner::new(Tone::Warn, format!("{} {subject}: {reason}", style.glyphs.warn), Vec::new())
+                }
+                (None, None) if is_shown => return None,
+                (None, None) => Banner { keys: Vec::new(), ..make_banner(activity) },
             }
-            banner
         }
-    }
+    })
 }
 
 /// Builds the banner for a running step that cannot finish until the user intervenes.
@@ -221,19 +255,20 @@ fn blocked_banner(style: &FrameStyle, model: &Model, run: &RunView, subject: &st
         held.map(StalledDrain::describe).unwrap_or_default()
     );
     let remedy = match held {
-        Some(held) if !held.budgets.is_empty() => (Command::Block, "remedies"),
-        _ => (Command::Details, "details"),
+        Some(held) if !held.budgets.is_empty() => (Command::Block, "resolve"),
+        _ if model.focus == Pane::Run => (Command::Details, "details"),
+        _ => (Command::Focus(Pane::Run), "details"),
     };
-    let mut keys = key_hints(model, &[remedy]);
-    keys.push(deadline_label(model, run.current().and_then(|index| run.steps.get(index))));
-    Banner::new(Tone::Warn, text, keys).urgent()
+    Banner::new(Tone::Warn, text, key_hints(model, &[remedy])).urgent()
 }
 
-/// Builds the banner for a finished run, which shows whether its nodes are healthy or what is still wrong.
-fn finished_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Banner {
+/// Builds the banner for a finished run, which shows whether its nodes are healthy or what is still wrong. Good
+/// news expires.
+fn finished_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Option<Banner> {
+    let ended = run.ended.filter(|_| run.state.is_terminal())?;
     let badge = labels::run_state_badge(style, run.state);
     let subject = run.single_node().map_or_else(|| run.operation_name(), ToString::to_string);
-    let elapsed = format_timer(run.ended.unwrap_or(model.now).since(run.started));
+    let elapsed = format_timer(ended.since(run.started));
     let ending = summarize_run(model, run);
     let (tone, text) = match run.state {
         RunState::Interrupted => {
@@ -257,6 +292,7 @@ fn finished_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Banner {
             Tone::Warn,
             format!("{} {subject}: {}, but {}", style.glyphs.warn, run.kind.rules().done, ending.summary()),
         ),
+        _ if ending.problems.is_empty() && model.now.since(ended) > SUCCESS_DURATION => return None,
         _ => {
             let activity = run.operation_name();
             let prefix = if subject == activity { String::new() } else { format!("{subject}: ") };
@@ -264,7 +300,7 @@ fn finished_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Banner {
             (badge.tone, format!("{message}   {}", ending.summary()))
         }
     };
-    Banner::new(tone, text, key_hints(model, &[(Command::Back, "close")]))
+    Some(Banner::new(tone, text, key_hints(model, &[(Command::Back, "close")])))
 }
 
 /// The columns available for listing the nodes that a roll is working on. The rest are only counted.
@@ -288,7 +324,7 @@ fn roll_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Option<Banne
             Some(make_banner(format!("{done} of {total} nodes done   {reason}")).urgent())
         }
         (RunState::Running, _) if node_run.is_some() || roll.running(run).next().is_some() => {
-            let activity = super::roll::current_activity(style, run, roll, model.now, ROLL_STATUS_WIDTH);
+            let activity = super::roll::current_activity(run, roll, model.now, ROLL_STATUS_WIDTH);
             Some(Banner {
                 keys: Vec::new(),
                 ..make_banner(format!("{done} of {total} nodes done   {activity}"))
@@ -316,32 +352,8 @@ fn failure_summary(view: &StepView) -> String {
     }
 }
 
-/// Returns the time until a running step times out, or an empty string if it has no deadline.
-pub fn deadline_label(model: &Model, step: Option<&StepView>) -> String {
-    let Some(view) = step else { return String::new() };
-    let limit = match (&view.state, view.progress.as_ref().and_then(|progress| progress.deadline)) {
-        (StepState::Running(_), Some(limit)) => limit,
-        (StepState::Running(since), None) if !view.step.timeout.is_zero() => since.plus(view.step.timeout),
-        _ => return String::new(),
-    };
-    let typical =
-        history::typical_duration_label(model, view).map(|label| format!("{label}, ")).unwrap_or_default();
-    let remaining = format_timer(limit.since(model.now));
-    let is_settling = view.step.kind == StepKind::Settle && view.progress.is_some();
-    if is_settling {
-        format!("rechecking in {remaining}")
-    } else {
-        format!("{typical}times out in {remaining}")
-    }
-}
-
-/// Returns the hint for the key that extends the timeout, or an empty string if it cannot be extended.
-pub fn extend_hint(model: &Model) -> String {
-    let extend_key = crate::phase::extendable_step(model).and_then(|_| key_label(model, Command::Extend));
-    extend_key.map_or_else(String::new, |key| format!(" ({key} adds 5m)"))
-}
-
-fn key_label(model: &Model, command: Command) -> Option<String> {
+/// Returns the key that runs `command`.
+pub fn key_label(model: &Model, command: Command) -> Option<String> {
     keymap::bindings(model.setup.preset)
         .find(|binding| binding.command == command)
         .and_then(|binding| binding.keys.first())
@@ -355,7 +367,7 @@ fn key_hints(model: &Model, commands: &[(Command, &str)]) -> Vec<String> {
         .collect()
 }
 
-/// Returns hints for the commands that apply to `run` now, such as `T retry` and `X abort`.
+/// Returns hints for the commands that apply to `run` now, such as `T retry`, except for pausing and aborting.
 fn run_key_hints(model: &Model, run: &RunView) -> Vec<String> {
     if model.open != Some(run.op) {
         return key_hints(model, &[(Command::NextRun, "open")]);
@@ -363,7 +375,8 @@ fn run_key_hints(model: &Model, run: &RunView) -> Vec<String> {
     keymap::bindings(model.setup.preset)
         .filter(|binding| binding.command.is_run_command() && !binding.label.is_empty())
         .filter(|binding| {
-            keymap::rejection_reason(model, binding.command).is_none() && binding.command != Command::Pause
+            keymap::rejection_reason(model, binding.command).is_none()
+                && !matches!(binding.command, Command::Pause | Command::Abort)
         })
         .filter_map(|binding| Some(format!("{} {}", binding.keys.first()?, binding.label)))
         .collect()

@@ -4,14 +4,14 @@ use super::banner;
 use super::labels;
 use super::source;
 use super::style::FrameStyle;
-use super::text::{line_width, saturating_u16, truncate_middle, width};
+use super::text::{line_width, truncate_middle, width};
 use super::theme::Tone;
-use crate::Model;
 use crate::phase::{describe_quorum, quorum_tone};
+use crate::{Model, Pane};
 use pitstop_domain::notice::headline;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_timer;
-use pitstop_domain::{RollPace, RunState, RunView, Source};
+use pitstop_domain::{OpId, RollPace, RunState, RunView, Source};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
@@ -20,7 +20,7 @@ use ratatui::text::{Line, Span};
 const GAP: usize = 3;
 const MAX_CONTEXT_WIDTH: usize = 24;
 
-/// Draws the first header row. The source indicators keep a fixed position on the right.
+/// Draws the header row. The source indicators keep a fixed position on the right.
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let indicators = source_indicators(style, model);
     let max_width = usize::from(area.width).saturating_sub(line_width(&indicators) + GAP);
@@ -28,14 +28,27 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     style.draw_line_right(buf, area, indicators);
 }
 
-/// Draws the second header row, with the state that no pane shows and the active runs. It may be empty.
-pub fn draw_status(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, has_etcd: bool) {
-    let right = fit_runs(style, run_items(style, model), area, 2);
-    let max_width = usize::from(area.width).saturating_sub(line_width(&right) + GAP);
-    let mut line = join_items(status_items(style, model, has_etcd), max_width.saturating_sub(1));
-    line.spans.insert(0, Span::raw(" "));
-    style.draw_line(buf, Rect { width: saturating_u16(max_width), ..area }, line);
-    style.draw_line_right(buf, area, right);
+/// Renders the status line, with the state and the active runs that no pane shows. Returns `None` if there are none.
+pub fn status_line<'a>(
+    style: &FrameStyle,
+    model: &Model,
+    single_pane: Option<Pane>,
+    max_width: usize,
+) -> Option<Line<'a>> {
+    let is_shown = |pane| single_pane.is_none_or(|single| single == pane);
+    let mut items = status_items(style, model, is_shown(Pane::Etcd));
+    let mut runs = run_items(style, model, model.open.filter(|_| is_shown(Pane::Run)));
+    if runs.len() > 1 {
+        let more = style.span(Tone::Muted, format!(" +{}", runs.len() - 1));
+        runs.truncate(1);
+        runs[0].spans.push(more);
+    }
+    items.splice(items.len().min(1)..items.len().min(1), runs);
+    let mut line = join_items(items, max_width.saturating_sub(2));
+    (!line.spans.is_empty()).then(|| {
+        line.spans.insert(0, Span::raw(" "));
+        line
+    })
 }
 
 /// Renders the context name, the read-only and demo badges, and the server version.
@@ -110,6 +123,7 @@ fn source_indicators<'a>(style: &FrameStyle, model: &Model) -> Line<'a> {
         }
         spans.extend(source::badge(style, model, source));
     }
+    spans.push(Span::raw(" "));
     Line::from(spans)
 }
 
@@ -154,7 +168,10 @@ fn ssh_prompt_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
 /// Renders the progress of a rolling update, such as `rolling 4/12, ends about 14:32`.
 fn rolling_update_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
     let roll = &model.watch.rolling_update;
-    let text = roll.headline(model.now).filter(|_| !banner::shows_rolling_update(style, model))?;
+    let is_own = model.open_run().is_some_and(|run| run.roll.is_some());
+    let is_shown =
+        is_own || model.focus == Pane::RollingUpdate || banner::rolling_update_banner(style, model).is_some();
+    let text = roll.headline(model.now).filter(|_| !is_shown)?;
     if matches!(roll.pace(model.now), RollPace::Stuck(_)) && !roll.is_tentative() {
         let (done, total) = roll.progress();
         return Some(style.line(Tone::Warn, format!("roll stuck {done}/{total}")));
@@ -162,9 +179,9 @@ fn rolling_update_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>
     Some(style.line(Tone::Busy, text))
 }
 
-/// Renders the active runs, starting with those that need the user.
-fn run_items<'a>(style: &FrameStyle, model: &Model) -> Vec<Line<'a>> {
-    let mut active: Vec<&RunView> = model.live_runs().collect();
+/// Renders the active runs other than the `shown` one, starting with those that need the user.
+fn run_items<'a>(style: &FrameStyle, model: &Model, shown: Option<OpId>) -> Vec<Line<'a>> {
+    let mut active: Vec<&RunView> = model.live_runs().filter(|run| Some(run.op) != shown).collect();
     let needs_input = |run: &RunView| matches!(run.state, RunState::Waiting | RunState::Failed);
     active.sort_by_key(|run| !(needs_input(run) || model.held.contains_key(&run.op)));
     let mut lines: Vec<Line<'a>> = active.into_iter().map(|run| run_item(style, model, run)).collect();
@@ -175,36 +192,13 @@ fn run_items<'a>(style: &FrameStyle, model: &Model) -> Vec<Line<'a>> {
     lines
 }
 
-/// Renders a run, such as `▶ reboot cp-1 7/16 01:42`.
+/// Renders a run, such as `▶ reboot cp-1 42s`.
 fn run_item<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Line<'a> {
     let badge = labels::run_badge(style, model, run);
     let elapsed = format_timer(run.ended.unwrap_or(model.now).since(run.started));
-    let progress = labels::step_counter(run);
     Line::from(vec![
         style.span(badge.tone, format!("{} ", badge.glyph)),
         style.span(Tone::Strong, labels::run_title(run)),
-        style.span(Tone::Text, format!(" {progress} {elapsed}")),
+        style.span(Tone::Text, format!(" {elapsed}")),
     ])
-}
-
-/// Joins as many runs as fit in `1/divisor` of the row and appends a count of the rest.
-fn fit_runs<'a>(style: &FrameStyle, runs: Vec<Line<'a>>, row: Rect, divisor: u16) -> Line<'a> {
-    let max_width = usize::from(row.width / divisor);
-    let total = runs.len();
-    let mut spans = Vec::new();
-    let mut used = 0;
-    for (index, run) in runs.into_iter().enumerate() {
-        let item_width = line_width(&run) + 2;
-        if used + item_width + 3 > max_width && index > 0 {
-            spans.push(style.span(Tone::Muted, format!("  +{}", total - index)));
-            break;
-        }
-        if index > 0 {
-            spans.push(Span::raw("  "));
-        }
-        used += item_width;
-        spans.extend(run.spans);
-    }
-    spans.push(Span::raw(" "));
-    Line::from(spans)
 }

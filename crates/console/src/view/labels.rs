@@ -1,11 +1,11 @@
-//! The glyph, label and tone for each state of a step, check or run. An uncertain state is never shown as good.
+//! The glyph, label and tone for each state of a step or run. An uncertain state is never shown as good.
 
 use super::style::FrameStyle;
 use super::theme::Tone;
 use crate::Model;
 pub use crate::cell::StatusBadge;
 use pitstop_domain::time::format_timer;
-use pitstop_domain::{Outcome, RunState, RunView, Stamp, StepState, StepView, Verdict};
+use pitstop_domain::{Outcome, RunState, RunView, Stamp, StepState, StepView};
 
 fn is_undoing(run: &RunView) -> bool {
     run.steps.iter().any(|view| view.is_undo)
@@ -52,23 +52,11 @@ pub fn step_badge(style: &FrameStyle, run: &RunView, index: usize, view: &StepVi
 pub fn outcome_badge(style: &FrameStyle, outcome: &Outcome) -> StatusBadge {
     let glyphs = style.glyphs;
     match outcome {
-        Outcome::Done(_) => StatusBadge::new(glyphs.good, "done", Tone::Good),
+        Outcome::Done(_) => StatusBadge::new(glyphs.done, "done", Tone::Good),
         Outcome::Warned(_) => StatusBadge::new(glyphs.warn, "warning", Tone::Warn),
         Outcome::Skipped(_) => StatusBadge::new(glyphs.skipped, "skipped", Tone::Muted),
         Outcome::Failed(_) => StatusBadge::new(glyphs.bad, "failed", Tone::Bad),
         Outcome::Aborted => StatusBadge::new(glyphs.stopped, "stopped", Tone::Warn),
-    }
-}
-
-/// Returns the badge for a check's verdict.
-pub fn verdict_badge(style: &FrameStyle, verdict: &Verdict) -> StatusBadge {
-    let glyphs = style.glyphs;
-    match verdict {
-        Verdict::Passed => StatusBadge::new(glyphs.good, "passed", Tone::Good),
-        Verdict::Failed => StatusBadge::new(glyphs.bad, "FAILED", Tone::Bad),
-        Verdict::Unknown => StatusBadge::new(glyphs.unknown, "unknown", Tone::Unknown),
-        Verdict::NotApplicable => StatusBadge::new(glyphs.skipped, "n/a", Tone::Muted),
-        Verdict::Accepted(_) => StatusBadge::new(glyphs.warn, "accepted", Tone::Warn),
     }
 }
 
@@ -81,7 +69,7 @@ pub fn run_state_badge(style: &FrameStyle, state: RunState) -> StatusBadge {
         RunState::Paused => StatusBadge::new(glyphs.waiting, "paused", Tone::Warn),
         RunState::Failed => StatusBadge::new(glyphs.bad, "failed", Tone::Bad),
         RunState::Interrupted => StatusBadge::new(glyphs.unknown, "interrupted", Tone::Unknown),
-        RunState::Done => StatusBadge::new(glyphs.good, "done", Tone::Good),
+        RunState::Done => StatusBadge::new(glyphs.done, "done", Tone::Good),
         RunState::Aborted => StatusBadge::new(glyphs.stopped, "aborted", Tone::Warn),
     }
 }
@@ -104,7 +92,6 @@ pub fn step_duration(view: &StepView, run: &RunView, now: Stamp) -> Option<Strin
     match &view.state {
         StepState::Pending => None,
         StepState::Running(since) => Some(format_timer(run.ended.unwrap_or(now).since(*since))),
-        StepState::Ended(_, duration) if duration.as_secs() == 0 => Some("<1s".to_owned()),
         StepState::Ended(_, duration) => Some(format_timer(*duration)),
     }
 }

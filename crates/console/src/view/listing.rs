@@ -5,11 +5,11 @@ use super::source;
 use super::style::FrameStyle;
 use super::table::{self, ColumnHeader, TableRow};
 use super::theme::Tone;
-use crate::layout::split_bottom;
+use crate::layout::{Border, PaneArea, split_bottom};
 use crate::list::visible_range;
 use crate::panes::{self, PaneSummary};
 use crate::{Column, ColumnWidth, Model, MouseTarget, Pane};
-use pitstop_domain::{RollAction, RollView};
+use pitstop_domain::{NodeRow, RollAction, RollView};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::Span;
@@ -19,120 +19,143 @@ use std::ops::Range;
 pub const NO_MATCH: &str = "No matches. Press Esc to clear the filter";
 
 /// Draws the node, etcd or PDB pane.
-pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pane: Pane) {
+pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea) {
+    let pane = area.pane;
     let Some(info) = panes::summarize(model, pane) else { return };
     let marked = &model.lists.nodes.marked;
     match pane {
         Pane::Nodes => {
             let rows = panes::visible_nodes(model);
-            let list = TablePane {
-                pane,
-                columns: panes::NODES,
-                rows: &rows,
-                is_marked: &|row| marked.contains(&row.name),
-            };
+            let is_marked = |row: &NodeRow| marked.contains(&row.name);
+            let mut list = TablePane::new(model, pane, panes::NODES, &rows);
+            list.is_marked = &is_marked;
+            // Without the focus, keep the node that the open run works on in view.
+            if let Some(run) = model.open_run().filter(|_| model.focus != pane) {
+                let node = super::roll::featured_node(run);
+                let index = node.and_then(|node| rows.iter().position(|row| row.name == *node));
+                list.anchor = index.filter(|index| *index >= area.list_height());
+            }
             list.draw(style, model, buf, area, info);
         }
         Pane::Etcd => {
             let rows = panes::visible_members(model);
-            let list = TablePane { pane, columns: panes::MEMBERS, rows: &rows, is_marked: &|_| false };
-            list.draw(style, model, buf, area, info);
+            TablePane::new(model, pane, panes::MEMBERS, &rows).draw(style, model, buf, area, info);
         }
         _ => {
             let rows = panes::visible_budgets(model);
-            let list = TablePane { pane, columns: panes::BUDGETS, rows: &rows, is_marked: &|_| false };
+            let mut list = TablePane::new(model, pane, panes::BUDGETS, &rows);
+            // Without the focus, show the top of the list, where the blocking PDBs are.
+            list.anchor = list.anchor.filter(|_| model.focus == pane);
             list.draw(style, model, buf, area, info);
         }
     }
 }
 
-struct TablePane<'l, R: 'static> {
+/// The rows of a list pane and the state that decides how they are drawn.
+pub struct TablePane<'l, R: 'static> {
     pane: Pane,
     columns: &'static [Column<R>],
     rows: &'l [&'l R],
     is_marked: &'l dyn Fn(&R) -> bool,
+    /// The index of the row to keep in view. It has the cursor if the pane has the focus.
+    anchor: Option<usize>,
 }
 
-impl<R> TablePane<'_, R> {
-    fn draw(self, style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, info: PaneSummary<'_>) {
-        let (pane, len) = (self.pane, self.rows.len());
+impl<'l, R> TablePane<'l, R> {
+    /// Creates a table that scrolls to its selected row.
+    pub fn new(model: &Model, pane: Pane, columns: &'static [Column<R>], rows: &'l [&'l R]) -> Self {
+        Self { pane, columns, rows, is_marked: &|_| false, anchor: panes::selected_index(model, pane) }
+    }
+
+    fn visible_range(&self, body: Rect, has_headers: bool) -> Range<usize> {
+        let height = body.height.saturating_sub(has_headers.into());
+        visible_range(self.anchor.or(Some(0)), self.rows.len(), height.into())
+    }
+
+    fn draw(
+        self,
+        style: &FrameStyle,
+        model: &Model,
+        buf: &mut Buffer,
+        area: PaneArea,
+        info: PaneSummary<'_>,
+    ) {
+        let (pane, len, has_headers) = (self.pane, self.rows.len(), area.border != Border::Compact);
         let stale_label = source::stale_label(model, info.source).filter(|_| len > 0);
-        let selected = panes::selected_index(model, pane);
-        let height = usize::from(area.height.saturating_sub(2));
-        let title = title(style, model, pane, &info, stale_label.as_ref(), (selected, len, height));
-        let body = pane::draw_title(style, model, buf, area, title);
+        // A cluster-wide warning takes the last row.
+        let (body, bottom) = split_bottom(area.body(), u16::from(info.footnote.is_some() && len > 0));
+        let title = title(
+            style,
+            model,
+            pane,
+            &info,
+            stale_label.as_ref(),
+            (self.visible_range(body, has_headers), len),
+        );
+        pane::draw_title(style, model, buf, area, title);
         if len == 0 {
             let (tone, text) = empty_message(model, pane, &info);
             return pane::draw_empty(style, buf, body, tone, &text);
         }
-        let mut body = body;
-        // A cluster-wide warning takes the last row.
-        if let Some(text) = info.footnote.filter(|_| body.height > 3) {
-            let (upper, bottom) = split_bottom(body, 1);
-            body = upper;
-            style.draw_line(buf, bottom, style.line(Tone::Bad, format!("   {} {text}", style.glyphs.warn)));
+        if let Some(text) = info.footnote {
+            style.draw_line(buf, bottom, style.line(Tone::Bad, format!("  {} {text}", style.glyphs.warn)));
         }
-        let is_focused = model.focus == pane && model.dialogs.is_empty();
-        let columns: Vec<&Column<R>> = self.columns.iter().collect();
-        let visible = draw_rows(
-            style,
-            model,
-            buf,
-            body,
-            &columns,
-            self.rows,
-            (selected, self.is_marked, is_focused),
-            pane,
-        );
-        for (rect, index) in crate::layout::rows(body).skip(1).zip(visible) {
-            style.add_click_target(rect, MouseTarget::Row(pane, index));
-        }
+        self.draw_rows(style, model, buf, body, has_headers);
         if stale_label.is_some() {
             pane::dim(style, buf, body);
         }
     }
-}
 
-/// The selected index, a predicate for marked rows, and whether the pane has focus.
-type RowMarks<'a, R> = (Option<usize>, &'a dyn Fn(&R) -> bool, bool);
-
-/// Draws the header and the rows that fit, and returns their index range.
-#[expect(clippy::too_many_arguments, reason = "what is drawn, where, and how it stands out")]
-pub fn draw_rows<R>(
-    style: &FrameStyle,
-    model: &Model,
-    buf: &mut Buffer,
-    area: Rect,
-    columns: &[&Column<R>],
-    rows: &[&R],
-    (selected, is_marked, is_focused): RowMarks<'_, R>,
-    pane: Pane,
-) -> Range<usize> {
-    let range = visible_range(selected.or(Some(0)), rows.len(), usize::from(area.height.saturating_sub(1)));
-    // During an upgrade, the VERSION column takes priority.
-    let is_upgrade = |roll: &&RollView| matches!(roll.options.action, RollAction::Upgrade(_));
-    let upgrade = model.open_run().and_then(|run| run.roll.as_deref()).filter(is_upgrade);
-    let to_header = |column: &&Column<R>| {
-        let rank = match (upgrade, column.width.drop_order) {
-            (Some(_), _) if column.title == "VERSION" => 1,
-            (Some(_), rank @ 1..) => rank + 1,
-            (_, rank) => rank,
+    /// Draws the rows that fit. Without headers, only the columns that explain themselves are shown.
+    pub fn draw_rows(
+        &self,
+        style: &FrameStyle,
+        model: &Model,
+        buf: &mut Buffer,
+        area: Rect,
+        has_headers: bool,
+    ) {
+        let range = self.visible_range(area, has_headers);
+        // During an upgrade, the VERSION column takes priority.
+        let is_upgrade = |roll: &RollView| matches!(roll.options.action, RollAction::Upgrade(_));
+        let is_upgrading = model.open_run().and_then(|run| run.roll.as_deref()).is_some_and(is_upgrade);
+        let is_version =
+            |column: &Column<R>| is_upgrading && self.pane != Pane::Etcd && column.title == "VERSION";
+        let is_shown = |column: &&Column<R>| {
+            has_headers
+                || column.width.drop_order == 0
+                || self.pane != Pane::Nodes && ["ROLE", "NOTES"].contains(&column.title)
+                || is_version(column)
         };
-        (column.title, ColumnWidth { drop_order: rank, ..column.width })
-    };
-    let headers: Vec<ColumnHeader> = columns.iter().map(to_header).collect();
-    let table_rows = range.clone().map(|index| TableRow {
-        cells: columns.iter().map(|column| style.cell_line((column.cell)(model, rows[index]))).collect(),
-        selected: selected == Some(index),
-        marked: is_marked(rows[index]),
-    });
-    let table_rows: Vec<TableRow<'_>> = table_rows.collect();
-    let query = model.lists.query(pane);
-    let sort_column =
-        columns.iter().find(|column| column.name() == query.sort).filter(|_| !query.is_default());
-    let sort_column = sort_column.map(|column| (column.title, query.descending));
-    table::draw(style, buf, area, &headers, &table_rows, is_focused, sort_column);
-    range
+        let columns: Vec<&Column<R>> = self.columns.iter().filter(is_shown).collect();
+        let to_header = |column: &&Column<R>| {
+            let rank = match column.width.drop_order {
+                _ if is_version(column) => 1,
+                0 => 0,
+                rank => rank + 1,
+            };
+            (column.title, ColumnWidth { drop_order: rank, ..column.width })
+        };
+        let headers: Vec<ColumnHeader> = columns.iter().map(to_header).collect();
+        let cursor = self.anchor.filter(|_| pane::is_focused(model, self.pane));
+        let table_rows = range.clone().map(|index| TableRow {
+            cells: columns
+                .iter()
+                .map(|column| style.cell_line((column.cell)(model, self.rows[index])))
+                .collect(),
+            selected: cursor == Some(index),
+            marked: (self.is_marked)(self.rows[index]),
+        });
+        let table_rows: Vec<TableRow<'_>> = table_rows.collect();
+        let query = model.lists.query(self.pane);
+        let sort_column =
+            columns.iter().find(|column| column.name() == query.sort).filter(|_| !query.is_default());
+        let sort_column = sort_column.map(|column| (column.title, query.descending));
+        table::draw(style, buf, area, &headers, &table_rows, has_headers, sort_column);
+        for (rect, index) in crate::layout::rows(area).skip(has_headers.into()).zip(range) {
+            style.add_click_target(rect, MouseTarget::Row(self.pane, index));
+        }
+    }
 }
 
 fn title<'a>(
@@ -141,7 +164,7 @@ fn title<'a>(
     pane: Pane,
     info: &PaneSummary<'_>,
     stale_label: Option<&String>,
-    (selected, len, height): (Option<usize>, usize, usize),
+    (range, len): (Range<usize>, usize),
 ) -> Title<'a> {
     let mut after = Vec::new();
     if let Some((table_kind, total)) = info.table {
@@ -165,11 +188,10 @@ fn title<'a>(
         let direction = if query.descending { ", reversed" } else { "" };
         right.push(style.span(Tone::Muted, format!("by {}{direction}", query.sort)));
     }
-    let range = visible_range(selected.or(Some(0)), len, height);
     if range.len() < len && !range.is_empty() {
         right.push(style.span(Tone::Muted, format!("{}-{} of {len}", range.start + 1, range.end)));
     }
-    Title { pane, after, right }
+    Title { name: None, after, right }
 }
 
 fn empty_message(model: &Model, pane: Pane, info: &PaneSummary<'_>) -> (Tone, String) {

@@ -2,8 +2,11 @@
 //!
 //! Rendering keeps no state between frames and only processes the visible rows.
 
+mod action;
 mod banner;
+mod checks;
 mod dialog;
+mod drain;
 mod footer;
 mod header;
 mod labels;
@@ -68,13 +71,20 @@ impl ClickTargets {
 
 fn draw_with_style(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let area = area.intersection(buf.area);
-    let regions =
-        layout::compute_regions(area, &LayoutInput::from_model(model, banner::height(style, model)));
+    let input = LayoutInput::from_model(model);
+    let single_pane = input.single_pane(area);
+    let banners = banner::collect(style, model, single_pane);
+    let status = header::status_line(style, model, single_pane, area.width.into());
+    let input =
+        LayoutInput { banners: text::saturating_u16(banners.len()), has_status: status.is_some(), ..input };
+    let regions = layout::compute_regions(area, &input);
     if layout::is_large_enough((area.width, area.height)) {
+        banner::draw(style, buf, regions.banners, banners);
+        style.draw_lines(buf, regions.status, status);
         draw_regions(style, model, buf, &regions);
         if !model.dialogs.is_empty() {
-            for (_, rect) in &regions.panes {
-                pane::dim(style, buf, *rect);
+            for area in &regions.panes {
+                pane::dim(style, buf, area.rect);
             }
             style.clear_click_targets();
             dialog::draw(style, model, buf, area);
@@ -99,15 +109,12 @@ fn frame_style(model: &Model) -> FrameStyle {
 
 fn draw_regions(style: &FrameStyle, model: &Model, buf: &mut Buffer, regions: &Regions) {
     header::draw(style, model, buf, regions.header);
-    let has_etcd = regions.panes.iter().any(|(pane, _)| *pane == Pane::Etcd);
-    header::draw_status(style, model, buf, regions.status, has_etcd);
-    banner::draw(style, model, buf, regions.banners);
     if let Some(area) = regions.tabs {
         draw_tabs(style, model, buf, area);
     }
-    for (pane, area) in &regions.panes {
-        match pane {
-            Pane::Nodes | Pane::Etcd | Pane::Budgets => listing::draw(style, model, buf, *area, *pane),
+    for area in &regions.panes {
+        match area.pane {
+            Pane::Nodes | Pane::Etcd | Pane::Budgets => listing::draw(style, model, buf, *area),
             Pane::Log => log::draw(style, model, buf, *area),
             Pane::Run => run::draw(style, model, buf, *area),
             Pane::RollingUpdate => rolling_update::draw(style, model, buf, *area),

@@ -1,9 +1,9 @@
-//! Drawing shared by all panes: the title row, the empty state and dimming.
+//! Drawing shared by all panes: the border with the title, the empty state and dimming.
 
 use super::style::FrameStyle;
-use super::text::{line_width, saturating_u16, truncate_line, wrap};
+use super::text::{line_width, saturating_u16, truncate_line, width, wrap};
 use super::theme::Tone;
-use crate::layout::{first_row, inset};
+use crate::layout::{Border, PaneArea, first_row, inset, rows, split_bottom};
 use crate::{Model, MouseTarget, Pane};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -11,10 +11,10 @@ use ratatui::style::Modifier;
 use ratatui::text::{Line, Span};
 
 /// The contents of a pane's title row.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Title<'a> {
-    /// The pane, which determines the number and name shown.
-    pub pane: Pane,
+    /// The text that replaces the pane's name.
+    pub name: Option<String>,
     /// Items after the name, such as counts.
     pub after: Vec<Span<'a>>,
     /// Right-aligned items, such as the filter and sort order. Later items are dropped if they do not fit.
@@ -37,54 +37,79 @@ pub fn number(pane: Pane) -> usize {
     Pane::ALL.iter().position(|other| *other == pane).map_or(0, |index| index + 1)
 }
 
-/// Draws the title row and returns the remaining area for the body.
-pub fn draw_title(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, title: Title<'_>) -> Rect {
-    style.add_click_target(area, MouseTarget::Pane(title.pane));
-    let (row, body) = first_row(area);
-    let focused = model.focus == title.pane && model.dialogs.is_empty();
-    let row_width = usize::from(row.width);
-    let number = format!(" {} ", number(title.pane));
-    let (number, tone) = if focused {
-        let number_style = style.theme.style(Tone::Accent).add_modifier(Modifier::REVERSED);
-        (Span::styled(number, number_style), Tone::Accent)
-    } else {
-        (style.span(Tone::Muted, number), Tone::Strong)
-    };
-    let mut left = vec![number, style.span(tone, format!(" {} ", name(title.pane)))];
-    for (index, span) in title.after.into_iter().enumerate() {
-        if index > 0 {
-            left.push(style.span(Tone::Faint, format!("{} ", style.glyphs.dot)));
-        }
-        left.push(span);
-        left.push(Span::raw(" "));
-    }
-    let left = truncate_line(Line::from(left), row_width, style.glyphs.ellipsis);
-    let used = saturating_u16(line_width(&left));
-    style.draw_line(buf, row, left);
-    draw_right_items(style, buf, row, used, title.right);
-    body
+/// Returns whether `pane` receives keys, and therefore shows a cursor.
+pub fn is_focused(model: &Model, pane: Pane) -> bool {
+    model.focus == pane && model.dialogs.is_empty()
 }
 
-fn draw_right_items(style: &FrameStyle, buf: &mut Buffer, row: Rect, used: u16, facts: Vec<Span<'_>>) {
-    let mut available = usize::from(row.width.saturating_sub(used));
-    let mut kept = Vec::new();
-    for fact in facts {
-        let item_width = super::text::width(&fact.content) + 2;
-        if item_width > available {
-            break;
-        }
-        available -= item_width;
-        kept.push(Span::raw("  "));
-        kept.push(fact);
+/// Draws the pane's border and title, and returns the area inside.
+pub fn draw_title(
+    style: &FrameStyle,
+    model: &Model,
+    buf: &mut Buffer,
+    area: PaneArea,
+    title: Title<'_>,
+) -> Rect {
+    style.add_click_target(area.rect, MouseTarget::Pane(area.pane));
+    let focused = is_focused(model, area.pane);
+    draw_border(style, buf, area, if focused { Tone::Accent } else { Tone::Faint });
+    let row = inset(first_row(area.rect).0, 1);
+    let number = format!(" {} ", number(area.pane));
+    let name = title.name.unwrap_or_else(|| name(area.pane).to_owned());
+    let mut left = if focused {
+        let accent = style.theme.style(Tone::Accent).add_modifier(Modifier::BOLD);
+        vec![
+            Span::styled(format!("{number}{name} "), accent.add_modifier(Modifier::REVERSED)),
+            Span::raw(" "),
+        ]
+    } else {
+        vec![style.span(Tone::Muted, number), style.span(Tone::Strong, format!("{name} "))]
+    };
+    for (index, span) in title.after.into_iter().enumerate() {
+        left.extend((index > 0).then(|| style.span(Tone::Faint, format!("{} ", style.glyphs.dot))));
+        left.extend([span, Span::raw(" ")]);
     }
-    if !kept.is_empty() {
-        style.draw_line_right(buf, row, Line::from(kept));
+    let left = truncate_line(Line::from(left), row.width.into(), style.glyphs.ellipsis);
+    let mut available = usize::from(row.width.saturating_sub(saturating_u16(line_width(&left))));
+    style.draw_line(buf, row, left);
+    let fitting = title.right.into_iter().map_while(|item| {
+        available = available.checked_sub(width(&item.content) + 2)?;
+        Some([Span::raw(" "), item, Span::raw(" ")])
+    });
+    style.draw_line_right(buf, row, fitting.flatten().collect());
+    area.body()
+}
+
+fn draw_border(style: &FrameStyle, buf: &mut Buffer, area: PaneArea, tone: Tone) {
+    let (glyphs, rect) = (style.glyphs, area.rect);
+    let rule = glyphs.rule.repeat(usize::from(rect.width.saturating_sub(2)));
+    if area.border != Border::Frame {
+        return style.draw_line(buf, inset(rect, 1), style.line(tone, rule));
+    }
+    for row in rows(rect) {
+        style.draw_line(buf, row, style.line(tone, glyphs.bar));
+        style.draw_line_right(buf, row, style.line(tone, glyphs.bar));
+    }
+    let [top_left, top_right, bottom_left, bottom_right] = glyphs.corners;
+    style.draw_line(
+        buf,
+        split_bottom(rect, 1).1,
+        style.line(tone, format!("{bottom_left}{rule}{bottom_right}")),
+    );
+    style.draw_line(buf, rect, style.line(tone, format!("{top_left}{rule}{top_right}")));
+}
+
+/// Draws a key hint into the bottom of the pane's frame, if it has one.
+pub fn draw_hint(style: &FrameStyle, buf: &mut Buffer, area: PaneArea, hint: &str) {
+    if area.border == Border::Frame {
+        let row = inset(split_bottom(area.rect, 1).1, 1);
+        style.draw_line_right(buf, row, style.line(Tone::Muted, format!(" {hint} ")));
     }
 }
 
 /// Draws `text` as the placeholder of an empty pane.
 pub fn draw_empty(style: &FrameStyle, buf: &mut Buffer, body: Rect, tone: Tone, text: &str) {
-    let area = inset(body, 2);
+    let area = inset(body, 1);
     let lines = wrap(text, usize::from(area.width));
     style.draw_lines(buf, area, lines.into_iter().map(|line| style.line(tone, line)));
 }

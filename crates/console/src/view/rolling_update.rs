@@ -4,13 +4,13 @@
 use super::pane::{self, Title};
 use super::source;
 use super::style::FrameStyle;
-use super::text::saturating_u16;
+use super::text::{saturating_u16, wrap};
 use super::theme::Tone;
 use super::{labels, listing};
-use crate::layout::{first_row, inset, rows, split_bottom, split_left, split_top};
-use crate::panes::{self, TRACKS, visible_tracks};
+use crate::layout::{PaneArea, first_row, inset, rows, split_bottom, split_top};
+use crate::panes::{TRACKS, visible_tracks};
 use crate::phase::{SourceState, source_state};
-use crate::{Model, MouseTarget, Pane};
+use crate::{Model, Pane};
 use pitstop_domain::rolling_update::{NodePhase, TimelineEntry, TimelineEvent};
 use pitstop_domain::time::format_age;
 use pitstop_domain::{NodeTracker, RollEnd, RollPace, RollStage, Source, Stamp, TableKind};
@@ -18,14 +18,13 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::Line;
 
-const SIDE_BY_SIDE_WIDTH: u16 = 140;
 /// The width of the labels in the summary.
 const LABEL_WIDTH: usize = 7;
 const GAUGE_WIDTH: usize = 20;
 const MAX_UPCOMING_NODES: usize = 4;
 
 /// Draws the rolling update pane.
-pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
+pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea) {
     let body = pane::draw_title(style, model, buf, area, title(style, model));
     let rolling_update = &model.watch.rolling_update;
     if !model.known.cluster.was_listed(TableKind::Nodes) {
@@ -41,21 +40,21 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
         pane::draw_empty(style, buf, below, Tone::Muted, text);
         return;
     }
-    let facts = summary(style, model, body.height >= 14);
-    let (top, below) = split_top(body, saturating_u16(facts.len()));
+    let facts = summary(style, model, body.height >= 14, inset(body, 1).width.into());
+    let (top, below) = split_top(body, saturating_u16(facts.len()) + u16::from(body.height >= 24));
     style.draw_lines(buf, inset(top, 1), facts);
-    let (nodes, timeline_area) = match below.height {
-        _ if area.width >= SIDE_BY_SIDE_WIDTH => split_left(below, area.width * 3 / 5),
-        0..10 => (below, Rect { height: 0, ..below }),
-        height => split_bottom(below, (height / 3).min(12)),
-    };
-    draw_nodes(style, model, buf, nodes);
-    draw_timeline(
-        style,
-        model,
-        buf,
-        if area.width >= SIDE_BY_SIDE_WIDTH { inset(timeline_area, 1) } else { timeline_area },
-    );
+    let tracks = visible_tracks(model);
+    // The timeline gets a third of the height, and any rows that the nodes do not need.
+    let spare = below.height.saturating_sub(saturating_u16(tracks.len() + 2));
+    let (nodes, timeline) =
+        split_bottom(below, if below.height < 9 { spare } else { spare.max(below.height / 3) });
+    if tracks.is_empty() {
+        pane::draw_empty(style, buf, nodes, Tone::Muted, listing::NO_MATCH);
+    } else {
+        listing::TablePane::new(model, Pane::RollingUpdate, TRACKS, &tracks)
+            .draw_rows(style, model, buf, nodes, true);
+    }
+    draw_timeline(style, model, buf, timeline);
     if source::stale_label(model, Source::Api).is_some() {
         pane::dim(style, buf, body);
     }
@@ -94,11 +93,11 @@ fn title<'a>(style: &FrameStyle, model: &Model) -> Title<'a> {
     if model.watch.error.is_some() {
         right.push(style.span(Tone::Unknown, "cannot detect other tools"));
     }
-    Title { pane: Pane::RollingUpdate, after, right }
+    Title { name: None, after, right }
 }
 
 /// Renders the summary lines, including the pod counts if `with_pods` is set.
-fn summary<'a>(style: &FrameStyle, model: &Model, with_pods: bool) -> Vec<Line<'a>> {
+fn summary<'a>(style: &FrameStyle, model: &Model, with_pods: bool, max_width: usize) -> Vec<Line<'a>> {
     let rolling_update = &model.watch.rolling_update;
     let now = model.now;
     let label = |name: &str| style.span(Tone::Muted, format!("{name:<LABEL_WIDTH$}"));
@@ -117,7 +116,13 @@ fn summary<'a>(style: &FrameStyle, model: &Model, with_pods: bool) -> Vec<Line<'
     first.push(style.span(Tone::Text, format!("  {}", rolling_update.describe_counts())));
     let mut lines = vec![Line::from(first)];
     let mut push_line = |name: &str, tone: Tone, text: String| {
-        lines.push(Line::from(vec![label(name), style.span(tone, text)]));
+        let mut parts = wrap(&text, max_width.saturating_sub(LABEL_WIDTH)).into_iter();
+        let first = parts.next().unwrap_or_default();
+        lines.push(Line::from(vec![label(name), style.span(tone, first)]));
+        let rest: Vec<String> = parts.collect();
+        lines.extend(
+            (!rest.is_empty()).then(|| Line::from(vec![label(""), style.span(tone, rest.join(" "))])),
+        );
     };
     if rolling_update.is_rolling() {
         push_line("now", Tone::Text, current_activity(model));
@@ -165,9 +170,7 @@ fn unobserved_reason(model: &Model, since: Stamp) -> String {
 fn stall_summary(model: &Model, stall: &pitstop_domain::rolling_update::Stall) -> String {
     let more = model.watch.rolling_update.stalls(model.now).len().saturating_sub(1);
     let more = if more > 0 { format!(" (+{more} more)") } else { String::new() };
-    let hint = if stall.budget.is_some() { "  B remedies" } else { "" };
-    let elapsed = format_age(model.now.since(stall.since));
-    format!("for {elapsed}: {}{more}{hint}", stall.why)
+    format!("{}{more}", stall.why)
 }
 
 /// Lists the nodes in progress, such as `worker-7 draining 3/5 2m10s`.
@@ -210,24 +213,6 @@ fn upcoming_nodes(model: &Model) -> String {
     format!("{}{remaining}", names.join(", "))
 }
 
-fn draw_nodes(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
-    let tracks = visible_tracks(model);
-    if tracks.is_empty() {
-        return pane::draw_empty(style, buf, area, Tone::Muted, listing::NO_MATCH);
-    }
-    let columns: Vec<_> = TRACKS.iter().collect();
-    let focused = model.focus == Pane::RollingUpdate && model.dialogs.is_empty();
-    let marks = (
-        panes::selected_index(model, Pane::RollingUpdate),
-        &(|_: &NodeTracker| false) as &dyn Fn(&NodeTracker) -> bool,
-        focused,
-    );
-    let visible = listing::draw_rows(style, model, buf, area, &columns, &tracks, marks, Pane::RollingUpdate);
-    for (rect, index) in rows(area).skip(1).zip(visible) {
-        style.add_click_target(rect, MouseTarget::Row(Pane::RollingUpdate, index));
-    }
-}
-
 /// Draws the most recent timeline entries, newest last.
 fn draw_timeline(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let (head, body) = first_row(area);
@@ -240,7 +225,10 @@ fn draw_timeline(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect
         0 => String::new(),
         number => format!(", {number} older lines dropped"),
     };
-    style.draw_line(buf, head, style.line(Tone::Muted, format!(" since {began}{dropped}")));
+    style.draw_line(buf, head, style.line(Tone::Faint, style.glyphs.rule.repeat(head.width.into())));
+    let title =
+        [style.span(Tone::Strong, " Timeline "), style.span(Tone::Muted, format!("since {began}{dropped} "))];
+    style.draw_line(buf, head, Line::from_iter(title));
     let skip = timeline.iter().len().saturating_sub(usize::from(body.height));
     for (row, line) in rows(body).zip(timeline.iter().skip(skip)) {
         style.draw_line(buf, row, timeline_line(style, line));

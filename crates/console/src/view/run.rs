@@ -1,38 +1,28 @@
-//! Draws the run pane: one line per step, with the details of the selected step below.
+//! Draws the run pane: the run's phases and progress, above its current action, its result or the list of its steps.
 
-use super::labels;
+use super::action::Action;
 use super::pane::{self, Title};
-use super::probes;
-use super::steps;
 use super::style::FrameStyle;
-use super::text::truncate_middle;
+use super::text::{capitalize, line_width, saturating_u16, width};
 use super::theme::Tone;
-use crate::layout::{first_row, inset, split_bottom, split_top};
-use crate::list::visible_range;
-use crate::{Model, MouseTarget, Pane};
-use pitstop_domain::run::text::step_name;
+use super::{labels, probes, roll, steps};
+use crate::Model;
+use crate::layout::{PaneArea, first_row, inset, split_bottom, split_top};
+use pitstop_domain::run::{PhaseState, PhaseView, RunPhase};
 use pitstop_domain::time::{format_duration, format_timer};
-use pitstop_domain::{Outcome, RunState, RunView, StepKind, StepState, StepView, WindowState};
+use pitstop_domain::{RunState, RunView, StepKind, WindowState};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 
-/// The width of the longest step name.
-const NAME_WIDTH: usize = 17;
-const MAX_NAME_WIDTH: usize = 30;
-/// The combined width of all columns except the name.
-const OTHER_COLUMNS_WIDTH: usize = 28;
-/// The width of the state column: a glyph, a space and the longest label.
-const STATE_WIDTH: usize = 9;
-const DURATION_WIDTH: usize = 7;
-/// A note is omitted if fewer columns than this remain.
-const MIN_NOTE_WIDTH: usize = 12;
+const MAX_BAR_WIDTH: usize = 60;
+/// From this height, blank lines separate the parts of the pane.
+const SPACIOUS_HEIGHT: u16 = 12;
 
 /// Draws the open run, or a placeholder if there is none.
-pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
+pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea) {
     let Some(run) = model.open_run() else {
-        let title = Title { pane: Pane::Run, after: Vec::new(), right: Vec::new() };
-        let body = pane::draw_title(style, model, buf, area, title);
+        let body = pane::draw_title(style, model, buf, area, Title::default());
         let message = match model.open.and_then(|op| model.starting.get(&op)) {
             Some(request) => format!("planning {}", request.kind),
             None => "no run is open".to_owned(),
@@ -40,50 +30,77 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
         pane::draw_empty(style, buf, body, Tone::Muted, &message);
         return;
     };
-    let body = pane::draw_title(style, model, buf, area, title(style, model, run));
-    let is_live = !run.state.is_terminal();
-    let probes = if is_live { run.watched.probes.as_slice() } else { &[] };
+    let body = inset(pane::draw_title(style, model, buf, area, title(style, model, run)), 1);
+    let (max_width, is_spacious) = (usize::from(body.width), body.height >= SPACIOUS_HEIGHT);
+    let probes = if run.state.is_terminal() { &[] } else { run.watched.probes.as_slice() };
     let (body, strip) = split_bottom(body, probes::height(probes, usize::from(body.height)));
-    probes::draw(style, buf, inset(strip, 1), probes);
-    let summary = super::roll::summary(style, model, run, usize::from(inset(body, 1).width));
-    let (above, body) = split_top(body, super::text::saturating_u16(summary.len()));
-    style.draw_lines(buf, inset(above, 1), summary);
-    let len = run.steps.len();
-    let height = usize::from(body.height);
-    // Show all steps if they fit. Otherwise reserve a third of the height for the details.
-    let list_height = if len <= height { len } else { height - height / 3 };
-    let (list, below) = split_top(body, super::text::saturating_u16(list_height));
-    let selected = selected_step(model, run);
-    draw_steps(style, model, buf, list, run, selected);
-    let details = steps::details(style, model, run, selected, usize::from(inset(below, 2).width));
-    draw_details(style, buf, below, &detail_title(model, run, selected), details);
+    probes::draw(style, buf, strip, probes);
+    let (hidden, hint) = if let Some(selected) = model.lists.run.selected.filter(|_| model.lists_steps()) {
+        let below = steps::draw_list(style, model, buf, body, run, selected);
+        draw_step(style, model, buf, below, run, selected);
+        (0, "Enter details   Esc back")
+    } else {
+        let mut summary = vec![phase_line(style, model, run, max_width)];
+        summary.extend((!run.state.is_terminal()).then(|| progress_line(style, model, run, max_width)));
+        summary.extend(roll::summary(style, model, run, max_width));
+        let (top, body) = split_top(body, saturating_u16(summary.len()) + u16::from(is_spacious));
+        style.draw_lines(buf, top, summary);
+        (draw_current(style, model, buf, body, run), "j all steps")
+    };
+    let more = (hidden > 0).then(|| format!("{}{hidden} more: Enter   ", style.glyphs.down));
+    if model.focus == area.pane {
+        pane::draw_hint(style, buf, area, &format!("{}{hint}", more.unwrap_or_default()));
+    }
 }
 
-/// Returns the title of the details section, which also names the step that `N` runs if that is a different one.
-fn detail_title(model: &Model, run: &RunView, selected: usize) -> String {
-    if run.state.is_terminal() && model.lists.run.selected.is_none() {
-        return "result".to_owned();
+/// Draws the current action or the result, and returns the number of lines that did not fit.
+fn draw_current(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, run: &RunView) -> usize {
+    if run.state.is_terminal() {
+        let mut lines = steps::result_lines(style, model, run, area.width.into());
+        let hidden = lines.len().saturating_sub(area.height.into());
+        let phases = run.phases(model.now).into_iter().filter(|phase| phase.span.phase != RunPhase::Nodes);
+        let started = phases.filter(|phase| phase.state != PhaseState::Pending);
+        lines.extend(started.map(|phase| steps::step_line(style, model, run, phase.span.action)));
+        style.draw_lines(buf, area, lines);
+        return hidden;
     }
-    let name = |selected: usize| run.steps.get(selected).map_or("", |view| view.step.kind.label());
-    let title = format!("{} {}", selected + 1, name(selected));
-    match run.current() {
-        Some(next) if next != selected && matches!(run.state, RunState::Waiting | RunState::Paused) => {
-            format!("{title} (N runs {} {})", next + 1, name(next))
+    let index = roll::featured_step(run).or_else(|| run.current());
+    index.map_or(0, |index| draw_step(style, model, buf, area, run, index))
+}
+
+/// Draws step `index` or, if it is the run of a node, that run's phases and current step.
+fn draw_step(
+    style: &FrameStyle,
+    model: &Model,
+    buf: &mut Buffer,
+    area: Rect,
+    run: &RunView,
+    index: usize,
+) -> usize {
+    let node_run = run.roll.as_ref().and_then(|roll| roll.node_run(index));
+    let Some((node, child)) =
+        node_run.and_then(|node_run| Some((&node_run.node, node_run.child.as_deref()?)))
+    else {
+        let is_node_run = run.steps.get(index).is_some_and(|view| view.step.kind == StepKind::NodeRun);
+        if is_node_run {
+            let lines = roll::idle_node_lines(style, run, index, area.width.into());
+            style.draw_lines(buf, area, lines);
+            return 0;
         }
-        _ => title,
-    }
-}
-
-/// Returns the index of the selected step, falling back to the current and then the last step.
-fn selected_step(model: &Model, run: &RunView) -> usize {
-    let last = run.steps.len().saturating_sub(1);
-    model.lists.run.selected.or_else(|| run.current()).unwrap_or(last).min(last)
+        return Action { style, model, run, index }.draw(buf, area);
+    };
+    let (row, below) = first_row(area);
+    let name = style.span(Tone::Strong, format!("{node}  "));
+    let mut line =
+        phase_line(style, model, child, usize::from(area.width).saturating_sub(width(&name.content)));
+    line.spans.insert(0, name);
+    style.draw_line(buf, row, line);
+    let index = child.current().unwrap_or(child.steps.len().saturating_sub(1));
+    Action { style, model, run: child, index }.draw(buf, below)
 }
 
 fn title<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Title<'a> {
-    let badge = labels::run_badge(style, model, run);
-    let elapsed = format_timer(run.ended.unwrap_or(model.now).since(run.started));
-    let mut badge = badge;
+    let mut badge = labels::run_badge(style, model, run);
     if run.automatic && run.state == RunState::Running && !model.held.contains_key(&run.op) {
         badge.label = match &run.window {
             WindowState::Open(closes) => {
@@ -92,137 +109,75 @@ fn title<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Title<'a> {
             WindowState::Always | WindowState::Closed { .. } => "automatic".to_owned(),
         };
     }
-    let mut right = vec![style.span(Tone::Text, format!("{} {elapsed}", labels::step_counter(run)))];
+    let remedy =
+        run.resolve.iter().map(|it| style.span(Tone::Text, format!("{} for {}", it.remedy, it.budget)));
+    let elapsed = format_timer(run.ended.unwrap_or(model.now).since(run.started));
+    let mut right = vec![style.span(Tone::Text, elapsed)];
     let active_runs = model.live_runs().count();
-    if active_runs > 1 {
-        right.push(style.span(Tone::Muted, format!("{active_runs} active runs")));
-    }
+    right.extend((active_runs > 1).then(|| style.span(Tone::Muted, format!("{active_runs} active runs"))));
     Title {
-        pane: Pane::Run,
-        after: vec![style.span(Tone::Strong, labels::run_title(run)), style.badge_span(&badge)],
+        name: Some(capitalize(&labels::run_title(run))),
+        after: std::iter::once(style.badge_span(&badge)).chain(remedy).collect(),
         right,
     }
 }
 
-fn draw_steps(
-    style: &FrameStyle,
-    model: &Model,
-    buf: &mut Buffer,
-    area: Rect,
-    run: &RunView,
-    selected: usize,
-) {
-    let range = visible_range(Some(selected), run.steps.len(), usize::from(area.height));
-    let (above, below) = (range.start, run.steps.len() - range.end);
-    let visible = range.clone().filter_map(|index| Some((index, run.steps.get(index)?)));
-    for (row, (index, view)) in crate::layout::rows(area).zip(visible) {
-        style.add_click_target(row, MouseTarget::Row(Pane::Run, index));
-        style.draw_line(buf, row, step_line(style, model, run, index, view, usize::from(row.width)));
-        if index == selected {
-            style.draw_line(buf, Rect { width: 1, ..row }, style.line(Tone::Accent, style.glyphs.selected));
-            let focused = model.focus == Pane::Run && model.dialogs.is_empty();
-            style.highlight_row(buf, row, focused);
-        }
-    }
-    for (count, arrow, y) in
-        [(above, style.glyphs.up, area.y), (below, style.glyphs.down, area.bottom().saturating_sub(1))]
-    {
-        if count > 0 {
-            let row = Rect { y, height: 1.min(area.height), ..area };
-            style.draw_line_right(buf, row, style.line(Tone::Muted, format!(" {arrow}{count}")));
-        }
-    }
-}
-
-/// Renders a step's number, name, state, duration and attempts, plus a note if it fits.
-fn step_line<'a>(
-    style: &FrameStyle,
-    model: &Model,
-    run: &RunView,
-    index: usize,
-    view: &StepView,
-    max_width: usize,
-) -> Line<'a> {
-    let badge = labels::step_badge(style, run, index, view);
-    let current = run.current() == Some(index) && !run.state.is_terminal();
-    let mut name = step_name(&view.step);
-    if view.is_undo {
-        name.insert_str(0, "undo: ");
-    }
-    // In a run on several nodes, each step names its node.
-    let is_multi_node = run.nodes.len() > 1;
-    if let Some(node) =
-        view.step.node.as_ref().filter(|_| is_multi_node && view.step.kind != StepKind::NodeRun)
-    {
-        name = format!("{name} {node}");
-    }
-    let name_width = if is_multi_node {
-        max_width.saturating_sub(OTHER_COLUMNS_WIDTH).clamp(NAME_WIDTH, MAX_NAME_WIDTH)
-    } else {
-        NAME_WIDTH
+/// Renders the progress bar of the whole run and the time it has left.
+fn progress_line<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width: usize) -> Line<'a> {
+    let estimate = model.known.past.typical.of_run(run, model.now);
+    let condition = match run.state {
+        _ if model.held.contains_key(&run.op) => " once unblocked",
+        RunState::Failed => " after a retry",
+        _ => "",
     };
-    let name = truncate_middle(&name, name_width, style.glyphs.ellipsis);
-    let name_tone = match view.state {
-        _ if current => Tone::Strong,
-        StepState::Pending => Tone::Muted,
-        _ => Tone::Text,
-    };
-    let state = format!("{} {}", badge.glyph, badge.label);
-    let padding = STATE_WIDTH.saturating_sub(super::text::width(&state));
-    let span = labels::step_duration(view, run, model.now).unwrap_or_default();
-    let attempts = if view.attempts > 1 { format!(" x{}", view.attempts) } else { "   ".to_owned() };
-    let mut spans = vec![
-        style.span(Tone::Muted, format!(" {:>2} ", index + 1)),
-        style.span(name_tone, format!("{name:name_width$}  ")),
-        style.span(badge.tone, state),
-        Span::raw(" ".repeat(padding)),
-        style.span(Tone::Text, format!(" {span:>DURATION_WIDTH$}")),
-        style.span(Tone::Warn, attempts),
-    ];
-    let used: usize = spans.iter().map(|span| super::text::width(&span.content)).sum();
-    if max_width >= used + MIN_NOTE_WIDTH
-        && let Some((tone, note)) = node_run_note(run, index).or_else(|| step_note(view))
-    {
-        spans.push(style.span(tone, format!("  {note}")));
-    }
+    let basis = if estimate.remaining.is_measured { "" } else { " (default estimate)" };
+    let mut spans = style.gauge(estimate.percent.into(), 100, (max_width / 3).min(MAX_BAR_WIDTH));
+    spans.push(style.span(Tone::Text, format!("  about {} left{condition}", estimate.remaining.rounded())));
+    spans.push(style.span(Tone::Muted, basis));
     Line::from(spans)
 }
 
-fn node_run_note(run: &RunView, index: usize) -> Option<(Tone, String)> {
-    let child = run.roll.as_ref()?.node_run(index)?.child.as_deref()?;
-    if !matches!(run.steps.get(index)?.state, StepState::Running(_)) {
-        return None;
+/// Renders the phases on one line. If they do not fit, drops the durations of finished phases, then the connecting
+/// lines, and then the phases that are furthest from the current one.
+fn phase_line<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width: usize) -> Line<'a> {
+    let mut phases = run.phases(model.now);
+    // After an abort, the remaining phases will not run.
+    if phases.last().is_some_and(|phase| phase.span.phase == RunPhase::Undo) {
+        phases.retain(|phase| phase.state != PhaseState::Pending);
     }
-    let view = child.steps.get(child.current()?)?;
-    let text = view.progress.as_ref().map_or(String::new(), |progress| format!(": {}", progress.text));
-    Some((Tone::Text, format!("{}{text}", view.step.kind.label())))
+    let current = phases.iter().rposition(|phase| phase.state != PhaseState::Pending).unwrap_or(0);
+    let connector = format!(" {} ", style.glyphs.rule);
+    let render = |range: std::ops::Range<usize>, has_durations: bool, separator: &str| {
+        let count =
+            |number: usize| (number > 0).then(|| vec![style.span(Tone::Muted, format!("{number} more"))]);
+        let items = phases[range.clone()].iter().map(|phase| phase_spans(style, phase, has_durations));
+        let items: Vec<_> =
+            count(range.start).into_iter().chain(items).chain(count(phases.len() - range.end)).collect();
+        Line::from(items.join(&style.span(Tone::Faint, separator.to_owned())))
+    };
+    let around = |count: usize| crate::list::visible_range(Some(current), phases.len(), count);
+    let count = phases.len().min(max_width / 8);
+    let complete =
+        [true, false].into_iter().map(|has_durations| render(around(count), has_durations, &connector));
+    let mut candidates = complete.chain((1..=count).rev().map(|count| render(around(count), false, "  ")));
+    candidates.find(|line| line_width(line) <= max_width).unwrap_or_else(|| render(around(1), false, "  "))
 }
 
-fn step_note(view: &StepView) -> Option<(Tone, String)> {
-    match &view.state {
-        StepState::Pending => view.step.not_applicable.clone().map(|reason| (Tone::Muted, reason)),
-        StepState::Running(_) => view.progress.as_ref().map(|progress| (Tone::Text, progress.text.clone())),
-        StepState::Ended(outcome, _) => match outcome {
-            Outcome::Done(text) => Some((Tone::Muted, text.clone())),
-            Outcome::Skipped(reason) => Some((Tone::Muted, reason.message().to_owned())),
-            Outcome::Warned(text) => Some((Tone::Warn, text.clone())),
-            Outcome::Failed(report) => Some((Tone::Bad, report.message.clone())),
-            Outcome::Aborted => None,
-        },
+fn phase_spans<'a>(style: &FrameStyle, phase: &PhaseView, has_duration: bool) -> Vec<Span<'a>> {
+    let glyphs = style.glyphs;
+    let (glyph, tone, name_tone) = match phase.state {
+        PhaseState::Pending => (glyphs.pending, Tone::Muted, Tone::Muted),
+        PhaseState::Waiting => (glyphs.waiting, Tone::Warn, Tone::Strong),
+        PhaseState::Running => (glyphs.running, Tone::Busy, Tone::Strong),
+        PhaseState::Done => (glyphs.done, Tone::Good, Tone::Text),
+        PhaseState::Warned => (glyphs.warn, Tone::Warn, Tone::Text),
+        PhaseState::Skipped => (glyphs.skipped, Tone::Muted, Tone::Muted),
+        PhaseState::Failed => (glyphs.bad, Tone::Bad, Tone::Bad),
+        PhaseState::Stopped => (glyphs.stopped, Tone::Warn, Tone::Warn),
+    };
+    let mut spans = vec![style.span(tone, format!("{glyph} ")), style.span(name_tone, phase.title.clone())];
+    if phase.elapsed.as_secs() > 0 && (has_duration || phase.state == PhaseState::Running) {
+        spans.push(style.span(Tone::Muted, format!(" {}", format_timer(phase.elapsed))));
     }
-}
-
-/// Draws a titled rule and as many lines as fit, with a count of the hidden ones. Enter shows them all.
-fn draw_details(style: &FrameStyle, buf: &mut Buffer, area: Rect, title: &str, lines: Vec<Line<'_>>) {
-    let (rule, area) = first_row(inset(area, 2));
-    style.draw_line(buf, rule, style.line(Tone::Faint, style.glyphs.rule.repeat(usize::from(rule.width))));
-    let title = Line::from(vec![style.span(Tone::Strong, title.to_owned()), Span::raw(" ")]);
-    style.draw_line(buf, rule, title);
-    let height = usize::from(area.height);
-    let hidden = lines.len().saturating_sub(height);
-    style.draw_lines(buf, area, lines);
-    if hidden > 0 && height > 0 {
-        let last = Rect { y: area.bottom() - 1, height: 1, width: area.width + 1, ..area };
-        style.draw_line_right(buf, last, style.line(Tone::Muted, format!(" {}{hidden}", style.glyphs.down)));
-    }
+    spans
 }

@@ -3,7 +3,7 @@
 use super::style::FrameStyle;
 use super::theme::Tone;
 use crate::Model;
-use crate::phase::{SourceState, source_state};
+use crate::phase::{SourceState, quorum_tone, source_state};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Liveness, Source};
 use ratatui::text::Span;
@@ -27,6 +27,13 @@ pub fn badge<'a>(style: &FrameStyle, model: &Model, source: Source) -> [Span<'a>
         SourceState::Lost(Some(_)) | SourceState::Delayed(_) if source == Source::Ssh => {
             (Tone::Muted, glyphs.delayed)
         }
+        // Members can respond although the cluster has no quorum.
+        SourceState::Live(_) if source == Source::Etcd => match quorum_tone(model) {
+            Tone::Bad => (Tone::Bad, glyphs.bad),
+            Tone::Warn => (Tone::Warn, glyphs.warn),
+            Tone::Unknown => (Tone::Unknown, glyphs.unknown),
+            _ => (Tone::Good, glyphs.good),
+        },
         SourceState::Live(_) => (Tone::Good, glyphs.good),
         SourceState::Delayed(_) => (Tone::Warn, glyphs.delayed),
         SourceState::Lost(_) => (Tone::Bad, glyphs.bad),

@@ -1,137 +1,104 @@
-//! Renders the details of a step, most urgent first: progress, failure, checks, skipped checks and the equivalent
-//! command.
+//! Renders the list of a run's steps and the result of a finished run.
 
-use super::banner;
 use super::labels;
 use super::style::FrameStyle;
-use super::text::{truncate_middle, wrap};
+use super::text::{saturating_u16, shorten_uuids, truncate_middle, width, wrap};
 use super::theme::Tone;
-use crate::Model;
+use crate::layout::{first_row, rows, split_top};
+use crate::list::visible_range;
+use crate::{Model, MouseTarget, Pane};
 use pitstop_domain::checklist::{regressions, summary};
-use pitstop_domain::time::format_duration;
-use pitstop_domain::{
-    Gate, GateId, Outcome, PodRow, Progress, RunView, StepKind, StepState, StepView, Verdict,
-};
+use pitstop_domain::run::text::step_name;
+use pitstop_domain::{Outcome, PodRow, RunView, StepKind, StepState, StepView};
+use ratatui::buffer::Buffer;
+use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
-use std::time::Duration;
 
-const STALE_GATE_AGE: Duration = Duration::from_secs(15);
-const VERDICT_WIDTH: usize = 10;
-const GAUGE_WIDTH: usize = 24;
+/// The width of the name column, without and with node names.
+const NAME_WIDTH: (usize, usize) = (18, 32);
 
-/// Renders the details of step `index` within `max_width` columns.
-pub fn details<'a>(
+/// Draws the steps around the `selected` one above a rule, and returns the area that is left for its details.
+pub fn draw_list(
     style: &FrameStyle,
     model: &Model,
+    buf: &mut Buffer,
+    area: Rect,
     run: &RunView,
-    index: usize,
-    max_width: usize,
-) -> Vec<Line<'a>> {
-    let mut lines = super::roll::node_run_lines(style, model, run, index, max_width);
-    if !lines.is_empty() {
-        return lines;
+    selected: usize,
+) -> Rect {
+    let (len, height) = (run.steps.len(), usize::from(area.height));
+    // Show all steps if they fit. Otherwise reserve a third of the height for the details.
+    let (list, below) =
+        split_top(area, saturating_u16(if len <= height { len } else { height - height / 3 }));
+    let range = visible_range(Some(selected), len, list.height.into());
+    for (row, index) in rows(list).zip(range.clone()) {
+        style.add_click_target(row, MouseTarget::Row(Pane::Run, index));
+        let mut line = step_line(style, model, run, index);
+        let cursor = if index == selected { style.glyphs.selected } else { " " };
+        line.spans.splice(
+            ..0,
+            [style.span(Tone::Accent, cursor), style.span(Tone::Muted, format!("{:>3}", index + 1))],
+        );
+        style.draw_line(buf, row, line);
+        if index == selected {
+            style.highlight_row(buf, row);
+        }
     }
-    let is_last = model.lists.run.selected.is_none_or(|index| index + 1 >= run.steps.len());
-    if run.state.is_terminal() && is_last {
-        lines.extend(result_lines(style, model, run, max_width));
-        return lines;
+    let (rule, below) = first_row(below);
+    style.draw_line(buf, rule, style.line(Tone::Faint, style.glyphs.rule.repeat(rule.width.into())));
+    if range.len() < len {
+        let position = format!(" {}-{} of {len}", range.start + 1, range.end);
+        style.draw_line_right(buf, rule, style.line(Tone::Muted, position));
     }
-    let Some(view) = run.steps.get(index) else { return lines };
-    lines.extend(forecast_lines(style, run, view, max_width));
+    below
+}
+
+/// Returns a step's name, followed by its node unless all steps of the run are for the same one.
+pub fn step_title(run: &RunView, view: &StepView) -> String {
+    let is_node_implied = run.nodes.len() == 1
+        || matches!(view.step.kind, StepKind::NodeRun | StepKind::Lock | StepKind::Unlock);
+    let node = view.step.node.as_ref().filter(|_| !is_node_implied).map(|node| format!(" {node}"));
+    format!("{}{}", step_name(&view.step), node.unwrap_or_default())
+}
+
+/// Renders a step's state, name, duration and result.
+pub fn step_line<'a>(style: &FrameStyle, model: &Model, run: &RunView, index: usize) -> Line<'a> {
+    let view = &run.steps[index];
+    let badge = labels::step_badge(style, run, index, view);
+    let name_width = if run.nodes.len() == 1 { NAME_WIDTH.0 } else { NAME_WIDTH.1 };
+    let name = format!("{}{}", if view.is_undo { "undo: " } else { "" }, step_title(run, view));
+    let name = truncate_middle(&name, name_width, style.glyphs.ellipsis);
+    let name_tone = match view.state {
+        _ if run.current() == Some(index) && !run.state.is_terminal() => Tone::Strong,
+        StepState::Pending => Tone::Muted,
+        _ => Tone::Text,
+    };
+    let duration = labels::step_duration(view, run, model.now).unwrap_or_default();
+    let attempt = if view.attempts > 1 { format!("attempt {}: ", view.attempts) } else { String::new() };
+    let (tone, note) = step_note(view).unwrap_or((Tone::Muted, &badge.label));
+    Line::from(vec![
+        Span::raw("  "),
+        style.span(badge.tone, badge.glyph),
+        style.span(name_tone, format!(" {name:name_width$}")),
+        style.span(Tone::Muted, format!("{duration:>6}  ")),
+        style.span(Tone::Warn, attempt),
+        style.span(tone, shorten_uuids(note)),
+    ])
+}
+
+fn step_note(view: &StepView) -> Option<(Tone, &str)> {
     match &view.state {
-        StepState::Running(_) => {
-            if let Some(progress) = &view.progress {
-                lines.extend(self::progress_lines(style, model, view, progress, max_width));
-            } else {
-                lines.extend(labeled_lines(style, Tone::Text, "", &view.step.what, max_width));
-            }
-        }
-        StepState::Ended(Outcome::Failed(report), _) => {
-            lines.extend(labeled_lines(style, Tone::Bad, "", &report.message, max_width));
-            for cause in &report.causes {
-                lines.extend(labeled_lines(style, Tone::Text, "cause: ", cause, max_width));
-            }
-            if let Some(hint) = &report.hint {
-                lines.extend(labeled_lines(style, Tone::Accent, "hint: ", hint, max_width));
-            }
-        }
-        StepState::Ended(Outcome::Done(text), _) => {
-            lines.extend(labeled_lines(style, Tone::Text, "", text, max_width));
-        }
-        StepState::Ended(Outcome::Skipped(reason), _) => {
-            lines.extend(labeled_lines(style, Tone::Text, "", reason.message(), max_width));
-        }
-        StepState::Ended(Outcome::Warned(text), _) => {
-            lines.extend(labeled_lines(style, Tone::Warn, "", text, max_width));
-        }
-        StepState::Pending | StepState::Ended(Outcome::Aborted, _) => {
-            lines.extend(previous_result(style, run, index, max_width));
-            lines.extend(labeled_lines(style, Tone::Text, "", &view.step.what, max_width));
-        }
+        StepState::Pending => view.step.not_applicable.as_deref().map(|reason| (Tone::Muted, reason)),
+        StepState::Running(_) | StepState::Ended(Outcome::Aborted, _) => None,
+        StepState::Ended(Outcome::Done(text), _) => Some((Tone::Muted, text)),
+        StepState::Ended(Outcome::Skipped(reason), _) => Some((Tone::Muted, reason.message())),
+        StepState::Ended(Outcome::Warned(text), _) => Some((Tone::Warn, text)),
+        StepState::Ended(Outcome::Failed(report), _) => Some((Tone::Bad, &report.message)),
     }
-    lines.extend(gate_lines(style, model, view, max_width));
-    for unchecked in &view.step.unchecked {
-        lines.extend(labeled_lines(style, Tone::Warn, "not checked: ", unchecked, max_width));
-    }
-    if let Some(rehearsed) = &view.step.rehearsed {
-        lines.extend(labeled_lines(style, Tone::Muted, "simulated: ", &rehearsed.describe(), max_width));
-    }
-    if !view.step.command.is_empty() {
-        lines.extend(labeled_lines(style, Tone::Muted, "command: ", &view.step.command, max_width));
-    }
-    if let Some(undo) = &view.step.undo {
-        lines.extend(labeled_lines(style, Tone::Muted, "undo: ", undo, max_width));
-    }
-    lines
-}
-
-/// Renders the result of the step before the current one, which the step list may be too narrow to show.
-fn previous_result<'a>(style: &FrameStyle, run: &RunView, index: usize, max_width: usize) -> Vec<Line<'a>> {
-    let previous =
-        run.steps.get(..index).and_then(<[StepView]>::last).filter(|_| run.current() == Some(index));
-    let Some((previous, StepState::Ended(outcome, _))) = previous.map(|previous| (previous, &previous.state))
-    else {
-        return Vec::new();
-    };
-    let (tone, message) = match outcome {
-        Outcome::Done(message) => (Tone::Muted, message),
-        Outcome::Warned(message) => (Tone::Warn, message),
-        _ => return Vec::new(),
-    };
-    labeled_lines(style, tone, &format!("{}: ", previous.step.kind.label()), message, max_width)
-}
-
-/// Renders the drain forecast for the step's node in at most two lines, until the step starts and reports its own
-/// progress.
-fn forecast_lines<'a>(style: &FrameStyle, run: &RunView, view: &StepView, max_width: usize) -> Vec<Line<'a>> {
-    let has_begun = !matches!(view.state, StepState::Pending);
-    if has_begun || !matches!(view.step.kind, StepKind::Cordon | StepKind::MoveLeader | StepKind::Drain) {
-        return Vec::new();
-    }
-    let is_own_forecast =
-        |step: &&StepView| step.step.kind == StepKind::Predict && step.step.node == view.step.node;
-    match run.steps.iter().rfind(is_own_forecast).map(|step| &step.state) {
-        Some(StepState::Ended(Outcome::Warned(text), _)) => {
-            truncated_forecast(style, Tone::Warn, text, max_width)
-        }
-        Some(StepState::Ended(Outcome::Done(text), _)) => {
-            truncated_forecast(style, Tone::Text, text, max_width)
-        }
-        _ => Vec::new(),
-    }
-}
-
-fn truncated_forecast<'a>(style: &FrameStyle, tone: Tone, text: &str, max_width: usize) -> Vec<Line<'a>> {
-    let label = "forecast: ";
-    let max_text_width = (max_width.saturating_sub(label.len()) * 2).saturating_sub(2);
-    let text = super::text::truncate(text, max_text_width, style.glyphs.ellipsis).into_owned();
-    let mut lines = labeled_lines(style, tone, label, &text, max_width);
-    lines.truncate(2);
-    lines
 }
 
 /// Renders the result of a finished run: failures, remaining problems, comparisons and the run ID.
-fn result_lines<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width: usize) -> Vec<Line<'a>> {
+pub fn result_lines<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width: usize) -> Vec<Line<'a>> {
     let mut lines = Vec::new();
     for view in &run.steps {
         if let StepState::Ended(Outcome::Failed(report), _) = &view.state {
@@ -144,7 +111,7 @@ fn result_lines<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width:
         lines.extend(labeled_lines(
             style,
             Tone::Good,
-            &format!("{} ", style.glyphs.good),
+            &format!("{} ", style.glyphs.done),
             &ending.success_message,
             max_width,
         ));
@@ -206,104 +173,6 @@ fn monitoring_lines<'a>(style: &FrameStyle, run: &RunView, max_width: usize) -> 
     lines
 }
 
-fn progress_lines<'a>(
-    style: &FrameStyle,
-    model: &Model,
-    view: &StepView,
-    progress: &Progress,
-    max_width: usize,
-) -> Vec<Line<'a>> {
-    let mut lines = Vec::new();
-    let deadline = banner::deadline_label(model, Some(view));
-    if let Some((done, total)) = progress.done.zip(progress.total).filter(|(_, total)| *total > 0) {
-        let mut spans = style.gauge(done, total, GAUGE_WIDTH.min(max_width / 3));
-        let percent = u128::from(done.min(total)) * 100 / u128::from(total);
-        spans.push(style.span(Tone::Strong, format!("  {percent}%")));
-        spans.push(style.span(Tone::Muted, format!("  {deadline}")));
-        lines.push(Line::from(spans));
-    } else if !deadline.is_empty() {
-        lines.push(style.line(Tone::Muted, deadline + &banner::extend_hint(model)));
-    }
-    // The banner already shows this text, so repeat it only if there is nothing else.
-    if lines.is_empty() && progress.items.is_empty() {
-        lines.extend(labeled_lines(style, Tone::Text, "", &progress.text, max_width));
-    }
-    lines.extend(progress.items.iter().map(|item| progress_item_line(style, Tone::Text, item, max_width)));
-    lines.extend(progress.ended.iter().map(|item| progress_item_line(style, Tone::Muted, item, max_width)));
-    lines
-}
-
-/// Renders a progress item and its reason on one truncated line. Enter shows it in full.
-fn progress_item_line<'a>(style: &FrameStyle, tone: Tone, item: &str, max_width: usize) -> Line<'a> {
-    let (name, reason) = item.split_once(": ").unwrap_or((item, ""));
-    let reason = reason.rsplit(": ").next().unwrap_or_default();
-    let max_width = max_width.saturating_sub(4);
-    let name = truncate_middle(
-        name,
-        max_width - super::text::width(reason).min(max_width / 2),
-        style.glyphs.ellipsis,
-    );
-    let reason = super::text::truncate(reason, max_width - super::text::width(&name), style.glyphs.ellipsis);
-    Line::from(vec![
-        style.span(Tone::Muted, format!("{} ", style.glyphs.dot)),
-        style.span(tone, format!("{name}  {reason}")),
-    ])
-}
-
-/// Renders the step's checks with their evidence, blocking checks first.
-fn gate_lines<'a>(style: &FrameStyle, model: &Model, view: &StepView, max_width: usize) -> Vec<Line<'a>> {
-    let mut lines = Vec::new();
-    let (passing, blocking): (Vec<&Gate>, Vec<&Gate>) =
-        view.gates.iter().partition(|gate| gate.verdict.allows_progress());
-    for gate in blocking.into_iter().chain(passing) {
-        let badge = labels::verdict_badge(style, &gate.verdict);
-        let age = model.now.since(gate.at);
-        let stale_note = if age > STALE_GATE_AGE && matches!(view.state, StepState::Running(_)) {
-            format!(" (checked {} ago)", format_duration(age))
-        } else {
-            String::new()
-        };
-        let label = format!("{} {:VERDICT_WIDTH$}  ", badge.glyph, badge.label);
-        let has_offenders = !gate.verdict.allows_progress() && !gate.offenders.is_empty();
-        let text = if has_offenders {
-            format!("{}{stale_note}", gate.condition)
-        } else if gate.verdict.allows_progress() && gate.verdict != Verdict::Unknown {
-            format!("{}{stale_note}", non_empty_or(&gate.evidence, &gate.condition))
-        } else {
-            format!("{}: {}{stale_note}", gate.condition, gate.evidence)
-        };
-        let text = match &gate.verdict {
-            Verdict::Accepted(reason) => format!("{text}; accepted: {reason}"),
-            _ => text,
-        };
-        let mut rendered = labeled_lines(style, Tone::Text, &label, &text, max_width);
-        if let Some(first) = rendered.first_mut().and_then(|line| line.spans.first_mut()) {
-            first.style = style.theme.style(badge.tone);
-        }
-        lines.extend(rendered);
-        // List each offender with its details.
-        for offender in gate.offenders.iter().filter(|_| has_offenders) {
-            let label = format!("  {} ", style.glyphs.dot);
-            lines.extend(self::labeled_lines(
-                style,
-                Tone::Warn,
-                &label,
-                &offender.line(model.now),
-                max_width,
-            ));
-        }
-    }
-    if view.gates.is_empty() && matches!(view.state, StepState::Pending) && !view.step.gates.is_empty() {
-        let names = GateId::join(&view.step.gates);
-        lines.extend(labeled_lines(style, Tone::Muted, "checks: ", &names, max_width));
-    }
-    lines
-}
-
-fn non_empty_or<'t>(text: &'t str, other: &'t str) -> &'t str {
-    if text.is_empty() { other } else { text }
-}
-
 /// Wraps `text` after `label`, indenting the continuation lines.
 pub fn labeled_lines<'a>(
     style: &FrameStyle,
@@ -312,15 +181,13 @@ pub fn labeled_lines<'a>(
     text: &str,
     max_width: usize,
 ) -> Vec<Line<'a>> {
-    let indent = super::text::width(label).min(max_width / 2);
+    let indent = width(label).min(max_width / 2);
     let label_tone = if tone == Tone::Text { Tone::Muted } else { tone };
     let mut lines = Vec::new();
-    for (index, part) in wrap(text, max_width.saturating_sub(indent)).into_iter().enumerate() {
+    for (index, part) in wrap(&shorten_uuids(text), max_width.saturating_sub(indent)).into_iter().enumerate()
+    {
         let head = if index == 0 { label.to_owned() } else { " ".repeat(indent) };
-        lines.push(Line::from(vec![
-            style.span(label_tone, head),
-            Span::styled(part, style.theme.style(tone)),
-        ]));
+        lines.push(Line::from(vec![style.span(label_tone, head), style.span(tone, part)]));
     }
     lines
 }

@@ -80,8 +80,8 @@ impl FrameStyle {
     }
 
     /// Applies the selection style to `row`, except for cells that have their own background.
-    pub fn highlight_row(&self, buf: &mut Buffer, row: Rect, focused: bool) {
-        let style = self.theme.selection(focused);
+    pub fn highlight_row(&self, buf: &mut Buffer, row: Rect) {
+        let style = self.theme.selection();
         let row = row.intersection(buf.area);
         for x in row.left()..row.right() {
             if let Some(cell) = buf.cell_mut((x, row.y))

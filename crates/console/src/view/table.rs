@@ -4,14 +4,14 @@ use super::style::FrameStyle;
 use super::text::{line_width, saturating_u16, truncate_middle, width};
 use super::theme::Tone;
 use crate::ColumnWidth;
-use crate::layout::{first_row, rows};
+use crate::layout::{rows, split_top};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::Line;
 
 /// The number of blank cells between columns.
 const GAP: u16 = 2;
-const GUTTER_WIDTH: u16 = 3;
+const GUTTER_WIDTH: u16 = 2;
 
 /// A column's title and sizing rules.
 pub type ColumnHeader = (&'static str, ColumnWidth);
@@ -56,7 +56,8 @@ pub fn fit_columns(headers: &[ColumnHeader], natural: &[u16], max_width: u16) ->
     widths
 }
 
-/// Draws the header and the visible rows. `sorted` holds the title of the sort column and whether the order is
+/// Draws the visible rows, below the column headers if `has_headers` is set.
+/// `sorted` holds the title of the sort column and whether the order is
 /// descending.
 pub fn draw(
     style: &FrameStyle,
@@ -64,7 +65,7 @@ pub fn draw(
     area: Rect,
     headers: &[ColumnHeader],
     body: &[TableRow<'_>],
-    focused: bool,
+    has_headers: bool,
     sorted: Option<(&str, bool)>,
 ) {
     let title = |(name, _): &ColumnHeader| match sorted {
@@ -81,7 +82,7 @@ pub fn draw(
         })
         .collect();
     let widths = fit_columns(headers, &natural, area.width.saturating_sub(GUTTER_WIDTH));
-    let (heading, below) = first_row(area);
+    let (heading, below) = split_top(area, has_headers.into());
     let titles: Vec<Line<'_>> = headers.iter().map(|column| style.line(Tone::Muted, title(column))).collect();
     draw_cells(style, buf, heading, headers, &widths, &titles);
     for (rect, row) in rows(below).zip(body) {
@@ -91,7 +92,7 @@ pub fn draw(
         let gutter = Line::from(vec![style.span(Tone::Accent, cursor), style.span(Tone::Warn, mark)]);
         style.draw_line(buf, Rect { width: GUTTER_WIDTH.min(rect.width), ..rect }, gutter);
         if row.selected {
-            style.highlight_row(buf, rect, focused);
+            style.highlight_row(buf, rect);
         }
     }
 }

@@ -164,6 +164,26 @@ pub fn wrap(text: &str, columns: usize) -> Vec<String> {
     lines
 }
 
+/// Returns `text` with its first letter in upper case.
+pub fn capitalize(text: &str) -> String {
+    let mut chars = text.chars();
+    chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).collect()
+}
+
+/// Shortens each word that is a UUID, such as a boot ID, to its first eight characters. Names that only contain a UUID
+/// stay complete.
+pub fn shorten_uuids(text: &str) -> String {
+    let is_uuid = |word: &str| {
+        word.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+            && word.chars().all(|ch| ch == '-' || ch.is_ascii_hexdigit())
+    };
+    let shorten = |word: &'_ str| {
+        let id = word.trim_end_matches([' ', ',', ';', ':', ')']);
+        if is_uuid(id) { format!("{}{}", &id[..8], &word[id.len()..]) } else { word.to_owned() }
+    };
+    text.split_inclusive(' ').map(shorten).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -192,6 +212,13 @@ mod tests {
         {
             assert_eq!(truncate_line(line(), columns, "…").to_string(), text, "{columns}");
         }
+    }
+
+    #[test]
+    fn shortens_only_whole_uuids() {
+        let id = "0f8fad5b-d9cb-469f-a165-70867728950e";
+        let text = format!("(boot {id}) pvc-{id} {id}");
+        assert_eq!(shorten_uuids(&text), format!("(boot 0f8fad5b) pvc-{id} 0f8fad5b"));
     }
 
     #[test]

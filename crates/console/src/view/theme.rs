@@ -23,7 +23,6 @@ pub struct Palette {
     unknown: Style,
     call: Style,
     selected: Style,
-    selected_unfocused: Style,
     stale: Style,
     field: Style,
 }
@@ -48,7 +47,6 @@ impl Palette {
             unknown: indexed_fg(183),
             call: Style::new().fg(Color::Indexed(16)).bg(Color::Indexed(221)).add_modifier(Modifier::BOLD),
             selected: indexed_fg(255).bg(Color::Indexed(237)),
-            selected_unfocused: indexed_fg(255).bg(Color::Indexed(235)),
             stale: indexed_fg(245),
             field: indexed_fg(255).bg(Color::Indexed(237)),
         }
@@ -69,7 +67,6 @@ impl Palette {
             unknown: indexed_fg(90),
             call: Style::new().fg(Color::Indexed(16)).bg(Color::Indexed(215)).add_modifier(Modifier::BOLD),
             selected: indexed_fg(232).bg(Color::Indexed(253)),
-            selected_unfocused: indexed_fg(232).bg(Color::Indexed(255)),
             stale: indexed_fg(242),
             field: indexed_fg(232).bg(Color::Indexed(253)),
         }
@@ -93,7 +90,6 @@ impl Palette {
             unknown: plain.add_modifier(Modifier::ITALIC),
             call: bold.add_modifier(Modifier::REVERSED),
             selected: plain.add_modifier(Modifier::REVERSED),
-            selected_unfocused: plain.add_modifier(Modifier::UNDERLINED),
             stale: dim,
             field: plain.add_modifier(Modifier::UNDERLINED),
         }
@@ -116,9 +112,9 @@ impl Palette {
         }
     }
 
-    /// Returns the style of the selected row in a focused or unfocused pane.
-    pub const fn selection(&self, focused: bool) -> Style {
-        if focused { self.selected } else { self.selected_unfocused }
+    /// Returns the style of the selected row.
+    pub const fn selection(&self) -> Style {
+        self.selected
     }
 
     /// Returns the style for content that is stale or covered by a dialog.
@@ -154,8 +150,7 @@ mod tests {
     fn mono_has_no_color() {
         let theme = Palette::mono();
         for style in TONES.map(|tone| theme.style(tone)).into_iter().chain([
-            theme.selection(true),
-            theme.selection(false),
+            theme.selection(),
             theme.stale(),
             theme.field(),
         ]) {
@@ -169,7 +164,7 @@ mod tests {
             for tone in TONES.into_iter().filter(|tone| *tone != Tone::Call) {
                 assert_ne!(theme.style(tone), theme.style(Tone::Call), "{tone:?}");
             }
-            assert_ne!(theme.selection(true), theme.style(Tone::Call));
+            assert_ne!(theme.selection(), theme.style(Tone::Call));
         }
     }
 }

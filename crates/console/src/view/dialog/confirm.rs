@@ -306,7 +306,7 @@ pub(super) fn button_line<'a>(
     action: &str,
 ) -> Line<'a> {
     let cancel = if cancel_focused {
-        Span::styled("[ Cancel ]", style.theme.style(Tone::Strong).patch(style.theme.selection(true)))
+        Span::styled("[ Cancel ]", style.theme.style(Tone::Strong).patch(style.theme.selection()))
     } else {
         style.span(Tone::Text, "  Cancel  ")
     };

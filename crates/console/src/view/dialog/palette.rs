@@ -55,7 +55,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pal
     }
     for (row, index) in rows(inset(inner, 1)).zip(range) {
         if palette.at == Some(index) {
-            style.highlight_row(buf, row, true);
+            style.highlight_row(buf, row);
         }
     }
 }
