@@ -15,7 +15,7 @@ use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 
 /// The width of the name column, without and with node names.
-const NAME_WIDTH: (usize, usize) = (18, 32);
+const NAME_WIDTH: (usize, usize) = (20, 32);
 
 /// Draws the steps around the `selected` one above a rule, and returns the area that is left for its details.
 pub fn draw_list(
