@@ -17,7 +17,7 @@ mod tests;
 
 pub use budgets::{COLUMNS as BUDGETS, block_reason, budget_nodes, waiting_effect};
 pub use column::{Column, ColumnWidth, SortKey, sortable_names};
-pub use etcd::COLUMNS as MEMBERS;
+pub use etcd::{COLUMNS as MEMBERS, row_count as etcd_row_count};
 pub use log::visible_log;
 pub use nodes::{node_columns, pod_count};
 pub use order::{OrderCache, filter_and_sort, parse_filter};

@@ -44,7 +44,7 @@ impl RunOutput {
         match (self, run) {
             (Self::Json(timeline), _) => {
                 if timeline.should_emit_json(event) {
-                    print_json(event)
+                    print_json(&event.clone().without_pod_states())
                 } else {
                     Ok(())
                 }
