@@ -65,7 +65,7 @@ fn draw_text(
     for (rect, index) in layout::rows(area).zip(visible.clone()) {
         style.draw_line(buf, rect, style.cell_line(rows[index].clone()));
         if search.matches.get(search.current) == Some(&index) {
-            style.highlight_row(buf, rect, true);
+            style.highlight_row(buf, rect);
         }
         if !search.text.is_empty() {
             let text = page::row_text(&rows[index]).to_ascii_lowercase();
