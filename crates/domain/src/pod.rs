@@ -98,9 +98,13 @@ impl PodRow {
         matches!(self.phase, PodPhase::Succeeded | PodPhase::Failed)
     }
 
-    /// Returns the scheduler's message if the pod is unschedulable.
+    /// Returns the scheduler's message if the pod is unschedulable, without the trailing part about preemption.
     pub fn unschedulable_reason(&self) -> Option<&str> {
-        self.waiting.as_deref().filter(|reason| self.node.is_none() && reason.starts_with("Unschedulable"))
+        let reason = self
+            .waiting
+            .as_deref()
+            .filter(|reason| self.node.is_none() && reason.starts_with("Unschedulable"));
+        reason?.split(" preemption: ").next()
     }
 
     /// Returns `true` if `claim` belongs to one of the pod's generic ephemeral volumes.

@@ -111,9 +111,9 @@ impl BlockFinding {
         format!("{}{waiting}", self.brief)
     }
 
-    /// Formats the class description, the first piece of evidence and the class code as one line.
+    /// Formats the class description and the first piece of evidence as one line.
     pub fn summary(&self) -> String {
         let evidence = self.evidence.first().map_or("", String::as_str);
-        format!("{}: {evidence} ({})", self.class.description(), self.class.code())
+        format!("{}: {evidence}", self.class.description())
     }
 }

@@ -247,3 +247,15 @@ fn detects_terminating_namespace() {
     facts.is_namespace_terminating = Ok(true);
     assert!(evidence(&facts, BlockClass::NotTheBudget).contains("the namespace is terminating"));
 }
+
+#[test]
+fn scheduler_message_omits_preemption() {
+    let cause = "Unschedulable: 0/2 nodes are available: 2 Insufficient cpu.";
+    let message = format!("{cause} preemption: 0/2 nodes are available: 2 No preemption victims found.");
+    let pod = crate::pod::PodRow {
+        node: None,
+        waiting: Some(message),
+        ..crate::pod::sample_of("shop", "web", "web-1")
+    };
+    assert_eq!(pod.unschedulable_reason(), Some(cause));
+}

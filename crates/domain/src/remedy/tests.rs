@@ -216,7 +216,7 @@ fn summarizes_block_in_one_line() {
     let line = |facts: &BudgetFacts| summary(facts, &detect(facts));
     assert_eq!(
         line(&facts(MinAvailable(Pods(1)), 1)),
-        "the PDB requires all its pods: minAvailable 1 requires 1 of 1 (D2); waiting will not help"
+        "the PDB requires all its pods: minAvailable 1 requires 1 of 1; waiting will not help"
     );
     assert_eq!(line(&facts(MaxUnavailable(Pods(1)), 3)), "not blocking: 1 can be evicted");
     let mut used = facts(MaxUnavailable(Pods(1)), 3);
@@ -225,7 +225,7 @@ fn summarizes_block_in_one_line() {
     recompute_allowed(&mut used);
     assert_eq!(
         line(&used),
-        "another drain used the allowed disruption: web-2 is already being evicted (D8); waiting will help"
+        "another drain used the allowed disruption: web-2 is already being evicted; waiting will help"
     );
 }
 

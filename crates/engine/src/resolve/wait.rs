@@ -110,13 +110,8 @@ pub(super) async fn wait_for_disruption(ctx: &StepContext) -> StepResult {
 async fn ensure_waiting_helps(ctx: &StepContext) -> Result<(), Failure> {
     let facts = fetch_facts(ctx).await?;
     let analysis = analyze(&facts);
-    let items: Vec<String> = analysis
-        .findings
-        .iter()
-        .flat_map(|finding| {
-            finding.evidence.iter().map(move |evidence| format!("{evidence} ({})", finding.class.code()))
-        })
-        .collect();
+    let items: Vec<String> =
+        analysis.findings.iter().flat_map(|finding| finding.evidence.iter().cloned()).collect();
     ctx.progress(Progress { text: analysis.summary.clone(), items, ..Progress::default() });
     let permanent = analysis.findings.iter().find(|finding| finding.waiting == Waiting::Never);
     match permanent.filter(|_| analysis.is_blocked) {
