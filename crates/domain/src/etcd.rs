@@ -5,6 +5,7 @@ pub mod discovery;
 mod hash;
 mod quorum;
 pub mod scheduled;
+mod snapshot;
 pub mod space;
 pub mod stored;
 

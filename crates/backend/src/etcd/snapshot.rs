@@ -8,7 +8,7 @@ use crate::clock;
 use crate::store::part::PartFile;
 use crate::store::verify::{SnapshotVerifier, TRAILER_LEN};
 use crate::store::{MemberMeta, SnapshotFile, SnapshotMeta, format_file_timestamp};
-use pitstop_domain::{Change, EtcdView, FailureKind, MemberHealth, MemberRow, NodeName, Permit};
+use pitstop_domain::{Change, EtcdView, FailureKind, MemberRow, NodeName, Permit};
 use pitstop_etcd_api::{SnapshotRequest, SnapshotResponse};
 use std::path::Path;
 use std::time::Duration;
@@ -149,19 +149,7 @@ pub(super) async fn with_idle_timeout<T>(
 /// Prefers healthy members to those that merely respond (a snapshot does not need quorum), then followers to the
 /// leader, then the highest applied index. Members with a corruption alarm are excluded.
 fn select_source<'a>(view: &'a EtcdView, not_from: Option<&NodeName>) -> Result<&'a MemberRow, Error> {
-    let is_corrupt = |member: &MemberRow| matches!(&member.health, MemberHealth::Unhealthy(problems) if problems.iter().any(|problem| problem.contains("CORRUPT")));
-    let is_only_voter = view.members.iter().filter(|member| !member.learner).count() == 1;
-    let may_serve = |member: &&MemberRow| {
-        member.is_responsive()
-            && !member.learner
-            && !is_corrupt(member)
-            && (is_only_voter || not_from.is_none() || member.node.as_ref() != not_from)
-    };
-    let rank = |member: &&MemberRow| {
-        let applied = member.status.as_ref().map_or(0, |status| status.applied);
-        (member.health.is_healthy(), !member.is_leader(), applied)
-    };
-    view.members.iter().filter(may_serve).max_by_key(rank).ok_or_else(|| {
+    view.snapshot_source(not_from).ok_or_else(|| {
         let exclusion = not_from.map(|node| format!(" other than the one on {node}")).unwrap_or_default();
         Error::new(
             FailureKind::Unreachable,

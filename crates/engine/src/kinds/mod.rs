@@ -25,7 +25,11 @@ pub fn plan(request: &Request, input: &PlanInput) -> Plan {
     for step in &mut plan.steps {
         let is_wanted = |host: &NodeName| match step.kind {
             // Take the backup from a host other than the node that is going down.
-            StepKind::Backup => step.node.as_ref() != Some(host),
+            StepKind::Backup => {
+                let source =
+                    input.cluster.etcd.as_ref().and_then(|etcd| etcd.snapshot_source(step.node.as_ref()));
+                source.map_or(step.node.as_ref() != Some(host), |member| member.node.as_ref() == Some(host))
+            }
             StepKind::Defragment | StepKind::MoveLeader => step.node.as_ref() == Some(host),
             _ => true,
         };
