@@ -125,6 +125,7 @@ impl Environment {
             timing: Timing { windows: Windows::default(), ..self.timing(&config) },
             service: ServiceOptions::default(),
             components: self.config.components(context),
+            confirm: self.config.confirm,
         };
         (settings, notes)
     }
@@ -207,6 +208,7 @@ fn assemble_backends(
         timing: environment.timing(config),
         service: environment.service_options(config),
         components: environment.config.components(&context),
+        confirm: environment.config.confirm,
         context,
     };
     let probes = ProbeRunner::new(probes, &cluster, &Dialer::tcp())?;

@@ -7,6 +7,7 @@ use super::ssh::SshConfig;
 use crate::backend::etcd::{Access, EtcdOptions};
 use crate::backend::store::{Location, Recipient, S3Options};
 use crate::domain::checklist::ComponentSpec;
+use crate::domain::config::ConfirmMode;
 use crate::domain::time::parse_duration;
 use crate::domain::window::Windows;
 use crate::domain::{NodeName, ProbeSpec};
@@ -22,6 +23,8 @@ use std::time::Duration;
 pub struct Config {
     /// Glob patterns of contexts whose name must be typed to confirm any change.
     pub protected: Vec<String>,
+    /// The steps that wait for confirmation: `actions` or `steps`.
+    pub confirm: ConfirmMode,
     pub theme: ThemeName,
     /// Key preset: `pitstop` or `k9s`.
     pub keys: KeyPreset,

@@ -106,7 +106,9 @@ impl ApiFault {
 }
 
 async fn start_reboot(env: &TestEnv) -> Run {
-    let backends = env.backends.clone();
+    let mut backends = env.backends.clone();
+    // A fault is injected while each step is waiting.
+    backends.settings.confirm = pitstop::domain::config::ConfirmMode::Steps;
     let facts = PlanInput::fetch(&backends).await.expect("facts");
     let nodes = vec![NodeName::from(NODE)];
     let drain = DrainOptions::default();

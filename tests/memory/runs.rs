@@ -1,6 +1,7 @@
 //! Tests for controlling a run: confirmation, pause, retry, interruption, panics and the journal.
 
 mod aborts;
+mod confirmations;
 mod migration;
 
 use crate::test_env::TestEnv;

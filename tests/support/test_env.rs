@@ -126,6 +126,7 @@ fn build_backends(sim: &Arc<sim::Cluster>, dir: &Path, user: Option<&str>) -> Ba
         timing: Timing::default(),
         service: pitstop::engine::service::ServiceOptions::default(),
         components: Vec::new(),
+        confirm: pitstop::domain::config::ConfirmMode::default(),
     };
     Backends {
         cluster: Cluster::from_client_factory(connect, "sim"),

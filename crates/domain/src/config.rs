@@ -20,6 +20,17 @@ impl Policy {
     }
 }
 
+/// The steps that wait for confirmation in an interactive run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ConfirmMode {
+    /// Only actions, such as a drain or a reboot, and the first change after a warning.
+    #[default]
+    Actions,
+    /// Every step, including those of an abort.
+    Steps,
+}
+
 /// Options for a drain, mostly equivalent to the flags of `kubectl drain`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainOptions {

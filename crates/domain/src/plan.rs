@@ -118,6 +118,30 @@ impl StepKind {
         )
     }
 
+    /// Returns `true` if the step has a confirmation of its own. Checks, waits and bookkeeping do not, and a change
+    /// such as the leader move belongs to the action before it.
+    pub fn is_action(self) -> bool {
+        matches!(
+            self,
+            Self::Backup
+                | Self::Cordon
+                | Self::Drain
+                | Self::Patch
+                | Self::Reboot
+                | Self::Power
+                | Self::Uncordon
+                | Self::NodeRun
+                | Self::Command
+                | Self::RemoveMember
+                | Self::DeleteNode
+                | Self::Provision
+                | Self::Fetch
+                | Self::Kubeadm
+                | Self::Defragment
+                | Self::ByHand
+        )
+    }
+
     /// Returns `true` if the step needs no confirmation because it only waits for the effects of earlier ones.
     pub fn follows_automatically(self) -> bool {
         matches!(self, Self::Down | Self::Back | Self::Join | Self::WorkloadRecovery)

@@ -1,6 +1,7 @@
 //! The events and commands of a run, and the view built from them that the console, CLI and report share.
 
 mod monitoring;
+pub mod prompt;
 mod result;
 pub mod text;
 mod view;

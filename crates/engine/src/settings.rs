@@ -6,6 +6,7 @@ use crate::service::ServiceOptions;
 use pitstop_backend::store::{Recipient, Upload};
 use pitstop_backend::{Cluster, Etcd, Hosts};
 use pitstop_domain::checklist::ComponentSpec;
+use pitstop_domain::config::ConfirmMode;
 use pitstop_domain::window::Windows;
 use pitstop_domain::{Plan, StepKind};
 use std::path::PathBuf;
@@ -39,6 +40,7 @@ pub struct Settings {
     pub timing: Timing,
     pub service: ServiceOptions,
     pub components: Vec<ComponentSpec>,
+    pub confirm: ConfirmMode,
 }
 
 /// Upload, retention and encryption settings for snapshots and archives.

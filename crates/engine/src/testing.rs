@@ -31,6 +31,7 @@ pub(crate) fn settings() -> Settings {
         timing: Timing::default(),
         service: crate::service::ServiceOptions::default(),
         components: Vec::new(),
+        confirm: pitstop_domain::config::ConfirmMode::default(),
     }
 }
 

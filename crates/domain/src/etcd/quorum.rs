@@ -38,7 +38,8 @@ impl Quorum {
     }
 
     /// Returns the quorum after `member` is removed. Unlike a reboot, this shrinks the cluster.
-    fn after_removal(self, member: &MemberRow) -> Self {
+    #[must_use]
+    pub fn after_removal(self, member: &MemberRow) -> Self {
         let voters = self.voters.saturating_sub(usize::from(!member.learner));
         Self { voters, healthy: self.healthy_without(member) }
     }

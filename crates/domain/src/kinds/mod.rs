@@ -82,7 +82,7 @@ pub struct KindRules {
     pub lock: LockUse,
     /// Whether the user must type the node name for workers too, not only for control-plane nodes.
     pub requires_typed_name: bool,
-    /// Whether each step waits for confirmation, unless the run is in automatic mode.
+    /// Whether the run waits for further confirmations after it has started, unless it is in automatic mode.
     pub confirms_each_step: bool,
     /// Whether the run starts automatically only within a maintenance window and sends a notification when it ends.
     pub respects_windows: bool,

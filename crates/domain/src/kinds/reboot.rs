@@ -12,7 +12,7 @@ pub(super) static RULES: KindRules = KindRules {
     about: "Reboot a node: check, lock, back up, drain, reboot, verify, uncordon",
     prompt: "Reboot",
     done: "rebooted",
-    consequence: "Stops the host and everything running on it. You confirm each step",
+    consequence: "Stops the host and everything running on it. You confirm each action",
     command: "pitstop run reboot",
     result: NodesOutcome::ready_message,
     nodes: NodeScope::One(

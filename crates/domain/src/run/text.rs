@@ -287,7 +287,7 @@ pub fn describe_command(command: &RunCommand) -> String {
             format!("set the pause after each node ({role}) to {}", format_duration(*duration))
         }
         RunCommand::Postpone(_) => "postponed the node".to_owned(),
-        RunCommand::HandOver => "handed over the run".to_owned(),
+        RunCommand::HandOver => "started a handover".to_owned(),
         RunCommand::ForNode { command, .. } => {
             format!("in the node run, {}", describe_command(command))
         }

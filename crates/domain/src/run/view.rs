@@ -48,6 +48,14 @@ pub struct StepView {
     pub deleted: BTreeSet<PodKey>,
 }
 
+/// A request to end a run early.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum StopRequest {
+    Abort,
+    HandOver,
+}
+
 /// The state of a run, built from its events.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunView {
@@ -92,6 +100,8 @@ pub struct RunView {
     pub roll: Option<Box<RollView>>,
     #[serde(default)]
     pub watched: Monitoring,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    stop: Option<StopRequest>,
 }
 
 impl RunView {
@@ -130,6 +140,7 @@ impl RunView {
             compared: Vec::new(),
             resolve: plan.resolve.clone(),
             watched: Monitoring::default(),
+            stop: None,
             drain: plan.drain.clone(),
             parent: plan.parent.clone(),
             roll: RollView::from_plan(plan).map(Box::new),
@@ -187,6 +198,7 @@ impl RunView {
         self.state = RunState::Running;
         self.automatic = false;
         self.ended = None;
+        self.stop = None;
         self.left.clear();
         self.open.clear();
         self.compared.clear();
@@ -204,7 +216,33 @@ impl RunView {
         }
     }
 
+    /// Returns whether an abort was confirmed and has not finished.
+    pub fn is_aborting(&self) -> bool {
+        self.ended.is_none() && (self.stop == Some(StopRequest::Abort) || self.has_undo_steps())
+    }
+
+    /// Returns whether a handover was requested and the run has not stopped yet.
+    pub fn is_handing_over(&self) -> bool {
+        self.ended.is_none() && self.stop == Some(StopRequest::HandOver)
+    }
+
+    /// Returns whether the run stopped so that another user can resume it.
+    pub fn is_handed_over(&self) -> bool {
+        self.state == RunState::Interrupted
+            && self.stop == Some(StopRequest::HandOver)
+            && !self.has_undo_steps()
+    }
+
+    fn has_undo_steps(&self) -> bool {
+        self.steps.iter().any(|view| view.is_undo)
+    }
+
     fn apply_command(&mut self, command: &RunCommand) {
+        match command {
+            RunCommand::Abort => self.stop = Some(StopRequest::Abort),
+            RunCommand::HandOver => self.stop = Some(StopRequest::HandOver),
+            _ => {}
+        }
         if let (RunCommand::Interval { role, quiet: interval }, Some(roll)) = (command, &mut self.roll) {
             roll.options.set_interval(*role, *interval);
         }
@@ -236,7 +274,11 @@ impl RunView {
             RunChange::Decided { command, .. } => self.apply_command(command),
             RunChange::Resumed { .. } => self.reopen(),
             RunChange::Compared { differences } => self.compared.clone_from(differences),
-            RunChange::Held { why: reason, .. } => self.held = Some(reason.clone()),
+            RunChange::Held { why: reason, .. } => {
+                self.held = Some(reason.clone());
+                // This is how a failed handover is reported. One that is still pending is recorded again at its end.
+                self.stop.take_if(|stop| *stop == StopRequest::HandOver);
+            }
             RunChange::Window { opening } => self.window = opening.clone(),
             RunChange::State { state, automatic } => {
                 self.state = *state;

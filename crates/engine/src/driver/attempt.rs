@@ -1,6 +1,6 @@
 //! Runs one attempt at a step, enforcing its timeout, handling commands that arrive meanwhile and catching panics.
 
-use super::{Driver, probes};
+use super::{Driver, handover, probes};
 use crate::drain::REMEDY_HINT;
 use crate::step;
 use crate::{StepContext, StepResult};
@@ -72,16 +72,24 @@ impl Driver {
         let mut work = AssertUnwindSafe(step::execute(ctx)).catch_unwind();
         let started = Instant::now();
         let mut timeout = ctx.step.timeout;
-        let mut is_channel_open = true;
+        let (mut is_channel_open, mut is_handing_over) = (true, false);
         loop {
             tokio::select! {
                 biased;
                 () = self.cancel.cancelled() => {
                     return (cancel_step(ctx, &mut work).await, Some(Attempt::Interrupted));
                 }
+                () = ctx.shared.hand_over.cancelled(), if !is_handing_over => {
+                    is_handing_over = true;
+                    self.acknowledge_handover(ctx.index).await;
+                }
+                () = handover::until_only_waiting(ctx), if is_handing_over => {
+                    return (cancel_step(ctx, &mut work).await, Some(Attempt::Interrupted));
+                }
                 command = self.commands.recv(), if is_channel_open => match command {
                     None => is_channel_open = false,
                     Some(RunCommand::Abort) if !self.is_undoing => {
+                        self.record_decision(ctx.index, RunCommand::Abort, ()).await;
                         return (cancel_step(ctx, &mut work).await, Some(Attempt::Aborted));
                     }
                     Some(RunCommand::Pause) => {

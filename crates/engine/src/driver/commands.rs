@@ -2,6 +2,8 @@
 
 use super::Driver;
 use pitstop_backend::clock::now;
+use pitstop_domain::Confirmation;
+use pitstop_domain::config::ConfirmMode;
 use pitstop_domain::time::format_rounded;
 use pitstop_domain::{GateId, RunChange, RunCommand, RunState, Step, StepKind};
 use std::time::Duration;
@@ -21,16 +23,29 @@ impl Driver {
     /// Returns whether a step must be confirmed before it starts.
     fn needs_confirmation(&self, kind: Option<StepKind>) -> bool {
         let follows_warning = self.has_warning && kind.is_some_and(StepKind::is_mutating);
-        // Undoing a node run is part of the roll's undo, which is already confirmed.
         let prompts = if self.is_undoing {
-            self.shared.plan.parent.is_none()
+            // Undoing a node run is part of the roll's undo, which is already confirmed.
+            self.prompts_at_every_step() && self.shared.plan.parent.is_none()
+        } else if !self.confirms_each_step() {
+            follows_warning
         } else {
-            self.confirms_each_step() || follows_warning
+            // The lock alone affects nothing, so the prompt for the next action can show the warning.
+            self.prompts_at_every_step()
+                || kind.is_some_and(StepKind::is_action)
+                || follows_warning && kind != Some(StepKind::Lock)
+                || self.shared.events.with_view(|view| view.held.is_some()).unwrap_or(false)
         };
         // Only the user can confirm that a manual step is done.
         kind == Some(StepKind::ByHand)
             || !kind.is_some_and(StepKind::follows_automatically)
                 && (self.is_paused || (prompts && !self.is_automatic))
+    }
+
+    /// Returns whether checks and bookkeeping wait for confirmation too. With `--yes` they do, because the command
+    /// confirms each step itself and reports that in its JSON events.
+    fn prompts_at_every_step(&self) -> bool {
+        self.shared.backends.settings.confirm == ConfirmMode::Steps
+            || matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. })
     }
 
     /// Applies pending commands, then waits for confirmation of step `index` if it needs one.
@@ -235,6 +250,7 @@ impl Driver {
     /// Turns on automatic mode, clearing any pause and probe alarm.
     pub(crate) async fn enable_automatic(&mut self, index: usize) {
         self.is_automatic = true;
+        self.has_warning = false;
         self.is_paused = false;
         self.alarm = None;
         self.record_decision(index, RunCommand::Automatic, ()).await;

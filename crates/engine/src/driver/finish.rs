@@ -19,14 +19,14 @@ const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Driver {
-    /// Aborts a run in progress. Turns off automatic mode, so that each undo step waits for confirmation.
+    /// Aborts a run in progress. Automatic mode does not carry over to the undo steps.
     pub(super) async fn abort(&mut self) -> RunState {
         self.is_automatic = false;
         self.is_paused = false;
         self.run_undo().await
     }
 
-    /// Runs the undo steps in order, each after a confirmation unless the run is in automatic mode.
+    /// Runs the undo steps in order. They wait for confirmation only if every step does.
     ///
     /// A failed step does not stop the others. A roll's node run then ends as failed, so that the roll does not
     /// consider the node reverted and can retry the undo.

@@ -1,4 +1,4 @@
-//! Executes a plan: waits for confirmation before each step, runs it, and waits for a decision if it fails.
+//! Executes a plan: waits for confirmation if a step needs one, runs the step, and waits for a decision if it fails.
 //!
 //! The driver is independent of what the steps do. It owns their order, confirmations and timeouts, and the undo after
 //! an abort.
@@ -6,6 +6,7 @@
 mod attempt;
 mod commands;
 mod finish;
+mod handover;
 mod imported;
 mod probes;
 mod run_probes;
@@ -234,12 +235,7 @@ impl Driver {
             return self.shared.events.emit(end).await;
         }
         if self.is_handed_over(end) {
-            let id = &self.shared.run;
-            let text = format!(
-                "handed over; the next operator can resume with {}",
-                crate::cmd!("pitstop runs resume {}", id)
-            );
-            self.shared.events.emit(RunChange::Noted { step, text, warn: false }).await;
+            self.complete_handover(step).await;
         }
         let leftovers = self.finalize_leftovers(end).await;
         let (leftovers, open) =
@@ -250,13 +246,6 @@ impl Driver {
         self.log_backup_locations(end).await;
         self.shared.events.emit(RunChange::Finished { state: end, left: leftovers, open }).await;
         self.shared.sync_journal_copy(step, false).await;
-    }
-
-    fn is_handed_over(&self, end: RunState) -> bool {
-        end == RunState::Interrupted
-            && self.shared.plan.parent.is_none()
-            && self.shared.hand_over.is_cancelled()
-            && !self.cancel.is_cancelled()
     }
 
     async fn fail_at_start(&mut self, failure: Failure) -> RunState {

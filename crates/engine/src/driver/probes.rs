@@ -135,6 +135,7 @@ impl Driver {
         let command = tokio::select! {
             biased;
             () = self.cancel.cancelled() => return None,
+            () = self.shared.hand_over.cancelled() => return None,
             Some(command) = self.commands.recv() => Some(command),
             _ = slow.wait_for(Option::is_none) => None,
         };

@@ -58,7 +58,7 @@ struct TakeoverOptions {
     roll: Option<RollContext>,
 }
 
-/// Undoes the changes of an unfinished run. Each step waits for confirmation unless `is_automatic` is set.
+/// Undoes the changes of an unfinished run. `is_automatic` suppresses any prompts for the undo steps.
 pub fn undo_run(
     backends: Backends,
     record: &Record,

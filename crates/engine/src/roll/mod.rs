@@ -62,7 +62,10 @@ impl Driver {
             tokio::select! {
                 biased;
                 () = self.cancel.cancelled() => return self.interrupt_node_runs(runs).await,
-                () = self.shared.hand_over.cancelled(), if !runs.is_handing_over => runs.hand_over(),
+                () = self.shared.hand_over.cancelled(), if !runs.is_handing_over => {
+                    runs.hand_over();
+                    self.acknowledge_handover(runs.active.keys().next().copied().unwrap_or(0)).await;
+                }
                 command = self.commands.recv(), if accepts_commands => {
                     runs.needs_scheduling = true;
                     if let Some(command) = command {
