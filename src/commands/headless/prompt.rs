@@ -12,6 +12,13 @@ pub(super) fn is_interactive() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
+/// Discards what was typed before a prompt is shown, so that it cannot confirm an action that the user has not seen.
+pub(super) fn discard_pending_input() {
+    if let Err(error) = rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush) {
+        tracing::warn!(%error, "could not discard pending input");
+    }
+}
+
 /// Reads responses to prompts from stdin, one line at a time.
 pub(super) struct LinePrompt {
     lines: Lines<BufReader<Stdin>>,

@@ -9,6 +9,7 @@ use crate::commands::headless::timeline::TimelineFormatter;
 use crate::commands::headless::{
     Exit, Format, is_stdout_closed, print_json, print_line, print_notice, stdout_error,
 };
+use crate::domain::run::prompt::ActionPrompt;
 use crate::domain::run::text::step_name;
 use crate::domain::undo::{descriptions, unfinished_run_leftovers};
 use crate::domain::{
@@ -295,10 +296,18 @@ impl RunDriver {
 
     async fn prompt_before_step(&mut self, index: usize) -> Result<Reply, Failure> {
         let name = self.step(index).and_then(|step| step.typed.clone());
+        let action = self.view.as_ref().and_then(ActionPrompt::new);
+        let keys = match (name, &action) {
+            (Some(name), _) => format!("type {name} to continue"),
+            (None, Some(action)) if action.is_irreversible => {
+                format!("This cannot be undone. Type {} to confirm, a run all", action.verb)
+            }
+            (None, _) => "y confirm, a run all".to_owned(),
+        };
         let question = format!(
-            "{}\n  {}, {}{}x abort, q quit:",
+            "{}\n{} {keys}, {}{}x abort, q quit:",
             self.describe_step(index),
-            name.map_or("y run, a run all".to_owned(), |name| format!("type {name} to continue")),
+            action.as_ref().map(ActionPrompt::question).unwrap_or_default(),
             self.skip_hint(index),
             self.postpone_hint(index)
         );
@@ -324,14 +333,17 @@ impl RunDriver {
         let may_skip = self.step(index).is_some_and(|step| step.may_skip);
         let is_node_run = self.is_node_run(index);
         let name = self.step(index).and_then(|step| step.typed.clone());
+        let action = self.view.as_ref().and_then(ActionPrompt::new);
+        let yes = action.filter(|action| action.is_irreversible).map_or("y", |action| action.verb);
         let Some(prompt) = &mut self.prompt else { return Ok(Reply::Unattended) };
+        prompt::discard_pending_input();
         loop {
             let Some(response) = prompt.read_line(question).await? else { return Ok(Reply::Quit) };
             let command = match (response.as_str(), has_failed) {
                 (response, false) if name.as_deref() == Some(response) => {
                     RunCommand::Named { step: index, name: response.to_owned() }
                 }
-                ("y", false) => RunCommand::Confirm(index),
+                (response, false) if response == yes => RunCommand::Confirm(index),
                 ("a", false) => RunCommand::Automatic,
                 ("t", true) => RunCommand::Retry,
                 ("k", _) if may_skip => RunCommand::Skip,
