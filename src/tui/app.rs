@@ -17,7 +17,6 @@ use super::secret::MaskedField;
 use crate::backend::clock::now;
 use crate::backend::kube::capture_plugin_output;
 use crate::backend::notifier::Notifier;
-use crate::console::dialog::ARMING_DELAY;
 use crate::console::mouse::Gesture;
 use crate::console::record::Recorder;
 use crate::console::title::window_title;
@@ -361,9 +360,8 @@ where
         let mut deadline = self.next_tick;
         if self.is_arming() {
             let prompt = self.model.dialog().and_then(Dialog::prompt);
-            let shown_for = prompt.map_or(Duration::ZERO, |prompt| now().since(prompt.shown));
-            deadline = deadline
-                .min(Instant::now() + ARMING_DELAY.saturating_sub(shown_for).max(Duration::from_millis(1)));
+            let remaining = prompt.map_or(Duration::ZERO, |prompt| prompt.until_armed(now()));
+            deadline = deadline.min(Instant::now() + remaining.max(Duration::from_millis(1)));
         }
         // No frames are drawn while the terminal is lost or owned by a node shell.
         let due = self.next_frame.filter(|_| self.terminal_error.is_none() && self.node_shell.is_none());

@@ -212,7 +212,7 @@ impl Executor {
             }
             Effect::Command { op, command } => self.send_command(op, command),
             Effect::Follow(run) => {
-                self.follow(run);
+                self.follow(run, model);
                 None
             }
             Effect::Reconnect => {
@@ -397,15 +397,17 @@ impl Executor {
     }
 
     /// Fetches the steps of a run that another console or machine is executing.
-    fn follow(&self, run: RunId) {
+    fn follow(&self, run: RunId, model: &Model) {
         let Some(connection) = &self.connection else { return };
-        let (backends, tx, generation) = (connection.backends.clone(), self.tx.clone(), self.generation);
-        tokio::spawn(async move {
-            let record = remote_runs::find(&backends, run.as_str()).await.ok().flatten();
-            if let Some(view) = record.and_then(|record| record.view) {
-                let _ = tx.send(Msg::Theirs(generation, Box::new(view))).await;
-            }
-        });
+        let is_listed = model.known.unfinished.iter().any(|unfinished| unfinished.run == run);
+        let work = super::history::follow_run(
+            connection.backends.clone(),
+            run,
+            is_listed,
+            self.generation,
+            self.tx.clone(),
+        );
+        tokio::spawn(self.command_target().scope(work));
     }
 
     /// Starts tracking a run that was taken over, or reports it as lost if the takeover failed.

@@ -7,6 +7,7 @@ use crate::domain::resume::resume_blocker;
 use crate::domain::review::{TakeoverReview, TakeoverReviews};
 use crate::domain::undo::{plan_undo, summarize_changes};
 use crate::domain::{Failure, FailureKind, Outcome, StepKind, StepState};
+use crate::domain::{Generation, RunId, RunView};
 use crate::engine::journal;
 use crate::engine::simulations::past_upgrades;
 use crate::engine::{Backends, Record};
@@ -17,6 +18,8 @@ use tokio::sync::mpsc;
 
 /// The number of most recent runs to read.
 const MAX_RUNS: usize = 50;
+/// How many times to read the copy of a stopped run. Its process writes the final copy after it has marked the lock.
+const FINAL_COPY_ATTEMPTS: usize = 15;
 
 /// Reads the most recent journals in `state_dir`. Typical step durations use only the runs in `context`.
 pub(super) fn load(state_dir: &Path, context: &str) -> RunHistory {
@@ -71,6 +74,7 @@ pub fn unfinished_run(record: &Record) -> UnfinishedRun {
         holder: holder.clone(),
         request: record.request(),
         reboot_requested: record.may_have_sent_request(),
+        handed_over: view.is_some_and(RunView::is_handed_over),
         undo: steps.chain(plan.remaining).collect(),
         obstacle: view
             .map_or_else(|| Some("it was killed before it made any changes".to_owned()), resume_blocker),
@@ -125,5 +129,32 @@ pub(super) async fn report_remote_unfinished(backends: Backends, tx: mpsc::Sende
     if !abandoned.is_empty() {
         // Sending only fails if the console has already quit.
         let _ = tx.send(Msg::Unfinished(abandoned)).await;
+    }
+}
+
+/// Sends the event loop the steps of the run that has the maintenance lock. If its process has left the lock behind, as
+/// in a handover, also offers the run for a takeover unless `is_listed` says that the console already does.
+pub(super) async fn follow_run(
+    backends: Backends,
+    run: RunId,
+    is_listed: bool,
+    generation: Generation,
+    tx: mpsc::Sender<Msg>,
+) {
+    for attempt in 1..=FINAL_COPY_ATTEMPTS {
+        let Ok(Some(remote)) = remote_runs::find(&backends, run.as_str()).await else { return };
+        let Some(view) = remote.view.clone() else { return };
+        let is_final = view.ended.is_some() || attempt == FINAL_COPY_ATTEMPTS;
+        if tx.send(Msg::Theirs(generation, Box::new(view))).await.is_err() || remote.is_alive || is_listed {
+            return;
+        }
+        let local = journal::find(&backends.settings.state_dir, Some(run.as_str())).ok();
+        let record = remote_runs::newest(local, Some(remote));
+        if let Some(record) = record.filter(|record| is_final && record.is_unsettled()) {
+            let run =
+                if record.is_imported() { reviewed_run(&backends, &record) } else { unfinished_run(&record) };
+            return drop(tx.send(Msg::Unfinished(vec![run])).await);
+        }
+        tokio::time::sleep(backends.settings.timing.poll).await;
     }
 }

@@ -30,6 +30,7 @@ pub async fn run_console(
         preset: keymap_preset(global.keys.unwrap_or(environment.config.keys)),
         policy: environment.policy(""),
         drain: DrainOptions::default(),
+        confirms_actions: environment.config.confirm == crate::domain::config::ConfirmMode::Actions,
         holder: crate::config::holder_identity(),
         notify_on: environment.config.notify.on.clone(),
         notify_after: environment.config.notify.after.0,

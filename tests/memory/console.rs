@@ -1,18 +1,20 @@
 //! End-to-end tests of the console against the simulated cluster. They run the real event loop, executor, engine and
 //! backends with scripted keys, an in-memory screen and a paused clock.
 
+mod handover;
+mod remedies;
 mod ssh;
 
 use crate::driver::{self, ConsoleDriver, with_console};
-use crate::steps::REBOOT_STEPS;
+use crate::steps::REBOOT_ACTIONS;
 use crate::test_env::TestEnv;
 use crossterm::event::{KeyCode, KeyModifiers};
 use futures::FutureExt;
 use pitstop::domain::command::CommandTarget;
 use pitstop::domain::failure::{Failure, FailureKind};
 use pitstop::domain::ids::OpId;
-use pitstop::domain::run::RunState;
-use pitstop::sim::api::faults::Connection;
+use pitstop::domain::run::{RunState, StepState};
+use pitstop::sim::api::faults::{Connection, Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::NODES;
 use pitstop::tui::ConnectBackends;
 use std::sync::Arc;
@@ -32,61 +34,65 @@ async fn start_reboot(driver: &mut ConsoleDriver, node: &str) {
     driver.wait_for(&format!("Reboot {node}?")).await;
     driver.wait_for_dialog("Enter start").await;
     driver.type_line(node).await;
-    driver.wait_for("next step is preflight ").await;
+    driver.wait_for("Take an etcd snapshot?").await;
 }
 
-/// Confirms each step before the one named `until`, or every step if it is `None`.
-async fn confirm_steps(driver: &mut ConsoleDriver, until: Option<&str>) {
-    for (name, is_mutating) in REBOOT_STEPS {
-        driver.wait_for(&format!("next step is {name}   ")).await;
-        if until == Some(name) {
-            return;
-        }
-        driver.type_text("N").await;
-        if is_mutating {
-            driver.wait_for_dialog("y run").await;
-            driver.type_text("y").await;
-        }
-        driver.wait_until_gone(&format!("next step is {name}   ")).await;
+/// Confirms the given range of the five actions of a control-plane reboot, with one key each.
+async fn confirm_actions(driver: &mut ConsoleDriver, actions: std::ops::Range<usize>) {
+    for button in &REBOOT_ACTIONS[actions] {
+        driver.wait_for_dialog(button).await;
+        driver.type_text(&button[..1]).await;
     }
 }
 
 #[test]
-fn reboot_runs_step_by_step() {
-    with_console("default", async |driver, env| {
+fn reboot_of_the_etcd_leader_takes_five_keys() {
+    let model = driver::with_console_sized((80, 24), "default", async |driver, env| {
         start_reboot(driver, "cp-1").await;
-        let before = env.sim.machine("cp-1").unwrap().boot_id();
-        confirm_steps(driver, None).await;
+        let source = driver.wait_for("etcd on cp-").await;
+        confirm_actions(driver, 0..1).await;
+        driver.wait_for("Cordon cp-1 and move the etcd leader?").await;
+        confirm_actions(driver, 1..3).await;
+        driver.wait_for("Reboot cp-1 now?").await;
+        driver.wait_for("With cp-1 down: 2 of 3 members up; quorum needs 2").await;
+        driver.wait_for_dialog("R reboot now").await;
+        driver.type_text("y").await;
+        driver.wait_for("Press R to reboot").await;
+        assert_eq!(env.sim.machine("cp-1").unwrap().reboots(), 0);
+        confirm_actions(driver, 3..5).await;
         driver.wait_for("reboot done in").await;
-        assert_ne!(env.sim.machine("cp-1").unwrap().boot_id(), before);
+        assert_eq!(env.sim.machine("cp-1").unwrap().reboots(), 1);
         assert!(!is_cordoned(env, "cp-1"));
-        let snapshots = std::fs::read_dir(env.dir.path().join("snapshots")).expect("snapshots");
-        assert!(snapshots.flatten().any(|file| file.path().extension().is_some_and(|kind| kind == "db")));
+        let snapshots = pitstop::backend::store::list(&env.dir.path().join("snapshots")).expect("snapshots");
+        let [pitstop::backend::store::SnapshotEntry::Snapshot(file), ..] = &snapshots[..] else {
+            panic!("no snapshot")
+        };
+        assert!(source.contains(&format!("etcd on {}, about", file.meta.member)), "{source}");
         driver.type_text("q").await;
     });
+    let steps = &model.runs[0].steps;
+    assert!(
+        steps.len() == 17 && steps.iter().all(|view| matches!(view.state, StepState::Ended(..))),
+        "{steps:#?}"
+    );
 }
 
 #[test]
-fn abort_restores_node_state() {
+fn confirming_an_abort_carries_it_out() {
     let model = with_console("default", async |driver, env| {
-        start_reboot(driver, "cp-1").await;
-        confirm_steps(driver, Some("move etcd leader")).await;
-        assert!(is_cordoned(env, "cp-1"));
+        start_reboot(driver, "cp-2").await;
+        confirm_actions(driver, 0..2).await;
+        driver.wait_for("Drain cp-2?").await;
+        assert!(is_cordoned(env, "cp-2"));
         driver.type_text("X").await;
-        driver.wait_for("uncordon cp-1").await;
+        driver.wait_for("Abort the reboot of cp-2?").await;
         driver.wait_for_dialog("y abort").await;
+        let nodes = RequestFilter { resource: Some("nodes".into()), ..RequestFilter::default() };
+        env.sim.faults().add(Rule::always(nodes, Effect::DelayMs(400)));
         driver.type_text("y").await;
-        driver.wait_for("next step is uncordon ").await;
-        assert!(is_cordoned(env, "cp-1"), "each step of the undo is confirmed");
-        driver.type_text("N").await;
-        driver.wait_for_dialog("y run").await;
-        driver.type_text("y").await;
-        driver.wait_for("next step is unlock ").await;
-        assert!(!is_cordoned(env, "cp-1"));
-        driver.type_text("A").await;
-        driver.wait_for_dialog("y run").await;
-        driver.type_text("y").await;
+        driver.wait_for("Aborting: uncordon").await;
         driver.wait_for("reboot aborted in").await;
+        assert!(!is_cordoned(env, "cp-2"));
         driver.type_text("q").await;
     });
     assert_eq!(model.runs[0].left, Vec::<String>::new());
@@ -126,8 +132,9 @@ fn denies_control_plane_reboot_that_would_lose_quorum() {
 fn quit_during_run_prompts_and_reports_leftovers() {
     let model = with_console("default", async |driver, env| {
         start_reboot(driver, "cp-1").await;
-        confirm_steps(driver, Some("move etcd leader")).await;
-        driver.type_text("q").await;
+        confirm_actions(driver, 0..2).await;
+        driver.wait_for("Drain cp-1?").await;
+        driver.press(KeyCode::Char('c'), KeyModifiers::CONTROL).await;
         driver.wait_for_dialog("y quit").await;
         assert!(is_cordoned(env, "cp-1"));
         driver.type_text("y").await;
@@ -186,7 +193,7 @@ fn reports_run_progress_in_terminal_title_and_notifications() {
         escapes = driver.escapes.lock().unwrap().clone();
     });
     for title in [
-        "\x1b]2;? reboot cp-1 1/17 preflight awaiting confirmation - pitstop ",
+        "\x1b]2;? reboot cp-1 3/17 backup awaiting confirmation - pitstop ",
         "\x1b]2;reboot cp-1 10/17 reboot - pitstop ",
         "\x1b]2;reboot cp-1 done - pitstop ",
     ] {
@@ -199,12 +206,8 @@ fn reports_run_progress_in_terminal_title_and_notifications() {
 
 #[test]
 fn rings_bell_after_long_wait_and_immediately_on_failure() {
-    with_console("one-member-down", async |driver, env| {
-        driver.wait_for("worker-1").await;
-        driver.type_line(":reboot worker-1").await;
-        driver.wait_for_dialog("Enter start").await;
-        driver.type_line("worker-1").await;
-        driver.wait_for("next step is preflight ").await;
+    with_console("default", async |driver, env| {
+        start_reboot(driver, "cp-1").await;
         let bells = |driver: &ConsoleDriver| driver.escapes.lock().unwrap().matches('\x07').count();
         assert_eq!(bells(driver), 0);
         // The 40s outage lets the configured 30s notification delay pass.
@@ -212,7 +215,13 @@ fn rings_bell_after_long_wait_and_immediately_on_failure() {
         driver.wait_for("api ✗").await;
         driver.wait_for("api ●").await;
         assert_eq!(bells(driver), 1);
-        driver.type_text("N").await;
+        let patches = RequestFilter {
+            verbs: vec!["patch".into()],
+            resource: Some("nodes".into()),
+            ..RequestFilter::default()
+        };
+        env.sim.faults().add(Rule::always(patches, Effect::Forbid));
+        confirm_actions(driver, 0..2).await;
         driver.wait_for("T retry").await;
         assert_eq!(bells(driver), 2);
         driver.type_text("X").await;
@@ -286,7 +295,8 @@ fn dialog_plan_and_run_use_the_context_of_their_cluster() {
             driver.wait_for("pitstop --context green run reboot cp-1").await;
             driver.wait_for_dialog("Enter start").await;
             driver.type_line("cp-1").await;
-            confirm_steps(driver, Some("drain")).await;
+            confirm_actions(driver, 0..2).await;
+            driver.wait_for("Drain cp-1?").await;
             driver.hang_up();
         })
         .await

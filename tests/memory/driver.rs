@@ -129,7 +129,8 @@ pub async fn run_console(
     run_console_sized(DEFAULT_SIZE, connect, dir, script).await
 }
 
-async fn run_console_sized(
+/// Like `run_console`, on a screen of `size` columns and rows.
+pub async fn run_console_sized(
     size: (u16, u16),
     connect: ConnectBackends,
     dir: &Path,
@@ -145,7 +146,12 @@ async fn run_console_sized(
         Terminal::new(Screen { inner: TestBackend::new(size.0, size.1), frames }).expect("a terminal");
     let notifier = Notifier { bell: true, title: true, ..Notifier::default() };
     let causes = vec![Cause::NeedsYou, Cause::Failed, Cause::Ended];
-    let setup = Setup { notify_on: causes, notify_after: Duration::from_secs(30), ..Setup::default() };
+    let setup = Setup {
+        confirms_actions: true,
+        notify_on: causes,
+        notify_after: Duration::from_secs(30),
+        ..Setup::default()
+    };
     let model = Model::new(setup.clone(), size, now());
     let options = ConsoleOptions {
         setup,

@@ -41,7 +41,7 @@ fn shows_failed_upgrade() {
         driver.type_line(":upgrade v1.35.0").await;
         driver.wait_for_dialog("Enter start").await;
         driver.type_line("v1.35.0").await;
-        driver.wait_for("next step is preflight").await;
+        driver.wait_for("Take an etcd snapshot?").await;
         driver.type_text("A").await;
         driver.wait_for_dialog("y run").await;
         driver.type_text("y").await;

@@ -24,13 +24,9 @@ async fn advance_reboot_to_backup(driver: &mut ConsoleDriver) {
     driver.type_line(":reboot cp-1").await;
     driver.wait_for_dialog("Enter start").await;
     driver.type_line("cp-1").await;
-    driver.wait_for("next step is preflight ").await;
-    driver.type_text("N").await;
-    driver.wait_for("next step is lock ").await;
-    driver.type_text("N").await;
-    driver.wait_for_dialog("y run").await;
-    driver.type_text("y").await;
-    driver.wait_for("next step is backup ").await;
+    driver.wait_for("Take an etcd snapshot?").await;
+    driver.press(KeyCode::Esc, KeyModifiers::NONE).await;
+    driver.wait_until_gone("Take an etcd snapshot?").await;
 }
 
 fn lines(screen: &Buffer) -> Vec<String> {

@@ -1,6 +1,6 @@
 //! Tests the real binary in a pseudoterminal.
 
-use crate::steps::REBOOT_STEPS;
+use crate::steps::REBOOT_ACTIONS;
 use crate::terminal::Terminal;
 use portable_pty::{CommandBuilder, PtySize, native_pty_system};
 use std::cell::Cell;
@@ -24,14 +24,9 @@ fn reboots_control_plane_node_from_keyboard() {
     terminal.send_keys("R");
     terminal.wait_for_armed_dialog("Enter start");
     terminal.send_keys("cp-1\r");
-    for (name, changes) in REBOOT_STEPS {
-        terminal.wait_for_text(&format!("next step is {name}   "));
-        terminal.send_keys("N");
-        if changes {
-            terminal.wait_for_armed_dialog("y run");
-            terminal.send_keys("y");
-        }
-        terminal.wait_until_gone(&format!("next step is {name}   "));
+    for button in REBOOT_ACTIONS {
+        terminal.wait_for_armed_dialog(button);
+        terminal.send_keys(&button[..1]);
     }
     terminal.wait_for_text("reboot done in");
     terminal.send_keys("q");
@@ -40,6 +35,29 @@ fn reboots_control_plane_node_from_keyboard() {
     let snapshots = home.path().join("state/pitstop/demo/snapshots");
     let files = std::fs::read_dir(&snapshots).expect("the directory of snapshots");
     assert!(files.flatten().any(|file| file.path().extension().is_some_and(|kind| kind == "db")));
+}
+
+#[test]
+fn command_line_reboot_takes_five_confirmations() {
+    let served = crate::served::ServedCluster::start("default");
+    let [kubeconfig, config] =
+        ["kubeconfig", "config.toml"].map(|name| served.sim_dir().join(name).display().to_string());
+    let args = ["--kubeconfig", &kubeconfig, "--config", &config, "reboot", "cp-2"];
+    let mut terminal = Terminal::start(served.home(), 120, 200, &args);
+    terminal.wait_for_text("cp-2 to ");
+    // The second line is typed ahead and must not confirm the snapshot.
+    terminal.send_keys("cp-2\ry\r");
+    for question in ["Take an etcd snapshot?", "Cordon cp-2?", "Drain cp-2?"] {
+        terminal.wait_for_text(question);
+        terminal.send_keys("y\r");
+    }
+    terminal.wait_for_text("Reboot cp-2 now?");
+    terminal.send_keys("y\r");
+    terminal.wait_until("y is refused", |screen| screen.matches("Reboot cp-2 now?").count() == 2);
+    terminal.send_keys("reboot\r");
+    terminal.wait_for_text("Uncordon cp-2?");
+    terminal.send_keys("y\r");
+    assert_eq!(terminal.wait_for_exit(), 0);
 }
 
 #[test]

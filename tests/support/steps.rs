@@ -1,19 +1,4 @@
-//! The steps of a control-plane reboot that wait for the user, by their display labels.
+//! The confirmations of a control-plane reboot.
 
-/// The label of each step that waits, in order, and whether it makes changes and therefore needs confirmation.
-pub const REBOOT_STEPS: [(&str, bool); 14] = [
-    ("preflight", false),
-    ("lock", true),
-    ("backup", true),
-    ("predict evictions", false),
-    ("cordon", true),
-    ("move etcd leader", true),
-    ("drain", true),
-    ("verify drained", false),
-    ("repeat checks", false),
-    ("reboot", true),
-    ("verify health", false),
-    ("uncordon", true),
-    ("final check", false),
-    ("unlock", true),
-];
+/// The button of each confirmation dialog, in order. Its first character is the confirming key.
+pub const REBOOT_ACTIONS: [&str; 5] = ["y snapshot", "y cordon", "y drain ", "R reboot now", "y uncordon"];

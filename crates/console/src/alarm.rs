@@ -4,6 +4,7 @@
 //! already count.
 
 use super::phase::{SourceState, source_state};
+use crate::dialog::dead_node::is_dead;
 use crate::{Model, Pane};
 use pitstop_domain::etcd::Quorum;
 use pitstop_domain::etcd::space::ALARM_KIND;
@@ -137,17 +138,12 @@ fn key_hint(model: &Model, node: Option<&NodeName>, is_down: bool) -> Option<Str
     if list.selected.as_ref() != Some(node) || !list.marked.is_empty() {
         return list.marked.is_empty().then(|| "1 select".to_owned());
     }
-    // An unreachable host cannot be rebooted over SSH.
-    let is_unreachable = model.known.unreachable.contains_key(node);
-    let has_power = model.setup.powered.contains(node) && !model.known.power.contains_key(node);
-    Some(
-        match (is_down, is_unreachable) {
-            (true, true) if has_power => "p check power",
-            (true, false) => "R reboot",
-            _ => "Enter details",
-        }
-        .to_owned(),
-    )
+    let key = match (is_dead(model, node), is_down) {
+        (true, _) => "Enter remedies",
+        (false, true) => "R reboot",
+        (false, false) => "Enter details",
+    };
+    Some(key.to_owned())
 }
 
 /// Returns the node that the top finding concerns, if any.
@@ -189,9 +185,7 @@ mod tests {
             report: Failure::new(FailureKind::Unreachable, "no response"),
         };
         model.known.unreachable.insert("worker-2".into(), unreachable);
-        assert_eq!(key(&model).as_deref(), Some("Enter details"), "no BMC is configured");
-        model.setup.powered.insert("worker-2".into());
-        assert_eq!(key(&model).as_deref(), Some("p check power"));
+        assert_eq!(key(&model).as_deref(), Some("Enter remedies"));
     }
 
     #[test]

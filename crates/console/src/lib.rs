@@ -14,6 +14,7 @@ pub mod evicted;
 pub mod filter;
 pub mod forecast;
 pub mod glyph;
+pub mod handover;
 pub mod history;
 pub mod keymap;
 pub mod layout;

@@ -251,6 +251,9 @@ pub struct Setup {
     /// The policy that limits changes. Its context is set once a kubeconfig is loaded.
     pub policy: Policy,
     pub drain: DrainOptions,
+    /// Whether runs prompt only before actions, in a dialog that opens automatically, rather than before every step.
+    #[serde(default)]
+    pub confirms_actions: bool,
     /// This console's identity in the maintenance lock, as `user@host`.
     pub holder: String,
     /// The causes that trigger a notification.
@@ -334,6 +337,9 @@ pub struct Model {
     #[serde(default)]
     pub watch: RollWatch,
     pub lock_choice: LockChoice,
+    /// The run and waiting step whose dialog has been shown, so that it does not open again once closed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prompted: Option<(OpId, usize)>,
     /// When a letter key last cancelled a dialog. Keys that follow immediately were meant for that dialog too.
     #[serde(default, rename = "said_no")]
     pub cancelled_at: Option<Stamp>,
@@ -389,6 +395,7 @@ impl Model {
             unfinished_at: 0,
             watch: RollWatch::default(),
             lock_choice: LockChoice::Take,
+            prompted: None,
             cancelled_at: None,
             rehearsed: None,
             preflight: None,

@@ -39,6 +39,9 @@ pub struct UnfinishedRun {
     #[serde(rename = "has_asked")]
     pub reboot_requested: bool,
     pub undo: Vec<String>,
+    /// Whether `holder` stopped the run so that another user can resume it.
+    #[serde(default)]
+    pub handed_over: bool,
     /// Why the run cannot be resumed, or `None` if it can.
     pub obstacle: Option<String>,
     /// What the user must see before taking over a run that comes from the in-cluster copy.
@@ -67,6 +70,9 @@ impl UnfinishedRun {
         };
         let context =
             if self.context == current_context { String::new() } else { format!(" in {}", self.context) };
+        if self.handed_over {
+            return format!("{kind}{target}{context} was handed over by {}", self.holder);
+        }
         let leftovers = match (self.is_reverted(), self.brief.is_empty()) {
             (true, _) => "no changes remain".to_owned(),
             (false, true) => self.left.join(", "),

@@ -91,7 +91,12 @@ const COMMANDS: &[PaletteCommand] = &[
     entry("run", T::Run, Some(C::Focus(Pane::Run)), "show the open or specified run"),
     entry("rollout", T::Nothing, Some(C::Focus(Pane::RollingUpdate)), "show the rolling update in progress"),
     entry("timeline", T::Nothing, Some(C::Timeline), "show the rolling update timeline"),
-    entry("orphans", T::Nothing, Some(C::Unfinished), "list interrupted runs and their remaining changes"),
+    entry(
+        "interrupted",
+        T::Nothing,
+        Some(C::Unfinished),
+        "list interrupted runs and their remaining changes",
+    ),
     entry("answer", T::Nothing, Some(C::Answer), "open the SSH passphrase or host key prompt"),
     entry("needs-reboot", T::Node, Some(C::Needs), "check whether hosts need a reboot"),
     entry("extend", T::Nothing, Some(C::Extend), "extend the running step's timeout by 5m"),
@@ -114,6 +119,7 @@ const COMMANDS: &[PaletteCommand] = &[
 const ALIASES: &[(&str, &str)] = &[
     ("q", "quit"),
     ("q!", "quit"),
+    ("orphans", "interrupted"),
     ("pdb", "budgets"),
     ("no", "nodes"),
     ("node", "nodes"),

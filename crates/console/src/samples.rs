@@ -153,6 +153,7 @@ pub fn unfinished_run(node: &str) -> crate::msg::UnfinishedRun {
         request: pitstop_domain::guard::Request::new(pitstop_domain::plan::Kind::Reboot, vec![node.into()]),
         reboot_requested: false,
         undo: vec![format!("uncordon {node}, if this run cordoned it (kubectl uncordon {node})")],
+        handed_over: false,
         obstacle: None,
         reviews: None,
     }

@@ -71,6 +71,7 @@ pub fn with_leftovers() -> Model {
         request: Request::new(Kind::Reboot, vec!["cp-2".into()]),
         reboot_requested: false,
         undo: vec!["uncordon cp-2, if this run cordoned it (kubectl uncordon cp-2)".to_owned()],
+        handed_over: false,
         obstacle: None,
         reviews: None,
     };

@@ -1,6 +1,6 @@
 //! The confirmation dialog shown before a run starts: its targets, its impact and the confirmation it requires.
 
-use super::{Choice, ConfirmDialog, Fact, FactTone, NodeSnapshot, Prompt, Toggle, host};
+use super::{Choice, ConfirmDialog, Fact, FactTone, NodeSnapshot, Prompt, Toggle, etcd, host};
 use crate::Model;
 use crate::forecast::{DrainSummary, summarize_drain};
 use crate::phase::{SourceState, describe_quorum, node_phase, source_state};
@@ -160,6 +160,7 @@ fn title(request: &Request) -> String {
     let verb = request.kind.rules().prompt;
     match request.nodes.as_slice() {
         [] => format!("{verb}?"),
+        [node] if request.kind.rules().cuts_power => format!("{verb} {node} now?"),
         [node] => format!("{verb} {node}?"),
         nodes => format!("{verb} {}?", pluralize(nodes.len(), "node")),
     }
@@ -172,7 +173,7 @@ fn impact_fact(request: &Request) -> Fact {
 type KindFacts = fn(&Model, &Request, &DrainSummary, &mut Vec<Fact>);
 
 /// The fact builders for each kind of run. Other kinds show only their impact.
-const FACT_BUILDERS: [(Kind, KindFacts); 11] = [
+const FACT_BUILDERS: [(Kind, KindFacts); 12] = [
     (Kind::Cordon, cordon_facts),
     (Kind::Uncordon, uncordon_facts),
     (Kind::Drain, drain_facts),
@@ -182,6 +183,7 @@ const FACT_BUILDERS: [(Kind, KindFacts); 11] = [
     (Kind::PowerOff, |model, request, _, facts| facts.extend(host::power_facts(model, request))),
     (Kind::Replace, |model, request, _, facts| facts.extend(super::replace::facts(model, request))),
     (Kind::Snapshot, snapshot_facts),
+    (Kind::Defrag, defrag_facts),
     (Kind::Unlock, unlock_facts),
     (Kind::Resolve, |model, request, _, facts| facts.extend(super::resolve::facts(model, request))),
 ];
@@ -383,15 +385,12 @@ fn unlock_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mut 
 }
 
 fn snapshot_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mut Vec<Fact>) {
-    let etcd = model.known.cluster.etcd.as_ref();
-    let size = etcd.and_then(|etcd| {
-        etcd.members.iter().filter_map(|member| member.status.as_ref()).map(|s| s.db_size).max()
-    });
-    let size = size.map_or("size unknown".to_owned(), |size| {
-        format!("about {}", pitstop_domain::text::format_bytes(size))
-    });
-    facts.push(Fact::plain("source", format!("full etcd database from one healthy member, {size}")));
-    facts.push(impact_fact(request));
+    facts.extend([etcd::snapshot_source(model, None), impact_fact(request)]);
+}
+
+fn defrag_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mut Vec<Fact>) {
+    facts.extend(etcd::defragmentation(model, None));
+    facts.extend([etcd::compaction(model), impact_fact(request)]);
 }
 
 fn equivalent_command(request: &Request) -> String {

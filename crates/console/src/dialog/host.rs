@@ -118,6 +118,7 @@ pub(super) fn power_facts(model: &Model, request: &pitstop_domain::guard::Reques
             }
             None => Fact::with_tone(FactTone::Dim, "power", "unknown; press p to query the BMC"),
         });
+        facts.extend(super::etcd::without_node(model, node, false));
         let row = model.known.cluster.nodes.get(node);
         if row.is_some_and(pitstop_domain::node::NodeRow::is_ready) {
             facts.push(Fact::with_tone(

@@ -1,12 +1,14 @@
 //! The state of the dialogs shown above the panes. `update` changes it and the view renders it.
 //!
-//! A dialog opens only in response to a key press. A dialog that can make changes accepts confirmation only 250 ms
-//! after it appears or its text changes. It starts with Cancel focused, and neither Enter alone nor a repeating key
-//! confirms it.
+//! Only the dialog for a run's next action and the notice of a handover open without a key press. A dialog that can make
+//! changes accepts confirmation only after an arming delay, which restarts when its text changes. It starts with Cancel
+//! focused, and neither Enter alone nor a repeating key confirms it.
 
 pub mod blocks;
 pub mod confirm;
+pub mod dead_node;
 pub mod entry;
+mod etcd;
 pub mod host;
 pub mod rehearsal;
 mod replace;
@@ -67,6 +69,9 @@ impl Fact {
 pub struct Prompt {
     pub typed: String,
     pub shown: Stamp,
+    /// The arming delay, if it is not `ARMING_DELAY`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delay: Option<Duration>,
 }
 
 impl Prompt {
@@ -74,9 +79,14 @@ impl Prompt {
         Self { shown: now, ..Self::default() }
     }
 
-    /// Returns whether `ARMING_DELAY` has passed, so that the dialog can be confirmed.
+    /// Returns the time until the dialog can be confirmed.
+    pub fn until_armed(&self, now: Stamp) -> Duration {
+        self.delay.unwrap_or(ARMING_DELAY).saturating_sub(now.since(self.shown))
+    }
+
+    /// Returns whether the arming delay has passed, so that the dialog can be confirmed.
     pub fn is_armed(&self, now: Stamp) -> bool {
-        now.since(self.shown) >= ARMING_DELAY
+        self.until_armed(now).is_zero()
     }
 }
 
@@ -203,15 +213,31 @@ pub struct StepDialog {
     pub step: Option<usize>,
     /// One of `Confirm`, `Automatic`, `Retry`, `Skip`, `Last` or `Abort`.
     pub command: Command,
-    /// The title, such as `Run step 7, drain?`.
+    /// The title, such as `Drain cp-2?`.
     pub title: String,
+    /// The label of the confirming key, such as `drain`.
+    #[serde(default)]
+    pub verb: String,
+    #[serde(default)]
+    pub is_irreversible: bool,
     /// The step's description, command, checks, undo action and unchecked conditions, or the undo plan for an abort.
     pub facts: Vec<Fact>,
     pub notice: Option<String>,
-    /// Tracks the arming delay. No text is typed, because `y` confirms.
+    /// Tracks the arming delay. No text is typed, because one key confirms.
     pub prompt: Prompt,
     /// The index of the first visible line.
     pub scroll: usize,
+}
+
+impl StepDialog {
+    /// Returns the confirming key: `y`, or the capital initial of the verb if the action is irreversible.
+    pub fn key(&self) -> char {
+        self.verb
+            .chars()
+            .next()
+            .filter(|_| self.is_irreversible)
+            .map_or('y', |initial| initial.to_ascii_uppercase())
+    }
 }
 
 /// The subject of a details page. The page's text is computed at render time, so it stays current.
@@ -295,6 +321,7 @@ pub enum Dialog {
     Page(Page),
     #[serde(rename = "ways")]
     Remedies(RemedyMenu),
+    DeadNode(dead_node::NodeMenu),
     Pods(Box<PodBrowser>),
     Tail(Box<LogViewer>),
     Message(Message),
@@ -317,6 +344,7 @@ impl Dialog {
             | Self::Palette(_)
             | Self::Page(_)
             | Self::Remedies(_)
+            | Self::DeadNode(_)
             | Self::Pods(_)
             | Self::Tail(_)
             | Self::Message(_) => None,
@@ -336,6 +364,7 @@ impl Dialog {
             | Self::Palette(_)
             | Self::Page(_)
             | Self::Remedies(_)
+            | Self::DeadNode(_)
             | Self::Pods(_)
             | Self::Tail(_)
             | Self::Message(_) => None,

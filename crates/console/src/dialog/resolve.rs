@@ -26,11 +26,29 @@ pub fn shortcut_key(remedy: Remedy) -> Option<char> {
     })
 }
 
+/// Rates a remedy: `Bad` if it causes downtime or bypasses a safeguard for good, `Attention` if it weakens one or could
+/// not be verified, and otherwise `Good`.
+pub fn risk(offer: &Offer) -> FactTone {
+    if offer.downtime || offer.remedy >= Remedy::DeleteHealthy {
+        FactTone::Bad
+    } else if offer.remedy.weakens_protection()
+        || offer.remedy == Remedy::DeleteUnready
+        || offer.is_uncertain()
+    {
+        FactTone::Attention
+    } else {
+        FactTone::Good
+    }
+}
+
 /// Returns the dialog title, which names the PDB and the remedy.
 pub(super) fn title(request: &Request) -> String {
-    match &request.resolve {
-        Some(resolution) => format!("{}: {}?", resolution.budget, resolution.remedy),
-        None => "Resolve?".to_owned(),
+    match (&request.resolve, request.nodes.first()) {
+        (Some(resolution), Some(node)) if resolution.remedy == Remedy::OutOfService => {
+            format!("Mark {node} out of service now?")
+        }
+        (Some(resolution), _) => format!("{}: {}?", resolution.budget, resolution.remedy),
+        (None, _) => "Resolve?".to_owned(),
     }
 }
 

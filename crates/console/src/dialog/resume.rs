@@ -80,12 +80,11 @@ fn facts(run: &UnfinishedRun, aborts: bool) -> Vec<Fact> {
         if run.undo.is_empty() {
             facts.push(Fact::plain("action", "Close the run; nothing to undo"));
         }
-        facts.push(Fact::plain("keys", "N runs each step"));
     } else {
         let action = if run.reboot_requested {
             "Check whether the host has rebooted, then resume; it is never rebooted twice"
         } else {
-            "Resume without repeating any work. Press N to run each remaining step"
+            "Resume without repeating any work. You confirm each remaining action"
         };
         facts.push(Fact::plain("action", action));
     }

@@ -1,37 +1,61 @@
 //! The confirmation dialog for a run command. It shows what the step does, how to undo it and what it does not check.
 
 use super::confirm::control_plane_down_fact;
-use super::{Fact, FactTone, Prompt, StepDialog};
-use crate::phase::describe_quorum;
+use super::{Fact, FactTone, Prompt, StepDialog, VERDICT, etcd};
 use crate::{Command, Model};
+use pitstop_domain::kinds::Kind;
+use pitstop_domain::run::prompt::ActionPrompt;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::undo::plan_undo;
-use pitstop_domain::{Outcome, RunView, StepKind, StepState, StepView, Verdict};
+use pitstop_domain::{Outcome, RunView, StepKind, StepState, StepView};
 
 const MAX_FORECAST_ITEMS: usize = 6;
+const UNDO: &str = "undo";
 
 /// Builds the dialog that confirms `command` for the run's current step.
 pub fn build(model: &Model, run: &RunView, command: Command) -> StepDialog {
     let step = run.current();
+    let (target, index) = run.decision_target();
     let view = step.and_then(|step| run.steps.get(step));
     let name = view.map_or("the next step", |view| view.step.kind.label());
-    let number = step.map_or(0, |step| step + 1);
-    let (title, facts) = match command {
-        Command::Automatic => {
-            ("Run the remaining steps automatically?".to_owned(), automatic_facts(run, name))
+    let prompt = ActionPrompt::new(run);
+    let action = prompt.as_ref().map_or(name, |prompt| prompt.action.as_str());
+    let starts_step = matches!(command, Command::Confirm | Command::Retry);
+    let is_irreversible = starts_step && prompt.as_ref().is_some_and(|prompt| prompt.is_irreversible);
+    let start_facts =
+        || index.map(|index| action_facts(model, run, target, index, is_irreversible)).unwrap_or_default();
+    let (title, verb, facts) = match (command, &prompt) {
+        (Command::Automatic, _) => {
+            ("Run the remaining steps automatically?".to_owned(), "run", automatic_facts(run, name))
         }
-        Command::Retry => (format!("Retry step {number}, {name}?"), confirmation_facts(model, run, view)),
-        Command::Skip => (format!("Skip step {number}, {name}?"), skip_facts(view)),
-        Command::Last => (format!("Move {} to the end of the roll?", node_label(view)), step_facts(view)),
-        Command::Abort => (format!("Abort {} {}?", run.kind, run.op), abort_facts(run, name)),
-        _ => (format!("Run step {number}, {name}?"), confirmation_facts(model, run, view)),
+        (Command::Skip, _)
+            if run.id != target.id || view.is_some_and(|view| view.step.kind == StepKind::NodeRun) =>
+        {
+            (format!("Skip {}?", node_label(view)), "skip", skip_facts(view))
+        }
+        (Command::Skip, _) => (format!("Skip \"{action}\"?"), "skip", skip_facts(view)),
+        (Command::Last, _) => {
+            (format!("Move {} to the end of the roll?", node_label(view)), "move", step_facts(view))
+        }
+        (Command::Abort, _) => {
+            let object = run.single_node().map(|node| format!(" of {node}")).unwrap_or_default();
+            (format!("Abort the {}{object}?", run.operation_name()), "abort", abort_facts(model, run, name))
+        }
+        (Command::Retry, _) if !is_irreversible => (format!("Retry \"{action}\"?"), "retry", start_facts()),
+        (_, Some(prompt)) if index.is_some_and(|index| moves_leader(model, target, index)) => {
+            (format!("{action} and move the etcd leader?"), prompt.verb, start_facts())
+        }
+        (_, Some(prompt)) => (prompt.question(), prompt.verb, start_facts()),
+        (_, None) => ("Continue?".to_owned(), "continue", Vec::new()),
     };
     StepDialog {
         op: run.op,
         step,
         command,
         title,
+        verb: verb.to_owned(),
+        is_irreversible,
         facts,
         notice: None,
         prompt: Prompt::new(model.now),
@@ -39,34 +63,77 @@ pub fn build(model: &Model, run: &RunView, command: Command) -> StepDialog {
     }
 }
 
-fn confirmation_facts(model: &Model, run: &RunView, view: Option<&StepView>) -> Vec<Fact> {
-    let mut facts = step_facts(view);
-    facts.extend(quorum_fact(model, view));
-    let Some(view) = view.filter(|view| matches!(view.step.kind, StepKind::Cordon | StepKind::Drain)) else {
-        return facts;
-    };
-    let mut extra: Vec<Fact> =
-        view.step.node.as_ref().and_then(|node| control_plane_down_fact(model, node)).into_iter().collect();
-    extra.extend(forecast_facts(run));
-    let index = 1.min(facts.len());
-    facts.splice(index..index, extra);
+/// Returns whether confirming step `index` also moves etcd's leadership away from its node.
+fn moves_leader(model: &Model, run: &RunView, index: usize) -> bool {
+    let node = run.steps.get(index).and_then(|view| view.step.node.as_ref());
+    model.setup.confirms_actions
+        && run.unprompted_after(index).next() == Some(StepKind::MoveLeader)
+        && node.is_some_and(|node| etcd::is_leader(model, node))
+}
+
+/// Describes step `index` of `target`, which is `run` or one of its node runs: why it needs attention, what it does
+/// and what follows without another prompt.
+fn action_facts(
+    model: &Model,
+    run: &RunView,
+    target: &RunView,
+    index: usize,
+    is_irreversible: bool,
+) -> Vec<Fact> {
+    let Some(view) = target.steps.get(index) else { return Vec::new() };
+    let mut facts = Vec::new();
+    if is_irreversible {
+        facts.push(Fact::with_tone(FactTone::Bad, VERDICT, "This cannot be undone."));
+    }
+    let mut warnings: Vec<String> = target.held.iter().chain(&run.held).take(1).cloned().collect();
+    if warnings.is_empty() {
+        warnings
+            .extend(target.recent_warnings(index).map(|(kind, text)| format!("{}: {text}", kind.label())));
+    }
+    warnings.extend((!run.window.is_open()).then(|| run.window.describe()));
+    if view.request_sent && view.step.kind == StepKind::Reboot {
+        warnings
+            .push("A reboot was already requested; it is not repeated if the boot ID has changed".to_owned());
+    }
+    facts.extend(impact_facts(model, target, view, is_irreversible));
+    facts.extend(warnings.into_iter().map(|text| Fact::with_tone(FactTone::Attention, "warning", text)));
+    let previous = target.steps[..index].iter().rfind(|view| view.attempts > 0);
+    if let Some(StepView { step, state: StepState::Ended(Outcome::Done(text), _), .. }) = previous
+        && matches!(step.kind, StepKind::Preflight | StepKind::Recheck | StepKind::Verify)
+    {
+        facts.push(Fact::with_tone(FactTone::Good, "checks", text.as_str()));
+    }
+    facts.extend(step_facts(Some(view)).into_iter().filter(|fact| !is_irreversible || fact.label != UNDO));
+    let next: Vec<&str> = target.unprompted_after(index).map(StepKind::label).collect();
+    if model.setup.confirms_actions && !next.is_empty() && view.step.kind != StepKind::NodeRun {
+        facts.push(Fact::plain("includes", next.join(", ")));
+    }
+    facts
+}
+
+/// Describes what the step means for etcd and for the node's pods.
+fn impact_facts(model: &Model, run: &RunView, view: &StepView, is_irreversible: bool) -> Vec<Fact> {
+    let node = view.step.node.as_ref();
+    let mut facts: Vec<Fact> =
+        node.and_then(|node| control_plane_down_fact(model, node)).into_iter().collect();
+    match (view.step.kind, node) {
+        _ if view.is_undo => {}
+        (StepKind::Backup, _) => {
+            facts.push(etcd::snapshot_source(model, node));
+            facts.extend((run.kind == Kind::Defrag).then(|| etcd::compaction(model)));
+        }
+        (StepKind::Defragment, Some(_)) => facts.extend(etcd::defragmentation(model, node)),
+        (StepKind::Cordon | StepKind::Drain, _) => facts.extend(forecast_facts(run)),
+        (StepKind::RemoveMember, Some(node)) => facts.extend(etcd::without_node(model, node, true)),
+        (StepKind::DeleteNode, _) => {}
+        (_, Some(node)) if is_irreversible => facts.extend(etcd::without_node(model, node, false)),
+        _ => {}
+    }
     facts
 }
 
 fn node_label(view: Option<&StepView>) -> String {
     view.and_then(|view| view.step.node.clone()).map_or_else(|| "the node".to_owned(), |node| node.0.into())
-}
-
-fn quorum_fact(model: &Model, view: Option<&StepView>) -> Option<Fact> {
-    let node = view?.step.node.as_ref()?;
-    let observed = &model.known;
-    let is_voter = observed.cluster.etcd.as_ref().is_some_and(|etcd| etcd.has_member_on(node));
-    let is_control_plane =
-        observed.cluster.nodes.get(node).is_some_and(pitstop_domain::node::NodeRow::is_control_plane);
-    (is_voter || is_control_plane).then(|| {
-        let text = describe_quorum(model).unwrap_or_else(|| "unknown".to_owned());
-        Fact::plain("quorum", text)
-    })
 }
 
 /// Returns the result of the run's forecast step: the totals and any blockers.
@@ -75,7 +142,7 @@ fn forecast_facts(run: &RunView) -> Vec<Fact> {
         return Vec::new();
     };
     let (tone, text) = match &predict.state {
-        StepState::Ended(Outcome::Done(text), _) => (FactTone::Plain, text.clone()),
+        StepState::Ended(Outcome::Done(text), _) => return vec![Fact::plain("forecast", text)],
         StepState::Ended(Outcome::Warned(text), _) => (FactTone::Attention, text.clone()),
         StepState::Ended(Outcome::Failed(failure), _) => (FactTone::Bad, failure.to_line()),
         _ => (FactTone::Attention, "unavailable; the drain may not finish".to_owned()),
@@ -106,18 +173,7 @@ fn step_facts(view: Option<&StepView>) -> Vec<Fact> {
         facts.push(Fact::with_tone(FactTone::Bad, "failed", failure.to_line()));
     }
     facts.push(Fact::with_tone(FactTone::Dim, "command", &*step.command));
-    for (index, name) in step.gates.iter().enumerate() {
-        let label = if index == 0 { "checks" } else { "" };
-        let evaluated = view.gates.iter().find(|gate| gate.name == *name);
-        facts.push(match evaluated {
-            None => Fact::plain(label, format!("{name}: checked when the step runs")),
-            Some(gate) => {
-                let tone = if gate.verdict == Verdict::Passed { FactTone::Good } else { FactTone::Attention };
-                Fact::with_tone(tone, label, format!("{name}: {}", gate.evidence))
-            }
-        });
-    }
-    facts.push(Fact::plain("undo", step.undo.as_deref().unwrap_or("nothing to undo")));
+    facts.extend(step.undo.as_deref().map(|undo| Fact::with_tone(FactTone::Dim, UNDO, undo)));
     if !step.timeout.is_zero() {
         facts.push(Fact::with_tone(FactTone::Dim, "timeout", format_duration(step.timeout)));
     }
@@ -154,7 +210,11 @@ fn automatic_facts(run: &RunView, name: &str) -> Vec<Fact> {
             "action",
             format!("Run {} without prompting, starting with \"{name}\"", pluralize(remaining.len(), "step")),
         ),
-        Fact::plain("changes", if changing.is_empty() { "none".to_owned() } else { changing.join(", ") }),
+        Fact::with_tone(
+            FactTone::Attention,
+            "changes",
+            if changing.is_empty() { "none".to_owned() } else { changing.join(", ") },
+        ),
     ];
     if is_undoing {
         facts.push(Fact::plain("stops", "never; a failed undo step does not stop the others"));
@@ -176,7 +236,7 @@ fn automatic_facts(run: &RunView, name: &str) -> Vec<Fact> {
     facts
 }
 
-fn abort_facts(run: &RunView, name: &str) -> Vec<Fact> {
+fn abort_facts(model: &Model, run: &RunView, name: &str) -> Vec<Fact> {
     let plan = plan_undo(run);
     let mut facts = vec![Fact::plain("stops", format!("at {name}"))];
     for (index, step) in plan.steps.iter().enumerate() {
@@ -186,7 +246,7 @@ fn abort_facts(run: &RunView, name: &str) -> Vec<Fact> {
     }
     if plan.steps.is_empty() {
         facts.push(Fact::plain("undo plan", "nothing to undo"));
-    } else {
+    } else if !model.setup.confirms_actions {
         facts.push(Fact::plain("keys", "N runs the next step, A all of them, K skips one"));
     }
     for (index, text) in plan.remaining.iter().enumerate() {

@@ -2,8 +2,11 @@
 
 use super::{Command, Key, KeyScope, bindings};
 use crate::blocks::pdb_to_open;
+use crate::dialog::dead_node;
 use crate::dialog::entry::{acceptable_checks, has_pending_wait};
+use crate::phase::{SourceState, source_state};
 use crate::{Model, Pane};
+use pitstop_domain::Source;
 use pitstop_domain::access;
 use pitstop_domain::{RunState, RunView, Stamp, StepKind, WindowState};
 
@@ -107,7 +110,10 @@ pub fn rejection_reason(model: &Model, command: Command) -> Option<String> {
         C::Moved if model.open.is_none_or(|op| !model.moved.contains_key(&op)) => {
             Some("no drain is open".to_owned())
         }
-        C::Block if pdb_to_open(model).is_none() => {
+        C::Needs if source_state(model, Source::Ssh) == SourceState::Absent => {
+            Some("checking for pending reboots requires SSH, which is disabled".to_owned())
+        }
+        C::Block if pdb_to_open(model).is_none() && dead_node::to_resolve(model).is_none() => {
             Some("no blocked evictions; press 3 to list PDBs".to_owned())
         }
         C::Report if model.open_run().is_none() => Some("no run is open".to_owned()),
@@ -138,6 +144,8 @@ fn run_rejection_reason(model: &Model, command: Command) -> Option<String> {
     let step = run.current().and_then(|index| run.steps.get(index));
     let reject = |reason: &str| Some(reason.to_owned());
     match command {
+        _ if run.is_handing_over() => reject("the run is being handed over"),
+        Command::Abort | Command::HandOver if run.is_aborting() => reject("the run is aborting"),
         Command::Confirm if !matches!(run.state, S::Waiting | S::Paused) => {
             reject("no step is awaiting confirmation")
         }
@@ -162,7 +170,6 @@ fn run_rejection_reason(model: &Model, command: Command) -> Option<String> {
             reject("no node can be deferred now")
         }
         Command::Settle if !has_pending_wait(run) => reject("no final check is pending"),
-        Command::Abort if run.steps.iter().any(|view| view.is_undo) => reject("undo already in progress"),
         _ => None,
     }
 }

@@ -1,7 +1,8 @@
 //! The details page for the maintenance lock: its holder, the run's progress and the available actions.
 
 use super::{format_ago, labeled_list};
-use crate::{Fact, FactTone, Model};
+use crate::dialog::VERDICT;
+use crate::{Fact, FactTone, Model, handover};
 use pitstop_domain::run::text::describe_outcome;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
@@ -29,7 +30,7 @@ fn free_lock_fact(model: &Model) -> Fact {
 }
 
 fn held_lock_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
-    let is_ours = lock.run.as_ref().is_some_and(|id| model.runs.iter().any(|run| run.id == *id));
+    let is_ours = lock.run.as_ref().is_some_and(|id| model.live_runs().any(|run| run.id == *id));
     let mut facts = vec![Fact::plain("holder", &*lock.holder)];
     facts.extend(lock.run.iter().map(|run| Fact::plain("run", run.as_str())));
     facts.extend(lock.node.iter().map(|node| Fact::plain("node", node.as_str())));
@@ -43,21 +44,25 @@ fn held_lock_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
         "renewed",
         renewal,
     ));
-    facts.extend(
-        lock.failure_note.iter().map(|reason| Fact::with_tone(FactTone::Bad, "abandoned", &**reason)),
-    );
+    let handover = handover::describe_lock(model);
+    facts.extend(match &handover {
+        Some(text) => Some(Fact::with_tone(FactTone::Attention, VERDICT, text)),
+        None => lock.failure_note.as_ref().map(|reason| Fact::with_tone(FactTone::Bad, "abandoned", reason)),
+    });
     let options: &[&str] = if is_ours {
         &["Held by this console; press 5 to open the run"]
     } else if is_alive {
         &["In use; wait for the run or contact the holder", "An active lock cannot be cleared"]
+    } else if handover.is_some() {
+        &[]
     } else {
         &["A adopt the lock for your next drain or reboot", "C clear the lock; the run's changes remain"]
     };
-    facts.extend(labeled_list(
-        FactTone::Attention,
-        "options",
-        options.iter().map(|option| (*option).to_owned()),
-    ));
+    let resumable = handover::run_behind_lock(model).filter(|run| !is_alive && run.obstacle.is_none());
+    let takeover =
+        resumable.into_iter().flat_map(|_| ["N resume the run", "X abort it and undo its changes"]);
+    let options = takeover.chain(options.iter().copied()).map(str::to_owned);
+    facts.extend(labeled_list(FactTone::Attention, "options", options));
     if model.lock_choice == LockChoice::Adopt {
         facts.push(Fact::with_tone(
             FactTone::Good,

@@ -29,7 +29,7 @@ pub fn title(subject: &Subject) -> String {
         Subject::Member(id) => format!("etcd member {id:x}"),
         Subject::Budget(key) => format!("PDB {key}"),
         Subject::Remedy(key, remedy) => format!("{key}: {remedy}"),
-        Subject::Unfinished => "Interrupted runs".to_owned(),
+        Subject::Unfinished => "Unfinished runs".to_owned(),
         Subject::Lock => "Maintenance lock".to_owned(),
         Subject::Runs => "Run history (newest first)".to_owned(),
         Subject::Line(_) => "log line".to_owned(),
@@ -133,7 +133,7 @@ fn unfinished_run_actions(model: &Model, run: &UnfinishedRun) -> Vec<Fact> {
         None => Fact::plain("N", "resume; completed steps are not repeated"),
         Some(reason) => Fact::with_tone(FactTone::Dim, "N", format!("cannot resume: {reason}")),
     };
-    vec![resumes, Fact::plain("X", "undo step by step")]
+    vec![resumes, Fact::plain("X", "abort and undo its changes")]
 }
 
 fn leftover_facts(run: &UnfinishedRun) -> Vec<Fact> {

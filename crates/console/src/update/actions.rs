@@ -234,6 +234,7 @@ fn start(model: &mut Model, confirm: ConfirmDialog) -> Vec<Effect> {
     model.next_op += 1;
     model.starting.insert(op, request.clone());
     model.lists.nodes.marked.clear();
+    model.dialogs.retain(|dialog| !matches!(dialog, Dialog::DeadNode(_)));
     if request.kind == Kind::Resolve {
         // Close the remedy page, because the run view shows the progress.
         model.dialogs.clear();

@@ -1,9 +1,9 @@
 //! Handles keys in dialogs.
 //!
-//! Only `y`, or the exact name followed by Enter, confirms a dialog, and only if the dialog is armed and the key is not
+//! Only the key that a dialog names, or the exact name followed by Enter, confirms a dialog, and only if the dialog is armed and the key is not
 //! a repeat. Every other key cancels, scrolls, types or is ignored.
 
-use super::{actions, flash, hosts, palette, pods, remedies, runs, text_prompts, typing};
+use super::{actions, dead_nodes, flash, hosts, palette, pods, remedies, step_dialogs, text_prompts, typing};
 use crate::dialog::confirm::with_option_toggled;
 use crate::dialog::rehearsal;
 use crate::dialog::{Choice, Page, QuitDialog, Toggle};
@@ -28,12 +28,8 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
     match model.dialogs.last_mut() {
         None => Vec::new(),
         Some(Dialog::Confirm(_)) => handle_confirm_key(model, key),
-        Some(Dialog::Step(dialog)) => {
-            match handle_yes_no_key(&mut dialog.prompt, &mut dialog.notice, key, now) {
-                YesNo::Yes => runs::submit(model),
-                answer => close_on_no(model, &answer),
-            }
-        }
+        Some(Dialog::Step(_)) => step_dialogs::handle_key(model, key),
+        Some(Dialog::DeadNode(_)) => dead_nodes::handle_key(model, key),
         Some(Dialog::Quit(dialog)) => {
             match handle_yes_no_key(&mut dialog.prompt, &mut dialog.notice, key, now) {
                 YesNo::Yes => quit_now(model),
@@ -159,14 +155,22 @@ fn is_unfinished_page_key(key: Key) -> bool {
     !key.ctrl && !key.repeat && matches!(key.code, Code::Tab | Code::Char('N' | 'X'))
 }
 
-/// Returns `true` for the keys of the lock page: `A` (adopt) and `C` (clear).
+/// Returns `true` for the keys of the lock page: `N` (resume), `X` (abort), `A` (adopt) and `C` (clear).
 fn is_lock_page_key(key: Key) -> bool {
-    key.is_same_key(Key::char('A')) || key.is_same_key(Key::char('C'))
+    !key.ctrl && matches!(key.code, Code::Char('N' | 'X' | 'A' | 'C'))
 }
 
 /// Toggles adopting an abandoned lock for the next run, or prompts to clear it. A lock that is still being renewed is
 /// left alone.
 fn handle_lock_page_key(model: &mut Model, key: Key) -> Vec<Effect> {
+    if let Code::Char(letter @ ('N' | 'X')) = key.code {
+        let run = crate::handover::run_behind_lock(model).map(|run| &run.run);
+        if let Some(index) = model.known.unfinished.iter().position(|entry| Some(&entry.run) == run) {
+            model.unfinished_at = index;
+            actions::open_takeover_confirm(model, letter == 'X');
+        }
+        return Vec::new();
+    }
     let is_abandoned = model.known.cluster.lock.as_ref().is_some_and(|lock| {
         let is_ours = lock.run.as_ref().is_some_and(|id| model.live_runs().any(|run| run.id == *id));
         !is_ours && (lock.failure_note.is_some() || lock.is_stale(model.now))
@@ -175,6 +179,8 @@ fn handle_lock_page_key(model: &mut Model, key: Key) -> Vec<Effect> {
         flash(model, Level::Warn, "this console is read-only");
     } else if !is_abandoned {
         flash(model, Level::Warn, "No abandoned lock to adopt or clear");
+    } else if crate::handover::describe_lock(model).is_some() {
+        flash(model, Level::Warn, "the run was handed over; resume or abort it instead");
     } else if key.is_same_key(Key::char('C')) {
         actions::open_confirm(model, Kind::Unlock, None);
     } else if model.lock_choice == LockChoice::Adopt {

@@ -74,6 +74,17 @@ pub(super) fn apply_observation(model: &mut Model, observation: Observation) -> 
         }
         Observation::Lock(lock) => {
             let run = lock.as_ref().and_then(|lock| lock.run.clone());
+            let was_left = model
+                .known
+                .cluster
+                .lock
+                .as_ref()
+                .is_some_and(|old| old.failure_note.is_some() && old.run == run);
+            if was_left && lock.as_ref().is_some_and(|lock| lock.failure_note.is_none()) {
+                // Another process has resumed the run.
+                model.known.unfinished.retain(|entry| Some(&entry.run) != run.as_ref());
+                model.is_calling &= !model.known.unfinished.is_empty();
+            }
             model.known.cluster.observe(Observation::Lock(lock));
             let is_foreign = |run: &RunId| model.runs.iter().all(|own| own.id != *run);
             return run.filter(is_foreign).map(Effect::Follow).into_iter().collect();
@@ -281,7 +292,8 @@ pub(super) fn update_liveness(model: &mut Model, source: Source, liveness: Liven
 
 /// Adds and logs runs that earlier processes left unfinished.
 pub(super) fn add_unfinished_runs(model: &mut Model, mut unfinished: Vec<UnfinishedRun>) -> Vec<Effect> {
-    for entry in &unfinished {
+    let is_known = |entry: &UnfinishedRun| model.known.unfinished.iter().any(|known| known.run == entry.run);
+    for entry in unfinished.iter().filter(|entry| !is_known(entry)).collect::<Vec<_>>() {
         push_log(
             model,
             Level::Warn,
@@ -296,6 +308,8 @@ pub(super) fn add_unfinished_runs(model: &mut Model, mut unfinished: Vec<Unfinis
     }
     // Runs from other machines arrive after connecting, when the user may already be typing, so they raise no alert.
     model.is_calling |= !model.known.is_joined && !unfinished.is_empty();
+    // A handover is addressed to this user, so it does.
+    model.is_calling |= unfinished.iter().any(|entry| entry.handed_over);
     let is_new = |existing: &UnfinishedRun| unfinished.iter().all(|added| added.run != existing.run);
     let existing = std::mem::take(&mut model.known.unfinished).into_iter().filter(is_new).collect::<Vec<_>>();
     unfinished.extend(existing);

@@ -117,3 +117,12 @@ fn tracks_unreachable_time_per_host() {
     assert_eq!(model.known.unreachable[&"cp-1".into()].since, since);
     assert!(!model.known.unreachable.contains_key(&"cp-2".into()));
 }
+
+#[test]
+fn reboot_check_is_refused_without_ssh() {
+    let mut model = samples::model();
+    let disabled = pitstop_domain::Liveness::Absent("disabled".to_owned());
+    model.known.sources.insert(pitstop_domain::Source::Ssh, disabled);
+    assert!(type_keys(&mut model, "b").is_empty() && model.known.pending_reboot_checks.is_empty());
+    assert!(model.flash.is_some_and(|flash| flash.text.contains("requires SSH")));
+}

@@ -1,6 +1,6 @@
 //! Routes keys and pasted text to the topmost dialog, the filter being edited or a pane command.
 
-use super::{actions, dialogs, flash, hosts, lists, pods, remedies, runs, text_prompts, typing};
+use super::{actions, dead_nodes, dialogs, flash, hosts, lists, pods, remedies, runs, text_prompts, typing};
 use crate::alarm;
 use crate::browse::BrowseScope;
 use crate::dialog::{Page, PaletteDialog};
@@ -144,6 +144,9 @@ pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
             flash.refuses = Some(command);
         }
         return Vec::new();
+    }
+    if let Some(node) = dead_nodes::menu_target(model, command, target.as_ref()) {
+        return dead_nodes::open(model, node);
     }
     match command {
         C::Unfinished => open_unfinished(model),

@@ -4,6 +4,7 @@
 
 mod actions;
 mod background_runs;
+mod dead_nodes;
 mod dialogs;
 mod feeds;
 mod hosts;
@@ -18,6 +19,7 @@ mod remedies;
 mod rolling_updates;
 mod run_log;
 mod runs;
+mod step_dialogs;
 mod text_prompts;
 mod typing;
 
@@ -31,7 +33,11 @@ const FLASH_DURATION: Duration = Duration::from_secs(8);
 
 /// Applies `msg` to `model` and returns the effects to execute.
 pub fn update(model: &mut Model, msg: Msg) -> Vec<Effect> {
+    let affects_prompt = matches!(msg, Msg::Key(..) | Msg::Tick(_) | Msg::Run(_));
     let effects = dispatch(model, msg);
+    if affects_prompt {
+        step_dialogs::refresh(model);
+    }
     reconcile(model);
     effects
 }
@@ -93,7 +99,11 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
         }),
         msg @ (Msg::Log(_) | Msg::LogDropped(_)) => handle_log_msg(model, msg),
         Msg::Recorded(written) => feeds::handle_recording_saved(model, written),
-        Msg::ShellEnded(node, ended) => hosts::handle_shell_exit(model, &node, ended),
+        Msg::ShellEnded(node, ended) => {
+            // A dialog may have opened while the shell had the terminal.
+            dialogs::handle_resize(model, model.size);
+            hosts::handle_shell_exit(model, &node, ended)
+        }
         Msg::ShutdownRequested(false) => dialogs::quit(model),
         Msg::ShutdownRequested(true) => dialogs::quit_now(model),
     }
@@ -258,6 +268,8 @@ mod properties;
 mod remedies_tests;
 #[cfg(test)]
 mod safety_tests;
+#[cfg(test)]
+mod step_dialogs_tests;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

@@ -81,7 +81,7 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
             if !matches!(command, RunCommand::Pause | RunCommand::HandOver | RunCommand::Extend { .. }) =>
         {
             if let Some(Dialog::Step(dialog)) = &before.dialog {
-                assert!(is_yes(key) && before.is_armed, "{command:?} by {key:?}");
+                assert!(key == Key::char(dialog.key()) && before.is_armed, "{command:?} by {key:?}");
                 if let RunCommand::Confirm(step) = command {
                     assert_eq!(Some(*step), dialog.step, "another step than the question's");
                 }

@@ -192,10 +192,10 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
             let index = page.at;
             return choose_at(model, &budget, index);
         }
-        Code::Char(digit @ '0'..='9') if !key.repeat && !key.ctrl => {
+        Code::Char(digit @ ('0'..='9' | 'o')) if !key.repeat && !key.ctrl => {
             let offers = model.analysis(&budget).map_or(&[][..], |analysis| &analysis.offers);
             let Some(index) = offers.iter().position(|offer| remedy_key(offer.remedy) == Some(digit)) else {
-                flash(model, Level::Info, format!("no remedy with number {digit}"));
+                flash(model, Level::Info, format!("no remedy has the key {digit}"));
                 return Vec::new();
             };
             if let Some(Dialog::Remedies(page)) = model.dialogs.last_mut() {

@@ -166,3 +166,24 @@ fn remedy_run_opens_only_when_it_needs_attention() {
     update(&mut model, Msg::Run(event(aborted)));
     assert_eq!(model.open, drain);
 }
+
+#[test]
+fn menu_rates_each_remedy_and_opens_it_by_its_key() {
+    use crate::FactTone::{Attention, Bad, Good};
+    let cases = [
+        ("2", Remedy::Surge, Good),
+        ("6", Remedy::Relax, Attention),
+        ("0", Remedy::DisableEviction, Bad),
+        ("o", Remedy::OutOfService, Bad),
+    ];
+    for (key, remedy, risk) in cases {
+        let mut model = blocked_drain();
+        type_keys(&mut model, "B");
+        let budget = BudgetKey { namespace: "team-a".into(), name: "api".into() };
+        send_diagnosis(&mut model, &budget, remedy);
+        let offer = model.analysis(&budget).and_then(|analysis| analysis.offer(remedy));
+        assert_eq!(offer.map(crate::dialog::resolve::risk), Some(risk));
+        type_keys(&mut model, key);
+        assert_eq!(confirm_dialog(&model).request.resolve.as_ref().map(|chosen| chosen.remedy), Some(remedy));
+    }
+}

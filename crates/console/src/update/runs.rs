@@ -2,13 +2,13 @@
 
 use super::{background_runs, flash, notices, run_log};
 use crate::blocks;
-use crate::dialog::{StepDialog, step};
+use crate::dialog::{Message, StepDialog, step};
 use crate::evicted::EvictedPods;
 use crate::keymap::rejection_reason;
 use crate::stalled;
 use crate::{Command, Dialog, Effect, Model, Pane};
 use pitstop_domain::run::text::step_name;
-use pitstop_domain::undo::{descriptions, unfinished_run_leftovers};
+use pitstop_domain::undo::{descriptions, summarize_changes, unfinished_run_leftovers};
 use pitstop_domain::{
     Failure, Kind, Level, LogLine, OpId, Origin, Outcome, RunChange, RunCommand, RunEvent, RunState, RunView,
     StepKind,
@@ -26,6 +26,8 @@ fn is_unblocked_by(run: &RunView, remedy_run: &RunView) -> bool {
 /// A new run is opened, because the user has just started it, unless it is a remedy for the open run. Step-by-step runs
 /// and remedies also take the focus.
 pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
+    // The event may open a dialog, whose arming delay must not start at the previous tick.
+    super::advance_clock(model, event.at);
     if let Some(effects) = background_runs::handle_event(model, event) {
         return effects;
     }
@@ -51,9 +53,27 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
         show_waiting_step(model, event);
         flash_step_result(model, event);
         reopen_blocked_run(model, event);
+        announce_handover(model, event);
     }
     run_log::log_event(model, event);
     notices::handle_event(model, event)
+}
+
+/// Shows how a colleague resumes a run that has just been handed over.
+fn announce_handover(model: &mut Model, event: &RunEvent) {
+    let is_last = matches!(event.change, RunChange::Finished { .. });
+    let Some(run) = model.run(event.op).filter(|run| is_last && run.is_handed_over()) else { return };
+    let mut lines = vec![
+        "Your colleague resumes it with:".to_owned(),
+        crate::handover::resume_command(run),
+        String::new(),
+        "A console that is connected to this cluster also offers it (5, then N).".to_owned(),
+    ];
+    let changes = summarize_changes(run);
+    lines.extend((!changes.is_empty()).then(|| format!("Until then: {changes}.")));
+    let message = Message { level: Level::Info, title: "Run handed over".to_owned(), lines };
+    // Keys that are being typed into another dialog must stay there.
+    model.dialogs.insert(0, Dialog::Message(message));
 }
 
 fn track_evicted_pods(model: &mut Model, event: &RunEvent) {
@@ -180,7 +200,11 @@ pub(super) fn handle_command(model: &mut Model, command: Command) -> Vec<Effect>
     let changes = step.and_then(|step| run.steps.get(step)).is_some_and(|view| view.step.kind.is_mutating());
     match command {
         Command::Pause => send(run.op, RunCommand::Pause),
-        Command::HandOver => send(run.op, RunCommand::HandOver),
+        Command::HandOver => {
+            let effects = send(run.op, RunCommand::HandOver);
+            flash(model, Level::Info, "Handing over the run");
+            effects
+        }
         Command::Confirm if !changes => match step {
             Some(step) => send(run.op, RunCommand::Confirm(step)),
             None => Vec::new(),

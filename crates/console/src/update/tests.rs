@@ -287,8 +287,8 @@ fn drops_confirmation_for_finished_step() {
     let mut model = with_run(&[StepKind::Lock, StepKind::Cordon]);
     type_keys(&mut model, "N");
     run_step(&mut model, 0, Outcome::Done("ok".into()), RunState::Waiting);
-    assert!(type_keys(&mut model, "y").is_empty());
-    assert!(model.flash.as_ref().is_some_and(|flash| flash.text.contains("the run has advanced")));
+    assert!(model.dialogs.is_empty());
+    assert!(!type_keys(&mut model, "y").iter().any(|effect| matches!(effect, Effect::Command { .. })));
 }
 
 #[test]

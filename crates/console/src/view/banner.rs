@@ -9,6 +9,7 @@ use super::style::FrameStyle;
 use super::text::{saturating_u16, truncate, width};
 use super::theme::Tone;
 use crate::alarm::{TopProblem, top_problem};
+use crate::handover::describe_stop;
 use crate::history;
 use crate::keymap;
 use crate::layout::MAX_BANNERS;
@@ -147,6 +148,9 @@ fn run_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Banner {
     let badge = labels::run_state_badge(style, run.state);
     let make_banner =
         |text: String| Banner::new(badge.tone, format!("{} {text}", badge.glyph), run_key_hints(model, run));
+    if let Some(text) = describe_stop(run).filter(|_| run.state == RunState::Running) {
+        return Banner::new(Tone::Warn, format!("{} {subject}: {text}", badge.glyph), Vec::new());
+    }
     if run.state == RunState::Running && model.held.contains_key(&run.op) {
         return blocked_banner(style, model, run, &subject);
     }
@@ -235,6 +239,9 @@ fn finished_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Banner {
     let subject = run.single_node().map_or_else(|| run.operation_name(), ToString::to_string);
     let elapsed = format_timer(run.ended.unwrap_or(model.now).since(run.started));
     let ending = summarize_run(model, run);
+    if let Some(text) = describe_stop(run) {
+        return Banner::new(Tone::Warn, text, Vec::new());
+    }
     let (tone, text) = match run.state {
         RunState::Interrupted => {
             let is_half_done =

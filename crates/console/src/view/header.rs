@@ -74,7 +74,7 @@ fn status_items<'a>(style: &FrameStyle, model: &Model, has_etcd: bool) -> Vec<Li
     let unfinished =
         Some(model.known.unfinished.len()).filter(|unfinished| *unfinished > 0 && !model.is_calling);
     facts.extend(unfinished.map(|unfinished| {
-        let key = if model.open_run().is_some() { ":orphans" } else { "5" };
+        let key = if model.open_run().is_some() { ":interrupted" } else { "5" };
         style.line(Tone::Warn, format!("{}: {key} open", pluralize(unfinished, "interrupted run")))
     }));
     facts.extend(lock_item(style, model));
@@ -134,7 +134,9 @@ fn lock_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
     }
     let holder = &lease.holder;
     let text = match (&lease.failure_note, lease.is_stale(model.now)) {
-        (Some(_), _) => format!("Lock abandoned by {holder}"),
+        (Some(_), _) => {
+            crate::handover::describe_lock(model).unwrap_or_else(|| format!("Lock abandoned by {holder}"))
+        }
         (None, true) => format!("Lock held by {holder} expired"),
         (None, false) => {
             // A run ID starts with the kind of run.

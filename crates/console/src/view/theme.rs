@@ -116,6 +116,15 @@ impl Palette {
         }
     }
 
+    /// Returns the style that marks an irreversible action: white on red, or reverse video without colors.
+    pub const fn danger(&self) -> Style {
+        if self.bad.fg.is_some() {
+            indexed_fg(231).bg(Color::Indexed(160)).add_modifier(Modifier::BOLD)
+        } else {
+            self.call
+        }
+    }
+
     /// Returns the style of the selected row in a focused or unfocused pane.
     pub const fn selection(&self, focused: bool) -> Style {
         if focused { self.selected } else { self.selected_unfocused }

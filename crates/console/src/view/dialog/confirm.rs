@@ -3,11 +3,13 @@
 //! Cancel has the focus. The confirming key is spelled out, and dimmed until the dialog is armed.
 
 use super::facts;
-use super::sheet::{Sheet, content_width};
+use super::sheet::{Sheet, SheetLayout, content_width, mark_dangerous};
 use crate::alarm::{is_unreachable, preflight_warning};
-use crate::dialog::FactTone::Attention;
+use crate::dialog::FactTone::{Attention, Bad};
 use crate::dialog::rehearsal::simulation_fact;
+use crate::dialog::resolve::risk;
 use crate::dialog::{Choice, QuitDialog, StepDialog};
+use crate::keymap::rejection_reason;
 use crate::layout::{rows, split_left};
 use crate::preflight;
 use crate::view::labels;
@@ -41,6 +43,15 @@ fn reboot_obstacle(model: &Model, confirm: &ConfirmDialog) -> Option<String> {
     unreachable.or_else(|| request.nodes.iter().find_map(|node| preflight_warning(model, node)))
 }
 
+/// Returns whether the run makes a destructive change without a further prompt.
+fn is_irreversible(model: &Model, confirm: &ConfirmDialog) -> bool {
+    let request = &confirm.request;
+    let offer =
+        request.resolve.as_ref().and_then(|chosen| model.analysis(&chosen.budget)?.offer(chosen.remedy));
+    confirm.earlier.is_none()
+        && (request.kind.rules().cuts_power || offer.is_some_and(|offer| risk(offer) == Bad))
+}
+
 /// Draws the dialog that confirms the start of a run.
 pub fn draw_confirm(
     style: &FrameStyle,
@@ -61,7 +72,11 @@ pub fn draw_confirm(
     };
     bottom.extend(choices);
     let cancel_focused = confirm.at.is_none();
-    let action = confirm.request.kind.rules().verb;
+    let action = match &confirm.earlier {
+        Some(earlier) if earlier.aborts => "undo",
+        Some(_) => "resume",
+        None => confirm.request.kind.rules().verb,
+    };
     let input_label = match &confirm.level {
         ConfirmLevel::TypeContext(_) => "context name",
         ConfirmLevel::TypeName(text) if confirm.is_bulk_resolve() && text.parse::<usize>().is_ok() => {
@@ -99,7 +114,11 @@ pub fn draw_confirm(
     let rehearsed = simulation_fact(model, &confirm.request)
         .filter(|_| confirm.earlier.is_none() && confirm.also.is_empty());
     all_facts.splice(0..0, rehearsed);
-    let pinned = draw_prompt(style, buf, area, &confirm.title, &all_facts, bottom, confirm.scroll);
+    let SheetLayout { frame, pinned, .. } =
+        draw_prompt(style, buf, area, &confirm.title, &all_facts, bottom, confirm.scroll);
+    if is_irreversible(model, confirm) {
+        mark_dangerous(style, buf, frame);
+    }
     register_buttons(style, pinned, expected_name.is_none());
     // Skip the hint line above the options. The compact layout has no hint, and two options per row.
     let (per_row, skip) = if is_compact { (2, 0) } else { (1, 1) };
@@ -134,15 +153,31 @@ pub fn draw_step_prompt(
     let max_width = content_width(area, WIDTH);
     let armed = question.prompt.is_armed(model.now);
     let mut bottom = notice_lines(style, question.notice.as_deref(), max_width);
-    let action = match question.command {
-        Command::Retry => "retry",
-        Command::Skip => "skip",
-        Command::Abort => "abort",
-        _ => "run",
-    };
-    bottom.push(button_line(style, armed, true, "y", action));
-    let pinned = draw_prompt(style, buf, area, &question.title, &question.facts, bottom, question.scroll);
-    register_buttons(style, pinned, true);
+    let mut buttons = button_line(style, armed, true, &question.key().to_string(), &question.verb);
+    if question.is_irreversible && armed {
+        buttons.spans.truncate(2);
+        buttons.push_span(Span::styled(
+            format!(" {} {} now ", question.key(), question.verb),
+            style.theme.danger(),
+        ));
+    }
+    if question.command == Command::Confirm {
+        let others =
+            [(Command::Automatic, "A run all"), (Command::Skip, "K skip"), (Command::Abort, "X abort")];
+        let available = others.into_iter().filter(|(command, _)| rejection_reason(model, *command).is_none());
+        buttons.extend(available.map(|(_, hint)| style.span(Tone::Muted, format!("   {hint}"))));
+    }
+    bottom.push(buttons);
+    // Leave the header, the banner and the message line visible.
+    let margin = if area.height < COMPACT_HEIGHT { 0 } else { 2 };
+    let area = Rect { y: area.y + margin, height: area.height - 2 * margin, ..area };
+    let layout = draw_prompt(style, buf, area, &question.title, &question.facts, bottom, question.scroll);
+    // A click on one of the other hints must not confirm.
+    let width = layout.pinned.width.min(CANCEL_WIDTH + saturating_u16(question.verb.len() + 2));
+    register_buttons(style, Rect { width, ..layout.pinned }, !question.is_irreversible);
+    if question.is_irreversible {
+        mark_dangerous(style, buf, layout.frame);
+    }
 }
 
 /// Draws the quit confirmation, which lists the active runs and what they have changed.
@@ -174,11 +209,11 @@ pub fn draw_quit(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect
     facts.push(Fact::plain("on quit", text));
     let mut bottom = notice_lines(style, quit.notice.as_deref(), max_width);
     bottom.push(button_line(style, quit.prompt.is_armed(model.now), true, "y", "quit"));
-    let pinned = draw_prompt(style, buf, area, "Quit with work in progress?", &facts, bottom, 0);
+    let pinned = draw_prompt(style, buf, area, "Quit with work in progress?", &facts, bottom, 0).pinned;
     register_buttons(style, pinned, true);
 }
 
-/// Draws a prompt with a scrollable list of facts above the `bottom` lines, and returns the area of those lines.
+/// Draws a prompt with a scrollable list of facts above the `bottom` lines.
 pub(super) fn draw_prompt(
     style: &FrameStyle,
     buf: &mut Buffer,
@@ -187,7 +222,7 @@ pub(super) fn draw_prompt(
     list: &[Fact],
     bottom: Vec<Line<'_>>,
     scroll: usize,
-) -> Rect {
+) -> SheetLayout {
     let max_width = content_width(area, WIDTH);
     let height = usize::from(area.height).saturating_sub(bottom.len() + 3);
     let body = facts::render_to_fit(style, list, max_width, height);
@@ -201,7 +236,6 @@ pub(super) fn draw_prompt(
         max_width,
     }
     .draw(style, buf, area)
-    .pinned
 }
 
 /// Renders a warning followed by a blank line, or nothing if there is no notice.

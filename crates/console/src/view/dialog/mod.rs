@@ -1,6 +1,7 @@
 //! Draws dialogs over the panes.
 
 mod confirm;
+mod dead_node;
 mod facts;
 mod help;
 mod host;
@@ -34,6 +35,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
         Dialog::Passphrase(asked) => host::draw_passphrase(style, buf, area, asked),
         Dialog::Trust(asked) => host::draw_trust(style, model, buf, area, asked),
         Dialog::Remedies(shown) => remedies::draw(style, model, buf, area, shown),
+        Dialog::DeadNode(menu) => dead_node::draw(style, model, buf, area, menu),
         Dialog::Pods(browse) => pods::draw(style, model, buf, area, browse),
         Dialog::Tail(viewer) => tail::draw(style, model, buf, area, viewer),
         Dialog::Message(message) => page::draw_message(style, buf, area, message),

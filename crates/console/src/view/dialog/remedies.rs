@@ -1,8 +1,9 @@
 //! Draws the remedy page, which explains why a PDB blocks and lists the remedies, safest first.
 
 use super::sheet::{Sheet, content_width};
+use crate::dialog::FactTone;
 use crate::dialog::RemedyMenu;
-use crate::dialog::resolve::shortcut_key;
+use crate::dialog::resolve::{risk, shortcut_key};
 use crate::layout::rows;
 use crate::panes::block_reason;
 use crate::view::style::FrameStyle;
@@ -14,7 +15,7 @@ use pitstop_domain::time::format_age;
 use pitstop_domain::{Analysis, Waiting};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
-use ratatui::text::{Line, Span};
+use ratatui::text::Line;
 
 const MAX_EVIDENCE_LINES: usize = 5;
 
@@ -48,9 +49,9 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
         }
     }
     let keys = if max_width >= 70 {
-        "1-9 or Enter select   Tab next PDB   a resolve all   Esc close"
+        "0-9 or Enter select   Tab next PDB   a resolve all   Esc close"
     } else {
-        "1-9 select   a resolve all   Esc close"
+        "0-9 select   a resolve all   Esc close"
     };
     let bottom = vec![style.line(Tone::Muted, keys)];
     // Keep the selected remedy visible.
@@ -118,22 +119,38 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
 /// Renders one remedy with its key and effect. A remedy that cannot run is dimmed and shows why.
 fn remedy_line<'a>(style: &FrameStyle, offer: &Offer, is_selected: bool, max_width: usize) -> Line<'a> {
     let key = shortcut_key(offer.remedy).unwrap_or(' ');
-    let cursor = if is_selected { style.glyphs.selected } else { " " };
     let size = offer.surge.map(|delta| format!(" +{delta}")).unwrap_or_default();
-    let name = format!("{}{size}", offer.remedy);
-    let (tone, text) = match (offer.remedy.is_automated(), offer.first_unmet()) {
-        (false, _) => (Tone::Muted, format!("manual: {}", offer.title)),
-        (true, Some(missing)) => (Tone::Muted, format!("unavailable: {}", missing.unmet_reason())),
-        (true, None) if offer.downtime => (Tone::Bad, offer.effect.clone()),
-        (true, None) => (Tone::Text, offer.effect.clone()),
+    let (risk, text) = match (offer.remedy.is_automated(), offer.first_unmet()) {
+        (false, _) => (None, format!("manual: {}", offer.title)),
+        (true, Some(missing)) => (None, format!("unavailable: {}", missing.unmet_reason())),
+        (true, None) => (Some(risk(offer)), offer.effect.clone()),
     };
-    let head = format!("{cursor} {key} {name:<17}");
-    let rest = max_width.saturating_sub(width(&head) + 1);
-    let head_tone = if is_selected { Tone::Strong } else { tone };
+    menu_line(style, (key, &format!("{}{size}", offer.remedy)), risk, &text, is_selected, max_width)
+}
+
+/// Renders a menu entry with a glyph and color for its risk. An entry that cannot run has no risk and is dimmed.
+pub(super) fn menu_line<'a>(
+    style: &FrameStyle,
+    (key, name): (char, &str),
+    risk: Option<FactTone>,
+    text: &str,
+    is_selected: bool,
+    max_width: usize,
+) -> Line<'a> {
+    let glyphs = style.glyphs;
+    let (glyph, tone, text_tone) = match risk {
+        None => (" ", Tone::Muted, Tone::Muted),
+        Some(FactTone::Bad) => (glyphs.bad, Tone::Bad, Tone::Bad),
+        Some(FactTone::Attention) => (glyphs.warn, Tone::Warn, Tone::Warn),
+        Some(_) => (glyphs.good, Tone::Good, Tone::Text),
+    };
+    let cursor = format!("{} {key} ", if is_selected { glyphs.selected } else { " " });
+    let head = format!("{glyph} {name:<17}");
+    let rest = max_width.saturating_sub(width(&cursor) + width(&head));
     Line::from(vec![
-        style.span(head_tone, head),
-        Span::raw(" "),
-        style.span(tone, truncate(&text, rest, style.glyphs.ellipsis).into_owned()),
+        style.span(if is_selected { Tone::Strong } else { Tone::Muted }, cursor),
+        style.span(tone, head),
+        style.span(text_tone, truncate(text, rest, glyphs.ellipsis).into_owned()),
     ])
 }
 

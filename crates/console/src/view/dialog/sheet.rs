@@ -71,13 +71,15 @@ impl Sheet<'_> {
                 MouseTarget::Key(Key::new(Code::Esc)),
             );
         }
-        SheetLayout { body, first_line, pinned }
+        SheetLayout { frame: rect, body, first_line, pinned }
     }
 }
 
 /// The areas of a sheet after it has been drawn.
 #[derive(Debug, Clone, Copy)]
 pub struct SheetLayout {
+    /// The whole sheet, including its border.
+    pub frame: Rect,
     pub body: Rect,
     /// The first visible line of the body.
     pub first_line: usize,
@@ -142,6 +144,15 @@ pub fn draw_frame(style: &FrameStyle, buf: &mut Buffer, rect: Rect, title: &str,
     let title = truncate_line(title, usize::from(rect.width - 4), style.glyphs.ellipsis);
     let title_width = saturating_u16(line_width(&title));
     style.draw_line(buf, Rect { x: rect.x + 2, width: title_width, ..rect }, title);
+}
+
+/// Fills the border around `frame` with red, which only the dialog for an irreversible action uses.
+pub fn mark_dangerous(style: &FrameStyle, buf: &mut Buffer, frame: Rect) {
+    let (right, bottom) = (frame.right().saturating_sub(1), frame.bottom().saturating_sub(1));
+    let (row, column) = (Rect { height: 1, ..frame }, Rect { width: 1, ..frame });
+    for edge in [row, Rect { y: bottom, ..row }, column, Rect { x: right, ..column }] {
+        buf.set_style(edge, style.theme.danger());
+    }
 }
 
 /// Resets the content and style of every cell in `rect`.

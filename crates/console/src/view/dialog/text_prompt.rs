@@ -29,7 +29,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, ent
     };
     bottom.push(input_line(style, label, &entry.prompt.typed, max_width));
     bottom.push(button_line(style, armed, false, "Enter", action));
-    let pinned = draw_prompt(style, buf, area, &entry.title, &entry.facts, bottom, entry.scroll);
+    let pinned = draw_prompt(style, buf, area, &entry.title, &entry.facts, bottom, entry.scroll).pinned;
     register_buttons(style, pinned, false);
 }
 

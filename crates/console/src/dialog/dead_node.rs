@@ -1,0 +1,125 @@
+//! The menu of remedies for a node that is down.
+
+use pitstop_domain::ids::{BudgetKey, NodeName};
+use pitstop_domain::kinds::Kind;
+use pitstop_domain::node::Readiness;
+use pitstop_domain::remedy::budgets_on_dead_nodes;
+use pitstop_domain::run::RunState;
+use pitstop_domain::text::pluralize;
+use pitstop_domain::time::format_rounded;
+use serde::{Deserialize, Serialize};
+
+use super::{Fact, FactTone, VERDICT};
+use crate::alarm::{affected_node, is_unreachable};
+use crate::model::{Model, Pane};
+use crate::panes;
+
+/// The number of a dead node's PDBs that are diagnosed to find one through which it can be marked out of service.
+const MAX_DIAGNOSES: usize = 3;
+
+/// The open menu. Its entries are computed at render time, so they stay current.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeMenu {
+    pub node: NodeName,
+    /// The index of the selected entry.
+    pub at: usize,
+}
+
+/// What choosing an entry does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeRemedy {
+    /// Opens the confirmation dialog for this kind of run.
+    Run(Kind),
+    OutOfService,
+    ListPods,
+}
+
+/// One entry of the menu.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MenuEntry {
+    pub remedy: NodeRemedy,
+    pub name: &'static str,
+    pub effect: &'static str,
+    pub risk: FactTone,
+    /// Why the entry cannot be chosen, if it cannot.
+    pub unavailable: Option<String>,
+}
+
+/// Returns whether `node` has stopped reporting or responding, other than in a run of this console that expects it.
+pub fn is_dead(model: &Model, node: &NodeName) -> bool {
+    let is_silent =
+        model.known.cluster.nodes.get(node).is_some_and(|row| row.readiness == Readiness::Unknown);
+    (is_silent || is_unreachable(model, node))
+        && model.run_on(node).is_none_or(|run| run.state == RunState::Failed)
+}
+
+/// Returns the dead node that the remedy key applies to: the selected node, or else the one in the banner.
+pub fn to_resolve(model: &Model) -> Option<NodeName> {
+    let selected = model.lists.nodes.selected.clone().filter(|_| model.focus == Pane::Nodes);
+    selected.into_iter().chain(affected_node(model)).find(|node| is_dead(model, node))
+}
+
+/// Returns the PDBs whose diagnosis can offer the out-of-service remedy for `node`.
+pub fn budgets(model: &Model, node: &NodeName) -> Vec<BudgetKey> {
+    budgets_on_dead_nodes(&model.known.cluster, [node]).into_iter().take(MAX_DIAGNOSES).collect()
+}
+
+/// Describes the state of the node, its host and its pods.
+pub fn facts(model: &Model, node: &NodeName) -> Vec<Fact> {
+    let known = &model.known;
+    let row = known.cluster.nodes.get(node);
+    if row.is_none_or(|row| row.is_ready()) {
+        let state = if row.is_some() { "is Ready again" } else { "was removed from the cluster" };
+        return vec![Fact::with_tone(FactTone::Attention, VERDICT, format!("{node} {state}"))];
+    }
+    let since = row.and_then(|row| row.ready_since).map(|since| format_rounded(model.now.since(since)));
+    let since = since.map(|since| format!(" for {since}")).unwrap_or_default();
+    let mut facts = vec![Fact::with_tone(FactTone::Bad, VERDICT, format!("{node} has been down{since}"))];
+    facts.extend(known.unreachable.get(node).map(|host| Fact::plain("ssh", host.report.message.as_str())));
+    let state = known.power.get(node).and_then(|reading| reading.state.as_ref().ok());
+    facts.extend(state.map(|state| Fact::plain("power", state.to_string())));
+    if panes::pod_count(model, node).is_some() {
+        let stranded = known.cluster.pods().on_node(node).iter().filter(|pod| pod.needs_eviction()).count();
+        let text = format!("{} cannot be drained until the node is back", pluralize(stranded, "pod"));
+        facts.extend((stranded > 0).then(|| Fact::plain("pods", text)));
+    }
+    facts
+}
+
+/// Returns the entries, least destructive first. Each keeps its position, which is also its shortcut.
+pub fn entries(model: &Model, node: &NodeName) -> [MenuEntry; 5] {
+    let unless = |is_possible: bool, reason: &str| (!is_possible).then(|| reason.to_owned());
+    let entry =
+        |remedy, name, effect, risk, unavailable| MenuEntry { remedy, name, effect, risk, unavailable };
+    [
+        entry(NodeRemedy::ListPods, "pods", "List the pods on the node", FactTone::Good, None),
+        entry(
+            NodeRemedy::Run(Kind::Reboot),
+            "reboot",
+            "Drain and reboot the node",
+            FactTone::Good,
+            unless(!is_unreachable(model, node), "the host is unreachable over SSH"),
+        ),
+        entry(
+            NodeRemedy::Run(Kind::PowerCycle),
+            "power-cycle",
+            "Switch the machine off and on through its BMC",
+            FactTone::Attention,
+            unless(model.setup.powered.contains(node), "no BMC is configured for it"),
+        ),
+        entry(
+            NodeRemedy::OutOfService,
+            "out-of-service",
+            "Reschedule its pods; the machine must be off",
+            FactTone::Bad,
+            unless(!budgets(model, node).is_empty(), "no pod is stranded on it"),
+        ),
+        entry(
+            NodeRemedy::Run(Kind::Replace),
+            "replace",
+            "Remove the node for good and join a new machine",
+            FactTone::Bad,
+            None,
+        ),
+    ]
+}

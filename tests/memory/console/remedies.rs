@@ -1,0 +1,51 @@
+//! Tests for the remedies of a dead node and for the defragmentation dialog.
+
+use crossterm::event::{KeyCode, KeyModifiers};
+use pitstop::sim::store::resources::NODES;
+
+use crate::driver::with_console_sized;
+
+const DEAD_WORKER: &str = "[[node]]\nname = \"worker-2\"\nlost = \"2m\"\n\
+    [[workload]]\nkind = \"StatefulSet\"\nnamespace = \"data\"\nname = \"db\"\nreplicas = 3\n";
+
+#[test]
+fn dead_node_offers_the_same_menu_for_enter_b_and_r() {
+    with_console_sized((80, 24), DEAD_WORKER, async |driver, env| {
+        driver.wait_for("Enter remedies").await;
+        for key in [KeyCode::Enter, KeyCode::Char('B'), KeyCode::Char('R')] {
+            driver.press(key, KeyModifiers::NONE).await;
+            driver.wait_for("Remedies for worker-2").await;
+            let menu = driver.wait_for("unavailable: the host is unreachable").await;
+            assert!(
+                ["power-cycle", "out-of-service", "replace"].iter().all(|name| menu.contains(name)),
+                "{menu}"
+            );
+            driver.press(KeyCode::Esc, KeyModifiers::NONE).await;
+            driver.wait_until_gone("Remedies for").await;
+        }
+        driver.type_text("B5").await;
+        driver.wait_for("Replace worker-2?").await;
+        driver.press(KeyCode::Esc, KeyModifiers::NONE).await;
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        driver.type_text("4").await;
+        driver.wait_for_dialog("Mark worker-2 out of service now?").await;
+        driver.type_line("worker-2").await;
+        driver.wait_for("resolve done").await;
+        let node = env.sim.store().get(&NODES, "", "worker-2").expect("the node");
+        assert!(node["spec"]["taints"].to_string().contains("out-of-service"), "{node}");
+        driver.hang_up();
+    });
+}
+
+#[test]
+fn defrag_dialog_shows_order_sizes_and_compaction() {
+    with_console_sized((80, 24), "default", async |driver, _| {
+        driver.wait_for("can lose 1").await;
+        driver.type_line(":defrag").await;
+        let screen = driver.wait_for("compaction").await;
+        let position = |text: &str| screen.find(text).unwrap_or_else(|| panic!("{text}\n{screen}"));
+        assert!(position("cp-1: ") < position("cp-2: ") && position("cp-3: ") < position("saving"));
+        assert!(screen.contains("MiB to about"), "{screen}");
+        driver.hang_up();
+    });
+}
