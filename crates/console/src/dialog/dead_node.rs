@@ -117,7 +117,7 @@ pub fn entries(model: &Model, node: &NodeName) -> [MenuEntry; 5] {
         entry(
             NodeRemedy::Run(Kind::Replace),
             "replace",
-            "Remove the node for good and join a new machine",
+            "Delete the node and join a new machine",
             FactTone::Bad,
             None,
         ),

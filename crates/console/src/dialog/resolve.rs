@@ -26,7 +26,7 @@ pub fn shortcut_key(remedy: Remedy) -> Option<char> {
     })
 }
 
-/// Rates a remedy: `Bad` if it causes downtime or bypasses a safeguard for good, `Attention` if it weakens one or could
+/// Rates a remedy: `Bad` if it causes downtime or bypasses a safeguard, `Attention` if it weakens one or could
 /// not be verified, and otherwise `Good`.
 pub fn risk(offer: &Offer) -> FactTone {
     if offer.downtime || offer.remedy >= Remedy::DeleteHealthy {

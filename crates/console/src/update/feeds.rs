@@ -85,8 +85,11 @@ pub(super) fn apply_observation(model: &mut Model, observation: Observation) -> 
                 model.known.unfinished.retain(|entry| Some(&entry.run) != run.as_ref());
                 model.is_calling &= !model.known.unfinished.is_empty();
             }
+            let acquired = lock.as_ref().and_then(|lock| lock.since);
             model.known.cluster.observe(Observation::Lock(lock));
-            let is_foreign = |run: &RunId| model.runs.iter().all(|own| own.id != *run);
+            // A run of this console may have been resumed elsewhere since it ended.
+            let has_moved = |own: &RunView| own.ended.is_some() && own.ended < acquired;
+            let is_foreign = |run: &RunId| model.runs.iter().all(|own| own.id != *run || has_moved(own));
             return run.filter(is_foreign).map(Effect::Follow).into_iter().collect();
         }
         observation => {

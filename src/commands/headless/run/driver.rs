@@ -297,6 +297,12 @@ impl RunDriver {
     async fn prompt_before_step(&mut self, index: usize) -> Result<Reply, Failure> {
         let name = self.step(index).and_then(|step| step.typed.clone());
         let action = self.view.as_ref().and_then(ActionPrompt::new);
+        let next = self.view.as_ref().and_then(|view| view.unprompted_after(index).next());
+        let note = if next == Some(StepKind::MoveLeader) {
+            " If it is the etcd leader, leadership moves next."
+        } else {
+            ""
+        };
         let keys = match (name, &action) {
             (Some(name), _) => format!("type {name} to continue"),
             (None, Some(action)) if action.is_irreversible => {
@@ -305,7 +311,7 @@ impl RunDriver {
             (None, _) => "y confirm, a run all".to_owned(),
         };
         let question = format!(
-            "{}\n{} {keys}, {}{}x abort, q quit:",
+            "{}\n{}{note} {keys}, {}{}x abort, q quit:",
             self.describe_step(index),
             action.as_ref().map(ActionPrompt::question).unwrap_or_default(),
             self.skip_hint(index),
