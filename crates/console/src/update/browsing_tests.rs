@@ -254,8 +254,10 @@ fn downtime_counts_from_node_condition() {
         .insert("worker-2".into(), UnreachableHost { since: Stamp(samples::NOW.0 - 5_000), report: failure });
     select_node(&mut model, "worker-2");
     type_keys(&mut model, "R");
+    assert!(matches!(model.dialog(), Some(Dialog::DeadNode(_))));
+    type_keys(&mut model, "5");
     let facts = &confirm_dialog(&model).facts;
-    assert!(facts.iter().any(|fact| fact.text.starts_with("Unreachable for 7m")), "{facts:?}");
+    assert!(facts.iter().any(|fact| fact.text.starts_with("host unreachable for 7m")), "{facts:?}");
 }
 
 #[test]

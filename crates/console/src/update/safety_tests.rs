@@ -212,8 +212,8 @@ fn distinguishes_ssh_failure_from_dead_host() {
     assert!(text.contains("SSH to worker-2 failed") && !text.contains(":power"), "{text}");
     let not_ready = NodeRow { readiness: Readiness::NotReady, ..node("worker-2") };
     observe(&mut model, Observation::Nodes(Delta::Upsert(not_ready)));
-    let text = dialog_text(&mut model);
-    assert!(text.contains(":power-cycle worker-2") && !text.contains("SSH to worker-2 failed"), "{text}");
+    type_keys(&mut model, "R");
+    assert!(matches!(model.dialog(), Some(Dialog::DeadNode(_))));
 }
 
 #[test]
