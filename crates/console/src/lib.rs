@@ -15,6 +15,7 @@ pub mod fetch;
 pub mod filter;
 pub mod forecast;
 pub mod glyph;
+pub mod handover;
 pub mod history;
 pub mod keymap;
 pub mod layout;

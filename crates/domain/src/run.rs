@@ -3,6 +3,7 @@
 mod estimate;
 mod monitoring;
 pub mod phase;
+pub mod prompt;
 mod result;
 pub mod text;
 mod view;
