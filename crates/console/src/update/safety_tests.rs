@@ -136,7 +136,10 @@ fn blocked_drain_notifies_once() {
     remove_pod(&mut model, "team-b", "web");
     let notices = advance_secs(&mut model, 5);
     let [notice] = &notices[..] else { panic!("once: {notices:?}") };
-    assert!(notice.cause == Cause::NeedsYou && notice.text.contains("1 pod blocked by a PDB"), "{notice:?}");
+    assert!(
+        notice.cause == Cause::NeedsYou && notice.text.contains("1 pod blocked by PDB team-a/api"),
+        "{notice:?}"
+    );
     for pane in [Pane::Nodes, Pane::Etcd, Pane::Log, Pane::Run] {
         model.focus = pane;
         assert!(footer_hints(&model).iter().any(|hint| hint.keys == "B"), "{pane:?}");
@@ -178,7 +181,7 @@ fn drain_reports_problems_until_replacements_are_ready() {
     advance_secs(&mut model, 1);
     assert_eq!(problems(&model), Vec::<String>::new());
     observe(&mut model, Observation::Pods(vec![Delta::Upsert(pod("team-a", "other", 1, "worker-1").into())]));
-    assert_eq!(problems(&model), ["1 pod is still on it (team-a/other-1)"]);
+    assert_eq!(problems(&model), ["1 pod is still on the node (team-a/other-1)"]);
     let not_ready = NodeRow { readiness: Readiness::NotReady, ..node("worker-1") };
     observe(&mut model, Observation::Nodes(Delta::Upsert(not_ready)));
     assert_eq!(problems(&model)[0], "worker-1 is NotReady");
