@@ -27,8 +27,8 @@ const EXEMPT: [(&str, &str); 15] = [
     ("src/config/diagnostics.rs", "pitstop info --sample-config"),
     ("crates/console/src", "kubectl debug"),
     ("src/tui", "kubectl debug"),
-    ("src/tui/mod.rs", "see `pitstop run`"),
-    ("src/commands/headless/watch/probes.rs", "that pitstop watch --baseline wrote"),
+    ("src/tui/mod.rs", "use `pitstop run`"),
+    ("src/commands/headless/watch/probes.rs", "written by pitstop watch --baseline"),
 ];
 
 /// Literals in which a placeholder after a program name is not an argument.

@@ -184,7 +184,7 @@ fn run_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: bool) 
     let make_banner =
         |text: String| Banner::new(badge.tone, format!("{} {text}", badge.glyph), run_key_hints(model, run));
     if let Some(text) = describe_stop(run).filter(|_| run.state == RunState::Running) {
-        return Banner::new(Tone::Warn, format!("{} {subject}: {text}", badge.glyph), Vec::new());
+        return Some(Banner::new(Tone::Warn, format!("{} {subject}: {text}", badge.glyph), Vec::new()));
     }
     if run.state == RunState::Running && model.held.contains_key(&run.op) {
         return Some(blocked_banner(style, model, run, &subject));
@@ -275,7 +275,7 @@ fn finished_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Option<B
     let elapsed = format_timer(ended.since(run.started));
     let ending = summarize_run(model, run);
     if let Some(text) = describe_stop(run) {
-        return Banner::new(Tone::Warn, text, Vec::new());
+        return Some(Banner::new(Tone::Warn, text, Vec::new()));
     }
     let (tone, text) = match run.state {
         RunState::Interrupted => {

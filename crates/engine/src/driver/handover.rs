@@ -39,7 +39,9 @@ impl Driver {
                 text: format!("handed over; to resume it, run: {resume}"),
                 warn: false,
             },
-            Some(reason) => RunChange::Held { step, why: format!("the handover failed: {reason}") },
+            Some(reason) => {
+                RunChange::Held { step, why: format!("the handover failed: {reason}"), is_repeat: false }
+            }
         };
         shared.events.emit(change).await;
     }
