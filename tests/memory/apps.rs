@@ -222,5 +222,5 @@ async fn workload_pinned_to_drained_node_is_reported_without_blocking() {
     let outcomes = outcomes(&view, StepKind::WorkloadRecovery);
     assert_eq!(view.state, RunState::Done, "{outcomes:?}");
     let Some(Outcome::Done(message)) = outcomes.last() else { panic!("{outcomes:?}") };
-    assert!(message.contains("Deployment data/ledger (0 of 1 pods Ready)"), "{message}");
+    assert!(message.contains("Deployment data/ledger (0/1 pods Ready)"), "{message}");
 }

@@ -184,7 +184,7 @@ async fn healthy_run_reports_statistics_matching_baseline() {
     let probe = view.watched.ended.first().expect("a last word");
     assert_eq!(probe.verdict, ProbeVerdict::AsBaseline);
     assert!(
-        probe.message.contains("0 failed, p50 20 ms, p95 20 ms, p99 20 ms; baseline 100 sent, 0 failed")
+        probe.message.contains("0 failed, p50 20ms, p95 20ms, p99 20ms; baseline 100 sent, 0 failed")
             && probe.message.starts_with("matches baseline: "),
         "{}",
         probe.message
@@ -231,7 +231,7 @@ async fn unattended_run_waits_while_application_is_slow() {
     let warning = run.wait_until(|change, _| matches!(change, RunChange::Noted { warn: true, .. })).await;
     let RunChange::Noted { step, text, .. } = &warning.change else { panic!("{warning:?}") };
     assert!(
-        text.contains(" were slow in the last 10s (over 500 ms, ")
+        text.contains(" were slow in the last 10s (over 500ms, ")
             && text.ends_with(" until latency recovers"),
         "{text}"
     );

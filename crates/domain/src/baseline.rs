@@ -62,7 +62,7 @@ impl Baseline {
         let mut problems: Vec<String> =
             self.nodes.iter().map(|node| format!("{node} is not Ready")).collect();
         let unsteady = self.unsteady.iter().filter(|node| !self.nodes.contains(*node));
-        problems.extend(unsteady.map(|node| format!("{node} is unstable")));
+        problems.extend(unsteady.map(|node| format!("{node} is flapping")));
         problems.extend(self.pods.iter().map(|(workload, names)| match names.len() {
             1 => format!("{workload} is not Ready"),
             total => format!("{workload}: {} not Ready", pluralize(total, "pod")),

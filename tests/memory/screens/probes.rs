@@ -30,7 +30,7 @@ fn reading(name: &str, target: &str, secs_ago: i64, p95_ms: u64, failed: u32) ->
         message: if is_exhausted {
             "3 of 20 failed in the last 10s: connection refused".to_owned()
         } else {
-            format!("p95 {p95_ms} ms, baseline 38 ms: matches baseline")
+            format!("p95 {p95_ms}ms, baseline 38ms: matches baseline")
         },
     }
 }
@@ -76,8 +76,8 @@ pub fn check_with_offender() -> Model {
 /// Returns a model of a finished run whose probe results match the baseline.
 pub fn finished_with_probes() -> Model {
     let mut model = super::runs::finished();
-    let summary = "matches baseline: 1204 sent, 0 failed, p50 22 ms, p95 41 ms, p99 80 ms; baseline 100 sent, 0 failed, \
-                 p50 21 ms, p95 38 ms, p99 77 ms";
+    let summary = "matches baseline: 1204 sent, 0 failed, p50 22ms, p95 41ms, p99 80ms; baseline 100 sent, 0 failed, \
+                 p50 21ms, p95 38ms, p99 77ms";
     let last = reading("shop", "https://shop.example.org/healthz", 1, 41, 0);
     let probes = vec![ProbeReading { message: summary.to_owned(), ..last }];
     emit(&mut model, ago(2), RunChange::Measured { moment: ReportTrigger::End, probes });

@@ -333,7 +333,7 @@ pub fn draining() -> Model {
         items: vec![
             "payments/ledger-6d4cf56db6-x7k2p: blocked by PDB payments/ledger: 0 disruptions allowed (1 healthy, 1 required)"
                 .to_owned(),
-            "web/cart-6d4cf56db6-9sqlm: waiting for PDB web/cart (needs 3, has 3)".to_owned(),
+            "web/cart-6d4cf56db6-9sqlm: waiting for PDB web/cart (requires 3, has 3)".to_owned(),
             "web/front-5c9f4bd7c-2hxqp: terminating, grace period ends in 24s".to_owned(),
         ],
         ended: vec!["web/front-5c9f4bd7c-tt8lm: gone; front-5c9f4bd7c-qk4zz runs on worker-3, Ready".to_owned()],

@@ -55,7 +55,7 @@ async fn denies_reboot_during_nospace_alarm() {
         "{concerns:?}"
     );
     let denied = check_reboot(&view, "cp-2").expect_err("denied");
-    assert!(denied.message.contains("rebooting cp-2 is denied: etcd has an alarm NOSPACE"), "{denied}");
+    assert!(denied.message.contains("rebooting cp-2 is denied: etcd reports alarm NOSPACE"), "{denied}");
     assert!(denied.message.contains("pitstop defrag"), "{denied}");
     // Snapshots must still work, since this is when one is needed.
     let dir = members.path("snapshots");

@@ -103,7 +103,7 @@ pub fn entries(model: &Model, node: &NodeName) -> [MenuEntry; 5] {
         entry(
             NodeRemedy::Run(Kind::PowerCycle),
             "power-cycle",
-            "Switch the machine off and on through its BMC",
+            "Power-cycle the machine through its BMC",
             FactTone::Attention,
             unless(model.setup.powered.contains(node), "no BMC is configured for it"),
         ),

@@ -96,7 +96,7 @@ pub(super) fn defragmentation(model: &Model, only: Option<&NodeName>) -> Vec<Fac
             }
             Some(status) => {
                 saving += status.db_size.saturating_sub(status.db_in_use);
-                let leader = if member.is_leader() { "; hands over leadership first" } else { "" };
+                let leader = if member.is_leader() { "; transfers leadership first" } else { "" };
                 format!(
                     "{} to about {}{leader}",
                     format_bytes(status.db_size),

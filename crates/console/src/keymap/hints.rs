@@ -172,7 +172,7 @@ fn run_rejection_reason(model: &Model, command: Command) -> Option<String> {
             reject("no check can be accepted")
         }
         Command::Last if step.is_none_or(|view| view.step.kind != StepKind::NodeRun || view.is_undo) => {
-            reject("no node can be deferred now")
+            reject("no node can be postponed now")
         }
         Command::Settle if !has_pending_wait(run) => reject("no final check is pending"),
         _ => None,

@@ -61,13 +61,13 @@ fn announce_handover(model: &mut Model, event: &RunEvent) {
     let is_last = matches!(event.change, RunChange::Finished { .. });
     let Some(run) = model.run(event.op).filter(|run| is_last && run.is_handed_over()) else { return };
     let mut lines = vec![
-        "Your colleague resumes it with:".to_owned(),
+        "To resume it from any machine, run:".to_owned(),
         crate::handover::resume_command(run),
         String::new(),
-        "A console that is connected to this cluster also offers it (5, then N).".to_owned(),
+        "Or press 5, then N, in any console connected to this cluster.".to_owned(),
     ];
     let changes = summarize_changes(run);
-    lines.extend((!changes.is_empty()).then(|| format!("Until then: {changes}.")));
+    lines.extend((!changes.is_empty()).then(|| format!("Until it is resumed: {changes}.")));
     let message = Message { level: Level::Info, title: "Run handed over".to_owned(), lines };
     // Keys that are being typed into another dialog must stay there.
     model.dialogs.insert(0, Dialog::Message(message));

@@ -166,7 +166,7 @@ impl TemporaryChange {
         match self {
             Self::BudgetChanged { budget, .. } => format!("PDB {budget} is relaxed"),
             Self::OwnerScaled { owner, .. } => format!("{owner} is scaled up"),
-            Self::HpaRaised { autoscaler, .. } => format!("{autoscaler} is raised"),
+            Self::HpaRaised { autoscaler, .. } => format!("{autoscaler} minReplicas is raised"),
             Self::NodesMarked { nodes } => format!("{} tainted", subject_phrase(nodes)),
         }
     }

@@ -86,7 +86,7 @@ gate_ids! {
     ControlPlanes = "control-planes", Check, Stops, AfterReboot(Unacceptable::ControlPlane), Transient: "all other control-plane nodes are Ready and have a recent heartbeat";
     Provisioner = "provisioner", Check, StopsYes, Always, Lasting: "the provisioner would make no other changes";
     Workers = "workers", Check, StopsYes, Always, Transient: "all workers are Ready, ignoring pre-existing failures";
-    Steady = "steady", Check, StopsYes, Always, Transient: "no node is unstable or under resource pressure";
+    Steady = "steady", Check, StopsYes, Always, Transient: "no node is flapping or under resource pressure";
     StaticPods = "static-pods", Check, Stops, AfterReboot(Unacceptable::ControlPlane), Transient: "all control-plane static pods are Ready, match their manifests and are not restarting";
     CriticalPods = "critical-pods", Check, StopsYes, Always, Transient: "all system-critical pods are Ready, ignoring pre-existing failures";
     Network = "network", Check, Stops, Never(Unacceptable::Node), Transient: "pod network agents are running on all required nodes";

@@ -74,7 +74,7 @@ fn deny_during_alarm(node: &NodeName, input: GuardInput<'_>) -> Result<(), Failu
     let (label, description) = (members.label(), alarm.describe(&members.member_name(alarm.member)));
     Err(Failure::new(
         FailureKind::Denied,
-        format!("rebooting {node} is denied: {label} has an {description}"),
+        format!("rebooting {node} is denied: {label} reports {description}"),
     ))
 }
 

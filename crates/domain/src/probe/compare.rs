@@ -190,7 +190,7 @@ fn compare_latency(baseline: &Digest, recent: &Digest) -> Evaluation {
     (verdict, format!("p95 {now}, baseline {}: {message}", format_latency(before)))
 }
 
-/// Summarizes a baseline, such as `p95 38 ms` or `20 of 20 failed: connection refused`.
+/// Summarizes a baseline, such as `p95 38ms` or `20 of 20 failed: connection refused`.
 pub fn summarize_baseline(baseline: &Digest) -> String {
     match (baseline.p95_us, baseline.failed) {
         (Some(p95), 0) => format!("p95 {}", format_latency(p95)),
@@ -202,7 +202,7 @@ pub fn summarize_baseline(baseline: &Digest) -> String {
     }
 }
 
-/// Describes a baseline in full, such as `100 samples at 52.1/s, 0 failed, p50 12 ms, p95 38 ms, p99 77 ms`.
+/// Describes a baseline in full, such as `100 samples at 52.1/s, 0 failed, p50 12ms, p95 38ms, p99 77ms`.
 pub fn describe_baseline(digest: &Digest) -> String {
     format!("{} samples at {}, {}, {}", digest.total, digest.rate(), digest.failures(), digest.latencies())
 }

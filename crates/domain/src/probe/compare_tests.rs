@@ -23,12 +23,12 @@ fn evaluate(baseline: &Digest, now: &Digest) -> (ProbeVerdict, String) {
 fn evaluates_recent_window() {
     let before = digest(100, 0, 0, 38);
     for (now, verdict, message) in [
-        (digest(20, 0, 0, 41), ProbeVerdict::AsBaseline, "p95 41 ms, baseline 38 ms: matches baseline"),
-        (digest(20, 0, 0, 12), ProbeVerdict::AsBaseline, "p95 12 ms, baseline 38 ms: matches baseline"),
-        (digest(20, 0, 0, 62), ProbeVerdict::AsBaseline, "p95 62 ms, baseline 38 ms: matches baseline"),
-        (digest(20, 0, 2, 90), ProbeVerdict::Slower, "p95 90 ms, baseline 38 ms: slower than baseline"),
-        (digest(5, 0, 0, 41), ProbeVerdict::Early, "5 responses so far, baseline p95 38 ms"),
-        (digest(5, 5, 0, 0), ProbeVerdict::Early, "5 responses so far, baseline p95 38 ms"),
+        (digest(20, 0, 0, 41), ProbeVerdict::AsBaseline, "p95 41ms, baseline 38ms: matches baseline"),
+        (digest(20, 0, 0, 12), ProbeVerdict::AsBaseline, "p95 12ms, baseline 38ms: matches baseline"),
+        (digest(20, 0, 0, 62), ProbeVerdict::AsBaseline, "p95 62ms, baseline 38ms: matches baseline"),
+        (digest(20, 0, 2, 90), ProbeVerdict::Slower, "p95 90ms, baseline 38ms: slower than baseline"),
+        (digest(5, 0, 0, 41), ProbeVerdict::Early, "5 responses so far, baseline p95 38ms"),
+        (digest(5, 5, 0, 0), ProbeVerdict::Early, "5 responses so far, baseline p95 38ms"),
         (digest(20, 1, 0, 41), ProbeVerdict::Failing, "1 of 20 failed in the last 10s: connection refused"),
         (digest(20, 2, 0, 41), ProbeVerdict::Failing, "2 of 20 failed in the last 10s: connection refused"),
         (digest(20, 3, 0, 41), ProbeVerdict::Spent, "3 of 20 failed in the last 10s: connection refused"),
@@ -36,18 +36,18 @@ fn evaluates_recent_window() {
         (
             digest(12, 0, 0, 425),
             ProbeVerdict::Early,
-            "p95 425 ms, baseline 38 ms: slower than baseline, but too few samples to confirm",
+            "p95 425ms, baseline 38ms: slower than baseline, but too few samples to confirm",
         ),
-        (digest(20, 0, 6, 600), ProbeVerdict::Slower, "p95 600 ms, baseline 38 ms: slower than baseline"),
+        (digest(20, 0, 6, 600), ProbeVerdict::Slower, "p95 600ms, baseline 38ms: slower than baseline"),
         (
             digest(20, 0, 7, 600),
             ProbeVerdict::Slow,
-            "7 of 20 were slow in the last 10s (over 500 ms, baseline p95 38 ms)",
+            "7 of 20 were slow in the last 10s (over 500ms, baseline p95 38ms)",
         ),
         (
             digest(20, 2, 5, 600),
             ProbeVerdict::Slow,
-            "5 of 20 were slow in the last 10s (over 500 ms, baseline p95 38 ms), 2 failed (connection refused)",
+            "5 of 20 were slow in the last 10s (over 500ms, baseline p95 38ms), 2 failed (connection refused)",
         ),
     ] {
         assert_eq!(evaluate(&before, &now), (verdict, message.to_owned()));
@@ -74,8 +74,8 @@ fn evaluates_whole_run() {
     assert_eq!(verdict, ProbeVerdict::AsBaseline);
     assert_eq!(
         message,
-        "matches baseline: 1204 sent, 1 failed (connection refused), p50 41 ms, p95 41 ms, p99 41 ms; \
-         baseline 100 sent, 0 failed, p50 38 ms, p95 38 ms, p99 38 ms"
+        "matches baseline: 1204 sent, 1 failed (connection refused), p50 41ms, p95 41ms, p99 41ms; \
+         baseline 100 sent, 0 failed, p50 38ms, p95 38ms, p99 38ms"
     );
     for (now, verdict) in [
         (digest(0, 0, 0, 0), ProbeVerdict::Early),

@@ -47,7 +47,7 @@ pub struct Budget {
     pub failed: u8,
     /// The percentage of requests that may fail or be slow.
     pub slow: u8,
-    /// The latency above which a response is slow. Defaults to three times the baseline's p95, and at least 500 ms.
+    /// The latency above which a response is slow. Defaults to three times the baseline's p95, and at least 500ms.
     pub slow_after: Option<Duration>,
     /// The length of the sliding window. It is extended to hold at least `MIN_WINDOW_REQUESTS` requests.
     pub window: Duration,
@@ -137,7 +137,7 @@ pub struct Digest {
 }
 
 impl Digest {
-    /// Formats the percentiles, such as `p50 12 ms, p95 41 ms, p99 80 ms`.
+    /// Formats the percentiles, such as `p50 12ms, p95 41ms, p99 80ms`.
     pub fn latencies(&self) -> String {
         let percentiles = [("p50", self.p50_us), ("p95", self.p95_us), ("p99", self.p99_us)];
         let describe = |(name, us): (&str, Option<u64>)| Some(format!("{name} {}", format_latency(us?)));
@@ -160,12 +160,12 @@ impl Digest {
     }
 }
 
-/// Formats a latency given in microseconds, such as `0.4 ms`, `41 ms` or `1.3 s`.
+/// Formats a latency given in microseconds, such as `0.4ms`, `41ms` or `1.3s`.
 pub fn format_latency(us: u64) -> String {
     match us {
-        0..10_000 => format!("{}.{} ms", us / 1000, us % 1000 / 100),
-        10_000..1_000_000 => format!("{} ms", us / 1000),
-        _ => format!("{}.{} s", us / 1_000_000, us % 1_000_000 / 100_000),
+        0..10_000 => format!("{}.{}ms", us / 1000, us % 1000 / 100),
+        10_000..1_000_000 => format!("{}ms", us / 1000),
+        _ => format!("{}.{}s", us / 1_000_000, us % 1_000_000 / 100_000),
     }
 }
 
@@ -195,7 +195,7 @@ pub struct ProbeReading {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bar: Option<Bar>,
     pub verdict: ProbeVerdict,
-    /// The verdict with its details, such as `p95 41 ms, baseline 38 ms: matches baseline`.
+    /// The verdict with its details, such as `p95 41ms, baseline 38ms: matches baseline`.
     #[serde(rename = "words")]
     pub message: String,
 }
@@ -269,7 +269,7 @@ mod tests {
     fn formats_latencies() {
         let formatted: Vec<String> =
             [0, 450, 9_999, 41_234, 1_340_000].into_iter().map(format_latency).collect();
-        assert_eq!(formatted, ["0.0 ms", "0.4 ms", "9.9 ms", "41 ms", "1.3 s"]);
+        assert_eq!(formatted, ["0.0ms", "0.4ms", "9.9ms", "41ms", "1.3s"]);
     }
 
     #[test]

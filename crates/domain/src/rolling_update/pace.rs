@@ -148,7 +148,7 @@ impl RollingUpdate {
             return Some(stall(*deadline, reason));
         }
         if let Some(lapsed) = track.lapsed.filter(|_| track.lapses >= FLAP_THRESHOLD) {
-            return Some(stall(lapsed, format!("{name} is unstable: {}", describe_flapping(track))));
+            return Some(stall(lapsed, format!("{name} is flapping: {}", describe_flapping(track))));
         }
         let since = if may_drain { track.moved } else { track.since };
         if self.sight.observed_time(since, now) <= self.stall_timeout(track.phase) {

@@ -287,7 +287,7 @@ pub fn describe_activity(step: &Step) -> String {
         S::Settle => "Waiting for the cluster to settle",
         S::WorkloadRecovery => "Waiting for replacement pods to become Ready",
         S::Unlock => "Releasing the maintenance lock",
-        S::Power => "Switching the power of {}",
+        S::Power => "Changing the power state of {}",
         S::Restore => "Reverting temporary changes",
         S::Clear => "Clearing the maintenance lock",
         S::Diagnose => "Diagnosing the PDB",

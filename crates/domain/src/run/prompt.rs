@@ -50,7 +50,7 @@ impl ActionPrompt {
             K::Kubelet => (format!("Upgrade the kubelet on {node}"), "upgrade", true),
             K::RemoveMember => (format!("Remove {node} from etcd"), "remove", true),
             K::DeleteNode => (format!("Delete the Node object {node}"), "delete", true),
-            K::Power => (format!("Cut the power of {node}"), "cut", true),
+            K::Power => (format!("Cut power to {node}"), "cut", true),
             _ => (capitalize(kind.label()), "continue", false),
         };
         Some(Self { action, verb, is_irreversible })

@@ -198,7 +198,7 @@ impl Ledger {
             Some(ReservationPurpose::Eviction) => format!("queued for PDB {name}"),
             Some(ReservationPurpose::Resolution) => format!("waiting for PDB {name}: reserved for a remedy"),
             None if never_allows || allowed > 0 => return None,
-            None => format!("waiting for PDB {name} (needs {}, has {})", budget.desired, budget.healthy),
+            None => format!("waiting for PDB {name} (requires {}, has {})", budget.desired, budget.healthy),
         };
         Some(Wait::for_budget(name, reason))
     }
@@ -288,7 +288,7 @@ impl Ledger {
                 current_healthy: Some(has),
                 ..
             }) => {
-                let reason = format!("waiting for PDB {budget} (needs {needs}, has {has})");
+                let reason = format!("waiting for PDB {budget} (requires {needs}, has {has})");
                 (jittered(REFUSED_RETRY), Wait::for_budget(budget, reason))
             }
             _ => {

@@ -36,7 +36,7 @@ pub const MAX_IN_FLIGHT: usize = 16;
 
 /// The hint attached to a drain that did not finish, regardless of which PDB blocked it.
 pub const REMEDY_HINT: LazyText = LazyText(|| {
-    format!("if a PDB blocks a pod, list the remedies with {}", cmd!("pitstop plan resolve NAMESPACE/BUDGET"))
+    format!("if a PDB blocks a pod, list the remedies with {}", cmd!("pitstop plan resolve NAMESPACE/NAME"))
 });
 
 const TICK: Duration = Duration::from_secs(1);

@@ -115,7 +115,7 @@ async fn waits_for_pdb_status_between_evictions() {
     fixture.ledger.apply(Delta::Upsert(budget("web", 0)));
     assert!(fixture.take_ready(16, now).is_empty());
     let text = fixture.progress().items.join("\n");
-    assert!(text.contains("shop/b: waiting for PDB shop/web (needs 2, has 2)"), "{text}");
+    assert!(text.contains("shop/b: waiting for PDB shop/web (requires 2, has 2)"), "{text}");
     fixture.ledger.apply(Delta::Upsert(budget("web", 1)));
     assert_eq!(names(&fixture.take_ready(16, now)), ["b"]);
 }
@@ -190,7 +190,7 @@ async fn retries_refusal_after_status_change_or_delay() {
     assert!(fixture.take_ready(16, now + Duration::from_secs(4)).is_empty());
     let due = fixture.ledger.next_wake().expect("a moment");
     assert!(
-        fixture.progress().items[0].contains("(needs 2, has 2); retrying in"),
+        fixture.progress().items[0].contains("(requires 2, has 2); retrying in"),
         "{:?}",
         fixture.progress()
     );
@@ -286,7 +286,7 @@ async fn ledger_predicts_api_server_decision() {
         "the PDB is satisfied without it"
     );
     let unmet = BudgetRow { healthy: 1, ..budget("web", 0) };
-    assert_waits(decide(&unready, vec![unmet.clone()]), "needs 2, has 1");
+    assert_waits(decide(&unready, vec![unmet.clone()]), "requires 2, has 1");
     let lenient = BudgetRow { unhealthy: UnhealthyPolicy::AlwaysAllow, ..unmet };
     assert_eq!(decide(&unready, vec![lenient]), EvictionDecision::Now(None));
     assert_eq!(

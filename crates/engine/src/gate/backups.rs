@@ -43,6 +43,6 @@ fn stale_backup_hint(backup: &ScheduledBackup) -> String {
     // Job names are limited to 63 characters.
     let job_name: String = backup.name.chars().take(50).collect();
     let ScheduledBackup { namespace, name, .. } = backup;
-    let create = cmd!("kubectl -n {} create job --from=cronjob/{} {}-by-hand", namespace, name, job_name);
+    let create = cmd!("kubectl -n {} create job --from=cronjob/{} {}-manual", namespace, name, job_name);
     format!("to back up now, run {create}; {LOG_HINT}")
 }

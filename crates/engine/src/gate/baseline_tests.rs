@@ -159,7 +159,7 @@ fn counts_node_flaps_since_baseline() {
     );
     // A node that was already flapping is ignored.
     let unsteady = build_baseline(&with_flaps(rebooted_input(initial_checkpoint()), 5, 4));
-    assert_eq!(unsteady.describe(), ["worker-1 is unstable"]);
+    assert_eq!(unsteady.describe(), ["worker-1 is flapping"]);
     assert!(
         failed_gates(&evaluate_checks(&with_flaps(
             rebooted_input(Checkpoint { baseline: unsteady, ..initial_checkpoint() }),

@@ -165,7 +165,7 @@ pub(super) fn check_workers(input: &GateInput) -> RuleResult {
     }
     let offenders: Vec<Offender> = workers.iter().filter_map(|row| other_node_offender(row, input)).collect();
     let ready = workers.iter().filter(|row| row.is_ready()).count();
-    require_heartbeats(input, offenders, format!("{ready} of {} Ready", pluralize(workers.len(), "worker")))
+    require_heartbeats(input, offenders, format!("{ready}/{} Ready", pluralize(workers.len(), "worker")))
 }
 
 /// Checks that no other node is flapping or under memory, disk or PID pressure.

@@ -478,7 +478,7 @@ fn compares_backup_age_with_configured_maximum() {
     );
     assert_verdict(Ok(vec![backup(at(70))]), limit, &Verdict::Failed, "succeeded 30h ago");
     assert_verdict(Ok(vec![backup(None)]), limit, &Verdict::Failed, "has no successful run");
-    let manual_command = "kubectl -n ops create job --from=cronjob/nightly nightly-by-hand";
+    let manual_command = "kubectl -n ops create job --from=cronjob/nightly nightly-manual";
     assert_verdict(Ok(vec![backup(None)]), limit, &Verdict::Failed, manual_command);
     assert_verdict(Ok(Vec::new()), limit, &Verdict::Failed, "no known backup Job or CronJob");
     assert_verdict(forbidden.clone(), limit, &Verdict::Unknown, "may not list jobs");

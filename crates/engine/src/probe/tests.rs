@@ -48,7 +48,7 @@ async fn alarms_once_on_failures_and_only_on_lasting_slowness() {
     assert_eq!(probes.baseline_failures(), None);
     wait(20).await;
     let lines: Vec<String> = probes.readings().iter().map(ProbeReading::line).collect();
-    assert_eq!(lines[0], "probe web: p95 20 ms, baseline 20 ms: matches baseline");
+    assert_eq!(lines[0], "probe web: p95 20ms, baseline 20ms: matches baseline");
     let mut alarms = probes.watch_alarm();
     alarms.mark_unchanged();
     apps[1].is_down.store(1, Ordering::Relaxed);
@@ -67,7 +67,7 @@ async fn alarms_once_on_failures_and_only_on_lasting_slowness() {
     apps[0].latency_ms.store(700, Ordering::Relaxed);
     slow.changed().await.expect("slowness");
     let reason = slow.borrow_and_update().clone().expect("slow");
-    assert!(reason.ends_with(" were slow in the last 10s (over 500 ms, baseline p95 20 ms)"), "{reason}");
+    assert!(reason.ends_with(" were slow in the last 10s (over 500ms, baseline p95 20ms)"), "{reason}");
     assert_eq!(probes.alarm_reason(), None, "brief slowness raises no alarm");
     slow.changed().await.expect("an alarm after ten minutes");
     assert!(probes.alarm_reason().is_some_and(|reason| reason.contains(" were slow ")));

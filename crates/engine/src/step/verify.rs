@@ -138,8 +138,8 @@ fn remaining_stability_wait(
         row.ready_since.zip(checkpoint.returned).is_some_and(|(since, returned)| since > returned);
     let (required, reason) = match (has_flapped, checkpoint.baseline.unsteady.contains(&row.name)) {
         (true, _) => (interval * 12, "it became NotReady again after returning"),
-        (_, true) => (interval * 12, "it was unstable before the run"),
-        _ => (interval * 3, "it has only just returned"),
+        (_, true) => (interval * 12, "it was flapping before the run"),
+        _ => (interval * 3, "it just came back"),
     };
     // A node that reboots quickly keeps the transition time of its Ready condition, so that time proves nothing then.
     let boot_before = checkpoint.boot_before.or(checkpoint.boot_at_start);

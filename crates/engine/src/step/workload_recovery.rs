@@ -68,7 +68,7 @@ pub(crate) async fn record_app_baseline<'a>(
             && baseline.iter().any(|entry| entry.app == *app && entry.ready <= pods.ready.len())
     };
     let degraded = affected().filter(|(app, pods)| is_excused(app, pods)).map(|(app, pods)| {
-        format!("{app} ({} of {} Ready)", pods.ready.len(), pods.ready.len() + pods.unready.len())
+        format!("{app} ({}/{} Ready)", pods.ready.len(), pods.ready.len() + pods.unready.len())
     });
     let degraded = join(degraded, ", ");
     if !degraded.is_empty() {
@@ -211,7 +211,7 @@ async fn find_shortfalls(
             let ready = pods.ready.len();
             let unplaced = pods.unready.iter().filter(|pod| pod.unschedulable_reason().is_some()).count();
             if ready < needed && is_last && ready + unplaced >= needed {
-                unschedulable.push(format!("{} ({ready} of {needed} pods Ready)", entry.app));
+                unschedulable.push(format!("{} ({ready}/{needed} pods Ready)", entry.app));
             } else if ready < needed {
                 let failure = size.and_then(|size| size.failure.as_deref());
                 offenders.push(under_replicated(&entry.app, pods, needed, failure));

@@ -151,7 +151,7 @@ fn denies_control_plane_reboot_during_alarm() {
     }
     let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
     let denied = required_level(&policy(), &request(Kind::Reboot, &["cp-1"]), input).unwrap_err();
-    let expected = "rebooting cp-1 is denied: etcd has an alarm NOSPACE on cp-3 (database quota reached";
+    let expected = "rebooting cp-1 is denied: etcd reports alarm NOSPACE on cp-3 (database quota reached";
     assert!(denied.message.starts_with(expected), "{denied}");
     assert!(
         required_level(&policy(), &request(Kind::Reboot, &["worker-1"]), input).is_err(),
