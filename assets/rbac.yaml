@@ -1,4 +1,4 @@
-# What pitstop asks of the API server, as two roles.
+# The RBAC permissions that pitstop needs, as two roles.
 #
 #   pitstop-viewer    read-only: the console, check and watch. plan prints the plan, but exits 2 because the run would be refused.
 #   pitstop-operator  adds cordon, uncordon, drain, reboot, replace, the maintenance lock and the remedies for a blocking PDB.
@@ -9,9 +9,9 @@
 #   kubectl create clusterrolebinding pitstop-operators --clusterrole=pitstop-operator --group=oncall
 #   kubectl -n kube-system create rolebinding pitstop-operators --role=pitstop-operator --group=oncall
 #
-# The maintenance lock lies in kube-system unless the configuration says otherwise: then change the namespace of the Role.
-# The right to ask for one's own rights (selfsubjectaccessreviews) and to read /readyz and /version belongs to every
-# user already (system:basic-user, system:public-info-viewer).
+# The maintenance lock is stored in kube-system by default. If you configure another namespace, change the Role's namespace too.
+# By default, every user can already check their own permissions (selfsubjectaccessreviews) and read /readyz and /version
+# (system:basic-user, system:public-info-viewer).
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -42,11 +42,11 @@ rules:
   - apiGroups: ["autoscaling"]
     resources: ["horizontalpodautoscalers"]
     verbs: ["get", "list", "watch"]
-  # signs of life of kubelets, leaders of the control plane, the maintenance lock, leases of other maintenance tools
+  # kubelet heartbeats, control-plane leader election, the maintenance lock and the leases of other maintenance tools
   - apiGroups: ["coordination.k8s.io"]
     resources: ["leases"]
     verbs: ["get", "list", "watch"]
-  # runs of other machines, which lie beside the maintenance lock
+  # runs started on other machines, which are stored in the namespace of the maintenance lock
   - apiGroups: [""]
     resources: ["configmaps"]
     resourceNames: ["pitstop"]
@@ -57,16 +57,16 @@ rules:
   - apiGroups: ["storage.k8s.io"]
     resources: ["volumeattachments", "storageclasses", "csinodes"]
     verbs: ["get", "list", "watch"]
-  # the last line of a failing pod's log; leave it out where logs are nobody's business
+  # the last line of a failing pod's log; remove this rule if logs are confidential
   - apiGroups: [""]
     resources: ["pods/log"]
     verbs: ["get"]
-  # etcd.access = "port-forward"; it lets reach every port of every pod, so it is left out unless you need it (a Role in
+  # etcd.access = "port-forward"; disabled by default because it grants access to every port of every pod (a Role in
   # kube-system is enough)
   # - apiGroups: [""]
   #   resources: ["pods/portforward"]
   #   verbs: ["get", "create"]
-  # probes of the form service://NAMESPACE/NAME:PORT/PATH; it lets reach every Service, so it is left out unless you need it
+  # probes of the form service://NAMESPACE/NAME:PORT/PATH; disabled by default because it grants access to every Service
   # - apiGroups: [""]
   #   resources: ["services/proxy"]
   #   verbs: ["get"]
@@ -77,11 +77,11 @@ rules:
   - apiGroups: ["scheduling.k8s.io"]
     resources: ["priorityclasses"]
     verbs: ["get", "list", "watch"]
-  # which pods serve admission webhooks: a drain moves them after the others
+  # identifies the pods that serve admission webhooks, which a drain evicts after the others
   - apiGroups: ["admissionregistration.k8s.io"]
     resources: ["validatingwebhookconfigurations", "mutatingwebhookconfigurations"]
     verbs: ["get", "list"]
-  # other tools that maintain nodes, where they are installed
+  # detects other node maintenance tools, if they are installed
   - apiGroups: ["upgrade.cattle.io"]
     resources: ["plans"]
     verbs: ["get", "list"]
@@ -97,7 +97,7 @@ kind: ClusterRole
 metadata:
   name: pitstop-operator
 rules:
-  # cordon and uncordon, with the note of who, when and why
+  # cordon and uncordon, with an annotation that records who, when and why
   - apiGroups: [""]
     resources: ["nodes"]
     verbs: ["patch"]
@@ -105,15 +105,15 @@ rules:
   - apiGroups: [""]
     resources: ["pods/eviction"]
     verbs: ["create"]
-  # only for --disable-eviction and for pods that are deleted by hand; leave it out to forbid both
+  # only for --disable-eviction and for manual pod deletion; remove this rule to forbid both
   - apiGroups: [""]
     resources: ["pods"]
     verbs: ["delete"]
-  # pitstop run replace: the Node object of a machine that is lost; leave it out to forbid that
+  # pitstop run replace deletes the Node object of a lost machine; remove this rule to forbid that
   - apiGroups: [""]
     resources: ["nodes"]
     verbs: ["delete"]
-  # ways out of a blocked budget (pitstop run resolve); leave them out to forbid them
+  # remedies for a blocking PDB (pitstop run resolve); remove these rules to forbid them
   - apiGroups: ["policy"]
     resources: ["poddisruptionbudgets"]
     verbs: ["patch", "update"]
@@ -127,8 +127,8 @@ rules:
     resources: ["horizontalpodautoscalers"]
     verbs: ["patch"]
 ---
-# The maintenance lock, and beside it the copies of runs, so that a colleague can resume them. A rule cannot name what does not
-# exist yet, so that creating is allowed for every Lease and ConfigMap here.
+# The maintenance lock, and the copies of runs that let a colleague resume them. RBAC cannot restrict create by resource name,
+# so this Role allows creating any Lease or ConfigMap in the namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -142,7 +142,7 @@ rules:
     resources: ["leases"]
     resourceNames: ["pitstop"]
     verbs: ["get", "update", "patch"]
-  # leave these two out, and a run can be resumed only on the machine where it was started
+  # without these two rules, a run can be resumed only on the machine where it was started
   - apiGroups: [""]
     resources: ["configmaps"]
     verbs: ["create"]
@@ -150,7 +150,7 @@ rules:
     resources: ["configmaps"]
     resourceNames: ["pitstop"]
     verbs: ["get", "patch"]
-  # saved beside the files of a control-plane node before its reboot
+  # backed up with the files of a control-plane node before its reboot
   - apiGroups: [""]
     resources: ["configmaps"]
     resourceNames: ["kubeadm-config"]

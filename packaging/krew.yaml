@@ -8,9 +8,9 @@ spec:
   shortDescription: Node maintenance, one confirmed step at a time
   description: |
     @SUMMARY@.
-    kubectl pitstop drain NODE moves the pods away as kubectl drain does, and says beforehand whether it will finish.
-    kubectl pitstop reboot NODE goes the whole way: gates, lock, backup, drain, reboot, verification, uncordon.
+    kubectl pitstop drain NODE evicts pods like kubectl drain, and predicts whether it will finish.
+    kubectl pitstop reboot NODE runs the full procedure: checks, lock, backup, drain, reboot, verification, uncordon.
     kubectl pitstop demo opens the console on a simulated cluster.
   caveats: |
-    Completion for the shell: kubectl pitstop completions kubectl, into a file kubectl_complete-pitstop on PATH.
+    For shell completion, save the output of "kubectl pitstop completions kubectl" as an executable named kubectl_complete-pitstop on your PATH.
   platforms:

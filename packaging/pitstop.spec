@@ -1,4 +1,4 @@
-# Takes what packaging/build has put together; builds nothing itself.
+# Packages the files staged by packaging/build. Nothing is compiled here.
 Name: pitstop
 Version: %{its_version}
 Release: 1
@@ -15,13 +15,13 @@ Requires: glibc >= %{its_glibc}
 %global __os_install_post %{nil}
 
 %description
-Takes a Kubernetes node out of traffic, services it and puts it back, one confirmed step at a time, and shows at every step what
-will happen, what blocks and what it would cost. Brings a simulated cluster to rehearse on: pitstop demo.
+Drains, reboots and upgrades Kubernetes nodes, one confirmed step at a time, and shows at every step what will happen,
+what is blocking it and what the impact would be. Includes a simulated cluster for practice: pitstop demo.
 
 %install
 mkdir -p %{buildroot}
 cp -a %{stage}/usr %{buildroot}/
-# where Fedora, openSUSE and their kin look for them
+# the zsh completion directory on Fedora, openSUSE and related distributions
 mv %{buildroot}/usr/share/zsh/vendor-completions %{buildroot}/usr/share/zsh/site-functions
 
 %files

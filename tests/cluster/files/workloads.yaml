@@ -1,4 +1,4 @@
-# What a node drain meets: pods that move, a budget that blocks, a daemon, local data.
+# Workloads for drain tests: evictable pods, a blocking PDB, a DaemonSet and local data.
 apiVersion: v1
 kind: Namespace
 metadata: { name: shop }
@@ -19,7 +19,7 @@ spec:
           image: registry.k8s.io/e2e-test-images/busybox:1.35
           command: [sh, -c, "echo $HOSTNAME >/www/index.html; trap 'exit 0' TERM; httpd -f -p 8080 -h /www & wait"]
           ports: [{ containerPort: 8080 }]
-          lifecycle: { preStop: { sleep: { seconds: 5 } } }   # goes on answering until no node sends it requests
+          lifecycle: { preStop: { sleep: { seconds: 5 } } }   # keeps serving until no node routes requests to it
           readinessProbe: { httpGet: { path: /, port: 8080 }, periodSeconds: 10 }
 ---
 apiVersion: v1
@@ -32,7 +32,7 @@ kind: PodDisruptionBudget
 metadata: { name: web, namespace: shop }
 spec: { minAvailable: 2, selector: { matchLabels: { app: web } } }
 ---
-# one replica, one must stay: blocks the drain of its node
+# one replica that must stay available, which blocks the drain of its node
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: ledger, namespace: shop }

@@ -1,3 +1,3 @@
-# The parts of the lab, for a script that has set HERE.
+# Sources the lab's libraries. The caller must set HERE.
 . "$HERE/lib/settings.sh"
 for part in downloads images packages base gate machines cgroups cluster home states; do . "$HERE/lib/$part.sh"; done

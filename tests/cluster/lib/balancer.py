@@ -1,5 +1,5 @@
-"""Asks a Service 5 times a second, at each NODE in turn, as a load balancer does: only where kube-proxy has said for 10 s
-that it takes requests. Prints `answered` or `lost`. balancer.py PORT NODE..."""
+"""Sends 5 requests per second to a Service, round-robin over the NODEs. Like a load balancer, it only uses nodes whose
+kube-proxy has been healthy for 10s. Prints `answered` or `lost`. Usage: balancer.py PORT NODE..."""
 
 import http.client
 import itertools

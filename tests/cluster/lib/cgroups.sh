@@ -1,8 +1,8 @@
-# A machine's control groups: below those of the process that starts it, one in each hierarchy.
-cgroup_dirs() { # cgroup_dirs NAME: "CONTROLLER DIR" lines; "v2 DIR" where there is one hierarchy
+# Manages a machine's cgroups: one per hierarchy, nested under those of the process that starts it.
+cgroup_dirs() { # cgroup_dirs NAME: "CONTROLLER DIR" lines; "v2 DIR" on cgroup v2
   if [ -f /sys/fs/cgroup/cgroup.controllers ]; then
     echo "v2 /sys/fs/cgroup/$NS/$1"; return
-  fi  # else one for each controller, and "unified", by which systemd follows its services
+  fi  # cgroup v1: one per controller, plus "unified", which systemd uses to track its services
   local id names path
   while IFS=: read -r id names path; do
     names=${names#name=}; names=${names:-unified}
@@ -19,7 +19,7 @@ cgroups_make() {
       v2)
         for d in "${up%/*}" "$up"; do sed 's/\</+/g' "$d/cgroup.controllers" >"$d/cgroup.subtree_control"; done
         echo $((100 * (CPS + WORKERS))) >"$up/cpu.weight" 2>/dev/null || : ;;
-      cpu) echo $((1024 * (CPS + WORKERS))) >"$up/cpu.shares" ;;   # a machine counts as much as a program beside the lab
+      cpu) echo $((1024 * (CPS + WORKERS))) >"$up/cpu.shares" ;;   # each machine gets the same CPU weight as a process outside the lab
       cpuset)
         for d in "$up" "$dir"; do
           for f in cpus mems; do cat "${d%/*}/cpuset.$f" >"$d/cpuset.$f"; done

@@ -1,11 +1,11 @@
-# Brings the programs: Kubernetes and CoreDNS from conda-forge, etcd from Debian 14 (newer than the 3.5.26 that etcd asks for before 3.6).
+# Downloads the binaries: Kubernetes and CoreDNS from conda-forge, etcd from Debian 14 (upgrading to 3.6 requires 3.5.26 or later).
 host_packages() {
   local p missing=()
   for p in debootstrap iproute2 gcc libc6-dev gpg openssl openssh-client curl; do
     dpkg -s "$p" >/dev/null 2>&1 || missing+=("$p")
   done
   [ ${#missing[@]} = 0 ] || apt-get install -y --no-install-recommends "${missing[@]}" >/dev/null
-  command -v micromamba >/dev/null || die "micromamba is needed (https://mamba.readthedocs.io)"
+  command -v micromamba >/dev/null || die "micromamba is required (https://mamba.readthedocs.io)"
 }
 
 debian_mirror() {

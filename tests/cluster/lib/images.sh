@@ -1,5 +1,5 @@
-# Makes the container images and lays them out as a read-only registry of plain files.
-blob() { # blob FILE: moves it among the blobs, prints its digest
+# Builds the container images and lays them out as a read-only registry of plain files.
+blob() { # blob FILE: moves it to the blob store and prints its digest
   local d; d=sha256:$(sha256sum "$1" | cut -d' ' -f1)
   mv "$1" "$WWW/registry/blobs/$d"; echo "$d"
 }
@@ -18,7 +18,7 @@ image() { # image NAME:TAG ROOT: one layer, everything under ROOT
   cp "$t" "$at/manifests/$manifest"; mv "$t" "$at/manifests/$tag"
 }
 
-with_libraries() { # with_libraries ROOT FILE...: copies files of the base root there, and the libraries they need
+with_libraries() { # with_libraries ROOT FILE...: copies files and their shared libraries from the base root to ROOT
   local root=$1 f; shift
   for f in "$@" $(chroot "$BASE" ldd "$@" | grep -o '/[^ ]*' | grep -v ':$' | sort -u); do
     mkdir -p "$root$(dirname "$f")"; cp -L "$BASE$f" "$root$f"
@@ -55,7 +55,7 @@ small_images() {
   echo '["/coredns"]' >"$r/coredns.entrypoint"
   mkdir -p "$r"/busybox/{bin,tmp,etc,www}; cp "$BASE/bin/busybox" "$r/busybox/bin/"
   for name in $("$BASE/bin/busybox" --list); do ln -s busybox "$r/busybox/bin/$name" 2>/dev/null || :; done
-  with_libraries "$r/busybox" /usr/bin/curl   # busybox's wget crashes on names (Debian's static build)
+  with_libraries "$r/busybox" /usr/bin/curl   # busybox's wget crashes on DNS lookups (Debian's static build)
   image e2e-test-images/busybox:1.35 "$r/busybox"
   for v in $VERSIONS; do
     for name in $("$CACHE/k8s-$v/bin/kubeadm" config images list --kubernetes-version "v$v" 2>/dev/null); do
@@ -65,7 +65,7 @@ small_images() {
         pause:*) image "$name" "$r/pause" ;;
         etcd:*) image "$name" "$r/etcd" ;;
         coredns/*) image "$name" "$r/coredns" ;;
-        *) die "kubeadm asks for an image the lab does not make: $name" ;;
+        *) die "kubeadm requires an image that the lab does not build: $name" ;;
       esac
     done
   done

@@ -1,5 +1,5 @@
 # Builds kubelet, kubeadm and kubectl as .deb packages, and signed repositories of them
-# with the layout of the community's: /core:/stable:/vX.Y/deb/.
+# with the layout of pkgs.k8s.io: /core:/stable:/vX.Y/deb/.
 deb() { # deb REPO-FOLDER NAME VERSION ROOT DEPENDS DESCRIPTION
   local repo=$1 name=$2 version=$3 root=$4 file
   mkdir -p "$root/DEBIAN" "$repo/amd64"
@@ -37,7 +37,7 @@ sign() { # sign REPO-FOLDER
     gpg --homedir "$LAB_HOME/keys/gpg" --batch --export --armor >Release.key)
 }
 
-keys() { # one for packages, an authority for the gate's https, one for ssh
+keys() { # creates a package signing key, a CA for the gateway's HTTPS and an SSH key
   local k=$LAB_HOME/keys
   mkdir -p "$LAB_HOME/ssh" "$k"; mkdir -p -m 700 "$k/gpg"
   [ -f "$LAB_HOME/ssh/id_ed25519" ] || ssh-keygen -qt ed25519 -N '' -C lab -f "$LAB_HOME/ssh/id_ed25519"

@@ -1,17 +1,17 @@
-# Runs one scenario, with what they all ask and do: bash scenario.sh NAME
+# Defines the shared helpers and runs one scenario. Usage: bash scenario.sh NAME
 HERE=$(dirname "$(dirname "$(readlink -f "$0")")")
 . "$HERE/lib/all.sh"
 
 fail() { echo "FAILED: $*"; exit 1; }
-is() { [ "$2" = "$3" ] || fail "$1: $2, not $3"; }   # is WHAT VALUE EXPECTED
+is() { [ "$2" = "$3" ] || fail "$1: got '$2', expected '$3'"; }   # is WHAT VALUE EXPECTED
 proved() { echo "proved: $*"; }
-await() { wait_for "$@" || fail "not within $1 seconds: ${*:2}"; }   # await SECONDS COMMAND...
+await() { wait_for "$@" || fail "timed out after ${1}s waiting for: ${*:2}"; }   # await SECONDS COMMAND...
 
-pitstop() { # what it says is kept, for `says PATTERN`
+pitstop() { # saves the output for `says PATTERN`
   printf '%(%T)T $ pitstop %s\n' -1 "$*"
   enter pitstop "$@" 2>&1 | tee "$LAB_HOME/logs/said"
 }
-says() { grep -q -- "$1" "$LAB_HOME/logs/said" || fail "it does not say: $1"; }
+says() { grep -q -- "$1" "$LAB_HOME/logs/said" || fail "output does not match: $1"; }
 ends_with() { # ends_with CODE COMMAND...
   local code=0; "${@:2}" || code=$?
   printf '%(%T)T exit code %s\n' -1 "$code"
@@ -19,11 +19,11 @@ ends_with() { # ends_with CODE COMMAND...
 }
 
 boots() { on "$1" journalctl --list-boots | grep -c ' ....'; }
-etcd() { # etcd NODE ARGUMENTS...: etcdctl in that node's member
+etcd() { # etcd NODE ARGUMENTS...: runs etcdctl in that node's etcd pod
   kube -n kube-system exec "etcd-$1" -- etcdctl --cacert=/etc/kubernetes/pki/etcd/ca.crt \
     --cert=/etc/kubernetes/pki/etcd/healthcheck-client.crt --key=/etc/kubernetes/pki/etcd/healthcheck-client.key "${@:2}"
 }
-leader() { # the node of etcd's leader
+leader() { # prints the node of the etcd leader
   local m
   for m in $(masters); do
     [ "$(etcd "$m" endpoint status -w json | jq '.[].Status | .leader == .header.member_id')" != true ] || echo "$m"
@@ -31,17 +31,17 @@ leader() { # the node of etcd's leader
 }
 members() { etcd cp-1 endpoint health --cluster 2>&1 | grep -c 'is healthy'; }
 
-in_service() { # in_service NODE...: Ready, takes pods again, and nothing of pitstop is left on it
+in_service() { # in_service NODE...: asserts Ready, schedulable and free of pitstop metadata
   local m
   for m; do
     kube wait --for condition=Ready "node/$m" --timeout 30s >/dev/null || fail "$m is not Ready"
     is "$m is cordoned" "$(kube get node "$m" -o 'jsonpath={.spec.unschedulable}')" ''
-    is "left on $m" "$(kube get node "$m" -o yaml | grep 'pitstop.dev/' || :)" ''
+    is "pitstop metadata on $m" "$(kube get node "$m" -o yaml | grep 'pitstop.dev/' || :)" ''
   done
 }
-unlocked() { is 'holder of the lock' "$(kube -n kube-system get lease pitstop --ignore-not-found -o 'jsonpath={.spec.holderIdentity}')" ''; }
+unlocked() { is 'lock holder' "$(kube -n kube-system get lease pitstop --ignore-not-found -o 'jsonpath={.spec.holderIdentity}')" ''; }
 
-# A scenario that fails, or that changes the cluster for good, leaves this file: the next one begins with a new cluster.
+# A scenario that fails or permanently changes the cluster leaves this file behind, so the next one recreates the cluster.
 CHANGED=$LAB_HOME/changed
 renew() {
   if [ -d "$SAVES/fresh" ]; then "$HERE/lab" load fresh; else "$HERE/lab" wipe; "$HERE/lab" up; fi

@@ -1,21 +1,21 @@
-# What the lab is made of. Every value can be set in the environment of `lab up`;
-# the cluster's own are kept in $LAB_HOME/cluster.env for the commands after it.
+# Lab settings. Every value can be set in the environment of `lab up`;
+# cluster settings are saved in $LAB_HOME/cluster.env for later commands.
 LAB_HOME=${LAB_HOME:-/tmp/pitstop-lab}
-PITSTOP=${PITSTOP:-$(readlink -m "$HERE/../../target/debug/pitstop")}   # the program that is tried
+PITSTOP=${PITSTOP:-$(readlink -m "$HERE/../../target/debug/pitstop")}   # the binary under test
 CACHE=$LAB_HOME/cache   # downloads
 BASE=$LAB_HOME/base     # the root that every machine starts from
 WWW=$LAB_HOME/www       # package repositories and image registry
-NODES=$LAB_HOME/nodes   # one folder for each machine: its disk and its state
+NODES=$LAB_HOME/nodes   # one directory per machine: its disk and its state
 SAVES=$LAB_HOME/saves
-NS=$(basename "$LAB_HOME")   # name of its network, and of what it has elsewhere on the host
+NS=$(basename "$LAB_HOME")   # name of the network namespace and of the lab's other host resources
 
 [ ! -f "$LAB_HOME/cluster.env" ] || . "$LAB_HOME/cluster.env"
 CPS=${CPS:-3}
 WORKERS=${WORKERS:-2}
 VERSION=${VERSION:-1.33.4}
-VERSIONS=${VERSIONS:-1.33.4 1.34.3}   # all that the lab's repositories offer
+VERSIONS=${VERSIONS:-1.33.4 1.34.3}   # versions available in the lab's repositories
 
-NET=10.89.0             # machines; .1 is the gate (balancer, packages, images)
+NET=10.89.0             # machines; .1 is the gateway (load balancer, packages, images)
 PODS=10.244             # pods of machine number N are in $PODS.N.0/24
 
 say() { printf '%(%T)T  %s\n' -1 "$*" >&2; }

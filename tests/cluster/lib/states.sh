@@ -1,9 +1,9 @@
-# Keeping the whole cluster's state, and going back to it.
+# Saves and restores the state of the whole cluster.
 stop_all() { # stop_all machine_stop|machine_cut
   local m
   for m in $(machines); do "$1" "$m" & done
   wait
-  for m in $(machines); do not_running "$m" || die "$m does not stop"; done
+  for m in $(machines); do not_running "$m" || die "$m did not stop"; done
 }
 
 start_all() {
@@ -12,7 +12,7 @@ start_all() {
   for m in $(machines); do machine_start "$m"; done
 }
 
-copy_state() { # copy_state FROM TO: disks and state, not what is mounted while a machine runs
+copy_state() { # copy_state FROM TO: copies disks and state, excluding runtime mounts
   local m
   mkdir -p "$2/nodes"
   for m in $(machines); do
@@ -31,14 +31,14 @@ save() {
 }
 
 load() {
-  [ -d "$SAVES/${1:?usage: lab load NAME}" ] || die "no such state: $1 (there is: $(ls "$SAVES" 2>/dev/null | xargs))"
+  [ -d "$SAVES/${1:?usage: lab load NAME}" ] || die "no such state: $1 (available: $(ls "$SAVES" 2>/dev/null | xargs))"
   stop_all machine_cut
   rm -rf "${NODES:?}"; copy_state "$SAVES/$1" "$LAB_HOME"
   . "$LAB_HOME/cluster.env"
   start_all; settle
 }
 
-settle() { # what the API knows of nodes and pods may be from before they stopped
-  wait_for 240 all_booted && sleep 5 && wait_for 240 all_ready || die 'not everything became ready: see `lab status`'
+settle() { # node and pod status in the API may predate the shutdown
+  wait_for 240 all_booted && sleep 5 && wait_for 240 all_ready || die 'some nodes or pods did not become ready; see `lab status`'
   say 'all nodes and pods are ready'
 }
