@@ -1,5 +1,5 @@
 //! Benchmarks the console's core at 5,000 nodes, 150,000 pods and 15,000 PDBs: the time from a message to a finished
-//! frame, beside its target. `large` measures the whole program, including its memory.
+//! frame, next to its target. `large` measures the whole program, including its memory.
 //!
 //! ```text
 //! cargo bench --bench frame            # 5,000 nodes

@@ -3,13 +3,13 @@
 //!
 //! ```text
 //! cargo bench --bench large                                  # 5,000 nodes, 150,000 pods
-//! cargo bench --bench large -- console                       # only the console, beside its targets
+//! cargo bench --bench large -- console                       # only the console, with its targets
 //! cargo bench --bench large -- big:workers=1000,pods=30000
 //! ```
 
 #![expect(clippy::expect_used, reason = "a benchmark fails by panicking")]
 
-#[expect(dead_code, reason = "shared with the tests, which need more of it")]
+#[expect(dead_code, reason = "some helpers are only used by the tests")]
 #[path = "../tests/support/terminal.rs"]
 mod terminal;
 

@@ -5,7 +5,7 @@
 
 #![expect(clippy::expect_used, clippy::panic, reason = "a benchmark fails by panicking")]
 
-#[expect(dead_code, reason = "shared with the tests, which need more of it")]
+#[expect(dead_code, reason = "some helpers are only used by the tests")]
 #[path = "../tests/servers/etcd/members.rs"]
 mod members;
 #[path = "../tests/support/permits.rs"]

@@ -42,7 +42,7 @@ struct ActiveRun {
 }
 
 /// The output of a background task.
-#[expect(clippy::large_enum_variant, reason = "one at a time, and none is kept")]
+#[expect(clippy::large_enum_variant, reason = "short-lived, and only one at a time")]
 pub(super) enum TaskResult {
     Msg(Msg),
     /// The result of loading the kubeconfig.

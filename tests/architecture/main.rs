@@ -3,7 +3,7 @@
 //! Cargo enforces the boundaries between crates, so only their manifests are checked here. Within a crate, the console's
 //! state must not import its view or read a clock, and headless commands must not use the terminal UI.
 
-#![expect(clippy::unwrap_used, reason = "a test stops where something is missing")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod commands;
 mod lexer;

@@ -166,7 +166,7 @@ async fn operator_pods_are_recreated_under_same_name() {
     let capture = TestEnv::new(&capture_to_string(&TestEnv::new("tight-budgets"), false).await);
     let store = capture.sim.store();
     let before = store.get(&PODS, "data", "orders-1").expect("a pod of an operator");
-    store.delete(&PODS, "data", "orders-1", &DeleteOptions::default()).expect("it goes");
+    store.delete(&PODS, "data", "orders-1", &DeleteOptions::default()).expect("deleted");
     tokio::time::sleep(Duration::from_secs(30)).await;
     let after = store.get(&PODS, "data", "orders-1").expect("it is back");
     assert_ne!(before["metadata"]["uid"], after["metadata"]["uid"]);

@@ -7,7 +7,7 @@
 //!
 //! Each test creates its own namespace and Node, and removes both afterwards.
 
-#![expect(clippy::print_stdout, reason = "says which part of a rule was not checked")]
+#![expect(clippy::print_stdout, reason = "reports skipped assertions")]
 
 mod budgets;
 mod evictions;

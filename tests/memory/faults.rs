@@ -174,7 +174,7 @@ impl FaultTest {
             Some(view) => view.apply(event),
             None => self.view = RunView::from_first_event(event),
         }
-        let snapshot = self.view.clone().expect("the plan is told first");
+        let snapshot = self.view.clone().expect("the plan is sent first");
         let fault = self.fault;
         match &event.change {
             RunChange::StepStarted { step, .. } => {

@@ -86,7 +86,7 @@ impl RunDriver {
 
     async fn wait_until(&mut self, predicate: impl Fn(&RunChange, &RunView) -> bool) -> RunEvent {
         loop {
-            let event = self.next_event().await.expect("it was never told");
+            let event = self.next_event().await.expect("the expected event");
             if predicate(&event.change, self.view()) {
                 return event;
             }
@@ -94,7 +94,7 @@ impl RunDriver {
     }
 
     fn view(&self) -> &RunView {
-        self.view.as_ref().expect("the plan is told first")
+        self.view.as_ref().expect("the plan is sent first")
     }
 
     async fn send(&self, command: RunCommand) {

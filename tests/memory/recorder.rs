@@ -66,7 +66,7 @@ fn replay_reproduces_recorded_screen() {
 
     let text = std::fs::read_to_string(&path).expect("the file");
     assert!(text.contains("\"typed\""), "a confirmation was typed");
-    std::fs::remove_file(&path).expect("the copy goes");
+    std::fs::remove_file(&path).expect("remove the copy");
     assert_player_reaches_end(&text);
 }
 

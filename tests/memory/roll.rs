@@ -250,7 +250,7 @@ action = { do = "scale", namespace = "shop", name = "ledger", replicas = 2 }
     assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
     let roll = view.roll.as_ref().expect("a roll");
     let node_run =
-        roll.node_runs.iter().find(|node_run| node_run.node.as_str() == blocked_node).expect("its turn");
+        roll.node_runs.iter().find(|node_run| node_run.node.as_str() == blocked_node).expect("its run");
     assert_eq!(node_run.postponed, 1, "{blocked_node}");
     assert_eq!(watch.order.last(), Some(&blocked_node), "{:?}", watch.order);
     assert!(WORKERS.iter().all(|node| watch.reboots(node) == 1));
@@ -359,7 +359,7 @@ async fn resumes_interrupted_roll() {
     // Wait until the second node's reboot has been requested.
     let mut reboot_requests = 0;
     while reboot_requests < 2 {
-        let event = roll.next_event().await.expect("told");
+        let event = roll.next_event().await.expect("an event");
         reboot_requests += usize::from(matches!(&event.change, RunChange::Child { child, .. }
             if matches!(child.change, RunChange::RequestSent { .. })));
     }

@@ -61,7 +61,7 @@ impl RunDriver {
     /// Consumes events until one matches `predicate`, and returns it.
     async fn wait_until(&mut self, predicate: impl Fn(&RunChange) -> bool) -> RunEvent {
         loop {
-            let event = self.next_event().await.expect("it was never told");
+            let event = self.next_event().await.expect("the expected event");
             if predicate(&event.change) {
                 return event;
             }
@@ -131,7 +131,7 @@ async fn automatic_mode_stops_on_warning() {
     let node = pod.node.clone().expect("placed");
     let mut driver = RunDriver::start(&env, Kind::Reboot, node.as_str(), true).await;
     loop {
-        let event = driver.next_event().await.expect("told");
+        let event = driver.next_event().await.expect("an event");
         match event.change {
             RunChange::State { state: RunState::Waiting, automatic } => {
                 assert!(!automatic);

@@ -21,7 +21,7 @@ fn scenario_dir() -> PathBuf {
 
 fn run_scenario(name: &str) {
     let path = scenario_dir().join(format!("{name}.toml"));
-    let text = std::fs::read_to_string(&path).expect("the story");
+    let text = std::fs::read_to_string(&path).expect("the scenario file");
     let case: TestCase = toml::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -71,7 +71,7 @@ impl RunDriver {
     async fn wait_until(&mut self, predicate: impl Fn(&RunChange) -> bool) -> (RunEvent, Vec<(Stamp, bool)>) {
         let mut started = Vec::new();
         loop {
-            let event = self.next_event().await.expect("it was never told");
+            let event = self.next_event().await.expect("the expected event");
             if let RunChange::StepStarted { step, .. } = event.change {
                 started.push((event.at, self.view().steps[step].step.kind.is_mutating()));
             }
@@ -82,7 +82,7 @@ impl RunDriver {
     }
 
     fn view(&self) -> &RunView {
-        self.view.as_ref().expect("the plan is told first")
+        self.view.as_ref().expect("the plan is sent first")
     }
 
     async fn send(&self, command: RunCommand) {

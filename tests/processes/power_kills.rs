@@ -3,7 +3,7 @@
 use crate::served::ServedCluster;
 use std::os::unix::fs::PermissionsExt;
 
-/// Stands in for `ipmitool`, and kills its caller after the first power change.
+/// A fake `ipmitool` that kills its caller after the first power change.
 const IPMITOOL: &str = r#"#!/bin/sh
 cd "$HOME"
 case "$*" in

@@ -276,7 +276,7 @@ async fn observer_emits_views_and_liveness() {
     assert!(matches!(updates.recv().await, Some(EtcdUpdate::Liveness(Liveness::Live(_)))));
     members.stop(0);
     loop {
-        match updates.recv().await.expect("goes on") {
+        match updates.recv().await.expect("an update") {
             EtcdUpdate::Liveness(Liveness::Failing { last, .. }) => {
                 assert!(last.is_some());
                 break;

@@ -15,10 +15,10 @@ mod served;
 mod ssh;
 mod stores;
 #[path = "../support/terminal.rs"]
-#[expect(dead_code, reason = "the tests of the terminal need more of it")]
+#[expect(dead_code, reason = "some helpers are only used by the terminal tests")]
 mod terminal;
 #[path = "../support/test_case.rs"]
 mod test_case;
 #[path = "../support/test_env.rs"]
-#[expect(dead_code, reason = "stories are played in memory")]
+#[expect(dead_code, reason = "scenarios only run in the in-memory tests")]
 mod test_env;

@@ -279,7 +279,7 @@ async fn falls_back_to_off_and_on_if_cycle_is_unsupported() {
     std::fs::write(dir.path().join("power"), "on").expect("write");
     let bmc = scripted_bmc(dir.path(), script);
     bmc.power_cycle(&node_name(), &permit(Kind::PowerCycle), None, async { Ok(()) }).await.expect("cycled");
-    let commands = std::fs::read_to_string(dir.path().join("asked")).expect("asked");
+    let commands = std::fs::read_to_string(dir.path().join("asked")).expect("the log");
     assert_eq!(commands, "cycle\noff\non\n");
     assert_eq!(bmc.fetch_power_state(&node_name()).await.expect("status"), PowerState::On);
 }

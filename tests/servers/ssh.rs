@@ -266,7 +266,7 @@ async fn keeps_only_recently_viewed_hosts_connected() {
     for row in &nodes {
         hosts.boot_id(row).await.expect("a boot");
         hosts.mark_displayed(&row.name);
-        hosts.run(&nodes[1], &["true"]).await.expect("somebody works there");
+        hosts.run(&nodes[1], &["true"]).await.expect("the host is in use");
     }
     let opened = count.load(Ordering::SeqCst);
     for (number, reconnects) in [(10, 0), (3, 0), (1, 0), (0, 1), (2, 2)] {
@@ -284,7 +284,7 @@ async fn detects_unresponsive_host_during_command() {
     hosts.run(&node, &["true"]).await.expect("ran");
     server.signal_all("-STOP");
     let start = tokio::time::Instant::now();
-    let error = hosts.run(&node, &["true"]).await.expect_err("nobody there");
+    let error = hosts.run(&node, &["true"]).await.expect_err("unreachable");
     assert!(error.kind.is_transient(), "{error}");
     // Unanswered keepalives abort a running command before its own timeout.
     server.signal_all("-CONT");
@@ -461,7 +461,7 @@ async fn requests_reboot_once_and_reports_result() {
 async fn classifies_closed_port_and_unresponsive_peer() {
     let server = Server::start("");
     let options = SshOptions { port: Some(crate::ports::free_port()), ..server.options() };
-    let error = whoami(options).await.expect_err("nobody");
+    let error = whoami(options).await.expect_err("closed port");
     assert_eq!(error.kind, FailureKind::Unreachable, "{error}");
     let mut no_address = test_node();
     no_address.address = None;

@@ -253,7 +253,7 @@ async fn copies_to_local_directory() {
     };
     retry().await.expect("an earlier try of the same file counts");
     std::fs::write(other.join(FILE_NAME), "spoiled").expect("write");
-    assert_eq!(retry().await.expect_err("not what the sidecar says").kind, FailureKind::Conflict);
+    assert_eq!(retry().await.expect_err("differs from the sidecar").kind, FailureKind::Conflict);
     let denied = rows::permit(Kind::Drain, &["w"]);
     let error =
         fixture.upload(&to, "").copy(&fixture.file, |_, _| {}, &CancellationToken::new(), &denied).await;

@@ -190,7 +190,7 @@ pub async fn run_case(name: &str, case: &TestCase) {
     let run = start(env.backends.clone(), plan(&request, &plan_input), permit, OpId(1), !case.step_by_step);
     let view = drive_run(name, case, &env, run).await;
     stop.cancel();
-    checker.await.expect("the witness").verify(name, &case.nodes, false);
+    checker.await.expect("the checker").verify(name, &case.nodes, false);
     assert_run(name, case, &view);
     forecast::assert_matches_run(name, prediction.as_ref(), &view, !case.during.is_empty());
     assert_final_state(name, case, &env);
@@ -209,7 +209,7 @@ pub async fn drive_run(name: &str, case: &TestCase, env: &TestEnv, mut run: Run)
             Some(view) => view.apply(&event),
             None => view = RunView::from_first_event(&event),
         }
-        let current = view.as_ref().expect("the plan is told first");
+        let current = view.as_ref().expect("the plan is sent first");
         let (kind, failed) = match &event.change {
             RunChange::StepStarted { step, .. } => (Some(current.steps[*step].step.kind), false),
             RunChange::State { state: RunState::Failed, .. } => {

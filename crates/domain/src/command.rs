@@ -1,7 +1,7 @@
 //! Builds every command that pitstop prints, so that it is safe to paste into a POSIX shell.
 //!
 //! [`cmd!`](crate::cmd) quotes each argument, keeps names that start with `-` from being parsed as options, and adds the
-//! flags that select the cluster (see [`CommandTarget`]). `tests/architecture` rejects commands that are formatted by hand.
+//! flags that select the cluster (see [`CommandTarget`]). `tests/architecture` rejects commands formatted manually.
 
 mod quote;
 mod target;

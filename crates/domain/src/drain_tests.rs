@@ -97,7 +97,7 @@ fn skips_pods_not_matching_selector() {
 #[expect(
     clippy::too_many_arguments,
     clippy::fn_params_excessive_bools,
-    reason = "one for each thing that the rules ask about"
+    reason = "one per property that the rules check"
 )]
 fn expected_class(
     selected: bool,

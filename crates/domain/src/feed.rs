@@ -82,7 +82,7 @@ pub enum TableKind {
 /// An update from the Kubernetes API watches.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(clippy::large_enum_variant, reason = "nodes change seldom; a box would cost every reader a word")]
+#[expect(clippy::large_enum_variant, reason = "nodes rarely change; boxing would complicate every use")]
 pub enum Observation {
     Nodes(Delta<NodeRow>),
     /// A batch of kubelet heartbeats received since the previous batch. See `apply_heartbeats`.

@@ -78,7 +78,7 @@ mod tests {
         let overridden = overrides.apply(gate_with("api", Verdict::Failed), StepKind::Recheck);
         assert_eq!(overridden.verdict, Verdict::Accepted("known firewall".into()));
         let passed = overrides.apply(gate_with("api", Verdict::Passed), StepKind::Recheck);
-        assert_eq!(passed.verdict, Verdict::Passed, "what passes needs nobody's word");
+        assert_eq!(passed.verdict, Verdict::Passed, "a pass needs no override");
         let after = overrides.apply(gate_with("api", Verdict::Unknown), StepKind::Verify);
         assert_eq!(after.verdict, Verdict::Unknown);
         let other = overrides.apply(gate_with("locks", Verdict::Failed), StepKind::Recheck);

@@ -139,7 +139,7 @@ struct Resources {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[expect(clippy::struct_field_names, reason = "the names are Kubernetes' own")]
+#[expect(clippy::struct_field_names, reason = "matches the Kubernetes field names")]
 struct Port {
     host_port: Option<u16>,
     #[serde(rename = "hostIP", deserialize_with = "nullable")]

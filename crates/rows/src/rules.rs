@@ -30,7 +30,7 @@ pub(super) struct TolerationWire {
 /// A pod's `spec.affinity`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[expect(clippy::struct_field_names, reason = "the names are Kubernetes' own")]
+#[expect(clippy::struct_field_names, reason = "matches the Kubernetes field names")]
 pub(super) struct AffinityWire {
     #[serde(deserialize_with = "nullable")]
     node_affinity: NodeAffinity,

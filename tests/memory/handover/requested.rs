@@ -28,7 +28,7 @@ async fn handover_finishes_current_step_and_resumes_elsewhere_immediately() {
             let confirmation = Confirmation::Flag { context: None };
             let permit =
                 grant(&Policy::default(), &request, GuardInput::default(), confirmation).expect("a permit");
-            bob.cluster.request_handover(&first.run.id, "bob@laptop", &permit).await.expect("asked");
+            bob.cluster.request_handover(&first.run.id, "bob@laptop", &permit).await.expect("sent");
         } else {
             first.run.commands.send(RunCommand::HandOver).await.expect("it listens");
         }

@@ -150,7 +150,7 @@ async fn abort_waits_for_kubeadm_before_uncordoning() {
         env.backends.hosts.clone().expect("SSH"),
         env.backends.cluster.fetch_node(&"cp-2".into()).await.expect("cp-2"),
     );
-    let count_blockers = async || hosts.check_readiness(&row).await.expect("asked").blocking().count();
+    let count_blockers = async || hosts.check_readiness(&row).await.expect("checked").blocking().count();
     assert_eq!(count_blockers().await, 1, "reboots are blocked during the upgrade");
     let abort = |permit| undo_run(env.backends.clone(), &record, permit, OpId(2), true);
     let (view, watch) = take_over(&env, &record, PermitPurpose::Undo, abort).finish().await;

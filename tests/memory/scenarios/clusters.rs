@@ -125,7 +125,7 @@ impl ClusterSpec {
             "about = \"\"\nsim = \"\"\nkind = \"drain\"\nnodes = [{nodes}]\n\
              drain = {{ force = true, delete_emptydir_data = true, timeout = \"4m\" }}"
         ))
-        .expect("a story")
+        .expect("a scenario")
     }
 }
 

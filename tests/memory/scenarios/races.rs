@@ -142,7 +142,7 @@ async fn reboot_until_locked(mut backends: Backends, holder: &str, node: &str) -
             Some(view) => view.apply(&event),
             None => view = RunView::from_first_event(&event),
         }
-        let current = view.as_ref().expect("the plan is told first");
+        let current = view.as_ref().expect("the plan is sent first");
         match &event.change {
             RunChange::StepEnded { step, outcome: Outcome::Done(_), .. }
                 if current.steps[*step].step.kind == StepKind::Lock =>
@@ -194,7 +194,7 @@ fn only_one_of_two_simultaneous_runs_proceeds() {
                 StepState::Ended(Outcome::Failed(failure), _) => Some((view.step.kind, failure.to_line())),
                 _ => None,
             });
-            let (kind, message) = failed.expect("it says why");
+            let (kind, message) = failed.expect("a failure reason");
             assert!(
                 matches!(kind, StepKind::Preflight | StepKind::Lock),
                 "round {round}: {kind:?} {message}"

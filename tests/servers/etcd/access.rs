@@ -91,7 +91,7 @@ async fn reads_status_from_health_ports_without_certificate() {
     assert_eq!(leaders, [expected.leader().expect("a leader").id]);
     for (actual, expected) in view.members.iter().zip(&expected.members) {
         let (actual, expected) =
-            (actual.status.as_ref().expect("told"), expected.status.as_ref().expect("known"));
+            (actual.status.as_ref().expect("reported"), expected.status.as_ref().expect("known"));
         assert_eq!((&actual.version, actual.term), (&expected.version, 0));
         assert!(actual.db_size > 0 && actual.applied > 0 && actual.quota == Some(2 << 30), "{actual:?}");
         assert_eq!(actual.revision, expected.revision);

@@ -106,7 +106,7 @@ async fn printed_restore_plan_recovers_from_quorum_loss() {
     members.wait_until(&etcd, |view| view.has_lost_quorum() && healthy_count(view) == 0).await;
     env.sim.faults().set_connection(Connection::Down);
     require_quorum_lost(&backends).await.expect("quorum is lost");
-    let error = backends.cluster.list_nodes().await.expect_err("the API is away");
+    let error = backends.cluster.list_nodes().await.expect_err("the API is down");
     let message = diagnose_api_failure(&backends, error.into()).await.to_line();
     assert!(message.contains("etcd has no quorum") && message.contains("pitstop plan restore"), "{message}");
     let RestorePlan { recipe, .. } =

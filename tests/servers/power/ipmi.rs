@@ -18,7 +18,7 @@ pub struct Simulator {
 }
 
 /// Returns whether `program` is installed, and prints a notice if it is not.
-#[expect(clippy::print_stderr, reason = "who runs the tests is to see what was not run")]
+#[expect(clippy::print_stderr, reason = "reports skipped tests")]
 fn is_installed(program: &str) -> bool {
     let result = Command::new("sh").args(["-c", &format!("command -v {program}")]).output();
     let found = result.is_ok_and(|output| output.status.success());

@@ -91,7 +91,7 @@ async fn authenticates_with_user_certificate_from_file_or_agent() {
         // A certificate that is not next to its key must be configured explicitly.
         let moved = dir.path().join(format!("{kind}.moved"));
         std::fs::rename(dir.path().join(format!("{kind}-cert.pub")), &moved).expect("move");
-        whoami(options_with(Vec::new())).await.expect_err("nobody names it");
+        whoami(options_with(Vec::new())).await.expect_err("not configured");
         assert_eq!(whoami(options_with(vec![moved])).await.expect("named"), server.user);
     }
     // A certificate issued for another principal is rejected.
@@ -188,5 +188,5 @@ async fn unknown_host_prompts_and_is_recorded_in_separate_file() {
     let error = hosts.run(&test_node(), &["true"]).await.expect_err("changed");
     assert!(error.to_string().contains("does not match the one in"), "{error}");
     assert_eq!(*hosts.watch_prompts().borrow(), Vec::<SshPrompt>::new());
-    assert_eq!(hosts.trust(host).expect_err("not asked").kind, FailureKind::Conflict);
+    assert_eq!(hosts.trust(host).expect_err("no prompt").kind, FailureKind::Conflict);
 }

@@ -192,7 +192,7 @@ async fn concurrent_commands_succeed_with_low_max_sessions() {
                     results.unwrap_or_else(|_| panic!("MaxSessions {max_sessions}, round {round}: no end"))
                 {
                     assert_eq!(
-                        result.expect("its turn").stdout,
+                        result.expect("succeeds").stdout,
                         "here\n",
                         "MaxSessions {max_sessions}, round {round}"
                     );

@@ -153,7 +153,7 @@ async fn supports_known_hosts_command() {
     let program = write_script(&fixture.server.path("keys"), "echo \"$1 $2\" >> \"$0.asked\"; cat \"$3\"");
     let lines = |file: &str| format!("KnownHostsCommand {program} %I %H \"{}\"", fixture.path(file));
     fixture.login_and_compare(&lines("told")).await.expect("known by the program");
-    let calls = std::fs::read_to_string(fixture.server.path("keys.asked")).expect("asked");
+    let calls = std::fs::read_to_string(fixture.server.path("keys.asked")).expect("the log");
     let port = fixture.server.port;
     assert!(
         calls.starts_with(&format!("ORDER [127.0.0.1]:{port}\nHOSTNAME [127.0.0.1]:{port}\n")),
@@ -177,7 +177,7 @@ async fn supports_proxy_command() {
     fixture.server.set_known_hosts(&format!("[127.0.0.1]:7 {key}\n"));
     let lines = format!("Port 7\nProxyCommand {} %h %p %r \"$HOME\"", program.display());
     fixture.login_and_compare(&lines).await.expect("through it");
-    let calls = std::fs::read_to_string(fixture.server.path("tunnel.asked")).expect("asked");
+    let calls = std::fs::read_to_string(fixture.server.path("tunnel.asked")).expect("the log");
     let home = std::env::var("HOME").unwrap_or_default();
     assert_eq!(calls.lines().next(), Some(format!("127.0.0.1 7 {} {home}", fixture.server.user).as_str()));
     fixture.login_and_compare("ProxyCommand false").await.expect_err("no connection");

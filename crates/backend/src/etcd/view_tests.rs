@@ -217,7 +217,7 @@ fn member_without_leader_is_unhealthy() {
 fn fails_with_all_causes_if_no_member_ever_responded() {
     let error = MemberCache::default()
         .build_view(&[reply(1, timed_out()), reply(2, timed_out())], "ssh", Stamp(0))
-        .expect_err("nobody");
+        .expect_err("no member responded");
     assert_eq!((error.kind, error.causes.len()), (FailureKind::Timeout, 2));
 }
 

@@ -229,7 +229,7 @@ mod tests {
         let (soon, expired) = (certificate(2026, 11, 24), certificate(2026, 11, 10));
         for renewal in [Renewal::AtStart, Renewal::Never] {
             assert_eq!(evaluate(&soon, renewal), None);
-            let (blocks, text) = evaluate(&expired, renewal).expect("said");
+            let (blocks, text) = evaluate(&expired, renewal).expect("a finding");
             assert!(!blocks && text.contains("expired 10d"), "{text}");
         }
         // Short-lived certificates are renewed days before they expire.

@@ -184,7 +184,7 @@ async fn release_is_idempotent() {
     let permit = permit(Kind::Reboot, "cp-1");
     let ann = api.acquire_lease(&claim("ann", false), &permit).await.unwrap();
     api.release_lease(&ann, None, &permit).await.unwrap();
-    api.release_lease(&ann, None, &permit).await.expect("nobody holds it any more");
+    api.release_lease(&ann, None, &permit).await.expect("already released");
     assert!(api.release_lease(&ann, Some("drain failed"), &permit).await.is_err(), "nothing can be marked");
     *state.lock().unwrap() = Value::Null;
     api.release_lease(&ann, None, &permit).await.expect("it is not there any more");

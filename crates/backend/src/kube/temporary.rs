@@ -45,7 +45,7 @@ fn string_or_empty(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-/// Returns the error for a patch that had no effect. `noun` says what was patched, such as `node`.
+/// Returns the error for a patch that had no effect. `noun` is the patched kind, such as `node`.
 pub(super) fn not_applied_error(request: &ApiRequest, noun: &str) -> Error {
     let message = format!("the server accepted the patch, but returned the {noun} unchanged");
     request.unexpected(message).hint("an admission webhook may have reverted it")

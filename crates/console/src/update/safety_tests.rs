@@ -238,7 +238,7 @@ fn escape_closes_finished_run_from_any_pane() {
     press(&mut model, Key::new(Code::Esc));
     assert_eq!(model.open, None);
     type_keys(&mut model, "5");
-    assert_eq!(model.open, Some(OpId(1)), "its steps can be looked at again");
+    assert_eq!(model.open, Some(OpId(1)), "its steps can be viewed again");
 }
 
 #[test]

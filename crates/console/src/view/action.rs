@@ -183,7 +183,7 @@ impl Action<'_> {
             _ => format!("Times out in {remaining}{}", extend.unwrap_or_default()),
         });
         let so_far = if is_brief { String::new() } else { format!("{} so far, ", format_timer(elapsed)) };
-        // A typical duration says nothing about a drain that needs the user.
+        // A typical duration is meaningless for a drain that needs the user.
         let pace = (!is_stalled).then(|| so_far + &self.typical(view));
         pace.into_iter().chain(limit).collect::<Vec<_>>().join(". ")
     }

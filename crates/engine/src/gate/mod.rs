@@ -77,12 +77,12 @@ enum RuleOutcome {
 /// The result of a rule. `Err` means that a source was unavailable, which counts as not passed.
 type RuleResult = Result<RuleOutcome, Failure>;
 
-#[expect(clippy::unnecessary_wraps, reason = "ends a rule, whose earlier statements can fail")]
+#[expect(clippy::unnecessary_wraps, reason = "used as the return value of fallible checks")]
 fn pass_if_empty(offenders: Vec<Offender>, evidence: String) -> RuleResult {
     Ok(if offenders.is_empty() { RuleOutcome::Passed(evidence) } else { RuleOutcome::Failed(offenders) })
 }
 
-#[expect(clippy::unnecessary_wraps, reason = "ends a rule, whose earlier statements can fail")]
+#[expect(clippy::unnecessary_wraps, reason = "used as the return value of fallible checks")]
 fn not_applicable(reason: impl Into<String>) -> RuleResult {
     Ok(RuleOutcome::NotApplicable(reason.into()))
 }

@@ -206,7 +206,7 @@ async fn elects_new_leader_after_election_timeout() {
     let cluster = TestCluster::healthy();
     cluster.machines[0].power_off();
     sleep(Duration::from_millis(100)).await;
-    assert_eq!(cluster.status("cp-2").await.unwrap().leader, cluster.id("cp-1"), "nobody has noticed");
+    assert_eq!(cluster.status("cp-2").await.unwrap().leader, cluster.id("cp-1"), "not detected yet");
     sleep(Duration::from_secs(2)).await;
     assert_eq!(cluster.status("cp-2").await.unwrap().leader, cluster.id("cp-2"));
 }
@@ -260,7 +260,7 @@ async fn hung_leader_never_responds_and_is_replaced() {
     cluster.ensemble.update_faults("cp-1", |faults| faults.hang = true);
     let response = tokio::time::timeout(Duration::from_mins(1), cluster.status("cp-1")).await;
     assert!(response.is_err());
-    assert_eq!(cluster.ensemble.leader().as_deref(), Some("cp-2"), "the others go on");
+    assert_eq!(cluster.ensemble.leader().as_deref(), Some("cp-2"), "the others keep quorum");
 }
 
 #[tokio::test(start_paused = true)]

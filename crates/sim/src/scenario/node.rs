@@ -162,7 +162,7 @@ mod tests {
         assert_eq!(nodes[2].address, "127.10.1.12");
         let non_loopback = "[size]\nworkers = 1\n[[node]]\nname = \"worker-1\"\naddress = \"10.0.1.11\"";
         let nodes = Scenario::parse(non_loopback).unwrap().node_specs();
-        assert_eq!(nodes[3].address, "127.10.1.11", "no address of somebody else's host");
+        assert_eq!(nodes[3].address, "127.10.1.11", "must not use an external address");
     }
 
     #[test]

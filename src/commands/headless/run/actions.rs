@@ -77,7 +77,7 @@ impl ActionFormatter {
                 is_new.then(|| Line::new(Mark::Warning, &step_label(run, *step), text)).into_iter().collect()
             }
             RunChange::Deleted { step, pods } => {
-                // The first message about each pod says where its manifest was saved.
+                // The first message about each pod shows where its manifest was saved.
                 let note = |pod: &PodKey| {
                     self.notes.iter().find(|note| note.starts_with(&format!("{pod} "))).cloned()
                 };

@@ -295,7 +295,7 @@ mod tests {
         tokio::task::spawn_blocking(move || std::fs::write(pipe, "go\n"))
             .await
             .expect("a task")
-            .expect("told");
+            .expect("reported");
         let credential = login.await.expect("a task").unwrap_or_else(|error| panic!("{error}"));
         assert!(credential.user.token.is_some() && credential.expires_at.is_none());
     }

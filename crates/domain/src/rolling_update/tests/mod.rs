@@ -40,7 +40,7 @@ pub(super) fn node(name: &str) -> NodeRow {
     }
 }
 
-/// Whether one observation may move a node from `phase` to `next`. Every story checks this on every observation.
+/// Whether one observation may move a node from `phase` to `next`. Every test checks this on every observation.
 fn may_become(phase: NodePhase, next: NodePhase) -> bool {
     use NodePhase as P;
     match next {

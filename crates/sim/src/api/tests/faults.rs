@@ -116,7 +116,7 @@ async fn control_endpoints_set_faults_and_return_history() {
     assert_eq!(server.get("/api/v1/nodes").await.code, 429);
     tokio::time::advance(Duration::from_secs(6)).await;
     assert_eq!(server.get("/api/v1/nodes").await.code, 200);
-    assert_eq!(post(json!({ "api": "down" })).await.code, 400, "nobody could end it");
+    assert_eq!(post(json!({ "api": "down" })).await.code, 400, "it could not be undone");
     assert_eq!(post(json!({ "api": "up", "unknown": 1 })).await.code, 400);
     assert_eq!(post(json!({ "webhook": { "name": "w", "code": 403 } })).await.code, 200);
     server.add_pod("x");

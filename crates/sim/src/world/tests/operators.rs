@@ -25,7 +25,7 @@ async fn migration_keeps_one_pod_ready() {
     let elapsed = harness
         .wait_until("the old one is gone", |h| {
             let serving = h.active_pods("a", "vm-1").iter().filter(|pod| is_ready(pod)).count();
-            assert!(serving > 0, "somebody serves at every moment");
+            assert!(serving > 0, "at least one pod is always serving");
             h.store.get(&PODS, "a", "vm-1").is_none()
         })
         .await;
@@ -47,7 +47,7 @@ async fn restart_waits_until_other_pods_are_ready() {
     let old = uid(&harness.get(&PODS, "a", "kafka-0")).to_owned();
     harness.delete_pod(&harness.get(&PODS, "a", "kafka-1"));
     request_move(&harness, "kafka-0", "restart");
-    let elapsed = harness.wait_until("its turn", |h| is_deleting(&h.get(&PODS, "a", "kafka-0"))).await;
+    let elapsed = harness.wait_until("deletion", |h| is_deleting(&h.get(&PODS, "a", "kafka-0"))).await;
     assert!(harness.ready_count("a", "kafka") == 1 && (44..=46).contains(&elapsed.as_secs()), "{elapsed:?}");
     harness
         .wait_until("anew", |h| h.ready_count("a", "kafka") == 2 && uid(&h.get(&PODS, "a", "kafka-0")) != old)
