@@ -120,7 +120,7 @@ async fn roll_stops_while_workload_is_under_replicated() {
     assert_eq!(count_ready_pods(&env, "orders"), 2, "the other pods keep running");
     let reason = view.held.expect("a reason for stopping");
     assert!(reason.contains("Deployment web/orders has 2/3 pods Ready"), "{reason}");
-    assert!(reason.contains("describe pod orders-"), "and what to look at: {reason}");
+    assert!(reason.contains("describe pod orders-"), "includes a hint: {reason}");
     let input = GateInput::fetch(&env.backends, None, CheckPurpose::Check).await;
     let gates = evaluate_checks(&input);
     let told = gates.iter().find(|gate| gate.name == "applications").expect("a gate");

@@ -181,7 +181,7 @@ async fn healthy_run_reports_statistics_matching_baseline() {
     while run.next_event().await.is_some() {}
     let view = run.view();
     assert_eq!((view.state, view.held.as_deref()), (RunState::Done, None));
-    let probe = view.watched.ended.first().expect("a last word");
+    let probe = view.watched.ended.first().expect("a final message");
     assert_eq!(probe.verdict, ProbeVerdict::AsBaseline);
     assert!(
         probe.message.contains("0 failed, p50 20 ms, p95 20 ms, p99 20 ms; baseline 100 sent, 0 failed")

@@ -78,7 +78,7 @@ fn assert_player_reaches_end(text: &str) {
         let (keys, input) = tokio::sync::mpsc::channel(8);
         let mut screen = Terminal::new(TestBackend::new(100, 30)).expect("a terminal");
         for code in [KeyCode::Char('G'), KeyCode::Char('q')] {
-            keys.send(Ok(Event::Key(KeyEvent::new(code, KeyModifiers::NONE)))).await.expect("room");
+            keys.send(Ok(Event::Key(KeyEvent::new(code, KeyModifiers::NONE)))).await.expect("capacity");
         }
         let options = ReplayOptions { speed: 1.0, start_paused: true };
         run_event_loop(&mut screen, recording, options, ReceiverStream::new(input))

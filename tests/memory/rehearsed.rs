@@ -149,7 +149,7 @@ async fn report_compares_run_with_its_rehearsal() {
     let mut drains = predicted.clone();
     drains.action = "drain-only".parse().expect("an action");
     drains.play.steps.clear();
-    simulations::save(state_dir, &drains).expect("it is kept beside the other");
+    simulations::save(state_dir, &drains).expect("both are kept");
     let (_, state, _) = run_for_real(&env, &flags).await;
     assert_eq!(state, RunState::Done);
     let records = journal::list_all(state_dir).into_iter().map(|record| record.expect("a journal"));

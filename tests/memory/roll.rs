@@ -78,7 +78,7 @@ impl RollDriver {
             let event = self
                 .next_event()
                 .await
-                .unwrap_or_else(|| panic!("never told: {}", describe_roll(self.view())));
+                .unwrap_or_else(|| panic!("event not received: {}", describe_roll(self.view())));
             if predicate(&event.change) {
                 return event;
             }
@@ -152,7 +152,7 @@ async fn fleet_roll_respects_unavailability_limits() {
     let (view, watch) = roll.finish().await;
     stop.cancel();
     assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
-    witness.await.expect("the witness").verify("fleet", &nodes, true);
+    witness.await.expect("the checker").verify("fleet", &nodes, true);
     for node in &nodes {
         assert_eq!(watch.reboots(node), 1, "{node}");
     }
@@ -169,7 +169,7 @@ fn node_outcome<'v>(view: &'v RunView, node: &str) -> &'v Outcome {
             && !step.is_undo
             && step.step.node.as_ref().is_some_and(|name| name.as_str() == node)
     };
-    match &view.steps.iter().find(is_node_run).expect("a turn").state {
+    match &view.steps.iter().find(is_node_run).expect("a node run").state {
         StepState::Ended(outcome, _) => outcome,
         other => panic!("{node} is {other:?}: {}", describe_roll(view)),
     }

@@ -364,7 +364,7 @@ fn assert_run(name: &str, case: &TestCase, view: &RunView) {
             for step in found {
                 let (actual, text) = state_and_message(step);
                 assert_eq!(actual, want, "{name}: {kind:?} {text}\n{summary}");
-                assert!(text.contains(message.trim()), "{name}: {kind:?} says {text:?}\n{summary}");
+                assert!(text.contains(message.trim()), "{name}: {kind:?} reported {text:?}\n{summary}");
             }
         }
         if is_undo {

@@ -194,14 +194,14 @@ mod tests {
     fn matches_pattern_against_each_word() {
         assert!(is_match("^worker-1$", "worker-1 Ready") && !is_match("^worker-1$", "worker-10 Ready"));
         assert!(is_match("^worker-1[0-9]$", "worker-10 Ready") && is_match("!^CP", "worker-1"));
-        assert!(!is_match("^worker-[", "worker-1"), "half a pattern is a word that nothing has");
+        assert!(!is_match("^worker-[", "worker-1"), "an incomplete pattern matches nothing");
     }
 
     #[test]
     fn column_term_matches_whole_value() {
         assert!(is_match("node:cp-1", "") && !is_match("node:cp", "") && is_match("!node:cp-2", ""));
         assert!(is_match("node:^cp", "") && !is_match("node:^worker", ""));
-        assert!(is_match("team:web", "team:web/pdb"), "an unknown key is an ordinary word");
+        assert!(is_match("team:web", "team:web/pdb"), "an unknown key is plain text");
         assert!(is_match("node:", "anything"), "a key without a value is being typed");
     }
 }

@@ -464,9 +464,9 @@ mod tests {
         let mut sidecar = requesting("50m");
         sidecar["restartPolicy"] = json!("Always");
         pod["spec"]["initContainers"] = json!([sidecar, requesting("250m")]);
-        assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 350, "the sidecar runs beside both");
+        assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 350, "the sidecar runs alongside both");
         pod["spec"]["initContainers"] = json!([requesting("1"), sidecar]);
-        assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 1000, "a step before them may ask for most");
+        assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 1000, "an init container may request the most");
         pod["spec"]["overhead"] = json!({"cpu": "10m"});
         pod["spec"]["resources"] = json!({"requests": {"cpu": "2"}});
         pod["spec"]["containers"][0]["ports"] =

@@ -181,7 +181,7 @@ async fn requeues_node_whose_run_had_not_started() {
     let env = TestEnv::new("default");
     let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     loop {
-        let event = roll.next_event().await.expect("a turn begins");
+        let event = roll.next_event().await.expect("a node run starts");
         if matches!(event.change, RunChange::StepStarted { step, .. } if is_node_run(roll.view(), step)) {
             break;
         }
@@ -256,7 +256,7 @@ async fn reports_failed_undo_of_postponed_node() {
     let rule =
         Rule { matching, effect: Effect::Fail(500), times: None, duration: Some(Duration::from_mins(5)) };
     env.sim.faults().add(rule);
-    let step = roll.view().steps.iter().position(|step| step.step.kind == StepKind::NodeRun).expect("a turn");
+    let step = roll.view().steps.iter().position(|step| step.step.kind == StepKind::NodeRun).expect("a step");
     roll.send(RunCommand::Postpone(step)).await;
     let (view, watch) = roll.finish().await;
     assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
@@ -283,7 +283,7 @@ async fn resumes_roll_interrupted_during_node_undo() {
         let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
         roll.wait_until(node_step_started(DRAIN_STEP)).await;
         let step =
-            roll.view().steps.iter().position(|step| step.step.kind == StepKind::NodeRun).expect("a turn");
+            roll.view().steps.iter().position(|step| step.step.kind == StepKind::NodeRun).expect("a step");
         let abort = RunCommand::ForNode { step, command: Box::new(RunCommand::Abort) };
         roll.send(if skips_node { abort } else { RunCommand::Postpone(step) }).await;
         roll.wait_until(|change| {
@@ -332,7 +332,7 @@ async fn handles_abort_before_node_run_starts() {
     };
     env.sim.faults().add(Rule::always(matching, Effect::DelayMs(5_000)));
     loop {
-        let event = roll.next_event().await.expect("a turn begins");
+        let event = roll.next_event().await.expect("a node run starts");
         if matches!(event.change, RunChange::StepStarted { step, .. } if is_node_run(roll.view(), step)) {
             break;
         }

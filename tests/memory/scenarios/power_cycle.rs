@@ -18,7 +18,7 @@ async fn run_power_cycle(env: &TestEnv, node: &str) -> RunView {
     let permit = grant(&Policy::default(), &request, guard_input, confirmation).expect("a permit");
     let locked = GuardInput { lock: Some("bob@there"), ..guard_input };
     let denied = grant(&Policy::default(), &request, locked, Confirmation::Typed(node.to_owned()));
-    assert!(denied.expect_err("beside another's lock").message.contains("the maintenance lock is held"));
+    assert!(denied.expect_err("locked").message.contains("the maintenance lock is held"));
     let mut run = start(env.backends.clone(), plan(&request, &plan_input), permit, OpId(1), true);
     let mut view: Option<RunView> = None;
     while let Some(event) = run.events.recv().await {

@@ -130,7 +130,7 @@ fn read_only_is_enforced_by_guard_and_client() {
         assert!(error.to_string().contains("read-only"), "{error}");
         assert!(
             env.backends.cluster.review_permissions(pitstop::domain::access::all()).await.is_ok(),
-            "asking is no change"
+            "a query is not a change"
         );
     });
 }

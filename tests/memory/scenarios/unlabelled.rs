@@ -50,13 +50,13 @@ fn denies_reboot_while_another_control_plane_node_is_down() {
             &new_request(Kind::Reboot, "cp-2"),
             GuardInput::from_cluster(&plan_input.cluster),
         );
-        let message = denied.expect_err("a second control plane would be away").message;
+        let message = denied.expect_err("a second control plane would be down").message;
         assert!(message.contains("cp-1"), "{message}");
         required_level(
             &Policy::default(),
             &new_request(Kind::Reboot, "worker-1"),
             GuardInput::from_cluster(&plan_input.cluster),
         )
-        .expect("a worker may go");
+        .expect("a worker is allowed");
     });
 }

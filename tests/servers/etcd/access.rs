@@ -178,7 +178,7 @@ async fn quorum_is_unknown_for_second_cluster_that_rejects_client() {
     let view = etcd.fetch_status().await.expect("the main cluster answers");
     assert_eq!((healthy_count(&view), view.others.len()), (3, 1));
     assert!(view.others[0].quorum().is_none() && view.others[0].unseen.is_some(), "{:#?}", view.others[0]);
-    let summary = view.describe_clusters().expect("words");
+    let summary = view.describe_clusters().expect("a summary");
     assert_eq!(summary, "etcd main 3/3, can lose 1; etcd events quorum unknown");
 }
 
@@ -206,6 +206,6 @@ async fn monitors_both_kops_clusters() {
     members.stop(0);
     let view =
         members.wait_until(&etcd, |view| view.clusters().all(|cluster| healthy_count(cluster) == 2)).await;
-    let summary = view.describe_clusters().expect("words");
+    let summary = view.describe_clusters().expect("a summary");
     assert_eq!(summary, "etcd main 2/3, can lose 0; etcd events 2/3, can lose 0");
 }

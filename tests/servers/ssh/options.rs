@@ -213,7 +213,7 @@ async fn public_key_file_selects_agent_key() {
     std::fs::remove_file(fixture.server.path("good")).expect("remove");
     std::fs::remove_file(fixture.server.path("good.pub")).expect("remove");
     fixture.login_and_compare(&config_for("work.pub", "")).await.expect("its public half");
-    fixture.login_and_compare(&config_for("work", "")).await.expect("the file beside it");
+    fixture.login_and_compare(&config_for("work", "")).await.expect("the adjacent file");
     let error = fixture.login_and_compare(&config_for("other0.pub", "")).await.expect_err("not authorized");
     assert_eq!((error.kind, error.no_login), (FailureKind::Unauthorized, Some(LoginFailure::NotAccepted)));
 }

@@ -175,7 +175,7 @@ mod tests {
         let (narrow_last, narrow_first) =
             (format!("{PASSWORD_RULE}{REBOOT_ONLY_RULE}"), format!("{REBOOT_ONLY_RULE}{PASSWORD_RULE}"));
         assert!(is_passwordless(&narrow_last));
-        assert!(!is_passwordless(&narrow_first), "sudo would ask for a password");
+        assert!(!is_passwordless(&narrow_first), "sudo would prompt for a password");
         for other in ["systemctl", "systemctl re*"] {
             assert!(is_passwordless(&narrow_last.replace("systemctl reboot", other)), "{other}");
         }

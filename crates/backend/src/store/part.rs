@@ -425,8 +425,8 @@ mod tests {
     async fn reports_insufficient_disk_space() {
         let dir = tempfile::tempdir().expect("dir");
         let part = PartFile::create(dir.path(), "a.db").await.expect("create");
-        part.ensure_free_space(1).expect("room");
-        let error = part.ensure_free_space(u64::MAX / 2).expect_err("no room");
+        part.ensure_free_space(1).expect("enough space");
+        let error = part.ensure_free_space(u64::MAX / 2).expect_err("no space");
         assert!(error.to_string().contains(" free in "), "{error}");
     }
 }

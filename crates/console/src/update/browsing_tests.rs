@@ -160,7 +160,7 @@ fn run_pane_is_focusable_only_with_run() {
     press(&mut model, Key::new(Code::BackTab));
     assert_eq!(model.focus, Pane::Log);
     let mut model = with_run(&[StepKind::Preflight]);
-    assert_eq!(model.focus, Pane::Run, "a reboot takes the focus: the engineer has just requested it");
+    assert_eq!(model.focus, Pane::Run, "a reboot gets the focus because the user just requested it");
     press(&mut model, Key::new(Code::Tab));
     assert_eq!(model.focus, Pane::Nodes);
     press(&mut model, Key::new(Code::BackTab));

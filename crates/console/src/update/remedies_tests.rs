@@ -64,7 +64,7 @@ fn one_confirmation_resolves_all_budgets() {
             _ => None,
         })
         .collect();
-    assert_eq!(budgets.len(), 2, "all of them are looked into: {effects:?}");
+    assert_eq!(budgets.len(), 2, "all of them are diagnosed: {effects:?}");
     type_keys(&mut model, "a");
     assert!(model.flash.as_ref().is_some_and(|flash| flash.text.contains("still being checked")));
     send_diagnosis(&mut model, &budgets[0], Remedy::Surge);

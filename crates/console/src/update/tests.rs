@@ -381,7 +381,7 @@ fn unfinished_run_alerts_until_viewed() {
     model.known.is_joined = true;
     update(&mut model, Msg::Tick(Stamp(NOW.0 + 60_000)));
     type_keys(&mut model, "2");
-    assert!(model.is_calling, "neither time nor another key takes it away");
+    assert!(model.is_calling, "neither time nor another key dismisses it");
     type_keys(&mut model, "5");
     let page = Subject::Unfinished;
     assert!(matches!(model.dialog(), Some(Dialog::Page(shown)) if shown.subject == page));

@@ -128,7 +128,7 @@ fn detects_control_planes_regardless_of_labels() {
         (runs_control_plane(&state, "m"), runs_control_plane(&state, "worker")),
         (Some(true), Some(false))
     );
-    assert!(state.nodes.get(&"m".into()).unwrap().is_control_plane(), "the row alone tells it too");
+    assert!(state.nodes.get(&"m".into()).unwrap().is_control_plane(), "the row alone is sufficient");
     // The inferred role survives a node update.
     state.observe(Observation::Nodes(Delta::Upsert(node_with_roles("m", &[]))));
     assert!(state.nodes.get(&"m".into()).unwrap().is_control_plane());

@@ -223,7 +223,7 @@ fn install_replaces_journal_only_if_copy_is_ahead() {
     assert_eq!(read(&copy(ann.path(), "prod").install(bob.path()).unwrap()).unwrap().later_headers.len(), 1);
     let path = copy(bob.path(), "sim").install(ann.path()).unwrap();
     assert_eq!(read(&path).unwrap().last_header().holder, "bob@laptop");
-    assert_eq!(std::fs::read_dir(directory(ann.path())).unwrap().count(), 2, "the old one is kept beside it");
+    assert_eq!(std::fs::read_dir(directory(ann.path())).unwrap().count(), 2, "the old one is also kept");
 }
 
 #[derive(Default)]
