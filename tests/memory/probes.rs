@@ -86,7 +86,7 @@ impl RunDriver {
 
     async fn wait_until(&mut self, predicate: impl Fn(&RunChange, &RunView) -> bool) -> RunEvent {
         loop {
-            let event = self.next_event().await.expect("it was never told");
+            let event = self.next_event().await.expect("the expected event");
             if predicate(&event.change, self.view()) {
                 return event;
             }
@@ -94,7 +94,7 @@ impl RunDriver {
     }
 
     fn view(&self) -> &RunView {
-        self.view.as_ref().expect("the plan is told first")
+        self.view.as_ref().expect("the plan is sent first")
     }
 
     async fn send(&self, command: RunCommand) {
@@ -181,7 +181,7 @@ async fn healthy_run_reports_statistics_matching_baseline() {
     while run.next_event().await.is_some() {}
     let view = run.view();
     assert_eq!((view.state, view.held.as_deref()), (RunState::Done, None));
-    let probe = view.watched.ended.first().expect("a last word");
+    let probe = view.watched.ended.first().expect("a final message");
     assert_eq!(probe.verdict, ProbeVerdict::AsBaseline);
     assert!(
         probe.message.contains("0 failed, p50 20ms, p95 20ms, p99 20ms; baseline 100 sent, 0 failed")

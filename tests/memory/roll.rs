@@ -78,7 +78,7 @@ impl RollDriver {
             let event = self
                 .next_event()
                 .await
-                .unwrap_or_else(|| panic!("never told: {}", describe_roll(self.view())));
+                .unwrap_or_else(|| panic!("event not received: {}", describe_roll(self.view())));
             if predicate(&event.change) {
                 return event;
             }
@@ -152,7 +152,7 @@ async fn fleet_roll_respects_unavailability_limits() {
     let (view, watch) = roll.finish().await;
     stop.cancel();
     assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
-    witness.await.expect("the witness").verify("fleet", &nodes, true);
+    witness.await.expect("the checker").verify("fleet", &nodes, true);
     for node in &nodes {
         assert_eq!(watch.reboots(node), 1, "{node}");
     }
@@ -169,7 +169,7 @@ fn node_outcome<'v>(view: &'v RunView, node: &str) -> &'v Outcome {
             && !step.is_undo
             && step.step.node.as_ref().is_some_and(|name| name.as_str() == node)
     };
-    match &view.steps.iter().find(is_node_run).expect("a turn").state {
+    match &view.steps.iter().find(is_node_run).expect("a node run").state {
         StepState::Ended(outcome, _) => outcome,
         other => panic!("{node} is {other:?}: {}", describe_roll(view)),
     }
@@ -250,7 +250,7 @@ action = { do = "scale", namespace = "shop", name = "ledger", replicas = 2 }
     assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
     let roll = view.roll.as_ref().expect("a roll");
     let node_run =
-        roll.node_runs.iter().find(|node_run| node_run.node.as_str() == blocked_node).expect("its turn");
+        roll.node_runs.iter().find(|node_run| node_run.node.as_str() == blocked_node).expect("its run");
     assert_eq!(node_run.postponed, 1, "{blocked_node}");
     assert_eq!(watch.order.last(), Some(&blocked_node), "{:?}", watch.order);
     assert!(WORKERS.iter().all(|node| watch.reboots(node) == 1));
@@ -359,7 +359,7 @@ async fn resumes_interrupted_roll() {
     // Wait until the second node's reboot has been requested.
     let mut reboot_requests = 0;
     while reboot_requests < 2 {
-        let event = roll.next_event().await.expect("told");
+        let event = roll.next_event().await.expect("an event");
         reboot_requests += usize::from(matches!(&event.change, RunChange::Child { child, .. }
             if matches!(child.change, RunChange::RequestSent { .. })));
     }

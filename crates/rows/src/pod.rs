@@ -139,7 +139,7 @@ struct Resources {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[expect(clippy::struct_field_names, reason = "the names are Kubernetes' own")]
+#[expect(clippy::struct_field_names, reason = "matches the Kubernetes field names")]
 struct Port {
     host_port: Option<u16>,
     #[serde(rename = "hostIP", deserialize_with = "nullable")]
@@ -464,9 +464,9 @@ mod tests {
         let mut sidecar = requesting("50m");
         sidecar["restartPolicy"] = json!("Always");
         pod["spec"]["initContainers"] = json!([sidecar, requesting("250m")]);
-        assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 350, "the sidecar runs beside both");
+        assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 350, "the sidecar runs alongside both");
         pod["spec"]["initContainers"] = json!([requesting("1"), sidecar]);
-        assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 1000, "a step before them may ask for most");
+        assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 1000, "an init container may request the most");
         pod["spec"]["overhead"] = json!({"cpu": "10m"});
         pod["spec"]["resources"] = json!({"requests": {"cpu": "2"}});
         pod["spec"]["containers"][0]["ports"] =

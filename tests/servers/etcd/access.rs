@@ -91,7 +91,7 @@ async fn reads_status_from_health_ports_without_certificate() {
     assert_eq!(leaders, [expected.leader().expect("a leader").id]);
     for (actual, expected) in view.members.iter().zip(&expected.members) {
         let (actual, expected) =
-            (actual.status.as_ref().expect("told"), expected.status.as_ref().expect("known"));
+            (actual.status.as_ref().expect("reported"), expected.status.as_ref().expect("known"));
         assert_eq!((&actual.version, actual.term), (&expected.version, 0));
         assert!(actual.db_size > 0 && actual.applied > 0 && actual.quota == Some(2 << 30), "{actual:?}");
         assert_eq!(actual.revision, expected.revision);
@@ -178,7 +178,7 @@ async fn quorum_is_unknown_for_second_cluster_that_rejects_client() {
     let view = etcd.fetch_status().await.expect("the main cluster answers");
     assert_eq!((healthy_count(&view), view.others.len()), (3, 1));
     assert!(view.others[0].quorum().is_none() && view.others[0].unseen.is_some(), "{:#?}", view.others[0]);
-    let summary = view.describe_clusters().expect("words");
+    let summary = view.describe_clusters().expect("a summary");
     assert_eq!(summary, "etcd main 3/3, can lose 1; etcd events quorum unknown");
 }
 
@@ -206,6 +206,6 @@ async fn monitors_both_kops_clusters() {
     members.stop(0);
     let view =
         members.wait_until(&etcd, |view| view.clusters().all(|cluster| healthy_count(cluster) == 2)).await;
-    let summary = view.describe_clusters().expect("words");
+    let summary = view.describe_clusters().expect("a summary");
     assert_eq!(summary, "etcd main 2/3, can lose 0; etcd events 2/3, can lose 0");
 }
