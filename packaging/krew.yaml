@@ -5,12 +5,13 @@ metadata:
 spec:
   version: v@VERSION@
   homepage: @HOMEPAGE@
-  shortDescription: Node maintenance, one confirmed step at a time
+  shortDescription: Drain, reboot and upgrade nodes safely
   description: |
     @SUMMARY@.
-    kubectl pitstop drain NODE moves the pods away as kubectl drain does, and says beforehand whether it will finish.
-    kubectl pitstop reboot NODE goes the whole way: gates, lock, backup, drain, reboot, verification, uncordon.
+    kubectl pitstop drain NODE predicts whether the drain will finish, then evicts the pods.
+    kubectl pitstop reboot NODE checks the cluster, then drains, reboots, verifies and uncordons the node.
     kubectl pitstop demo opens the console on a simulated cluster.
   caveats: |
-    Completion for the shell: kubectl pitstop completions kubectl, into a file kubectl_complete-pitstop on PATH.
+    For shell completion, save the output of "kubectl pitstop completions kubectl" as an executable
+    file named kubectl_complete-pitstop on your PATH.
   platforms:

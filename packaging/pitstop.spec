@@ -1,4 +1,4 @@
-# Takes what packaging/build has put together; builds nothing itself.
+# Packages the files that packaging/build has staged. It compiles nothing.
 Name: pitstop
 Version: %{its_version}
 Release: 1
@@ -15,13 +15,14 @@ Requires: glibc >= %{its_glibc}
 %global __os_install_post %{nil}
 
 %description
-Takes a Kubernetes node out of traffic, services it and puts it back, one confirmed step at a time, and shows at every step what
-will happen, what blocks and what it would cost. Brings a simulated cluster to rehearse on: pitstop demo.
+Drains, reboots and upgrades Kubernetes nodes, watches rolling updates and
+resolves PodDisruptionBudgets that block a drain.
+Run pitstop demo to try it on a simulated cluster.
 
 %install
 mkdir -p %{buildroot}
 cp -a %{stage}/usr %{buildroot}/
-# where Fedora, openSUSE and their kin look for them
+# RPM distributions load zsh completions from site-functions.
 mv %{buildroot}/usr/share/zsh/vendor-completions %{buildroot}/usr/share/zsh/site-functions
 
 %files

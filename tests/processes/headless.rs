@@ -444,8 +444,8 @@ fn resolve_path<'a>(document: &'a Value, path: &str) -> Option<&'a Value> {
 fn plan_json_has_documented_fields() {
     let served = ServedCluster::start("default");
     let document = json_lines(&run(&served, &["plan", "drain", "worker-1", "-o", "json"])).remove(0);
-    let manual =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/drains.md")).expect("the manual");
+    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/json.md"))
+        .expect("the manual");
     let table = manual.split("## The plan as JSON").nth(1).expect("the chapter");
     let rows = table.lines().filter(|line| line.starts_with("| `") && !line.contains("for a "));
     let paths: Vec<&str> =

@@ -15,7 +15,7 @@ pub async fn fetch_available_upgrades(backends: &Backends) -> Result<AvailableUp
     let config = backends.cluster.fetch_kubeadm_config().await?;
     let current = config.and_then(|config| Version::parse_lenient(&config.version)).ok_or_else(|| {
         failure!(Denied, "this cluster is not managed by kubeadm")
-            .with_hint("see docs/upgrading.md for other distributions")
+            .with_hint("see docs/guides/upgrade.md for other distributions")
     })?;
     let rows = backends.cluster.list_node_objects().await?;
     let row = rows.iter().find(|row| row.is_control_plane() && row.is_ready());
