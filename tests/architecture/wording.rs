@@ -3,7 +3,7 @@
 use super::literals::{Literal, literals, production_files};
 use std::fmt::Write as _;
 
-/// Phrases that are hard to read under pressure, each with its replacement. The list comes from `docs/contributing.md`.
+/// Phrases that are hard to read under pressure, each with its replacement.
 const BANNED_PHRASES: [(&str, &str); 12] = [
     ("by itself", "automatically"),
     ("not known", "unknown"),
