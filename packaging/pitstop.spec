@@ -1,4 +1,4 @@
-# Packages the files staged by packaging/build. Nothing is compiled here.
+# Packages the files that packaging/build has staged. It compiles nothing.
 Name: pitstop
 Version: %{its_version}
 Release: 1
@@ -15,13 +15,14 @@ Requires: glibc >= %{its_glibc}
 %global __os_install_post %{nil}
 
 %description
-Drains, reboots and upgrades Kubernetes nodes, one confirmed step at a time, and shows at every step what will happen,
-what is blocking it and what the impact would be. Includes a simulated cluster for practice: pitstop demo.
+Drains, reboots and upgrades Kubernetes nodes, watches rolling updates and
+resolves PodDisruptionBudgets that block a drain.
+Run pitstop demo to try it on a simulated cluster.
 
 %install
 mkdir -p %{buildroot}
 cp -a %{stage}/usr %{buildroot}/
-# the zsh completion directory on Fedora, openSUSE and related distributions
+# RPM distributions load zsh completions from site-functions.
 mv %{buildroot}/usr/share/zsh/vendor-completions %{buildroot}/usr/share/zsh/site-functions
 
 %files
