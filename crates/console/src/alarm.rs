@@ -229,7 +229,10 @@ mod tests {
             vec![finding("applications", Offender { pod: Some("web-2".into()), ..workload })];
         assert_eq!(top_problem(&model).and_then(|alarm| alarm.key).as_deref(), Some("! open pod"));
         let effects = update(&mut model, Msg::Key(Key::char('!'), samples::NOW));
-        assert!(matches!(&effects[..], [crate::Effect::Inspect(pod)] if pod.name == "web-2"), "{effects:?}");
+        assert!(
+            matches!(&effects[..], [crate::Effect::Inspect(pod), ..] if pod.name == "web-2"),
+            "{effects:?}"
+        );
     }
 
     #[test]

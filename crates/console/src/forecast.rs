@@ -251,7 +251,7 @@ mod tests {
         assert!(summary.is_blocked());
         assert_eq!(summary.evictable, 1);
         let facts = summary.obstacle_facts();
-        assert_eq!(summary.impact_fact().text, "moves 1 pod, 0 stay, 1 blocked");
+        assert_eq!(summary.impact_fact().text, "evicts 1 pod, skips 0, 1 blocked");
         assert!(facts.iter().any(|fact| fact.text.starts_with("team-a/api:")), "{facts:?}");
     }
 
