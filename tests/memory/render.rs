@@ -23,7 +23,8 @@ const SIZES: [(u16, u16); 4] = [(60, 15), (80, 24), (120, 40), (200, 60)];
 
 fn confirm_reboot() -> Model {
     let mut model = cluster::connected();
-    press(&mut model, &[Key::char('j'), Key::char('R')]);
+    model.lists.nodes.selected = Some("worker-3".into());
+    type_text(&mut model, "R");
     type_text(&mut model, "cp-");
     model
 }
@@ -72,7 +73,8 @@ fn palette() -> Model {
 
 fn denied() -> Model {
     let mut model = cluster::unreachable();
-    type_text(&mut model, "jR");
+    model.lists.nodes.selected = Some("cp-2".into());
+    type_text(&mut model, "R");
     model
 }
 

@@ -43,6 +43,14 @@ fn reboot_obstacle(model: &Model, confirm: &ConfirmDialog) -> Option<String> {
     unreachable.or_else(|| request.nodes.iter().find_map(|node| preflight_warning(model, node)))
 }
 
+fn confirm_verb(confirm: &ConfirmDialog) -> &'static str {
+    match &confirm.earlier {
+        Some(earlier) if earlier.aborts => "undo",
+        Some(_) => "resume",
+        None => confirm.request.kind.rules().verb,
+    }
+}
+
 /// Returns whether the run makes a destructive change without a further prompt.
 fn is_irreversible(model: &Model, confirm: &ConfirmDialog) -> bool {
     let request = &confirm.request;
@@ -72,11 +80,7 @@ pub fn draw_confirm(
     };
     bottom.extend(choices);
     let cancel_focused = confirm.at.is_none();
-    let action = match &confirm.earlier {
-        Some(earlier) if earlier.aborts => "undo",
-        Some(_) => "resume",
-        None => confirm.request.kind.rules().verb,
-    };
+    let action = confirm_verb(confirm);
     let input_label = match &confirm.level {
         ConfirmLevel::TypeContext(_) => "context name",
         ConfirmLevel::TypeName(text) if confirm.is_bulk_resolve() && text.parse::<usize>().is_ok() => {
