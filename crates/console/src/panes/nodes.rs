@@ -49,14 +49,14 @@ const fn columns(cpu_title: &'static str, memory_title: &'static str) -> [NodeCo
         .with_labels(|_, row| Some(&row.labels))
         .sort_by(|_, _| (0, String::new())),
         NodeColumn::new("STATUS", ColumnWidth::fit_content(0), |model, row| state_badge(model, row).cell())
-            .filter_by(&["state", "status"], state_words)
+            .filter_by(&["state", "status"], state_terms)
             .sort_by(|model, row| (node_phase(model, row).sort_rank().into(), String::new())),
         NodeColumn::new("ROLES", ColumnWidth::flexible(5, 13, 24), |model, row| {
             text_or_placeholder(model.glyphs(), Tone::Text, row.roles.join(","))
         })
         .filter_by(&["roles", "role"], |_, row| row.roles.clone())
         .sort_by(|_, row| ((!row.is_control_plane()).into(), String::new())),
-        NodeColumn::new("ETCD", ColumnWidth::fit_content(4), etcd_cell).filter_by(&["etcd"], etcd_words),
+        NodeColumn::new("ETCD", ColumnWidth::fit_content(4), etcd_cell).filter_by(&["etcd"], etcd_terms),
         NodeColumn::new("PODS", ColumnWidth::right_aligned(1), pods_cell)
             .filter_by(&["pods"], |_, _| Vec::new())
             .sort_by(|model, row| largest_first_key(pod_count(model, &row.name))),
@@ -106,14 +106,14 @@ const fn columns(cpu_title: &'static str, memory_title: &'static str) -> [NodeCo
     ]
 }
 
-fn state_words(model: &Model, row: &NodeRow) -> Vec<String> {
+fn state_terms(model: &Model, row: &NodeRow) -> Vec<String> {
     let phase = node_phase(model, row);
     let also = [(row.cordoned, "cordoned"), (phase.is_down(), "down")];
     let also = also.into_iter().filter(|(is_so, _)| *is_so).map(|(_, word)| word);
     also.chain([phase.label()]).map(str::to_owned).collect()
 }
 
-fn etcd_words(model: &Model, row: &NodeRow) -> Vec<String> {
+fn etcd_terms(model: &Model, row: &NodeRow) -> Vec<String> {
     let member = model.known.cluster.etcd.as_ref().and_then(|etcd| etcd.member_on(&row.name));
     member.map(|member| if member.is_leader() { "leader" } else { "voter" }.to_owned()).into_iter().collect()
 }
