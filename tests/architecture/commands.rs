@@ -32,8 +32,12 @@ const EXEMPT: [(&str, &str); 15] = [
 ];
 
 /// Literals in which a placeholder after a program name is not an argument.
-const LABELS: [&str; 4] =
-    ["\"pitstop {context}\"", "by pitstop {} (format", "; pitstop {program}, PID", "kubelet and kubectl {target}"];
+const LABELS: [&str; 4] = [
+    "\"pitstop {context}\"",
+    "by pitstop {} (format",
+    "; pitstop {program}, PID",
+    "kubelet and kubectl {target}",
+];
 
 /// Returns true if the text contains a program name followed by a subcommand, an option or a placeholder.
 fn contains_command(text: &str, subcommands: &[String]) -> bool {

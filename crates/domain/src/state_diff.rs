@@ -119,7 +119,9 @@ pub fn compare(
             |node: &NodeSnapshot| if node.cordoned { "cordoned" } else { "schedulable" }.to_owned();
         let is_cordoned = after.flatten().is_some_and(|node| node.cordoned);
         add("scheduling", intended.cordons && is_cordoned, scheduling);
-        add("condition", false, |node| if node.is_ready { "Ready" } else { "not Ready" }.to_owned());
+        let is_recovered =
+            (intended.boots || intended.replaces) && after.flatten().is_some_and(|node| node.is_ready);
+        add("condition", is_recovered, |node| if node.is_ready { "Ready" } else { "not Ready" }.to_owned());
         add("boot", intended.boots, |node| node.boot_id.clone());
         let has_version = before.flatten().is_none_or(|node| !node.version.is_empty());
         if has_version {
@@ -226,6 +228,13 @@ mod tests {
         let boots = IntendedChanges { boots: true, ..IntendedChanges::default() };
         assert_eq!(unexpected(&node(|node| node.pods = Some(1)), boots), [""; 0]);
         assert_eq!(unexpected(&node(|node| node.pods = None), boots), ["cp-1 pods: was 3, now unknown"]);
+        assert_eq!(
+            unexpected(&node(|node| node.is_ready = false), boots),
+            ["cp-1 condition: was Ready, now not Ready"]
+        );
+        let recovery =
+            compare(&["cp-1".into()], Some(&node(|node| node.is_ready = false)), Some(&found), boots);
+        assert!(recovery.iter().all(|diff| diff.is_unchanged() || diff.is_expected), "{recovery:?}");
         let replaced = unexpected(&node(|node| node.uid = "u2".into()), boots);
         assert_eq!(replaced, ["cp-1 object: was uid u1, now uid u2"]);
         assert_eq!(unexpected(&node(|_| {}), IntendedChanges::default()), ["cp-1 boot: was b1, now b2"]);
