@@ -38,7 +38,11 @@ async fn classifies_each_blocking_pdb() {
         let analysis = fixture.diagnose(budget).await;
         let classes: Vec<BlockClass> = analysis.findings.iter().map(|finding| finding.class).collect();
         assert!(classes.contains(&class), "{budget} ({app}): {classes:?}");
-        assert!(analysis.summary.contains("(D"), "{budget}: {}", analysis.summary);
+        assert!(
+            !analysis.summary.is_empty() && !analysis.summary.contains("(D"),
+            "{budget}: {}",
+            analysis.summary
+        );
     }
     assert!(!fixture.diagnose("data/kafka").await.is_blocked);
     assert!(

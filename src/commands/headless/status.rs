@@ -4,7 +4,7 @@ use super::text::{width, wrap_labeled};
 use super::{print_line, printable, write_line};
 use crate::domain::Failure;
 use crate::domain::time::format_timer;
-use crossterm::style::{Color, Stylize};
+use clap::builder::styling::{AnsiColor, Style};
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -149,16 +149,16 @@ impl Painter {
     /// Replaces the first column of `row` with the mark.
     fn with_mark(self, mark: Mark, row: &str, frame: usize) -> String {
         let (unicode, ascii, color) = match mark {
-            Mark::Info => (" ", " ", Color::Reset),
-            Mark::Running if self.is_live => ("◐◓◑◒", "|/-\\", Color::DarkCyan),
-            Mark::Running => ("▶", ">", Color::DarkCyan),
-            Mark::Done => ("✓", "+", Color::DarkGreen),
-            Mark::Warning => ("▲", "!", Color::DarkYellow),
-            Mark::Failed => ("✗", "x", Color::DarkRed),
+            Mark::Info => (" ", " ", Style::new()),
+            Mark::Running if self.is_live => ("◐◓◑◒", "|/-\\", AnsiColor::Cyan.on_default()),
+            Mark::Running => ("▶", ">", AnsiColor::Cyan.on_default()),
+            Mark::Done => ("✓", "+", AnsiColor::Green.on_default()),
+            Mark::Warning => ("▲", "!", AnsiColor::Yellow.on_default()),
+            Mark::Failed => ("✗", "x", AnsiColor::Red.on_default()),
         };
         let frames = if self.is_ascii { ascii } else { unicode };
         let symbol = frames.chars().nth(frame % frames.chars().count()).unwrap_or(' ');
         let rest = printable(row.get(1..).unwrap_or_default());
-        if self.has_color { format!("{}{rest}", symbol.with(color)) } else { format!("{symbol}{rest}") }
+        if self.has_color { format!("{color}{symbol}{color:#}{rest}") } else { format!("{symbol}{rest}") }
     }
 }
