@@ -126,6 +126,15 @@ pub enum CliCommand {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
+    /// Explain a check or a remedy
+    Explain {
+        /// Checks or remedies to explain [default: list all]
+        #[arg(value_name = "NAME", add = complete::explained())]
+        names: Vec<String>,
+        /// Output format
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Output,
+    },
     /// Preview a run without changing anything
     Plan(PlanArgs),
     /// Simulate a run to see its duration and blockers
@@ -290,6 +299,7 @@ impl CliCommand {
     pub fn is_json(&self) -> bool {
         let output = match self {
             Self::Check { output, .. }
+            | Self::Explain { output, .. }
             | Self::Compare { output, .. }
             | Self::Plan(PlanArgs { output, .. })
             | Self::Rehearse(RehearseArgs { output, .. })

@@ -215,6 +215,14 @@ pub(super) fn remedies() -> ArgValueCandidates {
     })
 }
 
+/// Completes the names of checks and remedies.
+pub(super) fn explained() -> ArgValueCandidates {
+    ArgValueCandidates::new(|| {
+        let entries = crate::commands::explain::entries().into_iter();
+        candidates(entries.map(|entry| (entry.name, entry.summary.to_owned())))
+    })
+}
+
 /// Completes built-in scenario names and file paths.
 pub(super) fn scenarios() -> ArgValueCompleter {
     ArgValueCompleter::new(|typed: &OsStr| {

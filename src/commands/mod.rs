@@ -2,6 +2,7 @@
 
 pub mod capture;
 pub mod compare;
+pub mod explain;
 pub mod headless;
 mod past_runs;
 pub mod rehearse;
@@ -88,6 +89,7 @@ pub fn dispatch(cli: Cli, session: &ProcessSession) -> Result<Exit, Failure> {
     let Cli { global, command } = cli;
     match command {
         Some(CliCommand::Completions { shell }) => print_line(&shell.script()?).map(|()| Exit::Done),
+        Some(CliCommand::Explain { names, output }) => explain::explain(&names, output.into()),
         Some(CliCommand::Man { dir: Some(dir), .. }) => manual::write_pages(&dir).map(|()| Exit::Done),
         Some(CliCommand::Man { command, dir: None }) => {
             print_line(&manual::render_page(&command)?).map(|()| Exit::Done)

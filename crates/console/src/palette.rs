@@ -119,6 +119,11 @@ const COMMANDS: &[PaletteCommand] = &[
     entry("quit", T::Nothing, Some(C::Quit), "quit pitstop"),
 ];
 
+/// Returns the name and description of each palette command.
+pub fn command_help() -> impl Iterator<Item = (&'static str, &'static str)> {
+    COMMANDS.iter().map(|command| (command.name, command.help))
+}
+
 const ALIASES: &[(&str, &str)] = &[
     ("q", "quit"),
     ("q!", "quit"),

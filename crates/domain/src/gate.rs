@@ -8,6 +8,7 @@ use super::time::format_duration;
 use crate::text::prefixed;
 use crate::{NodeName, Stamp};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long after a problem appears it may still be due to normal startup.
@@ -186,6 +187,13 @@ impl Gate {
     pub fn with_deadline(self, deadline: Option<Stamp>) -> Self {
         Self { deadline, ..self }
     }
+}
+
+/// Returns the sentence that points to the explanations of the checks that did not pass, or `None` if there are none.
+pub fn explain_hint<'a>(gates: impl IntoIterator<Item = &'a Gate>) -> Option<String> {
+    let failed = gates.into_iter().filter(|gate| !gate.verdict.allows_progress()).map(|gate| &gate.name);
+    let names: BTreeSet<&GateId> = failed.filter(|name| !matches!(name, GateId::Unknown(_))).collect();
+    (!names.is_empty()).then(|| format!("for help, run {}", crate::cmd!("pitstop explain {}", ..names)))
 }
 
 enum_table! {

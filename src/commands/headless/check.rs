@@ -10,6 +10,7 @@
 
 use super::{Exit, Format, print_json, print_line, print_notice};
 use crate::domain::finding::{Finding, collect_findings};
+use crate::domain::gate::explain_hint;
 use crate::domain::text::pluralize;
 use crate::domain::{Failure, Gate, GateId, Pods, Stamp, Verdict};
 use crate::engine::gate::{evaluate_checks, host_access};
@@ -112,6 +113,12 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
             let unknown_suffix =
                 if unknown_count > 0 { format!("; {unknown_count} unknown") } else { String::new() };
             print_notice(&format!("{}{unknown_suffix}{omitted}", pluralize(all_findings.len(), "finding")));
+            // Leave out the checks that failed only as a consequence of another finding.
+            let is_listed = |gate: &&Gate| {
+                gate.verdict == Verdict::Unknown
+                    || all_findings.iter().any(|finding| finding.gates.contains(&gate.name))
+            };
+            explain_hint(gates.iter().filter(is_listed)).inspect(|hint| print_notice(hint));
         }
     }
     if let Some(message) = backends.cluster.stall_warning() {

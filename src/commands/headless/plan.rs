@@ -5,6 +5,7 @@ use super::summary::Summary;
 use super::text::{format_step, width, wrap_labeled};
 use super::{Exit, Format, no_drain, print_json, print_line};
 use crate::domain::checklist::summary;
+use crate::domain::gate::explain_hint;
 use crate::domain::upgrade::AvailableUpgrades;
 use crate::domain::{
     ConfirmLevel, ExpectedComponent, Failure, Gate, GateId, Kind, NodeName, Plan, Policy, Request, Verdict,
@@ -174,6 +175,7 @@ fn print_plan_text(
 ) -> Result<(), Failure> {
     let mut result = vec![result_label(prepared.readiness()).to_owned()];
     result.extend(prepared.refusals.iter().chain(&prepared.stops).flat_map(reason_lines));
+    result.extend(explain_hint(&prepared.checks).iter().flat_map(|hint| wrap_labeled("  ", hint, width())));
     let steps =
         prepared.plan.steps.iter().zip(1..).flat_map(|(step, number)| format_step(number, step, is_verbose));
     let next = match prepared.confirmation.as_ref().filter(|_| prepared.refusals.is_empty()) {

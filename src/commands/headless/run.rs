@@ -12,6 +12,7 @@ use super::summary::Summary;
 use super::{Exit, Format, plan};
 use crate::backend::clock::now;
 use crate::backend::notifier::Notifier;
+use crate::domain::gate::explain_hint;
 use crate::domain::guard::{grant_for, required_level_for};
 use crate::domain::{
     ConfirmLevel, Confirmation, Failure, FailureKind, GuardInput, Kind, NodeRow, OpId, Permit, PermitPurpose,
@@ -76,7 +77,11 @@ pub(super) async fn run_with_rows(
         if options.is_confirmed || !prompt::is_interactive() { Caller::Unattended } else { Caller::Prompt };
     let prepared = prepare(&backends, policy, &request, &caller).await?;
     if let Some(refusal) = prepared.refusals.first() {
-        return Err(refusal.clone());
+        let hint = explain_hint(&prepared.checks).filter(|_| options.format == Format::Text);
+        let Some(hint) = hint else { return Err(refusal.clone()) };
+        super::print_error(refusal);
+        super::print_notice(&hint);
+        return Ok(Exit::from_failure(refusal.kind));
     }
     let mut summary = Summary::of_run(&backends, &prepared).with_details(&backends, &prepared);
     for (label, text) in rows {

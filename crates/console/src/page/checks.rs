@@ -3,6 +3,7 @@
 use super::format_ago;
 use super::rows::Rows;
 use crate::{Model, Tone};
+use pitstop_domain::gate::explain_hint;
 use pitstop_domain::time::format_age;
 use pitstop_domain::{Gate, GateId, Offender, Stamp, Verdict};
 use std::cmp::Reverse;
@@ -58,6 +59,9 @@ pub(super) fn checklist(out: &mut Rows, model: &Model, gates: &[Gate], pending: 
     let oldest = gates.iter().map(|gate| gate.at).min();
     let age = oldest.map(|at| format!(" (evaluated {})", format_ago(model, at))).unwrap_or_default();
     out.hanging(vec![(worst, format!("Checks: {summary}"))], Tone::Muted, &age);
+    if let Some(hint) = explain_hint(gates) {
+        out.line(Tone::Muted, &hint);
+    }
 
     let names = gates.iter().map(|gate| &gate.name).chain(pending.iter().copied());
     let width = names.map(|name| name.as_str().len()).max().unwrap_or(0) + 2;

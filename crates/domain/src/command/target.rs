@@ -82,7 +82,7 @@ impl CommandTarget {
     /// Returns the context flags and the `--kubeconfig` and `--config` flags to add to a command, given the words of its template.
     pub(super) fn flags_for(&self, template: &[&str]) -> (Vec<String>, Vec<String>) {
         let uses_cluster = match template {
-            ["pitstop", "demo" | "sim" | "replay", ..] | [] => false,
+            ["pitstop", "demo" | "sim" | "replay" | "explain", ..] | [] => false,
             [program, ..] => ["pitstop", "kubectl", "virtctl"].contains(program),
         };
         if !uses_cluster || template.contains(&"--kubeconfig") {

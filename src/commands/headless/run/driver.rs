@@ -8,6 +8,7 @@ use crate::commands::headless::status;
 use crate::commands::headless::takeover::print_recovery_hint;
 use crate::commands::headless::text::describe_step;
 use crate::commands::headless::{Exit, is_stdout_closed, print_notice, stdout_error};
+use crate::domain::gate::explain_hint;
 use crate::domain::run::prompt::ActionPrompt;
 use crate::domain::run::text::step_name;
 use crate::domain::undo::{descriptions, unfinished_run_leftovers};
@@ -66,6 +67,13 @@ impl RunDriver {
         self.explain_warning();
         self.explain_pending();
         if let Some(view) = &self.view {
+            if !matches!(self.output, RunOutput::Json(_)) && view.state != RunState::Aborted {
+                let steps = view.decision_target().0.steps.iter();
+                let stopped = steps.filter(|step| {
+                    matches!(step.state, StepState::Ended(Outcome::Warned(_) | Outcome::Failed(_), _))
+                });
+                explain_hint(stopped.flat_map(|step| &step.gates)).inspect(|hint| print_notice(hint));
+            }
             print_recovery_hint(view);
         }
         let exit = self.exit_status(was_interrupted);
