@@ -12,7 +12,7 @@ use pitstop::tui::control::{FrameBoundary, TerminalControl};
 use pitstop::tui::{ConnectBackends, ConsoleOptions};
 use ratatui::Terminal;
 use ratatui::backend::{Backend, ClearType, TestBackend, WindowSize};
-use ratatui::buffer::Cell;
+use ratatui::buffer::{Buffer, Cell};
 use ratatui::layout::{Position, Size};
 use std::convert::Infallible;
 use std::io;
@@ -30,6 +30,8 @@ pub struct ConsoleDriver {
     /// The input channel, or `None` after `hang_up`.
     keys: Option<mpsc::Sender<io::Result<Event>>>,
     screen: watch::Receiver<String>,
+    /// The last frame, with its styles.
+    pub frame: Arc<Mutex<Buffer>>,
     /// The text copied to the clipboard, oldest first.
     pub copied: Arc<Mutex<Vec<String>>>,
     /// The escape sequences sent to the terminal outside of frames, such as titles and bells.
@@ -140,10 +142,16 @@ pub async fn run_console_sized(
     let (frames, screen) = watch::channel(String::new());
     let copied: Arc<Mutex<Vec<String>>> = Arc::default();
     let escapes: Arc<Mutex<String>> = Arc::default();
-    let mut driver =
-        ConsoleDriver { keys: Some(keys), screen, copied: copied.clone(), escapes: escapes.clone() };
+    let frame: Arc<Mutex<Buffer>> = Arc::default();
+    let mut driver = ConsoleDriver {
+        keys: Some(keys),
+        screen,
+        frame: frame.clone(),
+        copied: copied.clone(),
+        escapes: escapes.clone(),
+    };
     let mut terminal =
-        Terminal::new(Screen { inner: TestBackend::new(size.0, size.1), frames }).expect("a terminal");
+        Terminal::new(Screen { inner: TestBackend::new(size.0, size.1), frames, frame }).expect("a terminal");
     let notifier = Notifier { bell: true, title: true, ..Notifier::default() };
     let causes = vec![Cause::NeedsYou, Cause::Failed, Cause::Ended];
     let setup = Setup {
@@ -203,6 +211,7 @@ impl TerminalControl for OutputRecorder {
 struct Screen {
     inner: TestBackend,
     frames: watch::Sender<String>,
+    frame: Arc<Mutex<Buffer>>,
 }
 
 impl Backend for Screen {
@@ -245,6 +254,7 @@ impl Backend for Screen {
     }
 
     fn flush(&mut self) -> Result<(), Infallible> {
+        self.frame.lock().expect("the frame").clone_from(self.inner.buffer());
         self.frames.send_replace(self.inner.to_string());
         self.inner.flush()
     }

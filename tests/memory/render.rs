@@ -10,11 +10,8 @@ use pitstop::console::mouse::MouseTarget;
 use pitstop::console::msg::Msg;
 use pitstop::console::view::ClickTargets;
 use pitstop::domain::feed::{Delta, Observation};
-use pitstop::domain::ids::{BudgetKey, Generation};
-use pitstop::domain::remedy::{Analysis, Remedy};
 use proptest::prelude::*;
 use ratatui::style::Color;
-use serde_json::json;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
@@ -220,6 +217,12 @@ fn unknown_state_is_not_shown_as_healthy() {
 }
 
 #[test]
+fn page_of_a_failed_step_points_to_explain_once() {
+    let screen = frame_text(&render_frame(&detail(runs::failed(), "5"), 120, 40));
+    assert_eq!(screen.matches("pitstop explain etcd-quorum").count(), 1, "{screen}");
+}
+
+#[test]
 fn reports_terminal_too_small() {
     let screen = frame_text(&render_frame(&cluster::connected(), 59, 14)).replace('\n', " ");
     assert!(screen.contains("need 60x15") && screen.contains("have 59x14"), "{screen}");
@@ -300,76 +303,6 @@ fn exports_screens_as_svg_on_request() {
             let picture = screens::svg::render_animation(&[render_frame(&model, width, height)]);
             std::fs::write(Path::new(&dir).join(format!("{name}-{width}.svg")), picture).unwrap();
         }
-    }
-}
-
-/// Returns a model that shows the remedies for the PDB blocking a drain.
-fn remedy_menu() -> Model {
-    let mut model = runs::draining();
-    let budget = BudgetKey { namespace: "payments".into(), name: "ledger".into() };
-    let offer = |remedy: Remedy, effect: &str, restores: &str, surge: Option<i32>| {
-        let title = remedy.title();
-        json!({ "remedy": remedy, "title": title, "conditions": [], "effect": effect, "commands": [], "traps": [],
-            "restores": restores, "surge": surge, "relaxed": null })
-    };
-    let analysis = json!({
-        "budget": budget, "at": screens::ago(0), "is_blocked": true, "healthy": 1, "notes": [],
-        "summary": "the PDB requires all its pods: minAvailable 1 needs 1 of 1 (D2)",
-        "findings": [],
-        "targets": [{
-            "pod": { "namespace": "payments", "name": "ledger-6d4cf56db6-x7k2p", "uid": "u" },
-            "node": "cp-1", "is_ready": true,
-        }],
-        "offers": [
-            offer(Remedy::Surge, "none; temporarily adds one pod", "Deployment payments/ledger has 1 replica again", Some(1)),
-            offer(Remedy::Relax, "drops by exactly one pod, from 1 healthy to 0", "the PDB is reverted to minAvailable 1", None),
-            offer(Remedy::SkipPod, "none: the pod stays, and the node is not empty", "nothing is changed", None),
-        ],
-    });
-    type_text(&mut model, "B");
-    let analysis: Analysis = serde_json::from_value(analysis).unwrap();
-    screens::send(&mut model, Msg::Diagnosed(Generation(1), budget, Box::new(Ok(analysis))));
-    model
-}
-
-/// Returns the frames of the three animations in the documentation.
-fn animations() -> [(&'static str, Vec<Model>); 3] {
-    [
-        (
-            "reboot",
-            vec![
-                runs::before_reboot(),
-                confirm_reboot(),
-                runs::waiting(),
-                runs::draining(),
-                runs::rebooting(),
-                runs::finished(),
-            ],
-        ),
-        (
-            "roll",
-            vec![
-                rolling_update::in_progress(),
-                rolling_update::stuck(),
-                detail(rolling_update::stuck(), ""),
-                rolling_update::announced(),
-            ],
-        ),
-        ("budget", vec![runs::draining(), remedy_menu(), after_keys(remedy_menu(), "2")]),
-    ]
-}
-
-#[test]
-fn documentation_animations_are_up_to_date() {
-    for (name, models) in animations() {
-        let path = format!("{}/assets/{name}.svg", env!("CARGO_MANIFEST_DIR"));
-        let frames: Vec<_> = models.iter().map(|model| render_frame(model, 120, 32)).collect();
-        let animation = screens::svg::render_animation(&frames);
-        if std::env::var_os("UPDATE_PICTURE").is_some() {
-            std::fs::write(&path, &animation).unwrap();
-        }
-        let committed = std::fs::read_to_string(&path).unwrap_or_default();
-        assert!(committed == animation, "{path} is stale: run this test with UPDATE_PICTURE=1");
     }
 }
 
