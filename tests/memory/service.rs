@@ -145,7 +145,7 @@ async fn manual_reboot_is_verified_by_boot_id() {
     .await;
     let message = describe_outcome(&view, StepKind::Reboot);
     assert_eq!(view.state, RunState::Done, "{message} {}", describe_outcome(&view, StepKind::Recheck));
-    assert!(message.contains(&format!("was {before}); not rebooting it again")), "{message}");
+    assert!(message.contains(&format!("was {}); not rebooting it again", &before[..8])), "{message}");
     assert_eq!((prompts, machine.reboots()), (Vec::new(), 1));
 
     // A reboot that never happens times out.

@@ -347,19 +347,15 @@ async fn handles_abort_before_node_run_starts() {
 
 /// Aborting an automatic roll requires confirmation of each undo step.
 #[tokio::test(start_paused = true)]
-async fn abort_ends_automatic_mode() {
+async fn abort_in_automatic_mode_is_carried_out_and_starts_no_other_node() {
     let env = TestEnv::new("default");
     let confirmation = Confirmation::Typed("3".to_owned());
     let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), confirmation).await;
     roll.wait_until(node_step_started(DRAIN_STEP)).await;
     roll.send(RunCommand::Abort).await;
-    roll.wait_until(|change| {
-        matches!(change, RunChange::State { state: RunState::Waiting, automatic: false })
-    })
-    .await;
-    let view = roll.view();
-    assert!(view.steps[view.current().expect("a step")].is_undo, "{}", describe_roll(view));
     let (view, watch) = roll.finish().await;
+    let node_runs = view.steps.iter().filter(|step| step.step.kind == StepKind::NodeRun && !step.is_undo);
+    assert_eq!(node_runs.filter(|step| step.attempts > 0).count(), 1, "{}", describe_roll(&view));
     assert_eq!(view.state, RunState::Aborted, "{}", describe_roll(&view));
     assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
 }

@@ -63,6 +63,9 @@ pub struct DrainProgress {
     /// The pod that is furthest past its grace period, and when that period ended.
     pub lingering: Option<(PodKey, Stamp)>,
     pub block: Option<BlockingBudget>,
+    /// Whether `block` is permanent and has stopped the drain before, so that evicting other pods cannot lift it.
+    #[serde(skip)]
+    pub is_held: bool,
 }
 
 impl DrainProgress {
@@ -71,9 +74,9 @@ impl DrainProgress {
         self.total.saturating_sub(self.left)
     }
 
-    /// Returns the blocking PDB if the counts are current and no other pod can be evicted.
+    /// Returns the blocking PDB if the counts are current, and no other pod can be evicted or the block is permanent.
     pub fn blocking(&self) -> Option<&BlockingBudget> {
-        self.block.as_ref().filter(|_| self.free == 0 && self.is_known)
+        self.block.as_ref().filter(|_| (self.free == 0 || self.is_held) && self.is_known)
     }
 
     /// Marks the counts as outdated because pods or PDBs cannot be read.
@@ -105,6 +108,8 @@ impl DrainProgress {
         }
         progress.total = progress.total.max(progress.left);
         progress.block = main_block(&blocked, self.block.as_ref(), now, cluster);
+        let blocks = self.blocking().zip(progress.block.as_ref());
+        progress.is_held = blocks.is_some_and(|(was, is)| was.budget == is.budget && is.never.is_some());
         progress
     }
 }

@@ -31,6 +31,20 @@ fn permanent_pdb_block_stalls_immediately() {
 }
 
 #[test]
+fn permanent_pdb_block_persists_when_another_pod_becomes_evictable() {
+    let mut sim = Simulation::new(0, 2);
+    sim.set_budget(3, 3, 0);
+    sim.cordon("worker-1", "kops");
+    let mut other = crate::pod::sample("shop", "cache-1");
+    other.node = Some("worker-1".into());
+    sim.cluster.observe(Observation::Pods(vec![Delta::Upsert(other.into())]));
+    sim.advance(5);
+    assert_eq!(sim.rolling_update.track(&"worker-1".into()).unwrap().load.free, 1);
+    assert!(current_stall(&sim).is_some());
+    assert!(!sim.events("worker-1").contains(&E::Unblocked));
+}
+
+#[test]
 fn transient_pdb_block_stalls_after_delay() {
     let mut sim = Simulation::new(0, 2);
     sim.set_budget(2, 2, 0);
