@@ -129,7 +129,7 @@ fn node_shell_suspends_and_restores_console() {
     let mut terminal = Terminal::start(home.path(), 120, 40, &["demo", "--speed", "20"]);
     terminal.wait_for_text("worker-2");
     terminal.send_keys("x");
-    terminal.wait_for_text("This host is simulated");
+    terminal.wait_for_text("This simulated host");
     terminal.wait_for_text("Press Enter to return to pitstop");
     assert!(!terminal.is_alternate_screen(), "the terminal is the shell's");
     terminal.send_keys("\r");
@@ -152,7 +152,7 @@ fn mouse_selects_row_and_capture_is_released_on_exit() {
         index.is_some()
     });
     terminal.send_keys(&format!("\x1b[<0;6;{}M", line.get()));
-    terminal.send_keys("y");
+    terminal.send_keys("c");
     terminal.wait_for_text("copied worker-2");
     terminal.send_keys("q");
     assert_eq!(terminal.wait_for_exit(), 0);
