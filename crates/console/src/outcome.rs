@@ -96,7 +96,7 @@ fn step_warnings(run: &RunView, is_drain_known: bool) -> Option<String> {
         .filter(|view| matches!(view.state, StepState::Ended(Outcome::Warned(_), _)))
         .map(|view| view.step.kind.label())
         .collect();
-    (!names.is_empty()).then(|| format!("review {}", names.join(", ")))
+    (!names.is_empty()).then(|| format!("review the warnings from {}", names.join(", ")))
 }
 
 fn success_message(model: &Model, run: &RunView) -> String {
