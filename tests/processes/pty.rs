@@ -135,7 +135,7 @@ fn node_shell_suspends_and_restores_console() {
     terminal.send_keys("\r");
     terminal.wait_for_text("could not open a shell on cp-1");
     assert!(terminal.is_alternate_screen());
-    terminal.send_keys("jy");
+    terminal.send_keys("jc");
     terminal.wait_for_text("copied cp-2");
     terminal.send_keys("q");
     assert_eq!(terminal.wait_for_exit(), 0);

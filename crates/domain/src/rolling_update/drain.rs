@@ -64,7 +64,7 @@ pub struct DrainProgress {
     pub lingering: Option<(PodKey, Stamp)>,
     pub block: Option<BlockingBudget>,
     /// Whether `block` is permanent and has stopped the drain before, so that evicting other pods cannot lift it.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_held: bool,
 }
 
