@@ -175,9 +175,10 @@ fn checklist_starts_with_failures_and_their_fixes() {
     update(&mut model, fetched(request, Content::Checks(gates, now)));
     let rows = page_rows(&model);
     assert_eq!(
-        rows[..9],
+        rows[..10],
         [
             "Checks: 1 failed, 1 unknown, 1 passed (evaluated <1s ago)",
+            "for help, run pitstop explain workers dns",
             "",
             "Failed",
             "✗ workers  Node w is down",
