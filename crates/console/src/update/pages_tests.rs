@@ -234,7 +234,7 @@ fn usage_is_shown_only_while_current() {
 }
 
 #[test]
-fn filter_accepts_label_selectors_beside_other_terms() {
+fn filter_combines_label_selectors_with_other_terms() {
     let mut model = samples::model();
     let labeled = |name: &str, labels: &[(&str, &str)]| NodeRow {
         labels: labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
