@@ -160,7 +160,10 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
         };
         let message = format!("{ready} of {expected} pods of {key} are Ready");
         if ready >= required {
-            return Ok(Outcome::Done(format!("{message}; the PDB specifies {}", row.demand)));
+            let (desired, demand) = (count_desired(ctx).await.unwrap_or(0).max(ready), row.demand);
+            return Ok(Outcome::Done(format!(
+                "{ready} of {desired} pods of {key} are Ready; the PDB specifies {demand}"
+            )));
         }
         if Instant::now() >= deadline {
             return Ok(Outcome::Warned(message));
@@ -168,6 +171,17 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
         ctx.set_status(message);
         ctx.sleep_poll_interval().await;
     }
+}
+
+/// Returns the replicas of the PDB's workloads. The PDB's own count lags behind them and includes terminating pods.
+async fn count_desired(ctx: &StepContext) -> Option<i32> {
+    let facts = fetch_facts(ctx).await.ok()?;
+    let existing = facts.pods.iter().filter(|pod| pod.row.is_active()).count();
+    let replicas = facts
+        .workloads
+        .ok()
+        .and_then(|all| all.iter().map(|workload| workload.replicas).sum::<Option<i32>>());
+    replicas.or(i32::try_from(existing).ok())
 }
 
 /// How many pods were healthy when the remedy was chosen. The pods of a dead node were not, but must become so.
