@@ -34,6 +34,30 @@ impl Owner {
     }
 }
 
+/// An annotation that asks node autoscalers not to evict a pod. The Eviction API ignores it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DisruptionMarker {
+    DoNotDisrupt,
+    DoNotEvict,
+    NotSafeToEvict,
+}
+
+impl_display!(DisruptionMarker, |marker| "{}", marker.annotation());
+
+impl DisruptionMarker {
+    fn annotation(self) -> &'static str {
+        match self {
+            Self::DoNotDisrupt => "karpenter.sh/do-not-disrupt",
+            Self::DoNotEvict => "karpenter.sh/do-not-evict",
+            Self::NotSafeToEvict => "cluster-autoscaler.kubernetes.io/safe-to-evict=false",
+        }
+    }
+}
+
+/// The waiting reason of a pod whose containers are ready but whose readiness gates are not.
+pub const READINESS_GATES_NOT_READY: &str = "ReadinessGatesNotReady";
+
 /// The fields of a Pod that pitstop uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodRow {
@@ -65,7 +89,16 @@ pub struct PodRow {
     /// The earliest `startedAt` of its running containers, by the node's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Stamp>,
-    /// The first container waiting reason, such as `CrashLoopBackOff`, or the reason why the pod is unschedulable.
+    /// Whether `spec.restartPolicy` is `Never` or `OnFailure`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_exit: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub do_not_disrupt: Option<DisruptionMarker>,
+    /// The number of earlier failures of the pod's index, if its Job has a `backoffLimitPerIndex`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub index_failures: Option<u16>,
+    /// The first container waiting reason, such as `CrashLoopBackOff`, the reason why the pod is unschedulable, or the
+    /// readiness gates that it waits for.
     pub waiting: Option<String>,
     /// Finalizers, which must be removed before the pod disappears.
     pub finalizers: Vec<String>,
@@ -83,7 +116,7 @@ pub struct PodRow {
 const BUILTIN_FINALIZERS: [&str; 3] = ["batch.kubernetes.io/job-tracking", "foregroundDeletion", "orphan"];
 
 /// Labels that hold the hash suffix of a ReplicaSet's name, for Deployments and Argo Rollouts.
-const TEMPLATE_HASH_LABELS: [&str; 2] = ["pod-template-hash", "rollouts-pod-template-hash"];
+pub const TEMPLATE_HASH_LABELS: [&str; 2] = ["pod-template-hash", "rollouts-pod-template-hash"];
 
 impl PodRow {
     /// Returns the finalizers other than those that Kubernetes itself removes.
@@ -100,6 +133,23 @@ impl PodRow {
     /// Returns `true` if the pod is neither finished nor terminating.
     pub fn is_active(&self) -> bool {
         !self.is_finished() && self.deleting.is_none()
+    }
+
+    /// Returns `true` if the pod does work that ends, such as a Job or a pipeline step.
+    ///
+    /// The pod of a KubeVirt virtual machine is never restarted either, but it is a service that migrates when evicted.
+    pub fn runs_to_completion(&self) -> bool {
+        self.owner_kind() == "Job" || self.may_exit && self.owner_kind() != "VirtualMachineInstance"
+    }
+
+    /// Returns `true` if the pod runs to completion and is not known to be retried after an eviction.
+    pub fn runs_once(&self) -> bool {
+        self.runs_to_completion() && self.owner_kind() != "Job"
+    }
+
+    /// Returns `true` if only a readiness gate keeps the pod from being Ready.
+    pub fn awaits_readiness_gate(&self) -> bool {
+        self.waiting.as_deref().is_some_and(|reason| reason.starts_with(READINESS_GATES_NOT_READY))
     }
 
     /// Returns the kind of the pod's controller, or an empty string if it has none.

@@ -43,6 +43,7 @@ pub struct InvolvedObject {
     kind: String,
     namespace: String,
     pub name: String,
+    pub uid: String,
 }
 
 /// The component that reported an Event.

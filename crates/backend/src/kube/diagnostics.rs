@@ -6,7 +6,7 @@ use super::rows::{EventWire, Wire as _};
 use crate::Result;
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
-use pitstop_domain::{Level, LogLine};
+use pitstop_domain::{Level, LogLine, PodPhase, PodRow};
 use std::time::Duration;
 
 /// The request timeout, kept short because the results are only informational.
@@ -15,14 +15,18 @@ const MAX_LINE_CHARS: usize = 200;
 
 impl Cluster {
     /// Fetches the newest Event for an object as one line, such as `BackOff shop/web-1: restarting failed container
-    /// (x12)`. For pods, warnings take precedence.
+    /// (x12)`. For pods, warnings take precedence, and Events about a state that the pod has left are skipped.
     pub async fn fetch_last_event(&self, kind: &str, namespace: &str, name: &str) -> Result<Option<String>> {
         let url =
             if namespace.is_empty() { "/api/v1/events".into() } else { core_path(namespace, &["events"]) };
         let request = ApiRequest::get("list events for", name, url)
             .query("fieldSelector", &format!("involvedObject.kind={kind},involvedObject.name={name}"))
             .with_fixed_timeout(REQUEST_TIMEOUT);
-        let events: Vec<EventWire> = self.fetch_items(&request).await?;
+        let pod =
+            async { if kind == "Pod" { self.fetch_pod(namespace, name).await.ok().flatten() } else { None } };
+        let (events, pod) = futures::join!(self.fetch_items::<EventWire>(&request), pod);
+        let mut events = events?;
+        events.retain(|event| pod.as_ref().is_none_or(|(pod, _)| !is_outdated(event, pod)));
         // `Scheduled` never explains why a pod is not starting, and a warning is more useful than normal startup
         // Events.
         let events = events.into_iter().filter(|event| event.reason != "Scheduled");
@@ -49,6 +53,18 @@ impl Cluster {
     }
 }
 
+/// Returns `true` if `event` is about an earlier pod of the same name, or about a problem that the pod no longer has.
+fn is_outdated(event: &EventWire, pod: &PodRow) -> bool {
+    let uid = event.involved_object.uid.as_str();
+    // The kubelet records the Events of a static pod under another UID than that of its mirror.
+    let is_other_pod = !pod.mirror && !uid.is_empty() && uid != pod.key.uid.as_str();
+    let started = pod.started.filter(|_| pod.phase == PodPhase::Running);
+    is_other_pod
+        || event.reason == "FailedScheduling" && pod.node.is_some()
+        || event.reason == "Unhealthy" && pod.awaits_readiness_gate()
+        || event.last_seen().zip(started).is_some_and(|(seen, started)| seen < started && pod.restarts == 0)
+}
+
 fn last_line(body: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(body);
     let line = text.lines().rev().find(|line| !line.trim().is_empty())?;
@@ -65,6 +81,25 @@ fn redact_and_truncate(line: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn skips_events_about_states_that_the_pod_has_left() {
+        let event = |reason: &str, uid: &str, time: &str| -> EventWire {
+            let time = format!("2026-01-02T{time}:00Z");
+            let event =
+                serde_json::json!({"reason": reason, "involvedObject": {"uid": uid}, "lastTimestamp": time});
+            serde_json::from_value(event).expect("an Event")
+        };
+        let started = pitstop_domain::Stamp::parse("2026-01-02T10:00:00Z");
+        let mut running =
+            PodRow { node: Some("w".into()), phase: PodPhase::Running, started, ..PodRow::default() };
+        running.key.uid = "new".into();
+        assert!(!is_outdated(&event("Unhealthy", "new", "10:01"), &running));
+        assert!(is_outdated(&event("Unhealthy", "old", "10:01"), &running));
+        assert!(is_outdated(&event("FailedMount", "new", "09:59"), &running));
+        assert!(is_outdated(&event("FailedScheduling", "new", "10:01"), &running));
+        assert!(!is_outdated(&event("FailedScheduling", "", "09:59"), &PodRow::default()));
+    }
 
     #[test]
     fn last_line_is_truncated_and_redacted() {

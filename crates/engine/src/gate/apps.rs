@@ -34,8 +34,8 @@ fn app_offender(input: &GateInput, app: &Application, pods: &AppPods<'_>) -> Opt
     let desired = size.map_or(existing, |size| size.desired);
     let failure = size.and_then(|size| size.failure.as_deref());
     let is_stuck = |pod: &&PodRow| {
-        let is_starting =
-            matches!(pod.waiting.as_deref(), None | Some("ContainerCreating" | "PodInitializing"));
+        let is_starting = pod.awaits_readiness_gate()
+            || matches!(pod.waiting.as_deref(), None | Some("ContainerCreating" | "PodInitializing"));
         !is_starting || unready_since(pod).is_some_and(|since| input.clock.since(since) > STARTUP_GRACE)
     };
     let is_under_replicated = pods.ready.len() < desired
