@@ -33,6 +33,10 @@ rules:
   - apiGroups: ["apps"]
     resources: ["deployments/scale", "replicasets/scale", "statefulsets/scale"]
     verbs: ["get"]
+  # the replica count of custom workloads; without it, a run expects as many pods as they had before
+  - apiGroups: ["*"]
+    resources: ["*/scale"]
+    verbs: ["get"]
   - apiGroups: ["batch"]
     resources: ["jobs", "cronjobs"]
     verbs: ["get", "list", "watch"]

@@ -1,5 +1,6 @@
 //! Drain flags, named after those of `kubectl drain`, and their validation.
 
+use crate::domain::pod_wait::{self, PodWait};
 use crate::domain::selector;
 use crate::domain::{DrainOptions, Failure, FailureKind};
 use clap::{ArgAction, Args, ValueEnum};
@@ -37,6 +38,13 @@ pub struct DrainFlags {
     /// Ignored; lists are always fetched in pages of 500
     #[arg(long, value_name = "N", hide_default_value = true)]
     pub chunk_size: Option<i64>,
+    /// After the cordon, wait for matching pods to finish; "auto" selects run-to-completion and do-not-disrupt pods; repeatable
+    #[arg(long, value_name = "SELECTOR")]
+    pub wait_for_pods: Vec<String>,
+    /// Stop without evicting if those pods are still running after this time; 0 disables it
+    #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = super::parse_timeout, allow_hyphen_values = true,
+          requires = "wait_for_pods")]
+    pub wait_for_pods_timeout: Duration,
     /// When rebooting a worker, skip the drain; its pods stop with the node
     #[arg(long)]
     pub no_drain: bool,
@@ -76,6 +84,8 @@ impl Default for DrainFlags {
             disable_eviction: false,
             skip_wait_for_delete_timeout: 0,
             chunk_size: None,
+            wait_for_pods: Vec::new(),
+            wait_for_pods_timeout: pod_wait::DEFAULT_TIMEOUT,
             no_drain: false,
             parallel: 1,
         }
@@ -105,6 +115,12 @@ impl DrainFlags {
         selector::parse(&self.pod_selector).map_err(|error| {
             usage_error(format!("invalid --pod-selector {:?}: {error}", self.pod_selector))
         })?;
+        let wait = PodWait { selectors: self.wait_for_pods.clone(), timeout: self.wait_for_pods_timeout };
+        wait.validate().map_err(usage_error)?;
+        if wait.timeout > Duration::from_hours(365 * 24) {
+            let message = "invalid --wait-for-pods-timeout: must be at most one year".to_owned();
+            return Err(usage_error(message).with_hint("use 0 to wait indefinitely"));
+        }
         Ok(DrainOptions {
             ignore_daemonsets: self.ignore_daemonsets,
             delete_emptydir_data: self.delete_emptydir_data,
@@ -116,6 +132,7 @@ impl DrainFlags {
             skip_wait_for_delete: Duration::from_secs(skip),
             skip: self.no_drain,
             parallel,
+            wait: (!wait.selectors.is_empty()).then_some(wait),
         })
     }
 }

@@ -18,6 +18,7 @@ mod first_screen;
 mod handover;
 mod hosts;
 mod overdue_lock;
+mod owners;
 mod prepare;
 mod probes;
 mod recorder;

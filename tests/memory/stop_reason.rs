@@ -69,7 +69,7 @@ async fn repair(stage: &TestEnv) {
 }
 
 /// Follows a run as `--yes` does: confirms steps until the first warning. Interrupts it at the event that `kill` selects.
-async fn follow(mut run: Run, kill: impl Fn(&RunChange) -> bool) -> RunView {
+pub(crate) async fn follow(mut run: Run, kill: impl Fn(&RunChange) -> bool) -> RunView {
     let (mut view, mut has_warned): (Option<RunView>, bool) = (None, false);
     while let Some(event) =
         tokio::time::timeout(Duration::from_hours(2), run.events.recv()).await.expect("no hang")
@@ -119,11 +119,11 @@ async fn resumed(backends: &Backends, view: &RunView, accept: &[&str]) -> Run {
     resume(backends.clone(), &record, permit, OpId(2), view.kind == Kind::Roll).expect("resumable")
 }
 
-async fn resume_to_end(backends: &Backends, view: &RunView, accept: &[&str]) -> RunView {
+pub(crate) async fn resume_to_end(backends: &Backends, view: &RunView, accept: &[&str]) -> RunView {
     follow(resumed(backends, view, accept).await, |_| false).await
 }
 
-fn other_machine(stage: &TestEnv) -> Backends {
+pub(crate) fn other_machine(stage: &TestEnv) -> Backends {
     let mut backends = stage.backends.clone();
     backends.settings.holder = "bob@laptop".into();
     backends.settings.state_dir = stage.dir.path().join("bob");

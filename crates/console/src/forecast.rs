@@ -6,6 +6,7 @@
 use super::dialog::{Toggle, VERDICT};
 use crate::{Fact, FactTone, Model};
 use pitstop_domain::forecast::{ForecastInput, blocking_findings, forecast};
+use pitstop_domain::pod_wait::PodWait;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{
     BudgetKey, DrainOptions, DrainVerdict, Expectation, Forecast, NodeName, PodClass, PodKey, PodRow,
@@ -44,6 +45,8 @@ pub struct DrainSummary {
     pub local_data: usize,
     /// The number of pods without a controller.
     pub unmanaged: usize,
+    /// The number of pods that run to completion or are marked do-not-disrupt.
+    pub awaitable: usize,
     /// The number of `DaemonSet` pods.
     pub daemonset_pods: usize,
     /// Disabled options that some pod requires. Without them, the run would fail before making any change.
@@ -135,6 +138,13 @@ impl DrainSummary {
             }
             Toggle::Force => format!("{} without a controller", pluralize(self.unmanaged, "pod")),
             Toggle::DisableEviction => "delete pods, bypassing PDBs".to_owned(),
+            Toggle::WaitForPods => {
+                format!(
+                    "wait {} for {}",
+                    PodWait::auto().describe_timeout(),
+                    pluralize(self.awaitable, "pod")
+                )
+            }
             Toggle::SkipPods => "leave on the node".to_owned(),
         }
     }
@@ -152,7 +162,7 @@ impl DrainSummary {
             self.required_options.extend(required);
         }
         match expected.expectation {
-            Expectation::Moves => self.evictable += 1,
+            Expectation::Moves => self.evictable += usize::from(expected.class != PodClass::Awaited),
             Expectation::Stays => self.skipped += 1,
             Expectation::Waits { budget, why: reason } => {
                 let (pods, last_reason) = self.waiting.entry(budget).or_default();
@@ -187,6 +197,7 @@ impl DrainSummary {
             self.local_data += usize::from(!pod.empty_dirs.is_empty());
             self.unmanaged += usize::from(pod.owner.is_none());
         }
+        self.awaitable += usize::from(PodWait::auto().awaits(pod));
         self.daemonset_pods += usize::from(pod.is_daemon());
         let warnings = expected.warnings.into_iter().filter(|text| duplicate_warning.as_ref() != Some(text));
         self.warnings.extend(warnings.map(|text| format!("{key}: {text}")));
@@ -266,6 +277,16 @@ mod tests {
         let summary = summarize_drain(&model, &["worker-1".into()], &options);
         assert_eq!(summary.unschedulable.len(), 1, "{summary:?}");
         assert!(summary.warnings.iter().any(|text| text.contains("emptyDir nowhere")), "{summary:?}");
+    }
+
+    #[test]
+    fn offers_to_wait_for_pod_that_runs_to_completion() {
+        let mut model = samples::model();
+        let pod = PodRow { may_exit: true, ..samples::pod("team-b", "export", 1, "worker-1") };
+        model.known.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.into())]));
+        let summary = summarize_node(&model, "worker-1");
+        assert_eq!(summary.describe_option(Toggle::WaitForPods), "wait up to 60m for 1 pod");
+        assert!(summary.warnings.iter().any(|text| text.contains("loses its work")), "{summary:?}");
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Groups pods by workload, counts the Ready ones and explains why the others are not Ready.
 
+use crate::pod::READINESS_GATES_NOT_READY;
 use crate::{Offender, PodPhase, PodRow, Stamp, Text};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,9 +15,9 @@ pub struct Application {
 }
 
 impl Application {
-    /// Returns the workload that manages `pod`, or `None` for bare pods, Job pods and static pods.
+    /// Returns the workload that manages `pod`, or `None` for bare pods, static pods and pods that run to completion.
     pub fn from_pod(pod: &PodRow) -> Option<Self> {
-        let owner = pod.owner.as_ref().filter(|owner| !matches!(owner.kind.as_str(), "Job" | "Node"))?;
+        let owner = pod.owner.as_ref().filter(|owner| owner.kind != "Node" && !pod.runs_to_completion())?;
         let name = pod.workload()?;
         let kind = match owner.kind.as_str() {
             _ if name == owner.name.as_str() => owner.kind.clone(),
@@ -50,6 +51,12 @@ pub struct AppPods<'a> {
 }
 
 impl AppPods<'_> {
+    /// Returns the `apiVersion` of the pods' controller if it is a custom resource.
+    pub fn custom_api_version(&self) -> Option<Text> {
+        let owner = self.ready.iter().chain(&self.unready).find_map(|pod| pod.owner.as_ref())?;
+        (!owner.is_builtin()).then(|| owner.api_version.clone())
+    }
+
     /// Estimates how long a pod takes from creation to Ready, or returns zero if no pod can be measured.
     ///
     /// Uses the fastest pod, because one that restarted or whose node was down became Ready a second time.
@@ -68,6 +75,9 @@ pub struct AppBefore {
     pub ready: usize,
     #[serde(rename = "starts_in_seconds", with = "super::time::seconds")]
     pub starts_in: Duration,
+    /// The `apiVersion` of the application if it is a custom resource that controls its pods directly.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api_version: Option<Text>,
 }
 
 /// Adds the applications of an earlier baseline that are missing from `baseline`. Older releases dropped an application from
@@ -118,6 +128,12 @@ pub fn under_replicated(
             format!("check that the image exists and the registry is reachable: {describe}")
         }
         "CrashLoopBackOff" => crate::cmd!("kubectl -n {} logs {} --previous", namespace, name),
+        READINESS_GATES_NOT_READY => {
+            format!("check the controller that sets this readiness gate: {describe}")
+        }
+        _ if pod.phase == PodPhase::Running && pod.waiting.is_none() => {
+            format!("check its readiness probe and its logs: {describe}")
+        }
         _ => format!("check for a missing image, volume or secret: {describe}"),
     };
     let since = pods.unready.iter().filter_map(|pod| unready_since(pod)).min();
@@ -156,6 +172,8 @@ mod tests {
         );
         pod.owner = Some(owned("Job", "migrate").into());
         assert_eq!(Application::from_pod(&pod), None);
+        let step = PodRow { owner: Some(owned("Workflow", "export").into()), may_exit: true, ..pod };
+        assert_eq!(Application::from_pod(&step), None);
     }
 
     #[test]

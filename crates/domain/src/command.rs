@@ -69,7 +69,7 @@ impl<T: Display + ?Sized> From<&T> for Argument {
 
 impl From<&DrainOptions> for Argument {
     fn from(options: &DrainOptions) -> Self {
-        Self::Options(options.flags().trim_start().to_owned())
+        Self::Options(options.kubectl_flags().trim_start().to_owned())
     }
 }
 

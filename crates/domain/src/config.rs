@@ -1,5 +1,6 @@
 //! Settings that domain rules depend on, as plain data. The configuration file is parsed elsewhere.
 
+use crate::pod_wait::PodWait;
 use crate::shell::quote;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -62,6 +63,9 @@ pub struct DrainOptions {
     /// The number of nodes to drain concurrently (`--parallel`).
     #[serde(default = "one")]
     pub parallel: usize,
+    /// The pods to wait for before evicting any (`--wait-for-pods`).
+    #[serde(default, skip_serializing_if = "Option::is_none", rename = "wait_for_pods")]
+    pub wait: Option<PodWait>,
 }
 
 fn one() -> usize {
@@ -71,6 +75,11 @@ fn one() -> usize {
 impl DrainOptions {
     /// Formats the options as command-line flags, each preceded by a space. Omits `--parallel`.
     pub fn flags(&self) -> String {
+        self.kubectl_flags() + &self.wait.as_ref().map(PodWait::flags).unwrap_or_default()
+    }
+
+    /// Like `flags`, but without `--wait-for-pods`, which kubectl does not have.
+    pub fn kubectl_flags(&self) -> String {
         let (timeout, skip_wait) = (self.timeout, self.skip_wait_for_delete);
         let flags = [
             (self.ignore_daemonsets, " --ignore-daemonsets"),
@@ -100,6 +109,7 @@ impl Default for DrainOptions {
             skip_wait_for_delete: Duration::ZERO,
             skip: false,
             parallel: 1,
+            wait: None,
         }
     }
 }

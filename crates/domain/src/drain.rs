@@ -18,6 +18,8 @@ pub enum PodClass {
     Terminating,
     /// The pod has succeeded or failed, and is removed regardless of PDBs.
     Finished,
+    /// The pod runs to completion, and the run waits for that before it drains. Only forecasts use this class.
+    Awaited,
 }
 
 /// Classifies a pod as `kubectl drain` does (`kubectl/pkg/drain/filters.go`).

@@ -133,7 +133,7 @@ fn class_name(class: &PodClass) -> &'static str {
         PodClass::Skip(_) => "skip",
         PodClass::Refuse(_) => "refuse",
         PodClass::Terminating => "terminating",
-        PodClass::Finished => "finished",
+        PodClass::Finished | PodClass::Awaited => "finished",
     }
 }
 

@@ -44,6 +44,7 @@ pub mod operators;
 pub mod placement;
 pub mod plan;
 pub mod pod;
+pub mod pod_wait;
 pub mod power;
 pub mod probe;
 pub mod rehearsal;

@@ -20,6 +20,8 @@ pub enum StepKind {
     Backup,
     Predict,
     Cordon,
+    /// Waits for the pods that `--wait-for-pods` selects to finish.
+    WaitForPods,
     MoveLeader,
     Drain,
     /// Verifies that only DaemonSet and mirror pods remain and that volumes are detached.
@@ -165,6 +167,7 @@ impl StepKind {
             Self::Backup => "backup",
             Self::Predict => "predict evictions",
             Self::Cordon => "cordon",
+            Self::WaitForPods => "wait for pods",
             Self::MoveLeader => "move etcd leader",
             Self::Drain => "drain",
             Self::Residual => "residual check",

@@ -63,7 +63,7 @@ fn step_action(view: &RunView, steps: &[&StepView], step: &StepView, request_sen
         kind if view.kind.rules().confirms_each_step && view.kind != Kind::Roll => {
             is_before_reboot(kind) && !request_sent
         }
-        StepKind::Cordon => view.kind == Kind::Drain && !is_complete(StepKind::Drain),
+        StepKind::Cordon | StepKind::WaitForPods => view.kind == Kind::Drain && !is_complete(StepKind::Drain),
         _ => false,
     };
     if is_needed { OnResume::Recheck } else { OnResume::Keep }
@@ -101,6 +101,7 @@ fn is_before_reboot(kind: StepKind) -> bool {
             | StepKind::Backup
             | StepKind::Predict
             | StepKind::Cordon
+            | StepKind::WaitForPods
             | StepKind::MoveLeader
             | StepKind::Drain
             | StepKind::Residual

@@ -94,6 +94,12 @@ pub struct Checkpoint {
     pub endpoints: BTreeMap<String, usize>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub excused: BTreeSet<PodKey>,
+    /// The step that last waited for pods to finish, and when its timeout expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_wait_deadline: Option<(usize, Stamp)>,
+    /// The VolumeAttachments that were already failing to detach before the drain.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub stuck_attachments: BTreeSet<String>,
     /// UIDs of pods that were evicted or disappeared, keyed by drain step. Rebuilt from the results in the journal.
     #[serde(skip)]
     pub moved: BTreeMap<usize, BTreeSet<String>>,

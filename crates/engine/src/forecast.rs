@@ -21,8 +21,10 @@ const STATUS_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct DrainForecast {
     pub nodes: Vec<NodeForecast>,
-    /// One sentence for each piece of data that could not be read.
+    /// One sentence for each piece of data that could not be read, and for each volume that fails to detach.
     pub notes: Vec<String>,
+    /// The names of the nodes' VolumeAttachments that fail to detach.
+    pub stuck_attachments: BTreeSet<String>,
     pub cluster: Box<ClusterState>,
 }
 
@@ -68,11 +70,12 @@ pub async fn forecast_in_waves(
     options: &DrainOptions,
 ) -> Result<DrainForecast, Error> {
     let targets: Vec<NodeName> = waves.concat();
-    let (nodes, pods, budgets, admission) = futures::join!(
+    let (nodes, pods, budgets, admission, attachments) = futures::join!(
         cluster.list_node_objects_cached(),
         cluster.list_pods(),
         cluster.list_budgets(),
-        cluster.fetch_admission()
+        cluster.fetch_admission(),
+        cluster.list_attachments(&targets)
     );
     let (nodes, pods, mut budgets) = (nodes?, pods?, budgets?);
     let target_pods: Vec<&PodRow> =
@@ -84,6 +87,7 @@ pub async fn forecast_in_waves(
     let has_claims = target_pods.iter().any(|pod| !pod.claims.is_empty());
     let note = "could not check volume node affinity";
     let volumes = fetch_optional(has_claims, cluster.list_volumes(), note, &mut notes).await?;
+    let stuck_attachments = crate::step::volumes::note_stuck(attachments, has_claims, &mut notes);
     let has_jobs = target_pods.iter().any(|pod| pod.owner.as_ref().is_some_and(|owner| owner.kind == "Job"));
     let note = "could not check Job retry limits";
     let jobs = fetch_optional(has_jobs, cluster.list_jobs(), note, &mut notes).await?;
@@ -111,7 +115,7 @@ pub async fn forecast_in_waves(
     }
     let input = ForecastInput { cluster: &state, missing_daemonsets: lost_daemonsets, admission, now: now() };
     let nodes = pitstop_domain::forecast::forecast_in_waves(&input, waves, options);
-    Ok(DrainForecast { nodes, notes, cluster: Box::new(state) })
+    Ok(DrainForecast { nodes, notes, stuck_attachments, cluster: Box::new(state) })
 }
 
 fn has_stale_budget(budgets: &[BudgetRow], target_pods: &[&PodRow]) -> bool {
@@ -202,15 +206,18 @@ pub fn describe_pod(pod: &Forecast) -> String {
         (_, Expectation::Stays) => "stays".to_owned(),
         (PodClass::Terminating, Expectation::Moves) => "already terminating".to_owned(),
         (PodClass::Finished, Expectation::Moves) => "finished, will be removed".to_owned(),
+        (PodClass::Awaited, Expectation::Moves) => "finishes before the drain (--wait-for-pods)".to_owned(),
         (PodClass::Evict, Expectation::Moves) => "evictable now".to_owned(),
     }
 }
 
 /// Summarizes a node's pods by predicted outcome, such as `4 pods: 3 can go now, 1 blocked`.
 pub fn summarize_pods(pods: &[Forecast]) -> String {
-    let mut counts = ["evictable", "waiting", "blocked", "unknown", "staying"].map(|label| (0, label));
+    let mut counts =
+        ["evictable", "waiting", "blocked", "unknown", "staying", "finishing first"].map(|label| (0, label));
     for pod in pods {
         let index = match pod.expectation {
+            Expectation::Moves if pod.class == PodClass::Awaited => 5,
             Expectation::Moves => 0,
             Expectation::Waits { .. } => 1,
             Expectation::Blocked { .. } => 2,

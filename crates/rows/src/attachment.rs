@@ -3,6 +3,7 @@
 use super::{Meta, Wire, nullable, sanitize_owned};
 use crate::domain::feed::Row;
 use crate::domain::ids::NodeName;
+use crate::domain::secret::redact;
 use serde::Deserialize;
 
 /// The fields of a VolumeAttachment that pitstop uses.
@@ -12,6 +13,20 @@ pub struct AttachmentWire {
     metadata: Meta,
     #[serde(deserialize_with = "nullable")]
     spec: AttachmentSpec,
+    #[serde(deserialize_with = "nullable")]
+    status: AttachmentStatus,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct AttachmentStatus {
+    detach_error: Option<VolumeError>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct VolumeError {
+    message: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -31,12 +46,14 @@ struct AttachmentSource {
 }
 
 /// A volume attached to a node.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attachment {
-    name: String,
+    pub name: String,
     pub node: NodeName,
     /// The name of the PersistentVolume, or of the attachment if it has none.
     pub volume: String,
+    /// The error of the last attempt to detach the volume.
+    pub detach_error: Option<String>,
 }
 
 impl Row for Attachment {
@@ -59,6 +76,7 @@ impl Wire for AttachmentWire {
         Some(Attachment {
             volume: if volume.is_empty() { name.clone() } else { volume },
             node: sanitize_owned(self.spec.node_name),
+            detach_error: self.status.detach_error.map(|error| sanitize_owned(redact(&error.message))),
             name,
         })
     }

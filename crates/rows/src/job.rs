@@ -1,8 +1,9 @@
 //! Converts Jobs to rows.
 
 use super::{Meta, Wire, WireCondition, nullable, sanitize_owned};
-use crate::domain::job::{JobRow, OnEviction};
+use crate::domain::job::{FailureAction, FailureMatch, FailureRule, JobRow};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 /// The fields of a Job that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
@@ -22,42 +23,94 @@ struct JobWireSpec {
     backoff_limit_per_index: Option<u32>,
     #[serde(deserialize_with = "nullable")]
     pod_failure_policy: FailurePolicy,
+    #[serde(deserialize_with = "nullable")]
+    template: Template,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Template {
+    #[serde(deserialize_with = "nullable")]
+    spec: TemplateSpec,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct TemplateSpec {
+    #[serde(deserialize_with = "nullable")]
+    init_containers: Vec<InitContainer>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct InitContainer {
+    name: String,
+    restart_policy: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct FailurePolicy {
     #[serde(deserialize_with = "nullable")]
-    rules: Vec<FailureRule>,
+    rules: Vec<RuleWire>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct FailureRule {
-    action: String,
+struct RuleWire {
+    action: FailureAction,
+    on_exit_codes: Option<ExitCodes>,
     #[serde(deserialize_with = "nullable")]
     on_pod_conditions: Vec<WireCondition>,
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
+struct ExitCodes {
+    container_name: Option<String>,
+    operator: String,
+    #[serde(deserialize_with = "nullable")]
+    values: Vec<i32>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 struct JobWireStatus {
     #[serde(deserialize_with = "nullable")]
     failed: u32,
+    #[serde(deserialize_with = "nullable")]
+    uncounted_terminated_pods: UncountedPods,
 }
 
-impl FailurePolicy {
-    /// Returns the action of the first rule that matches evicted pods.
-    fn on_eviction(&self) -> OnEviction {
-        let is_disruption = |condition: &WireCondition| {
-            condition.kind == "DisruptionTarget" && matches!(condition.status.as_str(), "" | "True")
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct UncountedPods {
+    #[serde(deserialize_with = "nullable")]
+    failed: Vec<IgnoredAny>,
+}
+
+impl RuleWire {
+    /// Returns `None` if the rule cannot match a running pod that is stopped.
+    fn into_rule(self, template: &TemplateSpec) -> Option<FailureRule> {
+        let has = |kind: &str, status: &str| {
+            let mut conditions = self.on_pod_conditions.iter();
+            conditions.any(|one| {
+                one.kind == kind && (one.status == status || one.status.is_empty() && status == "True")
+            })
         };
-        let rule = self.rules.iter().find(|rule| rule.on_pod_conditions.iter().any(is_disruption));
-        match rule.map_or("", |rule| rule.action.as_str()) {
-            "Ignore" => OnEviction::Ignored,
-            "FailJob" | "FailIndex" => OnEviction::Fails,
-            _ => OnEviction::Counts,
-        }
+        // Init containers other than sidecars have already exited with 0, which matches no rule.
+        let has_exited = |name: &str| {
+            template.init_containers.iter().any(|one| one.name == name && one.restart_policy.is_none())
+        };
+        let on = match self.on_exit_codes {
+            Some(codes) if codes.container_name.as_deref().is_some_and(has_exited) => return None,
+            Some(codes) if codes.operator == "In" => FailureMatch::ExitCodeIn(codes.values),
+            Some(codes) => FailureMatch::ExitCodeNotIn(codes.values),
+            None if has("Ready", "False") || has("ContainersReady", "False") => FailureMatch::Any,
+            None if has("DisruptionTarget", "True") => FailureMatch::Disruption,
+            None => return None,
+        };
+        Some(FailureRule { action: self.action, on })
     }
 }
 
@@ -70,13 +123,15 @@ impl Wire for JobWire {
 
     fn into_row(self) -> Option<JobRow> {
         let per_index = self.spec.backoff_limit_per_index;
+        let uncounted = u32::try_from(self.status.uncounted_terminated_pods.failed.len()).unwrap_or(u32::MAX);
+        let (rules, template) = (self.spec.pod_failure_policy.rules, self.spec.template.spec);
         Some(JobRow {
             uid: sanitize_owned(self.metadata.uid),
             // These match the API server's defaults.
             limit: self.spec.backoff_limit.unwrap_or(if per_index.is_some() { u32::MAX } else { 6 }),
             limit_per_index: per_index,
-            failed: self.status.failed,
-            on_eviction: self.spec.pod_failure_policy.on_eviction(),
+            failed: self.status.failed.saturating_add(uncounted),
+            rules: rules.into_iter().filter_map(|rule| rule.into_rule(&template)).collect(),
         })
     }
 }
@@ -87,24 +142,27 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn first_disruption_rule_takes_precedence() {
+    fn keeps_rules_that_can_match_a_stopped_pod_in_order() {
         let row = |spec: Value, status: Value| {
             let object = json!({"metadata": {"uid": "u"}, "spec": spec, "status": status});
             serde_json::from_value::<JobWire>(object).unwrap().into_row()
         };
-        let plain = row(json!({}), json!({"failed": 2})).unwrap();
-        assert_eq!((plain.limit, plain.failed, plain.on_eviction), (6, 2, OnEviction::Counts));
-        let rule = |action: &str, condition: &str| json!({"action": action, "onPodConditions": [{"type": condition}]});
-        let policy = |rules: Value| {
-            row(json!({"podFailurePolicy": {"rules": rules}}), Value::Null).unwrap().on_eviction
-        };
-        assert_eq!(
-            policy(json!([rule("FailJob", "Other"), rule("Ignore", "DisruptionTarget")])),
-            OnEviction::Ignored
-        );
-        assert_eq!(
-            policy(json!([rule("FailJob", "DisruptionTarget"), rule("Ignore", "DisruptionTarget")])),
-            OnEviction::Fails
-        );
+        let plain =
+            row(json!({}), json!({"failed": 2, "uncountedTerminatedPods": {"failed": ["a"]}})).unwrap();
+        assert_eq!((plain.limit, plain.failed, plain.rules.len()), (6, 3, 0));
+        let rules = json!([
+            {"action": "FailJob", "onPodConditions": [{"type": "Other"}]},
+            {"action": "FailJob", "onExitCodes": {"containerName": "setup", "operator": "NotIn", "values": [1]}},
+            {"action": "FailJob", "onExitCodes": {"containerName": null, "operator": "NotIn", "values": [42]}},
+            {"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]},
+        ]);
+        let template = json!({"spec": {"initContainers": [{"name": "setup"}]}});
+        let job =
+            row(json!({"podFailurePolicy": {"rules": rules}, "template": template}), Value::Null).unwrap();
+        let expected = [
+            FailureRule { action: FailureAction::FailJob, on: FailureMatch::ExitCodeNotIn(vec![42]) },
+            FailureRule { action: FailureAction::Ignore, on: FailureMatch::Disruption },
+        ];
+        assert_eq!(job.rules, expected);
     }
 }

@@ -19,7 +19,7 @@ mod selector;
 mod usage;
 mod volume;
 
-pub use attachment::AttachmentWire;
+pub use attachment::{Attachment, AttachmentWire};
 pub use budget::BudgetWire;
 pub use csi_node::CsiNodeWire;
 pub use daemonset::DaemonSetWire;

@@ -58,7 +58,7 @@ struct PodJson {
     namespace: String,
     name: String,
     uid: String,
-    /// `evict`, `skip`, `refuse`, `terminating` or `finished`.
+    /// `evict`, `skip`, `refuse`, `terminating`, `finished` or `awaited`.
     class: &'static str,
     reasons: Vec<String>,
     /// `moves`, `waits`, `blocked`, `unclear` or `stays`.
@@ -145,6 +145,7 @@ impl PodJson {
             PodClass::Refuse(reason) => ("refuse", reason.clone()),
             PodClass::Terminating => ("terminating", Vec::new()),
             PodClass::Finished => ("finished", Vec::new()),
+            PodClass::Awaited => ("awaited", Vec::new()),
         };
         let (expected, budget, reason) = match &pod.expectation {
             Expectation::Moves => ("moves", None, None),

@@ -48,6 +48,7 @@ impl Summary {
             }
         }
         summary.add("Impact", prepared.forecast.as_ref().map(count_evictions));
+        summary.add("Wait", plan.drain.wait.as_ref().filter(|_| rules.drains).map(|wait| wait.describe()));
         let has_own_impact = rules.changes_cluster && !rules.drains && !rules.consequence.is_empty();
         summary.add("Impact", has_own_impact.then(|| rules.consequence.to_owned()));
         let targets = plan.resolve.iter().flat_map(|resolution| &resolution.targets);
@@ -183,7 +184,8 @@ fn count_evictions(forecast: &DrainForecast) -> String {
     let pods = || forecast.nodes.iter().flat_map(|node| &node.pods);
     let count =
         |wanted: fn(&Expectation) -> bool| pods().filter(|pod: &&Forecast| wanted(&pod.expectation)).count();
-    let evicted = pluralize(count(|expected| *expected != Expectation::Stays), "pod");
+    let awaited = pods().filter(|pod| pod.class == crate::domain::PodClass::Awaited).count();
+    let evicted = pluralize(count(|expected| *expected != Expectation::Stays).saturating_sub(awaited), "pod");
     let delays = join_counts([
         (count(|expected| matches!(expected, Expectation::Blocked { .. })), "blocked"),
         (count(|expected| matches!(expected, Expectation::Waits { .. })), "delayed by a PDB"),

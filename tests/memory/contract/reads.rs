@@ -173,10 +173,7 @@ fn filters_events_by_involved_object() {
 #[test]
 fn reads_volume_attachments_and_daemonsets() {
     with_fixture(|fixture| async move {
-        assert_eq!(
-            fixture.cluster.list_attachments(&fixture.node_name()).await.unwrap(),
-            Vec::<String>::new()
-        );
+        assert_eq!(fixture.cluster.list_attachments(&[fixture.node_name()]).await.unwrap(), Vec::new());
         assert!(!fixture.cluster.daemonset_exists(&fixture.namespace, "nothing").await.unwrap());
     });
 }

@@ -70,8 +70,9 @@ pub use inspect::LogRequest;
 pub use journal_copies::JournalCopies;
 pub use observe::observe;
 pub use owners::BudgetDetail;
+pub use pitstop_rows::Attachment;
 pub use refusal::RefusalClass;
-pub use survey::NotReadyCount;
+pub use survey::{NotReadyCount, ReadyEndpoint};
 pub use temporary::{AutoscalerMinimum, ScaleObject};
 
 use crate::{Error, Result};
@@ -403,12 +404,19 @@ impl Cluster {
         Ok(self.inner.list::<rows::VolumeWire>(&volumes_scope()).await?.0)
     }
 
-    /// Lists the volumes attached to a node. An attachment without a volume name is listed under its own name.
-    pub async fn list_attachments(&self, node: &NodeName) -> Result<Vec<String>> {
+    /// Lists the VolumeAttachments of `nodes`.
+    pub async fn list_attachments(&self, nodes: &[NodeName]) -> Result<Vec<Attachment>> {
         let url = "/apis/storage.k8s.io/v1/volumeattachments".into();
         let scope = ListScope::new("list VolumeAttachments", "watch VolumeAttachments", url);
         let (attachments, _) = self.inner.list::<rows::AttachmentWire>(&scope).await?;
-        Ok(attachments.into_iter().filter(|row| row.node == *node).map(|row| row.volume).collect())
+        Ok(attachments.into_iter().filter(|row| nodes.contains(&row.node)).collect())
+    }
+
+    /// Fetches the name of the PersistentVolume that a claim is bound to.
+    pub async fn fetch_bound_volume(&self, namespace: &str, claim: &str) -> Result<Option<String>> {
+        let url = core_path(namespace, &["persistentvolumeclaims", claim]);
+        let claim: serde_json::Value = self.get("read PersistentVolumeClaim", claim, url).await?;
+        Ok(claim["spec"]["volumeName"].as_str().map(pitstop_domain::text::sanitize))
     }
 
     /// Watches the pods bound to a node. A dead connection is detected within 25 seconds.

@@ -133,6 +133,7 @@ pub(super) struct EndpointWire {
     pub conditions: EndpointConditions,
     #[serde(deserialize_with = "nullable")]
     pub node_name: String,
+    pub target_ref: Option<super::rows::OwnerWire>,
 }
 
 /// An absent `ready` counts as true (the API's own rule).

@@ -1,12 +1,15 @@
-//! Reads the desired replica counts of Deployments and StatefulSets, and why they fail to create pods.
+//! Reads the desired replica counts of workloads, and why they fail to create pods.
 
 use super::Cluster;
-use super::request::{ApiRequest, path};
+use super::request::{ApiRequest, core_path, path};
 use super::rows::sanitize_owned;
 use super::shapes::{KubeObject, ObjectStatus};
 use crate::Result;
 use pitstop_domain::apps::{AppSize, Application};
+use pitstop_domain::pod::TEMPLATE_HASH_LABELS;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::Value;
 
 type SizeWire = KubeObject<WorkloadSpec, ObjectStatus>;
 
@@ -14,6 +17,35 @@ type SizeWire = KubeObject<WorkloadSpec, ObjectStatus>;
 #[serde(default)]
 struct WorkloadSpec {
     replicas: Option<usize>,
+    template: KubeObject,
+}
+
+/// The discovery document of an API group version.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ResourceList {
+    resources: Vec<ApiResource>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ApiResource {
+    name: String,
+    kind: String,
+    namespaced: bool,
+}
+
+/// Adds up the desired replicas of the objects that make up `app`. Those that are being deleted need none.
+fn total_size(app: Application, objects: &[SizeWire]) -> AppSize {
+    let live = || objects.iter().filter(|object| object.metadata.deletion_timestamp.is_none());
+    let desired =
+        |object: &SizeWire| object.status.desired_number_scheduled.or(object.spec.replicas).unwrap_or(1);
+    let failure = live().find_map(|object| object.status.true_condition("ReplicaFailure"));
+    AppSize {
+        app,
+        desired: live().map(desired).sum(),
+        failure: failure.map(|condition| sanitize_owned(condition.message.clone())),
+    }
 }
 
 impl Cluster {
@@ -34,16 +66,83 @@ impl Cluster {
         segments.push(&plural);
         let list: Vec<SizeWire> =
             self.fetch_items(&ApiRequest::list("list workloads", path(&segments))).await?;
-        let row = |KubeObject { metadata, spec, status }: SizeWire| {
-            let (namespace, name) = (sanitize_owned(metadata.namespace), sanitize_owned(metadata.name));
-            AppSize {
-                app: Application { namespace, kind: kind.into(), name },
-                desired: spec.replicas.unwrap_or(1),
-                failure: status
-                    .true_condition("ReplicaFailure")
-                    .map(|item| sanitize_owned(item.message.clone())),
-            }
+        let row = |object: SizeWire| {
+            let namespace = sanitize_owned(object.metadata.namespace.clone());
+            let name = sanitize_owned(object.metadata.name.clone());
+            total_size(Application { namespace, kind: kind.into(), name }, &[object])
         };
         Ok(list.into_iter().map(row).collect())
+    }
+
+    /// Fetches the desired size of any application. It is zero if the application no longer exists, and `None` if its kind
+    /// has no size. `api_version` is required for a custom resource that controls its pods directly.
+    pub async fn fetch_app_size(
+        &self,
+        app: &Application,
+        api_version: Option<&str>,
+    ) -> Result<Option<AppSize>> {
+        let plural = format!("{}s", app.kind.to_lowercase());
+        let url = match (api_version, app.kind.as_str()) {
+            (Some(api_version), _) => {
+                let desired = self.fetch_custom_size(app, api_version).await?;
+                return Ok(desired.map(|desired| AppSize { app: app.clone(), desired, failure: None }));
+            }
+            (None, "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet") => {
+                path(&["apis", "apps", "v1", "namespaces", &app.namespace, &plural, &app.name])
+            }
+            (None, "ReplicationController") => core_path(&app.namespace, &[&plural, &app.name]),
+            (None, "Rollout") => return self.fetch_size_of_replica_sets(app).await.map(Some),
+            (None, _) => return Ok(None),
+        };
+        match self.get_opt::<SizeWire>("read the size of", app, url).await? {
+            // The name was inferred from the pods, whose ReplicaSets may have another owner or none.
+            None if app.kind == "Deployment" => self.fetch_size_of_replica_sets(app).await.map(Some),
+            object => Ok(Some(total_size(app.clone(), object.as_slice()))),
+        }
+    }
+
+    async fn fetch_size_of_replica_sets(&self, app: &Application) -> Result<AppSize> {
+        let url = path(&["apis", "apps", "v1", "namespaces", &app.namespace, "replicasets"]);
+        let mut sets: Vec<SizeWire> = self.fetch_items(&ApiRequest::list("list ReplicaSets", url)).await?;
+        sets.retain(|set| {
+            let mut hashes =
+                TEMPLATE_HASH_LABELS.iter().filter_map(|key| set.spec.template.metadata.labels.get(*key));
+            hashes.any(|hash| set.metadata.name.as_str() == format!("{}-{hash}", app.name))
+        });
+        Ok(total_size(app.clone(), &sets))
+    }
+
+    /// Reads the `scale` subresource of a custom resource, or else its `spec.replicas`.
+    async fn fetch_custom_size(&self, app: &Application, api_version: &str) -> Result<Option<usize>> {
+        let Some((group, version)) = api_version.split_once('/') else { return Ok(None) };
+        if [group, version, app.namespace.as_str(), app.name.as_str()]
+            .iter()
+            .any(|part| part.starts_with('.'))
+        {
+            return Ok(None);
+        }
+        let root = path(&["apis", group, version]);
+        let ResourceList { resources } = self.get("discover API", api_version, root.clone()).await?;
+        let is_kind =
+            |resource: &&ApiResource| resource.kind == app.kind.as_str() && !resource.name.contains('/');
+        let Some(resource) = resources.iter().find(is_kind) else { return Ok(None) };
+        let scope = if resource.namespaced { path(&["namespaces", &app.namespace]) } else { String::new() };
+        let url = format!("{root}{scope}{}", path(&[&resource.name, &app.name]));
+        let replicas = |object: &Value| usize::try_from(object["spec"]["replicas"].as_u64()?).ok();
+        if resources.iter().any(|other| other.name.strip_suffix("/scale") == Some(resource.name.as_str()))
+            && let Ok(scale) = self.get_opt::<Value>("read the size of", app, format!("{url}/scale")).await
+        {
+            // A Scale omits zero replicas.
+            return Ok(Some(scale.as_ref().and_then(replicas).unwrap_or(0)));
+        }
+        let object = self.get_opt::<Value>("read the size of", app, url).await?;
+        let live = object.filter(|object| object["metadata"]["deletionTimestamp"].is_null());
+        Ok(live.as_ref().map_or(Some(0), replicas))
+    }
+
+    /// Returns whether a Service exists.
+    pub async fn service_exists(&self, namespace: &str, name: &str) -> Result<bool> {
+        let url = core_path(namespace, &["services", name]);
+        Ok(self.get_opt::<IgnoredAny>("read Service", name, url).await?.is_some())
     }
 }

@@ -17,6 +17,14 @@ const SYSTEM_NAMESPACE: &str = "kube-system";
 const DNS_SERVICE: &str = "kube-dns";
 const DNS_SELECTORS: [&str; 2] = ["k8s-app=kube-dns", "dns.operator.openshift.io/owning-dns=default"];
 
+/// A ready endpoint of a Service.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ReadyEndpoint {
+    pub node: NodeName,
+    /// The name of the pod behind the endpoint, if any.
+    pub pod: Option<pitstop_domain::Text>,
+}
+
 impl Cluster {
     /// Returns the API server's time from the `Date` header, in whole seconds. Falls back to the local clock.
     ///
@@ -77,17 +85,23 @@ impl Cluster {
         Ok((!list.items.is_empty()).then_some((ready, endpoints.len())))
     }
 
-    /// Returns the node of each ready endpoint in a namespace, by Service name.
-    pub async fn list_ready_endpoints(&self, namespace: &str) -> Result<BTreeMap<String, Vec<NodeName>>> {
+    /// Returns the ready endpoints in a namespace, by Service name.
+    pub async fn list_ready_endpoints(
+        &self,
+        namespace: &str,
+    ) -> Result<BTreeMap<String, Vec<ReadyEndpoint>>> {
         let slices = path(&["apis", "discovery.k8s.io", "v1", "namespaces", namespace, "endpointslices"]);
         let list: Items<Slice> = self.fetch(&ApiRequest::list("list endpoints", slices)).await?;
-        let mut ready: BTreeMap<String, Vec<NodeName>> = BTreeMap::new();
+        let mut ready: BTreeMap<String, Vec<ReadyEndpoint>> = BTreeMap::new();
         for slice in &list.items {
             let Some(service) = slice.metadata.labels.get("kubernetes.io/service-name") else { continue };
             let endpoints = slice.endpoints.iter();
             let ready_endpoints = endpoints.filter(|endpoint| endpoint.conditions.ready != Some(false));
-            let nodes = ready_endpoints.map(|endpoint| sanitize_owned(endpoint.node_name.clone()));
-            ready.entry(sanitize_owned(service.clone())).or_default().extend(nodes);
+            let rows = ready_endpoints.map(|endpoint| ReadyEndpoint {
+                node: sanitize_owned(endpoint.node_name.clone()),
+                pod: endpoint.target_ref.as_ref().map(|target| target.name.clone()),
+            });
+            ready.entry(sanitize_owned(service.clone())).or_default().extend(rows);
         }
         Ok(ready)
     }

@@ -428,6 +428,11 @@ fn choices(model: &Model, request: &Request) -> Vec<Choice> {
         (Toggle::DisableEviction, "--disable-eviction", drain.disable_eviction),
     ]
     .into_iter()
+    .chain((tally.awaitable > 0).then_some((
+        Toggle::WaitForPods,
+        "--wait-for-pods auto",
+        drain.wait.is_some(),
+    )))
     .map(|(toggle, flag, on)| {
         let is_needed = tally.required_options.contains(&toggle);
         let text = format!("{}{}", if is_needed { "required: " } else { "" }, tally.describe_option(toggle));
@@ -443,14 +448,16 @@ pub fn with_option_toggled(
     toggle: Toggle,
 ) -> Result<ConfirmDialog, Failure> {
     let mut drain = confirm.request.drain.clone();
-    let switch = match toggle {
+    match toggle {
         Toggle::SkipPods => return Ok(confirm.clone()),
-        Toggle::IgnoreDaemonsets => &mut drain.ignore_daemonsets,
-        Toggle::DeleteEmptydirData => &mut drain.delete_emptydir_data,
-        Toggle::Force => &mut drain.force,
-        Toggle::DisableEviction => &mut drain.disable_eviction,
-    };
-    *switch = !*switch;
+        Toggle::IgnoreDaemonsets => drain.ignore_daemonsets ^= true,
+        Toggle::DeleteEmptydirData => drain.delete_emptydir_data ^= true,
+        Toggle::Force => drain.force ^= true,
+        Toggle::DisableEviction => drain.disable_eviction ^= true,
+        Toggle::WaitForPods => {
+            drain.wait = drain.wait.is_none().then(pitstop_domain::pod_wait::PodWait::auto)
+        }
+    }
     let previous = &confirm.request;
     let request = build_request(model, previous.kind, previous.nodes.clone(), drain);
     let rebuilt = build(model, Request { lock: previous.lock, ..request })?;

@@ -103,6 +103,8 @@ pub enum Toggle {
     Force,
     /// Deletes pods instead of evicting them, which bypasses PDBs.
     DisableEviction,
+    /// Waits for the pods that run to completion or are marked do-not-disrupt.
+    WaitForPods,
     /// Leaves blocked pods on the node.
     SkipPods,
 }

@@ -57,11 +57,12 @@ pub fn rehearse_args(request: &Request) -> Option<Vec<String>> {
         Some(RollAction::Reboot) | None => {}
     }
     args.extend(request.nodes.iter().map(ToString::to_string));
-    let plain = DrainOptions { pod_selector: String::new(), ..request.drain.clone() };
+    let plain = DrainOptions { pod_selector: String::new(), wait: None, ..request.drain.clone() };
     args.extend(plain.flags().split_whitespace().map(str::to_owned));
     if !request.drain.pod_selector.is_empty() {
         args.push(format!("--pod-selector={}", request.drain.pod_selector));
     }
+    args.extend(request.drain.wait.iter().flat_map(|wait| wait.args()));
     if request.outage {
         args.push("--accept-outage".to_owned());
     }

@@ -133,7 +133,7 @@ impl Replacement {
             Self::Nowhere { why, returns: true, .. } => format!("down until its node is back: {why}"),
             Self::Nowhere { why, .. } => format!("unschedulable on all nodes, including its own: {why}"),
             Self::Unclear { why } => format!("may be down until its node is back: {why}"),
-            Self::FailsJob { why } => format!("{why}; wait for it to finish"),
+            Self::FailsJob { why } => why.clone(),
             Self::Behind { why } => format!("may not restart: {why}"),
             Self::Returns { why } => format!("may be rescheduled to this node and stay there: {why}"),
             Self::None | Self::Elsewhere | Self::Lost => return None,

@@ -4,8 +4,9 @@ use super::budgets::{BlockReason, BudgetModel};
 use super::health::{Health, predict_health};
 use super::scheduling::{ParkedPods, PendingPod, UnschedulableCache, Unscheduled};
 use super::{ForecastInput, Replacement, has_daemonset};
-use crate::drain::classify;
+use crate::job::JobDisruption;
 use crate::placement::{PlacedPod, SchedulingModel};
+use crate::pod_wait::classify_before_wait;
 use crate::wave::Wave;
 use crate::{
     Amount, BudgetConstraint, BudgetKey, ClusterState, DrainOptions, NodeName, PodClass, PodRow, Text,
@@ -65,7 +66,7 @@ pub(super) struct DrainSimulation<'a, 's> {
     pub(super) lost: Vec<&'a PodRow>,
     /// The IDs of the pods created by the simulation.
     pub(super) replacements: BTreeSet<usize>,
-    /// The number of pods stopped so far, by Job UID.
+    /// The number of pods stopped so far, by Job UID and by the UID of the original pod.
     stopped: BTreeMap<&'a Text, u32>,
     /// The number of pods that each PDB expects but that do not exist.
     missing: BTreeMap<&'a BudgetKey, i32>,
@@ -183,7 +184,8 @@ impl<'a> DrainSimulation<'a, '_> {
 
     fn targets_on(&self, node_index: usize) -> Vec<DrainedPod<'a>> {
         let to_target = |(id, PlacedPod { row, .. })| {
-            let class = classify(row, self.options, has_daemonset(self.input, row), self.input.now);
+            let class =
+                classify_before_wait(row, self.options, has_daemonset(self.input, row), self.input.now);
             let is_done = matches!(class, PodClass::Skip(_) | PodClass::Refuse(_));
             DrainedPod { id, row, class, blocked_by: None, is_done }
         };
@@ -216,7 +218,9 @@ impl<'a> DrainSimulation<'a, '_> {
             _ if row.is_finished() => Replacement::None,
             // Its controller already replaced it when it was deleted.
             _ if is_replaced => Replacement::None,
+            _ if self.options.expects_completion(row) => Replacement::None,
             None => Replacement::Lost,
+            Some(_) if row.runs_once() => Replacement::Lost,
             Some("DaemonSet") if row.is_daemon() => Replacement::Lost,
             Some("DaemonSet") => Replacement::Returns {
                 why: "its controller runs a pod on every node, even if cordoned".to_owned(),
@@ -241,10 +245,15 @@ impl<'a> DrainSimulation<'a, '_> {
     fn record_job_disruption(&mut self, row: &'a PodRow) -> Option<String> {
         let owner = row.owner.as_ref().filter(|owner| owner.kind == "Job")?;
         let job = self.input.cluster.jobs.get(&owner.uid)?;
-        let stopped = self.stopped.entry(&job.uid).or_default();
-        *stopped += 1;
-        let why = job.failure_reason(*stopped, !self.options.disable_eviction)?;
-        Some(format!("Job {} will fail permanently: {why}", owner.name))
+        let by_eviction = !self.options.disable_eviction;
+        let [stopped, repeats] = [&job.uid, &row.key.uid].map(|uid| {
+            let count = self.stopped.entry(uid).or_default();
+            *count += 1;
+            *count
+        });
+        let index_failures = u32::from(row.index_failures.unwrap_or(0)) + repeats;
+        let why = job.predict_failure(JobDisruption { stopped, index_failures, by_eviction })?;
+        Some(format!("Job {} {why}", owner.name))
     }
 
     /// Simulates one round of controller and scheduler activity. Returns whether anything changed.

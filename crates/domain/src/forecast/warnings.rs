@@ -41,6 +41,9 @@ pub(super) fn for_pod(
     if matches!(pod.class, PodClass::Evict | PodClass::Terminating) && !finalizers.is_empty() {
         warnings.push(format!("not deleted until its finalizers are removed: {}", finalizers.join(", ")));
     }
+    if matches!(pod.class, PodClass::Evict | PodClass::Refuse(_)) {
+        warnings.extend(crate::pod_wait::warning(row, options));
+    }
     if pod.class != PodClass::Evict {
         return warnings;
     }

@@ -132,6 +132,8 @@ gate_ids! {
     Applications = "applications", Finding, StopsYes, Always, Transient: "the applications have as many Ready pods as before";
     BackupCopy = "backup-copy", Finding, StopsYes, Always, Transient: "the backup and its copies are stored off the node";
     PodsLeft = "pods-left", Finding, StopsYes, Always, Transient: "only DaemonSet and static pods remain on the node";
+    PodsRunning = "pods-running", Finding, StopsYes, Always, Transient: "the pods that --wait-for-pods selects finish in time";
+    VolumesAttached = "volumes-attached", Finding, StopsYes, Always, Transient: "the volumes of the evicted pods are detached from the node";
     NodeChanged = "node-changed", Finding, StopsYes, Always, Transient: "no other user or tool has changed the node";
     LastCheck = "last-check", Finding, StopsYes, Always, Transient: "there are no unexpected changes since maintenance began";
     // The PDB allows these evictions, and the pods recover when the node returns.

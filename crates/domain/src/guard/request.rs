@@ -69,6 +69,6 @@ impl Request {
     #[must_use]
     pub fn with_drain(self, drain: &DrainOptions) -> Self {
         let disable_eviction = self.drain.disable_eviction;
-        Self { drain: DrainOptions { disable_eviction, parallel: 1, ..drain.clone() }, ..self }
+        Self { drain: DrainOptions { disable_eviction, parallel: 1, wait: None, ..drain.clone() }, ..self }
     }
 }

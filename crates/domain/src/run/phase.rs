@@ -88,7 +88,9 @@ enum Placement {
 fn placement(kind: StepKind) -> Placement {
     use StepKind as S;
     Placement::Action(match kind {
-        S::Lock | S::Before | S::Predict | S::Recheck | S::Taint => return Placement::Before,
+        S::Lock | S::Before | S::Predict | S::Recheck | S::Taint | S::WaitForPods => {
+            return Placement::Before;
+        }
         S::MoveLeader | S::Residual | S::Down | S::Back | S::Join | S::Verify | S::Settle => {
             return Placement::After;
         }
@@ -275,6 +277,7 @@ pub fn describe_activity(step: &Step) -> String {
         S::Predict => "Forecasting the drain",
         S::Cordon => "Cordoning {}",
         S::MoveLeader => "Moving etcd leadership off {}",
+        S::WaitForPods => "Waiting for pods on {} to finish",
         S::Drain => "Draining {}",
         S::Residual => "Checking for pods and volumes left on {}",
         S::Patch => "Patching {}",

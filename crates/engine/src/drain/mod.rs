@@ -49,7 +49,7 @@ pub async fn run(ctx: &StepContext) -> StepResult {
     };
     let endpoints_before = services::fetch_affected_endpoints(ctx.cluster(), &nodes).await;
     if let Ok(ready) = &endpoints_before {
-        services::save_endpoint_counts(ctx, &nodes, ready)?;
+        services::save_endpoint_counts(ctx, &nodes, ready.clone()).await?;
     }
     let result = nodes::Drain::new(ctx, nodes).run().await;
     if result.is_ok() {

@@ -205,7 +205,7 @@ impl NodeDrain {
         self.reset_wave_timer(now);
         self.newly_moved.push(key.uid.clone().into());
         self.lost.extend(entry.is_unmanaged().then(|| key.clone()));
-        let is_permanent = entry.class == PodClass::Finished;
+        let is_permanent = entry.class == PodClass::Finished || entry.row.runs_once();
         self.removed.push(RemovedPod { key: key.clone(), owner: entry.row.owner, is_permanent });
     }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 pub(super) struct RemovedPod {
     pub(super) key: PodKey,
     pub(super) owner: Option<Shared<Owner>>,
-    /// Whether nothing will recreate the pod, because it had finished or has no owner.
+    /// Whether nothing will recreate the pod, because it had finished or runs only once.
     pub(super) is_permanent: bool,
 }
 

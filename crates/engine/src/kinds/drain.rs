@@ -18,10 +18,12 @@ pub(super) fn steps(request: &Request, input: &PlanInput) -> Vec<Step> {
         nodes.iter().cloned().partition(|node| input.cluster.hosts_control_plane_or_etcd(node));
     let is_parallel = drain.parallel > 1 && workers.len() > 1;
     for node in if is_parallel { &control_planes } else { nodes } {
+        steps.extend(step::pod_wait::plan(std::slice::from_ref(node), drain));
         steps.push(step::drain::plan(node, drain));
         steps.push(step::workload_recovery::plan(node));
     }
     if is_parallel {
+        steps.extend(step::pod_wait::plan(&workers, drain));
         steps.extend([
             step::drain::plan_for_nodes(&workers, drain),
             step::workload_recovery::plan_for_nodes(&workers),

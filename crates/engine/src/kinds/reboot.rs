@@ -2,7 +2,7 @@
 
 use super::{PlanInput, Request, control_plane_only, if_locking};
 use crate::step;
-use pitstop_domain::{NodeName, NodeRow, Step};
+use pitstop_domain::{NodeName, NodeRow, Step, StepKind};
 
 /// Builds all steps of a reboot. Those that do not apply to the node are included and marked as such.
 pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Vec<Step> {
@@ -25,6 +25,10 @@ pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Ve
         if_draining(step::drain::plan(node, drain)),
         if_draining(step::residual::plan(node)),
     ];
+    let cordon = steps.iter().position(|step| step.kind == StepKind::Cordon);
+    if let Some((cordon, wait)) = cordon.zip(step::pod_wait::plan(std::slice::from_ref(node), drain)) {
+        steps.insert(cordon + 1, wait);
+    }
     let group = input.cluster.nodes.get(node).and_then(NodeRow::managed_group);
     steps[0].unchecked.extend(
         group.map(|group| format!("whether the provider replaces {node} (in {group}) during the reboot")),

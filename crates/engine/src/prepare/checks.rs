@@ -147,6 +147,11 @@ pub(super) async fn evaluate(
     let predicted = async { if is_live { Ok((None, None)) } else { predict(backends, &plan).await } };
     let (checked, predicted) =
         futures::join!(run_checks(backends, prepared, &accepted).boxed(), predicted.boxed());
+    if is_live && plan.kind.rules().drains && !plan.drain.skip {
+        // The console does not watch VolumeAttachments.
+        let attachments = backends.cluster.list_attachments(&plan.nodes).await;
+        crate::step::volumes::note_stuck(attachments, false, &mut prepared.warnings);
+    }
     if let Ok((Some(forecast), _)) = &predicted {
         record_findings(prepared, forecast, &accepted);
     }

@@ -88,6 +88,7 @@ fn check_bounds(spec: &RunSpec) -> Result<(), String> {
     let mut durations = [spec.settle, spec.settle_control_plane, drain.timeout, drain.skip_wait_for_delete]
         .into_iter()
         .chain(pauses)
+        .chain(drain.wait.as_ref().map(|wait| wait.timeout))
         .chain(spec.values.values().map(|value| value.timeout))
         .chain(spec.probes.iter().map(|probe| probe.budget.window));
     if durations.any(|duration| duration > MAX_DURATION) {

@@ -2,7 +2,7 @@
 
 use crate::text::join;
 use crate::{StepContext, StepResult};
-use pitstop_domain::{DrainOptions, GateId, NodeName, Outcome, Step, StepKind, cmd};
+use pitstop_domain::{DrainOptions, GateId, Kind, NodeName, Outcome, Step, StepKind, cmd};
 
 /// Plans the drain of `node`.
 pub(crate) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
@@ -36,13 +36,18 @@ pub(crate) fn plan_for_nodes(nodes: &[NodeName], options: &DrainOptions) -> Step
     }
 }
 
-/// Runs the drain and reports any pods left on the node as a finding.
+/// Runs the drain and reports any pods or volumes left on the node as findings.
 pub(super) async fn drain(ctx: &StepContext) -> StepResult {
     if let Some(outcome) = Box::pin(crate::resolve::check_before_deletions(ctx)).await? {
         return Ok(outcome);
     }
-    match crate::drain::run(ctx).await? {
-        Outcome::Warned(message) => Ok(ctx.finding_outcome(&GateId::PodsLeft, message).await),
-        outcome => Ok(outcome),
+    let outcome = match crate::drain::run(ctx).await? {
+        Outcome::Warned(message) => ctx.finding_outcome(&GateId::PodsLeft, message).await,
+        outcome => outcome,
+    };
+    // A reboot waits for the volumes in a step of its own.
+    if ctx.shared.plan.kind != Kind::Drain {
+        return Ok(outcome);
     }
+    Box::pin(super::volumes::wait_for_detach(ctx, outcome)).await
 }

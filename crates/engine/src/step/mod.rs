@@ -18,6 +18,7 @@ pub(super) mod migration;
 pub(super) mod node_check;
 pub(super) mod node_return;
 pub(super) mod patch;
+pub(super) mod pod_wait;
 pub(super) mod power;
 pub(super) mod predict;
 pub(super) mod preflight;
@@ -31,6 +32,7 @@ pub(super) mod settle;
 pub(super) mod taint;
 pub(super) mod upgrade;
 pub(super) mod verify;
+pub(super) mod volumes;
 pub(super) mod workload_recovery;
 
 pub(super) use lock::reacquire_for_takeover;
@@ -53,6 +55,7 @@ pub fn execute(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
         StepKind::Predict if ctx.shared.plan.kind == Kind::Roll => roll::predict(ctx).boxed(),
         StepKind::Predict => predict::predict(ctx).boxed(),
         StepKind::Cordon => cordon::cordon(ctx).boxed(),
+        StepKind::WaitForPods => pod_wait::wait_for_pods(ctx).boxed(),
         StepKind::MoveLeader => leader::move_leader(ctx).boxed(),
         StepKind::Drain => drain::drain(ctx).boxed(),
         StepKind::Residual => residual::wait_until_empty(ctx).boxed(),

@@ -83,6 +83,9 @@ pub(super) async fn predict(ctx: &StepContext) -> StepResult {
     let items = pods.iter().map(|pod| format_pod_line(pod)).collect();
     ctx.progress(Progress { text, items, ..Progress::default() });
     emit_forecast(ctx, pods.iter().copied()).await;
+    if !prediction.stuck_attachments.is_empty() {
+        ctx.save(|checkpoint| checkpoint.stuck_attachments.extend(prediction.stuck_attachments.clone()))?;
+    }
     super::workload_recovery::record_app_baseline(ctx, node, prediction.cluster.pods().rows().values())
         .await?;
     evaluate_forecast(ctx, &prediction).await

@@ -1,10 +1,10 @@
 //! Verifies after a drain that only the expected pods remain on the node and that all other volumes are detached.
 
+use super::volumes::{AttachedVolumes, describe};
 use crate::{StepContext, StepResult};
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{
-    Failure, GateId, NodeName, Outcome, PodKey, PodRow, Progress, RollAction, Step, StepKind, Upgrade, cmd,
-    selector,
+    GateId, NodeName, Outcome, PodKey, PodRow, Progress, RollAction, Step, StepKind, Upgrade, cmd, selector,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,18 +29,25 @@ pub(super) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
     super::node_check::recheck_node(ctx).await?;
     loop {
         let pods = ctx.retry("listing the node's pods", || cluster.list_pods_on_node(node)).await?;
-        let attached = ctx.retry("listing volume attachments", || cluster.list_attachments(node)).await?;
+        let attached = ctx
+            .retry("listing volume attachments", || cluster.list_attachments(std::slice::from_ref(node)))
+            .await?;
         let (staying, others): (Vec<PodRow>, Vec<PodRow>) =
             pods.into_iter().partition(|pod| pod.mirror || pod.is_daemon());
         let skipped = ctx.checkpoint().excused;
         let (leftover, leaving): (Vec<PodRow>, Vec<PodRow>) =
             others.into_iter().partition(|pod| stay_reason(ctx, &skipped, pod).is_some());
-        let retained = retained_volumes(ctx, &attached, staying.iter().chain(&leftover)).await?;
-        let volumes: Vec<&String> = attached.iter().filter(|volume| !retained.contains(*volume)).collect();
-        if volumes.is_empty() && leaving.is_empty() {
+        let remaining: Vec<&PodRow> = staying.iter().chain(&leftover).collect();
+        let attached = AttachedVolumes::new(ctx, attached, &remaining).await?;
+        let volumes = &attached.pending;
+        let is_accepted = ctx.shared.accepted.contains(&GateId::VolumesAttached, ctx.step.kind);
+        if (volumes.is_empty() || is_accepted) && leaving.is_empty() {
+            if !volumes.is_empty() {
+                ctx.is_finding_accepted(&GateId::VolumesAttached, &attached.describe_pending()).await;
+            }
             super::node_check::recheck_node(ctx).await?;
             let leftover = leftover.iter().filter_map(|pod| Some((stay_reason(ctx, &skipped, pod)?, pod)));
-            let (summary, is_expected) = summarize_remaining(&staying, leftover, retained.len());
+            let (summary, is_expected) = summarize_remaining(&staying, leftover, &attached);
             // Pods that were left on purpose keep running through a kubelet upgrade.
             let action = ctx.shared.plan.roll_action();
             let stays_up = matches!(action, Some(RollAction::Upgrade(Upgrade { reboots: false, .. })));
@@ -51,7 +58,7 @@ pub(super) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
             });
         }
         let pods = leaving.iter().map(|pod| format!("{} is still on the node", pod.key));
-        let items = pods.chain(volumes.iter().map(|volume| format!("{volume} is still attached"))).collect();
+        let items = pods.chain(volumes.iter().map(describe)).collect();
         let (pod_count, volume_count) = (pluralize(leaving.len(), "pod"), pluralize(volumes.len(), "volume"));
         let text = format!("{pod_count} and {volume_count} remaining");
         ctx.progress(Progress { text, items, ..Progress::default() });
@@ -94,33 +101,22 @@ fn stay_reason(ctx: &StepContext, skipped: &BTreeSet<PodKey>, pod: &PodRow) -> O
     }
 }
 
-/// Returns the attached volumes of the pods that stay. They are not detached until the node goes down.
-async fn retained_volumes<'a>(
-    ctx: &StepContext,
-    attached: &[String],
-    staying: impl Iterator<Item = &'a PodRow>,
-) -> Result<BTreeSet<String>, Failure> {
-    let claims: BTreeSet<(String, String)> = staying
-        .flat_map(|pod| pod.claims.iter().map(|claim| (pod.key.namespace.to_string(), claim.clone())))
-        .collect();
-    if attached.is_empty() || claims.is_empty() {
-        return Ok(BTreeSet::new());
-    }
-    let volumes = ctx.retry("listing volumes", || ctx.cluster().list_volumes()).await?;
-    let claimed =
-        volumes.into_iter().filter(|volume| volume.claim.as_ref().is_some_and(|key| claims.contains(key)));
-    Ok(claimed.map(|volume| volume.name).filter(|name| attached.contains(name)).collect())
-}
-
 /// Summarizes what remains on the node. The flag is false if any pod was skipped or excluded by the selector.
 fn summarize_remaining<'a>(
     staying: &[PodRow],
     leftover: impl Iterator<Item = (StayReason, &'a PodRow)>,
-    retained: usize,
+    attached: &AttachedVolumes,
 ) -> (String, bool) {
-    let volumes = match retained {
+    let others: Vec<&str> = attached
+        .stuck
+        .iter()
+        .chain(attached.pending.iter().map(|one| &one.volume))
+        .map(String::as_str)
+        .collect();
+    let volumes = match attached.retained {
+        _ if !others.is_empty() => format!("still attached: {}", others.join(", ")),
         0 => "no volumes attached".to_owned(),
-        _ => format!("{} attached to remaining pods", pluralize(retained, "volume")),
+        retained => format!("{} attached to remaining pods", pluralize(retained, "volume")),
     };
     let summary = format!("{} remaining (DaemonSet or static), {volumes}", pluralize(staying.len(), "pod"));
     let mut reasons: BTreeMap<StayReason, Vec<String>> = BTreeMap::new();

@@ -7,7 +7,7 @@ use crate::text::join;
 use crate::{Checkpoint, DetailCache, StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_domain::apps::{
-    AppBefore, AppPods, AppSize, Application, MAX_STARTUP_TIME, group_by_app, under_replicated,
+    AppBefore, AppPods, Application, MAX_STARTUP_TIME, group_by_app, under_replicated,
 };
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{
@@ -55,8 +55,9 @@ pub(crate) async fn record_app_baseline<'a>(
     let affected = || all.iter().filter(|(app, _)| local_apps.contains_key(app));
     for (app, pods) in affected() {
         let is_new = !baseline.iter().any(|before| before.app == *app);
-        let starts_in = pods.startup_time();
-        baseline.extend(is_new.then(|| AppBefore { app: app.clone(), ready: pods.ready.len(), starts_in }));
+        let (ready, starts_in, api_version) =
+            (pods.ready.len(), pods.startup_time(), pods.custom_api_version());
+        baseline.extend(is_new.then(|| AppBefore { app: app.clone(), ready, starts_in, api_version }));
     }
     if let Some(siblings) = &ctx.shared.siblings {
         let on_node = local_apps.iter().map(|(app, pods)| (app.clone(), pods.ready.len()));
@@ -195,18 +196,12 @@ async fn find_shortfalls(
         let candidates = in_namespace.map(|entry| (entry, apps.get(&entry.app).unwrap_or(&empty)));
         let candidates: Vec<_> =
             candidates.filter(|(entry, pods)| pods.ready.len() < required(entry)).collect();
-        // An application may have been scaled down since. If its size cannot be read, use the earlier count.
-        let sizes =
-            if candidates.is_empty() { None } else { cluster.list_app_sizes(Some(namespace)).await.ok() };
-        let size = |app: &Application| sizes.iter().flatten().find(|size: &&AppSize| size.app == *app);
+        // An application may have been scaled down or deleted since. If its size is unknown, use the earlier count.
         let mut is_scaled_down = false;
         for (entry, pods) in candidates {
-            let size = size(&entry.app);
-            let is_listed =
-                sizes.is_some() && matches!(entry.app.kind.as_str(), "Deployment" | "StatefulSet");
-            let is_deleted = is_listed && size.is_none() && !apps.contains_key(&entry.app);
-            let desired = size.map_or(usize::MAX, |size| size.desired);
-            let needed = if is_deleted { 0 } else { desired.min(required(entry)) };
+            let fetched = cluster.fetch_app_size(&entry.app, entry.api_version.as_deref()).await;
+            let size = fetched.as_ref().ok().and_then(Option::as_ref);
+            let needed = size.map_or(usize::MAX, |size| size.desired).min(required(entry));
             is_scaled_down |= needed < required(entry);
             let ready = pods.ready.len();
             let unplaced = pods.unready.iter().filter(|pod| pod.unschedulable_reason().is_some()).count();
@@ -214,7 +209,12 @@ async fn find_shortfalls(
                 unschedulable.push(format!("{} ({ready}/{needed} pods Ready)", entry.app));
             } else if ready < needed {
                 let failure = size.and_then(|size| size.failure.as_deref());
-                offenders.push(under_replicated(&entry.app, pods, needed, failure));
+                let total = size.map_or(needed.max(ready + pods.unready.len()), |size| size.desired);
+                let mut offender = under_replicated(&entry.app, pods, total, failure);
+                if let Err(error) = &fetched {
+                    offender.what.push_str(&format!("; its desired size is unknown ({error})"));
+                }
+                offenders.push(offender);
             }
         }
         if offenders.is_empty() && unschedulable.is_empty() && !is_scaled_down {
@@ -237,15 +237,21 @@ async fn find_degraded_services(ctx: &StepContext, namespace: &Text) -> Vec<Offe
     }
     let Ok(ready) = ctx.cluster().list_ready_endpoints(namespace).await else { return Vec::new() };
     let current = |name: &String| ready.get(name).map_or(0, Vec::len);
-    let lost = before.into_iter().filter(|(name, previous)| current(name) < *previous);
-    lost.map(|(name, previous)| {
-        if let Some(siblings) = &ctx.shared.siblings {
-            siblings.expect_endpoints(format!("{namespace}/{name}"), previous);
+    let mut lost = Vec::new();
+    for (name, previous) in before {
+        if current(&name) < previous && ctx.cluster().service_exists(namespace, &name).await.unwrap_or(true) {
+            lost.push((name, previous));
         }
-        let problem = format!("has {} of {previous} ready endpoints", current(&name));
-        let command = cmd!("kubectl -n {} describe service {}", namespace, name);
-        let hint = format!("make sure that its selector matches Ready pods: {command}");
-        Offender::new("Service", name, problem).in_namespace(namespace).hint(hint)
-    })
-    .collect()
+    }
+    lost.into_iter()
+        .map(|(name, previous)| {
+            if let Some(siblings) = &ctx.shared.siblings {
+                siblings.expect_endpoints(format!("{namespace}/{name}"), previous);
+            }
+            let problem = format!("has {} of {previous} ready endpoints", current(&name));
+            let command = cmd!("kubectl -n {} describe service {}", namespace, name);
+            let hint = format!("make sure that its selector matches Ready pods: {command}");
+            Offender::new("Service", name, problem).in_namespace(namespace).hint(hint)
+        })
+        .collect()
 }

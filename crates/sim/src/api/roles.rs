@@ -76,9 +76,12 @@ impl Rule {
         let has = |list: &[String], value: &str| list.iter().any(|item| item == "*" || item == value);
         // A request without a name applies to all objects, so a rule limited to names does not match it.
         let name_matches = self.resource_names.is_empty() || self.resource_names.contains(&request.name);
+        let resource = request.resource();
+        let any_resource = resource.split_once('/').map(|(_, subresource)| format!("*/{subresource}"));
         has(&self.verbs, &request.verb)
             && has(&self.api_groups, &request.group)
-            && has(&self.resources, &request.resource())
+            && (has(&self.resources, &resource)
+                || any_resource.is_some_and(|any| self.resources.contains(&any)))
             && name_matches
     }
 }

@@ -267,7 +267,7 @@ fn is_action(view: &StepView) -> bool {
     view.is_undo
         || RunPhase::of_action(kind).is_some()
         || matches!(kind, S::Back | S::Join | S::Verify | S::WorkloadRecovery | S::MoveLeader | S::Restore)
-        || matches!(kind, S::Before | S::After)
+        || matches!(kind, S::Before | S::After | S::WaitForPods)
 }
 
 /// Shortens the message of a successful step to its result.

@@ -18,6 +18,7 @@ pub(super) fn step_label(run: &RunView, index: usize) -> String {
         StepKind::Verify | StepKind::Settle => RunPhase::Verify.label(),
         StepKind::Lock | StepKind::Unlock => "Lock",
         StepKind::Before | StepKind::After => "Hook",
+        StepKind::WaitForPods => "Wait",
         StepKind::MoveLeader => "etcd",
         StepKind::WorkloadRecovery => "Workloads",
         kind => {

@@ -97,7 +97,7 @@ pub const SOURCES: &[ListSource] = &[
     source("DaemonSets", "apps/v1", "DaemonSet")
         .keep("spec(selector updateStrategy minReadySeconds template(metadata(labels annotations) PODS))"),
     source("Jobs", "batch/v1", "Job").keep(
-        "spec(completions parallelism backoffLimit completionMode suspend selector podReplacementPolicy \
+        "spec(completions parallelism backoffLimit backoffLimitPerIndex completionMode suspend selector podReplacementPolicy \
          podFailurePolicy template(metadata(labels annotations) PODS)) status(active ready succeeded \
          failed startTime completionTime conditions(type status reason lastTransitionTime))",
     ),
@@ -122,7 +122,7 @@ const WEBHOOK_FIELDS: &str = "webhooks(name rules failurePolicy namespaceSelecto
                         admissionReviewVersions clientConfig(service(namespace name port)))";
 
 /// The annotations that scheduling and maintenance use. An entry that ends in `/` is a prefix.
-const ALLOWED_ANNOTATIONS: [&str; 28] = [
+const ALLOWED_ANNOTATIONS: [&str; 30] = [
     "pitstop.dev/",
     "sim.pitstop.dev/start",
     "sim.pitstop.dev/ready",
@@ -140,6 +140,8 @@ const ALLOWED_ANNOTATIONS: [&str; 28] = [
     "cluster-autoscaler.kubernetes.io/safe-to-evict",
     "cluster-autoscaler.kubernetes.io/scale-down-disabled",
     "karpenter.sh/do-not-disrupt",
+    "karpenter.sh/do-not-evict",
+    "batch.kubernetes.io/job-index-failure-count",
     "cluster.x-k8s.io/paused",
     "weave.works/kured-reboot-in-progress",
     "weave.works/kured-most-recent-reboot-needed",

@@ -1,0 +1,140 @@
+//! Waits between the cordon and the evictions for the pods that `--wait-for-pods` selects to finish.
+
+use super::node_check::{explain_not_found, uncordoned_failure};
+use super::predict::{ensure_pods_movable, findings_outcome};
+use crate::forecast::forecast;
+use crate::text::join;
+use crate::{StepContext, StepResult};
+use pitstop_backend::clock::now;
+use pitstop_domain::plan::SHORT_TIMEOUT;
+use pitstop_domain::pod_wait::PodWait;
+use pitstop_domain::text::{abbreviate, pluralize, prefixed};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{
+    DrainOptions, Failure, FailureKind, GateId, NodeName, Outcome, PodKey, PodRow, Progress, Stamp, Step,
+    StepKind, cmd,
+};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_NAMED_PODS: usize = 3;
+
+/// Plans the wait for the pods on `nodes`, if the options ask for one.
+pub(crate) fn plan(nodes: &[NodeName], options: &DrainOptions) -> Option<Step> {
+    let wait = options.wait.as_ref()?;
+    let what = format!("on {}, wait {}; stop if they do not finish", join(nodes, ", "), wait.describe());
+    let (node, command) = match nodes {
+        [node] => {
+            (Some(node.clone()), cmd!("kubectl get pods -A --field-selector spec.nodeName={} -w", node))
+        }
+        _ => (None, cmd!("kubectl get pods -A -o wide -w")),
+    };
+    // The step enforces the timeout itself. The margin covers an API server that is unavailable at that moment.
+    let timeout =
+        if wait.timeout.is_zero() { wait.timeout } else { wait.timeout.saturating_add(SHORT_TIMEOUT) };
+    Some(Step { node, timeout, may_skip: true, ..Step::new(StepKind::WaitForPods, what, command) })
+}
+
+/// Polls until no selected pod is running on the step's nodes.
+pub(super) async fn wait_for_pods(ctx: &StepContext) -> StepResult {
+    let plan = &ctx.shared.plan;
+    let Some(wait) = &plan.drain.wait else { return Ok(Outcome::not_needed("no pods are selected")) };
+    wait.validate().map_err(|message| Failure::new(FailureKind::Local, message))?;
+    let nodes = ctx.step.node.as_ref().map_or(plan.nodes.as_slice(), std::slice::from_ref);
+    let deadline = start_or_resume(ctx, wait)?;
+    let mut seen: BTreeSet<PodKey> = BTreeSet::new();
+    loop {
+        let running = list_running(ctx, nodes, wait).await?;
+        if running.is_empty() {
+            return Ok(Outcome::Done(match seen.len() {
+                0 => "no selected pods are running".to_owned(),
+                count => format!("{} ended: {}", pluralize(count, "pod"), abbreviate(&seen, MAX_NAMED_PODS)),
+            }));
+        }
+        let deadline = deadline.map(|deadline| deadline.plus(ctx.extra_time()));
+        if deadline.is_some_and(|deadline| now() >= deadline) {
+            return Box::pin(handle_timeout(ctx, nodes, wait, &running)).await;
+        }
+        let pods = pluralize(running.len(), "pod");
+        if seen.is_empty() {
+            let remaining = deadline.map(|deadline| format_duration(deadline.since(now())));
+            let names = abbreviate(running.iter().map(|pod| &pod.key), MAX_NAMED_PODS);
+            ctx.warn(format!("waiting{} for {pods} to finish: {names}", prefixed(" up to ", remaining)))
+                .await;
+        }
+        seen.extend(running.iter().map(|pod| pod.key.clone()));
+        ctx.progress(Progress {
+            text: format!("waiting for {pods} to finish"),
+            items: running.iter().map(describe_pod).collect(),
+            deadline,
+            ..Progress::default()
+        });
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns the deadline of this attempt, or `None` if there is no timeout.
+///
+/// An interrupted wait keeps its deadline. One that has expired starts again, unless the user has accepted that.
+fn start_or_resume(ctx: &StepContext, wait: &PodWait) -> Result<Option<Stamp>, Failure> {
+    if wait.timeout.is_zero() {
+        return Ok(None);
+    }
+    let is_accepted = ctx.shared.accepted.contains(&GateId::PodsRunning, ctx.step.kind);
+    let latest = now().plus(wait.timeout);
+    let deadline = match ctx.checkpoint().pod_wait_deadline {
+        Some((step, saved)) if step == ctx.index && (is_accepted || saved > now()) => saved.min(latest),
+        _ => latest,
+    };
+    ctx.save(|checkpoint| checkpoint.pod_wait_deadline = Some((ctx.index, deadline)))?;
+    Ok(Some(deadline))
+}
+
+/// Lists the pods to wait for. Fails if a node was uncordoned, because new pods would keep arriving.
+async fn list_running(ctx: &StepContext, nodes: &[NodeName], wait: &PodWait) -> Result<Vec<PodRow>, Failure> {
+    let (cluster, mut running) = (ctx.cluster(), Vec::new());
+    for node in nodes {
+        let row = ctx.retry("reading the node", || cluster.fetch_node_object(node)).await;
+        if !row.map_err(|failure| explain_not_found(failure, node))?.cordoned {
+            return Err(uncordoned_failure(node));
+        }
+        let pods = ctx.retry("listing the node's pods", || cluster.list_pods_on_node(node)).await?;
+        running.extend(pods.into_iter().filter(|pod| wait.awaits(pod)));
+    }
+    Ok(running)
+}
+
+fn describe_pod(pod: &PodRow) -> String {
+    let note = if pod.runs_to_completion() { "" } else { " and does not run to completion" };
+    format!("{} is {:?}{note}", pod.key, pod.phase)
+}
+
+/// Stops the run unless the user has accepted the timeout.
+async fn handle_timeout(
+    ctx: &StepContext,
+    nodes: &[NodeName],
+    wait: &PodWait,
+    running: &[PodRow],
+) -> StepResult {
+    let message = format!(
+        "{} did not finish within {}: {}",
+        pluralize(running.len(), "pod"),
+        format_duration(wait.timeout + ctx.extra_time()),
+        abbreviate(running.iter().map(|pod| &pod.key), MAX_NAMED_PODS)
+    );
+    if !ctx.is_finding_accepted(&GateId::PodsRunning, &message).await {
+        let hint = "resume the run to wait again, add --accept pods-running=\"REASON\" to evict them, or abort it to uncordon";
+        let cause = format!("no pod was evicted from {}", join(nodes, ", "));
+        return Err(Failure::new(FailureKind::Denied, message).with_cause(cause).with_hint(hint));
+    }
+    // The earlier forecast assumed that these pods would finish.
+    let options = DrainOptions { wait: None, ..ctx.shared.plan.drain.clone() };
+    if options.skip {
+        return Ok(Outcome::Done(message));
+    }
+    let prediction =
+        ctx.retry("reading nodes, pods and PDBs", || forecast(ctx.cluster(), nodes, &options)).await?;
+    ensure_pods_movable(&prediction.nodes.iter().flat_map(|node| node.pods.clone()).collect::<Vec<_>>())?;
+    Ok(findings_outcome(ctx, &prediction, vec![message], true).await)
+}
