@@ -13,7 +13,7 @@ pub use start::RunFlags;
 
 use crate::backend::KubeOptions;
 use crate::backend::clock;
-use crate::backend::kube::{KubeconfigOverrides, kubeconfig_names};
+use crate::backend::kube::{KubeconfigOverrides, kubeconfig_names, observe_logins};
 use crate::backend::store::Location;
 use crate::cli::{
     Cli, CliCommand, DemoOptions, ExecutionFlags, GlobalFlags, Intervals, Output, RehearseArgs, StartTime,
@@ -60,6 +60,7 @@ impl ProcessSession {
     /// Opens the log file and starts the runtime.
     pub fn start(cli: &Cli) -> Result<Self, Failure> {
         let log = logging::init(&config::state_dir(), &cli.global.log_level)?;
+        observe_logins(headless::status::show_login);
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .build()

@@ -1,7 +1,8 @@
 //! Prints a run's status lines, and redraws the lines of running actions in place on a terminal.
 
 use super::text::{width, wrap_labeled};
-use super::{print_line, printable, write_line};
+use super::{print_line, print_notice, printable, write_line};
+use crate::backend::kube::LoginEvent;
 use crate::domain::Failure;
 use crate::domain::time::format_timer;
 use clap::builder::styling::{AnsiColor, Style};
@@ -16,6 +17,23 @@ const MAX_LIVE_ROWS: usize = 10;
 
 /// The number of live rows on the screen. The cursor is on the last one.
 static LIVE_ROWS: AtomicUsize = AtomicUsize::new(0);
+
+/// The number of credential plugins that are using the terminal. Live rows would overwrite their prompts.
+static RUNNING_PLUGINS: AtomicUsize = AtomicUsize::new(0);
+
+/// Prints the messages of a login, and hides the live rows while a credential plugin runs.
+pub fn show_login(event: LoginEvent<'_>) {
+    match event {
+        LoginEvent::PluginStarted => {
+            RUNNING_PLUGINS.fetch_add(1, Ordering::Relaxed);
+            clear();
+        }
+        LoginEvent::Notice(text) => print_notice(text),
+        LoginEvent::PluginExited => {
+            RUNNING_PLUGINS.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+}
 
 /// Erases the live rows. Must be called before anything else is written to the terminal.
 pub(super) fn clear() {
@@ -119,6 +137,9 @@ impl Painter {
 
     /// Replaces the live rows with `lines`, each cut to the terminal's width.
     pub(super) fn draw(self, lines: &[Line], frame: usize) {
+        if RUNNING_PLUGINS.load(Ordering::Relaxed) > 0 {
+            return;
+        }
         let width = width();
         let mut rows = Vec::new();
         for line in lines {

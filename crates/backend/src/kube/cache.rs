@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// How long a cached list is reused. The server retains changes for several minutes.
@@ -65,6 +66,8 @@ pub(super) struct ListCache {
     pub prefetch: Mutex<Option<PodPrefetch>>,
     /// The size of the last full pod list.
     pub pod_count: Mutex<Option<usize>>,
+    /// Cancelled as soon as any list has a second page.
+    pub has_paginated: CancellationToken,
     /// The namespaces that contain relevant pods.
     pub namespaces: Cached<BTreeSet<String>>,
     pub budgets: Cached<Snapshot<BudgetRow>>,
@@ -84,6 +87,7 @@ impl Default for ListCache {
             invalidated_at: Mutex::default(),
             prefetch: Mutex::default(),
             pod_count: Mutex::default(),
+            has_paginated: CancellationToken::new(),
             namespaces: Cached::new(NAMESPACES_TTL),
             budgets: Cached::new(LIST_TTL),
             node: Cached::new(PATCHED_NODE_TTL),
@@ -101,6 +105,12 @@ impl ListCache {
         let invalidated_at = self.invalidated_at.lock();
         let is_cached = invalidated_at.is_none_or(|time| fetched_at > time) && rows.len() <= MAX_CACHED_ROWS;
         self.pods.set(fetched_at, is_cached.then(|| (rows.shared_values().cloned().collect(), version)));
+    }
+
+    /// Caches the nodes. A long list is only kept during a pod prefetch, whose prediction is about to need it.
+    pub(super) fn store_nodes(&self, rows: &[NodeRow]) {
+        let is_awaited = self.prefetch.lock().is_some();
+        self.nodes.set(Instant::now(), if is_awaited { Some(rows.to_vec()) } else { cacheable(rows) });
     }
 
     /// Takes the cached pods and their resource version, unless they have expired.

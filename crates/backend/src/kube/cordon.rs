@@ -88,7 +88,8 @@ impl Cluster {
         if !cordon && !current.cordoned && !has_annotations {
             return Ok(current);
         }
-        let request = ApiRequest::merge_patch(op, name, node_path(name), &body);
+        let mut request = ApiRequest::merge_patch(op, name, node_path(name), &body);
+        request.is_retried_by_caller = true;
         if cancel.is_cancelled() {
             return Err(request.error(FailureKind::Cancelled, "cancelled before sending"));
         }

@@ -90,6 +90,20 @@ impl Route {
         self.config.as_ref()?.proxy_url.as_ref().map(host_port)
     }
 
+    /// Returns whether to request compressed responses. The kubeconfig can disable that, and an in-memory client has no
+    /// use for it.
+    pub(super) fn allows_compression(&self) -> bool {
+        self.config.as_ref().is_some_and(|config| !config.disable_compression)
+    }
+
+    /// Sleeps for `duration`, not counting the time during which credentials are being renewed.
+    pub(super) async fn sleep_outside_logins(&self, duration: Duration) {
+        match &self.origin {
+            Some(origin) => origin.logins.sleep_outside(duration).await,
+            None => tokio::time::sleep(duration).await,
+        }
+    }
+
     /// Returns the client and its generation, building it on first use or when its credentials are about to expire.
     pub(super) async fn client(&self) -> Result<(Client, u64)> {
         let mut slot = self.slot.lock().await;
@@ -103,6 +117,7 @@ impl Route {
             .config
             .clone()
             .ok_or_else(|| Error::local("connect", "", "the client cannot be recreated"))?;
+        let _login = self.origin.as_ref().map(|origin| origin.logins.begin());
         let client = slot.current.insert(build_client(config, None).await?).client.clone();
         Ok((client, slot.generation))
     }
@@ -126,12 +141,14 @@ impl Route {
         if slot.last_renewal.is_some_and(|time| time.elapsed() < RENEWAL_INTERVAL) {
             return Ok(None);
         }
-        slot.last_renewal = Some(Instant::now());
+        let _login = origin.logins.begin();
         if let Some(user) = origin.reload_user() {
             config.auth_info = user;
         }
         let created_at = slot.current.as_ref().map(|authenticated| authenticated.created_at);
-        let client = slot.current.insert(build_client(config, created_at).await?).client.clone();
+        let renewed = build_client(config, created_at).await;
+        slot.last_renewal = Some(Instant::now());
+        let client = slot.current.insert(renewed?).client.clone();
         tracing::info!(server = self.address(), "credentials rejected; reloading");
         slot.generation += 1;
         Ok(Some(client))

@@ -83,6 +83,7 @@ impl Cluster {
     /// replaced.
     async fn remove(&self, pod: &PodKey, mut request: ApiRequest) -> Result<Eviction> {
         request.eviction = Some(pod.clone());
+        request.is_retried_by_caller = true;
         let Err(error) = self.inner.execute(&request).await else { return Ok(Eviction::Accepted) };
         if !matches!(error.kind, FailureKind::NotFound | FailureKind::Conflict) {
             return Err(error);

@@ -6,7 +6,7 @@
 
 use super::endpoints::Route;
 use super::request::ApiRequest;
-use super::transport::{ApiResponse, read_body, send_on_route, send_once};
+use super::transport::{ApiResponse, send_on_route, send_once};
 use super::{ClusterInner, api_error};
 use crate::Result;
 use ::kube::Client;
@@ -22,6 +22,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a healthy server may take to respond to `/readyz`.
+const READYZ_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of new connections to the same address for one request.
 const MAX_NEW_CONNECTIONS: usize = 3;
 /// How long to retry a 401 or 403 while the server reports that it is not ready.
@@ -81,13 +83,14 @@ impl ClusterInner {
                 return Ok(response);
             }
             // Drain the body so that the readiness probe reuses this connection.
-            let (parts, body) = response.into_parts();
-            let body = read_body(request, body).await?;
+            let body = self.read_body(request, response).await?;
             let is_unauthorized = code == StatusCode::UNAUTHORIZED;
             if !(is_unauthorized || api_error::is_rbac_denial(&body))
                 || !self.may_be_starting(is_unauthorized, started).await
             {
-                return Ok(Response::from_parts(parts, Body::from(body)));
+                let mut response = Response::new(Body::from(body));
+                *response.status_mut() = code;
+                return Ok(response);
             }
             sleep(RETRY_INTERVAL).await;
         }
@@ -123,37 +126,50 @@ impl ClusterInner {
         self.with_timeout(request, exchange).await
     }
 
-    /// Returns the first usable response. If the original is slow, also tries the other API servers and then new
-    /// connections.
+    /// Returns the first conclusive response. If the server appears stalled, also tries the other API servers and then
+    /// new connections.
     async fn send_hedged(&self, request: &ApiRequest) -> Result<Response<Body>> {
-        let Some(mut delay) = request.hedge_delay else { return self.send_with_failover(request).await };
+        let Some(delay) = request.hedge_delay else { return self.send_with_failover(request).await };
         let (restart_count, current) = (self.routes.restart_count(), self.routes.current());
         let mut attempts: FuturesUnordered<HedgedAttempt<'_>> = FuturesUnordered::new();
         attempts.push(Box::pin(async { (AttemptVia::Original, self.send_with_failover(request).await) }));
-        let (mut targets, mut failure) = (None, None);
+        let mut next_attempt: BoxFuture<'_, ()> =
+            Box::pin(self.wait_for_stall(request, delay, restart_count));
+        // `fallback` is the original's result, which counts unless a pending duplicate does better.
+        let (mut targets, mut fallback) = (None, None);
+        let mut has_answer = false;
         loop {
             if attempts.is_empty()
-                && let Some(error) = failure
+                && let Some(result) = fallback
             {
-                return Err(error);
+                return result;
             }
-            let has_more = failure.is_none()
+            let has_more = fallback.is_none()
+                && !has_answer
                 && targets.as_ref().is_none_or(|targets: &HedgeTargets| !targets.is_empty());
             tokio::select! {
                 biased;
                 Some((via, result)) = attempts.next() => match (via, result) {
-                    (AttemptVia::Original, Ok(response)) => return Ok(response),
-                    (AttemptVia::Original, Err(error)) => failure = Some(error),
+                    (AttemptVia::Original, Ok(response)) if !may_have_lost_race(request, response.status()) => {
+                        return Ok(response);
+                    }
+                    (AttemptVia::Original, result) => fallback = Some(result),
                     (via, Ok(response)) if is_usable_status(response.status()) => {
-                        if !request.is_proxied {
+                        if !request.is_proxied && !matches!(fallback, Some(Ok(_))) {
                             self.routes.switch_from_stalled(&current, via, restart_count).await;
                         }
-                        return Ok(response);
+                        // Only a success proves what became of a write whose original may still take effect.
+                        let code = response.status();
+                        let is_blocked = request.eviction.is_some() && code == StatusCode::TOO_MANY_REQUESTS;
+                        if code.is_success() || is_blocked || !request.is_write() {
+                            return Ok(response);
+                        }
+                        has_answer = true;
                     }
                     _ => {}
                 },
-                () = sleep(delay), if has_more => {
-                    delay = RETRY_INTERVAL;
+                () = &mut next_attempt, if has_more => {
+                    next_attempt = Box::pin(sleep(RETRY_INTERVAL));
                     if targets.is_none() {
                         let others = self.routes.reachable().await.into_iter().map(Some);
                         targets = Some(others.chain(std::iter::repeat_n(None, MAX_NEW_CONNECTIONS)).collect());
@@ -164,6 +180,35 @@ impl ClusterInner {
             }
         }
     }
+
+    /// Waits until a pending request should be hedged.
+    ///
+    /// A request that may be slow is left alone until `/readyz` fails or another request detects a stall. The probe is
+    /// repeated over new connections, because a load balancer may route it to a different server than the request.
+    async fn wait_for_stall(&self, request: &ApiRequest, delay: Duration, restart_count: u64) {
+        let route = self.routes.current();
+        route.sleep_outside_logins(delay).await;
+        let mut probe = ApiRequest::get("query /readyz", "", "/readyz".into());
+        probe.close_connection = true;
+        let mut interval = RETRY_INTERVAL / 4;
+        while request.may_be_slow() && self.routes.restart_count() == restart_count {
+            let is_ready = tokio::select! {
+                biased;
+                result = send_on_route(&probe, &route) => result.is_ok_and(|response| !response.status().is_server_error()),
+                () = route.sleep_outside_logins(READYZ_TIMEOUT) => false,
+            };
+            if !is_ready {
+                return;
+            }
+            sleep(interval).await;
+            interval = interval.saturating_mul(2);
+        }
+    }
+}
+
+/// Returns whether a write may have been rejected only because a duplicate of it took effect first.
+fn may_have_lost_race(request: &ApiRequest, code: StatusCode) -> bool {
+    request.is_write() && matches!(code, StatusCode::CONFLICT | StatusCode::NOT_FOUND)
 }
 
 /// The remaining hedge targets: other API servers, then `None` for each new connection to the same address.

@@ -2,8 +2,10 @@
 //! while later pages download.
 
 use super::ClusterInner;
+use super::body::BodyReader;
 use super::request::ApiRequest;
 use super::rows::{PageMeta, ParsedPage, Wire};
+use super::splitter::ListSplitter;
 use super::transport::decode_error;
 use super::watch::ListScope;
 use crate::{Error, Result};
@@ -15,8 +17,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// The number of objects per page.
 pub(super) const PAGE_SIZE: usize = 500;
-/// The maximum number of pages queued ahead of the consumer.
-const MAX_PREFETCH: usize = 4;
+/// The number of pages requested ahead of the one that is being read. Each is in memory as JSON until it is parsed.
+const MAX_PREFETCH: usize = 1;
+/// How much of an unpaginated list is parsed at a time.
+const SPLIT_BYTES: usize = 256 << 10;
 
 /// The rows of a list and the resource version to start watching from.
 pub(super) type ListSnapshot<W> = (Vec<<W as Wire>::Row>, String);
@@ -56,16 +60,37 @@ impl ClusterInner {
     }
 
     /// Lists all objects in `scope` into a collection, adding each page while later ones download.
-    pub(super) async fn list_into<W: Wire, Rows: Default + Extend<W::Row>>(
+    pub(super) async fn list_into<W: Wire, Rows: Default + Extend<W::Row> + Send>(
         self: &Arc<Self>,
         scope: &ListScope,
     ) -> Result<(Rows, String)> {
         let request = scope.apply_selectors(ApiRequest::list(scope.list_op, scope.path.clone()));
         match self.fetch_pages::<W, Rows>(request.clone().query("limit", &PAGE_SIZE.to_string())).await {
             // The continue token expired, so list again without pagination.
-            Err(error) if error.kind == FailureKind::Gone => self.fetch_pages::<W, Rows>(request).await,
+            Err(error) if error.kind == FailureKind::Gone => {
+                let request = request.unpaginated();
+                self.with_total_timeout(&request, Box::pin(self.fetch_unpaginated::<W, Rows>(&request))).await
+            }
             other => other,
         }
+    }
+
+    /// Fetches a list in one response, parsing it while it downloads.
+    async fn fetch_unpaginated<W: Wire, Rows: Default + Extend<W::Row>>(
+        &self,
+        request: &ApiRequest,
+    ) -> Result<(Rows, String)> {
+        let parse = |page: &[u8]| W::parse_page(page).map_err(|error| decode_error(request, &error));
+        let (mut rows, mut splitter) = (Rows::default(), ListSplitter::default());
+        let mut reader = BodyReader::new(self.open(request).await?);
+        while self.with_timeout(request, reader.advance(request)).await? {
+            while let Some(page) = splitter.next_page(reader.buffer(), SPLIT_BYTES) {
+                rows.extend(parse(&page)?.0);
+            }
+        }
+        let (rest, meta) = parse(reader.buffer())?;
+        rows.extend(rest);
+        Ok((rows, meta.resource_version))
     }
 
     /// Fetches all pages. No task is spawned for the common case of a single page.
@@ -79,12 +104,14 @@ impl ClusterInner {
         let prefetch = self.clone().prefetch_pages::<W>(first, meta.r#continue.clone(), tx);
         let _prefetch = (!meta.r#continue.is_empty()).then(|| AbortOnDropHandle::new(tokio::spawn(prefetch)));
         loop {
-            rows.extend(page);
             // The list only ends at a page without a continue token.
             if meta.r#continue.is_empty() {
+                rows.extend(page);
                 return Ok((rows, meta.resource_version));
             }
+            self.cache.has_paginated.cancel();
             let next = pending.recv().await.ok_or_else(|| page_task_error(op, "a page is missing"))?;
+            rows.extend(page);
             (page, meta) = next.await.map_err(|error| page_task_error(op, error))??;
         }
     }

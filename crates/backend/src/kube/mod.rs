@@ -20,6 +20,7 @@ mod access;
 mod admission;
 mod api_error;
 mod backups;
+mod body;
 mod cache;
 mod connect;
 mod control_plane;
@@ -51,6 +52,7 @@ mod request;
 mod service;
 mod shapes;
 mod sizes;
+mod splitter;
 mod survey;
 mod taint;
 mod temporary;
@@ -63,7 +65,8 @@ mod watch;
 mod testing;
 
 pub use connect::{
-    KubeconfigNames, KubeconfigOverrides, capture_plugin_output, command_target, kubeconfig_names,
+    KubeconfigNames, KubeconfigOverrides, LoginEvent, capture_plugin_output, command_target,
+    kubeconfig_names, observe_logins,
 };
 pub use endpoints::ServerReadiness;
 pub use inspect::LogRequest;
@@ -301,9 +304,8 @@ impl Cluster {
 
     /// Lists all nodes without reading their Leases. Heartbeats come from the node status and may be minutes old.
     pub async fn list_node_objects(&self) -> Result<Vec<NodeRow>> {
-        let started = Instant::now();
         let rows = self.infer_control_plane_roles(self.inner.list::<NodeWire>(&nodes_scope()).await?.0).await;
-        self.inner.cache.nodes.set(started, cache::cacheable(&rows));
+        self.inner.cache.store_nodes(&rows);
         Ok(rows)
     }
 

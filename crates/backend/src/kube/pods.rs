@@ -36,6 +36,11 @@ impl Cluster {
         Ok(pods)
     }
 
+    /// Waits until any list turns out to have more than one page, which indicates a large cluster.
+    pub async fn wait_for_long_list(&self) {
+        self.inner.cache.has_paginated.cancelled().await;
+    }
+
     /// Returns the number of pods in the last full list, or `None` if there has been none.
     pub fn last_pod_count(&self) -> Option<usize> {
         *self.inner.cache.pod_count.lock()

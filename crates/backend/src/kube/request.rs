@@ -13,6 +13,8 @@ use std::time::Duration;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The server assembles an unpaginated list before it responds, and allows itself a minute for that.
+const UNPAGINATED_TIMEOUT: Duration = Duration::from_secs(65);
 /// The timeout for writes. The server allows itself 34 seconds for a create (`handlers/rest.go`).
 const WRITE_TIMEOUT: Duration = Duration::from_secs(40);
 /// How long a read may be pending before it is hedged.
@@ -41,6 +43,8 @@ pub(super) struct ApiRequest {
     /// Whether an application responds through the API server's proxy, in which case a slow response does not mean that
     /// the server is stalled.
     pub is_proxied: bool,
+    /// Whether the caller handles `Retry-After` itself, because it must check its preconditions again after waiting.
+    pub is_retried_by_caller: bool,
     /// Whether to close the connection after this request.
     pub close_connection: bool,
     pub(super) continue_sender: Option<ContinueTokenSender>,
@@ -64,6 +68,7 @@ impl ApiRequest {
             timeout,
             is_timeout_fixed: false,
             is_proxied: false,
+            is_retried_by_caller: false,
             close_connection: false,
             continue_sender: None,
         }
@@ -133,6 +138,11 @@ impl ApiRequest {
         Self { timeout, is_timeout_fixed: true, ..self }
     }
 
+    /// Extends the timeout of a list that the server sends in one response.
+    pub(super) fn unpaginated(self) -> Self {
+        Self { timeout: UNPAGINATED_TIMEOUT, ..self }
+    }
+
     /// Sets how long to wait before hedging.
     pub(super) fn with_hedge_delay(self, delay: Duration) -> Self {
         Self { hedge_delay: Some(delay), ..self }
@@ -156,6 +166,23 @@ impl ApiRequest {
 
     /// Returns the RBAC rule that allows the request, in manifest syntax, or `None` for a non-resource URL.
     pub(super) fn rbac_rule(&self) -> Option<String> {
+        let (group, resource, verb) = self.resource_attributes()?;
+        Some(format!("apiGroups: [\"{group}\"], resources: [\"{resource}\"], verbs: [\"{verb}\"]"))
+    }
+
+    /// Returns whether the response can be large and expensive to produce: a list, or the server's metrics.
+    pub(super) fn is_bulk_read(&self) -> bool {
+        self.path == "/metrics" || matches!(self.resource_attributes(), Some((_, _, "list")))
+    }
+
+    /// Returns whether a slow response is only hedged if the server appears unhealthy. Bulk reads wait in the server's
+    /// queues and writes wait for admission webhooks, where a duplicate would only add load.
+    pub(super) fn may_be_slow(&self) -> bool {
+        self.is_bulk_read() || self.is_write() && !self.is_timeout_fixed
+    }
+
+    /// Returns the API group, resource and verb, or `None` for a non-resource URL.
+    fn resource_attributes(&self) -> Option<(&str, String, &'static str)> {
         let (path, query) = self.path.split_once('?').unwrap_or((&self.path, ""));
         let mut segments = path.split('/').filter(|segment| !segment.is_empty());
         let group = match segments.next()? {
@@ -183,13 +210,21 @@ impl ApiRequest {
             "PATCH" => "patch",
             _ => "delete",
         };
-        Some(format!("apiGroups: [\"{group}\"], resources: [\"{resource}\"], verbs: [\"{verb}\"]"))
+        Some((group, resource, verb))
     }
 
     /// Returns `configured` (from `--request-timeout`) if it applies, or else the request's own timeout. Zero means no
     /// timeout.
     pub fn effective_timeout(&self, configured: Option<Duration>) -> Duration {
         configured.filter(|_| !self.is_timeout_fixed).unwrap_or(self.timeout)
+    }
+
+    /// Returns the limit for the whole exchange, including retries, or `None` if there is none.
+    ///
+    /// The default timeout of a read only limits how long the server may be silent, so that a slow link is no failure.
+    pub(super) fn total_timeout(&self, configured: Option<Duration>) -> Option<Duration> {
+        let is_total = self.is_timeout_fixed || configured.is_some() || self.is_write();
+        Some(self.effective_timeout(configured)).filter(|timeout| is_total && !timeout.is_zero())
     }
 
     /// Builds the HTTP request.

@@ -1,7 +1,7 @@
 //! Sends API requests and reads their responses, with timeouts and descriptive errors.
 //!
 //! A request that fails to connect is retried on another endpoint. A request that may have reached a server is only
-//! repeated if it is read-only, or by the `hedge` module.
+//! repeated if it is read-only, if the server throttled it, or by the `hedge` module.
 
 use super::endpoints::Route;
 use super::request::ApiRequest;
@@ -12,9 +12,10 @@ use crate::{Error, Result};
 use ::kube::Client;
 use ::kube::client::Body;
 use futures::future::BoxFuture;
-use http::{HeaderMap, Response};
+use http::header::{ACCEPT_ENCODING, RETRY_AFTER};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body_util::BodyExt as _;
-use hyper::body::{Body as _, Frame};
+use hyper::body::Frame;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{FailureKind, Stamp};
 use serde::de::DeserializeOwned;
@@ -23,9 +24,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const MAX_RETRY_AFTER: Duration = Duration::from_mins(1);
-const MAX_BODY_BYTES: usize = 512 << 20;
-/// The most memory to preallocate for a response that declares its length.
-const MAX_PREALLOC_BYTES: usize = 16 << 20;
+/// How often a request is repeated after a `Retry-After`, as in client-go.
+const MAX_THROTTLED_RETRIES: usize = 10;
 /// How often a read is retried, at one-second intervals, after its connection is lost.
 const MAX_READ_RETRIES: usize = 5;
 const MAX_UPDATE_ATTEMPTS: usize = 4;
@@ -113,8 +113,7 @@ impl ClusterInner {
             let (mut is_lost, mut retries_left) =
                 (false, if request.is_write() { 0 } else { MAX_READ_RETRIES });
             loop {
-                let result =
-                    async { self.read_response(request, self.send_request(request).await?).await }.await;
+                let result = async { self.read_response(request, self.open(request).await?).await }.await;
                 let Err(error) = &result else { return result };
                 is_lost |= error.is_connection_lost;
                 if !is_lost || retries_left == 0 || error.kind != FailureKind::Unreachable {
@@ -124,7 +123,30 @@ impl ClusterInner {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         });
-        self.with_timeout(request, exchange).await
+        self.with_total_timeout(request, exchange).await
+    }
+
+    /// Sends a request and returns the successful response before its body is read.
+    ///
+    /// If the server responds with `Retry-After`, waits and repeats the request, unless that would exceed its timeout.
+    pub(super) async fn open(&self, request: &ApiRequest) -> Result<Response<Body>> {
+        let (started, limit) = (Instant::now(), request.total_timeout(self.request_timeout));
+        let mut retries = 0;
+        loop {
+            let response = self.with_timeout(request, self.send_request(request)).await?;
+            if response.status().is_success() {
+                return Ok(response);
+            }
+            let delay = requested_delay(request, &response).filter(|delay| {
+                retries < MAX_THROTTLED_RETRIES
+                    && limit.is_none_or(|limit| started.elapsed() + *delay < limit)
+            });
+            let error = self.read_error(request, response).await;
+            let Some(delay) = delay else { return Err(error) };
+            tracing::debug!(op = request.op, ?delay, "the server requested a delay");
+            retries += 1;
+            tokio::time::sleep(delay).await;
+        }
     }
 
     /// Executes a request on the given endpoint, without failover or retries.
@@ -136,8 +158,8 @@ impl ClusterInner {
     /// Sends a request and returns the status code and body, without treating any status as an error.
     pub(super) async fn execute_raw(&self, request: &ApiRequest) -> Result<(u16, Vec<u8>)> {
         let exchange = async {
-            let (parts, body) = self.send_request(request).await?.into_parts();
-            Ok((parts.status.as_u16(), read_body(request, body).await?))
+            let response = self.send_request(request).await?;
+            Ok((response.status().as_u16(), self.read_body(request, response).await?))
         };
         self.with_timeout(request, exchange).await
     }
@@ -148,16 +170,35 @@ impl ClusterInner {
         request: &ApiRequest,
         response: Response<Body>,
     ) -> Result<ApiResponse> {
-        let (parts, body) = response.into_parts();
-        let body = read_body(request, body).await?;
-        if parts.status.is_success() {
-            return Ok(ApiResponse { body, date: parse_date_header(&parts.headers) });
+        if !response.status().is_success() {
+            return Err(self.read_error(request, response).await);
         }
-        let (code, delay) = (parts.status.as_u16(), retry_after(&parts.headers));
-        Err(api_error::from_response(request, code, delay, &body, &self.identity))
+        let date = parse_date_header(response.headers());
+        Ok(ApiResponse { body: self.read_body(request, response).await?, date })
     }
 
-    /// Runs `call` with the request's timeout. A timeout of zero disables the limit.
+    /// Converts a non-2xx response into an error.
+    pub(super) async fn read_error(&self, request: &ApiRequest, response: Response<Body>) -> Error {
+        let (code, delay) = (response.status().as_u16(), retry_after(response.headers()));
+        match self.read_body(request, response).await {
+            Ok(body) => api_error::from_response(request, code, delay, &body, &self.identity),
+            Err(error) => error,
+        }
+    }
+
+    /// Runs a whole exchange, with a timeout only if the request limits its total duration.
+    pub(super) async fn with_total_timeout<T>(
+        &self,
+        request: &ApiRequest,
+        exchange: BoxFuture<'_, Result<T>>,
+    ) -> Result<T> {
+        match request.total_timeout(self.request_timeout) {
+            Some(_) => self.with_timeout(request, exchange).await,
+            None => exchange.await,
+        }
+    }
+
+    /// Runs `call` with the request's timeout, which pauses during a login. A timeout of zero disables the limit.
     pub(super) async fn with_timeout<T>(
         &self,
         request: &ApiRequest,
@@ -167,13 +208,29 @@ impl ClusterInner {
         if timeout.is_zero() {
             return call.await;
         }
-        tokio::time::timeout(timeout, call).await.map_err(|_| {
-            let (route, timeout) = (self.routes.current(), format_duration(timeout));
-            let message = format!("{} did not respond within {timeout}", route.address());
-            let error = request.error(FailureKind::Timeout, message);
-            if request.is_write() { error.because("the request may still have taken effect") } else { error }
-        })?
+        let route = self.routes.current();
+        tokio::select! {
+            biased;
+            result = call => return result,
+            () = route.sleep_outside_logins(timeout) => {}
+        }
+        let (route, timeout) = (self.routes.current(), format_duration(timeout));
+        let message = format!("{} did not respond within {timeout}", route.address());
+        let error = request.error(FailureKind::Timeout, message);
+        Err(if request.is_write() { error.because("the request may still have taken effect") } else { error })
     }
+}
+
+/// Returns how long to wait before repeating a request, if the response has `Retry-After` and repeating is safe.
+///
+/// A throttled request was not processed, whereas a write that failed with a 5xx may have taken effect.
+fn requested_delay(request: &ApiRequest, response: &Response<Body>) -> Option<Duration> {
+    let code = response.status();
+    let is_repeatable =
+        code == StatusCode::TOO_MANY_REQUESTS || code.is_server_error() && !request.is_write();
+    let seconds = retry_after_seconds(response.headers());
+    let seconds = seconds.filter(|_| is_repeatable && !request.is_retried_by_caller)?;
+    Some(retry_delay(seconds).unwrap_or_default())
 }
 
 /// Sends a request to one endpoint, renewing the credentials once after a 401. The flag in the error is `true` if no
@@ -189,7 +246,7 @@ pub(super) fn send_on_route<'a>(
         let (client, generation) = route.client().await.map_err(to_failure)?;
         let response = send_once(request, route, client).await?;
         // Authentication happens first, so a request rejected with 401 had no effect and is safe to resend.
-        if response.status() == http::StatusCode::UNAUTHORIZED
+        if response.status() == StatusCode::UNAUTHORIZED
             && let Some(client) = route.renew_credentials(generation).await.map_err(to_failure)?
         {
             return send_once(request, route, client).await;
@@ -204,7 +261,10 @@ pub(super) async fn send_once(
     route: &Route,
     client: Client,
 ) -> Result<Response<Body>, (Error, bool)> {
-    let http_request = request.to_http().map_err(|error| (error, false))?;
+    let mut http_request = request.to_http().map_err(|error| (error, false))?;
+    if route.allows_compression() && request.is_bulk_read() {
+        http_request.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
+    }
     client
         .send(http_request)
         .await
@@ -220,23 +280,6 @@ pub(super) fn decode<T: DeserializeOwned>(request: &ApiRequest, body: &[u8]) -> 
 pub(super) fn decode_error(request: &ApiRequest, error: &serde_json::Error) -> Error {
     let hint = "the endpoint is not a Kubernetes API server; check the server URL in the kubeconfig";
     request.unexpected("invalid response").because(error).hint(hint)
-}
-
-/// Reads a body to its end. Fails if it exceeds `MAX_BODY_BYTES`.
-pub(super) async fn read_body(request: &ApiRequest, mut body: Body) -> Result<Vec<u8>> {
-    let mut bytes =
-        Vec::with_capacity(usize::try_from(body.size_hint().lower()).unwrap_or(0).min(MAX_PREALLOC_BYTES));
-    while let Some(chunk) = next_chunk(&mut body).await {
-        let chunk = chunk.map_err(|error| connection_lost_error(request, &error))?;
-        if bytes.len() + chunk.len() > MAX_BODY_BYTES {
-            return Err(request.unexpected("response too large"));
-        }
-        bytes.extend_from_slice(&chunk);
-        if let Some(next) = &request.continue_sender {
-            next.scan(&bytes);
-        }
-    }
-    Ok(bytes)
 }
 
 /// Returns the error for a connection that was lost while reading a response.
@@ -258,8 +301,11 @@ pub(super) async fn next_chunk(body: &mut Body) -> Option<Result<bytes::Bytes, :
 
 /// Parses the `Retry-After` header. Only seconds are supported, since the API server never sends a date.
 pub(super) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
-    let value = headers.get(http::header::RETRY_AFTER)?.to_str().ok()?;
-    retry_delay(value.trim().parse().ok()?)
+    retry_delay(retry_after_seconds(headers)?)
+}
+
+fn retry_after_seconds(headers: &HeaderMap) -> Option<u64> {
+    headers.get(RETRY_AFTER)?.to_str().ok()?.trim().parse().ok()
 }
 
 /// Converts a server-requested delay, capped at `MAX_RETRY_AFTER`. Returns `None` for zero, so that the caller uses its
@@ -280,6 +326,10 @@ pub(super) async fn timed<T>(call: impl Future<Output = Result<T>>) -> Result<Du
     let started = Instant::now();
     call.await.map(|_| started.elapsed())
 }
+
+#[cfg(test)]
+#[path = "transport_tests.rs"]
+mod slow_server_tests;
 
 #[cfg(test)]
 mod tests {

@@ -1,7 +1,9 @@
 //! List-and-watch loops that produce row changes.
 //!
-//! A watcher lists once and then watches from that resource version. It resumes after a clean close, and relists if the
-//! version has expired (410) or the connection broke. A watch that is idle for longer than the bookmark interval of
+//! A watcher lists once and then watches from that resource version. It resumes after a clean close or a 429, and
+//! relists if the version has expired (410) or the connection broke.
+//!
+//! A watch that is idle for longer than the bookmark interval of
 //! about a minute is considered dead and is resumed. If watching is forbidden, the watcher polls instead.
 
 use super::ClusterInner;
@@ -112,7 +114,16 @@ pub(super) fn spawn_watcher<W: Wire>(
 ) -> WatchStream<W::Row> {
     let (tx, rx) = mpsc::channel(CHANNEL_CAPACITY);
     let (inner, restarts) = (inner.clone(), inner.routes.subscribe_restarts());
-    let watcher = Watcher::<W> { inner, scope, tx: tx.clone(), restarts, retries: 0, has_relisted: false };
+    let watcher = Watcher::<W> {
+        inner,
+        scope,
+        tx: tx.clone(),
+        restarts,
+        retries: 0,
+        has_relisted: false,
+        throttled_since: None,
+        needs_reset: false,
+    };
     tokio::spawn(async move {
         tokio::select! {
             () = tx.closed() => {}
@@ -138,6 +149,10 @@ struct Watcher<W: Wire> {
     retries: u32,
     /// Whether the last watch ended in a relist and no progress has been made since.
     has_relisted: bool,
+    /// When the server first throttled the watch, if no progress has been made since.
+    throttled_since: Option<Instant>,
+    /// Whether the throttling was reported as an error, after which the receiver expects a new list.
+    needs_reset: bool,
 }
 
 impl<W: Wire> Watcher<W> {
@@ -160,6 +175,7 @@ impl<W: Wire> Watcher<W> {
 
     /// Watches from `version`, resuming as needed, until a relist is required.
     async fn follow(&mut self, mut version: String) {
+        (self.throttled_since, self.needs_reset) = (None, false);
         loop {
             let started = Instant::now();
             match self.watch(&mut version).await {
@@ -178,6 +194,7 @@ impl<W: Wire> Watcher<W> {
                     self.poll().await;
                     return;
                 }
+                Err(error) if error.kind == FailureKind::Throttled => self.handle_throttling(error).await,
                 // Relist after an error. The next server may have a different history (it lags, or its data was
                 // restored), so the old resource version cannot be trusted.
                 Err(error) => {
@@ -191,6 +208,7 @@ impl<W: Wire> Watcher<W> {
     fn reset_backoff(&mut self) {
         self.retries = 0;
         self.has_relisted = false;
+        self.throttled_since = None;
     }
 
     async fn poll(&mut self) {
@@ -218,13 +236,15 @@ impl<W: Wire> Watcher<W> {
             if response.status().is_success() {
                 return Ok(response);
             }
-            self.inner.read_response(&request, response).await?;
-            Err(request.unexpected("unexpected response"))
+            Err(self.inner.read_error(&request, response).await)
         };
         let response = match self.inner.with_timeout(&request, opened).await {
             Err(error) if error.kind == FailureKind::Gone => return Ok(WatchEnd::Relist),
             other => other?,
         };
+        if self.needs_reset {
+            return Ok(WatchEnd::Relist);
+        }
         let mut body = response.into_body();
         let mut lines = LineBuffer::default();
         loop {
@@ -281,6 +301,21 @@ impl<W: Wire> Watcher<W> {
     async fn handle_error(&mut self, error: Error) {
         let retry_after = error.retry_after;
         self.emit(Err(error)).await;
+        self.wait_before_retry(retry_after).await;
+    }
+
+    /// Waits to resume a throttled watch. The rows are reported as stale after as long as a dead watch could go unnoticed.
+    async fn handle_throttling(&mut self, error: Error) {
+        let throttled_for = self.throttled_since.get_or_insert_with(Instant::now).elapsed();
+        self.needs_reset |= throttled_for + error.retry_after.unwrap_or_default() > self.scope.idle_timeout;
+        if self.needs_reset {
+            self.handle_error(error).await;
+        } else {
+            self.wait_before_retry(error.retry_after).await;
+        }
+    }
+
+    async fn wait_before_retry(&mut self, retry_after: Option<Duration>) {
         match retry_after {
             Some(wait) => tokio::time::sleep(wait.min(Duration::from_mins(1))).await,
             None => self.back_off().await,

@@ -185,6 +185,30 @@ async fn relists_after_watch_error() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn resumes_throttled_watch_at_same_version() {
+    // After a long time the rows are reported as stale, and are listed once when the server has recovered.
+    for (refusals, lists, last) in
+        [(12, 1, vec!["+b"]), (77, 2, vec!["!Throttled", "!Throttled", "=a", "+b"])]
+    {
+        let watches = Arc::new(AtomicUsize::new(0));
+        let (api, log) = mock_cluster(move |request: RecordedRequest| {
+            let is_refused = is_watch(&request) && watches.fetch_add(1, Ordering::SeqCst) < refusals;
+            async move {
+                if is_refused {
+                    Response::builder().status(429).header("retry-after", "1").body(Body::empty()).unwrap()
+                } else if request.uri.contains("resourceVersion=10") {
+                    watch_response(&[event_line("ADDED", &node("b", 11))], true)
+                } else {
+                    page(&["a"], "10", "")
+                }
+            }
+        });
+        assert_eq!(next_items(&mut watch_nodes(&api), 1 + last.len()).await[1..], last[..]);
+        assert_eq!(log.count("GET", "limit="), lists);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn relists_after_expired_version() {
     for in_stream in [true, false] {
         let watches = std::sync::Arc::new(AtomicUsize::new(0));

@@ -7,6 +7,7 @@
 mod access;
 mod admission;
 mod apply;
+mod compression;
 mod control;
 mod create;
 mod deletion;
@@ -190,7 +191,7 @@ async fn handle_request(State(api): State<Api>, request: Request) -> Response {
     if let Ok(date) = date.parse() {
         response.headers_mut().insert(http::header::DATE, date);
     }
-    response
+    compression::compress(&call, response).await
 }
 
 /// An error response.

@@ -1,7 +1,7 @@
 //! Parses one kubeconfig file as leniently as kubectl does: unused entries may be incomplete, and the last of duplicate
 //! keys wins.
 
-use super::oidc::KUBECONFIG_PATH_KEY;
+use super::token_store::{KUBECONFIG_PATH_KEY, USER_NAME_KEY};
 use ::kube::config::Kubeconfig;
 use pitstop_domain::decode::{decode, diagnose_paste_artifact};
 use serde_json::Value;
@@ -23,7 +23,7 @@ pub(super) fn load(path: &Path) -> Result<Option<Kubeconfig>, String> {
 }
 
 /// Parses and merges all YAML documents in `text`. Earlier documents take precedence.
-fn parse(text: &str) -> Result<Kubeconfig, String> {
+pub(super) fn parse(text: &str) -> Result<Kubeconfig, String> {
     let strict = serde_saphyr::from_multiple_with_options(text, yaml_options(DuplicateKeyPolicy::Error));
     let documents: Vec<Kubeconfig> = strict.or_else(|_| parse_lenient(text))?;
     if let Some(message) = documents.iter().find_map(find_duplicate_name) {
@@ -44,7 +44,7 @@ fn find_duplicate_name(config: &Kubeconfig) -> Option<String> {
     Some(format!("two {section} are named \"{name}\"; rename or remove one"))
 }
 
-fn yaml_options(duplicate_keys: DuplicateKeyPolicy) -> serde_saphyr::Options {
+pub(super) fn yaml_options(duplicate_keys: DuplicateKeyPolicy) -> serde_saphyr::Options {
     const MAX_NODES: usize = 100_000_000;
     let budget = serde_saphyr::budget! { max_events: MAX_NODES, max_nodes: MAX_NODES, max_total_scalar_bytes: MAX_NODES * 10 };
     serde_saphyr::options! { duplicate_keys: duplicate_keys, budget: budget }
@@ -117,12 +117,14 @@ fn resolve_paths(config: &mut Kubeconfig, file: &Path) {
     for cluster in config.clusters.iter_mut().filter_map(|named| named.cluster.as_mut()) {
         resolve(&mut cluster.certificate_authority);
     }
-    for user in config.auth_infos.iter_mut().filter_map(|named| named.auth_info.as_mut()) {
+    for named in &mut config.auth_infos {
+        let Some(user) = &mut named.auth_info else { continue };
         resolve(&mut user.client_certificate);
         resolve(&mut user.client_key);
         resolve(&mut user.token_file);
         if let Some(provider) = &mut user.auth_provider {
             provider.config.insert(KUBECONFIG_PATH_KEY.to_owned(), file.to_string_lossy().into_owned());
+            provider.config.insert(USER_NAME_KEY.to_owned(), named.name.clone());
         }
         // A bare command name is searched for on `PATH`.
         if let Some(exec) = &mut user.exec

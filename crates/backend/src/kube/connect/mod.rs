@@ -4,14 +4,16 @@
 mod document;
 mod files;
 mod identity;
+mod login;
 mod oidc;
 mod overrides;
 mod plugin;
 mod target;
+mod token_store;
 
 pub use files::{KubeconfigNames, kubeconfig_names};
+pub use login::{LoginEvent, capture_plugin_output, observe_logins};
 pub use overrides::KubeconfigOverrides;
-pub use plugin::capture_plugin_output;
 pub use target::command_target;
 
 use super::api_error::{self, ClientIdentity};
@@ -58,6 +60,8 @@ fn load_config(options: &KubeOptions) -> Result<(Config, ClientIdentity)> {
 pub(super) struct CredentialOrigin {
     options: KubeOptions,
     server: http::Uri,
+    /// The renewals in progress on any route to the cluster.
+    pub logins: login::PendingLogins,
 }
 
 impl CredentialOrigin {
@@ -65,7 +69,7 @@ impl CredentialOrigin {
         // Pin the context, because the current one may later point to another cluster.
         let context = options.cluster.is_none().then(|| identity.context.clone()).or(options.context.clone());
         let options = KubeOptions { context, ..options.clone() };
-        Self { options, server: config.cluster_url.clone() }
+        Self { options, server: config.cluster_url.clone(), logins: login::PendingLogins::default() }
     }
 
     /// Reloads the user from the kubeconfig. Returns `None` if it cannot be read or now points to another server.
@@ -180,6 +184,7 @@ fn resolve_config(
     let mut config = Config::new(uri);
     config.default_namespace = namespace.unwrap_or_else(|| "default".into());
     config.accept_invalid_certs = is_insecure;
+    config.disable_compression = cluster.disable_compression.unwrap_or(false);
     config.tls_server_name = cluster.tls_server_name.clone().filter(|name| !name.is_empty());
     config.root_cert = identity::load_ca_certificates(&cluster)
         .map_err(|reason| invalid(format!("cluster \"{cluster_name}\": {reason}")))?;

@@ -1,32 +1,40 @@
 //! Authenticates `auth-provider: {name: oidc}` users as kubectl does: with the ID token until it expires, then with a
 //! new one obtained for the refresh token.
 //!
-//! New tokens are written back to the kubeconfig, because many providers accept each refresh token only once.
+//! Many providers accept each refresh token only once, so the tokens are shared with kubectl through the kubeconfig.
 
 use super::plugin::{Credential, EXPIRY_MARGIN, OP};
-use super::{identity, proxy};
+use super::token_store::{KUBECONFIG_PATH_KEY, TokenStore, USER_NAME_KEY};
+use super::{identity, login, proxy};
 use crate::error::root_cause;
 use crate::kube::request::percent_encode;
 use crate::{Error, Result};
 use ::kube::Client;
 use ::kube::client::Body;
-use ::kube::config::{AuthProviderConfig, Cluster, Config};
+use ::kube::config::{Cluster, Config};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use http::{Request, StatusCode, Uri, header};
 use http_body_util::BodyExt as _;
 use pitstop_domain::FailureKind;
-use regex::{Captures, Regex};
+use secrecy::ExposeSecret as _;
 use serde::Deserialize;
 use std::collections::HashMap;
-use std::fs;
 use std::time::Duration;
 
-/// The settings key under which the loader stores the path of the user's kubeconfig file.
-pub(super) const KUBECONFIG_PATH_KEY: &str = "pitstop/file";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long kubectl may take to save the tokens after it has used the refresh token.
+const SAVE_GRACE: Duration = Duration::from_millis(500);
 
-type OidcSettings = HashMap<String, String>;
+pub(super) type OidcSettings = HashMap<String, String>;
+
+/// The refresh token to use next.
+#[derive(Clone)]
+pub(super) struct RefreshToken {
+    latest: String,
+    /// The one that was last seen in the kubeconfig. It differs from `latest` if saving failed.
+    stored: String,
+}
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -45,44 +53,87 @@ fn login_error(issuer: &str, message: impl std::fmt::Display) -> Error {
         .hint("log in again as you would for kubectl, then retry")
 }
 
-fn setting<'a>(settings: &'a OidcSettings, key: &str) -> &'a str {
+pub(super) fn setting<'a>(settings: &'a OidcSettings, key: &str) -> &'a str {
     settings.get(key).map_or("", |value| value.trim())
 }
 
-/// Returns a valid credential, refreshing the ID token if it has expired or was rejected.
+/// Returns a key that identifies the user, regardless of the current tokens.
+pub(super) fn cache_key(settings: &OidcSettings) -> String {
+    let keys = [KUBECONFIG_PATH_KEY, USER_NAME_KEY, "idp-issuer-url", "client-id"];
+    format!("{:?}", keys.map(|key| setting(settings, key)))
+}
+
+/// Returns a valid credential: the kubeconfig's current ID token, or else a refreshed one, which is saved there.
 ///
-/// `refresh_token` overrides the one in the kubeconfig if an earlier refresh returned a newer one.
+/// `last` is the credential that this process used before.
 pub(super) async fn authenticate(
-    provider: &AuthProviderConfig,
-    refresh_token: Option<String>,
+    settings: OidcSettings,
+    last: Option<Credential>,
     was_rejected: bool,
 ) -> Result<Credential> {
-    let settings = &provider.config;
-    let (id_token, issuer) = (setting(settings, "id-token"), setting(settings, "idp-issuer-url"));
-    let expires_at = token_expiry(id_token)
-        .filter(|expiry| !was_rejected && *expiry > jiff::Timestamp::now() + EXPIRY_MARGIN);
-    if expires_at.is_some() {
-        return Ok(Credential::from_token(id_token.to_owned(), expires_at));
+    let (last_token, last_refresh) =
+        last.map(|last| (last.user.token, last.refresh_token)).unwrap_or_default();
+    let rejected = last_token.filter(|_| was_rejected);
+    let refresh_token_of = |current: Option<&OidcSettings>| {
+        let stored = setting(current.unwrap_or(&settings), "refresh-token");
+        let remembered = last_refresh.clone().filter(|last| current.is_none() || last.stored == stored);
+        remembered.unwrap_or_else(|| RefreshToken { latest: stored.to_owned(), stored: stored.to_owned() })
+    };
+    let valid_credential = |current: Option<&OidcSettings>| {
+        let token = setting(current.unwrap_or(&settings), "id-token");
+        let is_rejected = rejected.as_ref().is_some_and(|rejected| rejected.expose_secret() == token);
+        let expires_at = token_expiry(token)
+            .filter(|expiry| !is_rejected && *expiry > jiff::Timestamp::now() + EXPIRY_MARGIN)?;
+        let refresh_token = Some(refresh_token_of(current));
+        Some(Credential { refresh_token, ..Credential::from_token(token.to_owned(), Some(expires_at)) })
+    };
+    let store = TokenStore::new(&settings);
+    if let Some(credential) = valid_credential(store.read().as_ref()) {
+        return Ok(credential);
     }
-    let old_refresh_token = refresh_token.unwrap_or_else(|| setting(settings, "refresh-token").to_owned());
-    if old_refresh_token.is_empty() {
+    let _exclusive = store.exclude_other_refreshes().await;
+    let current = store.read_locked().await;
+    if let Some(credential) = valid_credential(current.as_ref()) {
+        return Ok(credential);
+    }
+    let mut refresh = refresh_token_of(current.as_ref());
+    let tokens = match request_tokens(current.as_ref().unwrap_or(&settings), &refresh.latest).await {
+        Ok(tokens) => tokens,
+        // kubectl refreshes without a lock, so it may have just used the same token.
+        Err(error) => {
+            tokio::time::sleep(SAVE_GRACE).await;
+            return valid_credential(store.read_locked().await.as_ref()).ok_or(error);
+        }
+    };
+    if !tokens.refresh_token.is_empty() {
+        refresh.latest = tokens.refresh_token;
+    }
+    match store.save(&tokens.id_token, &refresh.latest).await {
+        Ok(()) => refresh.stored = refresh.latest.clone(),
+        Err(error) => login::warn(&format!(
+            "could not save the refreshed tokens to the kubeconfig, so kubectl may need a new login: {error}"
+        )),
+    }
+    let expires_at = token_expiry(&tokens.id_token);
+    Ok(Credential { refresh_token: Some(refresh), ..Credential::from_token(tokens.id_token, expires_at) })
+}
+
+/// Discovers the provider's token endpoint and obtains new tokens from it.
+async fn request_tokens(settings: &OidcSettings, refresh_token: &str) -> Result<OidcTokens> {
+    let issuer = setting(settings, "idp-issuer-url");
+    if refresh_token.is_empty() {
         return Err(login_error(issuer, "the session has expired and the kubeconfig has no refresh-token"));
     }
     let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
     let (_, body) = send_request(settings, &url, None).await?;
     let metadata: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
     let url = metadata["token_endpoint"].as_str().unwrap_or_default();
-    let tokens = refresh_tokens(settings, url, &old_refresh_token).await?;
+    let tokens = refresh_tokens(settings, url, refresh_token).await?;
     if tokens.id_token.is_empty() {
         let message = "the provider returned no id-token; check that the login requested the openid scope";
         return Err(login_error(issuer, message));
     }
-    let id_change = ("id-token", id_token, tokens.id_token.as_str());
-    persist_tokens(settings, [id_change, ("refresh-token", &old_refresh_token, &tokens.refresh_token)]);
-    let refresh_token =
-        Some(if tokens.refresh_token.is_empty() { old_refresh_token } else { tokens.refresh_token });
-    let expires_at = token_expiry(&tokens.id_token);
-    Ok(Credential { refresh_token, ..Credential::from_token(tokens.id_token, expires_at) })
+    Ok(tokens)
 }
 
 /// Returns the `exp` claim of a JWT, without verifying its signature.
@@ -158,36 +209,4 @@ async fn send_request(
     let result = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
     let result = result.map_err(|_| failed("request timed out".into()))?;
     result.map_err(|error| failed("provider unreachable".into()).because(root_cause(&error)))
-}
-
-/// Replaces tokens in the kubeconfig, leaving the rest of the file untouched. Each entry is a key, its old value and
-/// its new value. Failures are only logged.
-fn persist_tokens(settings: &OidcSettings, tokens: [(&str, &str, &str); 2]) {
-    let Some(file) = settings.get(KUBECONFIG_PATH_KEY) else { return };
-    let write = || {
-        let file = fs::canonicalize(file)?;
-        let old = fs::read_to_string(&file)?;
-        let text =
-            tokens.into_iter().fold(old.clone(), |text, (key, old, new)| replace_value(&text, key, old, new));
-        if text != old {
-            let temp_file = file.with_extension("pitstop");
-            fs::copy(&file, &temp_file)?;
-            fs::write(&temp_file, text)?;
-            fs::rename(&temp_file, &file)?;
-        }
-        Ok::<_, std::io::Error>(())
-    };
-    if let Err(error) = write() {
-        tracing::warn!("could not save the refreshed tokens to the kubeconfig: {error}");
-    }
-}
-
-fn replace_value(text: &str, key: &str, old: &str, new: &str) -> String {
-    let pattern = format!(r#"({key}["']?\s*:\s*["']?){}(["'\s,}}]|$)"#, regex::escape(old));
-    match Regex::new(&pattern) {
-        Ok(pattern) if !old.is_empty() && !new.is_empty() => pattern
-            .replace_all(text, |captures: &Captures<'_>| format!("{}{new}{}", &captures[1], &captures[2]))
-            .into_owned(),
-        _ => text.to_owned(),
-    }
 }

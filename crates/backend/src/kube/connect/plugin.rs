@@ -3,7 +3,10 @@
 //! Credentials from plugins and OIDC providers are cached for the whole process until they expire or a server rejects
 //! them. A plugin's messages to the user, such as a device code, are shown immediately: on stderr, or in the log while
 //! the console is open.
+//!
+//! Each renewal runs in its own task, so that a login is not aborted when the request that needed it is.
 
+use super::login::{self, LoginEvent};
 use super::oidc;
 use crate::process;
 use crate::{Error, Result};
@@ -25,11 +28,12 @@ use tokio::process::{ChildStderr, Command};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// The timeout for a plugin that prints no messages while the console is open.
-const SILENT_TIMEOUT: Duration = Duration::from_mins(1);
-/// The extra time for a plugin that printed a message and may be waiting for a browser login. Device codes are valid
-/// for 15 minutes.
-const INTERACTIVE_TIMEOUT: Duration = Duration::from_mins(14);
+/// The timeout for a plugin while the console is open, where Ctrl-C cannot end it. Device codes are valid for 15 minutes.
+const CONSOLE_TIMEOUT: Duration = Duration::from_mins(15);
+/// How long a plugin may run before it is assumed to be waiting for the user.
+const NOTICE_DELAY: Duration = Duration::from_secs(3);
+/// How long a failed renewal is reused, so that the requests that waited for it do not each start another.
+const FAILURE_TTL: Duration = Duration::from_secs(1);
 /// Credentials that expire within this margin are not used.
 pub(super) const EXPIRY_MARGIN: jiff::SignedDuration = jiff::SignedDuration::from_secs(10);
 /// The operation name in login errors.
@@ -41,8 +45,7 @@ pub(super) struct Credential {
     pub user: AuthInfo,
     /// When the credential expires. If `None`, it is used until the server rejects it.
     pub expires_at: Option<jiff::Timestamp>,
-    /// The latest OIDC refresh token.
-    pub refresh_token: Option<String>,
+    pub refresh_token: Option<oidc::RefreshToken>,
     pub created_at: Instant,
 }
 
@@ -64,18 +67,15 @@ impl Credential {
     }
 }
 
-type CredentialSlot = Arc<tokio::sync::Mutex<Option<Credential>>>;
-
-/// Cached credentials, keyed by the serialized plugin or provider configuration.
-static CACHE: Mutex<BTreeMap<String, CredentialSlot>> = Mutex::new(BTreeMap::new());
-static OUTPUT_SENDER: Mutex<Option<mpsc::Sender<String>>> = Mutex::new(None);
-
-/// Detaches credential plugins from the terminal, and returns a channel that receives their stderr lines.
-pub fn capture_plugin_output() -> mpsc::Receiver<String> {
-    let (tx, rx) = mpsc::channel(64);
-    *OUTPUT_SENDER.lock() = Some(tx);
-    rx
+/// The results of the last successful and the last failed renewal. It is locked during a renewal.
+#[derive(Default)]
+struct CredentialSlot {
+    credential: Option<Credential>,
+    failure: Option<(Instant, Error)>,
 }
+
+/// Cached credentials, keyed by the plugin's configuration or the OIDC user.
+static CACHE: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<CredentialSlot>>>> = Mutex::new(BTreeMap::new());
 
 /// Returns a cached or new credential from the user's plugin or OIDC provider.
 ///
@@ -100,30 +100,50 @@ pub(super) async fn obtain_credential(
     let exec = user.exec.as_ref().filter(|_| {
         !(has_password || user.auth_provider.is_some() || user.token.is_some() || user.token_file.is_some())
     });
-    let cache_key = match (provider, exec) {
-        (Some(provider), _) => format!("{:?}", provider.config.iter().collect::<BTreeMap<_, _>>()),
-        (None, Some(exec)) => serde_json::json!([exec, exec.cluster]).to_string(),
-        (None, None) => return Ok(None),
-    };
-    let slot = CACHE.lock().entry(cache_key).or_default().clone();
-    let mut slot = slot.lock().await;
+    match (provider.map(|provider| provider.config.clone()), exec.cloned()) {
+        (Some(settings), _) => {
+            let key = oidc::cache_key(&settings);
+            let renew = move |last| oidc::authenticate(settings, last, rejected_since.is_some());
+            cached_or_renewed(key, rejected_since, renew).await.map(Some)
+        }
+        (None, Some(exec)) => {
+            let key = serde_json::json!([exec, exec.cluster]).to_string();
+            let renew = move |_| async move { run_plugin(&exec, login::console_sender()).await };
+            cached_or_renewed(key, rejected_since, renew).await.map(Some)
+        }
+        (None, None) => Ok(None),
+    }
+}
+
+/// Returns the cached credential if it is usable, or else passes it to `renew`, which runs in its own task.
+async fn cached_or_renewed<F: Future<Output = Result<Credential>> + Send + 'static>(
+    key: String,
+    rejected_since: Option<Instant>,
+    renew: impl FnOnce(Option<Credential>) -> F,
+) -> Result<Credential> {
+    let slot = CACHE.lock().entry(key).or_default().clone();
+    let mut slot = slot.lock_owned().await;
     let threshold = jiff::Timestamp::now() + EXPIRY_MARGIN;
     let is_usable = |cached: &&Credential| {
         cached.expires_at.is_none_or(|expires_at| expires_at > threshold)
             && rejected_since.is_none_or(|rejected_since| cached.created_at > rejected_since)
     };
-    if let Some(cached) = slot.as_ref().filter(is_usable) {
-        return Ok(Some(cached.clone()));
+    if let Some(cached) = slot.credential.as_ref().filter(is_usable) {
+        return Ok(cached.clone());
     }
-    let refresh_token = slot.as_ref().and_then(|cached| cached.refresh_token.clone());
-    let sender = OUTPUT_SENDER.lock().clone().filter(|tx| !tx.is_closed());
-    let credential = match (provider, exec) {
-        (Some(provider), _) => oidc::authenticate(provider, refresh_token, rejected_since.is_some()).await?,
-        (None, Some(exec)) => run_plugin(exec, sender).await?,
-        (None, None) => return Ok(None),
-    };
-    *slot = Some(credential.clone());
-    Ok(Some(credential))
+    if let Some((_, error)) = slot.failure.as_ref().filter(|(at, _)| at.elapsed() < FAILURE_TTL) {
+        return Err(error.clone());
+    }
+    let renewal = renew(slot.credential.clone());
+    let task = tokio::spawn(async move {
+        let result = renewal.await;
+        match &result {
+            Ok(credential) => slot.credential = Some(credential.clone()),
+            Err(error) => slot.failure = Some((Instant::now(), error.clone())),
+        }
+        result
+    });
+    task.await.map_err(|error| Error::local(OP, "", "the login was interrupted").because(error))?
 }
 
 #[derive(Deserialize)]
@@ -156,29 +176,34 @@ async fn run_plugin(exec: &ExecConfig, sender: Option<mpsc::Sender<String>>) -> 
     }
     let mut command = build_command(exec, name, is_interactive);
     command.stderr(if sender.is_some() { Stdio::piped() } else { Stdio::inherit() });
+    let _terminal = sender.is_none().then(login::borrow_terminal);
     let mut child = command.spawn().map_err(|error| spawn_error(failure, exec, &error))?;
     let messages = Mutex::new(Vec::new());
     let collected = || messages.lock().clone();
-    let output = match (child.stderr.take(), sender) {
-        (Some(stderr), Some(tx)) => {
-            let finished = async {
-                tokio::join!(child.wait_with_output(), forward_stderr(name, stderr, &tx, &messages)).0
-            };
-            let deadline = async {
-                tokio::time::sleep(SILENT_TIMEOUT).await;
-                if !collected().is_empty() {
-                    tokio::time::sleep(INTERACTIVE_TIMEOUT).await;
-                }
-            };
-            tokio::select! {
-                output = finished => output,
-                () = deadline => {
-                    let timed_out = collected().iter().fold(failure("the credential plugin timed out"), Error::because);
-                    return Err(timed_out.hint("log in with kubectl first, then retry"));
-                }
-            }
+    let stderr = child.stderr.take().zip(sender.as_ref());
+    let forwarded = async {
+        if let Some((stderr, tx)) = stderr {
+            forward_stderr(name, stderr, tx, &messages).await;
         }
-        _ => child.wait_with_output().await,
+    };
+    let deadline = async {
+        tokio::time::sleep(NOTICE_DELAY).await;
+        let text = format!("waiting for your login (credential plugin {})", sanitize(name));
+        if let Some(tx) = &sender {
+            // The receiver is gone if the console is closing.
+            let _ = tx.send(text).await;
+            tokio::time::sleep(CONSOLE_TIMEOUT).await;
+        } else {
+            login::report(LoginEvent::Notice(&text));
+            std::future::pending::<()>().await;
+        }
+    };
+    let output = tokio::select! {
+        (output, ()) = futures::future::join(child.wait_with_output(), forwarded) => output,
+        () = deadline => {
+            let timed_out = collected().iter().fold(failure("the credential plugin timed out"), Error::because);
+            return Err(timed_out.hint("log in with kubectl first, then retry"));
+        }
     };
     let output = output.map_err(|error| failure("could not read the plugin's output").because(error))?;
     if !output.status.success() {
@@ -298,6 +323,27 @@ mod tests {
             .expect("reported");
         let credential = login.await.expect("a task").unwrap_or_else(|error| panic!("{error}"));
         assert!(credential.user.token.is_some() && credential.expires_at.is_none());
+    }
+
+    #[tokio::test]
+    async fn announces_wait_for_silent_plugin() {
+        let (tx, mut rx) = mpsc::channel(4);
+        let login = tokio::spawn(async move { run_plugin(&shell_plugin("exec sleep 60"), Some(tx)).await });
+        tokio::time::pause();
+        assert_eq!(rx.recv().await.as_deref(), Some("waiting for your login (credential plugin sh)"));
+        tokio::time::sleep(Duration::from_mins(10)).await;
+        assert!(!login.is_finished());
+    }
+
+    #[tokio::test]
+    async fn concurrent_requests_share_one_failed_login() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let count = dir.path().join("runs");
+        let exec = shell_plugin(&format!("echo run >> {}; exit 1", count.display()));
+        let user = AuthInfo { exec: Some(exec), ..AuthInfo::default() };
+        let results = futures::future::join_all((0..4).map(|_| obtain_credential(&user, None))).await;
+        assert!(results.iter().all(Result::is_err));
+        assert_eq!(std::fs::read_to_string(&count).expect("a run"), "run\n");
     }
 
     #[tokio::test]

@@ -124,6 +124,30 @@ async fn reruns_plugin_when_token_without_expiry_is_rejected() {
 }
 
 #[tokio::test]
+async fn login_outlasts_request_timeout_and_cancellation() {
+    use std::time::Duration;
+    let server = TokenServer::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let (path, script, runs) = (dir.path().join("config"), dir.path().join("login"), dir.path().join("runs"));
+    let login = |seconds: u32, token: &str| {
+        let response = format!("{{\"status\":{{\"token\":\"{token}\"}}}}");
+        write(&script, &format!("echo run >> {}; sleep {seconds}; echo '{response}'", runs.display()));
+    };
+    login(0, "first");
+    let user = format!("{{exec: {{command: sh, args: ['{}'], interactiveMode: Never}}}}", script.display());
+    write(&path, &server.kubeconfig("lab", &user));
+    let request_timeout = Some(Duration::from_secs(2));
+    let options = KubeOptions { kubeconfig: Some(path), request_timeout, ..KubeOptions::default() };
+    let api = Cluster::connect(&options).await.unwrap();
+    login(4, "second");
+    server.set_token("second");
+    assert!(tokio::time::timeout(Duration::from_secs(1), api.version()).await.is_err());
+    let (first, second) = tokio::join!(api.version(), api.version());
+    assert_eq!((first.unwrap(), second.unwrap()), ("v1.34.2".to_owned(), "v1.34.2".to_owned()));
+    assert_eq!(std::fs::read_to_string(&runs).unwrap().lines().count(), 2);
+}
+
+#[tokio::test]
 async fn retries_once_then_reports_unauthorized() {
     let server = TokenServer::start().await;
     let dir = tempfile::tempdir().unwrap();
@@ -204,6 +228,36 @@ async fn refreshes_oidc_token_and_updates_kubeconfig() {
         let saved = std::fs::read_to_string(&path).unwrap();
         assert!(saved.contains("refresh-token: r11") && (old.is_empty() || saved.contains(&new)), "{saved}");
     }
+}
+
+#[tokio::test]
+async fn shares_oidc_tokens_with_kubectl() {
+    let server = TokenServer::start().await;
+    // This token expires within the margin, so every request needs a renewal.
+    let short_lived = id_token(5);
+    let issuer = start_provider(short_lived.clone()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("config");
+    let save = |id_token: &str, refresh_token: &str| {
+        let settings = format!("idp-issuer-url: '{issuer}', client-id: kube, id-token: {id_token}");
+        let user = format!(
+            "{{auth-provider: {{name: oidc, config: {{{settings}, refresh-token: {refresh_token}}}}}}}"
+        );
+        write(&path, &server.kubeconfig("lab", &user));
+    };
+    save(&id_token(-60), "r1");
+    server.set_token(&short_lived);
+    let api = connect(&path).await;
+    api.version().await.unwrap();
+    let saved = std::fs::read_to_string(&path).unwrap();
+    assert!(saved.contains("refresh-token: r111}") && saved.contains(&short_lived), "{saved}");
+
+    let from_kubectl = id_token(3600);
+    save(&from_kubectl, "unknown-to-the-provider");
+    server.set_token(&from_kubectl);
+    server.take_received();
+    api.version().await.unwrap();
+    assert_eq!(server.take_received(), [from_kubectl]);
 }
 
 #[tokio::test]

@@ -185,23 +185,23 @@ fn merge_options(base: KubeOptions, overrides: KubeOptions) -> KubeOptions {
 }
 
 #[tokio::test]
-async fn sends_impersonation_headers_and_does_not_retry() {
-    let (address, mut requests) = start_server(
-        "HTTP/1.1 429 Too Many Requests\r\nRetry-After: 1\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}",
-    )
-    .await;
+async fn sends_impersonation_and_compression_headers() {
+    let (address, mut requests) =
+        start_server("HTTP/1.1 429 Too Many Requests\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}")
+            .await;
     let overrides =
         KubeOptions { as_user: Some("ann".into()), as_groups: vec!["ops".into()], ..KubeOptions::default() };
     let api = connect_to(&address, "http", overrides).await;
     let error = api.list_budgets().await.unwrap_err();
-    assert_eq!((error.kind, error.retry_after), (FailureKind::Throttled, Some(Duration::from_secs(1))));
+    assert_eq!((error.kind, error.retry_after), (FailureKind::Throttled, None));
     let request = requests.recv().await.unwrap().to_lowercase();
     assert!(
         request.contains("impersonate-user: ann") && request.contains("impersonate-group: ops"),
         "{request}"
     );
     assert!(request.contains("authorization: bearer s3cret"));
-    assert!(requests.try_recv().is_err(), "sent once");
+    assert!(request.contains("accept-encoding: gzip"));
+    assert!(requests.try_recv().is_err(), "a 429 without Retry-After is final");
 }
 
 #[tokio::test]

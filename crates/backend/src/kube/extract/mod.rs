@@ -204,6 +204,7 @@ impl Cluster {
                 .query_if_set("limit", limit)
                 .query_if_set("continue", &token);
             request.target = source.label.to_owned();
+            let request = if limit.is_empty() { request.unpaginated() } else { request };
             let response = match self.inner.execute(&request).await {
                 Ok(response) => response,
                 Err(error) if error.kind == FailureKind::NotFound => return Ok(()),
