@@ -7,6 +7,7 @@ mod certificates;
 mod headless;
 mod kills;
 mod kubectl;
+mod large_lists;
 mod output;
 mod pasted;
 mod power_kills;

@@ -32,6 +32,13 @@ pub(crate) fn etcd_client_command(
         .or_else(|| location.remote_etcdctl_command(is_up))
 }
 
+async fn list_nodes(backends: &Backends) -> Result<Vec<NodeRow>, Failure> {
+    match backends.cluster.list_node_objects().await {
+        Ok(rows) => Ok(rows),
+        Err(error) => Err(node_cache::diagnose_api_failure(backends, error.into()).await),
+    }
+}
+
 impl PlanInput {
     /// Builds the input from an already known cluster state, as the console does.
     pub fn new(backends: &Backends, mut cluster: ClusterState) -> Self {
@@ -49,10 +56,7 @@ impl PlanInput {
     /// Fetches the input from the cluster, as the command line does. An unreachable etcd is left unknown for the checks
     /// to report.
     pub async fn fetch(backends: &Backends) -> Result<Self, Failure> {
-        let rows = match backends.cluster.list_node_objects().await {
-            Ok(rows) => rows,
-            Err(error) => return Err(node_cache::diagnose_api_failure(backends, error.into()).await),
-        };
+        let rows = list_nodes(backends).await?;
         let etcd = match &backends.etcd {
             Some(etcd) => {
                 super::locate_etcd(backends, &rows).await;
@@ -65,6 +69,11 @@ impl PlanInput {
         cluster.set_api_servers(backends.cluster.discover_endpoints().await.unwrap_or_default());
         cluster.etcd = etcd;
         Ok(Self::new(backends, cluster))
+    }
+
+    /// Fetches only the nodes, for a plan that depends on neither etcd nor pods.
+    pub async fn fetch_nodes(backends: &Backends) -> Result<Self, Failure> {
+        Ok(Self::new(backends, ClusterState::from_nodes(list_nodes(backends).await?)))
     }
 
     /// Fetches the input during a run, retrying transient errors. The API may be unavailable for a while, especially

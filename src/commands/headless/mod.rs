@@ -14,6 +14,7 @@ mod interrupted;
 mod no_drain;
 mod notifications;
 pub mod plan;
+mod preview;
 mod probe_output;
 mod prompt;
 pub mod resolve;

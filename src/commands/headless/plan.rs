@@ -3,7 +3,7 @@
 use super::forecast::{self, ForecastJson};
 use super::summary::Summary;
 use super::text::{format_step, width, wrap_labeled};
-use super::{Exit, Format, no_drain, print_json, print_line};
+use super::{Exit, Format, no_drain, preview, print_json, print_line};
 use crate::domain::checklist::summary;
 use crate::domain::gate::explain_hint;
 use crate::domain::upgrade::AvailableUpgrades;
@@ -55,7 +55,8 @@ pub async fn plan(
     if request.kind.rules().drains && !request.drain.skip {
         backends.cluster.prefetch_pods();
     }
-    let mut prepared = prepare(backends, policy, request, &Caller::Plan).await?;
+    let preparing = Box::pin(prepare(backends, policy, request, &Caller::Plan));
+    let mut prepared = preview::while_waiting(&backends.cluster, request, format, preparing).await?;
     annotate_plan(&backends.settings.state_dir, &backends.settings.context, &mut prepared.plan);
     let result = prepared.readiness();
     let components = match count_components(backends, request, prepared.forecast.as_ref()).await {
