@@ -4,24 +4,38 @@
 //! ```text
 //! cargo bench --bench large                                  # 5,000 nodes, 150,000 pods
 //! cargo bench --bench large -- console                       # only the console, with its targets
+//! cargo bench --bench large -- link loopback                 # only over 50 Mbit/s, and without a limit
 //! cargo bench --bench large -- big:workers=1000,pods=30000
 //! ```
+//!
+//! | Variable | Overrides |
+//! | --- | --- |
+//! | `PITSTOP_BENCH_SCENARIO` | The default scenario |
+//! | `PITSTOP_BENCH_BINARY` | The pitstop binary to measure |
+//! | `PITSTOP_BENCH_SIMULATOR` | The binary that serves the cluster, which defaults to the measured one |
 
 #![expect(clippy::expect_used, reason = "a benchmark fails by panicking")]
 
+#[path = "large/link.rs"]
+mod link;
+#[path = "large/slow_link.rs"]
+mod slow_link;
 #[expect(dead_code, reason = "some helpers are only used by the tests")]
 #[path = "../tests/support/terminal.rs"]
 mod terminal;
 
 use kube::config::{KubeConfigOptions, Kubeconfig};
-use std::io::{BufRead, BufReader, Write as _};
-use std::path::Path;
+use std::io::{BufRead, BufReader, Read as _, Write as _};
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use terminal::Terminal;
 use tokio::time::Instant;
 
 const DEFAULT_SCENARIO: &str = "big:workers=5000,pods=150000,zones=3";
+const SECTIONS: [&str; 3] = ["console", "link", "loopback"];
+/// The node whose drain is planned.
+const NODE: &str = "worker-2";
 const KEY_TARGET: Duration = Duration::from_millis(16);
 const DIALOG_TARGET: Duration = Duration::from_millis(100);
 const MEMORY_TARGET_MB: u64 = 200;
@@ -43,14 +57,39 @@ impl Drop for ServedCluster {
     }
 }
 
-fn pitstop(home: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_pitstop"));
+fn binary() -> PathBuf {
+    std::env::var_os("PITSTOP_BENCH_BINARY").unwrap_or_else(|| env!("CARGO_BIN_EXE_pitstop").into()).into()
+}
+
+fn pitstop(program: &Path, home: &Path) -> Command {
+    let mut command = Command::new(program);
     command.env("HOME", home).env("XDG_STATE_HOME", home.join("state")).stdin(Stdio::null());
     command
 }
 
+/// Returns a command that connects with `kubeconfig`.
+fn pitstop_with(home: &Path, kubeconfig: &Path) -> Command {
+    let mut command = pitstop(&binary(), home);
+    command.arg("--kubeconfig").arg(kubeconfig).arg("--config").arg(home.join("sim/config.toml"));
+    command
+}
+
+fn start_console(home: &Path, kubeconfig: &Path) -> Terminal {
+    let [kubeconfig, config] =
+        [kubeconfig, &home.join("sim/config.toml")].map(|path| path.display().to_string());
+    Terminal::start_program(
+        &binary(),
+        home,
+        200,
+        60,
+        &["--kubeconfig", &kubeconfig, "--config", &config],
+        &[],
+    )
+}
+
 fn serve(home: &Path, scenario: &str) -> ServedCluster {
-    let mut child = pitstop(home)
+    let program = std::env::var_os("PITSTOP_BENCH_SIMULATOR").map_or_else(binary, PathBuf::from);
+    let mut child = pitstop(&program, home)
         .args(["sim", "--scenario", scenario, "--dir"])
         .arg(home.join("sim"))
         .stdout(Stdio::piped())
@@ -81,10 +120,24 @@ fn cpu_time(pid: u32) -> Duration {
     Duration::from_millis((ticks(11) + ticks(12)) * 10)
 }
 
-/// Runs a command and returns its duration and peak memory in MB.
-fn measure(command: &mut Command) -> (Duration, u64) {
+struct Measurement {
+    /// The time until the first byte on stdout.
+    first_output: Duration,
+    elapsed: Duration,
+    peak_mb: u64,
+}
+
+/// Runs a command to its end.
+fn measure(command: &mut Command) -> Measurement {
     let start = Instant::now();
-    let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts");
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
+    let mut stdout = BufReader::new(child.stdout.take().expect("its output"));
+    let reader = std::thread::spawn(move || {
+        stdout.fill_buf().expect("readable");
+        let first_output = start.elapsed();
+        std::io::copy(&mut stdout, &mut std::io::sink()).expect("readable");
+        first_output
+    });
     let mut peak_mb = 0;
     let status = loop {
         if let Some(status) = child.try_wait().expect("its end") {
@@ -96,19 +149,28 @@ fn measure(command: &mut Command) -> (Duration, u64) {
     };
     // Exit code 2 means that there are findings.
     assert!(matches!(status.code(), Some(0 | 2)), "{command:?}: {status}");
-    (start.elapsed(), peak_mb)
+    Measurement { elapsed: start.elapsed(), first_output: reader.join().expect("the reader"), peak_mb }
 }
 
-/// Returns the time needed to download all pages of pods in sequence without decoding them.
+/// Returns the time needed to download all pages of pods in sequence with gzip, decoding only their continue tokens.
 async fn time_raw_download(kubeconfig: &Path) -> Duration {
     let file = Kubeconfig::read_from(kubeconfig).expect("a kubeconfig");
     let config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await;
     let client = kube::Client::try_from(config.expect("a cluster")).expect("a client");
     let (start, mut next) = (Instant::now(), String::new());
     loop {
-        let request = http::Request::get(format!("/api/v1/pods?limit=500{next}")).body(Vec::new());
-        let page = client.request_text(request.expect("a request")).await.expect("a page");
-        let (head, _) = page.split_once("\"items\"").expect("a list");
+        let request = http::Request::get(format!("/api/v1/pods?limit=500{next}"));
+        let request = request.header("accept-encoding", "gzip").body(kube::client::Body::empty());
+        let (parts, body) = client.send(request.expect("a request")).await.expect("a page").into_parts();
+        let (page, mut head) = (body.collect_bytes().await.expect("a body"), Vec::new());
+        let read = if parts.headers.contains_key("content-encoding") {
+            flate2::bufread::GzDecoder::new(&page[..]).take(2048).read_to_end(&mut head)
+        } else {
+            page.as_ref().take(2048).read_to_end(&mut head)
+        };
+        read.expect("the start of the page");
+        let head = String::from_utf8_lossy(&head);
+        let (head, _) = head.split_once("\"items\"").expect("a list");
         let Some((_, token)) = head.split_once("\"continue\":\"") else { return start.elapsed() };
         next = format!("&continue={}", token.split('"').next().unwrap_or_default());
     }
@@ -187,10 +249,8 @@ fn report_memory(pid: u32, name: &str) {
 
 fn bench_console(home: &Path) {
     let others = child_pids();
-    let file = |name: &str| home.join("sim").join(name).display().to_string();
-    let (kubeconfig, config) = (file("kubeconfig"), file("config.toml"));
     let start = Instant::now();
-    let mut terminal = Terminal::start(home, 200, 60, &["--kubeconfig", &kubeconfig, "--config", &config]);
+    let mut terminal = start_console(home, &home.join("sim/kubeconfig"));
     terminal.wait_for_text("worker-1 ");
     terminal.wait_for_text("/110");
     terminal.wait_for_text("CPU USE");
@@ -221,36 +281,45 @@ fn bench_console(home: &Path) {
 }
 
 fn main() {
-    let scenario =
-        std::env::args().skip(1).find(|argument| !argument.starts_with('-') && argument != "console");
+    let arguments = std::env::args().skip(1).filter(|argument| !argument.starts_with('-'));
+    let (sections, scenarios): (Vec<String>, Vec<String>) =
+        arguments.partition(|argument| SECTIONS.contains(&argument.as_str()));
+    let is_selected = |name: &str| sections.is_empty() || sections.iter().any(|section| section == name);
+    let scenario = scenarios.into_iter().next().or_else(|| std::env::var("PITSTOP_BENCH_SCENARIO").ok());
     let scenario = scenario.unwrap_or_else(|| DEFAULT_SCENARIO.to_owned());
     let home = tempfile::tempdir().expect("a directory");
     let start = Instant::now();
     let _served = serve(home.path(), &scenario);
     print_line(&format!("{scenario}: ready after {:.1?}", start.elapsed()));
     std::thread::sleep(IDLE_PERIOD / 2); // what it puts off until after its start
-    bench_console(home.path());
-    if std::env::args().any(|argument| argument == "console") {
-        return;
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    if is_selected("console") {
+        bench_console(home.path());
     }
-    let kubeconfig = home.path().join("sim/kubeconfig");
+    if is_selected("link") {
+        slow_link::bench(home.path(), &runtime);
+    }
+    if is_selected("loopback") {
+        bench_loopback(home.path(), &runtime);
+    }
+}
+
+fn bench_loopback(home: &Path, runtime: &tokio::runtime::Runtime) {
+    let kubeconfig = home.join("sim/kubeconfig");
     let command = |args: &[&str]| {
-        let mut command = pitstop(home.path());
-        command.arg("--kubeconfig").arg(&kubeconfig).arg("--config").arg(home.path().join("sim/config.toml"));
+        let mut command = pitstop_with(home, &kubeconfig);
         command.args(args);
         command
     };
     let run_and_print = |name: &str, mut command: Command| {
-        let (elapsed, max) = measure(&mut command);
-        print_line(&format!("{name:<32} {elapsed:>8.2?}, {max} MB"));
+        let Measurement { elapsed, peak_mb, .. } = measure(&mut command);
+        print_line(&format!("{name:<32} {elapsed:>8.2?}, {peak_mb} MB"));
         elapsed
     };
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let run_round = |_| {
         let baseline = runtime.block_on(time_raw_download(&kubeconfig));
         print_line(&format!("{:<32} {baseline:>8.2?}", "the same pages, undecoded"));
-        run_and_print("pitstop plan drain", command(&["plan", "drain", "worker-77"]))
-            .div_duration_f64(baseline)
+        run_and_print("pitstop plan drain", command(&["plan", "drain", NODE])).div_duration_f64(baseline)
     };
     let mut times: Vec<f64> = (0..ROUNDS).map(run_round).collect();
     times.sort_by(f64::total_cmp);

@@ -48,8 +48,20 @@ impl Terminal {
         args: &[&str],
         environment: &[(String, String)],
     ) -> Self {
+        Self::start_program(Path::new(env!("CARGO_BIN_EXE_pitstop")), home, columns, rows, args, environment)
+    }
+
+    /// Like `start_with`, but starts another build of the program.
+    pub fn start_program(
+        program: &Path,
+        home: &Path,
+        columns: u16,
+        rows: u16,
+        args: &[&str],
+        environment: &[(String, String)],
+    ) -> Self {
         let pair = native_pty_system().openpty(pty_size(columns, rows)).expect("a pty");
-        let mut command = CommandBuilder::new(env!("CARGO_BIN_EXE_pitstop"));
+        let mut command = CommandBuilder::new(program);
         command.args(args);
         command.env_clear();
         for (name, value) in [("TERM", "xterm-256color"), ("LANG", "C.UTF-8"), ("PATH", "/usr/bin:/bin")] {
