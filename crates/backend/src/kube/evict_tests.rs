@@ -92,7 +92,7 @@ async fn times_out_on_unresponsive_server() {
     assert_eq!(error.kind, FailureKind::Timeout);
     assert!(error.to_string().contains("may still have taken effect"), "{error}");
     // The request was hedged over new connections. The UID precondition keeps a duplicate from evicting another pod.
-    assert_eq!(log.all().len(), 4);
+    assert_eq!(log.count("POST", "eviction"), 4);
 }
 
 #[tokio::test]
