@@ -6,9 +6,9 @@
 //! For rows that have labels, a term can also be a label selector such as `app=web,zone in (a,b)`, and a word also
 //! matches a label with exactly that key. Everything after `-l` is one selector, exactly as for kubectl.
 
+use pitstop_domain::Labels;
 use pitstop_domain::selector::{self, Selector};
 use regex::{Regex, RegexBuilder};
-use std::collections::BTreeMap;
 
 /// A parsed row filter. The default matches every row.
 #[derive(Debug, Clone, Default)]
@@ -156,7 +156,7 @@ impl Filter {
         &self,
         text: impl Fn() -> &'t str,
         column_values: impl Fn(&str) -> Vec<String>,
-        labels: Option<&BTreeMap<String, String>>,
+        labels: Option<&Labels>,
     ) -> bool {
         let is_selected = |selector: &Result<Selector, String>| {
             selector.as_ref().ok().zip(labels).is_some_and(|(selector, labels)| selector.matches(labels))

@@ -270,7 +270,7 @@ mod tests {
     fn warns_about_empty_dir_regardless_of_its_name() {
         let mut model = samples::model();
         let mut pod = samples::pod("team-b", "web", 1, "worker-1");
-        pod.node_selector = std::collections::BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]).into();
+        pod.node_selector = pitstop_domain::Labels::from([("disk", "ssd")]).into();
         pod.empty_dirs = vec!["nowhere".to_owned()];
         model.known.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.into())]));
         let options = DrainOptions { delete_emptydir_data: true, ..DrainOptions::default() };

@@ -199,7 +199,7 @@ pub fn sample(demand: BudgetConstraint, healthy: i32, desired: i32, expected: i3
 #[cfg(any(test, feature = "samples"))]
 pub fn sample_of(namespace: &str, name: &str, demand: BudgetConstraint, pods: [i32; 3]) -> BudgetRow {
     let [healthy, desired, expected] = pods;
-    let labels = BTreeMap::from([("app".into(), name.into())]);
+    let labels = [("app", name)].into();
     BudgetRow {
         key: BudgetKey { namespace: namespace.into(), name: name.into() },
         uid: format!("uid-{name}"),

@@ -271,7 +271,7 @@ mod tests {
         let labels = hash.map(|hash| ("pod-template-hash".to_owned(), hash.to_owned()));
         PodRow {
             node: Some(node_name.into()),
-            labels: labels.into_iter().collect::<BTreeMap<_, _>>().into(),
+            labels: labels.into_iter().collect::<crate::Labels>().into(),
             owner: Some(owner.into()),
             mirror: kind == "Node",
             priority_class: "system-node-critical".into(),

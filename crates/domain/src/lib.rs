@@ -34,6 +34,7 @@ pub mod host;
 pub mod ids;
 pub mod job;
 pub mod kinds;
+mod labels;
 pub mod leftover;
 pub mod lock;
 pub mod log;
@@ -91,6 +92,7 @@ pub use guard::{ConfirmLevel, Confirmation, GuardInput, Permit, PermitPurpose, R
 pub use host::{HostFacts, HostFinding, LoginFailure, SshPrompt, UnknownHost};
 pub use ids::{BudgetKey, Generation, NodeName, OpId, PodKey, RunId, Text};
 pub use kinds::{KindRules, LockUse, NodeScope};
+pub use labels::Labels;
 pub use leftover::{LeftoverChange, LeftoverState};
 pub use lock::{LeaseRow, LockChoice};
 pub use log::{Level, LogLine, Origin};

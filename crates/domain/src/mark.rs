@@ -2,6 +2,7 @@
 //!
 //! A mark can mean that work is in progress, is wanted or has failed. To support another tool, add an entry to `MARKS`.
 
+use crate::Labels;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -270,19 +271,19 @@ impl KnownMark {
 
 /// Returns the recognized marks among a node's labels, annotations and taint keys, without duplicates.
 pub fn detect_marks<'a>(
-    labels: &BTreeMap<String, String>,
+    labels: &Labels,
     annotations: &BTreeMap<String, String>,
     taints: impl IntoIterator<Item = &'a str> + Clone,
 ) -> Vec<NodeMark> {
     let mut marks: Vec<NodeMark> = Vec::new();
-    let is_set = |value: Option<&String>| value.is_some_and(|value| value != "false");
+    let is_set = |value: Option<&str>| value.is_some_and(|value| value != "false");
     for known in MARKS {
         let is_present = match &known.3 {
-            Label(key) => is_set(labels.get(*key)),
-            Annotation(key) => is_set(annotations.get(*key)),
+            Label(key) => is_set(labels.get(key)),
+            Annotation(key) => is_set(annotations.get(*key).map(String::as_str)),
             Value(key, values) => {
-                let value = annotations.get(*key).or_else(|| labels.get(*key));
-                value.is_some_and(|value| values.contains(&value.as_str()))
+                let value = annotations.get(*key).map(String::as_str).or_else(|| labels.get(key));
+                value.is_some_and(|value| values.contains(&value))
             }
             Taint(key) => taints.clone().into_iter().any(|taint| taint == *key),
         };
@@ -304,7 +305,7 @@ pub fn detect_marks<'a>(
 mod tests {
     use super::*;
 
-    fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    fn map<M: FromIterator<(String, String)>>(pairs: &[(&str, &str)]) -> M {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
     }
 

@@ -2,9 +2,8 @@
 
 use super::mark::NodeMark;
 use super::placement::ResourceAmounts;
-use crate::{NodeName, RunId, Stamp};
+use crate::{Labels, NodeName, RunId, Stamp};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// Keys of the annotations that pitstop sets on nodes.
 pub mod annotation {
@@ -92,7 +91,7 @@ pub struct NodeRow {
     /// Taints as `key=value:Effect`.
     pub taints: Vec<String>,
     /// The labels, used for zones and the selectors of pending pods.
-    pub labels: BTreeMap<String, String>,
+    pub labels: Labels,
     /// Marks from other maintenance tools, such as kured, kops, KubeOne, the machine-config operator and autoscalers.
     #[serde(default)]
     pub foreign_locks: Vec<NodeMark>,
@@ -110,7 +109,7 @@ impl NodeRow {
     pub fn managed_group(&self) -> Option<String> {
         MANAGED_GROUP_LABELS
             .iter()
-            .find_map(|(label, group_kind)| Some(format!("{group_kind} {}", self.labels.get(*label)?)))
+            .find_map(|(label, group_kind)| Some(format!("{group_kind} {}", self.labels.get(label)?)))
     }
 
     /// Returns `true` if the node is labeled as running Windows.

@@ -1,9 +1,8 @@
 //! The compact representation of a pod used for counting, classification and forecasts.
 
 use super::placement::{ResourceAmounts, SchedulingRules, UnreachableToleration};
-use crate::{NodeName, PodKey, Shared, Stamp, Text};
+use crate::{Labels, NodeName, PodKey, Shared, Stamp, Text};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// `status.phase`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,7 +79,7 @@ pub struct PodRow {
     pub empty_dirs: Vec<String>,
     /// The names of its PersistentVolumeClaims.
     pub claims: Vec<String>,
-    pub labels: Shared<BTreeMap<String, String>>,
+    pub labels: Shared<Labels>,
     /// `spec.priority`.
     pub priority: i32,
     /// `spec.priorityClassName`.
@@ -103,7 +102,7 @@ pub struct PodRow {
     /// Finalizers, which must be removed before the pod disappears.
     pub finalizers: Vec<String>,
     /// `spec.nodeSelector`.
-    pub node_selector: Shared<BTreeMap<String, String>>,
+    pub node_selector: Shared<Labels>,
     /// Whether the pod tolerates `node.kubernetes.io/unschedulable` or all taints, and so can run on a cordoned node.
     pub tolerates_cordon: bool,
     #[serde(default)]
@@ -182,8 +181,8 @@ impl PodRow {
     /// stripped to get the Deployment's name.
     pub fn workload(&self) -> Option<&str> {
         let owner = self.owner.as_ref()?.name.as_str();
-        let hash = TEMPLATE_HASH_LABELS.iter().find_map(|label| self.labels.get(*label));
-        let base = hash.and_then(|hash| owner.strip_suffix(hash.as_str())?.strip_suffix('-'));
+        let hash = TEMPLATE_HASH_LABELS.iter().find_map(|label| self.labels.get(label));
+        let base = hash.and_then(|hash| owner.strip_suffix(hash)?.strip_suffix('-'));
         Some(base.unwrap_or(owner))
     }
 
@@ -195,7 +194,7 @@ impl PodRow {
     /// Returns the hash that identifies the pod's template or controller revision.
     pub fn template_hash(&self) -> Option<&str> {
         let mut labels = TEMPLATE_HASH_LABELS.iter().chain(&["controller-revision-hash"]);
-        labels.find_map(|label| self.labels.get(*label)).map(String::as_str)
+        labels.find_map(|label| self.labels.get(label))
     }
 
     /// Shares equal fields with `other` to save memory. Pods of one owner differ very little.
@@ -211,6 +210,9 @@ impl PodRow {
         share_if_equal(&mut self.node, &like.node);
         share_if_equal(&mut self.owner, &like.owner);
         share_if_equal(&mut self.labels, &like.labels);
+        if Shared::is_unique(&self.labels) {
+            self.labels.share_with(&like.labels);
+        }
         share_if_equal(&mut self.node_selector, &like.node_selector);
         share_if_equal(&mut self.rules, &like.rules);
         share_if_equal(&mut self.priority_class, &like.priority_class);

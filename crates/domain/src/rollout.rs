@@ -129,7 +129,7 @@ mod tests {
             name: owner.into(),
             uid: "u".into(),
         };
-        let labels = BTreeMap::from([("pod-template-hash".to_owned(), template.to_owned())]);
+        let labels = crate::Labels::from([("pod-template-hash", template)]);
         PodRow {
             owner: Some(owner.into()),
             labels: labels.into(),

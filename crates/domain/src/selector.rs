@@ -4,8 +4,8 @@ mod parser;
 
 pub use parser::parse;
 
+use crate::Labels;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// The operator of a `matchExpressions` entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,31 +39,32 @@ pub struct Selector {
     /// Whether the selector is missing, in which case it matches nothing.
     pub absent: bool,
     /// `matchLabels`.
-    pub labels: BTreeMap<String, String>,
+    pub labels: Labels,
     /// `matchExpressions`.
     pub expressions: Vec<Requirement>,
 }
 
 impl Selector {
     /// Returns whether `labels` satisfy every requirement.
-    pub fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
+    pub fn matches(&self, labels: &Labels) -> bool {
         if self.absent {
             return false;
         }
-        self.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
+        labels.contains_all(&self.labels)
             && self.expressions.iter().all(|requirement| requirement.matches(labels))
     }
 }
 
 impl Requirement {
     /// Returns whether `labels` satisfy the requirement.
-    pub fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
+    pub fn matches(&self, labels: &Labels) -> bool {
         let actual = labels.get(&self.key);
-        let number = |text: &String| text.parse::<i64>().ok();
-        let operands = || actual.and_then(number).zip(self.values.first().and_then(number));
+        let number = |text: &str| text.parse::<i64>().ok();
+        let operands = || actual.and_then(number).zip(self.values.first().and_then(|limit| number(limit)));
+        let is_listed = |value: &str| self.values.iter().any(|listed| listed == value);
         match self.operator {
-            SelectorOperator::In => actual.is_some_and(|value| self.values.contains(value)),
-            SelectorOperator::NotIn => actual.is_none_or(|value| !self.values.contains(value)),
+            SelectorOperator::In => actual.is_some_and(is_listed),
+            SelectorOperator::NotIn => actual.is_none_or(|value| !is_listed(value)),
             SelectorOperator::Exists => actual.is_some(),
             SelectorOperator::DoesNotExist => actual.is_none(),
             SelectorOperator::Gt => operands().is_some_and(|(actual, limit)| actual > limit),
@@ -78,10 +79,10 @@ mod tests {
 
     #[test]
     fn absent_selector_matches_nothing_and_empty_matches_all() {
-        let labels = BTreeMap::from([("app".to_owned(), "web".to_owned())]);
+        let labels = Labels::from([("app", "web")]);
         assert!(!Selector { absent: true, ..Selector::default() }.matches(&labels));
         assert!(Selector::default().matches(&labels));
-        assert!(Selector::default().matches(&BTreeMap::new()));
+        assert!(Selector::default().matches(&Labels::default()));
     }
 
     #[test]
@@ -90,9 +91,9 @@ mod tests {
             expressions: vec![Requirement { key: "tier".into(), operator, values: vec!["db".into()] }],
             ..Selector::default()
         };
-        assert!(selector(SelectorOperator::NotIn).matches(&BTreeMap::new()));
-        assert!(!selector(SelectorOperator::In).matches(&BTreeMap::new()));
-        assert!(!selector(SelectorOperator::Exists).matches(&BTreeMap::new()));
-        assert!(selector(SelectorOperator::DoesNotExist).matches(&BTreeMap::new()));
+        assert!(selector(SelectorOperator::NotIn).matches(&Labels::default()));
+        assert!(!selector(SelectorOperator::In).matches(&Labels::default()));
+        assert!(!selector(SelectorOperator::Exists).matches(&Labels::default()));
+        assert!(selector(SelectorOperator::DoesNotExist).matches(&Labels::default()));
     }
 }

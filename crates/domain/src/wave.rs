@@ -21,7 +21,7 @@ impl WebhookBackends {
     fn contains(&self, pod: &PodRow) -> bool {
         self.services.iter().any(|(namespace, labels)| {
             *namespace == pod.key.namespace
-                && labels.iter().all(|(key, value)| pod.labels.get(key) == Some(value))
+                && labels.iter().all(|(key, value)| pod.labels.get(key) == Some(value.as_str()))
         })
     }
 }
@@ -66,7 +66,7 @@ impl Wave {
 }
 
 fn is_dns(pod: &PodRow) -> bool {
-    let label = |key: &str| pod.labels.get(key).map(String::as_str);
+    let label = |key: &str| pod.labels.get(key);
     label("k8s-app") == Some("kube-dns")
         || matches!(label("app.kubernetes.io/name"), Some("coredns" | "kube-dns"))
 }

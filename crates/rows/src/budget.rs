@@ -129,12 +129,12 @@ mod tests {
         assert!(!budget.is_current());
         assert_eq!(budget.disrupted, ["web-1"]);
         assert_eq!(budget.sync_failed.as_deref(), Some("found no controllers"));
-        assert!(budget.selector.matches(&BTreeMap::from([("app".into(), "web".into())])));
+        assert!(budget.selector.matches(&[("app", "web")].into()));
     }
 
     #[test]
     fn absent_and_empty_selectors_differ() {
-        let labels = BTreeMap::from([("app".into(), "web".into())]);
+        let labels = [("app", "web")].into();
         let matches = |spec| parse_row(json!({"metadata": {}, "spec": spec})).selector.matches(&labels);
         assert!(!matches(json!({"maxUnavailable": 1})));
         assert!(matches(json!({"maxUnavailable": 1, "selector": {}})));

@@ -32,6 +32,7 @@ pub use pod::{PodWire, SharedPodWire};
 pub use usage::UsageWire;
 pub use volume::VolumeWire;
 
+use crate::domain::{Labels, PodRow, Table};
 use pitstop_domain as domain;
 
 use crate::domain::feed::Row;
@@ -52,6 +53,8 @@ pub trait Wire: DeserializeOwned + Send + 'static {
     fn into_row(self) -> Option<Self::Row>;
     /// Shares equal data with the previous row, so that it is stored only once.
     fn share(_row: &mut Self::Row, _last: &Self::Row) {}
+    /// Replaces each of `rows` that is also in `pods`, unchanged, with a reference to that row.
+    fn reuse_unchanged(_rows: &mut [Self::Row], _pods: &Table<PodRow>) {}
     /// Parses one page of a list response.
     fn parse_page(page: &[u8]) -> serde_json::Result<ParsedPage<Self::Row>> {
         page::parse_page::<Self>(page)
@@ -80,7 +83,7 @@ pub struct Meta<A = IgnoredAny, M = IgnoredAny> {
     pub deletion_timestamp: Option<Stamp>,
     pub deletion_grace_period_seconds: Option<i64>,
     #[serde(deserialize_with = "nullable")]
-    pub labels: BTreeMap<String, String>,
+    pub labels: Labels,
     #[serde(deserialize_with = "nullable")]
     pub annotations: A,
     #[serde(deserialize_with = "nullable")]
@@ -142,12 +145,12 @@ fn is_printable_ascii(text: &str) -> bool {
     text.len() <= 4096 && text.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'))
 }
 
-/// Sanitizes every key and value of `map`.
-pub fn sanitize_map(map: BTreeMap<String, String>) -> BTreeMap<String, String> {
-    if map.iter().all(|(key, value)| is_printable_ascii(key) && is_printable_ascii(value)) {
-        return map;
+/// Sanitizes every key and value of `labels`.
+pub fn sanitize_labels(labels: Labels) -> Labels {
+    if labels.iter().all(|(key, value)| is_printable_ascii(key) && is_printable_ascii(value)) {
+        return labels;
     }
-    map.into_iter().map(|(key, value)| (sanitize_owned(key), sanitize_owned(value))).collect()
+    labels.iter().map(|(key, value)| (sanitize(key), sanitize(value))).collect()
 }
 
 /// Sanitizes each item and collects the results without spare capacity.

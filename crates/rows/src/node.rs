@@ -2,8 +2,9 @@
 
 use super::quantity::{Quantities, parse_amounts, parse_milli};
 use super::{
-    Annotations, Meta, Wire, WireCondition, nullable, sanitize_all, sanitize_map, sanitize_owned, time,
+    Annotations, Meta, Wire, WireCondition, nullable, sanitize_all, sanitize_labels, sanitize_owned, time,
 };
+use crate::domain::Labels;
 use crate::domain::ids::NodeName;
 use crate::domain::mark::{self, NodeMark};
 use crate::domain::node::{CordonNote, NodeRow, Readiness, annotation};
@@ -133,7 +134,7 @@ impl Wire for NodeWire {
             os_image: sanitize_owned(status.node_info.os_image),
             boot_id: sanitize_owned(status.node_info.boot_id),
             machine_id: sanitize_owned(status.node_info.machine_id),
-            labels: sanitize_map(metadata.labels),
+            labels: sanitize_labels(metadata.labels),
         })
     }
 }
@@ -207,13 +208,13 @@ const CONTROL_PLANE_LABELS: [(&str, &str); 4] = [
 
 /// Derives a node's roles from its labels. On k3s and RKE2, the `EtcdIsVoter` condition also identifies an etcd host,
 /// whether voter or learner, even if its label was removed.
-fn roles(labels: &BTreeMap<String, String>, conditions: &[WireCondition]) -> Vec<String> {
+fn roles(labels: &Labels, conditions: &[WireCondition]) -> Vec<String> {
     let labeled = labels.keys().filter_map(|key| key.strip_prefix("node-role.kubernetes.io/"));
-    let legacy = labels.get("kubernetes.io/role").map(String::as_str);
+    let legacy = labels.get("kubernetes.io/role");
     let hosts_etcd = conditions.iter().any(|condition| condition.kind == "EtcdIsVoter").then_some("etcd");
     let implied = CONTROL_PLANE_LABELS
         .iter()
-        .any(|(key, value)| labels.get(*key).is_some_and(|actual| value.is_empty() || actual == value));
+        .any(|(key, value)| labels.get(key).is_some_and(|actual| value.is_empty() || actual == *value));
     let implied = implied.then_some("control-plane");
     let roles = labeled.chain(legacy).chain(hosts_etcd).chain(implied).filter(|role| !role.is_empty());
     let roles: BTreeSet<&str> = roles.collect();

@@ -3,15 +3,15 @@
 use super::page::{ParsedPage, parse_page};
 use super::quantity::{Quantities, max_amounts, parse_amounts};
 use super::rules::{AffinityWire, SpreadWire, TolerationWire, scheduling_rules};
-use super::{Meta, OwnerWire, Wire, WireCondition, nullable, sanitize_all, sanitize_map, sanitize_owned};
+use super::{Meta, OwnerWire, Wire, WireCondition, nullable, sanitize_all, sanitize_labels, sanitize_owned};
 use crate::domain::ids::{PodKey, Text};
 use crate::domain::placement::{ResourceAmounts, SchedulingRules};
 use crate::domain::pod::{DisruptionMarker, Owner, PodPhase, PodRow, READINESS_GATES_NOT_READY};
 use crate::domain::shared::Shared;
 use crate::domain::time::Stamp;
+use crate::domain::{Labels, Table};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use std::collections::BTreeMap;
 
 /// The fields of a Pod that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
@@ -67,7 +67,7 @@ struct RunningPodSpec {
     #[serde(deserialize_with = "nullable")]
     priority_class_name: Text,
     #[serde(deserialize_with = "nullable")]
-    node_selector: BTreeMap<String, String>,
+    node_selector: Labels,
     #[serde(deserialize_with = "nullable")]
     tolerations: Vec<TolerationWire>,
     #[serde(deserialize_with = "nullable")]
@@ -254,9 +254,9 @@ impl Wire for PodWire {
             started: status.containers().filter_map(|one| one.state.running.as_ref()?.started_at).min(),
             waiting: status.waiting_reason(),
             empty_dirs: sanitize_all(empty_dirs.map(|volume| volume.name.clone())),
-            labels: sanitize_map(metadata.labels).into(),
+            labels: sanitize_labels(metadata.labels).into(),
             finalizers: sanitize_all(metadata.finalizers),
-            node_selector: sanitize_map(spec.node_selector).into(),
+            node_selector: sanitize_labels(spec.node_selector).into(),
             created: metadata.creation_timestamp,
             key: PodKey {
                 namespace: sanitize_owned(metadata.namespace),
@@ -285,6 +285,14 @@ impl Wire for SharedPodWire {
 
     fn share(row: &mut Self::Row, last: &Self::Row) {
         row.share_with(last);
+    }
+
+    fn reuse_unchanged(rows: &mut [Self::Row], pods: &Table<PodRow>) {
+        for row in rows {
+            if let Some(known) = pods.get_shared(&row.key).filter(|known| *known == row) {
+                *row = known.clone();
+            }
+        }
     }
 
     // Identical to the default, but compiled in this crate because pod lists are by far the largest.

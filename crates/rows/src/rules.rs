@@ -1,7 +1,8 @@
 //! Parses the tolerations, affinities and topology spread constraints of pods, and the node affinity of volumes.
 
 use super::selector::{RequirementWire, SelectorWire, parse_selector};
-use super::{nullable, sanitize_map, sanitize_owned};
+use super::{nullable, sanitize_labels, sanitize_owned};
+use crate::domain::Labels;
 use crate::domain::ids::Text;
 use crate::domain::placement::{
     NodeTerm, PodTerm, SchedulingRules, Spread, Toleration, UnreachableToleration,
@@ -10,7 +11,6 @@ use crate::domain::selector::Selector;
 use crate::domain::shared::Shared;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use std::collections::BTreeMap;
 
 /// Tolerations that admission adds to every pod. They do not affect where it can be scheduled.
 const DEFAULT_TOLERATION_KEYS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
@@ -105,7 +105,7 @@ pub(super) fn scheduling_rules(
     affinity: AffinityWire,
     spread: Vec<SpreadWire>,
     base: SchedulingRules,
-    labels: &BTreeMap<String, String>,
+    labels: &Labels,
 ) -> Option<Shared<SchedulingRules>> {
     let stays_for =
         unreachable_toleration(&tolerations).filter(|stays| *stays != UnreachableToleration::DEFAULT);
@@ -186,7 +186,7 @@ impl TermsWire {
 }
 
 impl PodAffinity {
-    fn into_terms(self, labels: &BTreeMap<String, String>) -> Vec<PodTerm> {
+    fn into_terms(self, labels: &Labels) -> Vec<PodTerm> {
         self.required
             .into_iter()
             .map(|term| PodTerm {
@@ -200,7 +200,7 @@ impl PodAffinity {
 }
 
 impl SpreadWire {
-    fn into_spread(self, labels: &BTreeMap<String, String>) -> Spread {
+    fn into_spread(self, labels: &Labels) -> Spread {
         Spread {
             selector: selector_with_label_keys(self.label_selector, self.match_label_keys, labels),
             topology: sanitize_owned(self.topology_key),
@@ -213,16 +213,10 @@ impl SpreadWire {
 }
 
 /// Extends a selector with the pod's own values for `matchLabelKeys`.
-fn selector_with_label_keys(
-    wire: Option<SelectorWire>,
-    keys: Vec<String>,
-    labels: &BTreeMap<String, String>,
-) -> Selector {
+fn selector_with_label_keys(wire: Option<SelectorWire>, keys: Vec<String>, labels: &Labels) -> Selector {
     let mut selector = parse_selector(wire);
-    let pod_labels = keys.into_iter().filter_map(|key| labels.get_key_value(&key));
-    selector
-        .labels
-        .extend(sanitize_map(pod_labels.map(|(key, value)| (key.clone(), value.clone())).collect()));
+    let pod_labels = keys.into_iter().filter_map(|key| labels.get(&key).map(|value| (key, value)));
+    selector.labels.extend(sanitize_labels(pod_labels.collect()).iter());
     selector
 }
 
@@ -233,7 +227,7 @@ mod tests {
     use serde_json::{Value, json};
 
     fn parse_rules(tolerations: Value, affinity: Value, spread: Value) -> Option<Shared<SchedulingRules>> {
-        let labels = BTreeMap::from([("hash".to_owned(), "h1".to_owned())]);
+        let labels = Labels::from([("hash", "h1")]);
         scheduling_rules(
             serde_json::from_value(tolerations).unwrap(),
             serde_json::from_value(affinity).unwrap(),

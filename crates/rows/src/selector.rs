@@ -1,16 +1,16 @@
 //! Parses label selectors and the requirements that they share with node affinity.
 
-use super::{nullable, sanitize_all, sanitize_map, sanitize_owned};
+use super::{nullable, sanitize_all, sanitize_labels, sanitize_owned};
+use crate::domain::Labels;
 use crate::domain::selector::{Requirement, Selector, SelectorOperator};
 use serde::Deserialize;
-use std::collections::BTreeMap;
 
 /// A label selector.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SelectorWire {
     #[serde(deserialize_with = "nullable")]
-    match_labels: BTreeMap<String, String>,
+    match_labels: Labels,
     #[serde(deserialize_with = "nullable")]
     match_expressions: Vec<RequirementWire>,
 }
@@ -53,7 +53,7 @@ pub fn parse_selector(wire: Option<SelectorWire>) -> Selector {
             .into_iter()
             .map(|requirement| requirement.into_requirement().filter(is_label_operator));
         let expressions = requirements.collect::<Option<Vec<_>>>()?;
-        Some(Selector { labels: sanitize_map(wire.match_labels), expressions, ..Selector::default() })
+        Some(Selector { labels: sanitize_labels(wire.match_labels), expressions, ..Selector::default() })
     };
     wire.and_then(convert).unwrap_or_else(|| Selector { absent: true, ..Selector::default() })
 }

@@ -100,7 +100,7 @@ mod tests {
                 {"key": "kubernetes.io/hostname", "operator": "In", "values": ["w1"]}]}]}}}))
         .expect("a row");
         assert_eq!(pinned.claim, Some(("a".into(), "d".into())));
-        let labels = std::collections::BTreeMap::from([("kubernetes.io/hostname".into(), "w1".into())]);
+        let labels = [("kubernetes.io/hostname", "w1")].into();
         assert!(pinned.terms[0].matches("w1", &labels));
         let driver = |spec| row(spec).and_then(|volume| volume.driver);
         assert_eq!(driver(json!({"csi": {"driver": "ebs.csi.aws.com"}})).as_deref(), Some("ebs.csi.aws.com"));

@@ -74,7 +74,7 @@ fn converts_pod_to_row() {
         assert_eq!((pod.ready, pod.grace_secs, pod.mirror), (true, 30, false));
         assert_eq!((pod.owner.as_ref(), pod.deleting), (None, None));
         assert!(pod.created.is_some());
-        assert_eq!(pod.labels.get("app").map(String::as_str), Some("contract"));
+        assert_eq!(pod.labels.get("app"), Some("contract"));
     });
 }
 

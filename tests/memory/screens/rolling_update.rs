@@ -11,7 +11,6 @@ use pitstop::domain::node::{CordonNote, NodeRow, Readiness};
 use pitstop::domain::pod::PodRow;
 use pitstop::domain::selector::Selector;
 use pitstop::domain::time::Stamp;
-use std::collections::BTreeMap;
 
 /// Builds a model by simulating a rolling update. Its clock starts 40 minutes before `NOW`.
 struct UpdateBuilder {
@@ -31,11 +30,7 @@ fn budget(healthy: i32) -> BudgetRow {
         key: BudgetKey { namespace: "shop".to_owned().into(), name: "web".to_owned().into() },
         uid: "uid-web".to_owned(),
         demand: BudgetConstraint::MinAvailable(Amount::Pods(3)),
-        selector: Selector {
-            labels: BTreeMap::from([("app".to_owned(), "web".to_owned())]),
-            ..Selector::default()
-        }
-        .into(),
+        selector: Selector { labels: [("app", "web")].into(), ..Selector::default() }.into(),
         unhealthy: UnhealthyPolicy::IfHealthyBudget,
         allowed: (healthy - 3).max(0),
         healthy,

@@ -4,6 +4,7 @@ use super::Cluster;
 use super::rows::{Meta, nullable};
 use super::shapes::{Items, KubeObject, ObjectStatus, WorkloadObject, WorkloadSpec};
 use crate::Result;
+use pitstop_domain::Labels;
 use pitstop_domain::Stamp;
 use pitstop_domain::etcd::scheduled::{BackupJobSummary, ScheduledBackup};
 use pitstop_domain::text::sanitize;
@@ -64,13 +65,12 @@ fn summarize_job(metadata: &Meta, labels: &[&Labels], spec: &WorkloadSpec) -> Ba
     let containers = pod.spec.init_containers.iter().chain(&pod.spec.containers);
     BackupJobSummary {
         name: metadata.name.to_string(),
-        labels: labels.flat_map(BTreeMap::values).cloned().collect(),
+        labels: labels.flat_map(Labels::values).map(str::to_owned).collect(),
         images: containers.clone().map(|container| container.image.clone()).collect(),
         args: containers.flat_map(|item| item.command.iter().chain(&item.args)).cloned().collect(),
     }
 }
 
-type Labels = BTreeMap<String, String>;
 type CronWire = KubeObject<CronJobSpec, ObjectStatus>;
 
 #[derive(Default, Deserialize)]

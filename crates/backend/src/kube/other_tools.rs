@@ -120,7 +120,7 @@ impl Cluster {
     async fn active_upgrade_jobs(&self, url: Option<String>) -> ToolActivity {
         let jobs = self.list_tool_objects("list upgrade jobs", url).await?;
         let actors = jobs.iter().filter(|job| job.status.active.unwrap_or(0) > 0).map(|job| {
-            let node = job.metadata.labels.get("upgrade.cattle.io/node").map_or("", String::as_str);
+            let node = job.metadata.labels.get("upgrade.cattle.io/node").unwrap_or_default();
             let actor = job.to_actor(UPGRADE_CONTROLLER, "Job", node, "upgrade Job in progress");
             Actor { since: job.status.start_time, ..actor }
         });

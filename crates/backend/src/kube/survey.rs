@@ -101,7 +101,7 @@ impl Cluster {
                 node: sanitize_owned(endpoint.node_name.clone()),
                 pod: endpoint.target_ref.as_ref().map(|target| target.name.clone()),
             });
-            ready.entry(sanitize_owned(service.clone())).or_default().extend(rows);
+            ready.entry(sanitize_owned(service)).or_default().extend(rows);
         }
         Ok(ready)
     }
@@ -171,9 +171,9 @@ impl DaemonWire {
     fn into_row(self) -> DaemonRow {
         let KubeObject { metadata, spec, .. } = self.spec.template;
         let app =
-            ["k8s-app", "app.kubernetes.io/name", "app"].iter().find_map(|key| metadata.labels.get(*key));
+            ["k8s-app", "app.kubernetes.io/name", "app"].iter().find_map(|key| metadata.labels.get(key));
         DaemonRow {
-            app: app.cloned().map(sanitize_owned).unwrap_or_default(),
+            app: app.map(sanitize_owned).unwrap_or_default(),
             namespace: sanitize_owned(self.metadata.namespace),
             desired: self.status.desired_number_scheduled,
             name: sanitize_owned(self.metadata.name),

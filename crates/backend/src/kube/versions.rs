@@ -83,7 +83,7 @@ impl Cluster {
         let request = ApiRequest::list("list control-plane pods", core_path(SYSTEM_NAMESPACE, &["pods"]));
         let pods = self.fetch_items(&request.query("labelSelector", "tier=control-plane")).await?;
         let component = |pod: PodObject| {
-            let name = pod.metadata.labels.get("component")?.clone();
+            let name = pod.metadata.labels.get("component")?.to_owned();
             Some(Component {
                 name: sanitize_owned(name),
                 node: pod.spec.node_name.map(sanitize_owned),

@@ -1,7 +1,7 @@
 //! Declarative table columns. One definition holds a column's title, width, cell, filter values and sort key.
 
 use crate::{Cell, Model};
-use std::collections::BTreeMap;
+use pitstop_domain::Labels;
 
 /// The width constraints of a column, and its priority when space runs out.
 #[derive(Debug, Clone, Copy)]
@@ -40,7 +40,7 @@ impl ColumnWidth {
 pub type SortKey = (i64, String);
 
 /// Looks up the Kubernetes labels of a row.
-type LabelsFn<R> = for<'m> fn(&'m Model, &'m R) -> Option<&'m BTreeMap<String, String>>;
+type LabelsFn<R> = for<'m> fn(&'m Model, &'m R) -> Option<&'m Labels>;
 
 /// A column of a table whose rows have type `R`.
 pub struct Column<R: 'static> {

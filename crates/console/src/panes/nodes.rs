@@ -140,7 +140,7 @@ fn share_cell(model: &Model, share: Option<Share>) -> Cell {
 
 /// Returns the value of the first of `keys` that the node has as a label.
 fn label(row: &NodeRow, keys: &[&str]) -> Option<String> {
-    keys.iter().find_map(|key| row.labels.get(*key)).cloned()
+    keys.iter().find_map(|key| row.labels.get(key)).map(str::to_owned)
 }
 
 /// Returns an empty cell if the label is missing, so that the column is hidden in clusters without it.

@@ -361,7 +361,7 @@ fn unreachable_etcd_shows_last_known_quorum() {
 #[test]
 fn node_details_include_labels() {
     let mut model = samples::model();
-    let labels = [("topology.kubernetes.io/zone".to_owned(), "b".to_owned())].into();
+    let labels = [("topology.kubernetes.io/zone", "b")].into();
     observe(&mut model, Observation::Nodes(Delta::Upsert(NodeRow { labels, ..node("worker-1") })));
     let facts = crate::page::facts(&model, &Subject::Node("worker-1".into()));
     assert!(facts.iter().any(|fact| fact.text == "topology.kubernetes.io/zone=b"), "{facts:?}");

@@ -34,7 +34,7 @@ fn count_unschedulable(result: &NodeForecast) -> usize {
 }
 
 fn node(name: &str) -> NodeRow {
-    let labels = BTreeMap::from([("kubernetes.io/hostname".to_owned(), name.to_owned())]);
+    let labels = [("kubernetes.io/hostname", name)].into();
     NodeRow { name: name.into(), labels, pod_capacity: Some(10), ..crate::node::sample() }
 }
 
@@ -159,7 +159,7 @@ fn reference_evictions(pods: &[PodRow], budgets: &[BudgetRow]) -> Vec<bool> {
                 return true;
             }
             let covering: Vec<usize> = (0..budgets.len())
-                .filter(|i| pod.labels["app"] == budgets[*i].selector.labels["app"])
+                .filter(|i| pod.labels.get("app") == budgets[*i].selector.labels.get("app"))
                 .collect();
             match covering[..] {
                 [] => true,

@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn windows_node_can_be_drained_but_not_rebooted() {
-        let labels = [("kubernetes.io/os".to_owned(), "windows".to_owned())].into();
+        let labels = [("kubernetes.io/os", "windows")].into();
         let row = NodeRow { name: "win-1".into(), labels, ..crate::node::sample() };
         let cluster = ClusterState::from_nodes([row]);
         let check = |kind| {
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn roll_is_allowed_if_it_skips_windows_node() {
-        let labels = [("kubernetes.io/os".to_owned(), "windows".to_owned())].into();
+        let labels = [("kubernetes.io/os", "windows")].into();
         let row = NodeRow { name: "win-1".into(), labels, ..crate::node::sample() };
         let roles = vec!["control-plane".to_owned()];
         let control_plane = NodeRow { name: "cp-1".into(), roles, ..crate::node::sample() };

@@ -5,8 +5,8 @@
 mod table;
 
 use super::command::{self, Argument};
+use crate::Labels;
 use crate::PodRow;
-use std::collections::BTreeMap;
 
 /// How an operator allows the eviction of a pod whose PDB allows no disruptions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,9 +57,9 @@ pub struct Operator {
 
 impl Operator {
     /// Returns the first known operator that matches a pod's labels.
-    pub fn from_labels(labels: &BTreeMap<String, String>) -> Option<&'static Self> {
+    pub fn from_labels(labels: &Labels) -> Option<&'static Self> {
         let has = |(key, value): &(&str, &str)| {
-            labels.get(*key).is_some_and(|found| value.is_empty() || found == value)
+            labels.get(key).is_some_and(|found| value.is_empty() || found == *value)
         };
         table::OPERATORS.iter().find(|operator| operator.labels.iter().all(has))
     }
@@ -70,7 +70,7 @@ impl Operator {
             ("{namespace}", Some(pod.key.namespace.as_str())),
             ("{pod}", Some(pod.key.name.as_str())),
             ("{node}", pod.node.as_ref().map(|node| node.as_str())),
-            ("{cluster}", pod.labels.get(self.cluster_label).map(String::as_str)),
+            ("{cluster}", pod.labels.get(self.cluster_label)),
         ];
         let fill = |template: &&str| {
             let value_at = |at: usize| values.iter().find(|(name, _)| template[at..].starts_with(name));
@@ -144,7 +144,7 @@ pub fn find_budget_manager<'a>(
     neighbors: impl IntoIterator<Item = &'a PodRow>,
 ) -> Option<BudgetManager> {
     if let Some(operator) = Operator::from_labels(&pod.labels) {
-        let cluster_of = |pod: &PodRow| pod.labels.get(operator.cluster_label).cloned();
+        let cluster_of = |pod: &PodRow| pod.labels.get(operator.cluster_label).map(str::to_owned);
         let is_member = |other: &&PodRow| {
             other.key != pod.key
                 && !other.is_finished()
@@ -179,8 +179,7 @@ mod tests {
     use crate::pod::{Owner, sample};
 
     fn labelled(labels: &[(&str, &str)]) -> PodRow {
-        let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        PodRow { labels: labels.collect::<BTreeMap<_, _>>().into(), ..sample("data", "db-0") }
+        PodRow { labels: labels.iter().copied().collect::<Labels>().into(), ..sample("data", "db-0") }
     }
 
     #[test]
@@ -204,7 +203,7 @@ mod tests {
             for command in operator.commands(&pod) {
                 assert!(!command.contains(['{', '}']) || command.contains("jsonpath"), "{command}");
             }
-            pod.labels.clear();
+            pod.labels = Labels::default().into();
             pod.node = None;
             assert!(operator.commands(&pod).iter().all(|command| !command.contains("{cluster}")));
         }
@@ -242,7 +241,8 @@ mod tests {
                 let mut other = labelled(labels);
                 other.key.name = format!("{cluster}-{ready}").into();
                 (other.ready, other.node) = (*ready, Some("another".into()));
-                other.labels.values_mut().last().expect("its cluster").clone_from(&(*cluster).to_owned());
+                let cluster_label = other.labels.keys().last().expect("its cluster").to_owned();
+                other.labels.insert(cluster_label, (*cluster).to_owned());
                 other
             });
             let neighbors: Vec<PodRow> = neighbors.collect();

@@ -139,7 +139,7 @@ fn ports_conflict(first: &str, second: &str) -> bool {
 /// Returns `true` if `node` matches the pod's node selector and required node affinity.
 pub(super) fn matches_node_affinity(pod: &PodRow, node: &NodeRow) -> bool {
     let terms = pod.rules.as_ref().and_then(|rules| rules.node_terms.as_ref());
-    pod.node_selector.iter().all(|(key, value)| node.labels.get(key) == Some(value))
+    node.labels.contains_all(&pod.node_selector)
         && terms.is_none_or(|terms| terms.iter().any(|term| term.matches(node.name.as_str(), &node.labels)))
 }
 
@@ -228,7 +228,7 @@ fn check_resources(pod: &PodRow, capacity: &NodeCapacity<'_>) -> Option<Obstacle
 }
 
 fn check_topology(pod: &PodRow, node: &NodeRow, state: &FilterState<'_, '_>) -> Option<Obstacle> {
-    let value = |key: &str| node.labels.get(key).map(String::as_str);
+    let value = |key: &str| node.labels.get(key);
     let is_excluded =
         state.anti_affinity.iter().any(|(key, taken)| value(key).is_some_and(|v| taken.contains(v)))
             || state.repelled.iter().any(|(key, taken)| value(key) == Some(taken));

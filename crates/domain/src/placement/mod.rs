@@ -8,7 +8,7 @@ mod filters;
 mod model;
 
 use super::selector::{Requirement, Selector};
-use crate::{NodeName, NodeRow, PodRow, Text};
+use crate::{Labels, NodeName, NodeRow, PodRow, Text};
 pub use filters::{Load, Obstacle};
 pub use model::{PlacedPod, SchedulingModel};
 use serde::{Deserialize, Serialize};
@@ -138,8 +138,8 @@ pub struct NodeTerm {
 
 impl NodeTerm {
     /// Returns `true` if a node with this name and these labels satisfies the term.
-    pub fn matches(&self, name: &str, labels: &BTreeMap<String, String>) -> bool {
-        let name = BTreeMap::from([("metadata.name".to_owned(), name.to_owned())]);
+    pub fn matches(&self, name: &str, labels: &Labels) -> bool {
+        let name = Labels::from([("metadata.name", name)]);
         !(self.expressions.is_empty() && self.fields.is_empty())
             && self.expressions.iter().all(|requirement| requirement.matches(labels))
             && self.fields.iter().all(|requirement| requirement.matches(&name))
@@ -258,7 +258,7 @@ mod tests {
 
     #[test]
     fn node_term_matches_only_with_satisfied_requirements() {
-        let labels = BTreeMap::from([("cores".to_owned(), "8".to_owned())]);
+        let labels = Labels::from([("cores", "8")]);
         assert!(!NodeTerm::default().matches("n", &labels));
         let requirement = |operator, values: &[&str]| Requirement {
             key: "cores".into(),

@@ -322,7 +322,7 @@ impl<'a> SchedulingModel<'a> {
     }
 
     fn label(&self, index: usize, key: &str) -> Option<&'a str> {
-        self.nodes[index].row.labels.get(key).map(String::as_str)
+        self.nodes[index].row.labels.get(key)
     }
 
     fn filter_state<'p>(&self, pod: &'p PodRow) -> FilterState<'a, 'p> {

@@ -1,14 +1,13 @@
 //! Tests for the scheduling model, with cases for each scheduler filter.
 
 use super::*;
-use crate::Readiness;
 use crate::node::sample as node_sample;
 use crate::placement::{NodeTerm, ResourceAmounts, SchedulingRules, Toleration};
 use crate::selector::{Requirement, Selector, SelectorOperator};
+use crate::{Labels, Readiness};
 
 fn node(name: &str, zone: &str) -> NodeRow {
-    let labels =
-        [("kubernetes.io/hostname", name), ("zone", zone)].map(|(key, value)| (key.into(), value.into()));
+    let labels = [("kubernetes.io/hostname", name), ("zone", zone)];
     NodeRow {
         name: name.into(),
         labels: labels.into(),
@@ -26,7 +25,7 @@ fn pod_with(rules: SchedulingRules) -> PodRow {
 }
 
 fn web() -> Selector {
-    Selector { labels: BTreeMap::from([("app".into(), "web".into())]), ..Selector::default() }
+    Selector { labels: [("app", "web")].into(), ..Selector::default() }
 }
 
 fn cluster(nodes: &[NodeRow], pods: &[PodRow], volumes: &[VolumeRow]) -> ClusterState {
@@ -73,7 +72,7 @@ fn filters_by_cordon_readiness_taint_and_selector() {
     );
     let soft = |node: &mut NodeRow| node.taints = vec!["gpu=yes:PreferNoSchedule".into()];
     assert_eq!(obstacle_on_b(soft, &[], &plain), None);
-    let selecting = PodRow { node_selector: BTreeMap::from([("zone".into(), "3".into())]).into(), ..plain };
+    let selecting = PodRow { node_selector: Labels::from([("zone", "3")]).into(), ..plain };
     let nodes = [node("a", "1")];
     assert_eq!(feasible(&nodes, &[], &selecting).1.keys().next(), Some(&Obstacle::Selector));
 }
@@ -155,7 +154,7 @@ fn filters_by_pod_affinity_and_anti_affinity() {
     });
     assert_eq!(obstacles_for(&existing, &near), BTreeMap::from([(Obstacle::PodAffinity, 1)]));
     assert_eq!(obstacles_for(&[], &near), BTreeMap::new(), "the first of its kind may start anywhere");
-    let other = PodRow { labels: BTreeMap::new().into(), ..near };
+    let other = PodRow { labels: Labels::default().into(), ..near };
     assert_eq!(obstacles_for(&[], &other), BTreeMap::from([(Obstacle::PodAffinity, 2)]));
     // With two terms, a single pod must match both.
     let of_db = PodTerm { selector: Selector::default(), namespaces: vec!["data".into()], ..term("zone") };

@@ -236,7 +236,7 @@ fn detects_pinned_pod() {
     let mut facts = facts(MinAvailable(Pods(1)), 1);
     facts.pods[0].row.node_selector.insert("kubernetes.io/hostname".into(), "worker-1".into());
     assert_eq!(classes(&facts), [BlockClass::StructuralZero, BlockClass::PinnedPod]);
-    facts.pods[0].row.node_selector.clear();
+    facts.pods[0].row.node_selector.remove("kubernetes.io/hostname");
     facts.pods[0].pins.push("volume pv-1 is local to this node".into());
     assert_eq!(evidence(&facts, BlockClass::PinnedPod), "web-1: volume pv-1 is local to this node");
 }

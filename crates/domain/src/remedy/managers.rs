@@ -1,5 +1,6 @@
 //! Determines which controllers and deployment tools may revert a change to an object.
 
+use crate::Labels;
 use crate::pod::Owner;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -106,9 +107,9 @@ const ROLE_LABELS: &[&str] =
     &["cnpg.io/instanceRole", "role", "spilo-role", "cluster-role", "postgres-operator.crunchydata.com/role"];
 
 /// Returns the role in `labels` if it denotes a primary or leader.
-pub fn primary_role(labels: &BTreeMap<String, String>) -> Option<&str> {
-    let role = ROLE_LABELS.iter().find_map(|label| labels.get(*label))?;
-    matches!(role.as_str(), "primary" | "master" | "leader").then_some(role)
+pub fn primary_role(labels: &Labels) -> Option<&str> {
+    let role = ROLE_LABELS.iter().find_map(|label| labels.get(label))?;
+    matches!(role, "primary" | "master" | "leader").then_some(role)
 }
 
 #[cfg(test)]
@@ -137,7 +138,7 @@ mod tests {
 
     #[test]
     fn recognizes_primary_role_labels() {
-        let labels = |key: &str, value: &str| BTreeMap::from([(key.to_owned(), value.to_owned())]);
+        let labels = |key: &str, value: &str| Labels::from([(key, value)]);
         assert_eq!(primary_role(&labels("spilo-role", "master")), Some("master"));
         assert_eq!(primary_role(&labels("role", "frontend")), None);
     }

@@ -37,7 +37,7 @@ fn bypasses_are_available_only_for_stateless_pods() {
     assert_eq!(available_bypasses(|pod| pod.claims.push("data".into())), []);
     assert_eq!(available_bypasses(|pod| pod.owner.as_mut().unwrap().kind = "StatefulSet".into()), []);
     assert_eq!(available_bypasses(|pod| pod.owner.as_mut().unwrap().api_version = "db.io/v1".into()), []);
-    assert_eq!(available_bypasses(|pod| pod.labels.extend([("cnpg.io/cluster".into(), "a".into())])), []);
+    assert_eq!(available_bypasses(|pod| pod.labels.extend([("cnpg.io/cluster", "a")])), []);
 }
 
 #[test]

@@ -271,7 +271,7 @@ impl Roll {
 
 /// Returns the node's zone, or `None` if it has no zone label.
 pub fn zone(row: &NodeRow) -> Option<String> {
-    row.labels.get(ZONE_LABEL).or_else(|| row.labels.get(LEGACY_ZONE_LABEL)).cloned()
+    row.labels.get(ZONE_LABEL).or_else(|| row.labels.get(LEGACY_ZONE_LABEL)).map(str::to_owned)
 }
 
 /// Returns a key that sorts embedded numbers by value, so that `worker-2` precedes `worker-10`.

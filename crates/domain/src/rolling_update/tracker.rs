@@ -103,7 +103,7 @@ impl NodeTracker {
     /// Copies the properties that come directly from the Node object.
     fn read_row(&mut self, row: &NodeRow) {
         self.role = Role::of(row);
-        self.zone = row.labels.get(ZONE_LABEL).cloned();
+        self.zone = row.labels.get(ZONE_LABEL).map(str::to_owned);
         self.created = row.created;
         self.now = NodeIdentity::from_row(row);
         self.marks = UpdateMarkers::classify(&row.foreign_locks, &row.taints);

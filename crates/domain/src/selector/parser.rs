@@ -195,14 +195,12 @@ fn describe_token(token: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::BTreeMap;
 
     #[test]
     fn parses_selectors_like_kubectl() {
         let labels =
             [("app", "web"), ("zone", "b"), ("cores", "8"), ("example.com/pool", "gpu"), ("empty", "")];
-        let labels: BTreeMap<String, String> =
-            labels.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let labels = crate::Labels::from(labels);
         for (text, matches) in [
             ("", true),
             ("  ", true),

@@ -130,12 +130,12 @@ fn distinguishing_label(facts: &BudgetFacts) -> Option<(&str, &str)> {
     let scalable: Vec<&PodRow> =
         facts.pods.iter().map(|pod| &*pod.row).filter(|pod| !is_unscalable(pod)).collect();
     let first = scalable.first()?;
-    let is_distinguishing = |(key, value): &(&String, &String)| {
-        !CONTROLLER_LABELS.contains(&key.as_str())
-            && scalable.iter().all(|pod| pod.labels.get(*key) == Some(value))
-            && facts.unscalable_pods().all(|pod| pod.labels.get(*key) != Some(value))
+    let is_distinguishing = |&(key, value): &(&str, &str)| {
+        !CONTROLLER_LABELS.contains(&key)
+            && scalable.iter().all(|pod| pod.labels.get(key) == Some(value))
+            && facts.unscalable_pods().all(|pod| pod.labels.get(key) != Some(value))
     };
-    first.labels.iter().find(is_distinguishing).map(|(key, value)| (key.as_str(), value.as_str()))
+    first.labels.iter().find(is_distinguishing)
 }
 
 fn offer_narrow(diagnosis: &Diagnosis<'_>) -> Offer {

@@ -7,7 +7,7 @@ use crate::remedy::Remedy;
 pub(super) fn skip_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
     let Some(pod) = diagnosis.targets().next() else { return Vec::new() };
     let Some(node) = &pod.row.node else { return Vec::new() };
-    let is_rollout_label = |label: &String| label.ends_with("-hash");
+    let is_rollout_label = |label: &str| label.ends_with("-hash");
     let label = pod.row.labels.iter().find(|(label, _)| !is_rollout_label(label));
     let selector =
         label.map_or_else(|| "LABEL!=VALUE".to_owned(), |(label, value)| format!("{label}!={value}"));

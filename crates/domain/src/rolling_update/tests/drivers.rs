@@ -241,7 +241,7 @@ fn compares_pod_counts_before_and_after() {
 fn prefers_replacement_from_same_zone() {
     let zone = |name: &str| {
         let letter = if name.ends_with('2') { "b" } else { "a" };
-        let labels = [("topology.kubernetes.io/zone".to_owned(), letter.to_owned())].into();
+        let labels = [("topology.kubernetes.io/zone", letter)].into();
         NodeRow { labels, ..node(name) }
     };
     let mut sim = Simulation::with_nodes(vec![zone("cp-2"), zone("worker-1")], WatchArgs::default());
