@@ -345,9 +345,7 @@ where
         if Instant::now() >= self.next_tick || self.is_arming() {
             self.next_tick = Instant::now() + TICK_INTERVAL;
             self.dispatch(Msg::Tick(now()));
-            if let Some(findings) = self.executor.evaluate_checks(&self.model) {
-                self.dispatch(findings);
-            }
+            self.executor.publish_state(&self.model);
         }
     }
 

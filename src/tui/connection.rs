@@ -4,11 +4,13 @@ use super::probe;
 use crate::backend::Cluster;
 use crate::backend::etcd::observe_etcd;
 use crate::backend::kube::observe;
-use crate::console::{Msg, UnfinishedRun};
+use crate::console::{Model, Msg, UnfinishedRun};
 use crate::domain::etcd::EtcdUpdate;
 use crate::domain::{
-    Generation, LeftoverState, Liveness, NodeName, NodeRow, Observation, RunId, Source, Table, access,
+    Generation, LeftoverState, Liveness, NodeName, NodeRow, Observation, RunId, Source, Table, TableKind,
+    access,
 };
+use crate::engine::gate::current_findings;
 use crate::engine::leftovers::verify;
 use crate::engine::node_cache::restore;
 use crate::engine::{Backends, journal, locate_etcd};
@@ -17,6 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::AbortOnDropHandle;
 
 const ETCD_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const ACCESS_POLL_INTERVAL: Duration = Duration::from_mins(5);
@@ -34,6 +37,8 @@ pub(super) struct ClusterConnection {
     cancel: CancellationToken,
     /// Whether a task is currently locating the etcd members.
     is_locating: Arc<AtomicBool>,
+    /// The most recent evaluation of the checks.
+    checks: Option<AbortOnDropHandle<()>>,
     _cancel_guard: DropGuard,
 }
 
@@ -78,9 +83,30 @@ impl ClusterConnection {
             probes,
             generation,
             is_locating: Arc::default(),
+            checks: None,
             cancel: cancel.clone(),
             _cancel_guard: cancel.drop_guard(),
         }
+    }
+
+    /// Shares the watched pods with the API client, and evaluates the checks in the background so that keys do not wait
+    /// for them. The findings are sent only if they have changed.
+    pub(super) fn publish_state(&mut self, model: &Model, tx: &mpsc::Sender<Msg>) {
+        let cluster = &model.known.cluster;
+        if cluster.is_available(TableKind::Pods) {
+            self.backends.cluster.set_watched_pods(cluster.pods().rows());
+        }
+        if self.checks.as_ref().is_some_and(|task| !task.is_finished()) {
+            return;
+        }
+        let (cluster, previous, now) = (cluster.clone(), model.known.findings.clone(), model.now);
+        let (settings, generation, tx) = (self.backends.settings.clone(), self.generation, tx.clone());
+        self.checks = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            let findings = current_findings(&cluster, &settings, now);
+            if findings != previous {
+                let _ = tx.send(Msg::Findings(generation, findings)).await;
+            }
+        })));
     }
 
     /// Queries the power state of `node` in the background.

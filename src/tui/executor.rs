@@ -196,11 +196,11 @@ impl Executor {
         });
     }
 
-    /// Evaluates the checks against the cached cluster state. Returns `None` if the findings have not changed.
-    pub(super) fn evaluate_checks(&self, model: &Model) -> Option<Msg> {
-        let settings = &self.connection.as_ref()?.backends.settings;
-        let findings = engine::gate::current_findings(&model.known.cluster, settings, model.now);
-        (findings != model.known.findings).then_some(Msg::Findings(self.generation, findings))
+    /// Passes the watched cluster state to the tasks that use it.
+    pub(super) fn publish_state(&mut self, model: &Model) {
+        if let Some(connection) = &mut self.connection {
+            connection.publish_state(model, &self.tx);
+        }
     }
 
     /// Executes an effect that does not need the terminal and returns its immediate reply, if any.

@@ -70,6 +70,8 @@ pub(super) struct ListCache {
     pub has_paginated: CancellationToken,
     /// The namespaces that contain relevant pods.
     pub namespaces: Cached<BTreeSet<String>>,
+    /// The pods that the console watches. New lists share their unchanged rows with these.
+    pub watched_pods: Cached<Table<PodRow>>,
     pub budgets: Cached<Snapshot<BudgetRow>>,
     /// The node that was just patched, and its resource version. An older one may have changed again.
     pub node: Cached<(NodeRow, String)>,
@@ -89,6 +91,7 @@ impl Default for ListCache {
             pod_count: Mutex::default(),
             has_paginated: CancellationToken::new(),
             namespaces: Cached::new(NAMESPACES_TTL),
+            watched_pods: Cached::new(NAMESPACES_TTL),
             budgets: Cached::new(LIST_TTL),
             node: Cached::new(PATCHED_NODE_TTL),
             nodes: Cached::new(NODE_LIST_TTL),

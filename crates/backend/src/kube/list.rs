@@ -104,6 +104,9 @@ impl ClusterInner {
         let prefetch = self.clone().prefetch_pages::<W>(first, meta.r#continue.clone(), tx);
         let _prefetch = (!meta.r#continue.is_empty()).then(|| AbortOnDropHandle::new(tokio::spawn(prefetch)));
         loop {
+            if let Some(watched) = self.cache.watched_pods.get() {
+                W::reuse_unchanged(&mut page, &watched);
+            }
             // The list only ends at a page without a continue token.
             if meta.r#continue.is_empty() {
                 rows.extend(page);

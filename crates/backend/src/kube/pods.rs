@@ -5,7 +5,7 @@ use super::rows::SharedPodWire;
 use super::{Cluster, pods_scope};
 use crate::Result;
 use futures::{StreamExt, TryStreamExt};
-use pitstop_domain::{PodRow, Pods};
+use pitstop_domain::{PodRow, Pods, Table};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -41,6 +41,13 @@ impl Cluster {
         self.inner.cache.has_paginated.cancelled().await;
     }
 
+    /// Registers the pods that the caller keeps current with a watch. Later lists reuse the rows that have not changed,
+    /// so that the process holds each pod once.
+    pub fn set_watched_pods(&self, pods: &Table<PodRow>) {
+        *self.inner.cache.pod_count.lock() = Some(pods.len());
+        self.inner.cache.watched_pods.set(Instant::now(), Some(pods.clone()));
+    }
+
     /// Returns the number of pods in the last full list, or `None` if there has been none.
     pub fn last_pod_count(&self) -> Option<usize> {
         *self.inner.cache.pod_count.lock()
@@ -55,12 +62,17 @@ impl Cluster {
         is_relevant: impl Fn(&PodRow) -> bool,
         extra_namespaces: BTreeSet<String>,
     ) -> Result<Pods> {
-        let cached = self.inner.cache.namespaces.get().map(|cached| &cached | &extra_namespaces);
+        let namespaces_of = |pods: &Table<PodRow>| -> BTreeSet<String> {
+            pods.values().filter(|pod| is_relevant(pod)).map(|pod| pod.key.namespace.to_string()).collect()
+        };
+        let cache = &self.inner.cache;
+        let cached =
+            cache.watched_pods.get().map(|pods| namespaces_of(&pods)).or_else(|| cache.namespaces.get());
+        let cached = cached.map(|cached| &cached | &extra_namespaces);
         let pages = self.last_pod_count().unwrap_or_default().div_ceil(PAGE_SIZE);
         let Some(namespaces) = cached.filter(|cached| cached.len() < pages) else {
             let all = self.list_pods().await?;
-            let relevant = all.all().filter(|pod| is_relevant(pod)).map(|pod| pod.key.namespace.to_string());
-            self.inner.cache.namespaces.set(Instant::now(), Some(relevant.collect()));
+            cache.namespaces.set(Instant::now(), Some(namespaces_of(all.rows())));
             return Ok(all);
         };
         let list = |namespace: String| async move { self.list_pods_in_namespace(&namespace).await };
