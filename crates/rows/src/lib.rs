@@ -13,6 +13,7 @@ mod lease;
 mod node;
 mod page;
 mod pod;
+mod pod_markers;
 mod quantity;
 mod rules;
 mod selector;

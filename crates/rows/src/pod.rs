@@ -1,12 +1,13 @@
 //! Converts Pods to rows.
 
 use super::page::{ParsedPage, parse_page};
+use super::pod_markers::{PodAnnotations, describe_readiness_gates};
 use super::quantity::{Quantities, max_amounts, parse_amounts};
 use super::rules::{AffinityWire, SpreadWire, TolerationWire, scheduling_rules};
 use super::{Meta, OwnerWire, Wire, WireCondition, nullable, sanitize_all, sanitize_labels, sanitize_owned};
 use crate::domain::ids::{PodKey, Text};
 use crate::domain::placement::{ResourceAmounts, SchedulingRules};
-use crate::domain::pod::{DisruptionMarker, Owner, PodPhase, PodRow, READINESS_GATES_NOT_READY};
+use crate::domain::pod::{Owner, PodPhase, PodRow, READINESS_GATES_NOT_READY};
 use crate::domain::shared::Shared;
 use crate::domain::time::Stamp;
 use crate::domain::{Labels, Table};
@@ -22,37 +23,6 @@ pub struct PodWire {
     spec: RunningPodSpec,
     #[serde(deserialize_with = "nullable")]
     status: PodWireStatus,
-}
-
-/// The annotations of a pod that pitstop uses.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct PodAnnotations {
-    #[serde(rename = "kubernetes.io/config.mirror")]
-    mirror: Option<IgnoredAny>,
-    #[serde(rename = "kubernetes.io/config.hash")]
-    hash: Option<String>,
-    #[serde(rename = "karpenter.sh/do-not-disrupt")]
-    do_not_disrupt: Option<Text>,
-    #[serde(rename = "karpenter.sh/do-not-evict")]
-    do_not_evict: Option<Text>,
-    #[serde(rename = "cluster-autoscaler.kubernetes.io/safe-to-evict")]
-    safe_to_evict: Option<Text>,
-    #[serde(rename = "batch.kubernetes.io/job-index-failure-count")]
-    index_failures: Option<Text>,
-}
-
-impl PodAnnotations {
-    fn disruption_marker(&self) -> Option<DisruptionMarker> {
-        // Karpenter also accepts a duration.
-        let is_set = |value: &str| value == "true" || value.starts_with(|ch: char| ch.is_ascii_digit());
-        let markers = [
-            (self.do_not_disrupt.as_deref().is_some_and(is_set), DisruptionMarker::DoNotDisrupt),
-            (self.do_not_evict.as_deref() == Some("true"), DisruptionMarker::DoNotEvict),
-            (self.safe_to_evict.as_deref() == Some("false"), DisruptionMarker::NotSafeToEvict),
-        ];
-        markers.into_iter().find_map(|(is_set, marker)| is_set.then_some(marker))
-    }
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -384,12 +354,7 @@ impl PodWireStatus {
             return Some(sanitize_owned(waiting.reason.clone()));
         }
         if let Some(gated) = self.conditions.iter().find(|c| c.reason == READINESS_GATES_NOT_READY) {
-            // The kubelet quotes the name of each gate in its message.
-            let gates =
-                gated.message.split("readiness gate \"").skip(1).filter_map(|rest| rest.split('"').next());
-            let gates = gates.collect::<Vec<_>>().join(", ");
-            let separator = if gates.is_empty() { "" } else { ": " };
-            return Some(sanitize_owned(format!("{READINESS_GATES_NOT_READY}{separator}{gates}")));
+            return Some(describe_readiness_gates(&gated.message));
         }
         let unscheduled = self.conditions.iter().find(|c| c.kind == "PodScheduled" && c.status == "False")?;
         if unscheduled.message.is_empty() {
@@ -481,41 +446,6 @@ mod tests {
         pod["status"]["initContainerStatuses"] =
             json!([{"restartCount": 9, "state": {"waiting": {"reason": "CrashLoopBackOff"}}}]);
         assert_eq!(parse_row(pod).waiting.as_deref(), Some("CrashLoopBackOff"));
-    }
-
-    #[test]
-    fn names_readiness_gates() {
-        let mut pod = typical_pod();
-        let message = "corresponding condition of pod readiness gate \"lb.example.com/registered\" does not exist., \
-                       the status of pod readiness gate \"mesh\" is not \"True\", but False";
-        pod["status"]["conditions"] = json!([{"type": "Ready", "status": "False", "reason": "ReadinessGatesNotReady", "message": message}]);
-        assert_eq!(
-            parse_row(pod).waiting.as_deref(),
-            Some("ReadinessGatesNotReady: lb.example.com/registered, mesh")
-        );
-    }
-
-    #[test]
-    fn reads_restart_policy_and_disruption_markers() {
-        let annotated = |key: &str, value: &str| {
-            let mut pod = typical_pod();
-            pod["metadata"]["annotations"][key] = json!(value);
-            pod["spec"]["restartPolicy"] = json!("OnFailure");
-            parse_row(pod)
-        };
-        let (karpenter, autoscaler) =
-            ("karpenter.sh/do-not-disrupt", "cluster-autoscaler.kubernetes.io/safe-to-evict");
-        for (key, value, is_marked) in [
-            (karpenter, "true", true),
-            (karpenter, "false", false),
-            (autoscaler, "false", true),
-            (autoscaler, "true", false),
-        ] {
-            assert_eq!(annotated(key, value).do_not_disrupt.is_some(), is_marked, "{key}={value}");
-        }
-        let indexed = annotated("batch.kubernetes.io/job-index-failure-count", "2");
-        assert_eq!(indexed.index_failures, Some(2));
-        assert!(indexed.runs_to_completion() && !parse_row(typical_pod()).runs_to_completion());
     }
 
     #[test]

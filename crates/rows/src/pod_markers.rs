@@ -1,0 +1,92 @@
+//! Parses the annotations and readiness gates of a Pod.
+
+use super::sanitize_owned;
+use crate::domain::ids::Text;
+use crate::domain::pod::{DisruptionMarker, READINESS_GATES_NOT_READY};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+/// The annotations of a pod that pitstop uses.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct PodAnnotations {
+    #[serde(rename = "kubernetes.io/config.mirror")]
+    pub mirror: Option<IgnoredAny>,
+    #[serde(rename = "kubernetes.io/config.hash")]
+    pub hash: Option<String>,
+    #[serde(rename = "karpenter.sh/do-not-disrupt")]
+    do_not_disrupt: Option<Text>,
+    #[serde(rename = "karpenter.sh/do-not-evict")]
+    do_not_evict: Option<Text>,
+    #[serde(rename = "cluster-autoscaler.kubernetes.io/safe-to-evict")]
+    safe_to_evict: Option<Text>,
+    #[serde(rename = "batch.kubernetes.io/job-index-failure-count")]
+    pub index_failures: Option<Text>,
+}
+
+impl PodAnnotations {
+    pub(super) fn disruption_marker(&self) -> Option<DisruptionMarker> {
+        // Karpenter also accepts a duration.
+        let is_set = |value: &str| value == "true" || value.starts_with(|ch: char| ch.is_ascii_digit());
+        let markers = [
+            (self.do_not_disrupt.as_deref().is_some_and(is_set), DisruptionMarker::DoNotDisrupt),
+            (self.do_not_evict.as_deref() == Some("true"), DisruptionMarker::DoNotEvict),
+            (self.safe_to_evict.as_deref() == Some("false"), DisruptionMarker::NotSafeToEvict),
+        ];
+        markers.into_iter().find_map(|(is_set, marker)| is_set.then_some(marker))
+    }
+}
+
+/// Builds a waiting reason from the message of a `Ready` condition, in which the kubelet quotes each unmet gate.
+pub(super) fn describe_readiness_gates(message: &str) -> String {
+    let gates = message.split("readiness gate \"").skip(1).filter_map(|rest| rest.split('"').next());
+    let gates = gates.collect::<Vec<_>>().join(", ");
+    let separator = if gates.is_empty() { "" } else { ": " };
+    sanitize_owned(format!("{READINESS_GATES_NOT_READY}{separator}{gates}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::domain::pod::PodRow;
+    use crate::{PodWire, Wire};
+    use serde_json::{Value, json};
+
+    fn parse_row(pod: Value) -> PodRow {
+        serde_json::from_value::<PodWire>(pod).unwrap().into_row().unwrap()
+    }
+
+    #[test]
+    fn names_readiness_gates() {
+        let mut pod = json!({});
+        let message = "corresponding condition of pod readiness gate \"lb.example.com/registered\" does not exist., \
+                       the status of pod readiness gate \"mesh\" is not \"True\", but False";
+        pod["status"]["conditions"] = json!([{"type": "Ready", "status": "False", "reason": "ReadinessGatesNotReady", "message": message}]);
+        assert_eq!(
+            parse_row(pod).waiting.as_deref(),
+            Some("ReadinessGatesNotReady: lb.example.com/registered, mesh")
+        );
+    }
+
+    #[test]
+    fn reads_restart_policy_and_disruption_markers() {
+        let annotated = |key: &str, value: &str| {
+            let mut pod = json!({});
+            pod["metadata"]["annotations"][key] = json!(value);
+            pod["spec"]["restartPolicy"] = json!("OnFailure");
+            parse_row(pod)
+        };
+        let (karpenter, autoscaler) =
+            ("karpenter.sh/do-not-disrupt", "cluster-autoscaler.kubernetes.io/safe-to-evict");
+        for (key, value, is_marked) in [
+            (karpenter, "true", true),
+            (karpenter, "false", false),
+            (autoscaler, "false", true),
+            (autoscaler, "true", false),
+        ] {
+            assert_eq!(annotated(key, value).do_not_disrupt.is_some(), is_marked, "{key}={value}");
+        }
+        let indexed = annotated("batch.kubernetes.io/job-index-failure-count", "2");
+        assert_eq!(indexed.index_failures, Some(2));
+        assert!(indexed.runs_to_completion() && !parse_row(json!({})).runs_to_completion());
+    }
+}
