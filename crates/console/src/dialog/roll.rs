@@ -2,8 +2,9 @@
 
 use super::{Fact, FactTone};
 use crate::Model;
+use pitstop_domain::pod_wait::PodWait;
 use pitstop_domain::roll::{order, up_to_date};
-use pitstop_domain::text::pluralize;
+use pitstop_domain::text::{abbreviate, pluralize};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::upgrade::describe_previous_upgrade;
 use pitstop_domain::{NodeName, Request, RollAction, RollGroup, RollNode, RollOptions};
@@ -39,6 +40,17 @@ pub(super) fn title(request: &Request) -> String {
     }
 }
 
+/// Names the pods on the roll's nodes that run to completion or are marked do-not-disrupt.
+fn running_work_fact(model: &Model, roll_nodes: &[RollNode]) -> Option<Fact> {
+    let (wait, pods) = (PodWait::auto(), model.known.cluster.pods());
+    let on_nodes = roll_nodes.iter().flat_map(|roll_node| pods.on_node(&roll_node.node));
+    let names = abbreviate(on_nodes.filter(|pod| wait.awaits(pod)).map(|pod| &pod.key), 2);
+    let text = format!(
+        "Interrupts run-to-completion or do-not-disrupt pods: {names}. To wait for them, run the command with --wait-for-pods auto"
+    );
+    (!names.is_empty()).then(|| Fact::with_tone(FactTone::Attention, "warnings", text))
+}
+
 /// Describes the roll's impact, its node groups and what an abort undoes.
 pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     let options = request.roll.as_deref().cloned().unwrap_or_default();
@@ -71,6 +83,7 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
         facts.push(Fact::plain("workers", text));
     }
     facts.extend(super::confirm::outage_fact(request));
+    facts.extend(running_work_fact(model, &roll_nodes));
     let impact = match options.action {
         RollAction::Reboot => "Drains, reboots and verifies each node in sequence",
         RollAction::DrainOnly => "Drains each node in sequence and leaves it cordoned",
