@@ -58,7 +58,8 @@ pub(super) async fn wait_for_pods(ctx: &StepContext) -> StepResult {
         }
         let pods = pluralize(running.len(), "pod");
         if seen.is_empty() {
-            let remaining = deadline.map(|deadline| format_duration(deadline.since(now())));
+            // Round up, so that a wait of 60m is not announced as 59m.
+            let remaining = deadline.map(|at| format_duration(at.since(now()) + Duration::from_millis(999)));
             let names = abbreviate(running.iter().map(|pod| &pod.key), MAX_NAMED_PODS);
             ctx.warn(format!("waiting{} for {pods} to finish: {names}", prefixed(" up to ", remaining)))
                 .await;
