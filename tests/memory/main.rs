@@ -42,4 +42,5 @@ mod stop_reason;
 mod test_case;
 #[path = "../support/test_env.rs"]
 mod test_env;
+mod timing;
 mod window;

@@ -10,6 +10,7 @@ use super::journal::JournalLine;
 use super::lock::LeaseRenewer;
 use super::overrides::Overrides;
 use super::roll_context::{RollContext, RollState};
+use super::step::cluster_check::FirstPass;
 use crate::{Backends, Checkpoint, Settings};
 use futures::FutureExt as _;
 use parking_lot::Mutex;
@@ -23,6 +24,7 @@ use pitstop_domain::{
     RunChange, RunId, RunView, Severity, Stamp, Step, TemporaryChange, Verdict,
 };
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -45,6 +47,10 @@ pub struct RunContext {
     pub hand_over: CancellationToken,
     /// The run's lock as observed before a takeover, during which it was not renewed.
     pub idle_lock: Option<Box<LeaseRow>>,
+    /// Whether this process has seen the node pass its verification. A resumed run does not rely on an earlier process.
+    pub(crate) is_verified: AtomicBool,
+    /// The first pass of a roll's final check, if the last node's run has made it.
+    pub(crate) first_pass: Mutex<Option<FirstPass>>,
     checkpoint: Mutex<Checkpoint>,
     renewer: Mutex<Option<Arc<LeaseRenewer>>>,
     copier: OnceLock<Arc<Copier>>,
@@ -73,6 +79,8 @@ impl RunContext {
             stop,
             hand_over: CancellationToken::new(),
             idle_lock: None,
+            is_verified: AtomicBool::default(),
+            first_pass: Mutex::default(),
             checkpoint: Mutex::default(),
             renewer: Mutex::default(),
             copier: OnceLock::new(),

@@ -3,11 +3,13 @@
 use crate::Checkpoint;
 use crate::copier::Copier;
 use crate::lock::LeaseRenewer;
+use crate::step::cluster_check::FirstPass;
 use parking_lot::Mutex;
 use pitstop_domain::apps::{AppBefore, Application};
 use pitstop_domain::{Baseline, NodeName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use tokio_util::sync::CancellationToken;
 
 /// The state of a roll that its node runs can access.
@@ -19,6 +21,10 @@ pub struct RollState {
     apps: Mutex<ReadyPods>,
     /// Findings accepted when the roll was resumed, as name and reason.
     accepted: Mutex<BTreeMap<String, String>>,
+    /// Whether every node has been started.
+    pub(crate) is_queue_empty: AtomicBool,
+    /// The first pass of the roll's final check, made while the last node was verified.
+    pub(crate) first_pass: Mutex<Option<FirstPass>>,
 }
 
 /// The handles that a node run inherits from its roll.
@@ -122,6 +128,7 @@ impl RollState {
     /// Marks `node` as in progress.
     pub(crate) fn add_active(&self, node: &NodeName) {
         self.active_nodes.lock().insert(node.clone());
+        *self.first_pass.lock() = None;
     }
 
     /// Marks `node` as no longer in progress and drops its pod counts.

@@ -65,6 +65,7 @@ pub struct Timing {
     pub settle_control_plane: Duration,
     /// Interval between the two rounds of checks that must both pass.
     pub verify_interval: Duration,
+    /// Minimum time between the two etcd samples that a check compares.
     pub etcd_sample_interval: Duration,
     /// Polling interval for state that cannot be watched.
     pub poll: Duration,
@@ -87,6 +88,17 @@ impl Timing {
     /// Returns the settle period for a node of the given role.
     pub fn settle_period(&self, is_control_plane: bool) -> Duration {
         if is_control_plane { self.settle_control_plane } else { self.settle }
+    }
+
+    /// Returns how long a node must be Ready in its new boot before it is uncordoned.
+    pub fn ready_window(&self) -> Duration {
+        self.verify_interval * 3
+    }
+
+    /// Returns whether the time between the two passes of a node's verification can serve as a settle period of this length.
+    /// A longer period was chosen to watch the node under load, so all of it follows the uncordon.
+    pub fn is_covered_by_verification(&self, period: Duration) -> bool {
+        period <= self.verify_interval
     }
 
     /// Returns the time allowed for one round of checks: two etcd samples plus the timeouts of the individual requests.

@@ -232,7 +232,7 @@ async fn window_closing_in(remaining: Duration) -> (Windows, Stamp) {
 #[tokio::test(start_paused = true)]
 async fn does_not_start_node_run_that_would_overrun_window() {
     let mut env = TestEnv::new("default");
-    // A worker is estimated at five minutes and actually takes about 90s. The estimate gets a 25% margin.
+    // Five minutes are reserved for a worker, which actually takes about one. The estimate gets a 25% margin.
     let (windows, closes) = window_closing_in(Duration::from_secs(400)).await;
     env.backends.settings.timing.windows = windows;
     let options = RollOptions { node_interval: Duration::from_mins(1), ..no_canary_options() };
@@ -254,7 +254,7 @@ async fn does_not_start_node_run_that_would_overrun_window() {
 #[tokio::test(start_paused = true)]
 async fn touches_no_node_if_first_run_would_overrun_window() {
     let mut env = TestEnv::new("default");
-    // A worker is estimated at five minutes.
+    // Five minutes are reserved for a worker that has never been measured.
     env.backends.settings.timing.windows = window_closing_in(Duration::from_mins(3)).await.0;
     let (view, watch) =
         RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;

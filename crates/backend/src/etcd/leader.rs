@@ -84,7 +84,10 @@ impl Etcd {
         let response = self.try_call(&slot, op, MOVE_LEADER_TIMEOUT, transfer).await;
         // What the members report is authoritative, whatever the response was.
         match (self.confirm_leader(view, target.id).await, response) {
-            (true, _) => Ok(target.label()),
+            (true, _) => {
+                self.inner.history.lock().transferred_term = leader.status.as_ref().map(|status| status.term);
+                Ok(target.label())
+            }
             (false, Err((error, _))) => Err(error),
             (false, Ok(_)) => Err(fail(
                 FailureKind::Timeout,

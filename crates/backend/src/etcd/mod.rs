@@ -9,6 +9,7 @@ mod credentials;
 mod fault;
 mod health;
 mod health_view;
+mod history;
 mod leader;
 mod maintenance;
 mod metrics;
@@ -22,6 +23,7 @@ mod stored;
 mod tls;
 mod view;
 
+pub use history::Sample;
 pub use leader::ReadVia;
 pub use maintenance::DatabaseSize;
 pub use options::{Access, EtcdOptions};
@@ -56,6 +58,7 @@ struct EtcdInner {
     kube: OnceLock<Cluster>,
     slots: Mutex<BTreeMap<NodeName, Arc<MemberSlot>>>,
     cache: Mutex<MemberCache>,
+    history: Mutex<history::History>,
     tls: tokio::sync::Mutex<TlsState>,
     discovery: Mutex<Option<Discovery>>,
     /// Whether the location was saved by an earlier process and must be rediscovered.
@@ -104,6 +107,7 @@ impl Etcd {
             kube: OnceLock::new(),
             slots: Mutex::default(),
             cache: Mutex::default(),
+            history: Mutex::default(),
             tls: tokio::sync::Mutex::default(),
             discovery: Mutex::default(),
             is_location_stale: AtomicBool::default(),

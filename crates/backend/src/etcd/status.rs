@@ -31,11 +31,13 @@ impl Etcd {
     /// respond stays in the view with its last known status. Fails only if no member has ever responded or there is no
     /// route to etcd.
     pub async fn fetch_status(&self) -> Result<EtcdView> {
-        let others = self.extra_clusters();
+        let (requested, others) = (Instant::now(), self.extra_clusters());
         let others =
             others.iter().map(|other| async move { other.named_view(other.fetch_cluster_view().await) });
         let (own, others) = futures::join!(self.fetch_cluster_view(), futures::future::join_all(others));
-        Ok(EtcdView { name: self.name(), others, ..own? })
+        let view = EtcdView { name: self.name(), others, ..own? };
+        self.inner.history.lock().record(requested, &view);
+        Ok(view)
     }
 
     /// Labels the view of an additional cluster with its name. An error becomes an empty view that records the reason.

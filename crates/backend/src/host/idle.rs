@@ -48,6 +48,13 @@ impl Hosts {
         }
     }
 
+    /// Stops reusing the node's connection. A host that goes down does not always close its connections.
+    pub fn forget_connection(&self, node: &NodeName) {
+        if let Ok(mut slot) = self.slot(node.as_str()).try_lock() {
+            *slot = None;
+        }
+    }
+
     /// Closes the connection if it has not been used since the previous call. Returns `false` if it was used or is in
     /// use.
     fn close_if_unused(&self, node: &str) -> bool {

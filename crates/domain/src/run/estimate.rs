@@ -11,6 +11,9 @@ use std::time::Duration;
 /// The largest share of a step that counts as complete while it is still running.
 const MAX_RUNNING_SHARE: f64 = 0.9;
 
+/// The default duration of a node run that upgrades the node or runs a command.
+const COMMAND_NODE_RUN: Duration = Duration::from_secs(150);
+
 /// An expected duration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Estimate {
@@ -122,7 +125,7 @@ impl TypicalDurations {
             (Some(duration), _) => Estimate { duration, is_measured: true },
             (None, RollAction::Reboot) => self.of_step(StepKind::NodeRun, is_control_plane),
             (None, RollAction::DrainOnly) => default_of(StepKind::Drain),
-            (None, _) => default_of(StepKind::NodeRun),
+            (None, _) => Estimate { duration: COMMAND_NODE_RUN, is_measured: false },
         };
         let open = steps.iter().filter(|view| !matches!(view.state, StepState::Ended(..))).count();
         let limit = if is_control_plane { 1 } else { roll.options.max_unavailable.resolve(steps.len()) };
@@ -195,15 +198,19 @@ fn median(mut durations: Vec<Duration>) -> Option<Duration> {
 fn default_duration(kind: StepKind, is_control_plane: bool) -> Duration {
     use StepKind as S;
     Duration::from_secs(match kind {
-        S::NodeRun if is_control_plane => 360,
-        S::NodeRun | S::Provision | S::ByHand => 300,
-        S::Drain if is_control_plane => 30,
-        S::Drain | S::Patch | S::Command | S::Join | S::Kubeadm | S::Fetch | S::Back => 120,
-        S::Remedy | S::Kubelet => 60,
-        S::Verify | S::Defragment => 30,
-        S::Backup | S::Down | S::Settle | S::WorkloadRecovery | S::Components | S::Power | S::Compact => 15,
-        S::Preflight | S::Recheck | S::Versions | S::Before | S::After | S::Inspect => 5,
-        _ => 2,
+        S::Provision | S::ByHand => 300,
+        S::Kubeadm if !is_control_plane => 15,
+        S::Patch | S::Command | S::Join | S::Kubeadm | S::Fetch => 120,
+        S::NodeRun if is_control_plane => 80,
+        S::NodeRun => 70,
+        S::Remedy => 60,
+        S::Back if is_control_plane => 35,
+        S::Verify | S::Defragment | S::Kubelet => 30,
+        S::Drain | S::Preflight if is_control_plane => 5,
+        S::Drain | S::Back | S::Power | S::Compact => 15,
+        S::Down | S::Components | S::Versions | S::Before | S::After | S::Inspect => 5,
+        S::Backup | S::WorkloadRecovery => 2,
+        _ => 1,
     })
 }
 
@@ -217,7 +224,7 @@ mod tests {
         let workers = TypicalDurations::learn(&[reboot(false, 17, 17)]);
         let seconds = |estimate: Estimate| (estimate.duration.as_secs(), estimate.is_measured);
         assert_eq!(seconds(workers.of_step(StepKind::Back, false)), (17, true));
-        assert_eq!(seconds(workers.of_step(StepKind::Back, true)), (120, false));
+        assert_eq!(seconds(workers.of_step(StepKind::Back, true)), (35, false));
         let runs = [reboot(false, 17, 17), reboot(true, 17, 39), reboot(true, 17, 5), reboot(true, 17, 90)];
         assert_eq!(seconds(TypicalDurations::learn(&runs).of_step(StepKind::Back, true)), (39, true));
     }

@@ -1,6 +1,7 @@
 //! The etcd checks: quorum without the node, health across two samples, a quorum read, the member's return, and
 //! keyspace hashes.
 
+use super::etcd_samples::{highest_term, is_requested_transfer};
 use super::input::{Samples, unavailable};
 use super::{CheckPurpose, GateInput, RuleOutcome, RuleResult, nospace, not_applicable, pass_if_empty};
 use crate::checkpoint::MemberBefore;
@@ -247,8 +248,12 @@ fn health_summary(input: &GateInput, view: &EtcdView) -> String {
         view.members.iter().partition(|member| is_going_down(input, view, member));
     let lag = staying.iter().filter_map(|member| member.lag).max().unwrap_or(0);
     let entries = if lag == 1 { "entry" } else { "entries" };
+    let mut earlier = input.etcd.iter().flat_map(|samples| &samples.first).flat_map(EtcdView::clusters);
+    let is_transferred = earlier
+        .any(|first| first.name == view.name && is_requested_transfer(first, view, &input.transferred_terms));
+    let since = if is_transferred { "since the requested transfer" } else { "in both samples" };
     let mut summary =
-        format!("{}leader {leader}{term} in both samples, max lag {lag} {entries}", cluster_prefix(view));
+        format!("{}leader {leader}{term} {since}, max lag {lag} {entries}", cluster_prefix(view));
     for member in leaving {
         let others = relevant_problems(input, view, member);
         for concern in member.concerns().into_iter().filter(|concern| !others.contains(concern)) {
@@ -273,10 +278,6 @@ fn format_advice(view: &EtcdView) -> String {
     advice.into_iter().fold(String::new(), |text, item| text + "; " + &item)
 }
 
-fn highest_term(view: &EtcdView) -> Option<u64> {
-    view.members.iter().filter_map(|member| member.status.as_ref()).map(|status| status.term).max()
-}
-
 fn stability_offenders(input: &GateInput, samples: &Samples) -> Result<Vec<Offender>, Failure> {
     let first = samples.first.as_ref().map_err(Clone::clone)?;
     let second = samples.second.as_ref().map_err(Clone::clone)?;
@@ -290,10 +291,13 @@ fn stability_offenders(input: &GateInput, samples: &Samples) -> Result<Vec<Offen
 fn compare_samples(input: &GateInput, first: &EtcdView, second: &EtcdView) -> Vec<Offender> {
     let interval = format_duration(second.at.since(first.at));
     let mut offenders = Vec::new();
-    if highest_term(first) != highest_term(second) {
+    let is_requested = is_requested_transfer(first, second, &input.transferred_terms);
+    if !is_requested && highest_term(first) != highest_term(second) {
         let problem = format!("changed raft term within {interval}; leader elections are in progress");
         offenders.push(cluster_offender(second, problem));
-    } else if first.leader().map(|leader| leader.id) != second.leader().map(|leader| leader.id) {
+    } else if !is_requested
+        && first.leader().map(|leader| leader.id) != second.leader().map(|leader| leader.id)
+    {
         offenders.push(cluster_offender(second, format!("changed leader within {interval}")));
     }
     for member in &second.members {

@@ -2,6 +2,7 @@
 //! kept as values.
 
 use super::control_plane::Flaps;
+use super::etcd_samples::sample_etcd;
 use super::loss::LossEvidence;
 use crate::plan_input::etcd_client_command;
 use crate::{Backends, Checkpoint, Settings, system_pods};
@@ -144,8 +145,10 @@ pub struct GateInput {
     pub flaps: Option<Result<Flaps, Failure>>,
     /// Scheduled etcd backups. Empty if there are none or they were not fetched.
     pub backups: Result<Vec<ScheduledBackup>, Failure>,
-    /// The etcd samples, or `None` if etcd is not configured.
+    /// The etcd samples, or `None` if etcd is not configured or the node is a worker that has been serviced.
     pub etcd: Option<Samples>,
+    /// The etcd clusters whose leadership this process transferred, each with the term that the transfer ended.
+    pub transferred_terms: Vec<(String, u64)>,
     pub etcdctl: Option<String>,
     /// Set if the cluster uses a datastore other than etcd, with an explanation.
     pub other_store: Option<String>,
@@ -193,6 +196,7 @@ impl GateInput {
             flaps: None,
             backups: Err(not_watched()),
             etcd: None,
+            transferred_terms: Vec::new(),
             etcdctl: None,
             other_store: None,
             quorum_read: None,
@@ -322,7 +326,14 @@ impl GateInput {
         let mut input = Self::new(purpose.clone(), &backends.settings, state, clock);
         let is_loss = matches!(purpose, CheckPurpose::Loss { .. });
         let to_reboot = target.as_ref().filter(|_| matches!(purpose, CheckPurpose::Before { .. }));
-        let worker = to_reboot.filter(|row| !was_control_plane && !row.is_control_plane());
+        let client = backends.etcd.as_ref();
+        let is_known_host = was_control_plane
+            || input.checkpoint().is_some_and(|checkpoint| checkpoint.member_before.is_some())
+            || client.zip(node).is_some_and(|(etcd, node)| etcd.may_host(node));
+        let worker = target.as_ref().filter(|row| !is_known_host && !row.is_control_plane());
+        let skips_etcd = worker.is_some() && input.checkpoint().is_some();
+        let samples =
+            async { if skips_etcd { None } else { sample_etcd(backends, has_control_plane, worker).await } };
         let facts =
             async { Some(backends.hosts.as_ref()?.fetch_facts(target.as_ref().filter(|_| !is_loss)?).await) };
         let (pods, (addresses, servers), lease, (), etcd, host, readiness, permissions, loss) = futures::join!(
@@ -330,7 +341,7 @@ impl GateInput {
             cluster.probe_api_servers().boxed(),
             cluster.fetch_lease(&backends.settings.lease_namespace).boxed(),
             input.fetch_control_plane(cluster).boxed(),
-            sample_etcd(backends, has_control_plane, worker).boxed(),
+            samples.boxed(),
             facts.boxed(),
             fetch_host_readiness(backends, to_reboot).boxed(),
             review_permissions(backends, &purpose).boxed(),
@@ -343,12 +354,14 @@ impl GateInput {
         input.service_addresses = addresses.map_err(Failure::from);
         input.cluster.store_result(TableKind::Pods, pods, ClusterState::set_pods);
         input.cluster.store_result(TableKind::Lock, lease, |state, lock| state.lock = lock);
+        // The pods can show that a node without a role label is not a worker.
+        if skips_etcd && node.is_some_and(|node| input.cluster.hosts_control_plane_or_etcd(node)) {
+            input.etcd = sample_etcd(backends, has_control_plane, None).boxed().await;
+        }
         input.cluster.etcd = input.etcd_view().cloned();
-        let client = backends.etcd.as_ref();
-        input.is_control_plane = was_control_plane
-            || input.checkpoint().is_some_and(|checkpoint| checkpoint.member_before.is_some())
-            || client.zip(node).is_some_and(|(etcd, node)| etcd.may_host(node))
-            || node.is_none_or(|node| input.cluster.hosts_control_plane_or_etcd(node));
+        input.transferred_terms = client.map(Etcd::transferred_terms).unwrap_or_default();
+        input.is_control_plane =
+            is_known_host || node.is_none_or(|node| input.cluster.hosts_control_plane_or_etcd(node));
         // Runs after the samples, which match members to their nodes.
         if let (Some(etcd), Some(node), Some(via), true) =
             (client, node, read_via(&purpose), input.is_control_plane)
@@ -403,28 +416,6 @@ async fn review_permissions(backends: &Backends, purpose: &CheckPurpose) -> Vec<
         PermissionCheck { permission: permission.describe(), result: result.map_err(Failure::from) }
     });
     futures::future::join_all(reviews).await
-}
-
-/// Takes two samples of etcd, or none if the control plane is managed and has no reachable etcd.
-///
-/// A `worker` that hosts no member needs only one sample, because no etcd check applies to it.
-async fn sample_etcd(
-    backends: &Backends,
-    has_control_plane: bool,
-    worker: Option<&NodeRow>,
-) -> Option<Samples> {
-    let etcd = backends.etcd.as_ref().filter(|etcd| has_control_plane || !etcd.is_absent())?;
-    let first = etcd.fetch_status().await.map_err(Failure::from);
-    let hosts_none = |view: &EtcdView| {
-        worker.is_some_and(|row| !etcd.may_host(&row.name) && !view.has_member_on(&row.name))
-    };
-    // If etcd is not visible now, a second sample would not help.
-    if first.as_ref().map_or(true, |view| view.unseen.is_some() || hosts_none(view)) {
-        return Some(Samples { second: first.clone(), first });
-    }
-    tokio::time::sleep(backends.settings.timing.etcd_sample_interval).await;
-    let second = etcd.fetch_status().await.map_err(Failure::from);
-    Some(Samples { first, second })
 }
 
 async fn fetch_host_readiness(

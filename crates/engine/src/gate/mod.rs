@@ -11,6 +11,7 @@ mod cluster;
 mod control_plane;
 mod detail;
 mod etcd;
+pub(crate) mod etcd_samples;
 mod host;
 mod host_access;
 pub mod input;

@@ -121,6 +121,7 @@ pub(super) fn healthy_input() -> GateInput {
         backups: Ok(vec![nightly_backup(Some(NOW))]),
         etcd: Some(Samples { first: Ok(etcd_view(4)), second: Ok(etcd_view(4)) }),
         other_store: None,
+        transferred_terms: Vec::new(),
         etcdctl: None,
         quorum_read: Some(Ok(Duration::from_millis(1))),
         hash: None,

@@ -141,7 +141,7 @@ pub async fn prepare(
     if let (Some(roll), None, true) = (&prepared.plan.roll, &prepared.estimate, prepared.refusals.is_empty())
     {
         let roll = without_skipped(backends, &prepared.plan, roll).await?;
-        prepared.estimate = Some(estimate_roll(&backends.settings, &roll, now()));
+        prepared.estimate = Some(estimate_roll(&backends.settings, &roll, None, now()));
     }
     Ok(prepared)
 }

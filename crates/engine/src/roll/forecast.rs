@@ -50,7 +50,7 @@ pub async fn forecast_roll(backends: &Backends, plan: &Plan) -> Result<Option<Ro
     let Some(roll) = &plan.roll else { return Ok(None) };
     let roll = without_skipped(backends, plan, roll).await?;
     let forecast = forecast_in_waves(&backends.cluster, &group_into_waves(&roll), &plan.drain).await?;
-    let estimate = estimate_roll(&backends.settings, &roll, now());
+    let estimate = estimate_roll(&backends.settings, &roll, Some(&forecast), now());
     Ok(Some(RollForecast { forecast, estimate }))
 }
 

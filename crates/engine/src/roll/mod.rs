@@ -8,6 +8,7 @@ mod commands;
 mod estimate;
 mod events;
 mod forecast;
+mod node_cost;
 mod node_run;
 mod postponed;
 mod recheck;
@@ -30,6 +31,7 @@ use pitstop_domain::{
 };
 use resume::ResumePriority;
 use state::NodeRuns;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How the per-node phase of a roll ended.
@@ -54,7 +56,11 @@ impl Driver {
             if std::mem::take(&mut runs.needs_scheduling) {
                 wake = self.schedule_node_runs(&mut runs).await;
             }
+            runs.siblings.is_queue_empty.store(self.first_queued().is_none(), Ordering::Relaxed);
             if let Some(outcome) = self.roll_outcome(&runs) {
+                if outcome == RollOutcome::Finished(false) {
+                    *self.shared.first_pass.lock() = runs.siblings.first_pass.lock().take();
+                }
                 self.publish_wait_status(&mut runs, String::new(), None, None).await;
                 return outcome;
             }

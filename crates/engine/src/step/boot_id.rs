@@ -1,6 +1,7 @@
 //! Reads a node's boot ID from its host over SSH, or from its kubelet if SSH is not configured.
 
 use crate::StepContext;
+use futures::FutureExt;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_domain::{NodeRow, Stamp};
@@ -12,6 +13,34 @@ pub(super) async fn fetch_boot_id(ctx: &StepContext, row: &NodeRow) -> Result<St
         Some(hosts) => hosts.boot_id(row).await,
         None => ctx.cluster().fetch_node(&row.name).await.map(|row| row.boot_id),
     }
+}
+
+/// Fetches the boot ID of a host that was asked to reboot from boot `before`.
+///
+/// An attempt that began while the host was down can hang until its timeout. It is replaced by a new connection as soon as
+/// the kubelet reports another boot. Unlike a short timeout, this still allows a slow login.
+pub(super) async fn fetch_boot_id_after_request(
+    ctx: &StepContext,
+    row: &NodeRow,
+    before: &str,
+) -> Result<String, Error> {
+    let Some(hosts) = &ctx.backends().hosts else { return fetch_boot_id(ctx, row).await };
+    let is_new = |node: NodeRow| !node.boot_id.is_empty() && node.boot_id != before;
+    let reported = async {
+        loop {
+            ctx.sleep_poll_interval().await;
+            if ctx.cluster().fetch_node_object(&row.name).await.is_ok_and(is_new) {
+                break;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        result = hosts.boot_id(row).boxed() => return result,
+        () = reported.boxed() => {}
+    }
+    hosts.forget_connection(&row.name);
+    hosts.boot_id(row).boxed().await
 }
 
 /// Returns whether boot IDs come from the host over SSH.

@@ -12,7 +12,11 @@ use crate::{CheckPurpose, DetailCache, GateInput, StepContext, StepResult, Timin
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Baseline, Failure, FailureKind, Gate, GateId, NodeName, Outcome, Step, StepKind, cmd};
 use std::collections::BTreeSet;
-use tokio::time::Instant;
+use std::sync::atomic::Ordering;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+/// When all checks first passed, and the state that the second pass must match.
+pub(crate) type FirstPass = (Instant, Box<StabilitySnapshot>);
 
 /// Plans the final check of a roll.
 pub(crate) fn plan(timing: &Timing, leaves_cordons: bool) -> Step {
@@ -56,32 +60,66 @@ fn roll_baseline(ctx: &StepContext) -> Baseline {
 pub(super) async fn check_cluster(ctx: &StepContext) -> StepResult {
     let timing = &ctx.settings().timing;
     let deadline = Instant::now() + timing.verify_timeout;
-    let mut first_pass: Option<(Instant, Box<StabilitySnapshot>)> = None;
+    let mut first_pass = ctx.shared.first_pass.lock().take();
+    first_pass.take_if(|(first, _)| first.elapsed() > timing.stale_after);
     let mut details = DetailCache::default();
     loop {
+        if let Some((first, _)) =
+            first_pass.as_ref().filter(|(first, _)| first.elapsed() < timing.verify_interval)
+        {
+            ctx.set_status("all checks passed once; waiting for the second pass");
+            wait_for_next_pass(ctx, *first + timing.verify_interval).await;
+        }
         let steady = first_pass.as_ref().map(|(_, steady)| steady.clone());
         let (input, gates) = check_cluster_once(ctx, steady, &mut details).await;
         let failing = failed_gates(&gates);
         if failing.is_empty() {
-            match &first_pass {
-                Some((first, _)) if first.elapsed() >= timing.verify_interval => {
-                    let interval = format_duration(first.elapsed());
-                    let message = summarize_passed(&gates, &format!(" twice, {interval} apart"));
-                    return success_outcome(ctx, message).await;
-                }
-                Some(_) => {}
-                None => first_pass = Some((Instant::now(), Box::new(StabilitySnapshot::capture(&input)))),
+            if let Some((first, _)) = &first_pass {
+                let interval = format_duration(first.elapsed());
+                let message = summarize_passed(&gates, &format!(" twice, {interval} apart"));
+                return success_outcome(ctx, message).await;
             }
-            ctx.set_status("all checks passed once; waiting for the second pass");
-            tokio::time::sleep(timing.verify_interval).await;
+            first_pass = Some((Instant::now(), Box::new(StabilitySnapshot::capture(&input))));
             continue;
         }
+        discard_final_pass(ctx);
         first_pass = None;
         if Instant::now() >= deadline {
             return handle_timeout(ctx, &failing).await;
         }
         super::gates::report_failing(ctx, &failing);
         tokio::time::sleep(timing.poll).await;
+    }
+}
+
+/// Waits between two passes of a node's checks. The last node of a roll uses that time for the first pass of the roll's
+/// final check.
+pub(super) async fn wait_for_next_pass(ctx: &StepContext, until: Instant) {
+    let is_last = ctx.shared.siblings().is_empty();
+    let roll = ctx.shared.siblings.as_ref().filter(|roll| {
+        is_last && roll.is_queue_empty.load(Ordering::Relaxed) && roll.first_pass.lock().is_none()
+    });
+    if let Some(roll) = roll {
+        let (baseline, concurrent) = (Box::new(roll_baseline(ctx)), BTreeSet::new());
+        let purpose = CheckPurpose::Between { is_node_run: false, baseline, steady: None, concurrent };
+        if let Ok(input) = timeout_at(until, GateInput::fetch(ctx.backends(), None, purpose)).await {
+            // The node is still cordoned, so only the second pass can check the cordons.
+            let mut gates = evaluate_checks(&input).into_iter().filter(|gate| gate.name != GateId::Cordons);
+            if gates
+                .all(|gate| ctx.shared.accepted.apply(gate, StepKind::Components).verdict.allows_progress())
+            {
+                *roll.first_pass.lock() =
+                    Some((Instant::now(), Box::new(StabilitySnapshot::capture(&input))));
+            }
+        }
+    }
+    sleep_until(until).await;
+}
+
+/// Discards the first pass of the roll's final check, because a check has failed since.
+pub(super) fn discard_final_pass(ctx: &StepContext) {
+    if let Some(roll) = &ctx.shared.siblings {
+        *roll.first_pass.lock() = None;
     }
 }
 

@@ -39,13 +39,33 @@ pub(super) use lock::reacquire_for_takeover;
 pub(super) use taint::untaint_node;
 
 use super::{resolve, roll};
+use crate::gate::etcd_samples::keep_sampling;
 use crate::{StepContext, StepResult};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use pitstop_domain::{Kind, StepKind};
+use pitstop_domain::{GateId, Kind, StepKind};
 
-/// Executes the step in `ctx`, dispatching on its kind.
+/// Executes the step in `ctx`. If the run checks etcd, samples it during the steps that wait before a check.
 pub fn execute(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
+    use StepKind as S;
+    let waits = matches!(
+        ctx.step.kind,
+        S::Drain | S::Residual | S::Patch | S::Verify | S::Settle | S::WorkloadRecovery | S::Components
+    );
+    let checks_etcd = || ctx.shared.plan.steps.iter().any(|step| step.gates.contains(&GateId::EtcdHealthy));
+    let Some(etcd) = ctx.backends().etcd.as_ref().filter(|_| waits && checks_etcd()) else {
+        return dispatch(ctx);
+    };
+    Box::pin(async move {
+        tokio::select! {
+            biased;
+            result = dispatch(ctx) => result,
+            never = keep_sampling(etcd, ctx.settings().timing.etcd_sample_interval).boxed() => match never {},
+        }
+    })
+}
+
+fn dispatch(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
     match ctx.step.kind {
         StepKind::Preflight if ctx.shared.plan.kind == Kind::Defrag => defragment::preflight(ctx).boxed(),
         StepKind::Preflight => preflight::run_preflight(ctx).boxed(),

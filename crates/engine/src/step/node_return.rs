@@ -1,6 +1,6 @@
 //! Waits for a rebooted node to return: first for a new boot ID, then for that boot's kubelet to report Ready.
 
-use super::boot_id::fetch_boot_id;
+use super::boot_id::fetch_boot_id_after_request;
 use super::power;
 use super::reboot::last_known_node;
 use crate::{Checkpoint, StepContext, StepResult, Timing};
@@ -65,7 +65,7 @@ async fn wait_for_new_boot(
     let timing = &ctx.settings().timing;
     loop {
         let deadline = started.plus(timing.boot_timeout + ctx.extra_time());
-        let result = fetch_boot_id(ctx, row).await;
+        let result = fetch_boot_id_after_request(ctx, row, before).await;
         let elapsed = format_timer(now().since(started));
         let text = match &result {
             Ok(boot) if boot.is_empty() => {

@@ -1,6 +1,6 @@
 //! Requests a reboot exactly once and waits for the host to go down.
 
-use super::boot_id::{fetch_boot_id, has_ssh};
+use super::boot_id::{fetch_boot_id, fetch_boot_id_after_request, has_ssh};
 use super::patch::run_logged;
 use super::reboot_check;
 use crate::{PlanInput, RebootMethod, Settings, StepContext, StepResult};
@@ -188,7 +188,7 @@ pub(super) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
         if let Some(outcome) = detect_shutdown_via_api(ctx, &row, started).await {
             return Ok(outcome);
         }
-        match fetch_boot_id(ctx, &row).await {
+        match fetch_boot_id_after_request(ctx, &row, &before).await {
             Ok(boot) if boot != before => {
                 let boot = short_boot_id(&boot);
                 return Ok(Outcome::Done(format!("{} already has new boot ID {boot}", row.name)));

@@ -6,13 +6,19 @@ use crate::{CheckPurpose, DetailCache, StepContext, StepResult, Timing};
 use pitstop_backend::clock::now;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{GateId, NodeName, NodeRow, Outcome, Progress, Step, StepKind, cmd};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Plans the settle step for `node`.
 pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
     let period = timing.settle_period(is_control_plane);
-    let what = format!("wait {}, then recheck {node} and the control plane", format_duration(period));
+    let wait = format_duration(period);
+    let what = if timing.is_covered_by_verification(period) {
+        format!("recheck {node} and the control plane, at least {wait} after all checks first passed")
+    } else {
+        format!("wait {wait}, then recheck {node} and the control plane")
+    };
     Step {
         timeout: period + timing.checks_timeout(),
         may_skip: true,
@@ -27,13 +33,13 @@ const FINAL_CHECK_GRACE: Duration = Duration::from_secs(20);
 /// finding.
 pub(super) async fn settle(ctx: &StepContext) -> StepResult {
     debug_assert_eq!(ctx.step.kind, StepKind::Settle);
-    wait_settle_period(ctx).await;
+    let grace = FINAL_CHECK_GRACE + wait_settle_period(ctx).await;
     let (started, mut details) = (Instant::now(), DetailCache::default());
     let (input, gates) = loop {
         let checkpoint = Box::new(ctx.checkpoint());
         let purpose = CheckPurpose::Settle { checkpoint, concurrent: concurrent_nodes(ctx) };
         let (input, gates) = evaluate_checks(ctx, purpose, &mut details).await?;
-        if failed_gates(&gates).is_empty() || started.elapsed() >= FINAL_CHECK_GRACE {
+        if failed_gates(&gates).is_empty() || started.elapsed() >= grace {
             break (input, gates);
         }
         ctx.sleep_poll_interval().await;
@@ -54,18 +60,24 @@ pub(super) async fn settle(ctx: &StepContext) -> StepResult {
     Ok(ctx.finding_outcome(&GateId::LastCheck, message).await)
 }
 
-/// Sleeps for the settle period, which can be changed while it runs.
-async fn wait_settle_period(ctx: &StepContext) {
+/// Sleeps for the settle period, which can be changed while it runs, unless the verification has covered it.
+///
+/// Returns the time saved. Pods that could not be scheduled before the uncordon may still use it to start.
+async fn wait_settle_period(ctx: &StepContext) -> Duration {
+    let is_verified = ctx.shared.is_verified.load(Ordering::Relaxed);
     let started = Instant::now();
     let mut period = ctx.shared.settle.subscribe();
     loop {
         let duration = *period.borrow_and_update();
+        if is_verified && ctx.settings().timing.is_covered_by_verification(duration) {
+            return duration.saturating_sub(started.elapsed());
+        }
         let text = format!("waiting {} before the final check", format_duration(duration));
         let remaining = duration.saturating_sub(started.elapsed());
         ctx.progress(Progress { text, deadline: Some(now().plus(remaining)), ..Progress::default() });
         tokio::select! {
             biased;
-            () = tokio::time::sleep_until(started + duration) => return,
+            () = tokio::time::sleep_until(started + duration) => return Duration::ZERO,
             Ok(()) = period.changed() => {}
         }
     }

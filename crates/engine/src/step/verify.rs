@@ -1,10 +1,15 @@
 //! Verifies a node after its return by running the checks until they pass twice.
 
-use super::gates::{concurrent_nodes, ensure_node_exists, evaluate_checks, report_failing, summarize_passed};
+use super::cluster_check::{discard_final_pass, wait_for_next_pass};
+use super::gates::{
+    concurrent_nodes, ensure_node_exists, evaluate_checks, report_failing, summarize_failing,
+    summarize_passed,
+};
 use crate::gate::{GatePhase, StabilitySnapshot, detect_data_loss, failed_gates, gate_names};
 use crate::{CheckPurpose, DetailCache, GateInput, StepContext, StepResult, Timing};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, GateId, NodeName, NodeRow, Outcome, Stamp, Step, StepKind, cmd};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -29,6 +34,10 @@ pub(super) async fn verify(ctx: &StepContext) -> StepResult {
     let mut last_warning: Option<String> = None;
     let mut details = DetailCache::default();
     let mut timer = ReadyTimer::new(ctx.checkpoint().returned);
+    // No sample from before the node's return may count.
+    if let Some(etcd) = &ctx.backends().etcd {
+        etcd.discard_samples();
+    }
     loop {
         let checkpoint = Box::new(ctx.checkpoint());
         let purpose =
@@ -50,45 +59,53 @@ pub(super) async fn verify(ctx: &StepContext) -> StepResult {
         if failing.is_empty() {
             let unproven =
                 remaining_stability_wait(ctx, &input, began.saturating_duration_since(timer.since));
-            match passed_since {
-                Some(first) if first.elapsed() >= interval && unproven.is_none() => {
-                    let qualifier = format!(" twice, {} apart", format_duration(first.elapsed()));
-                    let mut message = summarize_passed(&gates, &qualifier);
-                    if let Some(row) = input.target()
-                        && let Some(changed) = super::command::record_node_changes(ctx, row)?
-                    {
-                        message = format!("{message}; {changed}");
-                    }
-                    // The node counts as stable from here on, so earlier transitions no longer matter.
-                    let since = input.target().and_then(|row| row.ready_since);
-                    ctx.save(|checkpoint| checkpoint.returned = since)?;
-                    return Ok(match last_warning {
-                        None => Outcome::Done(message),
-                        Some(external_change) => {
-                            ctx.finding_outcome(&GateId::NodeChanged, format!("{message}; {external_change}"))
-                                .await
-                        }
-                    });
-                }
-                Some(_) => {}
-                None => {
-                    passed_since = Some(Instant::now());
-                    steady = Some(Box::new(StabilitySnapshot::capture(&input)));
-                }
+            let first = *passed_since.get_or_insert_with(Instant::now);
+            if steady.is_some() && began >= first + interval && unproven.is_none() {
+                let qualifier = format!(" twice, {} apart", format_duration(first.elapsed()));
+                return conclude(ctx, &input, summarize_passed(&gates, &qualifier), last_warning).await;
             }
-            let (delay, reason) = unproven.unwrap_or_default();
-            let delay = delay.saturating_sub(began.elapsed()).max(interval);
+            steady.get_or_insert_with(|| Box::new(StabilitySnapshot::capture(&input)));
+            let (remaining, reason) = unproven.unwrap_or_default();
+            let delay = (began + remaining).max(first + interval).saturating_duration_since(Instant::now());
             let message =
                 format!("all checks passed once; second pass within {}{reason}", format_duration(delay));
             ctx.set_status(message);
-            tokio::time::sleep(delay).await;
+            // If a reading halfway finds a restart, two new passes still fit into the time that the node must be Ready.
+            let delay = if delay >= interval * 2 { delay / 2 } else { delay };
+            wait_for_next_pass(ctx, Instant::now() + delay).await;
         } else {
+            if passed_since.is_some() {
+                ctx.note(format!("restarting the verification: {}", summarize_failing(&failing))).await;
+                discard_final_pass(ctx);
+            }
             (passed_since, steady) = (None, None);
             report_failing(ctx, &failing);
             ensure_member_has_data(&input)?;
             tokio::time::sleep(poll).await;
         }
     }
+}
+
+/// Records that the node is verified and returns the step's outcome.
+async fn conclude(
+    ctx: &StepContext,
+    input: &GateInput,
+    mut message: String,
+    external_change: Option<String>,
+) -> StepResult {
+    if let Some(row) = input.target()
+        && let Some(changed) = super::command::record_node_changes(ctx, row)?
+    {
+        message = format!("{message}; {changed}");
+    }
+    // The node counts as stable from here on, so earlier transitions no longer matter.
+    let since = input.target().and_then(|row| row.ready_since);
+    ctx.save(|checkpoint| checkpoint.returned = since)?;
+    ctx.shared.is_verified.store(true, Ordering::Relaxed);
+    Ok(match external_change {
+        None => Outcome::Done(message),
+        Some(change) => ctx.finding_outcome(&GateId::NodeChanged, format!("{message}; {change}")).await,
+    })
 }
 
 /// Measures how long a node has been Ready in its current boot. Uses the local monotonic clock, so clock skew has no effect.
@@ -139,7 +156,7 @@ fn remaining_stability_wait(
     let (required, reason) = match (has_flapped, checkpoint.baseline.unsteady.contains(&row.name)) {
         (true, _) => (interval * 12, "it became NotReady again after returning"),
         (_, true) => (interval * 12, "it was flapping before the run"),
-        _ => (interval * 3, "it just came back"),
+        _ => (ctx.settings().timing.ready_window(), "it just came back"),
     };
     // A node that reboots quickly keeps the transition time of its Ready condition, so that time proves nothing then.
     let boot_before = checkpoint.boot_before.or(checkpoint.boot_at_start);

@@ -1,0 +1,114 @@
+//! Models how long one node of a roll takes: moving its pods, servicing the machine and the configured waits.
+
+use crate::{DrainForecast, Settings, Timing};
+use pitstop_domain::apps::{Application, group_by_app};
+use pitstop_domain::forecast::{NodeForecast, Replacement};
+use pitstop_domain::run::TypicalDurations;
+use pitstop_domain::{BudgetKey, Expectation, NodeName, PodKey, PodRow, RollAction, StepKind};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The time for the requests of a run itself: checks, lock, cordon and uncordon.
+pub(super) const REQUESTS: Duration = Duration::from_secs(2);
+/// How long a pod is assumed to take to stop, unless its grace period is shorter.
+const POD_STOP: Duration = Duration::from_secs(8);
+/// How long a pod is assumed to take to become Ready if no pod of its application can be measured.
+const POD_START: Duration = Duration::from_secs(10);
+
+/// Returns the default duration of a step.
+pub(super) fn default_of(kind: StepKind, is_control_plane: bool) -> Duration {
+    TypicalDurations::default().of_step(kind, is_control_plane).duration
+}
+
+/// Returns the time from the end of the drain until the node is verified, plus the backup, if no earlier run shows it.
+pub(super) fn default_service(settings: &Settings, action: &RollAction, is_control_plane: bool) -> Duration {
+    use StepKind as S;
+    let (steps, reboots): (&[StepKind], bool) = match action {
+        RollAction::DrainOnly => return settings.timing.verify_interval,
+        RollAction::Reboot => (&[], true),
+        RollAction::Command(_) => (&[S::Command], false),
+        RollAction::Upgrade(upgrade) => (&[S::Kubeadm, S::Kubelet], upgrade.reboots),
+    };
+    let optional = [
+        (S::Backup, is_control_plane),
+        (S::Patch, reboots && settings.service.patch.is_some()),
+        (S::Down, reboots),
+        (S::Back, reboots),
+    ];
+    let applicable = optional.into_iter().filter_map(|(kind, applies)| applies.then_some(kind));
+    let work: Duration =
+        steps.iter().copied().chain(applicable).map(|kind| default_of(kind, is_control_plane)).sum();
+    work + if reboots { settings.timing.ready_window() } else { settings.timing.verify_interval }
+}
+
+/// Returns the wait between the uncordon and the final check.
+pub(super) fn final_wait(timing: &Timing, action: &RollAction, is_control_plane: bool) -> Duration {
+    let period = timing.settle_period(is_control_plane);
+    if *action == RollAction::DrainOnly || timing.is_covered_by_verification(period) {
+        Duration::ZERO
+    } else {
+        period
+    }
+}
+
+/// The expected delays from moving the pods of one node.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct PodDelays {
+    drain: Duration,
+    /// The longest startup of a replacement on another node, which runs while the node is serviced.
+    elsewhere: Duration,
+    /// The longest startup of a replacement that waits for the node to return.
+    on_return: Duration,
+}
+
+impl PodDelays {
+    /// Returns whether the drain has no pod to wait for.
+    pub fn is_empty(self) -> bool {
+        self.drain.is_zero()
+    }
+
+    /// Returns the time for the drain and for the applications to recover, if servicing the node takes `service`.
+    pub fn total(self, service: Duration) -> Duration {
+        self.drain + self.on_return.max(self.elsewhere.saturating_sub(service))
+    }
+}
+
+/// Derives each node's delays from its forecast, the pods' grace periods and their applications' startup times.
+pub(super) fn pod_delays(forecast: &DrainForecast) -> BTreeMap<&NodeName, PodDelays> {
+    let pods = forecast.cluster.pods();
+    let rows: BTreeMap<&PodKey, &PodRow> = forecast
+        .nodes
+        .iter()
+        .flat_map(|node| pods.on_node(&node.node))
+        .map(|pod| (&pod.key, &**pod))
+        .collect();
+    let startups: BTreeMap<Application, Duration> =
+        group_by_app(pods.all()).into_iter().map(|(app, pods)| (app, pods.startup_time())).collect();
+    let of_node = |node: &NodeForecast| {
+        let mut delays = PodDelays::default();
+        let mut queues: BTreeMap<&BudgetKey, Duration> = BTreeMap::new();
+        for pod in node.pods.iter().filter(|pod| pod.expectation != Expectation::Stays) {
+            // A replacement that an earlier node sends here has no row.
+            let row = rows.get(&pod.pod).copied();
+            let grace = row.and_then(|row| u64::try_from(row.grace_secs).ok()).map(Duration::from_secs);
+            let stop = grace.map_or(POD_STOP, |grace| grace.min(POD_STOP));
+            let start = row.and_then(Application::from_pod).and_then(|app| startups.get(&app).copied());
+            let start = start.filter(|start| !start.is_zero()).unwrap_or(POD_START);
+            let mut evicted_after = Duration::ZERO;
+            // A PDB allows the next eviction when the previous replacement is Ready.
+            if let Expectation::Waits { budget, .. } = &pod.expectation {
+                let queue = queues.entry(budget).or_default();
+                *queue += start;
+                evicted_after = *queue;
+            }
+            delays.drain = delays.drain.max(evicted_after + stop);
+            match pod.replacement {
+                Replacement::Elsewhere => delays.elsewhere = delays.elsewhere.max(start.saturating_sub(stop)),
+                Replacement::Nowhere { returns: true, .. } => delays.on_return = delays.on_return.max(start),
+                _ => {}
+            }
+        }
+        delays
+    };
+    forecast.nodes.iter().map(|node| (&node.node, of_node(node))).collect()
+}
