@@ -252,7 +252,14 @@ async fn first_estimate_of_a_roll_is_within_a_fifth() {
         (workload(3, "5s", "10s"), RollOptions::default()),
         (workload(6, "5s", "25s"), no_pauses.clone()),
     ] {
-        assert_estimate(&TestEnv::new(&format!("{CLUSTER}{pods}")), roll(&workers, options)).await;
+        let env = TestEnv::new(&format!("{CLUSTER}{pods}"));
+        if !pods.is_empty() {
+            // The simulator's initial pods were Ready from their creation, so their status shows no startup time.
+            let restart = json!({ "do": "restart", "namespace": "shop", "name": "web" });
+            env.sim.act(serde_json::from_value(restart).expect("an action")).await;
+            sleep(Duration::from_mins(3)).await;
+        }
+        assert_estimate(&env, roll(&workers, options)).await;
     }
     let slow = TestEnv::new(&CLUSTER.replace("14s", "35s"));
     assert_estimate(&slow, roll(&["cp-1", "cp-2", "cp-3"], no_pauses)).await;

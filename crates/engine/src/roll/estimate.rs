@@ -144,7 +144,8 @@ pub fn estimate_roll(
     now: Stamp,
 ) -> RollEstimate {
     let (past_control_planes, past_workers) = past_runs(settings, roll);
-    let (options, delays) = (&roll.options, forecast.map(pod_delays).unwrap_or_default());
+    let (options, delays) =
+        (&roll.options, forecast.map(|forecast| pod_delays(roll, forecast)).unwrap_or_default());
     let average = |past: &PastRuns, is_control_plane: bool| {
         let nodes =
             roll.nodes.iter().filter(|node| (node.group == RollGroup::ControlPlane) == is_control_plane);

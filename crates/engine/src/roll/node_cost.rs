@@ -4,7 +4,9 @@ use crate::{DrainForecast, Settings, Timing};
 use pitstop_domain::apps::{Application, group_by_app};
 use pitstop_domain::forecast::{NodeForecast, Replacement};
 use pitstop_domain::run::TypicalDurations;
-use pitstop_domain::{BudgetKey, Expectation, NodeName, PodKey, PodRow, RollAction, StepKind};
+use pitstop_domain::{
+    BudgetKey, Expectation, NodeName, PodKey, PodRow, Roll, RollAction, RollGroup, StepKind,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -59,6 +61,8 @@ pub(super) struct PodDelays {
     elsewhere: Duration,
     /// The longest startup of a replacement that waits for the node to return.
     on_return: Duration,
+    /// The waits for PDBs that the replacements add to the drains of the nodes that receive them.
+    passed_on: Duration,
 }
 
 impl PodDelays {
@@ -74,7 +78,7 @@ impl PodDelays {
 }
 
 /// Derives each node's delays from its forecast, the pods' grace periods and their applications' startup times.
-pub(super) fn pod_delays(forecast: &DrainForecast) -> BTreeMap<&NodeName, PodDelays> {
+pub(super) fn pod_delays(roll: &Roll, forecast: &DrainForecast) -> BTreeMap<NodeName, PodDelays> {
     let pods = forecast.cluster.pods();
     let rows: BTreeMap<&PodKey, &PodRow> = forecast
         .nodes
@@ -87,8 +91,8 @@ pub(super) fn pod_delays(forecast: &DrainForecast) -> BTreeMap<&NodeName, PodDel
     let of_node = |node: &NodeForecast| {
         let mut delays = PodDelays::default();
         let mut queues: BTreeMap<&BudgetKey, Duration> = BTreeMap::new();
+        let mut moved: BTreeMap<&BudgetKey, Duration> = BTreeMap::new();
         for pod in node.pods.iter().filter(|pod| pod.expectation != Expectation::Stays) {
-            // A replacement that an earlier node sends here has no row.
             let row = rows.get(&pod.pod).copied();
             let grace = row.and_then(|row| u64::try_from(row.grace_secs).ok()).map(Duration::from_secs);
             let stop = grace.map_or(POD_STOP, |grace| grace.min(POD_STOP));
@@ -103,12 +107,26 @@ pub(super) fn pod_delays(forecast: &DrainForecast) -> BTreeMap<&NodeName, PodDel
             }
             delays.drain = delays.drain.max(evicted_after + stop);
             match pod.replacement {
-                Replacement::Elsewhere => delays.elsewhere = delays.elsewhere.max(start.saturating_sub(stop)),
+                Replacement::Elsewhere => {
+                    delays.elsewhere = delays.elsewhere.max(start.saturating_sub(stop));
+                    if let Some(budget) = row.and_then(|row| forecast.cluster.budgets_covering(row).next()) {
+                        *moved.entry(&budget.key).or_default() += start;
+                    }
+                }
                 Replacement::Nowhere { returns: true, .. } => delays.on_return = delays.on_return.max(start),
                 _ => {}
             }
         }
-        delays
+        PodDelays { passed_on: moved.into_values().max().unwrap_or_default(), ..delays }
     };
-    forecast.nodes.iter().map(|node| (&node.node, of_node(node))).collect()
+    let mut all: BTreeMap<NodeName, PodDelays> =
+        forecast.nodes.iter().map(|node| (node.node.clone(), of_node(node))).collect();
+    // The first worker's pods have no completed worker to move to, so they move twice. The forecast lists each pod only once.
+    let mut workers = roll.nodes.iter().filter(|node| node.group != RollGroup::ControlPlane);
+    if let Some(first) = workers.next().and_then(|node| all.get(&node.node).copied())
+        && let Some(second) = workers.next().and_then(|node| all.get_mut(&node.node))
+    {
+        second.drain = (second.drain + first.passed_on).max(first.drain);
+    }
+    all
 }
