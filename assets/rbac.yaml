@@ -1,9 +1,10 @@
-# The RBAC permissions that pitstop needs, as two roles.
+# The RBAC permissions that pitstop needs, as three roles.
 #
 #   pitstop-viewer    read-only: the console, check and watch. plan prints the plan, but exits 2 because the run would be refused.
 #   pitstop-operator  adds cordon, uncordon, drain, reboot, replace, the maintenance lock and the remedies for a blocking PDB.
+#   pitstop-inspector optional: checks before an eviction that the replacement pod would be admitted and find its Secrets and ConfigMaps.
 #
-# An operator needs both. Bind them to your engineers, for example:
+# An operator needs the first two. Bind them to your engineers, for example:
 #
 #   kubectl create clusterrolebinding pitstop-viewers --clusterrole=pitstop-viewer --group=oncall
 #   kubectl create clusterrolebinding pitstop-operators --clusterrole=pitstop-operator --group=oncall
@@ -20,6 +21,13 @@ rules:
   - apiGroups: [""]
     resources: ["nodes", "pods", "events", "services", "persistentvolumes", "persistentvolumeclaims"]
     verbs: ["get", "list", "watch"]
+  # checks that what a replacement pod references still exists
+  - apiGroups: [""]
+    resources: ["namespaces", "serviceaccounts", "replicationcontrollers"]
+    verbs: ["get"]
+  - apiGroups: ["node.k8s.io"]
+    resources: ["runtimeclasses"]
+    verbs: ["get"]
   # capture, rehearse and compare
   - apiGroups: [""]
     resources: ["namespaces"]
@@ -130,6 +138,21 @@ rules:
   - apiGroups: ["autoscaling"]
     resources: ["horizontalpodautoscalers"]
     verbs: ["patch"]
+---
+# Optional. pitstop requests only the metadata of Secrets and ConfigMaps and creates these pods only as dry runs, but RBAC cannot
+# enforce either. Whoever has this role can read every Secret and run any pod, so bind it only to users who already may, or
+# with a RoleBinding in selected namespaces. Without it, the forecast lists these checks as "not checked".
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: pitstop-inspector
+rules:
+  - apiGroups: [""]
+    resources: ["pods"]
+    verbs: ["create"]
+  - apiGroups: [""]
+    resources: ["secrets", "configmaps"]
+    verbs: ["get"]
 ---
 # The maintenance lock, and the copies of runs that let a colleague resume them. RBAC cannot restrict create by resource name,
 # so this Role allows creating any Lease or ConfigMap in the namespace.

@@ -16,6 +16,7 @@ mod evidence;
 mod faults;
 mod first_screen;
 mod handover;
+mod hazards;
 mod hosts;
 mod overdue_lock;
 mod owners;

@@ -5,7 +5,7 @@
 
 use super::dialog::{Toggle, VERDICT};
 use crate::{Fact, FactTone, Model};
-use pitstop_domain::forecast::{ForecastInput, blocking_findings, forecast};
+use pitstop_domain::forecast::{ForecastInput, Inspection, blocking_findings, forecast};
 use pitstop_domain::pod_wait::PodWait;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{
@@ -230,6 +230,7 @@ pub fn summarize_drain(model: &Model, nodes: &[NodeName], options: &DrainOptions
         cluster: &observed.cluster,
         missing_daemonsets: lost_daemonsets,
         admission,
+        inspection: Inspection::default(),
         now: model.now,
     };
     let forecasts = forecast(&input, nodes, options);

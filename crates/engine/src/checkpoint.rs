@@ -100,6 +100,12 @@ pub struct Checkpoint {
     /// The VolumeAttachments that were already failing to detach before the drain.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub stuck_attachments: BTreeSet<String>,
+    /// UIDs of the owners whose pods the forecast reported as unable to start again.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unstartable: BTreeSet<pitstop_domain::Text>,
+    /// Nodes with pods that the user may not evict, which the run's last drain step retries.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub undrained: BTreeSet<pitstop_domain::NodeName>,
     /// UIDs of pods that were evicted or disappeared, keyed by drain step. Rebuilt from the results in the journal.
     #[serde(skip)]
     pub moved: BTreeMap<usize, BTreeSet<String>>,

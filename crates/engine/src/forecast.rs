@@ -3,11 +3,14 @@
 use futures::StreamExt;
 use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
+use pitstop_domain::drain::classify;
 use pitstop_domain::feed::apply;
-use pitstop_domain::forecast::{ForecastInput, NodeForecast, blocking_findings};
+use pitstop_domain::forecast::{
+    ForecastInput, Inspection, NodeForecast, blocking_findings, needs_inspection,
+};
 use pitstop_domain::{
     BudgetRow, ClusterState, Delta, DrainOptions, DrainVerdict, Expectation, FailureKind, Forecast, NodeName,
-    Observation, PodClass, PodRow, Table, WebhookBackends,
+    Observation, PodClass, PodRow, Pods, Table, WebhookBackends,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,6 +29,7 @@ pub struct DrainForecast {
     /// The names of the nodes' VolumeAttachments that fail to detach.
     pub stuck_attachments: BTreeSet<String>,
     pub cluster: Box<ClusterState>,
+    pub inspection: Inspection,
 }
 
 impl DrainForecast {
@@ -69,6 +73,16 @@ pub async fn forecast_in_waves(
     waves: &[Vec<NodeName>],
     options: &DrainOptions,
 ) -> Result<DrainForecast, Error> {
+    Box::pin(forecast_inspecting(cluster, waves, &waves.concat(), options)).await
+}
+
+/// Like `forecast_in_waves`, but checks references and admission only for the pods on the `inspected` nodes.
+pub(crate) async fn forecast_inspecting(
+    cluster: &Cluster,
+    waves: &[Vec<NodeName>],
+    inspected: &[NodeName],
+    options: &DrainOptions,
+) -> Result<DrainForecast, Error> {
     let targets: Vec<NodeName> = waves.concat();
     let (nodes, pods, budgets, admission, attachments) = futures::join!(
         cluster.list_node_objects_cached(),
@@ -99,6 +113,8 @@ pub async fn forecast_in_waves(
         admission => admission?,
     };
     let lost_daemonsets = find_missing_daemonsets(cluster, &target_pods).await?;
+    let inspection = inspect(cluster, &pods, inspected, options).await?;
+    notes.extend_from_slice(&inspection.notes);
     let mut state = ClusterState::from_nodes(nodes);
     state.set_pods(pods);
     state.set_budgets(budgets);
@@ -113,9 +129,33 @@ pub async fn forecast_in_waves(
     if let Some(rows) = jobs {
         state.observe(Observation::Jobs(Delta::Reset(rows)));
     }
-    let input = ForecastInput { cluster: &state, missing_daemonsets: lost_daemonsets, admission, now: now() };
+    let input = ForecastInput {
+        cluster: &state,
+        missing_daemonsets: lost_daemonsets,
+        admission,
+        inspection,
+        now: now(),
+    };
     let nodes = pitstop_domain::forecast::forecast_in_waves(&input, waves, options);
-    Ok(DrainForecast { nodes, notes, stuck_attachments, cluster: Box::new(state) })
+    let inspection = input.inspection;
+    Ok(DrainForecast { nodes, notes, stuck_attachments, cluster: Box::new(state), inspection })
+}
+
+/// Checks what evicting the pods on `nodes` would destroy, and whether their replacements could start.
+pub(crate) async fn inspect(
+    cluster: &Cluster,
+    pods: &Pods,
+    nodes: &[NodeName],
+    options: &DrainOptions,
+) -> Result<Inspection, Error> {
+    let at = now();
+    let rows: Vec<PodRow> = (nodes.iter().flat_map(|node| pods.on_node(node)))
+        .filter(|pod| {
+            !options.expects_completion(pod) && needs_inspection(pod, &classify(pod, options, true, at))
+        })
+        .map(|pod| PodRow::clone(pod))
+        .collect();
+    Box::pin(cluster.inspect_pods(&rows)).await
 }
 
 fn has_stale_budget(budgets: &[BudgetRow], target_pods: &[&PodRow]) -> bool {

@@ -29,6 +29,7 @@ pub use lease::{Heartbeat, HeartbeatWire, LeaseWire, Lock, LockWire, step as lea
 pub use node::{FIELD_MANAGER, NodeWire};
 pub use page::{PageMeta, ParsedPage};
 pub use pod::{PodWire, SharedPodWire};
+pub use quantity::parse_exact_milli;
 pub use usage::UsageWire;
 pub use volume::VolumeWire;
 

@@ -145,6 +145,7 @@ struct Claim {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct ContainerSpec {
+    name: Text,
     #[serde(deserialize_with = "nullable")]
     resources: Resources,
     #[serde(deserialize_with = "nullable")]
@@ -185,6 +186,9 @@ struct PodWireStatus {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct ContainerStatusWire {
+    name: Text,
+    /// The resources in effect, which differ from the spec during an in-place resize.
+    resources: Option<Resources>,
     restart_count: u32,
     #[serde(deserialize_with = "nullable")]
     state: ContainerState,
@@ -219,7 +223,7 @@ impl Wire for PodWire {
 
     fn into_row(self) -> Option<PodRow> {
         let Self { metadata, mut spec, status } = self;
-        let requests = spec.effective_requests();
+        let requests = spec.effective_requests(&status);
         let tolerates_cordon = spec.tolerations.iter().any(TolerationWire::tolerates_cordon);
         // DaemonSet and static pods belong to their node, so their host paths are not treated as data.
         let is_node_agent =
@@ -299,12 +303,12 @@ impl RunningPodSpec {
     ///
     /// This is the sum over all containers or the peak during initialization, whichever is greater, with sidecars
     /// counted in both. Pod-level requests take precedence, and the runtime overhead is added on top.
-    fn effective_requests(&self) -> ResourceAmounts {
+    fn effective_requests(&self, status: &PodWireStatus) -> ResourceAmounts {
         let mut sidecars = ResourceAmounts::default();
         let mut init_peak = ResourceAmounts::default();
         for init_container in &self.init_containers {
-            let mut current = parse_amounts(&init_container.resources.requests);
-            if init_container.restart_policy.as_deref() == Some("Always") {
+            let mut current = status.requests_of(init_container);
+            if init_container.is_sidecar() {
                 sidecars.add(&current);
                 current = ResourceAmounts::default();
             }
@@ -313,7 +317,7 @@ impl RunningPodSpec {
         }
         let mut total = sidecars;
         for container in &self.containers {
-            total.add(&parse_amounts(&container.resources.requests));
+            total.add(&status.requests_of(container));
         }
         let mut total = max_amounts(total, init_peak);
         let pod_level = parse_amounts(&self.resources.requests);
@@ -322,6 +326,10 @@ impl RunningPodSpec {
         }
         if self.resources.requests.contains_key("memory") {
             total.memory = pod_level.memory;
+        }
+        let others = pod_level.others.into_iter().flat_map(|others| *others);
+        for (name, amount) in others.filter(|(name, _)| name.starts_with("hugepages-")) {
+            total.others.get_or_insert_default().insert(name, amount);
         }
         total.add(&parse_amounts(&self.overhead));
         total
@@ -341,7 +349,8 @@ impl RunningPodSpec {
     }
 
     fn host_ports(&self) -> Vec<String> {
-        let ports = self.containers.iter().flat_map(|container| &container.ports);
+        let sidecars = self.init_containers.iter().filter(|container| container.is_sidecar());
+        let ports = sidecars.chain(&self.containers).flat_map(|container| &container.ports);
         let format_port = |port: &Port| {
             let number = port.host_port.filter(|number| *number > 0)?;
             let address = match port.host_ip.as_str() {
@@ -351,6 +360,13 @@ impl RunningPodSpec {
             Some(format!("{address}{number}/{}", port.protocol.as_deref().unwrap_or("TCP")))
         };
         sanitize_all(ports.filter_map(format_port))
+    }
+}
+
+impl ContainerSpec {
+    /// Returns whether an init container keeps running beside the others.
+    fn is_sidecar(&self) -> bool {
+        self.restart_policy.as_deref() == Some("Always")
     }
 }
 
@@ -368,6 +384,19 @@ impl Volume {
 impl PodWireStatus {
     fn containers(&self) -> impl Iterator<Item = &ContainerStatusWire> {
         self.init_container_statuses.iter().chain(&self.container_statuses)
+    }
+
+    /// Returns a container's requests. During a resize, the greater of the desired and the actual ones count, or only the
+    /// actual ones if the resize is infeasible.
+    fn requests_of(&self, container: &ContainerSpec) -> ResourceAmounts {
+        let desired = &container.resources.requests;
+        let status = self.containers().find(|status| status.name == container.name);
+        let actual = status.and_then(|status| status.resources.as_ref()).map(|actual| &actual.requests);
+        let Some(actual) = actual.filter(|actual| *actual != desired) else { return parse_amounts(desired) };
+        if self.conditions.iter().any(|one| one.kind == "PodResizePending" && one.reason == "Infeasible") {
+            return parse_amounts(actual);
+        }
+        max_amounts(parse_amounts(desired), parse_amounts(actual))
     }
 
     fn waiting_reason(&self) -> Option<String> {
@@ -542,6 +571,25 @@ mod tests {
         let pod = parse_row(pod);
         assert_eq!((pod.requests.cpu_milli, pod.requests.memory), (2010, 3 << 20));
         assert_eq!(pod.rules.map(|rules| rules.ports.clone()), Some(vec!["8080/TCP".to_owned()]));
+    }
+
+    #[test]
+    fn counts_sidecar_ports_resizes_and_pod_level_huge_pages() {
+        let mut pod = typical_pod();
+        pod["spec"]["initContainers"] =
+            json!([{"restartPolicy": "Always", "ports": [{"hostPort": 81}]}, {"ports": [{"hostPort": 82}]}]);
+        pod["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "8", "memory": "1"}});
+        pod["spec"]["resources"] = json!({"requests": {"hugepages-2Mi": "4"}});
+        pod["status"]["containerStatuses"] =
+            json!([{"name": "web", "resources": {"requests": {"cpu": "1", "memory": "2"}}}]);
+        let row = parse_row(pod.clone());
+        assert_eq!(
+            (row.requests.cpu_milli, row.requests.memory, row.requests.other("hugepages-2Mi")),
+            (8000, 2, 4)
+        );
+        assert_eq!(row.rules.expect("a port").ports, ["81/TCP"]);
+        pod["status"]["conditions"] = json!([{"type": "PodResizePending", "reason": "Infeasible"}]);
+        assert_eq!(parse_row(pod).requests.cpu_milli, 1000);
     }
 
     #[test]

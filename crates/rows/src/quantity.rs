@@ -7,11 +7,16 @@ use std::collections::BTreeMap;
 /// A resource list, such as `requests` or `allocatable`.
 pub(super) type Quantities = BTreeMap<String, Value>;
 
+/// Parses a quantity into thousandths. Returns `None` if it is invalid or does not fit.
+pub(super) fn parse_milli(value: &Value) -> Option<u64> {
+    u64::try_from(parse_exact_milli(value)?).ok()
+}
+
 /// Parses a quantity such as `100m`, `1.5`, `128974848`, `129M`, `123Mi` or `1e3` into thousandths, rounding up.
 /// Returns `None` if it is invalid or out of range.
-pub(super) fn parse_milli(value: &Value) -> Option<u64> {
+pub fn parse_exact_milli(value: &Value) -> Option<u128> {
     if let Some(number) = value.as_u64() {
-        return number.checked_mul(1000);
+        return Some(u128::from(number) * 1000);
     }
     let number = value.as_f64().map(|number| number.to_string());
     let text = number.as_deref().or_else(|| value.as_str())?.trim();
@@ -26,7 +31,7 @@ pub(super) fn parse_milli(value: &Value) -> Option<u64> {
     let (factor, divisor) = parse_suffix(suffix)?;
     let scaled = number.checked_mul(1000)?.checked_mul(factor)?;
     let divisor = divisor.checked_mul(10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?)?;
-    u64::try_from(scaled.div_ceil(divisor)).ok()
+    Some(scaled.div_ceil(divisor))
 }
 
 /// Returns the multiplier and divisor for a quantity suffix.
@@ -53,8 +58,10 @@ fn parse_suffix(suffix: &str) -> Option<(u128, u128)> {
     Some(if exponent < 0 { (1, power) } else { (power, 1) })
 }
 
+/// Parses a quantity into whole units, capped at the largest value that Kubernetes represents.
 fn parse_units(value: &Value) -> u64 {
-    parse_milli(value).unwrap_or(0).div_ceil(1000)
+    let units = parse_exact_milli(value).unwrap_or(0).div_ceil(1000);
+    i64::try_from(units).unwrap_or(i64::MAX).unsigned_abs()
 }
 
 /// Converts a resource list to amounts, omitting zero values and `pods`, which is a count rather than a request.
@@ -120,6 +127,12 @@ mod tests {
         ] {
             assert_eq!(parse_milli(&text), thousandths, "{text}");
         }
+    }
+
+    #[test]
+    fn keeps_very_large_amounts() {
+        assert_eq!(parse_units(&json!("32Pi")), 32 << 50);
+        assert_eq!(parse_units(&json!("100Ei")), u64::MAX / 2);
     }
 
     #[test]

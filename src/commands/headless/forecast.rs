@@ -69,7 +69,7 @@ struct PodJson {
     why: Option<String>,
     /// `none`, `elsewhere`, `nowhere`, `unclear`, `lost` or `returns`.
     replacement: &'static str,
-    /// The reason why the replacement pod is, or may be, unschedulable.
+    /// The reason why the replacement pod cannot or may not start.
     replacement_why: Option<String>,
     tied_to: Option<String>,
     warnings: Vec<String>,
@@ -161,6 +161,7 @@ impl PodJson {
             Replacement::Unclear { why: reason } | Replacement::Behind { why: reason } => {
                 ("unclear", Some(reason), None)
             }
+            Replacement::CannotStart { why: reason } => ("nowhere", Some(reason), None),
             Replacement::Lost => ("lost", None, None),
             Replacement::FailsJob { why: reason } => ("lost", Some(reason), None),
             Replacement::Returns { why: reason } => ("returns", Some(reason), None),

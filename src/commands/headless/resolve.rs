@@ -241,7 +241,7 @@ fn format_offer(evaluated: &OfferJson<'_>, is_verbose: bool) -> Vec<String> {
         (None, None) => "manual".to_owned(),
     };
     let size = offer.surge.map(|delta| format!(" (+{delta})")).unwrap_or_default();
-    let relaxed = offer.relaxed.map(|demand| format!(" (to {demand})")).unwrap_or_default();
+    let relaxed = offer.relaxed.map(|demand| format!(" (temporarily {demand})")).unwrap_or_default();
     let mut lines =
         wrap_labeled(&format!("  {}: ", offer.remedy), &format!("{}{size}{relaxed}", offer.title), width);
     lines.extend(wrap_labeled("      ", &state, width));

@@ -32,6 +32,7 @@ mod endpoints;
 mod events;
 mod evict;
 pub mod extract;
+mod hazards;
 mod hedge;
 mod inspect;
 mod journal_copies;
@@ -66,6 +67,7 @@ pub use connect::{
     KubeconfigNames, KubeconfigOverrides, capture_plugin_output, command_target, kubeconfig_names,
 };
 pub use endpoints::ServerReadiness;
+pub use hazards::MAX_INSPECTED_OWNERS;
 pub use inspect::LogRequest;
 pub use journal_copies::JournalCopies;
 pub use observe::observe;

@@ -34,6 +34,7 @@ pub(super) struct ApiRequest {
     body: Option<(&'static str, Vec<u8>)>,
     timeout: Duration,
     is_timeout_fixed: bool,
+    accept: &'static str,
     /// How long to wait for a response before sending a duplicate, or `None` to never hedge.
     ///
     /// Duplicates are harmless because writes other than creates have a UID or `resourceVersion` precondition.
@@ -63,6 +64,7 @@ impl ApiRequest {
             body: None,
             timeout,
             is_timeout_fixed: false,
+            accept: "application/json",
             is_proxied: false,
             close_connection: false,
             continue_sender: None,
@@ -133,6 +135,11 @@ impl ApiRequest {
         Self { timeout, is_timeout_fixed: true, ..self }
     }
 
+    /// Requests only the object's metadata, so that the server does not send its data.
+    pub(super) fn metadata_only(self) -> Self {
+        Self { accept: "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1", ..self }
+    }
+
     /// Sets how long to wait before hedging.
     pub(super) fn with_hedge_delay(self, delay: Duration) -> Self {
         Self { hedge_delay: Some(delay), ..self }
@@ -195,7 +202,7 @@ impl ApiRequest {
     /// Builds the HTTP request.
     pub fn to_http(&self) -> Result<Request<Body>> {
         let mut builder = Request::builder().method(self.method.clone()).uri(&self.path);
-        builder = builder.header(http::header::ACCEPT, "application/json");
+        builder = builder.header(http::header::ACCEPT, self.accept);
         if self.close_connection {
             builder = builder.header(http::header::CONNECTION, "close");
         }

@@ -1,6 +1,6 @@
 //! Converts drain forecasts into named findings, which every kind of run uses to evaluate its drains.
 
-use super::Replacement::{Behind, FailsJob, Nowhere};
+use super::Replacement::{Behind, CannotStart, FailsJob, Nowhere};
 use super::{DrainVerdict, NodeForecast, Replacement};
 use crate::text::{abbreviate, pluralize};
 use crate::{GateId, PodClass, PodKey, Severity};
@@ -25,6 +25,11 @@ fn describe_pods(pods: &[&PodKey], problem: &str) -> String {
     format!("{} {problem}: {}", pluralize(pods.len(), "pod"), abbreviate(pods, MAX_LISTED_PODS))
 }
 
+/// Formats the `cannot-start` finding from a description of each pod.
+pub fn describe_unstartable(pods: &[String]) -> String {
+    format!("{} would not start again: {}", pluralize(pods.len(), "pod"), abbreviate(pods, MAX_LISTED_PODS))
+}
+
 /// Returns the name and message of each finding in the forecasts.
 pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
     let pods = || nodes.iter().flat_map(|node| &node.pods);
@@ -40,6 +45,15 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
         DrainVerdict::Blocked { .. } => found.push((GateId::DrainBlocked, verdict.describe())),
         DrainVerdict::Unclear { .. } => found.push((GateId::DrainUnclear, verdict.describe())),
         DrainVerdict::Finishes | DrainVerdict::Waits { .. } => {}
+    }
+    let unstartable: Vec<String> = pods()
+        .filter_map(|pod| match &pod.replacement {
+            CannotStart { why } => Some(format!("{} ({why})", pod.pod)),
+            _ => None,
+        })
+        .collect();
+    if !unstartable.is_empty() {
+        found.push((GateId::CannotStart, describe_unstartable(&unstartable)));
     }
     for (id, problem, applies) in REPLACEMENT_FINDINGS {
         let affected: Vec<&PodKey> =

@@ -6,7 +6,9 @@
 
 mod budgets;
 mod findings;
+mod hazards;
 mod health;
+mod replicas;
 mod scheduling;
 mod simulation;
 mod verdict;
@@ -16,9 +18,11 @@ use crate::{
     BudgetKey, ClusterState, DrainOptions, NodeName, PodClass, PodKey, PodRow, Stamp, TableKind,
     WebhookBackends,
 };
-pub use findings::{blocking_findings, findings};
+pub use findings::{blocking_findings, describe_unstartable, findings};
+pub use hazards::{ClaimRow, Hazard, Inspection, needs_inspection, needs_replacement, persistent_claims};
 pub(crate) use health::CONTAINER_ERRORS;
 pub use health::{Health, predict_health};
+pub use replicas::{is_protected, replicated_app};
 use serde::{Deserialize, Serialize};
 use simulation::{Assumption, SimulatedDrain, simulate};
 use std::collections::BTreeSet;
@@ -31,6 +35,8 @@ pub struct ForecastInput<'a> {
     /// The namespace and name of DaemonSets that own pods but no longer exist.
     pub missing_daemonsets: BTreeSet<(String, String)>,
     pub admission: WebhookBackends,
+    /// What the API server reported about the pods to be evicted. Empty if it was not queried.
+    pub inspection: Inspection,
     pub now: Stamp,
 }
 
@@ -91,6 +97,8 @@ pub enum Replacement {
         #[serde(default)]
         returns: bool,
     },
+    /// The replacement needs an object that is missing, or would not be admitted.
+    CannotStart { why: String },
     /// The replacement may or may not be schedulable.
     Unclear { why: String },
     /// No controller recreates the pod.
@@ -132,6 +140,7 @@ impl Replacement {
             }
             Self::Nowhere { why, returns: true, .. } => format!("down until its node is back: {why}"),
             Self::Nowhere { why, .. } => format!("unschedulable on all nodes, including its own: {why}"),
+            Self::CannotStart { why } => format!("its replacement would not start: {why}"),
             Self::Unclear { why } => format!("may be down until its node is back: {why}"),
             Self::FailsJob { why } => why.clone(),
             Self::Behind { why } => format!("may not restart: {why}"),
@@ -181,7 +190,9 @@ pub fn forecast_in_waves(
         let verdict = verdict::node_verdict(input.cluster, node, &pods, &scenarios);
         NodeForecast { node: node.clone(), verdict, pods }
     };
-    nodes.iter().enumerate().map(forecast_node).collect()
+    let mut forecasts: Vec<NodeForecast> = nodes.iter().enumerate().map(forecast_node).collect();
+    replicas::warn_about_last_replicas(input.cluster, waves, options, &mut forecasts);
+    forecasts
 }
 
 /// Returns `false` only if `pod` belongs to a DaemonSet that no longer exists, which `kubectl drain` also checks.

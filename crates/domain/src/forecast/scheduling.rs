@@ -107,12 +107,13 @@ impl<'a> DrainSimulation<'a, '_> {
                 return Err(Unscheduled::Unknown(missing));
             }
         }
-        if let Some(why) = self.stuck_predecessor(row) {
+        let is_ordered = owner.is_none_or(|owner| !self.input.inspection.parallel_sets.contains(owner));
+        if is_ordered && let Some(why) = self.stuck_predecessor(row) {
             self.lost.push(row);
             self.replacement_outcomes.insert(pending.origin, Replacement::Behind { why });
             return Ok(());
         }
-        if self.has_unready_predecessor(row) {
+        if is_ordered && self.has_unready_predecessor(row) {
             self.is_uncertain = true;
             if !self.assumptions.recovers {
                 let why = "a StatefulSet pod with a lower ordinal is not Ready".to_owned();

@@ -186,6 +186,7 @@ impl<'a> DrainSimulation<'a, '_> {
         let to_target = |(id, PlacedPod { row, .. })| {
             let class =
                 classify_before_wait(row, self.options, has_daemonset(self.input, row), self.input.now);
+            let class = self.input.inspection.reclassify(&row.key, class);
             let is_done = matches!(class, PodClass::Skip(_) | PodClass::Refuse(_));
             DrainedPod { id, row, class, blocked_by: None, is_done }
         };
@@ -226,16 +227,22 @@ impl<'a> DrainSimulation<'a, '_> {
                 why: "its controller runs a pod on every node, even if cordoned".to_owned(),
             },
             Some(_) => {
-                let Some(why) = self.record_job_disruption(row) else {
+                let job_failure = self.record_job_disruption(row).map(|why| Replacement::FailsJob { why });
+                let start_failure = self.input.inspection.start_failure(&row.key).cloned();
+                let Some(failure) = job_failure.or(start_failure.map(|why| Replacement::CannotStart { why }))
+                else {
                     // A terminating pod is no longer Ready, even if it was before.
                     let was_ready = was_ready || (row.deleting.is_some() && row.waiting.is_none());
                     self.pending.push(PendingPod { origin: id, row, was_ready, reason: None });
                     return;
                 };
-                Replacement::FailsJob { why }
+                failure
             }
         };
-        if matches!(replacement, Replacement::Lost | Replacement::FailsJob { .. }) {
+        if matches!(
+            replacement,
+            Replacement::Lost | Replacement::FailsJob { .. } | Replacement::CannotStart { .. }
+        ) {
             self.lost.push(row);
         }
         self.replacement_outcomes.insert(id, replacement);

@@ -52,6 +52,7 @@ fn forecast_input(cluster: &ClusterState) -> ForecastInput<'_> {
         cluster,
         missing_daemonsets: BTreeSet::new(),
         admission: WebhookBackends::default(),
+        inspection: Inspection::default(),
         now: NOW,
     }
 }
@@ -133,7 +134,9 @@ fn warns_about_lost_data_and_bare_pods() {
     assert_eq!(result[0].warnings.len(), 3, "{:?}", result[0].warnings);
     assert_eq!(result[1].warnings, ["will not be recreated"]);
     let twins = forecast_for(&[pod("a", "web"), pod("b", "web")], &[], &options);
-    assert!(twins.iter().all(|entry| entry.warnings.is_empty()));
+    let warning =
+        "all 2 Ready replicas of ReplicaSet web are on worker-1: evictions wait for Ready replacements";
+    assert_eq!(twins.into_iter().flat_map(|entry| entry.warnings).collect::<Vec<_>>(), [warning]);
 }
 
 #[test]

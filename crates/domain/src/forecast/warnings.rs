@@ -1,7 +1,7 @@
 //! Builds warnings about the side effects of evicting a pod.
 
 use super::verdict::MergedPod;
-use super::{ForecastInput, has_daemonset};
+use super::{ForecastInput, Hazard, has_daemonset};
 use crate::time::format_duration;
 use crate::{ClusterState, DrainOptions, NodeName, PodClass, PodRow, Text};
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +57,9 @@ pub(super) fn for_pod(
     warnings.extend(grace_period_warning(options, row));
     warnings.extend(owner_warning(input, row, siblings));
     warnings.extend(pod.replacement.warning());
+    if let Some(Hazard::Inconclusive(why)) = input.inspection.hazards.get(&row.key) {
+        warnings.push(format!("its replacement may be rejected, as a dry run by this user was: {why}"));
+    }
     if options.disable_eviction {
         let covering = input.cluster.budgets_covering(row);
         warnings.extend(covering.map(|budget| format!("bypasses PDB {} ({})", budget.key, budget.demand)));

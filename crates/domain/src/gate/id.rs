@@ -92,6 +92,7 @@ gate_ids! {
     Network = "network", Check, Stops, Never(Unacceptable::Node), Transient: "pod network agents are running on all required nodes";
     Dns = "dns", Check, StopsYes, Always, Transient: "cluster DNS has a ready endpoint";
     Budgets = "budgets", Check, Word, Never(Unacceptable::Unlisted), Transient: "no PodDisruptionBudget blocks all evictions, is broken or overlaps another";
+    Claims = "claims", Check, Word, Never(Unacceptable::Unlisted), Transient: "no running pod uses a claim that is being deleted or has lost its volume";
     HostIdentity = "host-identity", Check, Stops, Never(Unacceptable::Identity), Lasting: "the host reached over SSH is this node";
     HostReady = "host-ready", Check, Stops, Never(Unacceptable::Host), Lasting: "the SSH user can reboot the host and nothing blocks the reboot";
     EtcdMember = "etcd-member", Check, Stops, Never(Unacceptable::Quorum), Transient: "the node's etcd member or its replacement is healthy and caught up";
@@ -127,6 +128,8 @@ gate_ids! {
     PodsRefused = "pods-refused", Finding, Stops, Never(Unacceptable::Unlisted), Transient: "all pods can be evicted with these options";
     DrainBlocked = "drain-blocked", Finding, StopsYes, Always, Transient: "no eviction on the node is blocked";
     NoNode = "no-node", Finding, StopsYes, Always, Transient: "all evicted pods can be rescheduled";
+    CannotStart = "cannot-start", Finding, StopsYes, Always, Transient: "the replacements of all evicted pods would be admitted and find what they reference";
+    LastReplica = "last-replica", Finding, StopsYes, Always, Transient: "a replacement is Ready before the last replicas of an application are evicted";
     JobFails = "job-fails", Finding, StopsYes, Always, Transient: "no Job fails because its pod is evicted";
     BehindAnother = "behind-another", Finding, StopsYes, Always, Transient: "the earlier pods of each StatefulSet are Ready";
     Applications = "applications", Finding, StopsYes, Always, Transient: "the applications have as many Ready pods as before";

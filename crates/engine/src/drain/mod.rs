@@ -8,7 +8,7 @@
 //!
 //! `nodes` holds the main loop and `feeds` its watches. `node_drain` and `pod_drain` track a node's pods, `ledger`
 //! tracks the PDBs, and `response` interprets refusals. `replacement` finds the pods that replace evicted ones.
-//! `estimate` and `progress` report progress.
+//! `safeguards` holds back harmful evictions, and `pacing` those of last replicas. `estimate` and `progress` report progress.
 
 mod estimate;
 mod feeds;
@@ -17,18 +17,20 @@ mod ledger;
 mod manifest;
 mod node_drain;
 mod nodes;
+mod pacing;
 mod pod_drain;
 mod progress;
 mod replacement;
 mod response;
+mod safeguards;
 mod services;
 mod stop_times;
 #[cfg(test)]
 mod tests;
 
 use crate::{StepContext, StepResult};
-use pitstop_domain::cmd;
 use pitstop_domain::command::LazyText;
+use pitstop_domain::{StepKind, cmd};
 use std::time::Duration;
 
 /// Maximum number of concurrent eviction requests.
@@ -41,12 +43,21 @@ pub const REMEDY_HINT: LazyText = LazyText(|| {
 
 const TICK: Duration = Duration::from_secs(1);
 
+fn is_last_drain(ctx: &StepContext) -> bool {
+    !ctx.shared.plan.steps.iter().skip(ctx.index + 1).any(|step| step.kind == StepKind::Drain)
+}
+
 /// Drains the step's node, or all nodes of the plan if the step has none. The caller enforces the step's timeout.
 pub async fn run(ctx: &StepContext) -> StepResult {
-    let nodes = match &ctx.step.node {
+    let mut nodes = match &ctx.step.node {
         Some(node) => vec![node.clone()],
         None => ctx.shared.plan.nodes.clone(),
     };
+    if is_last_drain(ctx) {
+        let mut undrained = ctx.checkpoint().undrained;
+        undrained.retain(|node| !nodes.contains(node) && ctx.shared.plan.nodes.contains(node));
+        nodes.extend(undrained);
+    }
     let endpoints_before = services::fetch_affected_endpoints(ctx.cluster(), &nodes).await;
     if let Ok(ready) = &endpoints_before {
         services::save_endpoint_counts(ctx, &nodes, ready.clone()).await?;

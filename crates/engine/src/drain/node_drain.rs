@@ -2,7 +2,7 @@
 //! them. It does no I/O.
 
 use super::ledger::{EvictionDecision, Ledger, Wait};
-use super::pod_drain::{EvictionState, PodDrain, PodHost};
+use super::pod_drain::{EvictionState, Obstacle, PodDrain, PodHost};
 use super::replacement::{RemovedPod, Replacements};
 use super::response::{
     RefusalAction, decide_eviction, format_refusal, handle_budget_refusal, is_fatal, refusal_action,
@@ -12,7 +12,7 @@ use super::stop_times::StopTimes;
 use crate::Reservations;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now as wall;
-use pitstop_backend::kube::Eviction;
+use pitstop_backend::kube::{Eviction, RefusalClass};
 use pitstop_domain::drain::classify;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::wave::Wave;
@@ -272,6 +272,19 @@ impl NodeDrain {
         self.targets().next().is_none()
     }
 
+    /// Returns the remaining pods if none of them can be evicted until someone intervenes.
+    pub(super) fn obstacles(&self) -> Option<Vec<(PodKey, Obstacle)>> {
+        self.targets()
+            .map(|(key, entry)| entry.obstacle().map(|obstacle| (key.clone(), obstacle.clone())))
+            .collect()
+    }
+
+    /// Returns the pods that are being evicted or have left the node.
+    pub(super) fn evicted_pods(&self) -> impl Iterator<Item = &PodKey> {
+        let leaving = self.targets().filter(|(_, entry)| entry.wait().is_none()).map(|(key, _)| key);
+        leaving.chain(self.removed.iter().map(|pod| &pod.key))
+    }
+
     /// Returns how many pods have left the node, including in earlier attempts.
     pub(super) fn removed_count(&self) -> usize {
         self.previously_moved.len() + self.removed.len()
@@ -370,7 +383,9 @@ impl NodeDrain {
             }
             entry.state =
                 EvictionState::Waiting(match decide_eviction(&self.options, ledger, &entry.row, now) {
-                    EvictionDecision::Now(_) => Wait::default(),
+                    EvictionDecision::Now(_) => {
+                        entry.hold.as_ref().map(|hold| hold.wait.clone()).unwrap_or_default()
+                    }
                     EvictionDecision::Wait(wait) => wait,
                 });
         }
@@ -429,9 +444,15 @@ impl NodeDrain {
             settle_budget(ledger, budget.as_ref(), response, now);
             return DrainAction::Continue;
         };
-        if is_fatal(error) {
+        // As in kubectl, a denied eviction holds only its own pod, but a denied deletion ends the drain.
+        let is_forbidden = matches!(error.refusal, Some(RefusalClass::Forbidden(_)));
+        if is_fatal(error) || (is_forbidden && self.options.disable_eviction) {
             return DrainAction::Stop(error.to_failure());
         }
+        entry.denial = is_forbidden.then(|| Obstacle {
+            failure: Failure { message: error.message.clone(), ..error.to_failure() },
+            finding: None,
+        });
         if entry.row.deleting.is_some() {
             // The pod is terminating, whatever happened to the request.
             entry.state = EvictionState::Terminating(now);

@@ -1,14 +1,16 @@
 //! The main loop of a drain. It feeds watch events to the per-node drains and sends the evictions that they select.
 
+mod obstacles;
 mod watch;
 
 use super::feeds::Feeds;
 use super::freshness::{PodFreshness, measure_clock_offset};
 use super::ledger::Ledger;
 use super::node_drain::{Daemonsets, DrainAction, NodeDrain};
-use super::pod_drain::PodDrain;
+use super::pod_drain::{Obstacle, PodDrain};
 use super::progress::{DrainSummary, build_progress, replacement_lines};
 use super::replacement::Replacements;
+use super::safeguards::Safeguards;
 use super::{MAX_IN_FLIGHT, REMEDY_HINT, TICK, manifest};
 use crate::text::{join, millis};
 use crate::{StepContext, StepResult};
@@ -38,7 +40,15 @@ enum NodeState {
     Queued,
     Active(Instant),
     Drained,
+    /// Only these pods remain, and none of them can be evicted.
+    Obstructed(Vec<(PodKey, Obstacle)>),
     Failed(Failure),
+}
+
+impl NodeState {
+    fn has_ended(&self) -> bool {
+        !matches!(self, Self::Queued | Self::Active(_))
+    }
 }
 
 /// A drain of one or more nodes.
@@ -103,6 +113,7 @@ impl<'a> Drain<'a> {
         let mut feeds = Feeds::open(&cluster, &self.nodes);
         let mut in_flight = PendingEvictions::new();
         let mut freshness = PodFreshness::default();
+        let mut safeguards = Safeguards::new(self.ctx);
         self.load_admission_webhooks().await?;
         measure_clock_offset(&cluster, &mut self.drains).await;
         loop {
@@ -127,6 +138,7 @@ impl<'a> Drain<'a> {
                     }
                     self.apply_pods(events).await?;
                 }
+                fetched = safeguards.response() => safeguards.apply(fetched)?,
                 list = freshness.response() => freshness.apply(&mut self.drains, list),
                 Some(events) = feeds.budgets.next() => for event in events {
                     if let Some(delta) = self.handle_event("PDBs", event).await? {
@@ -148,13 +160,13 @@ impl<'a> Drain<'a> {
             }
             self.validate_once()?;
             self.update_node_states();
-            self.send_evictions(&mut in_flight).await?;
+            self.send_evictions(&mut in_flight, &mut safeguards).await?;
             self.update_node_states();
             self.flush_events().await;
             self.report_progress();
             if let Some(result) = self.result() {
                 self.save_stop_times()?;
-                return result;
+                return self.conclude(result?).await;
             }
         }
     }
@@ -243,6 +255,8 @@ impl<'a> Drain<'a> {
             let NodeState::Active(since) = self.states[index] else { continue };
             if self.drains[index].is_done() {
                 self.states[index] = NodeState::Drained;
+            } else if let Some(obstacles) = self.drains[index].obstacles() {
+                self.states[index] = NodeState::Obstructed(obstacles);
             } else if self.is_timed_out(since, now) {
                 let remaining = join(self.drains[index].targets().map(|(key, _)| key), ", ");
                 let (node, timeout) = (&self.nodes[index], format_duration(self.options.timeout));
@@ -280,7 +294,11 @@ impl<'a> Drain<'a> {
         Ok(())
     }
 
-    async fn send_evictions(&mut self, in_flight: &mut PendingEvictions) -> Result<(), Failure> {
+    async fn send_evictions(
+        &mut self,
+        in_flight: &mut PendingEvictions,
+        safeguards: &mut Safeguards<'_>,
+    ) -> Result<(), Failure> {
         if let Err(error) = self.ctx.ensure_lock().await {
             if !error.kind.is_transient() {
                 return Err(error.into());
@@ -295,14 +313,16 @@ impl<'a> Drain<'a> {
         }
         self.paused_until = None;
         let mut ready: Vec<(usize, PodKey)> = Vec::new();
-        for index in 0..self.drains.len() {
-            if !matches!(self.states[index], NodeState::Active(_)) {
-                continue;
-            }
+        let active: Vec<usize> = (0..self.drains.len())
+            .filter(|index| matches!(self.states[*index], NodeState::Active(_)))
+            .collect();
+        safeguards.update_holds(&mut self.drains, &active, &self.ledger, now);
+        for &index in &active {
             let capacity = MAX_IN_FLIGHT.saturating_sub(in_flight.len() + ready.len());
             let keys = self.drains[index].take_ready(capacity, &mut self.ledger, &self.replacements, now);
             ready.extend(keys.into_iter().map(|key| (index, key)));
         }
+        safeguards.inspect_due_pods(&self.drains, now);
         for (index, key) in &ready {
             if self.drains[*index].pods.get(key).is_some_and(PodDrain::is_unmanaged) {
                 manifest::save(self.ctx, key).await;
@@ -363,14 +383,14 @@ impl<'a> Drain<'a> {
 
     fn report_progress(&mut self) {
         let now = Instant::now();
-        let is_finished = self.states.iter().all(|s| matches!(s, NodeState::Drained | NodeState::Failed(_)));
+        let is_finished = self.states.iter().all(NodeState::has_ended);
         let is_early = self.last_progress.as_ref().is_some_and(|(at, _)| now - *at < PROGRESS_INTERVAL);
         self.is_progress_stale = !is_finished && is_early;
         if self.is_progress_stale {
             return;
         }
         let source_error = self.source_errors.values().next().map(String::as_str);
-        let ended = self.states.iter().filter(|s| matches!(s, NodeState::Drained | NodeState::Failed(_)));
+        let ended = self.states.iter().filter(|state| state.has_ended());
         let summary = DrainSummary {
             source_error,
             paused_until: self.paused_until,
@@ -392,7 +412,7 @@ impl<'a> Drain<'a> {
         let is_running = self.states.iter().any(|state| match state {
             NodeState::Active(_) => true,
             NodeState::Queued => failed.is_none(),
-            NodeState::Drained | NodeState::Failed(_) => false,
+            NodeState::Drained | NodeState::Obstructed(_) | NodeState::Failed(_) => false,
         });
         if is_running {
             return None;

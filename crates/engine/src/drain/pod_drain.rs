@@ -3,7 +3,7 @@
 use super::ledger::Wait;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::wave::Wave;
-use pitstop_domain::{PodClass, PodRow, Stamp};
+use pitstop_domain::{Failure, GateId, PodClass, PodRow, Stamp};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -45,6 +45,22 @@ pub(super) enum EvictionState {
     Terminating(Instant),
 }
 
+/// The reason why a pod cannot be evicted until someone intervenes.
+#[derive(Debug, Clone)]
+pub(super) struct Obstacle {
+    pub(super) failure: Failure,
+    /// The finding that the user can accept to evict the pod anyway.
+    pub(super) finding: Option<GateId>,
+}
+
+/// Keeps a pod from being evicted even if its PDB allows it.
+#[derive(Debug, Clone)]
+pub(super) struct Hold {
+    pub(super) wait: Wait,
+    /// Set if waiting does not help.
+    pub(super) obstacle: Option<Obstacle>,
+}
+
 /// A pod on a node that is being drained.
 #[derive(Debug)]
 pub(super) struct PodDrain {
@@ -52,6 +68,9 @@ pub(super) struct PodDrain {
     pub(super) class: PodClass,
     pub(super) wave: Wave,
     pub(super) state: EvictionState,
+    pub(super) hold: Option<Hold>,
+    /// Set if RBAC forbade the last eviction attempt.
+    pub(super) denial: Option<Obstacle>,
     /// Number of refused eviction attempts.
     pub(super) tries: u32,
     /// Whether later waves have stopped waiting for this pod.
@@ -67,7 +86,17 @@ impl PodDrain {
         } else {
             EvictionState::Waiting(Wait::default())
         };
-        Self { wave, row, class, state, tries: 0, is_bypassed: false, is_stuck_reported: false }
+        Self {
+            wave,
+            row,
+            class,
+            state,
+            hold: None,
+            denial: None,
+            tries: 0,
+            is_bypassed: false,
+            is_stuck_reported: false,
+        }
     }
 
     /// Returns whether the pod has to leave the node.
@@ -95,6 +124,12 @@ impl PodDrain {
             EvictionState::Waiting(wait) | EvictionState::Backoff(_, wait) => Some(wait),
             EvictionState::Sent | EvictionState::Terminating(_) => None,
         }
+    }
+
+    /// Returns why the pod cannot be evicted, if waiting does not help.
+    pub(super) fn obstacle(&self) -> Option<&Obstacle> {
+        self.wait()?;
+        self.hold.as_ref().and_then(|hold| hold.obstacle.as_ref()).or(self.denial.as_ref())
     }
 
     /// Why the pod is stuck. Returns `None` unless a list made after it became overdue still contained it.

@@ -27,7 +27,6 @@ pub(super) enum RefusalAction {
 /// Returns whether the error ends the drain, because further evictions would fail too.
 pub(super) fn is_fatal(error: &Error) -> bool {
     matches!(error.kind, FailureKind::Denied | FailureKind::Unauthorized | FailureKind::Identity)
-        || matches!(error.refusal, Some(RefusalClass::Forbidden(_)))
 }
 
 /// Decides how to proceed after a refused eviction. `tries` is the number of earlier refusals.
@@ -53,6 +52,9 @@ pub(super) fn refusal_action(error: &Error, tries: u32, now: Instant) -> Refusal
         }
         Some(RefusalClass::Policy { name, message }) => {
             later(BLOCKED_RETRY.as_secs(), Wait::new(format!("blocked by {name}: {message}")).blocked())
+        }
+        Some(RefusalClass::Forbidden(rule)) => {
+            later(BLOCKED_RETRY.as_secs(), Wait::new(format!("blocked: no permission to {rule}")).blocked())
         }
         Some(RefusalClass::Throttled) => {
             RefusalAction::PauseAll(retry_time(TICK), Wait::new("API server overloaded"))
@@ -206,7 +208,8 @@ mod tests {
         let unreachable = Error::new(FailureKind::Unreachable, "evict", "shop/a", "connection refused");
         assert!(later(&unreachable, 0).1.reason.contains("connection refused"));
         assert!(!is_fatal(&unreachable) && !is_fatal(&full));
-        assert!(is_fatal(&refused(RefusalClass::Forbidden("create pods/eviction".into()))));
+        let forbidden = refused(RefusalClass::Forbidden("create pods/eviction".into()));
+        assert!(!is_fatal(&forbidden) && later(&forbidden, 0).1.is_blocked());
     }
 
     #[tokio::test(start_paused = true)]

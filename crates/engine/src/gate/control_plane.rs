@@ -22,7 +22,7 @@ impl GateInput {
         let wants_sizes = matches!(self.purpose, CheckPurpose::Check);
         let clock = self.clock;
         let since = Stamp(clock.0 - i64::try_from(FLAP_PERIOD.as_millis()).unwrap_or(0));
-        let ((leaders, dns, daemons), (actors, backups), (budgets, sizes), flaps) = futures::join!(
+        let ((leaders, dns, daemons), (actors, backups), (budgets, sizes), claims, flaps) = futures::join!(
             async {
                 futures::join!(
                     cluster.fetch_leaders().boxed(),
@@ -41,6 +41,7 @@ impl GateInput {
                 let sizes = if wants_sizes { cluster.list_app_sizes(None).boxed().await.ok() } else { None };
                 (budgets, sizes.unwrap_or_default())
             },
+            async { if wants_sizes { Some(cluster.list_claims().boxed().await) } else { None } },
             cluster.count_not_ready_events(since).boxed(),
         );
         let locks = (!is_after_reboot).then(|| daemons.clone().map(|(_, holders)| holders));
@@ -49,6 +50,7 @@ impl GateInput {
         self.dns = dns.map_err(Failure::from);
         self.daemons = daemons.map(|(rows, _)| rows).map_err(Failure::from);
         self.sizes = sizes;
+        self.claims = claims.map(|claims| claims.map_err(Failure::from));
         self.flaps = Some(flaps.map_err(Failure::from));
         self.backups = backups.map_err(Failure::from);
         if let Some(budgets) = budgets {

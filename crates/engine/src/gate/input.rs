@@ -140,6 +140,8 @@ pub struct GateInput {
     pub actors: Vec<Result<Vec<Actor>, Failure>>,
     /// Desired replica counts of applications. If empty, the existing pods are counted instead.
     pub sizes: Vec<AppSize>,
+    /// All PersistentVolumeClaims, or `None` if not fetched.
+    pub claims: Option<Result<Vec<pitstop_domain::forecast::ClaimRow>, Failure>>,
     /// Recent NotReady transitions of each node, or `None` if not fetched.
     pub flaps: Option<Result<Flaps, Failure>>,
     /// Scheduled etcd backups. Empty if there are none or they were not fetched.
@@ -190,6 +192,7 @@ impl GateInput {
             dns: Err(not_watched()),
             actors: Vec::new(),
             sizes: Vec::new(),
+            claims: None,
             flaps: None,
             backups: Err(not_watched()),
             etcd: None,

@@ -7,6 +7,7 @@ mod apps;
 mod backups;
 mod baseline;
 mod budgets;
+mod claims;
 mod cluster;
 mod control_plane;
 mod detail;

@@ -2,7 +2,8 @@
 
 use super::input::{CheckPurpose, GateInput, Samples};
 use super::{
-    RuleOutcome, RuleResult, apps, backups, budgets, cluster, etcd, host, locks, loss, network, nodes, pods,
+    RuleOutcome, RuleResult, apps, backups, budgets, claims, cluster, etcd, host, locks, loss, network,
+    nodes, pods,
 };
 use GatePhase::{Before, Between, Check, End, Loss, Return, Settle};
 use pitstop_domain::etcd::discovery::expand_etcdctl;
@@ -73,6 +74,7 @@ const COMMON_GATES: &[GateRow] = gates! {
     Network, &[Return, Check, Between, End], network::check_network;
     Dns, &[Return, Check, Between, End], network::check_dns;
     Budgets, &[Check], budgets::check_budgets;
+    Claims, &[Check], claims::check_claims;
     HostIdentity, &[Before], host::check_identity;
     HostReady, &[Before], host::check_can_reboot;
 };

@@ -1,7 +1,7 @@
 //! The read-only checks at the start of a plan, shared by [`prepare`](super::prepare) and by the steps of a run.
 
 use super::{Caller, Prepared};
-use crate::forecast::forecast;
+use crate::forecast::{forecast, inspect};
 use crate::gate::{evaluate_checks, failed_gates, host_access, patch_access};
 use crate::overrides::Overrides;
 use crate::roll::{RollEstimate, forecast_roll};
@@ -11,7 +11,7 @@ use crate::step::{command, defragment, predict};
 use crate::{Backends, CheckPurpose, DetailCache, DrainForecast, GateInput};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
-use pitstop_domain::forecast::findings;
+use pitstop_domain::forecast::{Hazard, describe_unstartable, findings};
 use pitstop_domain::{
     Failure, FailureKind, Forecast, Gate, GateId, Kind, NodeName, Plan, RollAction, RunId, Severity, Step,
     StepKind, Verdict,
@@ -155,6 +155,12 @@ pub(super) async fn evaluate(
     if let Ok((Some(forecast), _)) = &predicted {
         record_findings(prepared, forecast, &accepted);
     }
+    let checked = match checked {
+        Ok(()) if is_live && is_drained(&plan) => {
+            inspect_watched(backends, prepared, &accepted).boxed().await
+        }
+        checked => checked,
+    };
     match checked.and(predicted) {
         Ok(predicted) => (prepared.forecast, prepared.estimate) = predicted,
         // a missing permission also breaks these reads, and is the more useful message
@@ -217,11 +223,41 @@ fn refuse(prepared: &mut Prepared, failure: Failure) {
     prepared.refusals.push(failure);
 }
 
+fn is_drained(plan: &Plan) -> bool {
+    plan.kind.rules().drains && !plan.drain.skip && !plan.nodes.is_empty()
+}
+
+/// Records the hazards of the pods that the console watches, which the dialog's own forecast cannot see.
+async fn inspect_watched(
+    backends: &Backends,
+    prepared: &mut Prepared,
+    accepted: &Overrides,
+) -> Result<(), Failure> {
+    let (plan, pods) = (&prepared.plan, prepared.facts.cluster.pods());
+    let inspection = inspect(&backends.cluster, pods, &plan.nodes, &plan.drain).await?;
+    let mut unstartable = Vec::new();
+    for (pod, hazard) in &inspection.hazards {
+        match hazard {
+            Hazard::DataLoss(why) => prepared.refusals.push(failure!(Denied, "cannot evict {pod}: {why}")),
+            Hazard::CannotStart(why) | Hazard::AdmissionDown(why) => {
+                unstartable.push(format!("{pod} ({why})"))
+            }
+            Hazard::Inconclusive(why) => prepared.warnings.push(format!("{pod} may not start again: {why}")),
+        }
+    }
+    if !unstartable.is_empty() {
+        prepared.request.blocked = true;
+        record_stop(prepared, &GateId::CannotStart, describe_unstartable(&unstartable), accepted);
+    }
+    prepared.warnings.extend(inspection.notes);
+    Ok(())
+}
+
 async fn predict(
     backends: &Backends,
     plan: &Plan,
 ) -> Result<(Option<DrainForecast>, Option<RollEstimate>), Failure> {
-    if !plan.kind.rules().drains || plan.drain.skip || plan.nodes.is_empty() {
+    if !is_drained(plan) {
         return Ok((None, None));
     }
     Ok(match forecast_roll(backends, plan).await? {
@@ -239,14 +275,17 @@ fn record_findings(prepared: &mut Prepared, forecast: &DrainForecast, accepted: 
         prepared.refusals.push(failure);
     }
     for (name, evidence) in findings(&forecast.nodes) {
-        if name.weight() != Severity::StopsYes {
-            continue;
+        if name.weight() == Severity::StopsYes {
+            record_stop(prepared, &name, evidence, accepted);
         }
-        let gate = accepted.apply(name.gate(Verdict::Failed, &evidence, now()), StepKind::Predict);
-        if !gate.verdict.allows_progress() {
-            let hint = format!("to continue anyway, add --accept {name}=\"REASON\"");
-            prepared.stops.push(Failure::new(FailureKind::Denied, evidence).with_hint(hint));
-        }
-        prepared.checks.push(gate);
     }
+}
+
+fn record_stop(prepared: &mut Prepared, name: &GateId, evidence: String, accepted: &Overrides) {
+    let gate = accepted.apply(name.gate(Verdict::Failed, &evidence, now()), StepKind::Predict);
+    if !gate.verdict.allows_progress() {
+        let hint = format!("to continue anyway, add --accept {name}=\"REASON\"");
+        prepared.stops.push(Failure::new(FailureKind::Denied, evidence).with_hint(hint));
+    }
+    prepared.checks.push(gate);
 }

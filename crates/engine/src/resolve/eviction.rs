@@ -7,6 +7,7 @@ use futures::StreamExt;
 use pitstop_backend::Error;
 use pitstop_backend::error::RefusalClass;
 use pitstop_backend::kube::Eviction;
+use pitstop_domain::forecast::Hazard;
 use pitstop_domain::remedy::PodToMove;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
@@ -23,6 +24,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 ///
 /// Returns a log message once the eviction is accepted or the pod is gone.
 pub(super) async fn evict(ctx: &StepContext, target: &PodToMove) -> Result<String, Failure> {
+    ensure_data_survives(ctx, target).await?;
     let deadline = Instant::now() + EVICTION_TIMEOUT;
     let cluster = ctx.cluster();
     let change = Change::Evict { node: Some(target.node.clone()), pod: target.pod.clone() };
@@ -48,6 +50,21 @@ pub(super) async fn evict(ctx: &StepContext, target: &PodToMove) -> Result<Strin
         if ctx.cancel.run_until_cancelled(tokio::time::sleep(delay)).await.is_none() {
             bail!(Cancelled, "stopped before the eviction");
         }
+    }
+}
+
+/// Fails if evicting `target` would destroy the data of a claim that is being deleted.
+async fn ensure_data_survives(ctx: &StepContext, target: &PodToMove) -> Result<(), Failure> {
+    let cluster = ctx.cluster();
+    let found = ctx.retry("reading the pod", || cluster.fetch_pod_by_uid(&target.pod)).await?;
+    let Some((row, _)) = found.filter(|(row, _)| row.is_active() && !row.claims.is_empty()) else {
+        return Ok(());
+    };
+    let rows = [row];
+    let inspection = ctx.retry("reading the pod's claims", || Box::pin(cluster.inspect_pods(&rows))).await?;
+    match inspection.hazards.get(&target.pod) {
+        Some(Hazard::DataLoss(why)) => Err(failure!(Denied, "cannot evict {}: {why}", target.pod)),
+        _ => Ok(()),
     }
 }
 

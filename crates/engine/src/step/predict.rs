@@ -1,14 +1,14 @@
 //! The step that forecasts a drain before anything is changed.
 
-use crate::forecast::{describe_pod, forecast, format_pod_line, summarize_pods};
+use crate::forecast::{describe_pod, forecast_inspecting, format_pod_line, summarize_pods};
 use crate::{DrainForecast, StepContext, StepResult};
-use pitstop_domain::forecast::findings;
+use pitstop_domain::forecast::{Hazard, findings};
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::run::PodForecast;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{
     DrainOptions, DrainVerdict, Expectation, Failure, Forecast, GateId, Kind, NodeName, Outcome, PodClass,
-    Progress, Roll, RunChange, Step, StepKind, cmd,
+    Progress, Replacement, Roll, RunChange, Step, StepKind, cmd,
 };
 use std::time::Duration;
 use tokio::time::Instant;
@@ -53,15 +53,20 @@ pub(super) async fn predict(ctx: &StepContext) -> StepResult {
     let is_drain = plan.kind == Kind::Drain && plan.nodes.contains(node);
     let targets = if is_drain { plan.nodes.as_slice() } else { std::slice::from_ref(node) };
     let deadline = Instant::now() + BUDGET_RECOVERY_GRACE;
+    let waves = [targets.to_vec()];
     let prediction = loop {
-        let read = || forecast(cluster, targets, options);
+        let read = || Box::pin(forecast_inspecting(cluster, &waves, std::slice::from_ref(node), options));
         let mut prediction = ctx.retry("reading nodes, pods and PDBs", read).await?;
         prediction.nodes.retain(|entry| entry.node == *node);
         // Other nodes of the roll use up allowed disruptions only temporarily.
         let waiting_helps = match prediction.verdict() {
             DrainVerdict::Blocked { by: blocks } => blocks.iter().any(|block| block.helps.is_some()),
             _ => false,
-        };
+        } || prediction
+            .inspection
+            .hazards
+            .values()
+            .any(|hazard| matches!(hazard, Hazard::AdmissionDown(_)));
         if plan.parent.is_none() || !waiting_helps || Instant::now() >= deadline {
             break prediction;
         }
@@ -88,7 +93,18 @@ pub(super) async fn predict(ctx: &StepContext) -> StepResult {
     }
     super::workload_recovery::record_app_baseline(ctx, node, prediction.cluster.pods().rows().values())
         .await?;
+    record_unstartable(ctx, &prediction)?;
     evaluate_forecast(ctx, &prediction).await
+}
+
+/// Saves the owners of the pods that are reported as unable to start again. If the run continues after that finding, the
+/// drain evicts them.
+fn record_unstartable(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Failure> {
+    let pods = prediction.nodes.iter().flat_map(|node| &node.pods);
+    let reported = pods.filter(|pod| matches!(pod.replacement, Replacement::CannotStart { .. }));
+    let rows = reported.filter_map(|pod| prediction.cluster.pods().rows().get(&pod.pod));
+    let owners: Vec<_> = rows.filter_map(|row| Some(row.owner.as_ref()?.uid.clone())).collect();
+    if owners.is_empty() { Ok(()) } else { ctx.save(|checkpoint| checkpoint.unstartable.extend(owners)) }
 }
 
 /// Returns the step outcome, which is a warning unless every finding is accepted.

@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 
 use super::fields::{self, Writer};
 use super::request::{Call, Target};
-use super::{Api, admission, apply, events, read, typed, validation, webhook};
+use super::{Api, admission, apply, events, pod_admission, read, typed, validation, webhook};
 use crate::store::kinds::established_status;
 use crate::store::meta;
-use crate::store::resources::NODES;
+use crate::store::resources::{NODES, PODS};
 use crate::{JsonExt, Object, Status};
 
 /// Creates an object from the request body.
@@ -71,6 +71,9 @@ pub(super) fn create_object(
     let dry_run = call.dry_run("CreateOptions")?;
     admission::apply_defaults(&api.store, resource, &mut object)?;
     admission::omit_empty(&mut object);
+    if *resource == PODS {
+        pod_admission::admit(&api.store, &object)?;
+    }
     webhook::admit(api, call, target, dry_run)?;
     validation::validate_create(resource, &object)?;
     let mut tracked = if writer.operation == "Apply" {

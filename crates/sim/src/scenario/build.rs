@@ -6,8 +6,8 @@ use super::workload::{Budget, Kind, Workload};
 use super::{NamespaceSpec, Scenario, admission, captured, custom, system};
 use crate::store::resources::{
     CRON_JOBS, CSI_NODES, DAEMON_SETS, DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, JOBS, NAMESPACES, NODES,
-    PERSISTENT_VOLUME_CLAIMS, POD_DISRUPTION_BUDGETS, PODS, Resource, SERVICES, STATEFUL_SETS,
-    VALIDATING_WEBHOOKS,
+    PERSISTENT_VOLUME_CLAIMS, POD_DISRUPTION_BUDGETS, PODS, PRIORITY_CLASSES, Resource, SERVICES,
+    STATEFUL_SETS, VALIDATING_WEBHOOKS,
 };
 use crate::store::{DeleteOptions, clock};
 use crate::world::context::Context;
@@ -94,6 +94,14 @@ fn terminate_namespace(store: &Store, namespace: &NamespaceSpec) {
 /// Creates a workload with its namespace and any Service, webhook, autoscaler and PDB.
 pub fn create_workload(context: &Context, workload: &Workload) {
     ensure_namespace(context, &workload.namespace);
+    if workload.claim && workload.kind != Kind::StatefulSet {
+        let claim =
+            attachments::bound_claim(&workload.namespace, &format!("{}-data", workload.name), &claim_spec());
+        context.create(&PERSISTENT_VOLUME_CLAIMS, claim);
+    }
+    if let Some(class) = workload.priority_class.as_ref().filter(|class| !class.starts_with("system-")) {
+        context.create(&PRIORITY_CLASSES, json!({ "metadata": { "name": class }, "value": 0 }));
+    }
     let (resource, mut object) = workload_object(context, workload);
     if let Some(manager) = &workload.managed_by {
         object["metadata"]["managedFields"] =
@@ -184,7 +192,7 @@ fn job_spec(workload: &Workload) -> Value {
     })
 }
 
-/// Turns a pod template into a pod without a controller, and creates its claim if it has one.
+/// Turns a pod template into a pod without a controller.
 fn bare_pod(context: &Context, workload: &Workload, mut pod: Value) -> Value {
     pod["metadata"]["name"] = workload.name.clone().into();
     pod["metadata"]["namespace"] = workload.namespace.clone().into();
@@ -193,11 +201,6 @@ fn bare_pod(context: &Context, workload: &Workload, mut pod: Value) -> Value {
         pod["metadata"]["ownerReferences"] = parse_owner_reference(owner);
     }
     pods::apply_defaults(context, &mut pod["spec"]);
-    if workload.claim {
-        let claim =
-            attachments::bound_claim(&workload.namespace, &format!("{}-data", workload.name), &claim_spec());
-        context.create(&PERSISTENT_VOLUME_CLAIMS, claim);
-    }
     pod
 }
 

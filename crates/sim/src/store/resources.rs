@@ -129,6 +129,7 @@ resources! {
     /// The storage drivers of each node.
     CSI_NODES: "csinodes", "CSINode", "csinode", [], { group: "storage.k8s.io", namespaced: false } .. BASE;
     PRIORITY_CLASSES: "priorityclasses", "PriorityClass", "priorityclass", ["pc"], { group: "scheduling.k8s.io", namespaced: false, generation: true } .. BASE;
+    RUNTIME_CLASSES: "runtimeclasses", "RuntimeClass", "runtimeclass", [], { group: "node.k8s.io", namespaced: false } .. BASE;
     /// Validating webhook configurations. They are stored, but the webhooks are never called.
     VALIDATING_WEBHOOKS: "validatingwebhookconfigurations", "ValidatingWebhookConfiguration", "validatingwebhookconfiguration", [], { group: "admissionregistration.k8s.io", namespaced: false, generation: true } .. BASE;
     /// Mutating webhook configurations. They are stored, but the webhooks are never called.

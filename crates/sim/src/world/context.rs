@@ -218,7 +218,22 @@ impl Context {
             self.pending_pods.push_back(PodBatch::new(pod, count));
             return Vec::new();
         }
+        if let Err(denial) = crate::api::pod_admission::admit(&self.store, &pod) {
+            self.report_denied_pod(&pod, &denial.message);
+            return Vec::new();
+        }
         std::iter::repeat_n(pod, count).filter_map(|pod| self.create(&resources::PODS, pod)).collect()
+    }
+
+    /// Records a `FailedCreate` event for the owner of a pod that was not admitted, and queues the owner for a retry.
+    fn report_denied_pod(&mut self, pod: &Value, message: &str) {
+        let reference = &pod["metadata"]["ownerReferences"][0];
+        let key = Key::new(namespace(pod), reference["name"].text());
+        let resource = self.store.kinds().find_kind(reference["apiVersion"].text(), reference["kind"].text());
+        let Some(owner) = resource.and_then(|resource| self.get(resource, &key)) else { return };
+        let component = format!("{}-controller", reference["kind"].text().to_lowercase());
+        self.record_warning(&owner, "FailedCreate", &format!("Error creating: {message}"), &component);
+        self.enqueue_after(key, Duration::from_secs(10));
     }
 
     /// While settling, gives a new object a creation timestamp in the past.

@@ -6,6 +6,7 @@
 use serde_json::{Value, json};
 
 use super::context::Context;
+use super::operated::is_stand_in;
 use super::read::{
     Key, controller_of, finalizers, has_condition, int, is_active, is_deleting, is_ready, is_terminal, name,
     phase, set_condition, text, uid,
@@ -37,7 +38,7 @@ impl Controller for Jobs {
     }
 
     fn sync(&mut self, key: &Key, context: &mut Context) {
-        let Some(job) = context.get(&JOBS, key) else {
+        let Some(job) = context.get(&JOBS, key).filter(|job| !is_stand_in(job)) else {
             let is_orphan = |pod: &&Object| {
                 let owner = controller_of(pod).filter(|owner| text(owner, "/kind") == JOBS.kind);
                 owner.is_some_and(|owner| text(owner, "/name") == key.name)

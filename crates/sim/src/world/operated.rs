@@ -11,6 +11,11 @@ use crate::{ChangeKind, JsonExt};
 /// The annotation that marks a pod as managed by such an operator.
 pub const OPERATED: &str = "sim.pitstop.dev/operated";
 
+/// Returns whether a workload is only a stand-in for one that was not captured, which its controller must ignore.
+pub fn is_stand_in(owner: &Value) -> bool {
+    annotation(owner, OPERATED) == "true"
+}
+
 /// The controller that recreates operator-managed pods. Its work queue keys identify pods.
 #[derive(Default)]
 pub struct Operated {

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use serde_json::{Value, json};
 
 use super::context::Context;
+use super::operated::is_stand_in;
 use super::read::{
     Key, annotation, condition, controller_of, controller_uid, generation, is_active, is_deleting, is_ready,
     name, node_of, phase, replicas, text, uid,
@@ -27,7 +28,7 @@ impl Controller for ReplicaSets {
     }
 
     fn sync(&mut self, key: &Key, context: &mut Context) {
-        let Some(set) = context.get(&REPLICA_SETS, key) else { return };
+        let Some(set) = context.get(&REPLICA_SETS, key).filter(|set| !is_stand_in(set)) else { return };
         let pods: Vec<Object> =
             context.index.pods_of(uid(&set)).filter(|pod| is_active(pod)).cloned().collect();
         if !is_deleting(&set) {

@@ -4,6 +4,7 @@
 use serde_json::{Value, json};
 
 use super::context::Context;
+use super::operated::is_stand_in;
 use super::read::{
     Key, generation, int, is_deleting, is_ready, is_terminal, items, name, name_hash, replicas, text, uid,
 };
@@ -24,7 +25,7 @@ impl Controller for StatefulSets {
     }
 
     fn sync(&mut self, key: &Key, context: &mut Context) {
-        let Some(set) = context.get(&STATEFUL_SETS, key) else { return };
+        let Some(set) = context.get(&STATEFUL_SETS, key).filter(|set| !is_stand_in(set)) else { return };
         let pods: Vec<Object> = context.index.pods_of(uid(&set)).cloned().collect();
         if !is_deleting(&set) {
             reconcile_pods(context, &set, &pods);

@@ -37,7 +37,8 @@ const fn source(label: &'static str, api_version: &'static str, kind: &'static s
 const METADATA_FIELDS: &str = "metadata(name namespace labels annotations creationTimestamp deletionTimestamp \
                         deletionGracePeriodSeconds finalizers ownerReferences(apiVersion kind name controller))";
 const POD_SPEC_FIELDS: &str = "spec(containers(name image ports(containerPort hostPort protocol) resources(requests)) \
-                    initContainers(name image restartPolicy resources(requests)) overhead nodeName nodeSelector affinity \
+                    initContainers(name image restartPolicy ports(containerPort hostPort protocol) resources(requests)) \
+                    resources(requests) overhead nodeName nodeSelector affinity \
                     tolerations topologySpreadConstraints priorityClassName hostNetwork restartPolicy schedulerName \
                     terminationGracePeriodSeconds resourceClaims(name) \
                     volumes(name emptyDir(medium) persistentVolumeClaim(claimName) ephemeral(none)))";

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde_json::{Value, json};
 
-use super::{Capture, derive_uid, node, object_uid, pod, set_owner_uids};
+use super::{Capture, derive_uid, node, object_uid, omitted, pod, set_owner_uids};
 use crate::scenario::build::ensure_namespace;
 use crate::scenario::system;
 use crate::store::kinds::build_crd;
@@ -15,7 +15,7 @@ use crate::world::context::Context;
 use crate::world::operated::OPERATED;
 use crate::world::read::{Key, int, is_deleting, name, text};
 use crate::world::{daemonset, statefulset};
-use crate::{JsonExt, Machine};
+use crate::{JsonExt, Machine, Resource};
 
 /// The label that identifies the revision of a StatefulSet's or DaemonSet's pod.
 const REVISION_LABEL: &str = "controller-revision-hash";
@@ -31,6 +31,7 @@ pub fn create_objects(context: &Context, capture: &Capture) {
     for object in &capture.objects {
         create_object(context, object.clone());
     }
+    omitted::create_stand_ins(context, capture);
     let operated = create_operator_owners(context, capture);
     let newest = newest_revisions(capture);
     let mut pods_per_node: HashMap<&str, usize> = HashMap::new();
@@ -100,7 +101,7 @@ fn first_owner(metadata: &Value) -> Owner {
 }
 
 /// Returns the owners that no simulated controller manages, because they belong to an operator or were not captured.
-/// Creates a custom object for each operator's owner, with the replica count that PDBs need.
+/// Creates a stand-in for each, with the replica count that PDBs need.
 fn create_operator_owners(context: &Context, capture: &Capture) -> BTreeSet<Owner> {
     let mut owners: BTreeMap<Owner, (&str, usize)> = BTreeMap::new();
     for pods in &capture.pods {
@@ -115,16 +116,19 @@ fn create_operator_owners(context: &Context, capture: &Capture) -> BTreeSet<Owne
             owners.entry((kind, namespace, name)).or_insert((version, 0)).1 += pods.each.len();
         }
     }
+    let needs_stand_in = |resource: &&Resource| {
+        resource.is_custom()
+            || matches!(resource.kind, "ReplicaSet" | "StatefulSet" | "Job" | "ReplicationController")
+    };
     for ((kind, namespace, name), (version, count)) in &owners {
         if context.store.kinds().find_kind(version, kind).is_none()
             && let Some(crd) = build_crd(&format!("{version} {kind}"), None, true, true)
         {
             context.create(&CUSTOM_RESOURCE_DEFINITIONS, crd);
         }
-        if let Some(resource) = context.store.kinds().find_kind(version, kind).filter(|kind| kind.is_custom())
-        {
+        if let Some(resource) = context.store.kinds().find_kind(version, kind).filter(needs_stand_in) {
             let object = json!({
-                "metadata": { "name": name, "namespace": namespace, "uid": derive_uid(kind, namespace, name) },
+                "metadata": { "name": name, "namespace": namespace, "uid": derive_uid(kind, namespace, name), "annotations": { OPERATED: "true" } },
                 "spec": { "replicas": count }, "status": { "replicas": count },
             });
             context.create(resource, object);

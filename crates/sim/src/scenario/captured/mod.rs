@@ -7,6 +7,7 @@ pub mod anonymize;
 pub mod defaults;
 mod import;
 mod node;
+mod omitted;
 mod pod;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,0 +1,163 @@
+//! Spaces out the evictions of an application that has no Ready replica outside the nodes being drained.
+//!
+//! The first replica is evicted alone. Each later one waits for a Ready replacement, except that a quarter of a large
+//! application may be down at a time, as in a Deployment's rolling update. It does no I/O.
+
+use pitstop_domain::apps::AppBefore;
+use pitstop_domain::forecast::{Health, predict_health};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{NodeName, PodKey, PodRow, Stamp};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long replacements may be unschedulable before the remaining replicas are evicted, as the forecast warned.
+const UNSCHEDULABLE_GRACE: Duration = Duration::from_secs(15);
+/// How long to wait for a replacement that has failed or was not created.
+const FAILURE_TIMEOUT: Duration = Duration::from_mins(2);
+/// How long to wait for a replacement that is starting, unless the application is known to take longer.
+const STARTUP_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// The pods of one application, by state.
+#[derive(Debug, Default)]
+pub(super) struct Replicas {
+    ready: usize,
+    /// The Ready pods that are not on a node being drained.
+    safe: usize,
+    starting: usize,
+    unschedulable: usize,
+    /// Whether an evicted pod still exists, which can delay the creation of its replacement.
+    is_stopping: bool,
+    is_stateful: bool,
+    /// Describes a pod that will not become Ready.
+    failure: Option<String>,
+}
+
+impl Replicas {
+    /// Counts `pods`. Those in `evicted` are no longer Ready, whatever their status shows.
+    pub(super) fn count<'a>(
+        pods: impl Iterator<Item = &'a PodRow>,
+        evicted: &BTreeSet<&PodKey>,
+        drained: &BTreeSet<NodeName>,
+        now: Stamp,
+    ) -> Self {
+        let mut counts = Self::default();
+        for pod in pods.filter(|pod| !pod.is_finished()) {
+            counts.is_stateful = pod.owner_kind() == "StatefulSet";
+            if pod.deleting.is_some() || evicted.contains(&pod.key) {
+                counts.is_stopping |= pod.deleting.is_none_or(|deadline| now < deadline);
+            } else if pod.ready {
+                counts.ready += 1;
+                counts.safe += usize::from(pod.node.as_ref().is_some_and(|node| !drained.contains(node)));
+            } else if pod.unschedulable_reason().is_some() {
+                counts.unschedulable += 1;
+            } else if let Health::Stuck(why) = predict_health(pod, None, now) {
+                counts.failure = Some(format!("{} is {why}", pod.key.name));
+            } else {
+                counts.starting += 1;
+            }
+        }
+        counts
+    }
+
+    /// Returns whether no pod is being replaced, so that any shortfall may be the result of scaling down.
+    pub(super) fn is_settled(&self) -> bool {
+        self.starting + self.unschedulable == 0 && self.failure.is_none()
+    }
+}
+
+/// How many of an application's Ready pods may be evicted now.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Allowance {
+    All,
+    /// This many. The others wait for a replacement.
+    Limited(usize),
+    /// None, because no replacement became Ready for this reason and the application would go down.
+    Exhausted(String),
+}
+
+/// The pacing state of one application.
+#[derive(Debug)]
+pub(super) struct Pace {
+    /// The number of Ready pods before the run.
+    expected: usize,
+    startup_timeout: Duration,
+    /// Whether the application has been without a Ready pod on other nodes.
+    is_exposed: bool,
+    /// Whether waiting has proved pointless.
+    pub(super) is_released: bool,
+    waiting_since: Instant,
+}
+
+impl Pace {
+    pub(super) fn new(before: Option<&AppBefore>, now: Instant) -> Self {
+        Self {
+            expected: before.map_or(0, |before| before.ready),
+            startup_timeout: before
+                .map_or(Duration::ZERO, |before| before.starts_in * 2)
+                .max(STARTUP_TIMEOUT),
+            is_exposed: false,
+            is_released: false,
+            waiting_since: now,
+        }
+    }
+
+    /// Lowers the expected number of Ready pods after the application was scaled down.
+    pub(super) fn limit_to(&mut self, desired: usize) {
+        self.expected = self.expected.min(desired);
+    }
+
+    pub(super) fn allowance(&mut self, replicas: &Replicas, now: Instant) -> Allowance {
+        self.expected = self.expected.max(replicas.ready);
+        self.is_exposed |= replicas.safe == 0 && self.expected > 1;
+        if !self.is_exposed || self.is_released {
+            self.waiting_since = now;
+            return Allowance::All;
+        }
+        let limit = if replicas.safe == 0 { 1 } else { (self.expected / 4).max(1) };
+        let available = limit.saturating_sub(self.expected - replicas.ready);
+        if available > 0 || (replicas.is_stopping && (replicas.is_stateful || replicas.unschedulable == 0)) {
+            self.waiting_since = now;
+            return Allowance::Limited(available);
+        }
+        let is_unschedulable = replicas.starting == 0 && replicas.unschedulable > 0;
+        let timeout = match replicas.starting {
+            0 if is_unschedulable => UNSCHEDULABLE_GRACE,
+            0 => FAILURE_TIMEOUT,
+            _ => self.startup_timeout,
+        };
+        if now.saturating_duration_since(self.waiting_since) < timeout {
+            return Allowance::Limited(0);
+        }
+        if is_unschedulable || replicas.safe > 0 {
+            self.is_released = true;
+            return Allowance::All;
+        }
+        Allowance::Exhausted(replicas.failure.clone().unwrap_or_else(|| {
+            let state = if replicas.starting > 0 { "became Ready" } else { "was created" };
+            format!("no replacement {state} within {}", format_duration(timeout))
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn replicas(ready: usize, safe: usize, starting: usize) -> Replicas {
+        Replicas { ready, safe, starting, ..Replicas::default() }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn evicts_one_replica_first_and_then_a_quarter_at_a_time() {
+        let now = Instant::now();
+        assert_eq!(Pace::new(None, now).allowance(&replicas(3, 1, 0), now), Allowance::All);
+        assert_eq!(Pace::new(None, now).allowance(&replicas(1, 0, 0), now), Allowance::All);
+        for (size, batch) in [(3, 1), (7, 1), (30, 7)] {
+            let mut pace = Pace::new(None, now);
+            assert_eq!(pace.allowance(&replicas(size, 0, 0), now), Allowance::Limited(1));
+            assert_eq!(pace.allowance(&replicas(size - 1, 0, 1), now), Allowance::Limited(0));
+            assert_eq!(pace.allowance(&replicas(size, 1, 0), now), Allowance::Limited(batch));
+        }
+    }
+}
