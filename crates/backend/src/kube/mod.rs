@@ -33,6 +33,7 @@ mod endpoints;
 mod events;
 mod evict;
 pub mod extract;
+mod hazards;
 mod hedge;
 mod inspect;
 mod journal_copies;
@@ -69,6 +70,7 @@ pub use connect::{
     kubeconfig_names, observe_logins,
 };
 pub use endpoints::ServerReadiness;
+pub use hazards::MAX_INSPECTED_OWNERS;
 pub use inspect::LogRequest;
 pub use journal_copies::JournalCopies;
 pub use observe::observe;

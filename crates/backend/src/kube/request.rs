@@ -36,6 +36,7 @@ pub(super) struct ApiRequest {
     body: Option<(&'static str, Vec<u8>)>,
     timeout: Duration,
     is_timeout_fixed: bool,
+    accept: &'static str,
     /// How long to wait for a response before sending a duplicate, or `None` to never hedge.
     ///
     /// Duplicates are harmless because writes other than creates have a UID or `resourceVersion` precondition.
@@ -67,6 +68,7 @@ impl ApiRequest {
             body: None,
             timeout,
             is_timeout_fixed: false,
+            accept: "application/json",
             is_proxied: false,
             is_retried_by_caller: false,
             close_connection: false,
@@ -141,6 +143,11 @@ impl ApiRequest {
     /// Extends the timeout of a list that the server sends in one response.
     pub(super) fn unpaginated(self) -> Self {
         Self { timeout: UNPAGINATED_TIMEOUT, ..self }
+    }
+
+    /// Requests only the object's metadata, so that the server does not send its data.
+    pub(super) fn metadata_only(self) -> Self {
+        Self { accept: "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1", ..self }
     }
 
     /// Sets how long to wait before hedging.
@@ -230,7 +237,7 @@ impl ApiRequest {
     /// Builds the HTTP request.
     pub fn to_http(&self) -> Result<Request<Body>> {
         let mut builder = Request::builder().method(self.method.clone()).uri(&self.path);
-        builder = builder.header(http::header::ACCEPT, "application/json");
+        builder = builder.header(http::header::ACCEPT, self.accept);
         if self.close_connection {
             builder = builder.header(http::header::CONNECTION, "close");
         }
