@@ -105,6 +105,13 @@ rules:
   - apiGroups: [""]
     resources: ["nodes"]
     verbs: ["patch"]
+  # Events and the conditions MaintenanceInProgress and Drained on the node; runs work without these two rules
+  - apiGroups: [""]
+    resources: ["events"]
+    verbs: ["create"]
+  - apiGroups: [""]
+    resources: ["nodes/status"]
+    verbs: ["patch"]
   # drain
   - apiGroups: [""]
     resources: ["pods/eviction"]

@@ -281,6 +281,7 @@ macro_rules! timing_config {
 timing_config! {
     settle => settle,
     settle_control_plane => settle_control_plane,
+    load_balancer => load_balancer_delay,
     verify_interval => verify_interval,
     etcd_sample_interval => etcd_sample_interval,
     poll => poll,

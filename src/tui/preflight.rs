@@ -20,7 +20,13 @@ pub(super) async fn run(
         Some(report) => PreflightResult::Refused(report),
         None => PreflightResult::Passed {
             checks: prepared.checks.iter().filter(|gate| gate.verdict == Verdict::Passed).count(),
-            warnings: prepared.stops.into_iter().map(|stop| stop.message).chain(prepared.warnings).collect(),
+            warnings: prepared
+                .stops
+                .into_iter()
+                .map(|stop| stop.message)
+                .chain(prepared.warnings)
+                .chain(prepared.load_balancers)
+                .collect(),
         },
     }
 }

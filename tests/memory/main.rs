@@ -17,6 +17,7 @@ mod faults;
 mod first_screen;
 mod handover;
 mod hosts;
+mod node_state;
 mod overdue_lock;
 mod owners;
 mod prepare;

@@ -22,6 +22,12 @@ use serde::{Deserialize, Serialize};
 pub enum Change {
     Cordon(NodeName),
     Uncordon(NodeName),
+    /// Sets the label that excludes the node from external load balancers. An uncordon also removes it.
+    Exclude(NodeName),
+    /// Removes that label from a node that stays cordoned.
+    Include(NodeName),
+    /// Updates the conditions that show the node's maintenance, or records an Event about it.
+    Publish(NodeName),
     Mark(NodeName),
     Unmark(NodeName),
     Evict {
@@ -125,6 +131,9 @@ impl Change {
         match self {
             Self::Cordon(node) => format!("cordon {node}"),
             Self::Uncordon(node) => format!("uncordon {node}"),
+            Self::Exclude(node) => format!("exclude {node} from load balancers"),
+            Self::Include(node) => format!("return {node} to load balancers"),
+            Self::Publish(node) => format!("update the maintenance conditions of {node}"),
             Self::Mark(node) => format!("mark {node}"),
             Self::Unmark(node) => format!("unmark {node}"),
             Self::Evict { pod, .. } => format!("evict {pod} ({})", pod.uid),
@@ -155,12 +164,14 @@ impl Change {
     /// Returns how an abort undoes the change, if it can.
     pub fn inverse(&self) -> Option<Inverse> {
         match self {
-            Self::Cordon(node) => Some(Inverse::Uncordon(node.clone())),
+            Self::Cordon(node) | Self::Exclude(node) => Some(Inverse::Uncordon(node.clone())),
             Self::TakeLock => Some(Inverse::ReleaseLock),
             Self::Borrow(temporary) => Some(Inverse::Restore(Box::new(temporary.clone()))),
             // A roll records all of its taints as one temporary change before it sets the first.
             Self::Mark(_)
             | Self::Uncordon(_)
+            | Self::Include(_)
+            | Self::Publish(_)
             | Self::Unmark(_)
             | Self::ReturnLock
             | Self::Return(_)
@@ -190,12 +201,19 @@ impl Change {
         self.inverse().is_some_and(|inverse| Self::from(inverse) == *other)
     }
 
-    /// Returns whether the run's view tracks the change: a cordon, the lock, their inverses, or a patch that an abort
-    /// must wait for. Temporary changes are tracked in the checkpoint, with their original values.
+    /// Returns whether the run's view tracks the change: a cordon, a load balancer label, the lock, their inverses, or
+    /// a patch that an abort must wait for.
+    ///
+    /// Temporary changes are tracked in the checkpoint, with their original values.
     pub fn is_recorded(&self) -> bool {
         matches!(
             self,
-            Self::Cordon(_) | Self::Uncordon(_) | Self::TakeLock | Self::ReturnLock | Self::Patch { .. }
+            Self::Cordon(_)
+                | Self::Exclude(_)
+                | Self::Uncordon(_)
+                | Self::TakeLock
+                | Self::ReturnLock
+                | Self::Patch { .. }
         )
     }
 
@@ -204,6 +222,9 @@ impl Change {
         match self {
             Self::Cordon(node)
             | Self::Uncordon(node)
+            | Self::Exclude(node)
+            | Self::Include(node)
+            | Self::Publish(node)
             | Self::Mark(node)
             | Self::Unmark(node)
             | Self::MoveLeader(node)

@@ -114,7 +114,7 @@ impl Permit {
     /// Returns `true` if the permit authorizes `change`.
     pub fn covers(&self, change: &Change) -> bool {
         let is_permitted = match (change, &self.resolve) {
-            (Change::TakeLock | Change::ReturnLock | Change::ClearLock, _) => {
+            (Change::TakeLock | Change::ReturnLock | Change::ClearLock | Change::Publish(_), _) => {
                 self.kind.rules().changes_cluster
             }
             (_, Some(resolution)) => resolution.permits(change),

@@ -2,6 +2,7 @@
 //!
 //! A mark can mean that work is in progress, is wanted or has failed. To support another tool, add an entry to `MARKS`.
 
+use crate::node::condition::{DRAINED, MAINTENANCE_IN_PROGRESS, NodeCondition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -89,6 +90,33 @@ impl NodeMark {
             meaning: Meaning::Noted,
             clear: "pitstop run uncordon NODE".to_owned(),
         }
+    }
+
+    /// Returns the mark for a node that still has pitstop's load balancer label after someone else uncordoned it.
+    pub fn leftover_load_balancer_label() -> Self {
+        Self { what: "still excluded from load balancers".to_owned(), ..Self::leftover_autoscaler_guard() }
+    }
+
+    /// Returns the mark for a lifecycle condition that another tool has set to `True`. A stale one is only noted.
+    pub fn from_condition(condition: &NodeCondition, is_stale: bool) -> Option<Self> {
+        let (what, meaning) = match condition.kind.as_str() {
+            _ if condition.status != Some(true) || condition.is_own() => return None,
+            MAINTENANCE_IN_PROGRESS => ("maintenance in progress", AtWork),
+            "DrainInProgress" => ("drain in progress", AtWork),
+            "GracefulNodeShutdownInProgress" => ("shutting down", AtWork),
+            "MaintenancePlanned" => ("maintenance planned", Wanted),
+            DRAINED => ("drained", Noted),
+            _ => return None,
+        };
+        let is_stale = is_stale && meaning == AtWork;
+        let kind = &condition.kind;
+        let patch = format!(r#"{{"status":{{"conditions":[{{"type":"{kind}","$patch":"delete"}}]}}}}"#);
+        Some(Self {
+            tool: "another tool".to_owned(),
+            what: if is_stale { format!("stale condition {kind}") } else { what.to_owned() },
+            meaning: if is_stale { Noted } else { meaning },
+            clear: format!("kubectl patch node NODE --subresource=status -p '{patch}'"),
+        })
     }
 }
 

@@ -1,8 +1,14 @@
 //! The compact representation of a node that tables display and rules evaluate.
 
+pub mod baseline;
+pub mod condition;
+pub mod load_balancer;
+
+use self::condition::NodeCondition;
+use self::load_balancer::{EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};
 use super::mark::NodeMark;
 use super::placement::ResourceAmounts;
-use crate::{NodeName, RunId, Stamp};
+use crate::{Kind, NodeName, RunId, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -70,6 +76,9 @@ pub struct NodeRow {
     pub cordon: Option<CordonNote>,
     /// The active pressure and network conditions, shortened to `Memory`, `Disk`, `PID` and `Network`.
     pub pressure: Vec<String>,
+    /// The conditions other than `Ready` and those that `pressure` covers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<NodeCondition>,
     pub version: String,
     pub kernel: String,
     pub os_image: String,
@@ -161,6 +170,22 @@ impl NodeRow {
             [taint] => format!("uncordoned, but taint {taint} still blocks scheduling"),
             all => format!("uncordoned, but taints {} still block scheduling", all.join(", ")),
         }
+    }
+
+    /// Returns the entry of `conditions` with this type, if there is one.
+    pub fn condition(&self, kind: &str) -> Option<&NodeCondition> {
+        self.conditions.iter().find(|condition| condition.kind == kind)
+    }
+
+    /// Returns `true` if pitstop has excluded the node from external load balancers.
+    pub fn is_excluded_by_pitstop(&self) -> bool {
+        self.labels.get(EXCLUDE_LABEL).is_some_and(|value| value == EXCLUDED_BY_PITSTOP)
+    }
+
+    /// Returns `true` if a run of pitstop that drains or services the node has cordoned it.
+    pub fn is_cordoned_for_maintenance(&self) -> bool {
+        let note = self.cordon.as_ref().filter(|note| note.run.is_some());
+        note.is_some_and(|note| note.reason.as_deref() != Some(Kind::Cordon.rules().name))
     }
 
     /// Creates a row for a node of which only the name is known.

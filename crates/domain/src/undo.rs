@@ -147,8 +147,12 @@ fn pending_after_command(view: &RunView) -> Option<Step> {
 /// Returns the changes that revert the run, most recent first. The lock is released last.
 fn inverse_changes(view: &RunView) -> Vec<Inverse> {
     let temporary = view.temporary_changes.iter().rev().cloned().map(Box::new).map(Inverse::Restore);
-    let mut all: Vec<Inverse> =
-        temporary.chain(view.changes().in_undo_order().filter_map(Change::inverse)).collect();
+    let mut all: Vec<Inverse> = temporary.collect();
+    for inverse in view.changes().in_undo_order().filter_map(Change::inverse) {
+        // One uncordon reverts both the cordon and the load balancer label.
+        all.retain(|earlier| *earlier != inverse);
+        all.push(inverse);
+    }
     all.sort_by_key(|change| *change == Inverse::ReleaseLock);
     all
 }
@@ -279,6 +283,11 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
                 format!("{node} is cordoned by this run: {}", crate::cmd!("pitstop uncordon {}", node))
             };
             leftovers.push(Leftover { description, change: Some(Change::Cordon(node.clone())) });
+        }
+        let excluded = Change::Exclude(node.clone());
+        if view.changes().contains(&excluded) && !is_intended {
+            let description = format!("{node} is excluded from load balancers until pitstop uncordons it");
+            leftovers.push(Leftover { description, change: Some(excluded) });
         }
         if end != RunState::Done {
             leftovers.extend(irreversible_changes(&history).into_iter().map(Leftover::from_description));

@@ -112,6 +112,7 @@ async fn evaluate_change(
             Some(row) => LeftoverState::Changed(format!("it is held by {}", row.describe(now()))),
         },
         Change::Cordon(node) => evaluate_node(cluster, node, |row| cordon_state(row, runs)).await?,
+        Change::Exclude(node) => evaluate_node(cluster, node, exclusion_state).await?,
         Change::Uncordon(node) => evaluate_node(cluster, node, uncordon_state).await?,
         _ => LeftoverState::Unknown("cannot be verified from cluster state".to_owned()),
     })
@@ -140,6 +141,10 @@ fn cordon_state(row: &NodeRow, runs: &[RunId]) -> LeftoverState {
         }
         None => LeftoverState::Changed("it was cordoned by another user or tool".to_owned()),
     }
+}
+
+fn exclusion_state(row: &NodeRow) -> LeftoverState {
+    if row.is_excluded_by_pitstop() { LeftoverState::Still } else { LeftoverState::PutBack }
 }
 
 fn uncordon_state(row: &NodeRow) -> LeftoverState {

@@ -3,6 +3,7 @@
 use crate::step::defragment::ControlPlanePart;
 use pitstop_domain::apps::AppBefore;
 use pitstop_domain::change::RecordedChanges;
+use pitstop_domain::node::baseline::NodeBaseline;
 use pitstop_domain::state_diff::StateSnapshot;
 use pitstop_domain::{
     Baseline, Change, ExpectedComponent, NodeName, NodeRow, PodKey, RunId, Stamp, TemporaryChange,
@@ -46,6 +47,12 @@ pub struct Checkpoint {
     pub lost: Option<LostNode>,
     /// The node as last seen before the reboot. Its address is needed while the API server is unavailable.
     pub node: Option<NodeRow>,
+    /// What the node offered before any change. A roll keeps this for its nodes that ended with a warning.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub nodes_before: BTreeMap<NodeName, NodeBaseline>,
+    /// When the run excluded each node from load balancers.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub excluded_at: BTreeMap<NodeName, Stamp>,
     pub took_over: Option<RunId>,
     /// When the process that wrote this checkpoint acquired the maintenance lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -8,6 +8,7 @@ use pitstop_domain::apps::{AppBefore, Application};
 use pitstop_domain::{Baseline, NodeName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use tokio_util::sync::CancellationToken;
 
 /// The state of a roll that its node runs can access.
@@ -19,6 +20,8 @@ pub struct RollState {
     apps: Mutex<ReadyPods>,
     /// Findings accepted when the roll was resumed, as name and reason.
     accepted: Mutex<BTreeMap<String, String>>,
+    /// Whether a node run has reported that it may not publish its status.
+    pub(crate) has_reported_status_denial: AtomicBool,
 }
 
 /// The handles that a node run inherits from its roll.

@@ -63,6 +63,8 @@ pub struct Timing {
     pub settle: Duration,
     /// How long to wait for a control-plane node to settle after it is serviced.
     pub settle_control_plane: Duration,
+    /// How long load balancers get to deregister a node before its pods stop.
+    pub load_balancer_delay: Duration,
     /// Interval between the two rounds of checks that must both pass.
     pub verify_interval: Duration,
     pub etcd_sample_interval: Duration,
@@ -106,6 +108,7 @@ impl Default for Timing {
         Self {
             settle: Duration::from_secs(10),
             settle_control_plane: Duration::from_secs(10),
+            load_balancer_delay: Duration::from_secs(30),
             verify_interval: Duration::from_secs(10),
             etcd_sample_interval: Duration::from_secs(5),
             poll: Duration::from_secs(1),

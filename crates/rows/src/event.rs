@@ -119,7 +119,8 @@ impl Wire for EventWire {
             "Pod" => is_warning || LOGGED_POD_REASONS.contains(&self.reason.as_str()),
             _ => false,
         };
-        if !is_logged {
+        // pitstop's own Events repeat its run log, and would hide the Event that explains a node's problem.
+        if !is_logged || self.source.component == super::FIELD_MANAGER {
             return None;
         }
         let (at, message) = (self.last_seen()?, self.message_suffix());

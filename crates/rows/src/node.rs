@@ -6,13 +6,19 @@ use super::{
 };
 use crate::domain::ids::NodeName;
 use crate::domain::mark::{self, NodeMark};
+use crate::domain::node::condition::NodeCondition;
+use crate::domain::node::load_balancer::{EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};
 use crate::domain::node::{CordonNote, NodeRow, Readiness, annotation};
 use crate::domain::time::Stamp;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// The field manager name that pitstop uses for its writes.
 pub const FIELD_MANAGER: &str = "pitstop";
+
+/// The age at which another tool's condition no longer shows work on a node that the tool has not cordoned.
+const STALE_CONDITION_AGE: Duration = Duration::from_hours(1);
 
 /// The fields of a Node that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
@@ -110,7 +116,13 @@ impl Wire for NodeWire {
         let internal = status.addresses.iter().find(|address| address.kind == "InternalIP");
         let addresses = status.addresses.iter().map(|address| address.address.clone());
         let milli_pods = status.allocatable.get("pods").and_then(parse_milli);
+        let mut marks = maintenance_markers(&metadata, &spec);
+        let is_foreign_cordon = spec.unschedulable && cordon.as_ref().is_none_or(|note| note.run.is_none());
+        // The kubelet's last report stands in for the current time.
+        let clock = ready.and_then(|condition| condition.last_heartbeat_time).filter(|_| !is_foreign_cordon);
+        let conditions = extra_conditions(&status.conditions, clock, &mut marks);
         Some(NodeRow {
+            conditions,
             roles: roles(&metadata.labels, &status.conditions),
             readiness: readiness(ready),
             ready_since: ready.and_then(|condition| condition.last_transition_time),
@@ -124,7 +136,7 @@ impl Wire for NodeWire {
             booted: None,
             pod_capacity: milli_pods.and_then(|milli_pods| u32::try_from(milli_pods / 1000).ok()),
             allocatable: (!status.allocatable.is_empty()).then(|| parse_amounts(&status.allocatable)),
-            foreign_locks: maintenance_markers(&metadata, &spec),
+            foreign_locks: marks,
             taints: sanitize_all(spec.taints.into_iter().map(Taint::describe)),
             name: NodeName(sanitize_owned(metadata.name)),
             uid: sanitize_owned(metadata.uid),
@@ -144,13 +156,54 @@ fn maintenance_markers(metadata: &FullMeta, spec: &NodeSpec) -> Vec<NodeMark> {
     if !spec.unschedulable && metadata.annotations.contains_key(annotation::KEPT_FROM_AUTOSCALERS) {
         markers.push(NodeMark::leftover_autoscaler_guard());
     }
+    if !spec.unschedulable
+        && metadata.labels.get(EXCLUDE_LABEL).is_some_and(|value| value == EXCLUDED_BY_PITSTOP)
+    {
+        markers.push(NodeMark::leftover_load_balancer_label());
+    }
     markers
+}
+
+/// Returns the conditions that no other field of the row covers, and adds those of other maintenance tools to `marks`.
+/// Without a `clock`, none counts as stale.
+fn extra_conditions(
+    all: &[WireCondition],
+    clock: Option<Stamp>,
+    marks: &mut Vec<NodeMark>,
+) -> Vec<NodeCondition> {
+    let is_covered =
+        |kind: &str| matches!(kind, "Ready" | "NetworkUnavailable") || kind.ends_with("Pressure");
+    let mut conditions = Vec::new();
+    for wire in all.iter().filter(|wire| !is_covered(wire.kind.as_str())) {
+        let condition = NodeCondition {
+            kind: sanitize_owned(wire.kind.to_string()),
+            status: match wire.status.as_str() {
+                "True" => Some(true),
+                "False" => Some(false),
+                _ => None,
+            },
+            reason: sanitize_owned(wire.reason.to_string()),
+            since: wire.last_transition_time,
+        };
+        let updated = wire.last_heartbeat_time.max(wire.last_transition_time);
+        let is_stale =
+            clock.zip(updated).is_some_and(|(now, updated)| now.since(updated) > STALE_CONDITION_AGE);
+        marks.extend(NodeMark::from_condition(&condition, is_stale));
+        conditions.push(condition);
+    }
+    conditions.shrink_to_fit();
+    conditions
 }
 
 impl NodeWire {
     /// Returns the value of the annotation `key`, if present.
     pub fn annotation(&self, key: &str) -> Option<&str> {
         self.metadata.annotations.get(key).map(String::as_str)
+    }
+
+    /// Returns the value of the label `key`, if present.
+    pub fn label(&self, key: &str) -> Option<&str> {
+        self.metadata.labels.get(key).map(String::as_str)
     }
 
     /// Returns who cordoned the node, from pitstop's annotations if they are still current and otherwise from the field

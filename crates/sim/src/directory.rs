@@ -121,7 +121,7 @@ impl Directory {
             "snapshot": { "dir": path("snapshots") },
             "timing": {
                 "settle": scaled(10), "settle_control_plane": scaled(10), "verify_interval": scaled(10),
-                "etcd_sample_interval": scaled(5), "poll": scaled(1),
+                "etcd_sample_interval": scaled(5), "poll": scaled(1), "load_balancer": scaled(30),
             },
         });
         toml::to_string(&json!({ "cluster": { CONTEXT: context } })).map_err(Error::certificate)

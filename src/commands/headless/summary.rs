@@ -51,6 +51,7 @@ impl Summary {
         summary.add("Wait", plan.drain.wait.as_ref().filter(|_| rules.drains).map(|wait| wait.describe()));
         let has_own_impact = rules.changes_cluster && !rules.drains && !rules.consequence.is_empty();
         summary.add("Impact", has_own_impact.then(|| rules.consequence.to_owned()));
+        summary.add("Traffic", prepared.load_balancers.clone());
         let targets = plan.resolve.iter().flat_map(|resolution| &resolution.targets);
         summary.add("Pods", targets.map(|target| format!("{} on {}", target.pod, target.node)));
         let quorum = prepared.checks.iter().find(|gate| gate.name == GateId::EtcdQuorum);

@@ -7,6 +7,7 @@ use super::temporary::not_applied_error;
 use super::transport::retry_on_conflict;
 use crate::clock;
 use crate::{Error, Result};
+use pitstop_domain::node::load_balancer::{EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};
 use pitstop_domain::node::{CordonNote, annotation};
 use pitstop_domain::{Change, FailureKind, Kind, NodeRow, Permit};
 use serde_json::{Map, Value, json};
@@ -42,8 +43,8 @@ impl Cluster {
         retry_on_conflict(|| self.patch_cordon(node, true, annotations, cancel)).await
     }
 
-    /// Marks a node schedulable and removes pitstop's annotations. Fails with a conflict if it has since been cordoned
-    /// by someone else.
+    /// Marks a node schedulable and removes pitstop's annotations and load balancer label. Fails with a conflict if it
+    /// has since been cordoned by someone else.
     pub async fn uncordon(
         &self,
         node: &NodeRow,
@@ -78,14 +79,18 @@ impl Cluster {
         };
         let wire: NodeWire = self.get(op, name, node_path(name)).await?;
         let (version, annotations) = (wire.resource_version(), annotations(&wire));
-        let body = json!({
+        let mut body = json!({
             "metadata": {"uid": node.uid, "resourceVersion": version, "annotations": annotations},
             "spec": {"unschedulable": cordon.then_some(true)},
         });
+        let has_label = wire.label(EXCLUDE_LABEL) == Some(EXCLUDED_BY_PITSTOP);
+        if has_label && !cordon {
+            body["metadata"]["labels"] = json!({EXCLUDE_LABEL: null});
+        }
         let has_annotations = wire.has_pitstop_annotations();
         let current = wire.into_row().ok_or_else(|| conflict("invalid Node object".to_owned()))?;
         ensure_unchanged(cordon, node, &current).map_err(conflict)?;
-        if !cordon && !current.cordoned && !has_annotations {
+        if !cordon && !current.cordoned && !has_annotations && !has_label {
             return Ok(current);
         }
         let request = ApiRequest::merge_patch(op, name, node_path(name), &body);

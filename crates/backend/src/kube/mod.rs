@@ -38,7 +38,9 @@ mod journal_copies;
 mod kured;
 mod lease;
 mod list;
+mod load_balancers;
 mod manifest;
+mod node_status;
 mod observe;
 mod other_tools;
 mod owners;
@@ -68,6 +70,7 @@ pub use connect::{
 pub use endpoints::ServerReadiness;
 pub use inspect::LogRequest;
 pub use journal_copies::JournalCopies;
+pub use node_status::{MaintenanceState, NodeEvent};
 pub use observe::observe;
 pub use owners::BudgetDetail;
 pub use pitstop_rows::Attachment;

@@ -96,6 +96,16 @@ impl ApiRequest {
             .query("fieldManager", FIELD_MANAGER)
     }
 
+    /// Builds a strategic merge patch, which merges lists by key instead of replacing them.
+    pub(super) fn strategic_merge_patch(
+        op: &'static str,
+        target: impl Display,
+        path: String,
+        body: &Value,
+    ) -> Self {
+        Self::merge_patch(op, target, path, body).json("application/strategic-merge-patch+json", body)
+    }
+
     /// Creates a DELETE request with `DeleteOptions` as its body.
     pub(super) fn delete(op: &'static str, target: impl Display, path: String, body: &Value) -> Self {
         Self::new(op, target, Method::DELETE, path, WRITE_TIMEOUT).json("application/json", body)

@@ -87,6 +87,8 @@ gate_ids! {
     Provisioner = "provisioner", Check, StopsYes, Always, Lasting: "the provisioner would make no other changes";
     Workers = "workers", Check, StopsYes, Always, Transient: "all workers are Ready, ignoring pre-existing failures";
     Steady = "steady", Check, StopsYes, Always, Transient: "no node is flapping or under resource pressure";
+    NodeConditions = "node-conditions", Check, Word, Never(Unacceptable::Unlisted), Transient: "no node reports a problem condition";
+    NodeRestored = "node-restored", Check, StopsYes, Always, Transient: "the node has the resources, conditions, taints and DaemonSet pods that it had before";
     StaticPods = "static-pods", Check, Stops, AfterReboot(Unacceptable::ControlPlane), Transient: "all control-plane static pods are Ready, match their manifests and are not restarting";
     CriticalPods = "critical-pods", Check, StopsYes, Always, Transient: "all system-critical pods are Ready, ignoring pre-existing failures";
     Network = "network", Check, Stops, Never(Unacceptable::Node), Transient: "pod network agents are running on all required nodes";

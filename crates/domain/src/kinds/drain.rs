@@ -1,7 +1,7 @@
 //! The `drain` run, which cordons nodes and evicts their pods.
 
 use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope};
-use crate::Change::{Cordon, Delete, Evict, Uncordon};
+use crate::Change::{Cordon, Delete, Evict, Exclude, Include, Uncordon};
 use crate::guard::deny_if_other_control_plane_down;
 use crate::{PermitPurpose, access};
 
@@ -23,7 +23,9 @@ pub(super) static RULES: KindRules = KindRules {
     },
     nodes: NodeScope::Several,
     access_rules: &[access::CORDON, access::DRAIN],
-    permits: |change| matches!(change, Cordon(_) | Uncordon(_) | Evict { .. } | Delete { .. }),
+    permits: |change| {
+        matches!(change, Cordon(_) | Uncordon(_) | Exclude(_) | Include(_) | Evict { .. } | Delete { .. })
+    },
     denies: |request, world, permit_for| {
         let mut nodes = request.nodes.iter().filter(|_| permit_for != PermitPurpose::Undo);
         nodes.try_for_each(|node| deny_if_other_control_plane_down("draining", node, world))

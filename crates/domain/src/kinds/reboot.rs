@@ -1,7 +1,9 @@
 //! The `reboot` run, which drains, reboots, verifies and uncordons a node.
 
 use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope, NodesOutcome};
-use crate::Change::{Around, Command, Cordon, Delete, Evict, File, MoveLeader, Patch, Reboot, Uncordon};
+use crate::Change::{
+    Around, Command, Cordon, Delete, Evict, Exclude, File, Include, MoveLeader, Patch, Reboot, Uncordon,
+};
 use crate::access;
 use crate::guard::deny_unsafe_reboot;
 use crate::roll::{excluded_nodes, up_to_date};
@@ -22,7 +24,7 @@ pub(super) static RULES: KindRules = KindRules {
     ),
     access_rules: &[access::CORDON, access::DRAIN, access::REBOOT],
     permits: |change| {
-        matches!(change, Cordon(_) | Uncordon(_) | Evict { .. } | Delete { .. })
+        matches!(change, Cordon(_) | Uncordon(_) | Exclude(_) | Include(_) | Evict { .. } | Delete { .. })
             || matches!(
                 change,
                 Patch { .. } | Command { .. } | MoveLeader(_) | Reboot(_) | Around(_) | File(_)

@@ -8,7 +8,7 @@ use crate::{StepContext, StepResult, step};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Failure, FailureKind, Outcome, RunChange, RunCommand, RunState, StepKind};
+use pitstop_domain::{Failure, FailureKind, Gate, Outcome, RunChange, RunCommand, RunState, StepKind};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +42,9 @@ impl Driver {
             renewer.set_step(ctx.step.kind.label());
         }
         let started = Instant::now();
+        self.status.step_started(&ctx);
         let (outcome, stop) = self.supervise(&ctx).await;
+        self.status.step_ended(&ctx, &outcome);
         let took_ms = millis(started.elapsed());
         let change = RunChange::StepEnded { step: index, outcome: outcome.clone(), took_ms };
         self.shared.events.emit(change).await;
@@ -136,6 +138,9 @@ impl Driver {
         if ctx.step.kind == StepKind::Drain {
             failure = failure.with_hint(REMEDY_HINT);
         }
+        if is_gate {
+            failure.hint = self.shared.events.with_step(ctx.index, |step| acceptance_hint(&step.gates));
+        }
         if let Some(last) = self.shared.events.last_progress(ctx.index) {
             let items = if last.items.is_empty() { self.failed_gates(ctx.index) } else { last.items };
             let more = items.len().saturating_sub(MAX_LISTED_ITEMS);
@@ -144,6 +149,16 @@ impl Driver {
         }
         failure
     }
+}
+
+/// Returns the flags that accept the checks that failed after a reboot, if all of them can be accepted.
+fn acceptance_hint(gates: &[Gate]) -> Option<String> {
+    let flag = |gate: &Gate| {
+        gate.name.unacceptable(true).is_none().then(|| format!("--accept {}=\"REASON\"", gate.name))
+    };
+    let flags: Vec<String> = crate::gate::failed_gates(gates).into_iter().map(flag).collect::<Option<_>>()?;
+    (!flags.is_empty())
+        .then(|| format!("fix the cause and resume; to continue anyway, add {}", flags.join(" ")))
 }
 
 /// Cancels a step and waits up to `SHUTDOWN_GRACE` for it to finish before abandoning it.

@@ -10,6 +10,7 @@ mod handover;
 mod imported;
 mod probes;
 mod run_probes;
+mod status;
 mod stop_reason;
 mod takeover;
 mod window;
@@ -200,6 +201,7 @@ pub(super) struct Driver {
     pub(super) probes: Option<RunProbes>,
     /// Why the error budget was exhausted during a step. The next step reports this as its reason for waiting.
     alarm: Option<String>,
+    status: status::StatusPublisher,
     pub(super) cancel: CancellationToken,
     pub(super) state: Option<(RunState, bool)>,
 }
@@ -219,6 +221,7 @@ impl Driver {
             resume_actions: Vec::new(),
             probes: None,
             alarm: None,
+            status: status::StatusPublisher::new(),
             cancel,
             state: None,
         }
@@ -241,6 +244,7 @@ impl Driver {
         let (leftovers, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
         self.compare_with_initial_state(end).await;
+        self.finish_status(end).await;
         self.finish_probes().await;
         self.report_remaining_nodes(end).await;
         self.log_backup_locations(end).await;

@@ -80,9 +80,12 @@ pub struct StabilitySnapshot {
 }
 
 impl StabilitySnapshot {
-    /// Records the restart counts of static and critical pods, and each node's Ready transition time.
+    /// Records the restart counts of static and critical pods and of the target's DaemonSet pods, and each node's Ready
+    /// transition time.
     pub fn capture(input: &GateInput) -> Self {
-        let is_watched = |pod: &&PodRow| pod.mirror || super::pods::is_critical(pod);
+        let is_watched = |pod: &&PodRow| {
+            pod.mirror || super::pods::is_critical(pod) || pod.is_daemon() && pod.node == input.node
+        };
         let pods = input.cluster.pods().all().filter(is_watched);
         let nodes = input.cluster.nodes.values();
         Self {

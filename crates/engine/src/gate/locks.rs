@@ -131,9 +131,22 @@ pub(super) fn check_cordons(input: &GateInput) -> RuleResult {
     let nodes = input.nodes()?;
     let in_baseline =
         |row: &NodeRow| input.baseline().is_some_and(|baseline| baseline.cordoned.contains(&row.name));
-    let offenders =
-        nodes.values().filter(|row| row.cordoned && !in_baseline(row)).map(cordon_offender).collect();
-    pass_if_empty(offenders, format!("{} schedulable", nodes.len()))
+    let cordoned = nodes.values().filter(|row| row.cordoned && !in_baseline(row)).map(cordon_offender);
+    // Leftovers of earlier runs are not a result of this one.
+    let leftovers = nodes.values().filter(|_| input.baseline().is_none()).filter_map(leftover_offender);
+    pass_if_empty(cordoned.chain(leftovers).collect(), format!("{} schedulable", nodes.len()))
+}
+
+/// Reports a node that another user or tool uncordoned, which leaves pitstop's label and conditions behind.
+fn leftover_offender(row: &NodeRow) -> Option<Offender> {
+    let problem = match row.conditions.iter().find(|condition| condition.is_own()) {
+        _ if row.cordoned => return None,
+        _ if row.is_excluded_by_pitstop() => {
+            "is schedulable but still excluded from load balancers".to_owned()
+        }
+        condition => format!("is schedulable but still has the condition {}", condition?.kind),
+    };
+    Some(Offender::new("Node", row.name.as_str(), problem).hint(cmd!("pitstop uncordon {}", row.name)))
 }
 
 fn cordon_offender(row: &NodeRow) -> Offender {

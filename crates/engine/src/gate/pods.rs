@@ -222,7 +222,7 @@ pub(super) fn unhealthy_pod_offender(pod: &PodRow) -> Offender {
 }
 
 /// Detects a pod that is Ready in both readings but restarted in between.
-fn restart_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
+pub(super) fn restart_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
     let previous = input.stability_snapshot()?.restarts.get(&pod.key.to_string())?;
     let problem =
         || format!("restarted between two samples (restart count {previous}, now {})", pod.restarts);

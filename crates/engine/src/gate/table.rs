@@ -2,7 +2,8 @@
 
 use super::input::{CheckPurpose, GateInput, Samples};
 use super::{
-    RuleOutcome, RuleResult, apps, backups, budgets, cluster, etcd, host, locks, loss, network, nodes, pods,
+    RuleOutcome, RuleResult, apps, backups, budgets, cluster, etcd, host, locks, loss, network, node_state,
+    nodes, pods,
 };
 use GatePhase::{Before, Between, Check, End, Loss, Return, Settle};
 use pitstop_domain::etcd::discovery::expand_etcdctl;
@@ -67,6 +68,8 @@ const COMMON_GATES: &[GateRow] = gates! {
     Provisioner, &[Loss], loss::check_provisioner;
     Workers, AFTER, nodes::check_workers;
     Steady, AFTER, nodes::check_stability;
+    NodeConditions, &[Check], node_state::check_conditions;
+    NodeRestored, &[Return, Settle], node_state::check_restored;
     StaticPods, &[Before, Return, Settle, Check, Between, End], pods::check_static_pods;
     CriticalPods, AFTER, pods::check_critical_pods;
     Applications, &[Check], apps::check_applications: "every application has enough Ready pods";
@@ -115,7 +118,7 @@ fn evaluate_gate((name, description, _, rule): &GateRow, input: &GateInput) -> G
 /// Evaluates the checks of other nodes and system pods before anything is changed, reporting problems as `pitstop
 /// check` does.
 pub fn preexisting_problems(input: &GateInput) -> Vec<Gate> {
-    let names = [GateId::Workers, GateId::Steady, GateId::CriticalPods];
+    let names = [GateId::Workers, GateId::Steady, GateId::NodeConditions, GateId::CriticalPods];
     let rows = COMMON_GATES.iter().filter(|(name, ..)| names.contains(name));
     let mut gates: Vec<Gate> = rows.map(|row| evaluate_gate(row, input)).collect();
     if let Some(lost) = input.lost_node() {

@@ -330,7 +330,10 @@ fn apply_line(record: &mut Record, line: JournalLine) {
                 view.record(step, &change, false);
             }
             record.changes.push(AnnouncedChange { step, change: change.clone(), at, result: None });
-            record.unanswered.push(change);
+            // The status is best effort, and leaves nothing to follow up.
+            if !matches!(change, Change::Publish(_)) {
+                record.unanswered.push(change);
+            }
         }
         JournalLine::Result { at, step, change, done, message } => {
             let pending = |announced: &&mut AnnouncedChange| {

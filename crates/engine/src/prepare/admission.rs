@@ -47,6 +47,7 @@ pub(super) async fn admit(
         pod_refusal: None,
         stops: Vec::new(),
         warnings,
+        load_balancers: None,
         checks: Vec::new(),
         forecast: None,
         estimate: None,

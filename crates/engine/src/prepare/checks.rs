@@ -7,7 +7,7 @@ use crate::overrides::Overrides;
 use crate::roll::{RollEstimate, forecast_roll};
 use crate::step::gates::checks_failure;
 use crate::step::upgrade::{check_upgrade, pending_nodes};
-use crate::step::{command, defragment, predict};
+use crate::step::{command, defragment, load_balancer, predict};
 use crate::{Backends, CheckPurpose, DetailCache, DrainForecast, GateInput};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
@@ -145,8 +145,15 @@ pub(super) async fn evaluate(
     let accepted = Overrides::from_reasons(&plan.accept);
     let is_live = matches!(caller, Caller::Console(_)) && plan.roll.is_none();
     let predicted = async { if is_live { Ok((None, None)) } else { predict(backends, &plan).await } };
-    let (checked, predicted) =
-        futures::join!(run_checks(backends, prepared, &accepted).boxed(), predicted.boxed());
+    let nodes = prepared.facts.cluster.nodes.clone();
+    let nodes: Vec<_> = nodes.values().collect();
+    let (checked, predicted, (load_balancers, warnings)) = futures::join!(
+        run_checks(backends, prepared, &accepted).boxed(),
+        predicted.boxed(),
+        load_balancer::preview(backends, &plan, &nodes).boxed()
+    );
+    prepared.load_balancers = load_balancers;
+    prepared.warnings.extend(warnings);
     if is_live && plan.kind.rules().drains && !plan.drain.skip {
         // The console does not watch VolumeAttachments.
         let attachments = backends.cluster.list_attachments(&plan.nodes).await;

@@ -76,6 +76,8 @@ pub struct Prepared {
     pub stops: Vec<Failure>,
     /// Risks that the operator should read before confirming.
     pub warnings: Vec<String>,
+    /// What the run does about external load balancers, if anything.
+    pub load_balancers: Option<String>,
     /// Every check that was evaluated, with accepted failures marked as such.
     pub checks: Vec<Gate>,
     pub forecast: Option<DrainForecast>,

@@ -5,7 +5,7 @@
 
 use super::state::NodeRuns;
 use crate::checklist::recount;
-use crate::gate::{GatePhase, describe_gates, evaluate_checks, gate_names};
+use crate::gate::{GatePhase, describe_gates, evaluate_checks, gate_names, node_regressions};
 use crate::step::workload_recovery;
 use crate::{CheckPurpose, Driver, GateInput, StepContext};
 use pitstop_backend::clock::now;
@@ -72,8 +72,21 @@ impl Driver {
             |gate: &&Gate| !gate.verdict.allows_progress() && gate.name.group() == GateGroup::Finding;
         let findings: Vec<Gate> =
             checks.flat_map(|one| &one.gates).filter(is_open_finding).cloned().collect();
+        if !findings.is_empty() {
+            self.keep_node_baseline(step).await;
+        }
         for gate in findings {
             self.shared.events.emit(RunChange::GateRead { step, gate }).await;
+        }
+    }
+
+    /// Copies the earlier state of a node from the journal of its run to the roll's checkpoint.
+    async fn keep_node_baseline(&self, step: usize) {
+        let before = self.load_node_record(step).ok().flatten().map(|record| record.checkpoint.nodes_before);
+        if let Some(before) = before.filter(|before| !before.is_empty())
+            && let Err(failure) = self.shared.save(|saved| saved.nodes_before.extend(before))
+        {
+            self.shared.events.warn(step, failure.to_line()).await;
         }
     }
 
@@ -93,6 +106,7 @@ impl Driver {
             runs.siblings.raise_baseline(&mut record.checkpoint.apps);
         }
         self.save_baseline(runs, step).await;
+        self.keep_node_baseline(step).await;
         runs.recheck = ResumeCheck::Pending { step, since: None };
     }
 
@@ -171,6 +185,13 @@ async fn last_check(ctx: &StepContext) -> Gate {
     let apply_overrides = |gate| ctx.shared.accepted.apply(gate, StepKind::Settle);
     let mut failed: Vec<Gate> = evaluate_checks(&input).into_iter().map(apply_overrides).collect();
     failed.retain(|gate| names.contains(&gate.name) && !gate.verdict.allows_progress());
+    for (node, before) in &ctx.checkpoint().nodes_before {
+        let gate = match node_regressions(&input, node, before) {
+            Ok(offenders) => GateId::NodeRestored.result(offenders, "", now()),
+            Err(failure) => GateId::NodeRestored.gate(Verdict::Unknown, failure.to_line(), now()),
+        };
+        failed.extend(Some(apply_overrides(gate)).filter(|gate| !gate.verdict.allows_progress()));
+    }
     let mut problems = describe_gates(&failed);
     if let Some(before) = ctx.checkpoint().components {
         match recount(ctx.backends(), &before).await {

@@ -48,6 +48,9 @@ pub struct RunSpec {
     backup_max_age: Option<Duration>,
     settle: Duration,
     settle_control_plane: Duration,
+    /// `None` in runs of versions that did not wait for load balancers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    load_balancer_delay: Option<Duration>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,6 +110,7 @@ impl RunSpec {
             backup_max_age: settings.backup.max_age,
             settle: settings.timing.settle,
             settle_control_plane: settings.timing.settle_control_plane,
+            load_balancer_delay: Some(settings.timing.load_balancer_delay),
         }
     }
 
@@ -124,6 +128,8 @@ impl RunSpec {
         settings.backup.max_age = settings.backup.max_age.or(self.backup_max_age);
         settings.timing.settle = self.settle;
         settings.timing.settle_control_plane = self.settle_control_plane;
+        settings.timing.load_balancer_delay =
+            self.load_balancer_delay.unwrap_or(settings.timing.load_balancer_delay);
     }
 }
 

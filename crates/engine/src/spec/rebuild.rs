@@ -89,6 +89,7 @@ fn check_bounds(spec: &RunSpec) -> Result<(), String> {
         .into_iter()
         .chain(pauses)
         .chain(drain.wait.as_ref().map(|wait| wait.timeout))
+        .chain(spec.load_balancer_delay)
         .chain(spec.values.values().map(|value| value.timeout))
         .chain(spec.probes.iter().map(|probe| probe.budget.window));
     if durations.any(|duration| duration > MAX_DURATION) {

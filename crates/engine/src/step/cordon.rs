@@ -72,8 +72,20 @@ pub(super) fn describe_cordon_owner(row: &NodeRow) -> String {
     format!("by {}{reason}", note.holder)
 }
 
-/// Cordons the node. An existing cordon by another user or tool is left in place and is not claimed.
+/// Cordons the node and, if the run stops its pods, excludes it from load balancers.
 pub(super) async fn cordon(ctx: &StepContext) -> StepResult {
+    let outcome = ensure_cordoned(ctx).await?;
+    super::load_balancer::after_cordon(ctx).await?;
+    Ok(match outcome {
+        Outcome::Done(message) if ctx.changes().contains(&Change::Exclude(ctx.node()?.clone())) => {
+            Outcome::Done(message.replacen(';', ", and is excluded from load balancers;", 1))
+        }
+        outcome => outcome,
+    })
+}
+
+/// Cordons the node. An existing cordon by another user or tool is left in place and is not claimed.
+async fn ensure_cordoned(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     let result = ctx.retry("reading the node", || ctx.cluster().fetch_node_object(node)).await;
     let row = result.map_err(|failure| super::node_check::explain_not_found(failure, node))?;
@@ -156,9 +168,10 @@ fn add_rbac_hint(failure: Failure) -> Failure {
     failure
 }
 
-fn foreign_cordon_outcome(row: &NodeRow) -> Outcome {
+async fn keep_foreign_cordon(ctx: &StepContext, row: &NodeRow) -> StepResult {
+    super::load_balancer::include(ctx, row).await?;
     let owner = describe_cordon_owner(row);
-    Outcome::not_needed(format!("{} stays cordoned: it was cordoned {owner}, not by this run", row.name))
+    Ok(Outcome::not_needed(format!("{} stays cordoned: it was cordoned {owner}, not by this run", row.name)))
 }
 
 /// Uncordons the node. A standalone uncordon removes any cordon, while other runs remove only their own.
@@ -178,7 +191,7 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
     } else {
         let has_pending_cordon =
             ctx.changes().contains(&Change::Cordon(node.clone())) && !ctx.checkpoint().is_replacement(&row);
-        if is_standalone || has_pending_cordon {
+        if is_standalone || has_pending_cordon || row.is_excluded_by_pitstop() {
             // An external uncordon leaves this run's annotations behind, including those for autoscalers.
             let remove_annotations = || async {
                 match cluster.fetch_node_object(node).await? {
@@ -194,7 +207,7 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
     if !is_standalone {
         ensure_same_node(ctx, &row)?;
         if !owns_cordon(ctx, &row) {
-            return Ok(foreign_cordon_outcome(&row));
+            return keep_foreign_cordon(ctx, &row).await;
         }
     }
     let previous_owner = describe_cordon_owner(&row);
@@ -210,7 +223,7 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
     };
     let row = ctx.retry("uncordoning", attempt).await.map_err(add_rbac_hint)?;
     if row.cordoned && !is_standalone && !owns_cordon(ctx, &row) {
-        return Ok(foreign_cordon_outcome(&row));
+        return keep_foreign_cordon(ctx, &row).await;
     }
     if row.cordoned {
         bail!(Unexpected, "{node} is still unschedulable after uncordoning");

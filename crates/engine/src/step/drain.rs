@@ -41,6 +41,7 @@ pub(super) async fn drain(ctx: &StepContext) -> StepResult {
     if let Some(outcome) = Box::pin(crate::resolve::check_before_deletions(ctx)).await? {
         return Ok(outcome);
     }
+    super::load_balancer::before_drain(ctx).await?;
     let outcome = match crate::drain::run(ctx).await? {
         Outcome::Warned(message) => ctx.finding_outcome(&GateId::PodsLeft, message).await,
         outcome => outcome,

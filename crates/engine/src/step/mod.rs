@@ -13,6 +13,7 @@ pub(super) mod drain;
 pub(super) mod gates;
 pub(super) mod hooks;
 pub(super) mod leader;
+pub(super) mod load_balancer;
 pub(super) mod lock;
 pub(super) mod migration;
 pub(super) mod node_check;

@@ -6,6 +6,7 @@ use crate::gate::{GatePhase, build_baseline, gate_names, manifest_hashes, preexi
 use crate::{DetailCache, GateInput, StepContext, StepResult, Timing, checklist};
 use pitstop_domain::checklist::summary;
 use pitstop_domain::finding::collect_findings;
+use pitstop_domain::node::baseline::NodeBaseline;
 use pitstop_domain::{EtcdView, Failure, GateId, Kind, NodeName, Outcome, RunChange, Step, StepKind, cmd};
 
 /// Plans the preflight step for `node`.
@@ -96,8 +97,13 @@ fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     let baseline = from_roll.unwrap_or_else(|| build_baseline(input));
     let manifests = manifest_hashes(input.cluster.pods());
     let boot = input.target().map(|row| row.boot_id.clone()).filter(|boot| !boot.is_empty());
+    let before = input.target().filter(|_| ctx.shared.plan.kind == Kind::Reboot).map(|row| {
+        let pods = input.cluster.pods().on_node(&row.name).iter().map(|pod| &**pod);
+        (row.name.clone(), NodeBaseline::record(row, pods))
+    });
     ctx.save(|checkpoint| {
         checkpoint.node_uid = uid;
+        checkpoint.nodes_before.extend(before);
         checkpoint.lost = lost;
         checkpoint.boot_at_start = boot;
         checkpoint.member_before = member;

@@ -192,6 +192,7 @@ fn selectable_fields(resource: &Resource) -> &'static [&'static str] {
             "status.nominatedNodeName",
         ],
         "Node" => &["spec.unschedulable"],
+        "Service" => &["spec.clusterIP", "spec.type"],
         "Namespace" => &["status.phase"],
         "Event" => &[
             "involvedObject.kind",

@@ -1,0 +1,89 @@
+//! Compares a node with its own state before the maintenance, and checks the conditions of all nodes.
+
+use super::pods::{is_critical, restart_offender, unhealthy_pod_offender};
+use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
+use pitstop_domain::node::baseline::{NodeBaseline, daemon_set_of};
+use pitstop_domain::node::condition::NodeCondition;
+use pitstop_domain::text::{join, pluralize};
+use pitstop_domain::{Failure, NodeName, NodeRow, Offender, PodRow, cmd};
+use std::collections::BTreeMap;
+
+/// Checks that the target node has the resources, conditions, taints and DaemonSet pods that it had before the run.
+pub(super) fn check_restored(input: &GateInput) -> RuleResult {
+    let recorded = input.node.as_ref().zip(input.checkpoint());
+    let Some((node, before)) = recorded.and_then(|(node, saved)| Some((node, saved.nodes_before.get(node)?)))
+    else {
+        return not_applicable("no earlier state of the node was recorded");
+    };
+    let pods = pluralize(before.daemon_sets.len(), "DaemonSet pod");
+    let evidence = format!("{node} has its previous resources, conditions and taints, and {pods}");
+    pass_if_empty(node_regressions(input, node, before)?, evidence)
+}
+
+/// Returns everything that `node` had in `before` and lacks now. A node that no longer exists lacks nothing.
+pub fn node_regressions(
+    input: &GateInput,
+    node: &NodeName,
+    before: &NodeBaseline,
+) -> Result<Vec<Offender>, Failure> {
+    let nodes = input.nodes()?;
+    let Some(row) = nodes.get(node) else { return Ok(Vec::new()) };
+    let peers: Vec<&NodeRow> = nodes.values().filter(|other| other.name != *node).collect();
+    let problems = before.regressions(row, &peers);
+    let mut offenders =
+        Vec::from_iter((!problems.is_empty()).then(|| node_offender(row, problems.join(" and "))));
+    let (pods, daemons) = (input.pods()?.on_node(node), input.daemons.as_ref().map_err(Clone::clone)?);
+    for key @ (namespace, name) in &before.daemon_sets {
+        let is_current = |pod: &&PodRow| pod.is_active() && daemon_set_of(pod).as_ref() == Some(key);
+        let exists = || daemons.iter().any(|daemon| daemon.namespace == *namespace && daemon.name == *name);
+        // During a surge update, a DaemonSet has two pods on the node.
+        offenders.extend(
+            match pods.iter().map(|pod| &**pod).filter(is_current).max_by_key(|pod| pod.ready) {
+                // The `critical-pods` check covers it.
+                Some(pod) if is_critical(pod) => None,
+                Some(pod) if pod.ready => restart_offender(input, pod),
+                Some(pod) => {
+                    let offender = unhealthy_pod_offender(pod);
+                    Some(Offender { what: format!("{} but was Ready before", offender.what), ..offender })
+                }
+                None => exists().then(|| {
+                    Offender::new(
+                        "DaemonSet",
+                        name,
+                        format!("has no pod on {node} but had a Ready one before"),
+                    )
+                    .in_namespace(namespace)
+                    .on_node(Some(node))
+                    .hint(cmd!("kubectl -n {} describe daemonset {}", namespace, name))
+                }),
+            },
+        );
+    }
+    Ok(offenders)
+}
+
+/// Checks that no Ready node reports a problem in a condition, such as those of a node problem detector.
+pub(super) fn check_conditions(input: &GateInput) -> RuleResult {
+    let ready: Vec<&NodeRow> = input.nodes()?.values().filter(|row| row.is_ready()).collect();
+    // The console evaluates this every second, and thousands of nodes share a few types.
+    let mut verdicts = BTreeMap::new();
+    let mut offenders = Vec::new();
+    for row in &ready {
+        let mut problems: Vec<&NodeCondition> = Vec::new();
+        for condition in &row.conditions {
+            if *verdicts.entry((&condition.kind, condition.status)).or_insert_with(|| condition.is_problem())
+            {
+                problems.push(condition);
+            }
+        }
+        if let Some(first) = problems.first() {
+            offenders
+                .push(node_offender(row, format!("reports {}", join(&problems, ", "))).since(first.since));
+        }
+    }
+    pass_if_empty(offenders, format!("no problem conditions on {}", pluralize(ready.len(), "Ready node")))
+}
+
+fn node_offender(row: &NodeRow, problem: String) -> Offender {
+    Offender::new("Node", row.name.as_str(), problem).hint(cmd!("kubectl describe node {}", row.name))
+}

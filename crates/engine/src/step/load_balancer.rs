@@ -1,0 +1,178 @@
+//! Excludes a node from external load balancers before its pods stop, and waits for the traffic to move.
+//!
+//! This is part of the cordon and drain steps. The uncordon removes the label in the same patch as the cordon.
+
+use crate::{Backends, StepContext};
+use pitstop_backend::clock::now;
+use pitstop_domain::node::load_balancer::{BalancedService, Exclusion, exclusion};
+use pitstop_domain::text::{abbreviate, pluralize};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{
+    Change, Failure, FailureKind, Kind, NodeName, NodeRow, Plan, Progress, RollAction, cmd,
+};
+use std::collections::BTreeSet;
+
+const MAX_NAMED: usize = 3;
+
+/// Returns whether the run stops all pods of its nodes, unlike a cordon or a drain with a pod selector.
+fn applies(plan: &Plan) -> bool {
+    let only_drains = plan.kind == Kind::Drain || plan.roll_action() == Some(&RollAction::DrainOnly);
+    plan.kind.rules().drains && (!only_drains || plan.drain.pod_selector.is_empty())
+}
+
+/// Returns the nodes among `targets` to label, and a warning for each that is the last one of a load balancer.
+///
+/// With `is_cumulative`, the targets are out of service at the same time.
+fn select<'a>(
+    targets: &[NodeName],
+    services: &[BalancedService],
+    nodes: &[&'a NodeRow],
+    mut unavailable: BTreeSet<NodeName>,
+    is_cumulative: bool,
+) -> (Vec<&'a NodeRow>, Vec<String>) {
+    let (mut selected, mut warnings) = (Vec::new(), Vec::new());
+    for row in targets.iter().filter_map(|name| nodes.iter().copied().find(|row| row.name == *name)) {
+        match exclusion(row, services, nodes, &unavailable) {
+            Exclusion::Needed => {
+                unavailable.extend(is_cumulative.then(|| row.name.clone()));
+                selected.push(row);
+            }
+            Exclusion::LastNodeOf(service) => warnings.push(format!(
+                "{} stays in the load balancers because no other node can serve Service {service}; its traffic may be \
+                 interrupted",
+                row.name
+            )),
+            Exclusion::AlreadyLabeled => {}
+        }
+    }
+    (selected, warnings)
+}
+
+fn skipped(failure: &Failure) -> String {
+    format!("not excluding nodes from load balancers: {}", failure.message)
+}
+
+/// Describes what `plan` will do about load balancers, and returns that with any warnings.
+pub(crate) async fn preview(
+    backends: &Backends,
+    plan: &Plan,
+    nodes: &[&NodeRow],
+) -> (Option<String>, Vec<String>) {
+    let services = if applies(plan) { backends.cluster.list_load_balancers().await } else { Ok(Vec::new()) };
+    let services = match services {
+        Ok(services) if services.is_empty() => return (None, Vec::new()),
+        Ok(services) => services,
+        Err(error) => return (None, vec![skipped(&error.into())]),
+    };
+    let is_cumulative = plan.kind == Kind::Drain || plan.roll_action() == Some(&RollAction::DrainOnly);
+    let (selected, warnings) = select(&plan.nodes, &services, nodes, BTreeSet::new(), is_cumulative);
+    let subject = match selected.as_slice() {
+        [] => return (None, warnings),
+        [row] => format!("{} is", row.name),
+        rows => format!("each of {} is", pluralize(rows.len(), "node")),
+    };
+    let names = abbreviate(services.iter().map(|service| &service.name), MAX_NAMED);
+    let delay = format_duration(backends.settings.timing.load_balancer_delay);
+    let text = format!(
+        "{subject} excluded from load balancers ({names}) from {delay} before its pods stop until its uncordon"
+    );
+    (Some(text), warnings)
+}
+
+/// Labels the node of a single-node run, so that the wait overlaps with the steps before the drain.
+pub(super) async fn after_cordon(ctx: &StepContext) -> Result<(), Failure> {
+    let plan = &ctx.shared.plan;
+    if plan.nodes.len() == 1 {
+        exclude(ctx, &plan.nodes).await?;
+    }
+    if plan.drain.skip {
+        wait(ctx, &plan.nodes).await;
+    }
+    Ok(())
+}
+
+/// Waits for the load balancers. A drain of several nodes labels each only now, so that the others keep taking traffic.
+pub(super) async fn before_drain(ctx: &StepContext) -> Result<(), Failure> {
+    let all = ctx.shared.plan.nodes.as_slice();
+    let nodes = ctx.step.node.as_ref().map_or(all, std::slice::from_ref);
+    if all.len() > 1 {
+        exclude(ctx, nodes).await?;
+    }
+    wait(ctx, nodes).await;
+    Ok(())
+}
+
+/// Labels the nodes. If the API server refuses, warns and lets the run continue without it.
+async fn exclude(ctx: &StepContext, targets: &[NodeName]) -> Result<(), Failure> {
+    if !applies(&ctx.shared.plan) {
+        return Ok(());
+    }
+    match Box::pin(try_exclude(ctx, targets)).await {
+        Err(failure) if matches!(failure.kind, FailureKind::Forbidden | FailureKind::Refused) => {
+            ctx.warn(skipped(&failure)).await;
+            Ok(())
+        }
+        result => result,
+    }
+}
+
+async fn try_exclude(ctx: &StepContext, targets: &[NodeName]) -> Result<(), Failure> {
+    let cluster = ctx.cluster();
+    let services = ctx.retry("listing Services", || cluster.list_load_balancers()).await?;
+    if services.is_empty() {
+        return Ok(());
+    }
+    let rows = ctx.retry("listing nodes", || cluster.list_node_objects()).await?;
+    let rows: Vec<&NodeRow> = rows.iter().collect();
+    let (selected, warnings) = select(targets, &services, &rows, ctx.shared.siblings(), true);
+    for warning in warnings {
+        ctx.warn(warning).await;
+    }
+    for row in selected {
+        let (node, change) = (&row.name, Change::Exclude(row.name.clone()));
+        let label = || async {
+            // Saved first, so that a resumed run that finds the label still waits.
+            ctx.save(|checkpoint| checkpoint.excluded_at.extend([(node.clone(), now())]))?;
+            ctx.apply_change(&change, cluster.set_load_balancer_label(row, true, ctx.permit())).await
+        };
+        ctx.retry("labeling the node", label).await?;
+        let uncordon = cmd!("pitstop uncordon {}", node);
+        ctx.note(format!(
+            "excluded {node} from load balancers; {uncordon} or the end of its maintenance reverts that"
+        ))
+        .await;
+    }
+    Ok(())
+}
+
+/// Sleeps until the configured time has passed since this run labeled the last of `nodes`.
+async fn wait(ctx: &StepContext, nodes: &[NodeName]) {
+    let (labeled, changes) = (ctx.checkpoint().excluded_at, ctx.changes());
+    let is_excluded = |node: &&NodeName| changes.contains(&Change::Exclude((*node).clone()));
+    let Some(since) = nodes.iter().filter(is_excluded).filter_map(|node| labeled.get(node)).max() else {
+        return;
+    };
+    let remaining = ctx.settings().timing.load_balancer_delay.saturating_sub(now().since(*since));
+    if remaining.is_zero() {
+        return;
+    }
+    ctx.extend(remaining);
+    let text = format!(
+        "waiting {} for load balancers to deregister {}",
+        format_duration(remaining),
+        NodeName::list(nodes)
+    );
+    ctx.progress(Progress { text, deadline: Some(now().plus(remaining)), ..Progress::default() });
+    tokio::time::sleep(remaining).await;
+}
+
+/// Removes this run's label from a node that stays cordoned, unless another run still has it in maintenance.
+pub(super) async fn include(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
+    if !ctx.changes().contains(&Change::Exclude(row.name.clone())) || row.is_cordoned_for_maintenance() {
+        return Ok(());
+    }
+    let change = Change::Include(row.name.clone());
+    let unlabel =
+        || ctx.revert_change(&change, ctx.cluster().set_load_balancer_label(row, false, ctx.permit()));
+    ctx.retry("removing the load balancer label", unlabel).await.map(drop)
+}

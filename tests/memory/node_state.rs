@@ -1,0 +1,153 @@
+//! What a run reads from and writes to a node besides its cordon: the comparison before the uncordon, the load balancer
+//! label, Events and conditions.
+
+mod load_balancers;
+mod restored;
+mod status;
+
+use crate::test_env::TestEnv;
+use pitstop::domain::config::Policy;
+use pitstop::domain::gate::Gate;
+use pitstop::domain::guard::{Confirmation, GuardInput, PermitPurpose, Request, grant, grant_for};
+use pitstop::domain::ids::OpId;
+use pitstop::domain::plan::{Kind, StepKind};
+use pitstop::domain::roll::RollOptions;
+use pitstop::domain::run::{RunChange, RunCommand, RunState, RunView};
+use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
+use pitstop::engine::remote_runs::prepare_takeover;
+use pitstop::engine::{Backends, PlanInput, Run, journal, plan, resume, start, undo_run};
+use pitstop::sim::store::resources::NODES;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+
+const YES: Confirmation = Confirmation::Flag { context: None };
+const NODE: &str = "worker-1";
+const CLUSTER: &str = r#"
+[size]
+control_planes = 1
+workers = 2
+[[workload]]
+kind = "DaemonSet"
+namespace = "edge"
+name = "gateway"
+port = 8443
+[[workload]]
+kind = "Deployment"
+namespace = "shop"
+name = "web"
+replicas = 2
+spread = true
+"#;
+
+/// Starts the cluster, with a short wait for checks that keep failing.
+fn cluster() -> TestEnv {
+    let mut env = TestEnv::new(CLUSTER);
+    env.backends.settings.timing.verify_timeout = Duration::from_mins(1);
+    env
+}
+
+fn node(env: &TestEnv, name: &str) -> Arc<Value> {
+    env.sim.store().get(&NODES, "", name).expect("the node")
+}
+
+fn edit_node(env: &TestEnv, name: &str, change: impl FnOnce(&mut Value)) {
+    env.sim.store().modify(&NODES, "", name, change).expect("the node");
+}
+
+fn set_cordon(env: &TestEnv, is_cordoned: bool) {
+    edit_node(env, NODE, |node| node["spec"]["unschedulable"] = json!(is_cordoned));
+}
+
+fn is_cordoned(env: &TestEnv, name: &str) -> bool {
+    node(env, name)["spec"]["unschedulable"] == true
+}
+
+fn add_condition(env: &TestEnv, condition: Value) {
+    edit_node(env, NODE, |node| {
+        node["status"]["conditions"].as_array_mut().expect("conditions").push(condition)
+    });
+}
+
+/// Returns one result of `pitstop check`.
+async fn check(env: &TestEnv, name: &str) -> Gate {
+    let input = GateInput::fetch(&env.backends, None, CheckPurpose::Check).await;
+    evaluate_checks(&input).into_iter().find(|gate| gate.name == name).expect("the check")
+}
+
+fn request(kind: Kind, nodes: &[&str]) -> Request {
+    let roll =
+        (kind == Kind::Roll).then(|| Box::new(RollOptions { canary: false, ..RollOptions::default() }));
+    Request { roll, ..Request::new(kind, nodes.iter().map(|name| (*name).into()).collect()) }
+}
+
+async fn begin(env: &TestEnv, request: &Request) -> Run {
+    let facts = PlanInput::fetch(&env.backends).await.expect("facts");
+    let permit =
+        grant(&Policy::default(), request, GuardInput::from_cluster(&facts.cluster), YES).expect("a permit");
+    start(env.backends.clone(), plan(request, &facts), permit, OpId(1), true)
+}
+
+/// Resumes a run with the checks in `accept`, or aborts it if that is `None`.
+async fn take_over(backends: &Backends, view: &RunView, accept: Option<&[&str]>) -> RunView {
+    let local = journal::find(&backends.settings.state_dir, Some(view.id.as_str()));
+    let record = prepare_takeover(backends, view.id.as_str(), local, drop).await.expect("a journal");
+    let mut request = record.request();
+    request.accept.extend(accept.into_iter().flatten().map(|name| ((*name).to_owned(), "known".to_owned())));
+    let facts = PlanInput::fetch(backends).await.expect("facts");
+    let resuming = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
+    let purpose = if accept.is_some() { resuming } else { PermitPurpose::Undo };
+    let world = GuardInput::from_cluster(&facts.cluster);
+    let permit = grant_for(purpose, &Policy::default(), &request, world, YES).expect("a permit");
+    let continue_run = if accept.is_some() { resume } else { undo_run };
+    follow(continue_run(backends.clone(), &record, permit, OpId(2), true).expect("a run"), |_| false).await.0
+}
+
+/// Follows a run until it ends or needs a decision, and returns it with its warnings. Calls `on_step` when a step of the
+/// run or of its first node starts, and interrupts the run if that returns `true`.
+async fn follow(mut run: Run, mut on_step: impl FnMut(StepKind) -> bool) -> (RunView, Vec<String>) {
+    let (mut view, mut warnings): (Option<RunView>, _) = (None, Vec::new());
+    while let Some(event) =
+        tokio::time::timeout(Duration::from_hours(1), run.events.recv()).await.expect("no hang")
+    {
+        match &mut view {
+            Some(view) => view.apply(&event),
+            None => view = RunView::from_first_event(&event),
+        }
+        let top = view.as_ref().expect("a plan");
+        let (source, change) = match &event.change {
+            RunChange::Child { step, child } => {
+                (top.roll.as_ref().and_then(|roll| roll.node_run(*step)?.child.as_deref()), &child.change)
+            }
+            change => (Some(top), change),
+        };
+        match change {
+            RunChange::StepStarted { step, .. } => {
+                let source = source.filter(|source| source.nodes[0].as_str() == NODE);
+                if source.is_some_and(|source| on_step(source.steps[*step].step.kind)) {
+                    run.cancel.cancel();
+                }
+            }
+            RunChange::Noted { text, warn: true, .. } => warnings.push(text.clone()),
+            RunChange::State { state: RunState::Waiting | RunState::Failed, .. } => {
+                run.commands = tokio::sync::mpsc::channel::<RunCommand>(1).0;
+            }
+            _ => {}
+        }
+    }
+    (view.expect("a plan"), warnings)
+}
+
+/// Runs `kind` on worker-1 to its successful end, and returns the warnings.
+async fn complete(env: &TestEnv, kind: Kind) -> Vec<String> {
+    let (view, warnings) = follow(begin(env, &request(kind, &[NODE])).await, |_| false).await;
+    assert_eq!(view.state, RunState::Done, "{:#?}", view.steps);
+    warnings
+}
+
+fn other_machine(env: &TestEnv) -> Backends {
+    let mut backends = env.backends.clone();
+    backends.settings.holder = "bob@laptop".into();
+    backends.settings.state_dir = env.dir.path().join("bob");
+    backends
+}

@@ -1,0 +1,124 @@
+//! A node leaves the load balancers before its pods stop, and returns to them however its maintenance ends.
+
+use super::*;
+use pitstop::domain::node::load_balancer::EXCLUDE_LABEL;
+use pitstop::engine::{Caller, prepare};
+use pitstop::sim::api::faults::RequestFilter;
+use pitstop::sim::store::resources::SERVICES;
+use tokio::time::Instant;
+
+const DELAY: Duration = Duration::from_mins(3);
+
+fn balanced() -> TestEnv {
+    let mut env = cluster();
+    env.backends.settings.timing.load_balancer_delay = DELAY;
+    let expose = |service: &mut Value| {
+        service["spec"]["type"] = json!("LoadBalancer");
+        service["spec"]["externalTrafficPolicy"] = json!("Local");
+    };
+    env.sim.store().modify(&SERVICES, "edge", "gateway", expose).expect("the Service");
+    env
+}
+
+fn label(env: &TestEnv, name: &str) -> Option<String> {
+    node(env, name)["metadata"]["labels"][EXCLUDE_LABEL].as_str().map(str::to_owned)
+}
+
+/// Drains worker-1 and returns whether that took as long as the delay.
+async fn drain_waits(env: &TestEnv) -> bool {
+    let started = Instant::now();
+    complete(env, Kind::Drain).await;
+    started.elapsed() + Duration::from_secs(1) >= DELAY
+}
+
+#[tokio::test(start_paused = true)]
+async fn reboot_waits_with_the_label_set_and_then_removes_it() {
+    for (skips_drain, was_cordoned) in [(false, false), (true, false), (false, true)] {
+        let env = balanced();
+        set_cordon(&env, was_cordoned);
+        let mut request = request(Kind::Reboot, &[NODE]);
+        request.drain.skip = skips_drain;
+        let (started, mut seen) = (Instant::now(), None);
+        let on_step = |kind: StepKind| {
+            if kind == StepKind::Reboot {
+                seen = Some((label(&env, NODE), started.elapsed() >= DELAY));
+            }
+            false
+        };
+        let (view, _) = follow(begin(&env, &request).await, on_step).await;
+        assert_eq!(seen, Some((Some("pitstop".to_owned()), true)));
+        assert_eq!((view.state, label(&env, NODE), view.left), (RunState::Done, None, Vec::new()));
+        assert_eq!(is_cordoned(&env, NODE), was_cordoned);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn later_uncordon_removes_only_the_label_that_pitstop_set() {
+    let env = balanced();
+    assert!(drain_waits(&env).await);
+    set_cordon(&env, false);
+    assert!(check(&env, "cordons").await.evidence.contains("still excluded from load balancers"));
+    complete(&env, Kind::Uncordon).await;
+    assert_eq!(label(&env, NODE), None);
+
+    edit_node(&env, NODE, |node| node["metadata"]["labels"][EXCLUDE_LABEL] = json!(""));
+    assert!(!drain_waits(&env).await);
+    complete(&env, Kind::Uncordon).await;
+    assert_eq!(label(&env, NODE).as_deref(), Some(""));
+}
+
+#[tokio::test(start_paused = true)]
+async fn interrupted_wait_is_resumed_or_reverted() {
+    for (aborts, was_cordoned) in [(false, false), (true, false), (true, true)] {
+        let env = balanced();
+        set_cordon(&env, was_cordoned);
+        let started = Instant::now();
+        let run = begin(&env, &request(Kind::Drain, &[NODE])).await;
+        let (view, _) = follow(run, |kind| kind == StepKind::Drain).await;
+        assert!(
+            view.left.iter().any(|text| text.contains("excluded from load balancers")),
+            "{:?}",
+            view.left
+        );
+        let mut backends = env.backends.clone();
+        backends.settings.timing.load_balancer_delay = Duration::ZERO;
+        let view = take_over(&backends, &view, (!aborts).then_some(&[][..])).await;
+        assert_eq!((label(&env, NODE).is_none(), started.elapsed() < DELAY), (aborts, aborts));
+        assert_eq!(view.steps.iter().filter(|step| step.is_undo).count(), usize::from(aborts));
+        assert_eq!(is_cordoned(&env, NODE), was_cordoned || !aborts);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn plan_and_run_keep_the_last_node_in_the_load_balancer() {
+    let env = balanced();
+    let mut request = request(Kind::Drain, &[NODE, "worker-2"]);
+    request.drain.parallel = 2;
+    request.accept.insert("no-node".into(), "known".into());
+    let prepared = prepare(&env.backends, &Policy::default(), &request, &Caller::Plan).await.expect("a plan");
+    let text = prepared.load_balancers.unwrap_or_default();
+    assert!(text.starts_with("worker-1 is excluded from load balancers (edge/gateway) from 3m"), "{text}");
+    assert!(
+        prepared.warnings[0].starts_with("worker-2 stays in the load balancers"),
+        "{:?}",
+        prepared.warnings
+    );
+    let (_, warnings) = follow(begin(&env, &request).await, |_| false).await;
+    assert!(warnings.contains(&prepared.warnings[0]), "{warnings:?}");
+    assert_eq!((label(&env, NODE).is_some(), label(&env, "worker-2")), (true, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_label_or_wait_without_a_visible_load_balancer() {
+    let mut plain = cluster();
+    plain.backends.settings.timing.load_balancer_delay = DELAY;
+    assert!(!drain_waits(&plain).await && label(&plain, NODE).is_none());
+
+    let hidden = balanced();
+    hidden
+        .sim
+        .faults()
+        .forbid(RequestFilter { resource: Some("services".into()), ..RequestFilter::default() });
+    let warnings = complete(&hidden, Kind::Drain).await;
+    assert_eq!(warnings.iter().filter(|text| text.contains("load balancers")).count(), 1, "{warnings:?}");
+}
