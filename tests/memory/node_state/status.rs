@@ -82,6 +82,23 @@ async fn abort_clears_the_conditions() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn resume_after_the_uncordon_clears_the_conditions() {
+    let env = cluster();
+    let on_step = |kind: StepKind| {
+        if kind == StepKind::Verify {
+            let [_, status] = status_requests();
+            env.sim.faults().add(Rule::always(status, Effect::Fail(503)));
+        }
+        kind == StepKind::Settle
+    };
+    let (view, warnings) = follow(begin(&env, &request(Kind::Reboot, &[NODE])).await, on_step).await;
+    assert!(warnings.iter().any(|text| text.contains("could not remove")), "{warnings:?}");
+    env.sim.faults().clear();
+    assert_eq!(take_over(&env.backends, &view, Some(&[])).await.state, RunState::Done);
+    assert_eq!(conditions(&env), Vec::<String>::new());
+}
+
+#[tokio::test(start_paused = true)]
 async fn missing_permissions_cost_a_roll_one_line() {
     let env = cluster();
     for filter in status_requests() {

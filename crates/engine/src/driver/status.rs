@@ -217,6 +217,17 @@ impl Driver {
                 self.status.event(&ctx, node, "MaintenanceAborted", "Aborted the run");
             }
         }
+        // The process that uncordoned a node may have been killed before it removed the conditions.
+        for (index, planned) in self.shared.plan.steps.iter().enumerate() {
+            let node =
+                planned.node.clone().filter(|_| end == RunState::Done && planned.kind == StepKind::Uncordon);
+            if let Some(node) = node
+                && !self.status.last.contains_key(&(node.clone(), Channel::Conditions))
+                && let Some(ctx) = self.step_context(index)
+            {
+                self.status.conditions(&ctx, &node, MaintenanceState::Ended);
+            }
+        }
         let pending = std::mem::take(&mut self.status.last);
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, join_all(pending.into_values())).await;
         let Problems { forbidden, uncleared } = std::mem::take(&mut *self.status.problems.lock());

@@ -156,6 +156,7 @@ pub(super) fn rebooted_input(checkpoint: Checkpoint) -> GateInput {
 pub(super) fn initial_checkpoint() -> Checkpoint {
     Checkpoint {
         boot_before: Some("boot-1".into()),
+        nodes_before: [("cp-2".into(), pitstop_domain::node::baseline::NodeBaseline::default())].into(),
         member_before: Some(MemberBefore {
             id: 2,
             cluster_id: Some(7),
@@ -236,8 +237,8 @@ fn reboot_runs_expected_checks() {
     );
     assert_eq!(
         names(&rebooted_input(initial_checkpoint())),
-        "api api-endpoints leaders node boot-id control-planes workers steady static-pods critical-pods network dns \
-         etcd-member etcd-healthy etcd-read etcd-hash"
+        "api api-endpoints leaders node boot-id control-planes workers steady node-restored static-pods critical-pods \
+         network dns etcd-member etcd-healthy etcd-read etcd-hash"
     );
 }
 
