@@ -18,6 +18,7 @@ mod first_screen;
 mod handover;
 mod hazards;
 mod hosts;
+mod node_state;
 mod overdue_lock;
 mod owners;
 mod prepare;

@@ -25,6 +25,8 @@ pub struct RollState {
     pub(crate) is_queue_empty: AtomicBool,
     /// The first pass of the roll's final check, made while the last node was verified.
     pub(crate) first_pass: Mutex<Option<FirstPass>>,
+    /// Whether a node run has reported that it may not publish its status.
+    pub(crate) has_reported_status_denial: AtomicBool,
 }
 
 /// The handles that a node run inherits from its roll.
