@@ -6,12 +6,14 @@ use crate::backend::etcd::observe_etcd;
 use crate::backend::kube::observe;
 use crate::console::{Msg, UnfinishedRun};
 use crate::domain::etcd::EtcdUpdate;
+use crate::domain::finding::Finding;
 use crate::domain::{
     Generation, LeftoverState, Liveness, NodeName, NodeRow, Observation, RunId, Source, Table, access,
 };
 use crate::engine::leftovers::verify;
 use crate::engine::node_cache::restore;
 use crate::engine::{Backends, journal, locate_etcd};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -29,6 +31,8 @@ const PROBE_QUEUE_CAPACITY: usize = 1024;
 /// A connection to a cluster. Dropping it cancels its background tasks.
 pub(super) struct ClusterConnection {
     pub(super) backends: Backends,
+    /// The alerts that block maintenance, as last polled.
+    pub(super) alerts: Arc<Mutex<Vec<Finding>>>,
     probes: Option<mpsc::Sender<NodeRow>>,
     generation: Generation,
     cancel: CancellationToken,
@@ -60,6 +64,9 @@ impl ClusterConnection {
         tokio::spawn(async move { token.run_until_cancelled(actors_task).await });
         let usage_task = super::fetch::poll_usage(backends.cluster.clone(), generation, tx.clone());
         tokio::spawn(cancel.child_token().run_until_cancelled_owned(usage_task));
+        let alerts = Arc::default();
+        let alerts_task = super::alerts::poll(backends.clone(), Arc::clone(&alerts));
+        tokio::spawn(cancel.child_token().run_until_cancelled_owned(alerts_task));
         let probes = if let Some(hosts) = &backends.hosts {
             let (probe_tx, probe_rx) = mpsc::channel(PROBE_QUEUE_CAPACITY);
             probe::spawn(hosts.clone(), generation, probe_rx, tx.clone(), cancel.child_token());
@@ -75,6 +82,7 @@ impl ClusterConnection {
         };
         Self {
             backends,
+            alerts,
             probes,
             generation,
             is_locating: Arc::default(),

@@ -198,8 +198,10 @@ impl Executor {
 
     /// Evaluates the checks against the cached cluster state. Returns `None` if the findings have not changed.
     pub(super) fn evaluate_checks(&self, model: &Model) -> Option<Msg> {
-        let settings = &self.connection.as_ref()?.backends.settings;
-        let findings = engine::gate::current_findings(&model.known.cluster, settings, model.now);
+        let connection = self.connection.as_ref()?;
+        let settings = &connection.backends.settings;
+        let mut findings = engine::gate::current_findings(&model.known.cluster, settings, model.now);
+        findings.extend(connection.alerts.lock().iter().cloned());
         (findings != model.known.findings).then_some(Msg::Findings(self.generation, findings))
     }
 
