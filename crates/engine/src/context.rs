@@ -6,6 +6,7 @@ pub use change::{BeforeSend, Direction};
 
 use super::copier::Copier;
 use super::event_log::EventLog;
+use super::health::Silencer;
 use super::journal::JournalLine;
 use super::lock::LeaseRenewer;
 use super::overrides::Overrides;
@@ -51,6 +52,9 @@ pub struct RunContext {
     pub(crate) is_verified: AtomicBool,
     /// The first pass of a roll's final check, if the last node's run has made it.
     pub(crate) first_pass: Mutex<Option<FirstPass>>,
+    /// When the health checks passed, until the disruption that they guard has started.
+    pub health_passed: Mutex<Option<Stamp>>,
+    pub silencer: Silencer,
     checkpoint: Mutex<Checkpoint>,
     renewer: Mutex<Option<Arc<LeaseRenewer>>>,
     copier: OnceLock<Arc<Copier>>,
@@ -81,6 +85,8 @@ impl RunContext {
             idle_lock: None,
             is_verified: AtomicBool::default(),
             first_pass: Mutex::default(),
+            health_passed: Mutex::default(),
+            silencer: Silencer::default(),
             checkpoint: Mutex::default(),
             renewer: Mutex::default(),
             copier: OnceLock::new(),

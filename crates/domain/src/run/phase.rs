@@ -88,10 +88,25 @@ enum Placement {
 fn placement(kind: StepKind) -> Placement {
     use StepKind as S;
     Placement::Action(match kind {
-        S::Lock | S::Before | S::Predict | S::Recheck | S::Taint | S::WaitForPods => {
+        S::Lock
+        | S::Before
+        | S::BeforeNode
+        | S::Health
+        | S::Predict
+        | S::Recheck
+        | S::Taint
+        | S::WaitForPods => {
             return Placement::Before;
         }
-        S::MoveLeader | S::Residual | S::Down | S::Back | S::Join | S::Verify | S::Settle => {
+        S::MoveLeader
+        | S::Residual
+        | S::Down
+        | S::Back
+        | S::Join
+        | S::Verify
+        | S::Settle
+        | S::HealthAfter
+        | S::AfterNode => {
             return Placement::After;
         }
         S::WorkloadRecovery | S::Untaint | S::After | S::Unlock | S::Restore => return Placement::After,
@@ -310,6 +325,9 @@ pub fn describe_activity(step: &Step) -> String {
         S::Kubelet => "Upgrading the kubelet on {}",
         S::Before => "Running the pre-command",
         S::After => "Running the post-command",
+        S::Health => "Waiting for the health checks before {}",
+        S::HealthAfter => "Waiting for the health checks after {}",
+        S::BeforeNode | S::AfterNode => "Running the hook for {}",
         S::Compact => "Compacting etcd's history",
         S::Defragment => "Defragmenting etcd on {}",
         S::Disarm => "Disarming the NOSPACE alarm",
