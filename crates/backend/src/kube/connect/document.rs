@@ -1,14 +1,24 @@
-//! Parses one kubeconfig file as leniently as kubectl does: unused entries may be incomplete, and the last of duplicate
-//! keys wins.
+//! Parses one kubeconfig file as leniently as kubectl does: `null` is an empty value, and the last of duplicate keys
+//! wins. An invalid entry is an error only if it is selected.
 
 use super::token_store::{KUBECONFIG_PATH_KEY, USER_NAME_KEY};
-use ::kube::config::Kubeconfig;
+use ::kube::config::{Kubeconfig, NamedAuthInfo, NamedCluster, NamedContext};
 use pitstop_domain::decode::{decode, diagnose_paste_artifact};
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use serde_saphyr::DuplicateKeyPolicy;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{MAIN_SEPARATOR, Path};
+
+/// The key under which the placeholder for an invalid entry stores the problem.
+const PROBLEM_KEY: &str = "pitstop.dev/problem";
+
+/// Fails with a message and a hint if the entry with these extra fields could not be parsed.
+pub(super) fn check_entry(fields: &BTreeMap<String, Value>) -> Result<(), (String, String)> {
+    let Some(problem) = fields.get(PROBLEM_KEY).and_then(Value::as_str) else { return Ok(()) };
+    Err((problem.to_owned(), "correct the entry, or select another with --context".to_owned()))
+}
 
 /// Loads a kubeconfig file, resolving relative paths against its directory. Returns `None` if the file does not exist.
 pub(super) fn load(path: &Path) -> Result<Option<Kubeconfig>, String> {
@@ -50,7 +60,7 @@ pub(super) fn yaml_options(duplicate_keys: DuplicateKeyPolicy) -> serde_saphyr::
     serde_saphyr::options! { duplicate_keys: duplicate_keys, budget: budget }
 }
 
-/// Parses `text`, allowing duplicate keys and incomplete entries.
+/// Parses `text`, allowing duplicate keys and incomplete or invalid entries.
 fn parse_lenient(text: &str) -> Result<Vec<Kubeconfig>, String> {
     let options = yaml_options(DuplicateKeyPolicy::LastWins);
     let documents: Vec<Value> = serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
@@ -58,7 +68,13 @@ fn parse_lenient(text: &str) -> Result<Vec<Kubeconfig>, String> {
         line.map_or_else(|| "invalid YAML".to_owned(), |line| describe_syntax_error(text, line))
     })?;
     let deserialize = |mut document: Value| {
-        fill_defaults(&mut document);
+        repair_entries::<NamedContext>(&mut document, "contexts", "context");
+        repair_entries::<NamedCluster>(&mut document, "clusters", "cluster");
+        repair_entries::<NamedAuthInfo>(&mut document, "users", "user");
+        if let Some(fields) = document.as_object_mut() {
+            // pitstop uses neither.
+            fields.retain(|key, _| key != "preferences" && key != "extensions");
+        }
         serde_path_to_error::deserialize(document).map_err(|error| {
             // The parser's own message could quote a secret.
             match error.path().to_string().as_str() {
@@ -84,21 +100,61 @@ fn describe_syntax_error(text: &str, line_number: usize) -> String {
     }
 }
 
-/// Fills in required fields that only matter if the entry is selected, and drops incomplete extensions.
-fn fill_defaults(document: &mut Value) {
-    for (list, body) in [("contexts", "context"), ("clusters", "cluster"), ("users", "user")] {
-        let entries = document.get_mut(list).and_then(Value::as_array_mut);
-        for entry in entries.into_iter().flatten().filter_map(Value::as_object_mut) {
-            entry.entry("name").or_insert_with(|| "".into());
-            let Some(body) = entry.get_mut(body).and_then(Value::as_object_mut) else { continue };
-            if list == "contexts" {
-                body.entry("cluster").or_insert_with(|| "".into());
-            }
-            drop_incomplete_extensions(body.get_mut("extensions"));
+/// Makes every entry of `list` a valid `T`. An entry that cannot be repaired becomes a placeholder that keeps its name.
+fn repair_entries<T: DeserializeOwned>(document: &mut Value, list: &str, body: &str) {
+    let entries = document.get_mut(list).and_then(Value::as_array_mut);
+    for (index, entry) in entries.into_iter().flatten().enumerate() {
+        remove_nulls(entry);
+        fill_defaults(entry, body);
+        let Err(error) = serde_path_to_error::deserialize::<_, T>(&*entry) else { continue };
+        let name = match &entry["name"] {
+            Value::Number(number) => number.to_string(),
+            name => name.as_str().unwrap_or_default().to_owned(),
+        };
+        // The parser's own message could quote a secret.
+        let problem = format!("{list}[{index}].{} has an invalid value", error.path());
+        *entry = json!({ "name": name, body: {}, PROBLEM_KEY: problem });
+        fill_defaults(entry, body);
+    }
+}
+
+/// Removes null fields and turns null list items into empty strings, which is how Go reads them.
+fn remove_nulls(value: &mut Value) {
+    match value {
+        Value::Null => *value = "".into(),
+        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null());
+            // The content of an extension is passed to credential plugins as it is.
+            fields
+                .iter_mut()
+                .filter(|(key, _)| *key != "extension")
+                .for_each(|(_, field)| remove_nulls(field));
+        }
+        _ => {}
+    }
+}
+
+/// Fills in the fields that are optional for kubectl but required by kube-rs, and drops incomplete extensions.
+fn fill_defaults(entry: &mut Value, body: &str) {
+    let require = |object: Option<&mut Value>, key: &str| {
+        if let Some(fields) = object.and_then(Value::as_object_mut) {
+            fields.entry(key).or_insert_with(|| "".into());
+        }
+    };
+    require(Some(&mut *entry), "name");
+    require(entry.get_mut("context"), "cluster");
+    require(entry.pointer_mut("/user/auth-provider"), "name");
+    drop_incomplete_extensions(entry.pointer_mut(&format!("/{body}/extensions")));
+    let Some(exec) = entry.pointer_mut("/user/exec").and_then(Value::as_object_mut) else { return };
+    exec.retain(|key, value| key != "interactiveMode" || *value != "");
+    if let Some(Value::Array(variables)) = exec.get_mut("env") {
+        variables.retain(|variable| variable.get("name").is_some());
+        for variable in variables {
+            let value = variable.get("value").cloned().unwrap_or_else(|| "".into());
+            *variable = json!({ "name": variable["name"], "value": value });
         }
     }
-    drop_incomplete_extensions(document.get_mut("extensions"));
-    drop_incomplete_extensions(document.pointer_mut("/preferences/extensions"));
 }
 
 fn drop_incomplete_extensions(extensions: Option<&mut Value>) {
@@ -137,7 +193,9 @@ fn resolve_paths(config: &mut Kubeconfig, file: &Path) {
 
 #[cfg(test)]
 mod tests {
+    use super::super::files::select_context;
     use super::*;
+    use crate::kube::KubeOptions;
 
     #[test]
     fn tolerates_incomplete_entries() {
@@ -166,6 +224,54 @@ mod tests {
         assert_eq!(serde_json::to_value(&user).expect("JSON")["token"], "last");
     }
 
+    /// Parses a kubeconfig with one more user, context and cluster, and selects the context `name`.
+    fn select(name: &str, [user, context, cluster]: [&str; 3]) -> Result<Value, String> {
+        let text = format!(
+            "users: [{{name: u, user: {{token: t}}}}, null, {{name: x, user: {user}}}]\n\
+             contexts: [{{name: good, context: {{cluster: c, user: u}}}}, {{name: x, context: {context}}}]\n\
+             clusters: [{{name: c, cluster: {{server: s}}}}, {{name: x, cluster: {cluster}}}]\n"
+        );
+        let options = KubeOptions { context: Some(name.to_owned()), ..KubeOptions::default() };
+        let selected = select_context(&parse(&text)?, &options).map_err(|(message, _)| message)?;
+        Ok(serde_json::to_value(selected.user).expect("JSON"))
+    }
+
+    const USES_X: &str = "{cluster: x, user: x}";
+
+    #[test]
+    fn reads_null_and_missing_fields_as_empty() {
+        for (user, pointer, expected) in [
+            ("{exec: {env: [null, {name: A, value: null, note: [1]}]}}", "/exec/env/0/value", json!("")),
+            (
+                "{exec: {args: [a, null], provideClusterInfo: null, interactiveMode: ''}}",
+                "/exec/args",
+                json!(["a", ""]),
+            ),
+            ("{auth-provider: {name: oidc, config: {id-token: null}}}", "/auth-provider/config", json!({})),
+            ("{auth-provider: {config: null}}", "/auth-provider/name", json!("")),
+            ("{as-groups: [null], as-user-extra: {a: null}}", "/as-groups", json!([""])),
+        ] {
+            let selected = select("x", [user, USES_X, "{server: s}"]).expect(user);
+            assert_eq!(selected.pointer(pointer), Some(&expected), "{user}");
+        }
+    }
+
+    #[test]
+    fn invalid_entry_matters_only_if_selected() {
+        for (entries, path) in [
+            (["{token: [s3cret]}", USES_X, "{}"], "users[2].user.token"),
+            (["{exec: {interactiveMode: s3cret}}", USES_X, "{}"], "users[2].user.exec.interactiveMode"),
+            (["{}", "s3cret", "{}"], "contexts[1].context"),
+            (
+                ["{}", USES_X, "{insecure-skip-tls-verify: s3cret}"],
+                "clusters[1].cluster.insecure-skip-tls-verify",
+            ),
+        ] {
+            assert_eq!(select("good", entries), Ok(json!({"token": "t"})), "{path}");
+            assert_eq!(select("x", entries), Err(format!("{path} has an invalid value")));
+        }
+    }
+
     #[test]
     fn locates_errors_without_leaking_values() {
         for (text, expected) in [
@@ -173,8 +279,7 @@ mod tests {
             ("users:\n- name: u\n\tuser: {token: s3cret}\n", "line 3: indent with spaces"),
             ("```yaml\nusers:\n- name: u\n```\n", "remove the ``` lines"),
             ("kind:\u{a0}Config\nusers:\n- name: u\n", "line 1: non-breaking space"),
-            ("users:\n- name: u\n  user: {token: [s3cret]}\n", "users[0].user.token"),
-            ("contexts:\n- name: u\n  context: s3cret\n", "contexts[0].context"),
+            ("users: s3cret\n", "users has the wrong type"),
             ("s3cret\n", "not a kubeconfig"),
         ] {
             let error = parse(text).expect_err(text);

@@ -121,7 +121,7 @@ pub(super) struct SelectedContext {
     pub user: AuthInfo,
 }
 
-/// Selects the context, cluster and user. If one is missing, returns an error message and a hint.
+/// Selects the context, cluster and user. If one is missing or invalid, returns an error message and a hint.
 pub(super) fn select_context(
     config: &Kubeconfig,
     options: &KubeOptions,
@@ -134,6 +134,7 @@ pub(super) fn select_context(
     let context = match &requested {
         Some(name) => {
             let found = config.contexts.iter().find(|context| context.name == *name);
+            found.map_or(Ok(()), |entry| document::check_entry(&entry.other))?;
             let found = found.and_then(|context| context.context.as_ref());
             Some(found.ok_or_else(|| not_found("context", name, &contexts))?)
         }
@@ -155,13 +156,16 @@ pub(super) fn select_context(
         return Err((format!("context \"{name}\" has no cluster"), hint));
     }
     let cluster = config.clusters.iter().find(|cluster| cluster.name == cluster_name);
+    cluster.map_or(Ok(()), |entry| document::check_entry(&entry.other))?;
     let cluster = cluster.and_then(|cluster| cluster.cluster.clone());
     let cluster = cluster.ok_or_else(|| not_found("cluster", &cluster_name, &clusters))?;
     let user_name =
         options.user.clone().or_else(|| context.and_then(|context| context.user.clone())).unwrap_or_default();
     let user = match config.auth_infos.iter().find(|user| user.name == user_name) {
-        Some(user) => user.auth_info.clone().unwrap_or_default(),
-        None if user_name.is_empty() => AuthInfo::default(),
+        _ if user_name.is_empty() => AuthInfo::default(),
+        Some(user) => {
+            document::check_entry(&user.other).map(|()| user.auth_info.clone().unwrap_or_default())?
+        }
         None => return Err(not_found("user", &user_name, &users)),
     };
     let namespace = context.and_then(|context| context.namespace.clone()).filter(|name| !name.is_empty());
