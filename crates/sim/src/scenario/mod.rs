@@ -9,6 +9,7 @@ pub mod build;
 pub mod captured;
 mod custom;
 pub mod event;
+mod limits;
 mod node;
 mod params;
 mod settings;
@@ -117,9 +118,6 @@ pub struct NamespaceSpec {
     pub terminating: bool,
 }
 
-/// The limit on generated pods. Larger clusters need more memory than most machines have.
-const MAX_PODS: u32 = 300_000;
-
 impl Scenario {
     /// Loads a built-in scenario by name, or a file if `reference` contains a path separator or ends in `.toml` or
     /// `.json`. Size parameters may follow a colon, as in `big:workers=50,pods=2000`.
@@ -175,6 +173,7 @@ impl Scenario {
         }
         let mut scenario: Scenario = toml::from_str(text).map_err(|error| invalid(error.to_string()))?;
         params::apply(&mut scenario.size, parameters).map_err(invalid)?;
+        limits::check(&scenario).map_err(invalid)?;
         if !parameters.is_empty() {
             scenario.cap_control_plane_replicas();
         }
@@ -207,9 +206,6 @@ impl Scenario {
 
     /// Checks the constraints that the types cannot express.
     fn validate(&self) -> Result<(), String> {
-        if self.size.pods > MAX_PODS {
-            return Err(format!("too many pods ({}); the maximum is {MAX_PODS}", self.size.pods));
-        }
         let nodes = self.node_specs();
         if !nodes.iter().any(|node| node.control_plane) {
             return Err("at least one control-plane node is required".to_owned());

@@ -116,9 +116,30 @@ pub struct Capture {
     pub specs: Vec<Arc<Value>>,
 }
 
-/// Returns `true` if `text` is in the capture format rather than a TOML scenario.
+/// Returns `true` if `text` is a capture, possibly a damaged one, rather than a TOML scenario.
 pub fn is_capture(text: &str) -> bool {
-    text.trim_start().starts_with('{')
+    let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !is_comment(line));
+    let mut start = lines.clone().flat_map(str::chars).filter(|ch| !ch.is_whitespace());
+    matches!((start.next(), start.next()), (Some('{'), _) | (Some('['), Some('{')))
+        || lines.any(|line| line.starts_with("{\"capture\":"))
+}
+
+fn is_comment(line: &str) -> bool {
+    line.starts_with('#') || line.starts_with("//")
+}
+
+/// Describes a line of a capture that was edited or reformatted, and how to repair it.
+fn describe_damage(line: &str) -> Option<&'static str> {
+    match line.trim() {
+        "{" => {
+            Some("is not a complete JSON object; each object must be on one line (was the file reformatted?)")
+        }
+        line if line.starts_with('[') => {
+            Some("starts a JSON array, but a capture has one object per line; convert it with jq -c '.[]'")
+        }
+        line if is_comment(line) => Some("is a comment, which a capture cannot contain; remove it"),
+        _ => None,
+    }
 }
 
 impl Capture {
@@ -130,11 +151,8 @@ impl Capture {
         let mut capture = Self::default();
         let mut line_count = 0;
         for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
-            if line.trim() == "{" {
-                return Err(format!(
-                    "line {number} is not a complete JSON object; each object must be on one line (was the file \
-                     reformatted?)"
-                ));
+            if let Some(damage) = describe_damage(line) {
+                return Err(format!("line {number} {damage}"));
             }
             line_count += 1;
             let line: Line = serde_json::from_str(line)

@@ -25,3 +25,18 @@ fn rejects_malformed_capture() {
         Capture::parse(r#"{"spec":{"number":0,"is":{}}}"#).unwrap_err().contains("missing capture header")
     );
 }
+
+#[test]
+fn damaged_capture_is_not_parsed_as_toml() {
+    let header = r#"{"capture":{"format":1,"taken":"","version":"v1.34.2"}}"#;
+    for (text, expected) in [
+        (format!("# production\n{header}\n"), "line 1 is a comment, which a capture cannot contain"),
+        (format!("[{header}]"), "line 1 starts a JSON array, but a capture"),
+        (format!("[\n  {header}\n]\n"), "line 1 starts a JSON array, but a capture"),
+        (format!("saved 6 nodes\n{header}\n"), "line 1 is not a valid capture record"),
+    ] {
+        let error = crate::Scenario::parse(&text).expect_err(&text).to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    assert!(crate::Scenario::parse("# a comment\n[size]\nworkers = 1\n").is_ok());
+}
