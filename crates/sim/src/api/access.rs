@@ -84,6 +84,56 @@ impl Attributes {
     }
 }
 
+/// Fails with a 403 if the user's roles do not allow the request. As on a real server, this precedes any 404.
+pub(super) fn authorize(api: &Api, call: &Call) -> Result<(), Status> {
+    let mut attributes = Attributes::from_call(call);
+    match &call.route {
+        // `system:basic-user` allows every self-subject review.
+        Route::Review(kind) if kind.starts_with("selfsubject") => return Ok(()),
+        Route::Objects(_) | Route::Proxy(_) | Route::NodeMetrics => {}
+        _ => attributes = unserved_attributes(call, attributes),
+    }
+    if matches!(attributes.verb.as_str(), "list" | "watch") && attributes.name.is_empty() {
+        // A list that selects one name is subject to `resourceNames`.
+        let mut terms = call.param("fieldSelector").unwrap_or_default().split(',');
+        let name = terms.find_map(|term| term.strip_prefix("metadata.name="));
+        name.unwrap_or_default().trim_start_matches('=').clone_into(&mut attributes.name);
+    }
+    // A WebSocket that opens a stream to a pod needs `create` in addition to `get`, since Kubernetes 1.35.
+    let is_stream = matches!(attributes.subresource.as_str(), "portforward" | "exec" | "attach");
+    let create = is_stream.then(|| Attributes { verb: "create".to_owned(), ..attributes.clone() });
+    let denied = std::iter::once(attributes).chain(create).find(|each| api.faults.roles_forbid(each));
+    denied.map_or(Ok(()), |attributes| Err(attributes.forbidden()))
+}
+
+/// Derives the attributes from the path alone, for a non-resource URL or a resource that is not served.
+fn unserved_attributes(call: &Call, base: Attributes) -> Attributes {
+    let segments: Vec<&str> = call.path.trim_matches('/').split('/').collect();
+    let (group, rest) = match segments.as_slice() {
+        ["api", _, rest @ ..] if !rest.is_empty() => ("", rest),
+        ["apis", group, _, rest @ ..] if !rest.is_empty() => (*group, rest),
+        _ => return Attributes { verb: call.method.as_str().to_lowercase(), ..base },
+    };
+    let (namespace, rest) = match rest {
+        ["namespaces", namespace, rest @ ..] if !rest.is_empty() => (*namespace, rest),
+        all => ("", all),
+    };
+    let [plural, name, subresource] = [0, 1, 2].map(|index| rest.get(index).copied().unwrap_or_default());
+    let verb = match call.method.as_str() {
+        "POST" => "create",
+        "PUT" => "update",
+        "PATCH" => "patch",
+        "DELETE" if name.is_empty() => "deletecollection",
+        "DELETE" => "delete",
+        _ if !name.is_empty() => "get",
+        _ if call.flag("watch") => "watch",
+        _ => "list",
+    };
+    let [verb, group, plural, subresource, namespace, name] =
+        [verb, group, plural, subresource, namespace, name].map(str::to_owned);
+    Attributes { verb, group, plural, subresource, namespace, name, ..base }
+}
+
 /// Handles `selfsubjectaccessreviews`, `selfsubjectrulesreviews` and `selfsubjectreviews`.
 pub(super) fn review(api: &Api, call: &Call, kind: &str) -> Result<Response, Status> {
     if call.method != http::Method::POST {
@@ -127,8 +177,9 @@ pub(super) fn review(api: &Api, call: &Call, kind: &str) -> Result<Response, Sta
 fn reviewed_attributes(call: &Call, spec: &Value) -> Attributes {
     let resource_attributes = &spec["resourceAttributes"];
     let text = |field: &str| resource_attributes[field].text().to_owned();
+    let verb = spec["nonResourceAttributes"]["verb"].as_str();
     Attributes {
-        verb: text("verb"),
+        verb: verb.map_or_else(|| text("verb"), str::to_owned),
         group: text("group"),
         plural: text("resource"),
         subresource: text("subresource"),

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::access::Attributes;
 use super::request::Call;
+use super::roles::Roles;
 use super::webhook::Webhook;
 use super::{Rejection, response};
 use crate::Status;
@@ -137,6 +138,7 @@ fn is_pending(expires_at: Option<Instant>) -> bool {
 #[derive(Debug, Default)]
 struct FaultState {
     rules: Vec<ActiveRule>,
+    roles: Roles,
     webhooks: Vec<Webhook>,
     /// Service faults and their expiry, keyed by namespace and name.
     service_faults: BTreeMap<(String, String), (ServiceFault, Option<Instant>)>,
@@ -199,6 +201,12 @@ impl Faults {
         self.add(Rule::always(matching, Effect::Forbid));
     }
 
+    /// Binds the users `viewer` and `operator` to the roles in `manifest` instead of the shipped ones.
+    pub fn use_roles(&self, manifest: &str) -> Result<(), String> {
+        self.state.lock().roles = Roles::parse(manifest)?;
+        Ok(())
+    }
+
     /// Adds an admission webhook or policy.
     pub fn add_webhook(&self, webhook: Webhook) {
         self.state.lock().webhooks.push(webhook);
@@ -236,8 +244,13 @@ impl Faults {
 
     /// Returns `true` if the user's role or a `Forbid` rule denies the request. A rule consumes one of its uses.
     pub(super) fn forbids(&self, attributes: &Attributes) -> bool {
-        super::roles::is_forbidden(attributes)
+        self.roles_forbid(attributes)
             || self.take_effect(attributes, |effect| *effect == Effect::Forbid).is_some()
+    }
+
+    /// Returns `true` if the user's roles do not allow the request.
+    pub(super) fn roles_forbid(&self, attributes: &Attributes) -> bool {
+        self.state.lock().roles.forbid(attributes)
     }
 
     /// Returns the effect of the first active, matching rule that `predicate` accepts, consuming one of its uses.
@@ -280,10 +293,11 @@ impl Faults {
         }
     }
 
-    /// Fails with a 403 if the user's role or a rule forbids the request.
+    /// Fails with a 403 if a `Forbid` rule matches the request, which consumes one of its uses.
     pub(super) fn authorize(&self, call: &Call) -> Result<(), Status> {
         let attributes = Attributes::from_call(call);
-        if self.forbids(&attributes) { Err(attributes.forbidden()) } else { Ok(()) }
+        let rule = self.take_effect(&attributes, |effect| *effect == Effect::Forbid);
+        rule.map_or(Ok(()), |_| Err(attributes.forbidden()))
     }
 
     /// Returns the webhooks that review a change, in order, up to the first that denies it. Consumes one use of each.

@@ -221,6 +221,7 @@ async fn respond(api: &Api, call: &Call) -> Result<Response, Rejection> {
     if call.server.is_starting {
         return Err(access::Attributes::from_call(call).forbidden().into());
     }
+    access::authorize(api, call)?;
     match &call.route {
         Route::Health(check) => return Ok(health::handle(api, check, call)),
         Route::Discovery => return discovery::handle(api, call).map_err(Rejection::from),
@@ -229,6 +230,7 @@ async fn respond(api: &Api, call: &Call) -> Result<Response, Rejection> {
         }
         Route::Review(kind) => return access::review(api, call, kind).map_err(Rejection::from),
         Route::Unknown if call.path == "/metrics" => {
+            api.faults.authorize(call)?;
             let start: u32 = call.server.node.bytes().map(u32::from).sum();
             return Ok(response::text(200, format!("{METRICS}process_start_time_seconds {start}\n")));
         }

@@ -3,13 +3,32 @@
 //! Use `--as viewer` or the `Impersonate-User` header to see what the console can do under `assets/rbac.yaml`, with a
 //! real API server's error messages.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, LazyLock};
 
 use serde::Deserialize;
 
 use super::access::Attributes;
 
 const MANIFEST: &str = include_str!("../../assets/rbac.yaml");
+
+/// The paths that every authenticated user may get (`system:discovery` and `system:public-info-viewer`).
+const PUBLIC_PATHS: [&str; 11] = [
+    "/api",
+    "/api/*",
+    "/apis",
+    "/apis/*",
+    "/healthz",
+    "/livez",
+    "/openapi",
+    "/openapi/*",
+    "/readyz",
+    "/version",
+    "/version/",
+];
+
+/// The roles of a manifest. The default is the shipped one.
+#[derive(Debug, Clone)]
+pub(super) struct Roles(Arc<[Role]>);
 
 /// The parts of a manifest document that grant permissions.
 #[derive(Debug, Clone, Deserialize)]
@@ -34,33 +53,46 @@ struct Rule {
     resources: Vec<String>,
     verbs: Vec<String>,
     resource_names: Vec<String>,
+    #[serde(rename = "nonResourceURLs")]
+    non_resource_urls: Vec<String>,
 }
 
-/// Returns the manifest's roles, or none if it cannot be parsed. A unit test reports the parse error.
-fn roles() -> &'static [Role] {
-    static ROLES: OnceLock<Vec<Role>> = OnceLock::new();
-    ROLES.get_or_init(|| parse_roles().unwrap_or_default())
-}
-
-fn parse_roles() -> Result<Vec<Role>, String> {
-    let documents: Vec<Role> = serde_saphyr::from_multiple(MANIFEST).map_err(|error| error.to_string())?;
-    Ok(documents.into_iter().filter(|role| matches!(role.kind.as_str(), "ClusterRole" | "Role")).collect())
-}
-
-/// Returns `true` if the user's roles do not allow the request. All users other than `viewer` and `operator` are
-/// unrestricted.
-pub(super) fn is_forbidden(request: &Attributes) -> bool {
-    let bound: &[&str] = match request.user.as_str() {
-        "viewer" => &["pitstop-viewer"],
-        "operator" => &["pitstop-viewer", "pitstop-operator"],
-        _ => return false,
-    };
-    // Non-resource paths are open to all authenticated users (`system:discovery`, `system:public-info-viewer`).
-    if request.plural.is_empty() {
-        return false;
+impl Default for Roles {
+    fn default() -> Self {
+        // A unit test reports a manifest that cannot be parsed.
+        static SHIPPED: LazyLock<Roles> =
+            LazyLock::new(|| Roles::parse(MANIFEST).unwrap_or_else(|_| Roles(Arc::default())));
+        SHIPPED.clone()
     }
-    let mut bound_roles = roles().iter().filter(|role| bound.contains(&role.metadata.name.as_str()));
-    !bound_roles.any(|role| role.allows(request))
+}
+
+impl Roles {
+    pub(super) fn parse(manifest: &str) -> Result<Self, String> {
+        let documents: Vec<Role> =
+            serde_saphyr::from_multiple(manifest).map_err(|error| error.to_string())?;
+        let is_role = |role: &Role| matches!(role.kind.as_str(), "ClusterRole" | "Role");
+        Ok(Self(documents.into_iter().filter(is_role).collect()))
+    }
+
+    /// Returns `true` if the user's roles do not allow the request. All users other than `viewer` and `operator` are
+    /// unrestricted.
+    pub(super) fn forbid(&self, request: &Attributes) -> bool {
+        let bound: &[&str] = match request.user.as_str() {
+            "viewer" => &["pitstop-viewer"],
+            "operator" => &["pitstop-viewer", "pitstop-operator"],
+            _ => return false,
+        };
+        let is_public = request.plural.is_empty()
+            && request.verb == "get"
+            && PUBLIC_PATHS.iter().any(|pattern| matches_path(pattern, &request.path));
+        let mut bound_roles = self.0.iter().filter(|role| bound.contains(&role.metadata.name.as_str()));
+        !is_public && !bound_roles.any(|role| role.allows(request))
+    }
+}
+
+/// Matches a non-resource URL. Only a trailing `*` is a wildcard.
+fn matches_path(pattern: &str, path: &str) -> bool {
+    pattern.strip_suffix('*').map_or(pattern == path, |prefix| path.starts_with(prefix))
 }
 
 impl Role {
@@ -74,15 +106,17 @@ impl Rule {
     /// Matches a request as the RBAC authorizer does (`rbac/v1/evaluation_helpers.go`).
     fn allows(&self, request: &Attributes) -> bool {
         let has = |list: &[String], value: &str| list.iter().any(|item| item == "*" || item == value);
+        if !has(&self.verbs, &request.verb) {
+            return false;
+        }
+        if request.plural.is_empty() {
+            return self.non_resource_urls.iter().any(|pattern| matches_path(pattern, &request.path));
+        }
         // A request without a name applies to all objects, so a rule limited to names does not match it.
         let name_matches = self.resource_names.is_empty() || self.resource_names.contains(&request.name);
-        let resource = request.resource();
-        let any_resource = resource.split_once('/').map(|(_, subresource)| format!("*/{subresource}"));
-        has(&self.verbs, &request.verb)
-            && has(&self.api_groups, &request.group)
-            && (has(&self.resources, &resource)
-                || any_resource.is_some_and(|any| self.resources.contains(&any)))
-            && name_matches
+        let resource_matches = has(&self.resources, &request.resource())
+            || self.resources.contains(&format!("*/{}", request.subresource));
+        has(&self.api_groups, &request.group) && resource_matches && name_matches
     }
 }
 
@@ -92,7 +126,8 @@ mod tests {
 
     #[test]
     fn viewer_is_read_only_and_operator_is_limited_to_own_lease() {
-        let roles = parse_roles().unwrap();
+        let shipped = Roles::parse(MANIFEST).unwrap();
+        let (roles, is_forbidden) = (&shipped.0, |request: &Attributes| shipped.forbid(request));
         let named = |name: &str| roles.iter().filter(|role| role.metadata.name == name).collect::<Vec<_>>();
         assert_eq!((named("pitstop-viewer").len(), named("pitstop-operator").len()), (1, 2), "{roles:?}");
         for role in named("pitstop-viewer") {

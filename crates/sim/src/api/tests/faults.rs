@@ -151,3 +151,34 @@ async fn kube_client_works_with_router_and_endpoint() {
         assert!(matches!(missing, kube::Error::Api(status) if status.code == 404));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn roles_apply_to_paths_subresources_and_names() {
+    let server = TestServer::with_options(Options::default());
+    let manifest = "kind: ClusterRole\nmetadata: {name: pitstop-viewer}\nrules:\n\
+        - {apiGroups: [''], resources: [pods, pods/portforward], verbs: [get]}\n\
+        - {apiGroups: [''], resources: [configmaps], resourceNames: [a], verbs: [get, list]}\n\
+        - {apiGroups: [apps], resources: ['*/scale'], verbs: [get]}\n\
+        - {nonResourceURLs: ['/livez/*'], verbs: [get]}\n";
+    server.api.faults().use_roles(manifest).unwrap();
+    for (path, is_allowed) in [
+        ("/readyz", true),
+        ("/apis/apps/v1", true),
+        ("/livez/ping", true),
+        ("/readyz/etcd", false),
+        ("/metrics", false),
+        ("/apis/not.installed/v1/things", false),
+        ("/api/v1/namespaces/n/pods/a", true),
+        ("/api/v1/namespaces/n/pods/a/log", false),
+        ("/api/v1/namespaces/n/pods/a/portforward", false),
+        ("/apis/apps/v1/namespaces/n/deployments/a/scale", true),
+        ("/apis/apps/v1/namespaces/n/deployments/a", false),
+        ("/api/v1/namespaces/n/configmaps/a", true),
+        ("/api/v1/namespaces/n/configmaps/b", false),
+        ("/api/v1/namespaces/n/configmaps", false),
+        ("/api/v1/namespaces/n/configmaps?fieldSelector=metadata.name%3Da", true),
+    ] {
+        let request = Request::get(path).header("impersonate-user", "viewer").body(Body::empty()).unwrap();
+        assert_eq!(server.send(request).await.code != 403, is_allowed, "{path}");
+    }
+}
