@@ -186,7 +186,12 @@ pub(super) fn check_permissions(input: &GateInput) -> RuleResult {
     for PermissionCheck { permission, result } in &input.permissions {
         if let Some(reason) = result.clone()? {
             let hint = "bind the pitstop-operator role from the bundled rbac.yaml";
-            offenders.push(Offender::new("Right", permission, format!("is missing: {reason}")).hint(hint));
+            // The offender is named after the permission, so keep only the namespace and the authorizer's reason.
+            let details = match reason.split_once(permission.as_str()) {
+                Some((_, rest)) => rest.trim_start_matches(|ch| ch != ' ' && ch != ':').to_owned(),
+                None => format!(": {reason}"),
+            };
+            offenders.push(Offender::new("Right", permission, format!("is not allowed{details}")).hint(hint));
         }
     }
     pass_if_empty(offenders, pluralize(input.permissions.len(), "RBAC permission") + " granted")

@@ -358,12 +358,22 @@ fn foreign_lock_fails_check_and_own_lock_passes() {
 
 #[test]
 fn reports_missing_permission() {
-    let denied = Ok(Some("no rule allows it".to_owned()));
-    let input = GateInput {
-        permissions: vec![PermissionCheck { permission: "create pods/eviction".into(), result: denied }],
-        ..healthy_input()
-    };
-    assert_fails(&input, "permissions", "create pods/eviction is missing: no rule allows it");
+    for (permission, reason, expected) in [
+        (
+            "create pods/eviction",
+            "no permission to create pods/eviction",
+            "create pods/eviction is not allowed",
+        ),
+        (
+            "patch leases",
+            "no permission to patch leases.coordination.k8s.io in namespace ops: no rule",
+            "patch leases is not allowed in namespace ops: no rule",
+        ),
+    ] {
+        let check = PermissionCheck { permission: permission.into(), result: Ok(Some(reason.to_owned())) };
+        let input = GateInput { permissions: vec![check], ..healthy_input() };
+        assert_fails(&input, "permissions", expected);
+    }
 }
 
 #[test]
