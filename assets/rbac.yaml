@@ -1,7 +1,7 @@
 # The RBAC permissions that pitstop needs, as two roles.
 #
 #   pitstop-viewer    read-only: the console, check and watch. plan prints the plan, but exits 2 because the run would be refused.
-#   pitstop-operator  adds cordon, uncordon, drain, reboot, replace, the maintenance lock and the remedies for a blocking PDB.
+#   pitstop-operator  adds cordon, uncordon, drain, reboot, upgrade, replace, the maintenance lock and the remedies for a blocking PDB.
 #
 # An operator needs both. Bind them to your engineers, for example:
 #
@@ -20,10 +20,10 @@ rules:
   - apiGroups: [""]
     resources: ["nodes", "pods", "events", "services", "persistentvolumes", "persistentvolumeclaims"]
     verbs: ["get", "list", "watch"]
-  # capture, rehearse and compare
+  # capture, rehearse, compare and the diagnosis of a blocking PDB
   - apiGroups: [""]
-    resources: ["namespaces"]
-    verbs: ["list"]
+    resources: ["namespaces", "replicationcontrollers"]
+    verbs: ["get", "list"]
   - apiGroups: ["apiextensions.k8s.io"]
     resources: ["customresourcedefinitions"]
     verbs: ["list"]
@@ -54,6 +54,14 @@ rules:
   - apiGroups: [""]
     resources: ["configmaps"]
     resourceNames: ["pitstop"]
+    verbs: ["get"]
+  # kubeadm's settings, which an upgrade checks and a control-plane backup includes
+  - apiGroups: [""]
+    resources: ["configmaps"]
+    resourceNames: ["kubeadm-config", "kubelet-config"]
+    verbs: ["get"]
+  # requests for APIs that an upgrade would remove; without this rule, the removed-apis check is skipped
+  - nonResourceURLs: ["/metrics"]
     verbs: ["get"]
   - apiGroups: ["discovery.k8s.io"]
     resources: ["endpointslices"]
@@ -154,8 +162,3 @@ rules:
     resources: ["configmaps"]
     resourceNames: ["pitstop"]
     verbs: ["get", "patch"]
-  # backed up with the files of a control-plane node before its reboot
-  - apiGroups: [""]
-    resources: ["configmaps"]
-    resourceNames: ["kubeadm-config"]
-    verbs: ["get"]

@@ -170,6 +170,31 @@ async fn etcd_downgrade_is_refused_until_the_image_is_pinned() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn plan_shows_the_images_of_the_next_minor_or_why_they_are_unknown() {
+    let action = RollAction::Upgrade(Upgrade { to: "v1.35.3".parse().unwrap(), reboots: false });
+    let request = roll(action, &["cp-1", "cp-2", "cp-3"]);
+    let stage = TestEnv::new("[size]\nworkers = 1\n");
+    let versions = plan(&stage.backends, &request).await.upgrade.expect("an upgrade").versions;
+    let planned = |name: &str| &versions.iter().find(|change| change.component == name).unwrap().then;
+    assert_eq!([planned("etcd"), planned("coredns")], ["3.6.6-0", "v1.13.1"]);
+
+    let stage = TestEnv::new("[cluster]\netcd = '3.6.9'\n[size]\nworkers = 1\n");
+    let refusals = plan(&stage.backends, &request).await.refusals;
+    assert!(
+        refusals[0].to_line().contains("etcd would be downgraded from 3.6.9-0 to 3.6.6-0"),
+        "{refusals:?}"
+    );
+
+    let stage =
+        TestEnv::new("[size]\nworkers = 1\n[[node]]\nname = 'cp-1'\nhost = { upgrade = 'no-version' }\n");
+    let warnings = plan(&stage.backends, &request).await.warnings.join("\n");
+    assert!(
+        warnings.contains("versions of v1.35.3 are unknown") && warnings.contains("not found"),
+        "{warnings}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn upgrade_ignores_a_node_that_has_the_version() {
     let stage = TestEnv::new(
         "[size]\ncontrol_planes = 1\nworkers = 3\n[[node]]\nname = \"worker-1\"\nversion = \"v1.34.3\"\n",

@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn external_etcd_is_listed_as_upgrade_prerequisite() {
-        let plan = UpgradePlan { versions: Vec::new(), gates: Vec::new() };
+        let plan = UpgradePlan { versions: Vec::new(), gates: Vec::new(), warnings: Vec::new() };
         let mentions_etcd =
             |distribution| format_upgrade(&plan, Some(distribution)).concat().contains("etcd first");
         assert!(mentions_etcd(Distribution::External) && !mentions_etcd(Distribution::Kubeadm));

@@ -2,6 +2,7 @@
 
 use super::{CommandOutput, HostTarget, Hosts};
 use crate::{Error, Result};
+use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
 use pitstop_domain::upgrade::{HostSoftware, Image, PACKAGE_MANAGERS, PackageManager, RepositoryFile};
 use pitstop_domain::{FailureKind, NodeRow, Version};
@@ -83,20 +84,43 @@ impl Hosts {
         Ok(HostSoftware::parse_versions(&self.run_in_c_locale(&self.target(node), &argv).await?.stdout))
     }
 
-    /// Lists the images that the host's kubeadm uses for a Kubernetes version. Returns an empty list if kubeadm is from
-    /// another minor release.
+    /// Lists the etcd and CoreDNS images that an upgrade to `version` deploys. If the upgrade would install another
+    /// kubeadm, that one is run from a temporary directory.
     pub async fn list_kubeadm_images(&self, node: &NodeRow, version: Version) -> Result<Vec<Image>> {
         let target = self.target(node);
-        let kubeadm_version = self.run_in_c_locale(&target, &["kubeadm", "version", "-o", "short"]).await?;
-        if Version::parse_lenient(&kubeadm_version.stdout)
-            .is_none_or(|kubeadm_version| kubeadm_version.minor != version.minor)
-        {
-            return Ok(Vec::new());
+        let installed = self.run_in_c_locale(&target, &["kubeadm", "version", "-o", "short"]).await?;
+        let installed =
+            Version::parse_lenient(&installed.stdout).filter(|installed| installed.minor == version.minor);
+        if installed.is_none_or(|installed| installed < version) {
+            let task = self.fetch_software(node).await?.preview_images_task(version);
+            let argv: Vec<&str> = task.argv.iter().map(String::as_str).collect();
+            let previewed = self.run_image_list(&target, &argv).await;
+            // The patches of one minor version rarely differ, so the installed kubeadm is the next best source.
+            if previewed.is_ok() || installed.is_none() {
+                return previewed;
+            }
         }
         let version = version.to_string();
-        let argv = ["kubeadm", "config", "images", "list", "--kubernetes-version", &version];
-        let list = self.run_in_c_locale(&target, &argv).await?;
-        Ok(Image::parse_list(&clean_lines(&list.stdout)))
+        self.run_image_list(
+            &target,
+            &["kubeadm", "config", "images", "list", "--kubernetes-version", &version],
+        )
+        .await
+    }
+
+    async fn run_image_list(&self, target: &HostTarget, argv: &[&str]) -> Result<Vec<Image>> {
+        let error = |kind, reason: &str| Error::new(kind, "list kubeadm's images on", target.label(), reason);
+        let output = match self.run_in_c_locale(target, argv).await {
+            // The original message would quote the whole script.
+            Err(cause) if cause.kind == FailureKind::Timeout => return Err(error(cause.kind, "timed out")),
+            output => output?,
+        };
+        let images = Image::parse_list(&clean_lines(&output.stdout));
+        if images.is_empty() {
+            let reason = output.stderr.lines().next_back().unwrap_or("none were listed");
+            return Err(error(FailureKind::Refused, &redact(&sanitize(reason))));
+        }
+        Ok(images)
     }
 
     async fn require_root(&self, target: &HostTarget) -> Result<()> {

@@ -106,8 +106,11 @@ impl Cluster {
 
     /// Returns whether the namespace is being deleted.
     pub async fn is_namespace_terminating(&self, namespace: &str) -> Result<bool> {
-        let object: Value = self.get("read namespace", namespace, core_path(namespace, &[])).await?;
-        Ok(object["status"]["phase"] == "Terminating")
+        // Roles from before 0.3.0 allow `list` on namespaces, but not `get`.
+        let request = ApiRequest::list("list namespaces", path(&["api", "v1", "namespaces"]))
+            .query("fieldSelector", &format!("metadata.name={namespace}"));
+        let found: Vec<Value> = self.fetch_items(&request).await?;
+        Ok(found.iter().any(|object| object["status"]["phase"] == "Terminating"))
     }
 }
 

@@ -8,8 +8,8 @@ use super::shapes::{
 };
 use super::transport::ApiResponse;
 use crate::Result;
-use pitstop_domain::NodeRow;
 use pitstop_domain::upgrade::{Component, DeprecatedApi, KubeadmConfig, Versions};
+use pitstop_domain::{FailureKind, NodeRow};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -50,6 +50,9 @@ impl Cluster {
             configured: configured?.map(|config| config.version),
             etcd: Vec::new(),
             exact_webhooks: webhooks?,
+            are_metrics_forbidden: deprecated
+                .as_ref()
+                .is_err_and(|error| error.kind == FailureKind::Forbidden),
             deprecated: deprecated.ok(),
             images: Vec::new(),
         })

@@ -17,6 +17,10 @@ pub struct AvailableUpgrades {
     /// The etcd and CoreDNS images that kubeadm uses for `patch`.
     #[serde(rename = "beside")]
     pub bundled_images: Vec<Image>,
+    /// The etcd and CoreDNS images that kubeadm uses for `next`.
+    pub next_images: Vec<Image>,
+    /// Why the images of a version are unknown.
+    pub warnings: Vec<String>,
     /// The nodes that are older than the cluster, which indicates an unfinished upgrade.
     pub behind: Vec<NodeName>,
 }
@@ -51,7 +55,8 @@ impl AvailableUpgrades {
     pub fn new(now: Version, offered: &[Version], bundled_images: Vec<Image>) -> Self {
         let newest = |minor| offered.iter().filter(|version| version.minor == minor).max().copied();
         let patch = newest(now.minor).filter(|version| *version > now);
-        Self { now, patch, next: newest(now.minor + 1), bundled_images, behind: Vec::new() }
+        let (next_images, warnings, behind) = Default::default();
+        Self { now, patch, next: newest(now.minor + 1), bundled_images, next_images, warnings, behind }
     }
 
     /// Returns the newest patch if there is one, otherwise the next minor release.
@@ -74,44 +79,88 @@ impl AvailableUpgrades {
             None => lines
                 .push(format!("  {:<10} is the latest patch of this minor version", self.now.to_string())),
         }
-        if let Some(patch) = self.patch.filter(|_| !self.bundled_images.is_empty()) {
-            let images = Image::describe_all(&self.bundled_images);
-            lines.push(format!("  {:<10} {patch} includes {images}", ""));
-        }
+        let includes = |version: Option<Version>, images: &[Image]| {
+            let version = version.filter(|_| !images.is_empty())?;
+            Some(format!("  {:<10} {version} includes {}", "", Image::describe_all(images)))
+        };
+        lines.extend(includes(self.patch, &self.bundled_images));
         match self.next {
             Some(next) => lines.push(line(next, "next minor version")),
             None => lines.push("  no newer minor version in the package repositories".to_owned()),
         }
+        lines.extend(includes(self.next, &self.next_images));
+        lines.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
         lines
     }
 }
 
+/// Copies the repository file `$f` to `$d/$m`, changed to the minor version `$m`.
+const COPY_REPOSITORY: &str = r#"mkdir -p "$d/$m/lists/partial" && sed -E "/cri-o/d; s#/v1\.[0-9]+/(deb|rpm)#/v1.$m/\1#g" "$f" >"$d/$m/${f##*/}""#;
+/// Sets `$u` to the URL of the RPM repository in `$f`, changed to the minor version `$m`.
+const FIND_RPM_URL: &str =
+    r#"u=$(sed -nE "s#^baseurl *= *(.*/v1\.)[0-9]+(/rpm.*)#\1$m\2#p" "$f" | head -n 1)"#;
+/// Sets `$@` to the options that confine apt to `$d/$m`. The host's update hooks would write elsewhere.
+const CONFINE_APT: &str = r#"printf '#clear APT::Update::%s;\n' Pre-Invoke Post-Invoke Post-Invoke-Success Post-Invoke-Stats >"$d/apt.conf"
+set -- -c "$d/apt.conf" -o Dir::Etc::sourcelist="$d/$m/${f##*/}" -o Dir::Etc::sourceparts=- -o Dir::State::Lists="$d/$m/lists" -o Dir::Cache="$d/$m""#;
+/// Unpacks the RPM of kubeadm `$v` from the repository `$u` if the host trusts its signature. dnf and zypper cannot
+/// download a package without writing to their own directories.
+const UNPACK_RPM: &str = r#"curl -fsSL -o repomd.xml "${u%/}/repodata/repomd.xml"
+curl -fsSL -o primary.gz "${u%/}/$(grep -o 'repodata/[^"]*primary\.xml\.gz' repomd.xml | head -n 1)"
+p=$(gzip -dc primary.gz | grep -o "[^\"]*kubeadm-$v-[^\"]*\.$(uname -m)\.rpm" | tail -n 1)
+[ -n "$p" ] || { echo "the repository has no kubeadm $v" >&2; exit 1; }
+curl -fsSL -o kubeadm.rpm "${u%/}/$p"
+rpm -K kubeadm.rpm | grep -Eq '(signatures|pgp.*) OK$' || { echo "the package has no trusted signature" >&2; exit 1; }
+if command -v cpio >/dev/null; then rpm2cpio kubeadm.rpm | cpio -id --quiet; else rpm2archive - <kubeadm.rpm | tar -xzf -; fi"#;
+
 impl HostSoftware {
+    /// Returns the task that lists the images of kubeadm `version` without installing it. The package is unpacked in a
+    /// temporary directory, which is removed even if the connection is lost.
+    pub fn preview_images_task(&self, version: Version) -> Task {
+        let file = self.sources.first().map_or("", |source| source.file.as_str());
+        let unpack = match self.manager {
+            PackageManager::Apt => format!(
+                r#"{COPY_REPOSITORY}
+{CONFINE_APT}
+apt-get "$@" -qq update >/dev/null 2>&1 || :
+apt-get "$@" -qq download "kubeadm=$v-*" >/dev/null
+dpkg-deb -x kubeadm_*.deb ."#
+            ),
+            _ => format!("{FIND_RPM_URL}\n{UNPACK_RPM}"),
+        };
+        let script = format!(
+            r#"f=$1 m=$2 v=$3
+[ -n "$f" ] || {{ echo "no Kubernetes package repository is configured" >&2; exit 1; }}
+d=$(mktemp -d); trap 'rm -rf "$d"' EXIT; trap 'exit 1' HUP INT PIPE TERM; cd "$d"
+{unpack}
+./usr/bin/kubeadm config images list --kubernetes-version "v$v""#
+        );
+        let (minor, number) = (version.minor.to_string(), version.without_prefix());
+        Task::new("preview", ["sh", "-ec", &script, "pitstop-preview", file, &minor, &number])
+    }
+
     /// Returns the task that lists the kubeadm versions in the repositories of `minors`. It downloads to a temporary
     /// directory and leaves the host unchanged.
     pub fn list_versions_task(&self, minors: [u32; 2]) -> Task {
         let file = self.sources.first().map_or("", |source| source.file.as_str());
         let [now, next] = minors;
-        let with_minor = r#"mkdir -p "$d/$m/lists/partial" && sed -E "/cri-o/d; s#/v1\.[0-9]+/(deb|rpm)#/v1.$m/\1#g" "$f" >"$d/$m/${f##*/}""#;
-        let with_url = r#"u=$(sed -nE "s#^baseurl *= *(.*/v1\.)[0-9]+(/rpm.*)#\1$m\2#p" "$f" | head -n 1)"#;
         let list = "list --showduplicates kubeadm";
         let per_minor = match self.manager {
             PackageManager::Apt => format!(
-                r#"{with_minor}
-set -- -o Dir::Etc::sourcelist="$d/$m/${{f##*/}}" -o Dir::Etc::sourceparts=- -o Dir::State::Lists="$d/$m/lists" -o Dir::Cache="$d/$m"
+                r#"{COPY_REPOSITORY}
+{CONFINE_APT}
 apt-get "$@" -qq update >/dev/null 2>&1; apt-cache "$@" madison kubeadm"#
             ),
             PackageManager::Dnf | PackageManager::Dnf5 => format!(
-                r#"{with_url}
+                r#"{FIND_RPM_URL}
 dnf -q --disablerepo='*' --repofrompath="kubernetes-$m,$u" {list}"#
             ),
             PackageManager::Yum => format!(
-                r#"{with_url}
+                r#"{FIND_RPM_URL}
 i=$(sed -nE 's/^\[(.*)\].*/\1/p' "$f" | head -n 1)
 yum -q --disablerepo='*' --enablerepo="$i" --disableexcludes=all --setopt="$i.baseurl=$u" --setopt=cachedir="$d/$m" {list}"#
             ),
             PackageManager::Zypper => format!(
-                r#"{with_minor}
+                r#"{COPY_REPOSITORY}
 zypper -q --non-interactive --no-gpg-checks --reposd-dir "$d/$m" --cache-dir "$d/$m/lists" search --details --match-exact kubeadm"#
             ),
         };

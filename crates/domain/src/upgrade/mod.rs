@@ -71,7 +71,9 @@ pub struct Versions {
     /// The deprecated API versions that clients requested, and the number of API servers that could not be queried.
     /// `None` if no server could be queried.
     pub deprecated: Option<(Vec<DeprecatedApi>, usize)>,
-    /// The etcd and CoreDNS images that the upgrade would deploy; empty if the installed kubeadm cannot list them.
+    /// Whether `deprecated` is unknown because the user may not get `/metrics`.
+    pub are_metrics_forbidden: bool,
+    /// The etcd and CoreDNS images that the upgrade would deploy; empty if they are unknown.
     pub images: Vec<Image>,
 }
 
@@ -183,7 +185,7 @@ pub fn version_changes(versions: &Versions, to: Version, bundled: &[Image]) -> V
         let named = bundled.iter().find(|image| image.name == component.name);
         let planned = match (component.name.as_str(), component.kubernetes_version()) {
             ("etcd" | "coredns", _) => match named {
-                None => format!("kubeadm {to} default"),
+                None => format!("unknown (kubeadm {to} default)"),
                 Some(image) if image.version == component.version => "unchanged".to_owned(),
                 Some(image) => image.version.clone(),
             },

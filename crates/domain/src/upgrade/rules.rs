@@ -278,10 +278,17 @@ impl UpgradeChecker<'_> {
     }
 
     fn check_removed_apis(&self) -> Gate {
+        if self.versions.are_metrics_forbidden {
+            let reason = "skipped: no permission to get /metrics, so use of removed APIs is unknown; apply the \
+                 current rbac.yaml";
+            return GateId::RemovedApis.gate(Verdict::NotApplicable, reason, self.at);
+        }
         let Some((requested, unreachable_servers)) = &self.versions.deprecated else {
-            let reason = "cannot read /metrics from the API server (requires nonResourceURLs: [\"/metrics\"], verbs: \
-                 [\"get\"])";
-            return GateId::RemovedApis.gate(Verdict::Unknown, reason, self.at);
+            return GateId::RemovedApis.gate(
+                Verdict::Unknown,
+                "cannot read /metrics from the API server",
+                self.at,
+            );
         };
         let removed =
             requested.iter().filter(|api| api.removed_in.is_some_and(|minor| minor <= self.to.minor));

@@ -24,7 +24,7 @@ fn versions(all: &str) -> Versions {
         etcd: etcd("3.6.6"),
         exact_webhooks: Vec::new(),
         deprecated: Some((Vec::new(), 0)),
-        images: Vec::new(),
+        ..Versions::default()
     }
 }
 

@@ -197,6 +197,7 @@ async fn run_checks(
                 upgrade.gates =
                     upgrade.gates.into_iter().map(|gate| accepted.apply(gate, step.kind)).collect();
                 record_checks(prepared, upgrade.gates.clone());
+                prepared.warnings.extend(upgrade.warnings.clone());
                 prepared.upgrade = Some(upgrade);
             }
             _ => {}
@@ -206,7 +207,14 @@ async fn run_checks(
 }
 
 fn record_checks(prepared: &mut Prepared, gates: Vec<Gate>) {
-    if let Some(failure) = checks_failure(&gates) {
+    // An earlier refusal may already list the missing permissions.
+    let is_listed = prepared.refusals.iter().any(|refusal| refusal.kind == FailureKind::Forbidden);
+    let (listed, others): (Vec<Gate>, Vec<Gate>) =
+        gates.iter().cloned().partition(|gate| is_listed && gate.name == GateId::Permissions);
+    if !failed_gates(&listed).is_empty() {
+        prepared.confirmation = None;
+    }
+    if let Some(failure) = checks_failure(&others) {
         refuse(prepared, failure);
     }
     prepared.checks.extend(gates);

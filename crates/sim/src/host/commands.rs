@@ -199,6 +199,7 @@ impl Host {
                 self.start_patch(directory, command, !launcher.is_empty())
             }
             ["-c", _, "pitstop-status", directory, offset] => self.patch_status(directory, offset),
+            ["-ec", _, "pitstop-preview", .., version] => kubeadm::preview_images(self, version),
             ["-c", line, ..] if line.contains("madison kubeadm") => packages::list_available_versions(line),
             ["-c" | "-ec" | "-lc", line, ..] => Box::pin(self.run_as(line, caller.is_root)).await,
             _ => Output::failure(2, "sh: only -c is simulated"),

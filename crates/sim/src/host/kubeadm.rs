@@ -21,12 +21,7 @@ pub async fn run(host: &Host, arguments: &[&str], caller: &Caller, log: &Log) ->
     let kubeadm_version = host.inner.software.version("kubeadm");
     let status = match (arguments, &host.inner.infra) {
         (["version", ..], _) => return Output::line(kubeadm_version),
-        (["config", "images", "list", _, version], _) => {
-            let etcd = if minor_version(version) < 34 { "3.5.21" } else { "3.6.5" };
-            let other_images =
-                format!("registry.k8s.io/coredns/coredns:v1.12.1\nregistry.k8s.io/etcd:{etcd}-0");
-            return Output::line(format!("registry.k8s.io/kube-apiserver:{version}\n{other_images}"));
-        }
+        (["config", "images", "list", _, version], _) => return list_images(version),
         _ if !caller.is_root => {
             return Output::failure(1, "[ERROR IsPrivilegedUser]: user is not running as root");
         }
@@ -48,6 +43,24 @@ pub async fn run(host: &Host, arguments: &[&str], caller: &Caller, log: &Log) ->
         _ => return Output::failure(1, "error: this command is not simulated"),
     };
     Output { status, ..Output::text(log.text()) }
+}
+
+fn list_images(version: &str) -> Output {
+    let (etcd, dns) = match minor_version(version) {
+        ..34 => ("3.5.21", "1.12.0"),
+        34 => ("3.6.5", "1.12.1"),
+        _ => ("3.6.6", "1.13.1"),
+    };
+    let other_images = format!("registry.k8s.io/coredns/coredns:v{dns}\nregistry.k8s.io/etcd:{etcd}-0");
+    Output::line(format!("registry.k8s.io/kube-apiserver:{version}\n{other_images}"))
+}
+
+/// Simulates the script that downloads kubeadm `version` to a temporary directory and lists its images.
+pub fn preview_images(host: &Host, version: &str) -> Output {
+    if host.faults().upgrade == Some(UpgradeFault::NoVersion) {
+        return Output::failure(100, format!("E: Version '{version}-*' for 'kubeadm' was not found"));
+    }
+    list_images(&format!("v{version}"))
 }
 
 /// Implements `crictl pull IMAGE` and `ctr images import FILE` for a runtime that already has every image.

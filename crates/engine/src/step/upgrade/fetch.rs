@@ -111,8 +111,9 @@ pub(crate) async fn prefetch(ctx: &StepContext) -> StepResult {
         return Err(first.with_causes(failed.map(|more| more.to_line())));
     }
     let done = format!("kubeadm {target} is installed on {}", pluralize(total, "host"));
-    let bundled = super::versions::fetch_bundled_images(ctx.backends(), &rows, target).await;
-    // for the next minor, the images are known only now that the new kubeadm is installed
+    let bundled =
+        super::versions::fetch_bundled_images(ctx.backends(), &rows, target).await.unwrap_or_default();
+    // if the new kubeadm could not be previewed, its images are known only now
     if let Some(etcd) = etcd_downgrade(&components, &bundled) {
         let failure = failure!(Denied, "{done}, but {}", etcd.describe());
         return Err(Failure { hint: etcd.hint, ..failure });

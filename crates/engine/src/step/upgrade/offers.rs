@@ -1,4 +1,4 @@
-//! Queries a control-plane host for the available upgrade versions. Read-only.
+//! Queries a control-plane host for the available upgrade versions. Leaves the host unchanged.
 
 use crate::Backends;
 use pitstop_domain::command::LazyText;
@@ -30,19 +30,38 @@ pub async fn fetch_available_upgrades(backends: &Backends) -> Result<AvailableUp
             .with_hint(EXPLICIT_VERSION_HINT));
     }
     let offers = AvailableUpgrades::new(current, &offered, Vec::new());
-    let bundled = match offers.patch {
-        Some(patch) => bundled_images(backends, row, patch).await,
-        None => Vec::new(),
+    let images_of = |version: Option<Version>| async move {
+        match version {
+            Some(version) => bundled_images(backends, Some(row), version).await,
+            None => Ok(Vec::new()),
+        }
     };
+    let (patch, next) = futures::join!(images_of(offers.patch), images_of(offers.next));
+    let warnings = [&patch, &next].into_iter().filter_map(|images| images.clone().err()).collect();
     let is_behind =
         |row: &&NodeRow| Version::parse_lenient(&row.version).is_some_and(|version| version < current);
     let behind = rows.iter().filter(is_behind).map(|row| row.name.clone()).collect();
-    Ok(AvailableUpgrades { bundled_images: bundled, behind, ..offers })
+    Ok(AvailableUpgrades {
+        bundled_images: patch.unwrap_or_default(),
+        next_images: next.unwrap_or_default(),
+        warnings,
+        behind,
+        ..offers
+    })
 }
 
-/// Returns the images that kubeadm on the host lists for a version. Empty if they cannot be listed, as with an older
-/// kubeadm.
-pub(super) async fn bundled_images(backends: &Backends, row: &NodeRow, target: Version) -> Vec<Image> {
-    let Some(hosts) = &backends.hosts else { return Vec::new() };
-    hosts.list_kubeadm_images(row, target).await.unwrap_or_default()
+/// Returns the images that kubeadm `target` lists on the host of `row`, or a warning that explains why they are unknown.
+pub(super) async fn bundled_images(
+    backends: &Backends,
+    row: Option<&NodeRow>,
+    target: Version,
+) -> Result<Vec<Image>, String> {
+    let unknown = |reason: &str| format!("the etcd and CoreDNS versions of {target} are unknown: {reason}");
+    let (Some(hosts), Some(row)) = (&backends.hosts, row) else {
+        return Err(unknown("listing them needs SSH and a Ready control-plane node"));
+    };
+    hosts
+        .list_kubeadm_images(row, target)
+        .await
+        .map_err(|error| unknown(&Failure { hint: None, ..error.into() }.to_line()))
 }

@@ -10,14 +10,14 @@ use pitstop_domain::drift::differences;
 use pitstop_domain::etcd::parse_version;
 use pitstop_domain::gate::GateGroup;
 use pitstop_domain::plan::SHORT_TIMEOUT;
-use pitstop_domain::text::pluralize;
+use pitstop_domain::text::{pluralize, sanitize};
 use pitstop_domain::upgrade::{
     EtcdMember, Image, VersionChange, Versions, evaluate_rules, evaluate_version_skew, summarize_changes,
     version_changes,
 };
 use pitstop_domain::{
-    EtcdView, Failure, Gate, GateId, MemberRow, NodeName, NodeRow, Offender, Outcome, Plan, Step, StepKind,
-    Verdict, Version,
+    EtcdView, Failure, FailureKind, Gate, GateId, MemberRow, NodeName, NodeRow, Offender, Outcome, Plan,
+    Step, StepKind, Verdict, Version,
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -26,31 +26,36 @@ use std::time::Duration;
 /// Maximum number of hosts that are worked on concurrently.
 pub(super) const HOST_CONCURRENCY: usize = 8;
 
+const KUBELET_CONFIG_FORBIDDEN: &str = "no permission to get ConfigMap kube-system/kubelet-config, so hosts with cgroup v1 \
+    are checked as if failCgroupV1 were unset; apply the current rbac.yaml";
+
 /// The version changes that an upgrade would make, and the results of its checks.
 #[derive(Debug, Clone, Serialize)]
 pub struct UpgradePlan {
     pub versions: Vec<VersionChange>,
     pub gates: Vec<Gate>,
+    /// What could not be determined or was skipped, and why.
+    pub warnings: Vec<String>,
 }
 
-/// Returns the etcd and CoreDNS images that an upgrade to `to` deploys; empty if the installed kubeadm cannot list them.
+/// Returns the etcd and CoreDNS images that an upgrade to `target` deploys, or a warning if they are unknown.
 pub(super) async fn fetch_bundled_images(
     backends: &Backends,
     rows: &[NodeRow],
     target: Version,
-) -> Vec<Image> {
-    let Some(row) = rows.iter().find(|row| row.is_control_plane() && row.is_ready()) else {
-        return Vec::new();
-    };
-    let mut images = super::offers::bundled_images(backends, row, target).await;
+) -> Result<Vec<Image>, String> {
+    let row = rows.iter().find(|row| row.is_control_plane() && row.is_ready());
+    let mut images = super::offers::bundled_images(backends, row, target).await?;
     // `kubeadm config images list` ignores the cluster's configuration, but the upgrade does not
     let config = backends.cluster.fetch_config_map("kube-system", "kubeadm-config").await.ok().flatten();
-    let pinned = config.and_then(|map| yaml_field(map.get("ClusterConfiguration")?, "/etcd/local/imageTag"));
-    let etcd = images.iter_mut().find(|image| image.name == "etcd");
-    if let (Some(etcd), Some(Value::String(tag))) = (etcd, pinned) {
-        etcd.version = tag;
+    let config = config.and_then(|mut map| map.remove("ClusterConfiguration")).unwrap_or_default();
+    for image in &mut images {
+        let pointer = if image.name == "etcd" { "/etcd/local/imageTag" } else { "/dns/imageTag" };
+        if let Some(Value::String(tag)) = yaml_field(&config, pointer) {
+            image.version = sanitize(&tag);
+        }
     }
-    images
+    Ok(images)
 }
 
 /// Returns the value at a JSON pointer in a YAML document.
@@ -65,11 +70,17 @@ pub async fn plan_upgrade(
     target: Version,
 ) -> Result<UpgradePlan, Error> {
     let rows = backends.cluster.list_node_objects().await?;
-    let versions = fetch_versions(backends, &rows, target).await?;
-    Ok(UpgradePlan {
-        versions: version_changes(&versions, target, &versions.images),
-        gates: evaluate_rules(&versions, nodes, target, now()),
-    })
+    let mut versions = fetch_versions(backends, &rows, target).await?;
+    let mut warnings = Vec::new();
+    match fetch_bundled_images(backends, &rows, target).await {
+        Ok(images) => versions.images = images,
+        Err(warning) => warnings.push(warning),
+    }
+    let gates = evaluate_rules(&versions, nodes, target, now());
+    let skipped =
+        gates.iter().find(|gate| gate.name == GateId::RemovedApis && versions.are_metrics_forbidden);
+    warnings.extend(skipped.map(|gate| format!("check {} {}", gate.name, gate.evidence)));
+    Ok(UpgradePlan { versions: version_changes(&versions, target, &versions.images), gates, warnings })
 }
 
 /// Evaluates the version rules and checks every host that the upgrade will change. Read-only.
@@ -80,7 +91,15 @@ pub(crate) async fn check_upgrade(
 ) -> Result<UpgradePlan, Error> {
     let mut upgrade = plan_upgrade(backends, &plan.nodes, target).await?;
     let pending = super::pending_nodes(backends, plan).await?;
-    upgrade.gates.push(check_hosts(backends, &pending, target).await?);
+    // The upgrade applies this configuration to every kubelet.
+    let allows_v1 = match backends.cluster.fetch_config_map("kube-system", "kubelet-config").await {
+        Err(error) if error.kind == FailureKind::Forbidden => {
+            upgrade.warnings.push(KUBELET_CONFIG_FORBIDDEN.to_owned());
+            false
+        }
+        kubelet => kubelet?.unwrap_or_default().values().any(|config| allows_cgroup_v1(config)),
+    };
+    upgrade.gates.push(check_hosts(backends, &pending, target, allows_v1).await?);
     Ok(upgrade)
 }
 
@@ -119,7 +138,6 @@ async fn fetch_versions(backends: &Backends, rows: &[NodeRow], target: Version) 
     {
         versions.etcd = etcd_members(etcd, &view, target).await;
     }
-    versions.images = fetch_bundled_images(backends, rows, target).await;
     Ok(versions)
 }
 
@@ -170,9 +188,12 @@ pub(crate) async fn check_versions(ctx: &StepContext) -> StepResult {
     let target = super::planned_upgrade(ctx)?.to;
     ctx.set_status("checking component versions, etcd databases and hosts");
     let check = || check_upgrade(ctx.backends(), &ctx.shared.plan, target);
-    let UpgradePlan { versions, gates } = ctx.retry("reading component versions", check).await?;
+    let UpgradePlan { versions, gates, warnings } = ctx.retry("reading component versions", check).await?;
     for line in summarize_changes(&versions) {
         ctx.note(line).await;
+    }
+    for warning in warnings {
+        ctx.warn(warning).await;
     }
     let apply_overrides = |gate: Gate| ctx.shared.accepted.apply(gate, ctx.step.kind);
     let gates: Vec<Gate> = gates.into_iter().map(apply_overrides).collect();
@@ -183,15 +204,16 @@ pub(crate) async fn check_versions(ctx: &StepContext) -> StepResult {
     }
 }
 
-async fn check_hosts(backends: &Backends, nodes: &[NodeName], target: Version) -> Result<Gate, Error> {
+async fn check_hosts(
+    backends: &Backends,
+    nodes: &[NodeName],
+    target: Version,
+    allows_v1: bool,
+) -> Result<Gate, Error> {
     let Some(hosts) = &backends.hosts else {
         let evidence = "an upgrade needs SSH, which is disabled";
         return Ok(GateId::UpgradeHosts.gate(Verdict::Unknown, evidence, now()));
     };
-    // The upgrade applies this configuration to every kubelet.
-    let kubelet =
-        backends.cluster.fetch_config_map("kube-system", "kubelet-config").await?.unwrap_or_default();
-    let allows_v1 = kubelet.values().any(|config| allows_cgroup_v1(config));
     let rows =
         backends.cluster.list_node_objects().await?.into_iter().filter(|row| nodes.contains(&row.name));
     let queries: Vec<_> = rows.map(|row| host_offenders(hosts.clone(), row, target, allows_v1)).collect();
