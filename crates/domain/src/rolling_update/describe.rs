@@ -112,7 +112,9 @@ impl RollingUpdate {
 
     /// Describes the node versions while no update is running.
     pub fn describe_idle(&self) -> String {
-        let members = self.members();
+        // Without an update, every node counts, whichever role rebooted first.
+        let mut members: Vec<&NodeTracker> = self.tracks.values().filter(|track| !track.is_gone).collect();
+        members.sort_by_key(|track| track.role);
         let nodes = pluralize(members.len(), "node");
         let mut versions: Vec<(&str, usize)> = Vec::new();
         for track in &members {

@@ -308,7 +308,10 @@ fn uncordoned_reboots_are_reported_as_crashes() {
     }
     let message = "2 nodes recently rebooted unexpectedly";
     assert_eq!(sim.rolling_update.headline(sim.now).as_deref(), Some(message));
-    assert!(sim.rolling_update.describe_idle().ends_with(message), "{}", sim.rolling_update.describe_idle());
+    assert_eq!(
+        sim.rolling_update.describe_idle(),
+        format!("no rolling update: 6 nodes, all at v1.34.2; {message}")
+    );
     assert!(!sim.rolling_update.is_roll() && sim.rolling_update.timeline.iter().len() == 0);
     // The crashed nodes do not count toward a later update.
     sim.reboot("worker-3", "ann");
