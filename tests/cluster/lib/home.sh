@@ -16,7 +16,7 @@ know() { # know NODE: adds or replaces the node's key in known_hosts
 enter() { # enter COMMAND...: runs it in the lab network, where the machine names resolve
   local ssh=~root/.ssh   # ssh uses this path regardless of HOME
   hosts_file >"$LAB_HOME/hosts"; mkdir -p -m 700 "$ssh"
-  env -u SSH_AUTH_SOCK -u XDG_CONFIG_HOME -u XDG_STATE_HOME -u XDG_CACHE_HOME HOME="$LAB_HOME/home" KUBECONFIG="$LAB_HOME/admin.conf" \
+  env -u SSH_AUTH_SOCK -u XDG_CONFIG_HOME -u XDG_STATE_HOME -u XDG_CACHE_HOME HOME="$LAB_HOME/home" KUBECONFIG="${client_kubeconfig:-$LAB_HOME/admin.conf}" \
     PATH="${PITSTOP%/*}:$PATH:$CACHE/k8s-$VERSION/bin" \
     ip netns exec "$NS" unshare --mount sh -c 'mount --bind "$0" /etc/hosts && mount --bind "$HOME/.ssh" "$1" && shift && exec "$@"' \
     "$LAB_HOME/hosts" "$ssh" "$@"

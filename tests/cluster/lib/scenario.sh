@@ -1,6 +1,7 @@
 # Defines the shared helpers and runs one scenario. Usage: bash scenario.sh NAME
 HERE=$(dirname "$(dirname "$(readlink -f "$0")")")
 . "$HERE/lib/all.sh"
+. "$HERE/lib/roles.sh"
 
 fail() { echo "FAILED: $*"; exit 1; }
 is() { [ "$2" = "$3" ] || fail "$1: got '$2', expected '$3'"; }   # is WHAT VALUE EXPECTED
