@@ -23,7 +23,7 @@ mod start;
 
 pub use accept::AcceptFlags;
 pub use drain::{DrainFlags, DryRun};
-pub use parse::format_usage_error;
+pub use parse::{format_usage_error, requests_json};
 pub use patch::PatchFlags;
 pub use roll::{Intervals, RollFlags, UpgradeFlags};
 pub use runs::{EarlierRunArgs, Runs};

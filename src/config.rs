@@ -10,6 +10,7 @@ mod paths;
 mod probe;
 mod service;
 mod ssh;
+mod unmatched;
 
 pub use file::{ClusterConfig, Config, EtcdConfig, KeyPreset, SnapshotConfig, Span, ThemeName, TimingConfig};
 pub use notify::{NotifyConfig, WindowConfig};

@@ -1,8 +1,9 @@
 //! The `pitstop` binary: parses the arguments, runs the command and maps the result to an exit code.
 
-use pitstop::cli::{Cli, CliCommand, complete, format_usage_error};
+use pitstop::cli::{Cli, CliCommand, complete, format_usage_error, requests_json};
 use pitstop::commands::headless::{Exit, print_error, print_error_json, print_notice};
 use pitstop::commands::{self, ProcessSession};
+use pitstop::domain::{Failure, FailureKind};
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::process::ExitCode;
@@ -17,7 +18,12 @@ fn main() -> ExitCode {
     let cli = match Cli::parse_args(&args) {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {
-            print_notice(&format_usage_error(&error, &args));
+            let message = format_usage_error(&error, &args);
+            if requests_json(&args) {
+                print_error_json(&Failure::new(FailureKind::Local, message.trim_start_matches("error: ")));
+            } else {
+                print_notice(&message);
+            }
             return ExitCode::from(1);
         }
         Err(help) => {

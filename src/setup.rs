@@ -1,6 +1,6 @@
 //! Builds the backends from the configuration and flags, for both the console and the command line.
 
-use crate::backend::kube::command_target;
+use crate::backend::kube::{KubeconfigOverrides, command_target};
 use crate::backend::notifier::Notifier;
 use crate::backend::store::{Location, Upload};
 use crate::backend::{Cluster, Dialer, Etcd, Hosts, KubeOptions};
@@ -9,11 +9,12 @@ use crate::config::{ClusterConfig, Config, holder_identity};
 use crate::domain::probe::deduplicate_names;
 use crate::domain::window::Windows;
 use crate::domain::{Failure, Policy, ProbeSpec, ProbeTarget};
-use crate::engine::probe::ProbeRunner;
+use crate::engine::probe::{ContextConnector, ProbeRunner};
 use crate::engine::service::ServiceOptions;
 use crate::engine::settings::BackupOptions;
 use crate::engine::{Backends, CommandSpec, RebootMethod, Reservations, Settings, Timing};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The connection and policy settings, resolved from the configuration and flags before any network access.
 #[derive(Debug, Clone)]
@@ -211,8 +212,29 @@ fn assemble_backends(
         confirm: environment.config.confirm,
         context,
     };
-    let probes = ProbeRunner::new(probes, &cluster, &Dialer::tcp())?;
+    let probes =
+        ProbeRunner::new(probes, &cluster, &Dialer::tcp())?.with_connector(connector(&environment.kube));
     Ok(Backends { cluster, etcd, hosts, reserved: Reservations::default(), probes, settings })
+}
+
+/// Returns the options for another context. `--cluster`, `--user` and their overrides apply only to the first one.
+pub fn options_for_context(kube: &KubeOptions, context: &str) -> KubeOptions {
+    KubeOptions {
+        context: Some(context.to_owned()),
+        cluster: None,
+        user: None,
+        overrides: KubeconfigOverrides::default(),
+        ..kube.clone()
+    }
+}
+
+/// Returns a function that creates read-only clients for other contexts.
+fn connector(kube: &KubeOptions) -> ContextConnector {
+    let kube = KubeOptions { read_only: true, ..kube.clone() };
+    Arc::new(move |context: String| {
+        let options = options_for_context(&kube, &context);
+        Box::pin(async move { Cluster::connect(&options).await.map_err(Failure::from) })
+    })
 }
 
 /// Converts a context name to a safe directory name, replacing special characters with `_`.

@@ -140,6 +140,13 @@ pub fn format_usage_error(error: &clap::Error, args: &[OsString]) -> String {
     format!("{message} (see {} --help)", command_path(args, error))
 }
 
+/// Returns whether `args` select JSON output, even if they cannot be parsed.
+pub fn requests_json(args: &[OsString]) -> bool {
+    let args: Vec<&str> = args.iter().filter_map(|arg| arg.to_str()).take_while(|arg| *arg != "--").collect();
+    args.iter().any(|arg| matches!(*arg, "-ojson" | "-o=json" | "--output=json"))
+        || args.windows(2).any(|pair| matches!(pair, ["-o" | "--output", "json"]))
+}
+
 /// Returns the program name and the recognized subcommands in `args`, such as `pitstop runs show`.
 fn command_path(args: &[OsString], error: &clap::Error) -> String {
     let unknown = match error.get(ContextKind::InvalidSubcommand) {

@@ -11,9 +11,8 @@ mod start;
 
 pub use start::RunFlags;
 
-use crate::backend::KubeOptions;
 use crate::backend::clock;
-use crate::backend::kube::{KubeconfigOverrides, kubeconfig_names, observe_logins};
+use crate::backend::kube::{kubeconfig_names, observe_logins};
 use crate::backend::store::Location;
 use crate::cli::{
     Cli, CliCommand, DemoOptions, ExecutionFlags, GlobalFlags, Intervals, Output, RehearseArgs, StartTime,
@@ -26,13 +25,13 @@ use crate::commands::headless::{Exit, Format, check, info, print_line, print_not
 use crate::config;
 use crate::console::model::Theme;
 use crate::domain::text::sanitize;
-use crate::domain::typo::{did_you_mean, is_equivalent};
+use crate::domain::typo::is_equivalent;
 use crate::domain::{DrainOptions, Failure, FailureKind, Kind, LockChoice, ProbeSpec};
 use crate::engine::Backends;
 use crate::engine::node_cache;
 use crate::engine::simulations::median_reboot_time;
 use crate::logging::{self, LogFile};
-use crate::setup::{Environment, build_backends, set_command_target};
+use crate::setup::{Environment, build_backends, options_for_context, set_command_target};
 use crate::tui::launch::{resolve_appearance, run_console};
 use crate::tui::replay;
 use std::path::Path;
@@ -123,7 +122,8 @@ async fn run_command(global: &GlobalFlags, command: CliCommand) -> Result<Exit, 
             let environment = Environment::new(global)?;
             let connected = build_backends(&environment).await;
             let context = connected.as_ref().ok().map(|backends| backends.cluster.context());
-            info::info(&environment_info(&environment, context), connected, output.into()).await
+            let local = environment_info(&environment, context);
+            info::info(&local, &environment.config, connected, output.into()).await
         }
         CliCommand::Capture { to, anonymous } => {
             let environment = Environment::new(global)?;
@@ -214,15 +214,7 @@ async fn compare(
     let b = if is_file {
         Side::from_file(Path::new(with))?
     } else {
-        // `--cluster` and `--user` apply only to the first context.
-        let kube = KubeOptions {
-            context: Some(with.to_owned()),
-            cluster: None,
-            user: None,
-            overrides: KubeconfigOverrides::default(),
-            ..environment.kube.clone()
-        };
-        let other = Environment { kube, ..environment.clone() };
+        let other = Environment { kube: options_for_context(&environment.kube, with), ..environment.clone() };
         Side::from_cluster(connect(&other).await?.cluster.read_only()).await?
     };
     let cli_probes = environment.probes.iter().cloned().map(ProbeSpec::new);
@@ -251,12 +243,14 @@ async fn snapshot(
     run::run(backends, &policy, request, &options).await
 }
 
-/// Builds the backends, and warns about unused `[cluster.X]` tables whose name nearly matches the context.
+/// Builds the backends, and warns about unused settings whose context name nearly matches this one.
 async fn connect(environment: &Environment) -> Result<Backends, Failure> {
     let backends = build_backends(environment).await?;
     let context = backends.cluster.context();
+    let list_contexts = || kubeconfig_names(&environment.kube).unwrap_or_default().contexts;
+    environment.config.misspellings_of(context, list_contexts).iter().for_each(|line| print_notice(line));
     if environment.config.table_name(context) != Some(context) {
-        let mut context_names = kubeconfig_names(&environment.kube).unwrap_or_default().contexts;
+        let mut context_names = list_contexts();
         context_names.push(context.to_owned());
         let is_near_miss =
             |name: &&str| is_equivalent(name, context) || name.contains(context) || context.contains(*name);
@@ -291,11 +285,6 @@ fn environment_info(environment: &Environment, context: Option<&str>) -> info::L
     let display = |path: &Path| path.display().to_string();
     let mut contexts = kubeconfig_names(&environment.kube).unwrap_or_default().contexts;
     contexts.extend(context.map(str::to_owned));
-    let unused = |name: &str| {
-        let suggestion = did_you_mean(name, contexts.iter().map(String::as_str));
-        let suggestion = suggestion.map(|question| format!("; {question}")).unwrap_or_default();
-        format!("[cluster.{name:?}] matches no kubeconfig context{suggestion}")
-    };
     info::LocalInfo {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         config: environment.config.path.as_deref().map_or_else(
@@ -309,7 +298,7 @@ fn environment_info(environment: &Environment, context: Option<&str>) -> info::L
         table: context
             .and_then(|context| environment.config.table_name(context))
             .map(|name| format!("[cluster.{name:?}]")),
-        unused_tables: environment.config.unused_tables(&contexts).map(unused).collect(),
+        unused_tables: environment.config.unmatched_contexts(&contexts),
         state_dir: display(&environment.state_dir),
         runs: display(&crate::engine::journal::directory(&environment.state_dir)),
         holder: config::holder_identity(),

@@ -223,8 +223,9 @@ async fn base_request(
     let invalid = |message: String| Failure::new(FailureKind::Local, message);
     let drain = flags.options()?;
     let kind = Kind::try_from(target.kind)?;
+    let command = if target.kind == Action::Upgrade { "upgrade" } else { kind.rules().name };
     if drain.parallel > 1 && kind != Kind::Drain {
-        return Err(invalid(format!("--parallel is only valid for drain, not {kind}")));
+        return Err(invalid(format!("--parallel is only valid for drain, not {command}")));
     }
     if flags.chunk_size.is_some() {
         print_notice("ignoring --chunk-size; the page size is always 500");

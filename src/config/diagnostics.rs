@@ -6,11 +6,12 @@ use crate::domain::{Failure, FailureKind};
 use std::path::Path;
 
 /// The names of the tables under `[cluster.X]`.
-const CLUSTER_SUBTABLES: [&str; 13] = [
+const CLUSTER_SUBTABLES: &[&str] = &[
     "etcd",
     "ssh",
     "reboot",
     "replace",
+    "move",
     "upgrade",
     "around",
     "command",
@@ -48,8 +49,10 @@ pub(super) fn explain_error(text: &str, path: &Path, error: &toml::de::Error) ->
         return failure(&description);
     }
     let is_misplaced = message.starts_with("unknown field") || message.starts_with("invalid type: map");
-    if let Some(quoted) = quote_dotted_name(line).filter(|_| is_misplaced) {
-        return failure(&message).with_hint(format!("quote names that contain dots: {quoted}"));
+    let is_malformed = toml::from_str::<toml::Table>(line).is_err() && line.trim_start().starts_with('[');
+    if let Some(quoted) = quote_names(line).filter(|_| is_misplaced || is_malformed) {
+        let hint = "quote names that contain anything but letters, digits, - and _";
+        return failure(&message).with_hint(format!("{hint}: {quoted}"));
     }
     if let Some((key, suggestion)) = misspelled_key(&message) {
         return failure(&format!("unknown key {key}; {suggestion}"));
@@ -65,19 +68,37 @@ fn misspelled_key(message: &str) -> Option<(&str, String)> {
     Some((key, did_you_mean(key, names)?))
 }
 
-/// Returns `line` with its dotted context or key name quoted, or `None` if it has no unquoted dotted name.
-fn quote_dotted_name(line: &str) -> Option<String> {
+/// Returns a `[cluster.X]` header with the context, node or command name quoted, or `None` if none needs quotes.
+fn quote_header(line: &str) -> Option<String> {
+    let (open, close) = if line.starts_with("[[") { ("[[", "]]") } else { ("[", "]") };
+    let path = line.strip_prefix(open)?.trim_start().strip_prefix("cluster.")?.split(']').next()?.trim_end();
+    let parts: Vec<&str> = path.split('.').collect();
+    let has_named_tables = |part: &str| matches!(part, "bmc" | "command");
+    // A context may contain a table's name, as in `etcd.example.org`, so prefer the last one.
+    let table = (1..parts.len()).find(|index| has_named_tables(parts[*index]));
+    let table = table.or_else(|| (1..parts.len()).rfind(|index| CLUSTER_SUBTABLES.contains(&parts[*index])));
+    let (context, tables) = parts.split_at(table.unwrap_or(parts.len()));
+    let quote = |parts: &[&str]| {
+        let name = parts.join(".");
+        let is_bare = name.chars().all(|ch| ch.is_ascii_alphanumeric() || matches!(ch, '-' | '_'));
+        if is_bare || name.contains(['"', '\'']) { name } else { format!("{name:?}") }
+    };
+    let mut quoted = vec![quote(context)];
+    match tables {
+        [table, name @ ..] if has_named_tables(table) && !name.is_empty() => {
+            quoted.extend([(*table).to_owned(), quote(name)]);
+        }
+        _ => quoted.extend(tables.iter().map(|table| (*table).to_owned())),
+    }
+    let quoted = quoted.join(".");
+    (quoted != path).then(|| format!("{open}cluster.{quoted}{close}"))
+}
+
+/// Returns `line` with its context or key name quoted, or `None` if it has no name that needs quotes.
+fn quote_names(line: &str) -> Option<String> {
     let line = line.trim();
-    if let Some(path) = line.strip_prefix("[cluster.").and_then(|rest| rest.split(']').next()) {
-        let names: Vec<&str> = path.split('.').collect();
-        let end = names
-            .iter()
-            .rposition(|name| CLUSTER_SUBTABLES.contains(name))
-            .filter(|index| *index > 0)
-            .unwrap_or(names.len());
-        let suffix: String = names[end..].iter().map(|name| format!(".{name}")).collect();
-        let needs_quotes = end > 1 && !path.contains(['"', '\'']);
-        return needs_quotes.then(|| format!("[cluster.\"{}\"{suffix}]", names[..end].join(".")));
+    if line.starts_with('[') {
+        return quote_header(line);
     }
     let (name, value) = line.split_once('=')?;
     let name = name.trim();
@@ -111,6 +132,16 @@ mod tests {
                 2,
                 "\"n1.example.org\" = \"10.0.0.1\"",
             ),
+            ("[cluster.kubernetes-admin@kubernetes]\n", 1, ": [cluster.\"kubernetes-admin@kubernetes\"]"),
+            ("[cluster.a@b.ssh.addresses] # lab\n", 1, ": [cluster.\"a@b\".ssh.addresses]"),
+            (
+                "[[cluster.arn:aws:eks:x:1:cluster/p.window]]\n",
+                1,
+                ": [[cluster.\"arn:aws:eks:x:1:cluster/p\".window]]",
+            ),
+            ("[cluster.my context]\n", 1, ": [cluster.\"my context\"]"),
+            ("[cluster.*.command.replace]\n", 1, ": [cluster.\"*\".command.replace]"),
+            ("[cluster.\"a@b\".bmc.n1.example.org]\n", 1, ": [cluster.\"a@b\".bmc.\"n1.example.org\"]"),
             ("```toml\ntheme = \"dark\"\n```\n", 1, "remove the ``` lines"),
             ("# “quoted”\nthemes = 1\n", 2, "unknown key themes; did you mean theme?"),
             ("colour = 1\n", 1, "--sample-config"),

@@ -2,7 +2,9 @@
 
 use super::notify::{NotifyConfig, WindowConfig};
 use super::probe::{ComponentConfig, ProbeConfig};
-use super::service::{BmcConfig, CommandConfig, HooksConfig, RebootConfig, ReplaceConfig, UpgradeConfig};
+use super::service::{
+    BmcConfig, CommandConfig, HooksConfig, MoveConfig, RebootConfig, ReplaceConfig, UpgradeConfig,
+};
 use super::ssh::SshConfig;
 use crate::backend::etcd::{Access, EtcdOptions};
 use crate::backend::store::{Location, Recipient, S3Options};
@@ -117,6 +119,9 @@ pub struct ClusterConfig {
     pub reboot: RebootConfig,
     /// How a failed machine is replaced.
     pub replace: ReplaceConfig,
+    /// How the end of a migration is verified.
+    #[serde(rename = "move")]
+    pub migration: MoveConfig,
     /// Hooks that run before and after a run.
     pub around: HooksConfig,
     pub upgrade: UpgradeConfig,
@@ -139,6 +144,7 @@ impl Default for ClusterConfig {
             ssh: SshConfig::default(),
             reboot: RebootConfig::default(),
             replace: ReplaceConfig::default(),
+            migration: MoveConfig::default(),
             around: HooksConfig::default(),
             upgrade: UpgradeConfig::default(),
             command: BTreeMap::new(),

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 #[serde(try_from = "RawProbe")]
 pub struct ProbeConfig {
     pub spec: ProbeSpec,
-    contexts: Vec<String>,
+    pub(super) contexts: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -95,7 +95,7 @@ fn matches_context(contexts: &[String], context: &str) -> bool {
 #[serde(try_from = "RawComponent")]
 pub struct ComponentConfig {
     pub spec: ComponentSpec,
-    contexts: Vec<String>,
+    pub(super) contexts: Vec<String>,
 }
 
 #[derive(Deserialize)]

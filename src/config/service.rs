@@ -1,6 +1,6 @@
 //! Settings for rebooting, replacing and upgrading nodes, and for controlling their power.
 //!
-//! Covers the `reboot`, `replace`, `upgrade`, `around`, `command.NAME` and `bmc.NODE` tables under `[cluster.X]`.
+//! Covers the `reboot`, `replace`, `move`, `upgrade`, `around`, `command.NAME` and `bmc.NODE` tables under `[cluster.X]`.
 
 use super::file::{ClusterConfig, Span};
 use crate::backend::Bmc;
@@ -74,6 +74,21 @@ impl ReplaceConfig {
             check: command_spec(&self.check, Span(REPLACE_CHECK_TIMEOUT)),
             manual_timeout: self.command_timeout.0,
         }
+    }
+}
+
+/// Migration settings (`[cluster.X.move]`, where `X` is the old cluster).
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct MoveConfig {
+    /// A command that exits 0 once the old cluster is decommissioned. Skipped if empty.
+    pub check: Vec<String>,
+    pub timeout: Span,
+}
+
+impl Default for MoveConfig {
+    fn default() -> Self {
+        Self { check: Vec::new(), timeout: Span(Duration::from_mins(5)) }
     }
 }
 
@@ -219,6 +234,7 @@ impl ClusterConfig {
             checks: self.command_hooks(|command| &command.check),
             bmc: self.bmc.iter().map(|(node, bmc)| (node.clone(), bmc.to_bmc())).collect(),
             replace: self.replace.options(),
+            move_check: command_spec(&self.migration.check, self.migration.timeout),
             before: command_spec(&self.around.before, self.around.timeout),
             after: command_spec(&self.around.after, self.around.timeout),
             kubeadm_flags: self.upgrade.flags.clone(),

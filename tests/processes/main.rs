@@ -5,6 +5,7 @@
 
 mod certificates;
 mod headless;
+mod inputs;
 mod kills;
 mod kubectl;
 mod large_lists;

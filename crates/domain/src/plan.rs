@@ -359,6 +359,12 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Returns the context that a migration moves to, which its first step checks. Returns `None` for other plans.
+    pub fn destination(&self) -> Option<String> {
+        let check = self.steps.iter().find(|step| step.kind == StepKind::Inspect)?;
+        crate::shell::split(&check.command).ok()?.into_iter().skip_while(|arg| arg != "--context").nth(1)
+    }
+
     /// Returns what a roll, or one of its node runs, does to each node. Returns `None` for other plans.
     pub fn roll_action(&self) -> Option<&crate::RollAction> {
         self.roll.as_ref().map(|roll| &roll.options.action)

@@ -44,6 +44,8 @@ pub struct ServiceOptions {
     pub checks: BTreeMap<String, Vec<String>>,
     pub bmc: BTreeMap<NodeName, Bmc>,
     pub replace: ReplaceOptions,
+    /// The local command that exits 0 once the old cluster of a migration is decommissioned.
+    pub move_check: Option<CommandSpec>,
     /// The local hook that runs before any node is changed.
     pub before: Option<CommandSpec>,
     /// The local hook that runs after the nodes are back.
@@ -83,6 +85,7 @@ impl Default for ServiceOptions {
             checks: BTreeMap::new(),
             bmc: BTreeMap::new(),
             replace: ReplaceOptions::default(),
+            move_check: None,
             before: None,
             after: None,
             kubeadm_flags: Vec::new(),

@@ -1,6 +1,7 @@
 //! `pitstop info`: prints versions and paths, for bug reports and troubleshooting.
 
 use super::{Exit, Format, print_json, print_line};
+use crate::config::Config;
 use crate::domain::Failure;
 use crate::domain::etcd::discovery::Discovery;
 use crate::engine::Backends;
@@ -15,6 +16,7 @@ pub struct LocalInfo {
     pub config: String,
     /// The configuration table that applies to the context, or `None` if the defaults apply.
     pub table: Option<String>,
+    /// Describes the settings that match no kubeconfig context.
     pub unused_tables: Vec<String>,
     pub state_dir: String,
     pub runs: String,
@@ -30,6 +32,8 @@ struct InfoJson<'a> {
     snapshots: Option<String>,
     server: Option<String>,
     identity: Option<String>,
+    /// Describes the settings that match no node. Empty if the nodes could not be listed.
+    unused_nodes: Vec<String>,
     /// Lines that describe where etcd runs, how it is reached and why other access methods failed.
     etcd: Vec<String>,
     /// The reason why the cluster is unreachable.
@@ -40,6 +44,7 @@ struct InfoJson<'a> {
 /// Prints local and cluster information. An unreachable cluster is included in the output and is not an error.
 pub async fn info(
     local: &LocalInfo,
+    config: &Config,
     backends: Result<Backends, Failure>,
     format: Format,
 ) -> Result<Exit, Failure> {
@@ -49,6 +54,7 @@ pub async fn info(
         snapshots: None,
         server: None,
         identity: None,
+        unused_nodes: Vec::new(),
         etcd: Vec::new(),
         connection_error: None,
     };
@@ -61,6 +67,7 @@ pub async fn info(
                 Ok(version) => {
                     output.server = Some(version);
                     output.identity = backends.cluster.whoami().await.ok();
+                    output.unused_nodes = unmatched_nodes(backends, config).await;
                     output.etcd = describe_etcd(backends).await;
                 }
                 Err(error) => {
@@ -88,7 +95,8 @@ pub async fn info(
         ("identity", output.identity.as_deref()),
         ("error", output.connection_error.as_deref()),
     ];
-    let unused = local.unused_tables.iter().map(|text| ("unused", Some(text.as_str())));
+    let unused =
+        local.unused_tables.iter().chain(&output.unused_nodes).map(|text| ("unused", Some(text.as_str())));
     let etcd = output.etcd.iter().map(|text| ("etcd", Some(text.as_str())));
     for (name, value) in rows.into_iter().chain(unused).chain(etcd) {
         if let Some(value) = value {
@@ -96,6 +104,12 @@ pub async fn info(
         }
     }
     Ok(Exit::Done)
+}
+
+async fn unmatched_nodes(backends: &Backends, config: &Config) -> Vec<String> {
+    let Ok(rows) = backends.cluster.list_node_objects().await else { return Vec::new() };
+    let names: Vec<String> = rows.iter().map(|row| row.name.to_string()).collect();
+    config.unmatched_nodes(&backends.settings.context, &names)
 }
 
 async fn describe_etcd(backends: &Backends) -> Vec<String> {

@@ -5,11 +5,11 @@ use crate::backend::clock::now;
 use crate::domain::resume::resume_blocker;
 use crate::domain::run::text::{operation_name, step_name};
 use crate::domain::run::{summarize_recorded_result, uncordon_reminder};
-use crate::domain::text::pluralize;
+use crate::domain::text::{pluralize, prefixed};
 use crate::domain::time::format_duration;
 use crate::domain::undo::patch_outcomes;
 use crate::domain::{
-    Failure, LeftoverChange, LeftoverState, Outcome, RunState, RunView, Stamp, StepKind, StepState,
+    Failure, LeftoverChange, LeftoverState, Outcome, Plan, RunState, RunView, Stamp, StepKind, StepState,
 };
 use crate::engine::Record;
 use crate::engine::journal;
@@ -175,8 +175,9 @@ fn recovery_commands(record: &Record) -> Vec<String> {
 fn format_summary(record: &Record) -> String {
     let nodes: String =
         record.header.nodes.iter().map(|node| format!(" {node}")).collect::<Vec<_>>().join(",");
+    let destination = prefixed(" to ", record.plan().and_then(Plan::destination));
     let mut summary = format!(
-        "{}  {:<11} {}  {}{nodes} in {}",
+        "{}  {:<11} {}  {}{nodes}{destination} in {}",
         text::format_date(record.header.at),
         record.state().label(),
         record.header.run,

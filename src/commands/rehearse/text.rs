@@ -15,10 +15,11 @@ const MAX_LISTED_BUDGETS: usize = 12;
 pub(super) fn format_rehearsal(rehearsal: &Rehearsal) -> Vec<String> {
     let trial = &rehearsal.play;
     let nodes = pluralize(rehearsal.nodes.len(), "node");
+    let name = if rehearsal.context.is_empty() { "an anonymized capture" } else { &rehearsal.context };
     let source = if rehearsal.taken.is_empty() {
-        rehearsal.context.clone()
+        name.to_owned()
     } else {
-        format!("{} as of {}", rehearsal.context, rehearsal.taken)
+        format!("{name} as of {}", rehearsal.taken)
     };
     let mut lines = vec![format!("simulated {} of {nodes} in {source}", rehearsal.kind), String::new()];
     lines.extend(format_timeline(trial));

@@ -3,12 +3,17 @@
 
 use crate::test_env::TestEnv;
 use pitstop::backend::clock::now;
+use pitstop::backend::dial::Dialer;
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::Kind;
+use pitstop::domain::probe::{ProbeSpec, ProbeTarget, ReportTrigger};
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, StepState};
-use pitstop::engine::{PlanInput, journal, plan, start};
+use pitstop::engine::probe::ProbeRunner;
+use pitstop::engine::{CommandSpec, PlanInput, journal, plan, start};
+use pitstop::sim::api::faults::ServiceFault;
+use std::sync::Arc;
 use std::time::Duration;
 
 // This test spawns real processes, so the clock is not paused.
@@ -73,5 +78,115 @@ async fn migration_confirms_and_journals_each_step() {
     let holder = &env.backends.settings.holder;
     assert!(
         matches!(ended(4), Outcome::Done(message) if message == format!("switch traffic to staging: confirmed by {holder}"))
+    );
+}
+
+const WEB: &str = "[size]\ncontrol_planes = 1\nworkers = 1\n\
+    [[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'web'\nport = 80\n";
+
+/// Starts two clusters. The first has a Service probe, and reaches the second as context `green`.
+fn blue_and_green() -> (TestEnv, TestEnv) {
+    let (mut blue, green) = (TestEnv::new(WEB), TestEnv::new(WEB));
+    let mut spec = ProbeSpec::new(ProbeTarget::parse("service://shop/web:80/").expect("a target"));
+    spec.pace.count = 12;
+    let cluster = green.backends.cluster.clone();
+    let probes = ProbeRunner::new(vec![spec], &blue.backends.cluster, &Dialer::tcp()).expect("probes");
+    blue.backends.probes = probes.with_connector(Arc::new(move |context: String| {
+        assert_eq!(context, "green");
+        Box::pin(std::future::ready(Ok(cluster.clone())))
+    }));
+    blue.backends.settings.service.program =
+        ["sh", "-c", "echo \"$0 $2 passed\""].map(str::to_owned).to_vec();
+    (blue, green)
+}
+
+fn set_failing(env: &TestEnv, failure_percent: u32) {
+    let fault = ServiceFault { failure_percent, code: 503, ..ServiceFault::default() };
+    env.sim.faults().set_service_fault("shop", "web", fault, None);
+}
+
+/// Confirms every step and retries failed ones. `on_end` receives each result. Returns how many of the
+/// background probes' requests failed.
+async fn migrate(env: &TestEnv, mut on_end: impl FnMut(usize, Outcome)) -> Option<u64> {
+    let facts = PlanInput::fetch(&env.backends).await.expect("a cluster");
+    let request = Request { to: Some("green".into()), ..Request::new(Kind::Move, Vec::new()) };
+    let guard_input = GuardInput::from_cluster(&facts.cluster);
+    let permit = grant(&Policy::default(), &request, guard_input, Confirmation::Key).expect("a permit");
+    let mut run = start(env.backends.clone(), plan(&request, &facts), permit, OpId(1), false);
+    let (mut step, mut failed) = (0, None);
+    while let Some(event) = run.events.recv().await {
+        let command = match event.change {
+            RunChange::StepEnded { step: ended, outcome, .. } => {
+                step = ended + usize::from(!matches!(outcome, Outcome::Failed(_)));
+                on_end(ended, outcome);
+                continue;
+            }
+            RunChange::Measured { moment: ReportTrigger::End, probes } => {
+                failed = Some(probes[0].whole.failed);
+                continue;
+            }
+            RunChange::State { state: RunState::Failed, .. } => RunCommand::Retry,
+            RunChange::State { state: RunState::Waiting, .. } if step < 7 => RunCommand::Confirm(step),
+            RunChange::State { state: RunState::Waiting, .. } => {
+                // Give the background probes time for a few requests.
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                RunCommand::Named { step, name: "sim".into() }
+            }
+            _ => continue,
+        };
+        run.commands.send(command).await.expect("it listens");
+    }
+    failed
+}
+
+#[tokio::test]
+async fn new_cluster_is_probed_before_and_after_the_switch() {
+    let (blue, green) = blue_and_green();
+    set_failing(&green, 100);
+    let mut results = Vec::new();
+    migrate(&blue, |step, outcome| {
+        // The application fails on the first attempt of each measurement.
+        set_failing(&green, if matches!(outcome, Outcome::Failed(_)) || step >= 5 { 0 } else { 100 });
+        match outcome {
+            Outcome::Failed(failure) => results.push(format!("{step} failed: {}", failure.to_line())),
+            Outcome::Done(text) | Outcome::Warned(text) if step == 3 || step == 5 => {
+                results.push(format!("{step} {text}"))
+            }
+            _ => {}
+        }
+    })
+    .await;
+    let expected = [
+        ("3 failed: the applications are not ready for traffic on green", "| green 12 of 12 failed"),
+        ("3 probe ", "| green p95"),
+        ("5 failed: the applications do not respond on green", "switch traffic back to sim"),
+        ("5 probe ", "check of green: check green passed"),
+    ];
+    assert_eq!(results.len(), expected.len(), "{results:#?}");
+    for (result, (start, part)) in results.iter().zip(expected) {
+        assert!(result.starts_with(start) && result.contains(part), "{result}");
+    }
+}
+
+#[tokio::test]
+async fn old_cluster_is_not_probed_after_the_switch_and_its_removal_is_verified() {
+    let (mut blue, _green) = blue_and_green();
+    let marker = blue.dir.path().join("destroyed");
+    let argv = vec!["ls".to_owned(), marker.display().to_string()];
+    blue.backends.settings.service.move_check = Some(CommandSpec { argv, timeout: Duration::from_mins(1) });
+    let mut last = Vec::new();
+    let failed = migrate(&blue, |step, outcome| match step {
+        5 => set_failing(&blue, 100),
+        7 => {
+            std::fs::write(&marker, "").expect("a file");
+            last.push(outcome);
+        }
+        _ => {}
+    })
+    .await;
+    assert_eq!(failed, Some(0));
+    assert!(
+        matches!(&last[..], [Outcome::Failed(_), Outcome::Done(text)] if text.contains("verified by ls")),
+        "{last:?}"
     );
 }

@@ -31,6 +31,11 @@ pub enum ProbeTarget {
 }
 
 impl ProbeTarget {
+    /// Returns whether requests go through a cluster's API server.
+    pub fn is_service(&self) -> bool {
+        matches!(self, Self::Service { .. })
+    }
+
     /// Parses `http://…`, `https://…`, `tcp://host:port`, `dns://name`, `dns://server/name`,
     /// `service://namespace/name:port/path` or `service://namespace/https:name:port/path`.
     ///

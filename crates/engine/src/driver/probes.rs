@@ -30,6 +30,12 @@ impl Driver {
         if unless_cancelled(&self.cancel, probes.wait_for_baselines()).await.is_none() {
             return;
         }
+        let step = self.shared.events.with_view(RunView::current).flatten().filter(|_| !self.is_undoing);
+        if let Some(step) = step
+            && let Err(failure) = crate::step::migration::follow_traffic(&self.shared, step).await
+        {
+            self.shared.events.warn(step, failure.to_line()).await;
+        }
         self.record_readings(ReportTrigger::Baseline).await;
         if let Some(reason) = probes.baseline_failures() {
             self.alarm = Some(format!("{reason}; no baseline is available"));

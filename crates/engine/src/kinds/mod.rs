@@ -55,7 +55,7 @@ fn base_plan(request: &Request, input: &PlanInput) -> Plan {
         Kind::Resolve => {
             request.resolve.iter().flat_map(|resolution| resolve::steps(resolution, &request.drain)).collect()
         }
-        Kind::Move => step::migration::plan(&input.settings.context, request),
+        Kind::Move => step::migration::plan(&input.settings, request),
         Kind::Roll => return roll::plan(request, input),
     };
     Plan {

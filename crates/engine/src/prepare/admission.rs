@@ -101,7 +101,9 @@ async fn check_permissions(
     }
     let Ok(answers) = backends.cluster.review_permissions(needed).await else { return Ok(None) };
     if let Some(failure) = access::denial_failure(&answers, request.kind) {
-        return Err(failure);
+        // The lock's permissions come last, so the first denial is the one in the message.
+        let others = answers.into_iter().filter_map(|(_, denial)| denial).skip(1);
+        return Err(failure.with_causes(others));
     }
     let Some(why) = access::lock_denial_reason(&answers).filter(|_| request.kind.rules().confirms_each_step)
     else {
@@ -148,6 +150,7 @@ fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput)
         (StepKind::Before, ..) => (service.before.as_ref(), "around"),
         (StepKind::After, ..) => (service.after.as_ref(), "around"),
         (StepKind::Provision, ..) => (service.replace.command.as_ref(), "replace"),
+        (StepKind::ByHand, ..) => (service.move_check.as_ref(), "move"),
         _ => return Ok(()),
     };
     let has_placeholder = |argv: &[String]| argv.first().is_some_and(|name| name.contains('{'));

@@ -5,7 +5,10 @@
 //! holds a guard throughout, so that all of its node runs share one baseline. Probing stops when the last guard is
 //! dropped.
 
+mod other_cluster;
 mod task;
+
+pub use other_cluster::ContextConnector;
 
 use crate::cancel::unless_cancelled;
 use crate::text::join;
@@ -32,6 +35,7 @@ pub type Baselines = BTreeMap<String, Digest>;
 #[derive(Clone, Default)]
 pub struct ProbeRunner {
     inner: Arc<RunningProbes>,
+    connector: Option<ContextConnector>,
 }
 
 #[derive(Default)]
@@ -51,6 +55,8 @@ struct ProbeState {
     meters: Vec<Meter>,
     slow_since: Option<Stamp>,
     guard: Weak<HeldProbes>,
+    /// The clients that replace the probes' own, or none.
+    redirected: Vec<Prober>,
 }
 
 struct HeldProbes {
@@ -79,7 +85,7 @@ impl ProbeRunner {
 
     /// Creates a runner from probes that already have a client.
     pub fn from_probes(probes: Vec<(ProbeSpec, Prober)>) -> Self {
-        Self { inner: Arc::new(RunningProbes { probes, ..RunningProbes::default() }) }
+        Self { inner: Arc::new(RunningProbes { probes, ..RunningProbes::default() }), connector: None }
     }
 
     /// Returns whether there are no probes.
@@ -115,7 +121,7 @@ impl ProbeRunner {
                 let client = client.or_else(|| Prober::new(&spec, cluster, dialer).ok())?;
                 Some((spec, client))
             });
-        Self::from_probes(probes.collect())
+        Self { connector: self.connector.clone(), ..Self::from_probes(probes.collect()) }
     }
 
     /// Starts probing with a baseline measurement, unless the probes are already running. Probes with an entry in
@@ -136,6 +142,7 @@ impl ProbeRunner {
         self.inner.alarm.send_replace(None);
         self.inner.slow.send_replace(None);
         state.slow_since = None;
+        state.redirected.clear();
         let stop = CancellationToken::new();
         for (index, (spec, client)) in self.inner.probes.iter().enumerate() {
             let (shared, spec, client, stop) =

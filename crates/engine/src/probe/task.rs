@@ -37,7 +37,8 @@ pub(super) async fn run_probe(shared: &RunningProbes, index: usize, spec: &Probe
             }
             _ = ticks.tick() => {
                 if in_flight.len() < MAX_IN_FLIGHT {
-                    in_flight.push(client.probe());
+                    let client = shared.client(index, client);
+                    in_flight.push(async move { client.probe().await });
                 }
                 // Old samples must leave the window even if no new ones arrive.
                 shared.evaluate();

@@ -152,7 +152,8 @@ fn write_changes(page: &mut Markdown, report: &RunReport) {
 }
 
 fn write_header(page: &mut Markdown, report: &RunReport) {
-    let title = format!("{} {}: {}", report.what, join(&report.nodes, ", "), report.state.label());
+    let subject = format!("{} {}", report.what, join(&report.nodes, ", "));
+    let title = format!("{}: {}", subject.trim_end(), report.state.label());
     page.line(&format!("# {}", escape::text(&title)));
     page.line("");
     if let Some(result) = &report.result {

@@ -21,7 +21,7 @@ use pitstop_domain::checklist::ComponentSpec;
 use pitstop_domain::probe::{Budget, ProbePace};
 use pitstop_domain::text::sanitize;
 use pitstop_domain::{
-    Failure, FailureKind, NodeName, Plan, ProbeSpec, ProbeTarget, Request, RollAction, StepKind, cmd, shell,
+    Failure, FailureKind, NodeName, Plan, ProbeSpec, ProbeTarget, Request, RollAction, StepKind, cmd,
 };
 use serde::{Deserialize, Serialize};
 use slot::{SpecSlot, SpecValue};
@@ -140,8 +140,6 @@ pub fn patch_matches(backends: &Backends, record: &Record) -> bool {
 
 /// Recovers the request from a plan. The reasons for accepted checks are omitted because they are free text.
 fn request_of(plan: &Plan) -> Request {
-    let inspect = plan.steps.iter().find(|step| step.kind == StepKind::Inspect);
-    let args = inspect.and_then(|step| shell::split(&step.command).ok()).unwrap_or_default();
     Request {
         drain: plan.drain.clone(),
         lock: plan.lock,
@@ -149,7 +147,7 @@ fn request_of(plan: &Plan) -> Request {
         accept: plan.accept.keys().map(|gate| (gate.clone(), String::new())).collect(),
         resolve: plan.resolve.clone(),
         roll: plan.roll.as_ref().map(|roll| Box::new(roll.options.clone())),
-        to: args.into_iter().skip_while(|arg| arg != "--context").nth(1),
+        to: plan.destination(),
         next_boot: plan.next_boot,
         keep_until: plan.steps.iter().find_map(|step| step.not_before),
         ..Request::new(plan.kind, plan.nodes.clone())

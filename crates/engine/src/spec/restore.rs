@@ -244,8 +244,7 @@ impl SpecMerge<'_> {
         if !self.record.is_imported() {
             return;
         }
-        if let Some(context) = spec.request.to.as_ref().filter(|_| self.pending.contains(&StepKind::Inspect))
-        {
+        if let Some(context) = spec.request.to.as_ref().filter(|_| !self.aborts) {
             self.require(format!("a health check and a comparison against context {context}"), false);
         }
         if let Some(chosen) = self.plan.resolve.as_ref().filter(|_| !self.aborts) {

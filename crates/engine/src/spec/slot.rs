@@ -25,12 +25,13 @@ pub(super) enum SpecSlot {
     Images,
     Provision,
     ProvisionCheck,
+    MoveCheck,
     Upload,
     Recipients,
 }
 
 impl SpecSlot {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::Patch,
         Self::Reboot,
         Self::Command,
@@ -42,6 +43,7 @@ impl SpecSlot {
         Self::Images,
         Self::Provision,
         Self::ProvisionCheck,
+        Self::MoveCheck,
         Self::Upload,
         Self::Recipients,
     ];
@@ -63,6 +65,7 @@ impl SpecSlot {
             Self::KubeadmFlags | Self::Images => StepKind::Kubeadm,
             Self::Provision => StepKind::Provision,
             Self::ProvisionCheck => StepKind::DeleteNode,
+            Self::MoveCheck => StepKind::ByHand,
             Self::Upload | Self::Recipients => StepKind::Backup,
         }
     }
@@ -85,6 +88,7 @@ impl SpecSlot {
             Self::Images => ("image archive", "[cluster.CONTEXT.upgrade] images"),
             Self::Provision => ("replace command (runs locally)", "[cluster.CONTEXT.replace] command"),
             Self::ProvisionCheck => ("replace check (runs locally)", "[cluster.CONTEXT.replace] check"),
+            Self::MoveCheck => ("move check (runs locally)", "[cluster.CONTEXT.move] check"),
             Self::Upload => ("etcd snapshot upload destination", "[cluster.CONTEXT.snapshot] upload"),
             Self::Recipients => {
                 ("etcd snapshot encryption recipients", "[cluster.CONTEXT.snapshot] recipients")
@@ -96,7 +100,12 @@ impl SpecSlot {
     pub(super) fn is_safeguard(self) -> bool {
         matches!(
             self,
-            Self::CommandBefore | Self::CommandCheck | Self::ProvisionCheck | Self::Upload | Self::Recipients
+            Self::CommandBefore
+                | Self::CommandCheck
+                | Self::ProvisionCheck
+                | Self::MoveCheck
+                | Self::Upload
+                | Self::Recipients
         )
     }
 
@@ -122,6 +131,7 @@ impl SpecSlot {
             Self::Images => list(vec![service.images.clone()?]),
             Self::Provision => service.replace.command.clone(),
             Self::ProvisionCheck => service.replace.check.clone(),
+            Self::MoveCheck => service.move_check.clone(),
             Self::Upload => list(upload_args(settings.backup.upload.as_ref()?)),
             Self::Recipients => list(settings.backup.recipients.iter().map(ToString::to_string).collect()),
         }
@@ -151,6 +161,7 @@ impl SpecSlot {
             Self::Images => service.images = argv.and_then(|argv| argv.into_iter().next()),
             Self::Provision => service.replace.command = value,
             Self::ProvisionCheck => service.replace.check = value,
+            Self::MoveCheck => service.move_check = value,
             Self::Upload => {
                 let credentials = backup.upload.take().map(|upload| upload.s3).unwrap_or_default();
                 backup.upload = argv.map(|argv| parse_upload(&argv, credentials)).transpose()?;

@@ -3,15 +3,23 @@
 //! pitstop runs the checks that can be automated. The user performs and confirms the other steps, and each confirmation
 //! is journaled.
 
+mod probes;
+
+pub(crate) use probes::follow_traffic;
+pub(super) use probes::measure_probes;
+
 use super::patch::run_logged;
-use crate::text::join;
-use crate::{StepContext, StepResult};
-use pitstop_domain::shell::split;
-use pitstop_domain::{Failure, FailureKind, Outcome, ProbeReading, Request, Step, StepKind, cmd};
+use crate::{Settings, StepContext, StepResult};
+use pitstop_domain::secret::redact;
+use pitstop_domain::shell::{self, split};
+use pitstop_domain::text::prefixed;
+use pitstop_domain::{Failure, FailureKind, Outcome, Request, Step, StepKind, cmd};
 use std::time::Duration;
 
-/// Plans the migration from the context `from` to the one in `request`.
-pub(crate) fn plan(from: &str, request: &Request) -> Vec<Step> {
+/// Plans the migration from the current context to the one in `request`.
+pub(crate) fn plan(settings: &Settings, request: &Request) -> Vec<Step> {
+    let from = settings.context.as_str();
+    let check = settings.service.move_check.as_ref().map(|check| redact(&shell::join(&check.argv)));
     let to = request.to.as_deref().unwrap_or("NEW");
     let step =
         |kind, what: String, command: String| Step { may_skip: true, ..Step::new(kind, what, command) };
@@ -40,7 +48,7 @@ pub(crate) fn plan(from: &str, request: &Request) -> Vec<Step> {
         ),
         step(
             StepKind::Measure,
-            format!("probe the applications while {from} still serves traffic"),
+            format!("probe the applications on {from} and {to} before traffic is switched"),
             "# this run's probes: --probe URL or [[probe]]".to_owned(),
         ),
         manual_step(
@@ -51,7 +59,7 @@ pub(crate) fn plan(from: &str, request: &Request) -> Vec<Step> {
         step(
             StepKind::Measure,
             format!("verify that the applications respond on {to} as they did on {from}"),
-            "# the same probes, compared with the start of this run".to_owned(),
+            format!("# the same probes, compared with the start of this run, and a second check of {to}"),
         ),
         manual_step(
             format!("verify that {from} receives no traffic, and keep it for rollback{until}"),
@@ -63,51 +71,59 @@ pub(crate) fn plan(from: &str, request: &Request) -> Vec<Step> {
             not_before: request.keep_until,
             ..manual_step(
                 format!("decommission {from}"),
-                "# manual: use your provisioner",
+                &format!("# manual: use your provisioner{}", prefixed("; verified by ", check)),
                 format!("cannot be undone; {from} no longer exists"),
             )
         },
     ]
 }
 
-/// Records that the user has confirmed a manual step.
+/// Records that the user has confirmed a manual step. The last one must also pass the configured check.
 pub(super) async fn record_manual_step(ctx: &StepContext) -> StepResult {
+    if let Err(failure) = follow_traffic(&ctx.shared, ctx.index + 1).await {
+        ctx.warn(failure.to_line()).await;
+    }
+    let is_last = ctx.index + 1 == ctx.shared.plan.steps.len();
+    let mut message = format!("{}: confirmed by {}", ctx.step.what, ctx.settings().holder);
+    if let Some(check) = ctx.settings().service.move_check.as_ref().filter(|_| is_last) {
+        let (status, last_line) = run_logged(ctx, &check.argv, || check.timeout + ctx.extra_time()).await?;
+        let command = redact(&shell::join(&check.argv));
+        let output = prefixed(": ", Some(last_line).filter(|line| !line.is_empty()));
+        if status != 0 {
+            return Err(failure!(Refused, "{command} exited with status {status}{output}")
+                .with_hint("finish decommissioning the old cluster, then retry"));
+        }
+        message = format!("{message}; verified by {command}{output}");
+    }
     ctx.mark_request_sent().await;
-    Ok(Outcome::Done(format!("{}: confirmed by {}", ctx.step.what, ctx.settings().holder)))
+    Ok(Outcome::Done(message))
 }
 
 const INSPECT_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// Runs the step's read-only pitstop command as a subprocess. Exit code 2 is reported as a warning.
+/// Runs the step's read-only pitstop command. Exit code 2 is reported as a warning.
 pub(super) async fn inspect(ctx: &StepContext) -> StepResult {
-    let args = split(&ctx.step.command).map_err(|reason| Failure::new(FailureKind::Unexpected, reason))?;
+    let what = &ctx.step.what;
+    Ok(match run_pitstop(ctx, &ctx.step.command).await? {
+        (true, last_line) => Outcome::Done(format!("{what}: {last_line}")),
+        (false, last_line) => {
+            Outcome::Warned(format!("could not {what}; see the log for details: {last_line}"))
+        }
+    })
+}
+
+/// Runs a read-only pitstop command as a subprocess. Returns whether it had no findings, and its last line.
+async fn run_pitstop(ctx: &StepContext, command: &str) -> Result<(bool, String), Failure> {
+    let args = split(command).map_err(|reason| Failure::new(FailureKind::Unexpected, reason))?;
     let mut argv = ctx.settings().service.program.clone();
     argv.extend(args.into_iter().skip(1));
     argv.extend(
         ctx.backends().probes.manual_addresses().into_iter().flat_map(|probe| ["--probe".to_owned(), probe]),
     );
-    let (status, last_line) = run_logged(ctx, &argv, || INSPECT_TIMEOUT).await?;
-    let Step { what, command, .. } = &ctx.step;
-    match status {
-        0 => Ok(Outcome::Done(format!("{what}: {last_line}"))),
-        2 => Ok(Outcome::Warned(format!("could not {what}; see the log for details: {last_line}"))),
-        _ => Err(failure!(Refused, "{command} exited with status {status}").with_cause(last_line)),
+    match run_logged(ctx, &argv, || INSPECT_TIMEOUT).await? {
+        (status @ (0 | 2), last_line) => Ok((status == 0, last_line)),
+        (status, last_line) => {
+            Err(failure!(Refused, "{command} exited with status {status}").with_cause(last_line))
+        }
     }
-}
-
-/// How long the probes run before their results are evaluated.
-const PROBE_DURATION: Duration = Duration::from_secs(15);
-
-/// Samples the application probes and warns if any has degraded.
-pub(super) async fn measure_probes(ctx: &StepContext) -> StepResult {
-    let probes = &ctx.backends().probes;
-    if probes.is_empty() {
-        return Ok(Outcome::not_needed("no probe configured (--probe URL); check the applications manually"));
-    }
-    ctx.set_status("probing applications");
-    tokio::time::sleep(PROBE_DURATION).await;
-    let readings = probes.readings();
-    let message = format!("{}: {}", ctx.step.what, join(readings.iter().map(ProbeReading::line), "; "));
-    let is_worse = readings.iter().any(|reading| reading.verdict.is_worse());
-    Ok(if is_worse { Outcome::Warned(message) } else { Outcome::Done(message) })
 }
