@@ -21,6 +21,7 @@ mod overdue_lock;
 mod owners;
 mod prepare;
 mod probes;
+mod rbac;
 mod recorder;
 mod rehearsed;
 mod render;

@@ -1,0 +1,178 @@
+//! Runs every kind of run as a user who has only the shipped RBAC roles, or only those of an earlier release.
+
+use crate::resolve::fixture::{Fixture, SCENARIO};
+use crate::test_env::TestEnv;
+use pitstop::domain::config::Policy;
+use pitstop::domain::failure::Failure;
+use pitstop::domain::guard::{Confirmation, Request, grant};
+use pitstop::domain::ids::{NodeName, OpId};
+use pitstop::domain::plan::{Kind, StepKind};
+use pitstop::domain::remedy::Remedy;
+use pitstop::domain::roll::{RollAction, RollOptions};
+use pitstop::domain::run::{RunChange, RunState, RunView};
+use pitstop::domain::upgrade::Upgrade;
+use pitstop::engine::{Caller, prepare, start};
+use pitstop::sim::store::resources::LEASES;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const RELEASED_ROLES: &str = include_str!("../released/98f078c9/rbac.yaml");
+/// The rules that `assets/rbac.yaml` documents but comments out.
+const OPT_IN: [&str; 2] = ["pods/portforward", "services/proxy"];
+const SMALL: &str = "[size]\nworkers = 2\n[[workload]]\nkind = 'StatefulSet'\nnamespace = 'shop'\nname = 'db'\n\
+    replicas = 2\nclaim = true\nport = 5432\nbudget = { max_unavailable = 1 }\n\
+    [[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'policy'\nreplicas = 2\nport = 443\nwebhook = true\n";
+
+/// What the runs under one set of roles were denied, and what they warned about.
+#[derive(Default)]
+struct Audit {
+    /// The manifest, or `None` for the shipped one.
+    roles: Option<&'static str>,
+    denied: BTreeSet<String>,
+    warnings: Vec<String>,
+}
+
+impl Audit {
+    fn env(&self, scenario: &str) -> TestEnv {
+        let env = TestEnv::with_user(scenario, Some("operator"));
+        self.roles.inspect(|manifest| env.sim.faults().use_roles(manifest).expect("a manifest"));
+        env
+    }
+
+    fn collect(&mut self, env: &TestEnv) {
+        let denied = env.sim.request_counts().into_iter().filter(|entry| entry.code == 403);
+        let required = denied.filter(|entry| !OPT_IN.contains(&entry.resource.as_str()));
+        self.denied.extend(required.map(|entry| format!("{} {}", entry.verb, entry.resource)));
+    }
+
+    /// Plans and executes a run. Without a BMC, a power action is planned but cannot succeed.
+    async fn run(&mut self, env: &TestEnv, request: Request) {
+        let (policy, kind) = (Policy::default(), request.kind);
+        let prepared = prepare(&env.backends, &policy, &request, &Caller::Plan).await.expect("a plan");
+        let needs_bmc = kind.rules().cuts_power;
+        assert_eq!(prepared.refusals.len(), usize::from(needs_bmc), "{kind}: {:?}", prepared.refusals);
+        self.warnings.extend(prepared.warnings.iter().map(|warning| format!("plan: {warning}")));
+        let flag = Confirmation::Flag { context: None };
+        let permit = grant(&policy, &request, prepared.guard_input(), flag).expect("a permit");
+        let mut run = start(env.backends.clone(), prepared.plan, permit, OpId(1), true);
+        let mut view: Option<RunView> = None;
+        while let Some(event) = run.events.recv().await {
+            match &mut view {
+                Some(view) => view.apply(&event),
+                None => view = RunView::from_first_event(&event),
+            }
+            let current = view.as_ref().expect("a plan");
+            match event.change {
+                RunChange::StepStarted { step, .. } if current.steps[step].step.kind == StepKind::Join => {
+                    env.sim.replace(request.nodes[0].as_str()).expect("a new machine");
+                }
+                RunChange::Noted { text, .. } => self.warnings.push(format!("run: {text}")),
+                RunChange::State { state: RunState::Failed | RunState::Waiting, .. } => {
+                    run.commands = tokio::sync::mpsc::channel(1).0;
+                }
+                _ => {}
+            }
+        }
+        self.collect(env);
+        let view = view.expect("a run");
+        let states: Vec<_> = view.steps.iter().map(|step| &step.state).collect();
+        assert!(needs_bmc || view.state == RunState::Done, "{kind}: {:?} {states:#?}", self.denied);
+    }
+
+    async fn run_every_kind(&mut self) {
+        let env = self.env(SMALL);
+        let on = |kind, nodes: &[&str]| {
+            Request::new(kind, nodes.iter().map(|node| NodeName::from(*node)).collect())
+        };
+        for &kind in Kind::ALL {
+            match kind {
+                Kind::Cordon | Kind::Uncordon | Kind::PowerCycle | Kind::PowerOff => {
+                    self.run(&env, on(kind, &["worker-1"])).await;
+                }
+                Kind::Drain => {
+                    self.run(&env, on(kind, &["worker-1"])).await;
+                    self.run(&env, on(Kind::Uncordon, &["worker-1"])).await;
+                }
+                Kind::Reboot => self.run(&env, on(kind, &["cp-2"])).await,
+                Kind::Roll => {
+                    let upgrade = Upgrade { to: "v1.35.1".parse().expect("a version"), reboots: false };
+                    for (action, nodes) in [
+                        (RollAction::Reboot, &["worker-2"][..]),
+                        (RollAction::Upgrade(upgrade), &["cp-1", "cp-2", "cp-3", "worker-1"][..]),
+                    ] {
+                        let options = RollOptions { action, canary: false, ..RollOptions::default() };
+                        self.run(&env, Request { roll: Some(Box::new(options)), ..on(kind, nodes) }).await;
+                    }
+                }
+                Kind::Resolve => self.run_remedies().await,
+                Kind::Replace => {
+                    let env = self.env("[size]\nworkers = 1\n[[node]]\nname = 'cp-2'\nlost = '7m'\n");
+                    self.run(&env, on(kind, &["cp-2"])).await;
+                }
+                Kind::Snapshot | Kind::Defrag => self.run(&env, on(kind, &[])).await,
+                Kind::Unlock => {
+                    let env = self.env("minimal");
+                    let spec = json!({"holderIdentity": "bob@laptop", "leaseDurationSeconds": 30, "renewTime": env.sim.store().now_micro()});
+                    let metadata = json!({"name": "pitstop", "namespace": "kube-system"});
+                    let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec});
+                    env.sim.store().create(&LEASES, lease).expect("a lease");
+                    self.run(&env, on(kind, &[])).await;
+                }
+                // A migration only runs `check` and `compare`, whose requests the tests of the viewer role cover.
+                Kind::Move => {}
+            }
+        }
+    }
+
+    async fn run_remedies(&mut self) {
+        for (namespace, name, remedy) in [
+            ("billing", "invoice-api", Remedy::Surge),
+            ("billing", "ledger", Remedy::Restart),
+            ("billing", "ledger", Remedy::Relax),
+            ("search", "ranker", Remedy::DeleteUnready),
+        ] {
+            let fixture = Fixture { env: self.env(SCENARIO) };
+            fixture.cordon_node_of(namespace, name);
+            let view = fixture.run_remedy(&format!("{namespace}/{name}"), remedy).await;
+            self.collect(&fixture.env);
+            assert_eq!(view.state, RunState::Done, "{remedy}: {:?}", self.denied);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn shipped_roles_cover_every_kind_of_run() {
+    let mut audit = Audit::default();
+    tokio::time::timeout(Duration::from_hours(12), Box::pin(audit.run_every_kind()))
+        .await
+        .expect("no run hangs");
+    assert_eq!(audit.denied, BTreeSet::new());
+}
+
+#[tokio::test(start_paused = true)]
+async fn plan_names_each_missing_permission_once() {
+    let env = TestEnv::with_user("default", Some("viewer"));
+    let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
+    let prepared = prepare(&env.backends, &Policy::default(), &request, &Caller::Plan).await.expect("a plan");
+    let text: String = prepared.refusals.iter().map(Failure::to_line).collect();
+    for permission in ["patch nodes", "create pods/eviction", "create leases"] {
+        assert_eq!(text.matches(permission).count(), 1, "{permission}: {text}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_kind_of_run_works_under_the_released_roles() {
+    let mut audit = Audit { roles: Some(RELEASED_ROLES), ..Audit::default() };
+    tokio::time::timeout(Duration::from_hours(12), Box::pin(audit.run_every_kind()))
+        .await
+        .expect("no run hangs");
+    for source in ["plan: ", "run: "] {
+        for missing in
+            ["no permission to get /metrics", "no permission to get ConfigMap kube-system/kubelet-config"]
+        {
+            let is_match = |line: &&String| line.starts_with(source) && line.contains(missing);
+            assert_eq!(audit.warnings.iter().filter(is_match).count(), 1, "{source}{missing}");
+        }
+    }
+}
