@@ -1,7 +1,7 @@
 # The RBAC permissions that pitstop needs, as three roles.
 #
 #   pitstop-viewer    read-only: the console, check and watch. plan prints the plan, but exits 2 because the run would be refused.
-#   pitstop-operator  adds cordon, uncordon, drain, reboot, replace, the maintenance lock and the remedies for a blocking PDB.
+#   pitstop-operator  adds cordon, uncordon, drain, reboot, upgrade, replace, the maintenance lock and the remedies for a blocking PDB.
 #   pitstop-inspector optional: checks before an eviction that the replacement pod would be admitted and find its Secrets and ConfigMaps.
 #
 # An operator needs the first two. Bind them to your engineers, for example:
@@ -28,10 +28,10 @@ rules:
   - apiGroups: ["node.k8s.io"]
     resources: ["runtimeclasses"]
     verbs: ["get"]
-  # capture, rehearse and compare
+  # capture, rehearse, compare and the diagnosis of a blocking PDB
   - apiGroups: [""]
-    resources: ["namespaces"]
-    verbs: ["list"]
+    resources: ["namespaces", "replicationcontrollers"]
+    verbs: ["get", "list"]
   - apiGroups: ["apiextensions.k8s.io"]
     resources: ["customresourcedefinitions"]
     verbs: ["list"]
@@ -62,6 +62,14 @@ rules:
   - apiGroups: [""]
     resources: ["configmaps"]
     resourceNames: ["pitstop"]
+    verbs: ["get"]
+  # kubeadm's settings, which an upgrade checks and a control-plane backup includes
+  - apiGroups: [""]
+    resources: ["configmaps"]
+    resourceNames: ["kubeadm-config", "kubelet-config"]
+    verbs: ["get"]
+  # requests for APIs that an upgrade would remove; without this rule, the removed-apis check is skipped
+  - nonResourceURLs: ["/metrics"]
     verbs: ["get"]
   - apiGroups: ["discovery.k8s.io"]
     resources: ["endpointslices"]
@@ -190,8 +198,3 @@ rules:
     resources: ["configmaps"]
     resourceNames: ["pitstop"]
     verbs: ["get", "patch"]
-  # backed up with the files of a control-plane node before its reboot
-  - apiGroups: [""]
-    resources: ["configmaps"]
-    resourceNames: ["kubeadm-config"]
-    verbs: ["get"]
