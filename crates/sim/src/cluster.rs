@@ -1,10 +1,8 @@
 //! Assembles a simulated cluster from its object store, controllers, machines, etcd, API servers and hosts.
 
-use parking_lot::Mutex;
-use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use tokio::io::DuplexStream;
@@ -14,17 +12,14 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::actors::{self, Infrastructure};
 use super::api::faults::Connection;
 use super::api::{Endpoint, Faults, Network, Options, Provisioner};
-use super::apiserver::{ApiListener, ApiProcess, BalancedConnection, ProcessState};
-use super::etcd::{EtcdListener, http};
+use super::apiserver::{ApiProcess, BalancedConnection, ProcessState};
 use super::fault_injector::{FaultInjector, SharedFaults};
-use super::host::Files;
-use super::hosts::{HostContents, Hosts};
+use super::hosts::Hosts;
 use super::machine::MachineSpec;
-use super::pki::ControlPlanePki;
 use super::scenario;
+use super::services::{ControlPlane, NodeServices};
 use super::store::resources::SERVICES;
-use super::tls::{ClientAuth, server_config};
-use super::wire::{self, Dial, connection_refused};
+use super::wire::{self, connection_refused};
 use super::world::context::Context;
 use super::world::{self, World};
 use crate::{
@@ -40,16 +35,6 @@ pub const ETCD_PORT: u16 = 2379;
 pub const HEALTH_PORT: u16 = 2381;
 /// The SSH port of each host.
 pub const SSH_PORT: u16 = 22;
-/// The additional subject alternative names that kubeadm puts in an API server's certificate.
-const API_SERVER_SANS: &[&str] = &[
-    "kubernetes",
-    "kubernetes.default",
-    "kubernetes.default.svc",
-    "kubernetes.default.svc.cluster.local",
-    "api.pitstop-sim.internal",
-    "127.96.0.1",
-];
-
 /// A running simulated cluster. Dropping it stops all its tasks and connections.
 pub struct Cluster {
     scenario: Scenario,
@@ -59,21 +44,9 @@ pub struct Cluster {
     /// The number of in-memory connections so far, used to pick API servers in round-robin order.
     connections: AtomicUsize,
     infra: Infrastructure,
-    /// The credentials to use unless others are adopted first.
-    generated_credentials: Arc<Credentials>,
-    credentials: OnceLock<Arc<Credentials>>,
-    control_planes: Mutex<BTreeMap<String, ControlPlane>>,
-    hosts: Hosts,
+    services: Arc<NodeServices>,
     stop: CancellationToken,
     _stop_guard: DropGuard,
-}
-
-/// The certificates and listeners of one control-plane node.
-#[derive(Clone)]
-pub(super) struct ControlPlane {
-    pki: ControlPlanePki,
-    pub(super) api: ApiListener,
-    pub(super) etcd: EtcdListener,
 }
 
 impl Cluster {
@@ -128,6 +101,7 @@ impl Cluster {
         let api = Api::new(infra.store.clone(), faults.clone(), options);
         actors::start(&scenario, &api.endpoint(), &infra, pace, &stop);
         spawn_until(&stop, sync_connection_state(faults, infra.world.api_down(), processes.clone()));
+        let services = NodeServices::start(&scenario.cluster, &infra, &processes, &api, hosts, &stop)?;
         Ok(Self {
             scenario,
             pace,
@@ -135,10 +109,7 @@ impl Cluster {
             api,
             connections: AtomicUsize::default(),
             infra,
-            hosts,
-            generated_credentials: Arc::new(Credentials::generate()?),
-            credentials: OnceLock::new(),
-            control_planes: Mutex::default(),
+            services,
             _stop_guard: stop.clone().drop_guard(),
             stop,
         })
@@ -211,12 +182,12 @@ impl Cluster {
 
     /// Returns the cluster's credentials. After the first call, they can no longer be replaced.
     pub fn credentials(&self) -> &Arc<Credentials> {
-        self.credentials.get_or_init(|| self.generated_credentials.clone())
+        self.services.credentials()
     }
 
     /// Reuses the credentials of an earlier run. Returns `false` if other credentials are already in use.
     pub fn adopt_credentials(&self, credentials: Credentials) -> bool {
-        self.credentials.set(Arc::new(credentials)).is_ok()
+        self.services.adopt_credentials(credentials)
     }
 
     /// Sets the target port of the `kubernetes` Service to the port that the API servers listen on.
@@ -260,70 +231,17 @@ impl Cluster {
 
     /// Returns the services of a control-plane node, creating them on first use.
     pub(super) fn control_plane(&self, machine: &Machine) -> Result<ControlPlane, Error> {
-        let mut cache = self.control_planes.lock();
-        if let Some(plane) = cache.get(machine.name()) {
-            return Ok(plane.clone());
-        }
-        let plane = self.new_control_plane(machine)?;
-        cache.insert(machine.name().to_owned(), plane.clone());
-        Ok(plane)
-    }
-
-    fn new_control_plane(&self, machine: &Machine) -> Result<ControlPlane, Error> {
-        let no_member = || Error::UnknownMachine(machine.name().to_owned());
-        let credentials = self.credentials();
-        let names: Vec<String> = API_SERVER_SANS.iter().map(|name| (*name).to_owned()).collect();
-        let pki = ControlPlanePki::issue(credentials, machine.name(), machine.address(), &names)?;
-        let tls = server_config(&pki.etcd_server, credentials.etcd_ca(), ClientAuth::Required, &[b"h2"])?;
-        let etcd = EtcdListener::new(&self.infra.ensemble, machine.name(), tls, self.stop.clone());
-        let alpn: &[&[u8]] = &[b"h2", b"http/1.1"];
-        let tls = server_config(&pki.apiserver, credentials.api_ca(), ClientAuth::Optional, alpn)?;
-        let process = self.processes.iter().find(|process| process.node() == machine.name());
-        let process = process.ok_or_else(no_member)?.clone();
-        let (router, faults, stop) = (self.router(), self.faults().clone(), self.stop.clone());
-        let api = ApiListener { process, router, faults, tls, stop };
-        let plane = ControlPlane { pki, api, etcd };
-        self.api.loopbacks().listen(machine.name(), &self.local_ports(machine, plane.clone()));
-        Ok(plane)
-    }
-
-    /// Returns the services on a control-plane node's loopback interface, by port.
-    fn local_ports(&self, machine: &Machine, plane: ControlPlane) -> BTreeMap<u16, Dial> {
-        let (ensemble, node, stop) = (self.ensemble().clone(), machine.name().to_owned(), self.stop.clone());
-        let accept_health = move |stream| {
-            if !ensemble.is_up(&node) {
-                return Err(connection_refused());
-            }
-            spawn_until(&stop, http::serve(stream, ensemble.clone(), node.clone()));
-            Ok(())
-        };
-        BTreeMap::from([
-            (ETCD_PORT, wire::dialer(move |stream| plane.etcd.accept(stream))),
-            (HEALTH_PORT, wire::dialer(accept_health)),
-            (API_PORT, wire::dialer(move |stream| plane.api.accept(stream))),
-        ])
+        self.services.control_plane(machine)
     }
 
     /// Returns the host of a node, creating it on first use.
     pub fn host(&self, name: &str) -> Result<Host, Error> {
-        let machine = self.machine(name).ok_or_else(|| Error::UnknownMachine(name.to_owned()))?;
-        let credentials = self.credentials();
-        if !machine.is_control_plane() {
-            return self.hosts.worker(machine, credentials);
-        }
-        self.hosts.get_or_create(machine, credentials, || {
-            let plane = self.control_plane(machine)?;
-            let cluster = &self.scenario.cluster;
-            let files =
-                Files::for_control_plane(credentials, &plane.pki, machine, &cluster.etcd, &cluster.version)?;
-            let ports = self.local_ports(machine, plane);
-            Ok(HostContents { files, etcd: Some(self.ensemble().clone()), ports })
-        })
+        self.services.host(name)
     }
 
     /// Returns the registry that creates hosts on demand.
     pub(super) fn hosts(&self) -> &Hosts {
-        &self.hosts
+        &self.services.hosts
     }
 }
 

@@ -18,6 +18,7 @@ pub mod pace;
 pub mod pki;
 pub mod scenario;
 pub mod serve;
+mod services;
 pub mod store;
 pub mod subject;
 #[cfg(test)]

@@ -6,13 +6,14 @@ use std::task::{Context, Poll};
 use axum::Router;
 use axum::body::Body;
 use axum::response::Response;
+use futures::future::BoxFuture;
 use http::Request;
 use tower::{Service, ServiceExt};
 
 use super::Faults;
 use super::faults::{Connection, Dropped};
 use super::request::UserInfo;
-use crate::apiserver::BalancedConnection;
+use crate::apiserver::{ApiProcess, BalancedConnection, ProcessState};
 use crate::wire::connection_reset;
 
 /// A tower service that wraps the router, for use with `kube::Client::new(endpoint, "default")`.
@@ -45,22 +46,25 @@ impl Endpoint {
         self.user = Some(UserInfo { name: name.to_owned(), groups: vec!["system:authenticated".to_owned()] });
         self
     }
-}
 
-impl<B> Service<Request<B>> for Endpoint
-where
-    B: axum::body::HttpBody<Data = bytes::Bytes> + Send + 'static,
-    B::Error: Into<axum::BoxError>,
-{
-    type Response = Response;
-    type Error = io::Error;
-    type Future = futures::future::BoxFuture<'static, io::Result<Response>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), io::Error>> {
-        Poll::Ready(Ok(()))
+    /// Waits until the current server stops, or an injected fault drops all connections.
+    pub(super) async fn wait_until_down(&self) {
+        let mut process = self.line.as_ref().and_then(BalancedConnection::server).map(ApiProcess::watch);
+        let stopped = async {
+            match &mut process {
+                Some(process) => drop(process.wait_for(|state| *state == ProcessState::Down).await),
+                None => std::future::pending().await,
+            }
+        };
+        let mut connection = self.faults.connection();
+        tokio::select! {
+            () = stopped => {}
+            _ = connection.wait_for(|state| *state == Connection::Down) => {}
+        }
     }
 
-    fn call(&mut self, mut request: Request<B>) -> Self::Future {
+    /// Passes a request to the current server.
+    pub(super) fn respond(&self, mut request: Request<Body>) -> BoxFuture<'static, io::Result<Response>> {
         if let Some(user) = &self.user {
             request.extensions_mut().insert(user.clone());
         }
@@ -71,7 +75,6 @@ where
             if *connection.borrow() == Connection::Down {
                 return Err(refused());
             }
-            let request = request.map(Body::new);
             let respond = async {
                 let Some(line) = &line else {
                     return Ok(router.oneshot(request).await.unwrap_or_else(|never| match never {}));
@@ -89,5 +92,27 @@ where
                 Ok(response)
             }
         })
+    }
+}
+
+impl<B> Service<Request<B>> for Endpoint
+where
+    B: axum::body::HttpBody<Data = bytes::Bytes> + Send + 'static,
+    B::Error: Into<axum::BoxError>,
+{
+    type Response = Response;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), io::Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        let request = request.map(Body::new);
+        if request.headers().contains_key(http::header::UPGRADE) {
+            return Box::pin(super::upgrade::send_in_memory(self.clone(), request));
+        }
+        self.respond(request)
     }
 }

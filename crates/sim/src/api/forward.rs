@@ -7,46 +7,60 @@
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use futures::{SinkExt, StreamExt};
-use http::{HeaderValue, StatusCode, header};
-use hyper_util::rt::TokioIo;
+use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
-use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
-use tokio_tungstenite::tungstenite::protocol::Role;
 
 use super::Api;
 use super::request::{Call, Target};
+use super::upgrade::Upgrade;
 use crate::wire::{Dial, connection_refused};
-use crate::{JsonExt, Status};
+use crate::{Host, JsonExt, Status};
 
-const PROTOCOL: &str = "v4.channel.k8s.io";
 /// The maximum number of bytes read from a port at a time.
 const CHUNK_SIZE: usize = 16 * 1024;
 /// Each port uses two channels, and a channel number is one byte.
 const MAX_PORTS: usize = 128;
 
-/// The listeners on each node's loopback interface, keyed by node and port. Clones share state.
+type FindHost = Box<dyn Fn(&str) -> Option<Host> + Send + Sync>;
+
+/// What the API server reaches through the kubelets: each node's host and the listeners on its loopback interface.
+/// Clones share state.
 #[derive(Clone, Default)]
-pub struct Loopbacks(Arc<Mutex<BTreeMap<(String, u16), Dial>>>);
+pub struct Loopbacks {
+    /// The listeners, keyed by node and port.
+    listeners: Arc<Mutex<BTreeMap<(String, u16), Dial>>>,
+    hosts: Arc<OnceLock<FindHost>>,
+}
 
 impl Loopbacks {
+    /// Sets the function that returns a node's host. Only the first call has an effect.
+    pub fn set_hosts(&self, find: impl Fn(&str) -> Option<Host> + Send + Sync + 'static) {
+        let _ = self.hosts.set(Box::new(find));
+    }
+
+    pub(super) fn host(&self, node: &str) -> Option<Host> {
+        self.hosts.get()?(node)
+    }
+
     /// Registers listeners for `ports` on `node`.
     pub fn listen(&self, node: &str, ports: &BTreeMap<u16, Dial>) {
-        let mut listeners = self.0.lock();
+        let mut listeners = self.listeners.lock();
         listeners.extend(ports.iter().map(|(port, dial)| ((node.to_owned(), *port), Arc::clone(dial))));
     }
 
     fn dial(&self, node: &str, port: u16) -> io::Result<DuplexStream> {
         let key = (node.to_owned(), port);
-        let dial = self.0.lock().get(&key).cloned();
+        // Creating a host registers its listeners.
+        self.host(node);
+        let dial = self.listeners.lock().get(&key).cloned();
         dial.map_or_else(|| Err(connection_refused()), |dial| dial())
     }
 }
@@ -68,12 +82,7 @@ impl ConnectionGuard {
 /// Upgrades the request to a WebSocket and forwards the requested ports. Only host-network pods are reachable.
 pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let pod = api.get_target(target)?;
-    let offered = call.header("sec-websocket-protocol").unwrap_or_default();
-    let is_supported = offered.split(',').any(|protocol| protocol.trim() == PROTOCOL);
-    let key = call.header("sec-websocket-key").filter(|_| is_supported);
-    let (Some(key), Some((upgrade, guard))) = (key, call.take_upgrade()) else {
-        return Err(Status::bad_request(format!("unable to upgrade: only {PROTOCOL} is supported")));
-    };
+    let upgrade = Upgrade::accept(call)?;
     let ports_param = call.param("ports").unwrap_or_default();
     let ports: Vec<u16> = ports_param.split(',').filter_map(|port| port.parse().ok()).collect();
     if ports.is_empty() {
@@ -82,34 +91,24 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
     if ports.len() > MAX_PORTS {
         return Err(Status::bad_request(format!("cannot forward more than {MAX_PORTS} ports")));
     }
-    let node = pod["spec"]["nodeName"].text();
-    if !api.options.network.is_reachable(node) {
-        let host = pod["status"]["hostIP"].text();
-        let message = format!("error dialing backend: dial tcp {host}:10250: connect: no route to host");
-        return Err(Status::new(500, "InternalError", message));
-    }
+    let node = reach_kubelet(api, &pod)?;
     let is_host_network = pod["spec"]["hostNetwork"] == true;
     let dial = |port: &u16| {
         if is_host_network { api.options.loopbacks.dial(node, *port) } else { Err(connection_refused()) }
     };
     let streams = ports.iter().map(|port| (*port, dial(port))).collect();
-    tokio::spawn(async move {
-        if let Ok(upgraded) = upgrade.await {
-            let socket = WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, None).await;
-            relay(socket, streams).await;
-        }
-        drop(guard);
-    });
-    let accept = HeaderValue::from_str(&derive_accept_key(key.as_bytes()));
-    let accept = accept.map_err(|_| Status::bad_request("invalid WebSocket key"))?;
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    let headers = response.headers_mut();
-    headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-    headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
-    headers.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(PROTOCOL));
-    headers.insert(header::SEC_WEBSOCKET_ACCEPT, accept);
-    Ok(response)
+    upgrade.serve(|socket| relay(socket, streams))
+}
+
+/// Returns the node of `pod`, or fails as the API server does if it cannot connect to that node's kubelet.
+pub(super) fn reach_kubelet<'a>(api: &Api, pod: &'a Value) -> Result<&'a str, Status> {
+    let node = pod["spec"]["nodeName"].text();
+    if api.options.network.is_reachable(node) {
+        return Ok(node);
+    }
+    let host = pod["status"]["hostIP"].text();
+    let message = format!("error dialing backend: dial tcp {host}:10250: connect: no route to host");
+    Err(Status::new(500, "InternalError", message))
 }
 
 /// Relays data until the client disconnects or every port has closed.
@@ -178,7 +177,8 @@ async fn read_port(mut reader: ReadHalf<DuplexStream>, channel: u8, frames: mpsc
     }
 }
 
-fn frame(channel: u8, data: &[u8]) -> Bytes {
+/// Builds a message on a channel.
+pub(super) fn frame(channel: u8, data: &[u8]) -> Bytes {
     [&[channel], data].concat().into()
 }
 
@@ -186,6 +186,7 @@ fn frame(channel: u8, data: &[u8]) -> Bytes {
 mod tests {
     use super::*;
     use crate::wire::pair;
+    use tokio_tungstenite::tungstenite::protocol::Role;
 
     #[tokio::test(start_paused = true)]
     async fn forwards_many_ports() {

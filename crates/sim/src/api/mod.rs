@@ -14,6 +14,7 @@ mod discovery;
 mod endpoint;
 mod events;
 mod eviction;
+mod exec;
 pub mod faults;
 mod fields;
 mod forward;
@@ -37,6 +38,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod typed;
+mod upgrade;
 mod validation;
 mod watch;
 pub mod webhook;
@@ -249,12 +251,13 @@ async fn respond(api: &Api, call: &Call) -> Result<Response, Rejection> {
         api.wait_for_etcd().await?;
     }
     let stores = matches!(call.verb, "create" | "update" | "patch")
-        && target.subresource.as_deref() != Some("portforward");
+        && !matches!(target.subresource.as_deref(), Some("portforward" | "exec"));
     if stores && api.options.writable.as_ref().is_some_and(|writable| !*writable.borrow()) {
         return Err(Status::new(500, "", "etcdserver: mvcc: database space exceeded").into());
     }
     let result = match (call.verb, target.subresource.as_deref()) {
         ("get" | "create", Some("portforward")) => forward::handle(api, call, target),
+        ("get" | "create", Some("exec")) => exec::handle(api, call, target),
         ("create", Some("eviction")) => eviction::create(api, call, target).await,
         ("get" | "update" | "patch", Some("scale")) => scale::handle(api, call, target),
         ("get", Some("log")) => logs::handle(api, call, target),

@@ -176,6 +176,11 @@ impl Call {
         self.raw_param(name).filter(|value| !value.is_empty())
     }
 
+    /// Returns every value of a repeated query parameter.
+    pub(super) fn params(&self, name: &'static str) -> impl Iterator<Item = &str> {
+        self.query.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
+    }
+
     fn raw_param(&self, name: &str) -> Option<&str> {
         self.query.iter().rfind(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
@@ -345,7 +350,7 @@ fn resolve_object_route(kinds: &Kinds, group: &str, version: &str, rest: &[&str]
         None => true,
         Some("status") => served.status,
         Some("scale") => served.scale,
-        Some("eviction" | "log" | "portforward") => *served == resources::PODS,
+        Some("eviction" | "exec" | "log" | "portforward") => *served == resources::PODS,
         Some(_) => false,
     };
     if misplaced || !has_subresource {

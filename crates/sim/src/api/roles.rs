@@ -1,4 +1,4 @@
-//! Enforces pitstop's shipped RBAC roles for the users `viewer` and `operator`.
+//! Enforces pitstop's shipped RBAC roles for the users `viewer`, `operator` and `host-operator`.
 //!
 //! Use `--as viewer` or the `Impersonate-User` header to see what the console can do under `assets/rbac.yaml`, with a
 //! real API server's error messages.
@@ -47,12 +47,12 @@ fn parse_roles() -> Result<Vec<Role>, String> {
     Ok(documents.into_iter().filter(|role| matches!(role.kind.as_str(), "ClusterRole" | "Role")).collect())
 }
 
-/// Returns `true` if the user's roles do not allow the request. All users other than `viewer` and `operator` are
-/// unrestricted.
+/// Returns `true` if the user's roles do not allow the request. All other users are unrestricted.
 pub(super) fn is_forbidden(request: &Attributes) -> bool {
     let bound: &[&str] = match request.user.as_str() {
         "viewer" => &["pitstop-viewer"],
         "operator" => &["pitstop-viewer", "pitstop-operator"],
+        "host-operator" => &["pitstop-viewer", "pitstop-operator", "pitstop-host-access"],
         _ => return false,
     };
     // Non-resource paths are open to all authenticated users (`system:discovery`, `system:public-info-viewer`).

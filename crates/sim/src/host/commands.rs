@@ -66,6 +66,11 @@ impl Host {
         self.run_as(line, false).await
     }
 
+    /// Runs a program as root.
+    pub async fn run_as_root(&self, argv: &[String]) -> Output {
+        self.execute(&as_strs(argv), &Caller { is_root: true, stdin: Vec::new() }).await
+    }
+
     /// Runs a command line as root or as the SSH user.
     pub(super) async fn run_as(&self, line: &str, is_root: bool) -> Output {
         let commands = match shell::parse(line) {
@@ -97,7 +102,7 @@ impl Host {
             if output.drops_connection {
                 return Output { drops_connection: true, ..combined };
             }
-            if command.argv.first().is_some_and(|arg| arg == "exec") {
+            if command.argv.first().is_some_and(|arg| arg == "exec" || arg == "exit") {
                 break;
             }
         }
@@ -111,6 +116,7 @@ impl Host {
         match name {
             "true" | ":" | "sync" | "cd" => Output::default(),
             "false" => Output::status(1),
+            "exit" => Output::status(arguments.first().and_then(|code| code.parse().ok()).unwrap_or(0)),
             "echo" => Output::line(arguments.join(" ")),
             "cat" => self.cat(arguments, caller),
             "test" | "[" => self.test(arguments),
@@ -189,14 +195,14 @@ impl Host {
 
     /// Implements `env`, ignoring the variable assignments.
     async fn env(&self, arguments: &[&str], caller: &Caller) -> Output {
-        let assignments = arguments.iter().take_while(|arg| arg.contains('=')).count();
+        let assignments = arguments.iter().take_while(|arg| arg.contains('=') || **arg == "-i").count();
         Box::pin(self.execute(&arguments[assignments..], caller)).await
     }
 
     async fn subshell(&self, arguments: &[&str], caller: &Caller) -> Output {
         match arguments {
             ["-c", _, "pitstop-start", directory, _, command, launcher @ ..] => {
-                self.start_patch(directory, command, !launcher.is_empty())
+                self.start_patch(directory, command, !launcher.is_empty(), caller.is_root)
             }
             ["-c", _, "pitstop-status", directory, offset] => self.patch_status(directory, offset),
             ["-c", line, ..] if line.contains("madison kubeadm") => packages::list_available_versions(line),

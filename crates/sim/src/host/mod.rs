@@ -30,6 +30,7 @@ use super::actors::Infrastructure;
 use super::fault_injector::SharedFaults;
 use super::wire::Dial;
 use crate::{Credentials, Ensemble, Error, Machine, Pace};
+pub(crate) use commands::Output;
 pub use files::Files;
 use packages::Software;
 pub use patch::PatchRun;
@@ -77,6 +78,8 @@ pub struct HostFaults {
     pub reboot_inhibited: bool,
     /// The connection drops before the reboot command's exit status arrives.
     pub reboot_cuts: bool,
+    /// The next reboot command sent through `pods/exec` is lost with its connection.
+    pub reboot_lost: bool,
     /// `systemctl reboot` times out and reports failure, but the job is queued and the host reboots.
     pub reboot_denied_in_vain: bool,
     /// While the host shuts down, it accepts connections but rejects logins (`pam_nologin`).

@@ -42,7 +42,7 @@ impl Host {
         self.machine().power().borrow().boots
     }
 
-    pub(super) fn start_patch(&self, directory: &str, command: &str, in_unit: bool) -> Output {
+    pub(super) fn start_patch(&self, directory: &str, command: &str, in_unit: bool, is_root: bool) -> Output {
         let (boots, mut patches) = (self.boots(), self.patches());
         if patches.iter().any(|run| run.directory == directory) {
             return Output::failure(1, format!("mkdir: cannot create directory '{directory}': File exists"));
@@ -51,7 +51,7 @@ impl Host {
         let (directory, command) = (directory.to_owned(), command.to_owned());
         patches.push(PatchRun { in_unit, status: None, directory, command, log: Vec::new(), boots });
         let work = async move {
-            let output = host.run(&line).await;
+            let output = host.run_as(&line, is_root).await;
             if let Some(run) = host.patches().get_mut(index).filter(|_| host.boots() == boots) {
                 run.log = [output.stdout, output.stderr].concat();
                 run.status = Some(output.status);

@@ -70,7 +70,7 @@ impl Host {
     }
 
     /// Waits until sessions must close, which is shortly after a shutdown starts or immediately on power loss.
-    async fn wait_until_down(&self) {
+    pub(crate) async fn wait_until_down(&self) {
         let mut power = self.machine().power();
         if power.wait_for(|power| !power.is_serving()).await.is_err() || !self.machine().is_on() {
             return;
