@@ -1,9 +1,10 @@
-# The RBAC permissions that pitstop needs, as two roles.
+# The RBAC permissions that pitstop needs, as three roles.
 #
 #   pitstop-viewer    read-only: the console, check and watch. plan prints the plan, but exits 2 because the run would be refused.
 #   pitstop-operator  adds cordon, uncordon, drain, reboot, replace, the maintenance lock and the remedies for a blocking PDB.
+#   pitstop-host-access  optional, for --via pod. It grants root access to every node.
 #
-# An operator needs both. Bind them to your engineers, for example:
+# An operator needs the first two. Bind them to your engineers, for example:
 #
 #   kubectl create clusterrolebinding pitstop-viewers --clusterrole=pitstop-viewer --group=oncall
 #   kubectl create clusterrolebinding pitstop-operators --clusterrole=pitstop-operator --group=oncall
@@ -159,3 +160,27 @@ rules:
     resources: ["configmaps"]
     resourceNames: ["kubeadm-config"]
     verbs: ["get"]
+---
+# Host access through privileged pods (--via pod). Whoever has this Role is root on every node, so bind it separately and only
+# if you need it:
+#
+#   kubectl -n kube-system create rolebinding pitstop-host-access --role=pitstop-host-access --group=oncall
+#
+# If you set hosts.namespace, create the Role there, and keep a Role with the last rule in the namespace of the etcd pods.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: pitstop-host-access
+  namespace: kube-system
+rules:
+  - apiGroups: [""]
+    resources: ["pods"]
+    verbs: ["create", "get", "delete"]
+  # since Kubernetes 1.35, WebSocket connections require both verbs
+  - apiGroups: [""]
+    resources: ["pods/exec"]
+    verbs: ["get", "create"]
+  # connections to etcd
+  - apiGroups: [""]
+    resources: ["pods/portforward"]
+    verbs: ["get", "create"]

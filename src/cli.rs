@@ -1,5 +1,6 @@
 //! Defines the command line and its help. Flags shared with kubectl use kubectl's names.
 
+use crate::backend::host::Via;
 use crate::backend::kube::KubeconfigOverrides;
 use crate::backend::store::Location;
 use crate::config::{KeyPreset, ThemeName};
@@ -63,6 +64,9 @@ pub struct GlobalFlags {
     /// dns://[SERVER/]NAME or service://NAMESPACE/NAME:PORT/PATH; can be repeated
     #[arg(long, global = true, value_name = "URL", value_parser = ProbeTarget::parse)]
     pub probe: Vec<ProbeTarget>,
+    /// How to reach hosts: ssh, or pod for a short-lived privileged pod on the node [default: from the configuration, else ssh]
+    #[arg(long, global = true, value_name = "TRANSPORT", hide_possible_values = true)]
+    pub via: Option<Via>,
     /// Color theme: auto (detected from the terminal background; the default), dark, light or mono
     #[arg(long, global = true, env = "PITSTOP_THEME", hide_env_values = true, hide_possible_values = true)]
     pub theme: Option<ThemeName>,

@@ -1,5 +1,6 @@
 //! Builds the backends from the configuration and flags, for both the console and the command line.
 
+use crate::backend::host::Via;
 use crate::backend::kube::command_target;
 use crate::backend::notifier::Notifier;
 use crate::backend::store::{Location, Upload};
@@ -27,6 +28,8 @@ pub struct Environment {
     pub intervals: Intervals,
     pub probes: Vec<ProbeTarget>,
     pub patch: PatchFlags,
+    /// Overrides the configured host transport.
+    pub via: Option<Via>,
     /// The command that invokes this executable with the same configuration file and kubeconfig.
     pub program: Vec<String>,
 }
@@ -82,6 +85,7 @@ impl Environment {
             intervals: Intervals::default(),
             probes: global.probe.clone(),
             patch: PatchFlags::default(),
+            via: global.via,
             program: self_command(global),
             config,
         })
@@ -111,7 +115,7 @@ impl Environment {
         if service.patch.is_some() {
             notes.push("pre-reboot host commands are not simulated; add their duration".to_owned());
         }
-        if service.reboot_method != RebootMethod::Ssh {
+        if service.reboot_method != RebootMethod::Ssh || service.hosts.via != Via::Ssh {
             notes.push("the simulation reboots nodes over SSH, not by the configured method".to_owned());
         }
         let settings = Settings {
@@ -141,6 +145,9 @@ impl Environment {
 
     fn service_options(&self, config: &ClusterConfig) -> ServiceOptions {
         let mut service = ServiceOptions { program: self.program.clone(), ..config.service_options() };
+        if let Some(via) = self.via {
+            (service.hosts.via, service.hosts.is_forced) = (via, true);
+        }
         let timeout = self.patch.patch_timeout.unwrap_or(config.reboot.patch_timeout.0);
         if let Some(command) = &self.patch.patch_command {
             service.patch = (!command.0.is_empty()).then(|| CommandSpec { argv: command.0.clone(), timeout });
@@ -212,7 +219,9 @@ fn assemble_backends(
         context,
     };
     let probes = ProbeRunner::new(probes, &cluster, &Dialer::tcp())?;
-    Ok(Backends { cluster, etcd, hosts, reserved: Reservations::default(), probes, settings })
+    let mut backends = Backends { cluster, etcd, hosts, reserved: Reservations::default(), probes, settings };
+    backends.apply_host_access();
+    Ok(backends)
 }
 
 /// Converts a context name to a safe directory name, replacing special characters with `_`.
@@ -244,6 +253,7 @@ mod tests {
                 intervals,
                 probes: Vec::new(),
                 patch: PatchFlags::default(),
+                via: None,
                 program: Vec::new(),
             };
             let timing = environment.timing(&config);

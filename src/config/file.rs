@@ -1,5 +1,6 @@
 //! The schema of the configuration file.
 
+use super::hosts::HostsConfig;
 use super::notify::{NotifyConfig, WindowConfig};
 use super::probe::{ComponentConfig, ProbeConfig};
 use super::service::{BmcConfig, CommandConfig, HooksConfig, RebootConfig, ReplaceConfig, UpgradeConfig};
@@ -113,6 +114,8 @@ pub struct ClusterConfig {
     pub maintenance_namespace: String,
     pub etcd: EtcdConfig,
     pub ssh: SshConfig,
+    /// How hosts are reached.
+    pub hosts: HostsConfig,
     /// How nodes are rebooted and patched.
     pub reboot: RebootConfig,
     /// How a failed machine is replaced.
@@ -137,6 +140,7 @@ impl Default for ClusterConfig {
             maintenance_namespace: "kube-system".to_owned(),
             etcd: EtcdConfig::default(),
             ssh: SshConfig::default(),
+            hosts: HostsConfig::default(),
             reboot: RebootConfig::default(),
             replace: ReplaceConfig::default(),
             around: HooksConfig::default(),

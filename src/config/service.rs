@@ -211,6 +211,7 @@ impl ClusterConfig {
             |command: &CommandConfig| CommandSpec { argv: command.argv.clone(), timeout: command.timeout.0 };
         ServiceOptions {
             reboot_method: executor,
+            hosts: self.hosts.host_access(&self.maintenance_namespace),
             command_timeout: reboot.command_timeout.0,
             patch: command_spec(&reboot.patch, reboot.patch_timeout),
             program: ServiceOptions::default().program,

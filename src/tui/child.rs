@@ -1,8 +1,10 @@
 //! Starts the console's child processes: node shells and simulations. Runs continue while they execute.
 
 use crate::backend::Hosts;
+use crate::backend::host::Via;
 use crate::domain::text::sanitize;
 use crate::domain::{Failure, FailureKind, NodeName, NodeRow, Policy, Rehearsal};
+use crate::engine::host_access::HostAccess;
 use std::path::Path;
 use std::process::Stdio;
 use tokio::process::{Child, Command};
@@ -14,7 +16,7 @@ use tokio::process::{Child, Command};
 const WRAPPER_SCRIPT: &str = r#"name=$1
 shift
 if [ -n "$name" ]; then
-  printf 'SSH is not configured. This command creates a privileged pod on the node:\n  %s\nType %s to continue: ' "$*" "$name"
+  printf 'SSH is not in use. This command creates a privileged pod on the node:\n  %s\nType %s to continue: ' "$*" "$name"
   read -r typed
   [ "$typed" = "$name" ] || exit 0
 fi
@@ -25,9 +27,6 @@ if [ $code -eq 255 ] || { [ $code -ne 0 ] && [ "$1" = kubectl ]; }; then
   read -r _
 fi
 exit $code"#;
-
-/// The image for `kubectl debug`. The host's own tools are available under `/host`.
-const DEBUG_IMAGE: &str = "busybox";
 
 /// An interactive shell on a node.
 pub(super) struct NodeShell {
@@ -42,6 +41,7 @@ impl NodeShell {
     pub(super) fn start(
         node: &NodeRow,
         hosts: Option<&Hosts>,
+        access: &HostAccess,
         policy: &Policy,
         kubeconfig: Option<&Path>,
     ) -> Result<Self, Failure> {
@@ -53,7 +53,7 @@ impl NodeShell {
             }
             None => {
                 let name = if policy.is_protected() { policy.context.clone() } else { node.name.to_string() };
-                (name, kubectl_debug_args(node, &policy.context))
+                (name, kubectl_debug_args(node, access, &policy.context))
             }
         };
         let mut command = Command::new("sh");
@@ -92,12 +92,15 @@ pub(super) async fn run_rehearsal(global_args: &[String], args: &[String]) -> Re
     })
 }
 
-fn kubectl_debug_args(node: &NodeRow, context: &str) -> Vec<String> {
+fn kubectl_debug_args(node: &NodeRow, access: &HostAccess, context: &str) -> Vec<String> {
     let mut args = vec!["kubectl".to_owned()];
     if !context.is_empty() {
         args.push(format!("--context={context}"));
     }
-    let image = format!("--image={DEBUG_IMAGE}");
+    if access.via == Via::Pod {
+        args.push(format!("--namespace={}", access.pod.namespace));
+    }
+    let image = format!("--image={}", access.pod.image);
     args.extend(["debug", "-it", &image, "--profile=sysadmin"].map(str::to_owned));
     args.extend([format!("node/{}", node.name), "--".to_owned()]);
     args.extend(["chroot", "/host", "sh"].map(str::to_owned));

@@ -60,7 +60,7 @@ impl ClusterConnection {
         tokio::spawn(async move { token.run_until_cancelled(actors_task).await });
         let usage_task = super::fetch::poll_usage(backends.cluster.clone(), generation, tx.clone());
         tokio::spawn(cancel.child_token().run_until_cancelled_owned(usage_task));
-        let probes = if let Some(hosts) = &backends.hosts {
+        let probes = if let Some(hosts) = backends.ssh_hosts() {
             let (probe_tx, probe_rx) = mpsc::channel(PROBE_QUEUE_CAPACITY);
             probe::spawn(hosts.clone(), generation, probe_rx, tx.clone(), cancel.child_token());
             let prompts_task = super::hosts::forward_prompts(hosts.watch_prompts(), generation, tx.clone());
@@ -70,7 +70,12 @@ impl ClusterConnection {
             });
             Some(probe_tx)
         } else {
-            report_absent(tx, generation, Source::Ssh, "disabled in the configuration");
+            let reason = if backends.hosts.is_some() {
+                "not used; runs create host pods"
+            } else {
+                "disabled in the configuration"
+            };
+            report_absent(tx, generation, Source::Ssh, reason);
             None
         };
         Self {

@@ -14,6 +14,7 @@ use crate::domain::{
     BudgetKey, CommandTarget, Failure, FailureKind, Generation, Level, Liveness, LogLine, OpId, Origin,
     Permit, Request, RunChange, RunCommand, RunId, Source,
 };
+use crate::engine::host_access::HostAccess;
 use crate::engine::report::{RunReport, render_markdown};
 use crate::engine::{self, journal};
 use crate::engine::{Backends, PlanInput, Run};
@@ -298,7 +299,15 @@ impl Executor {
 
     /// Returns the SSH backend, or `None` if the console is not connected or SSH is not configured.
     pub(super) fn hosts(&self) -> Option<Hosts> {
-        self.connection.as_ref()?.backends.hosts.clone()
+        self.connection.as_ref()?.backends.ssh_hosts().cloned()
+    }
+
+    /// Returns how the current cluster's hosts are reached.
+    pub(super) fn host_access(&self) -> HostAccess {
+        self.connection
+            .as_ref()
+            .map(|connection| connection.backends.settings.service.hosts.clone())
+            .unwrap_or_default()
     }
 
     /// Unlocks the SSH key at `path` in the background.

@@ -149,6 +149,7 @@ mod tests {
             intervals: crate::cli::Intervals::default(),
             probes: Vec::new(),
             patch: crate::cli::PatchFlags::default(),
+            via: None,
             program: Vec::new(),
         }
     }

@@ -13,13 +13,14 @@ mod unlabelled;
 
 use crate::test_case::TestCase;
 use crate::test_env;
+use pitstop::backend::host::Via;
 use std::path::{Path, PathBuf};
 
 fn scenario_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/memory/scenarios")
 }
 
-fn run_scenario(name: &str) {
+fn run_scenario(name: &str, via: Via) {
     let path = scenario_dir().join(format!("{name}.toml"));
     let text = std::fs::read_to_string(&path).expect("the scenario file");
     let case: TestCase = toml::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -28,14 +29,50 @@ fn run_scenario(name: &str) {
         .start_paused(true)
         .build()
         .expect("a runtime");
-    runtime.block_on(test_env::run_case(name, &case));
+    match via {
+        Via::Ssh => runtime.block_on(test_env::run_case(name, &case)),
+        Via::Pod => runtime.block_on(async {
+            test_env::run_case_in(test_env::TestEnv::new(&case.sim).via_pod(), name, &case).await;
+        }),
+    }
 }
 
 macro_rules! scenario_tests {
     ($($name:ident),* $(,)?) => {
-        $(#[test] fn $name() { run_scenario(&stringify!($name).replace('_', "-")); })*
+        $(#[test] fn $name() { run_scenario(&stringify!($name).replace('_', "-"), Via::Ssh); })*
         const SCENARIOS: &[&str] = &[$(stringify!($name)),*];
     };
+}
+
+/// The scenarios that also run through host pods, with the same expectations.
+mod via_pod {
+    macro_rules! tests {
+        ($($name:ident),* $(,)?) => {
+            $(#[test] fn $name() { super::run_scenario(&stringify!($name).replace('_', "-"), super::Via::Pod); })*
+        };
+    }
+
+    tests! {
+        reboot_control_plane,
+        reboot_worker,
+        reboot_leader_step_by_step,
+        reboot_leader_with_flapping_api_server,
+        reboot_during_api_outage,
+        reboot_without_a_backup,
+        reboot_of_a_cordoned_node,
+        reboot_host_stays_down,
+        reboot_with_unchanged_boot_id,
+        reboot_with_preexisting_failure,
+        reboot_aborted_during_drain,
+        reboot_interrupted,
+        reboot_with_lock_held_by_another_user,
+        reboot_node_deleted_while_down,
+        reboot_uncordoned_after_drain,
+        reboot_that_would_lose_quorum,
+        replace_lost_control_plane,
+        replace_lost_worker,
+        snapshot,
+    }
 }
 
 scenario_tests! {

@@ -9,7 +9,7 @@ pub mod witness;
 use crate::test_case::{ExpectedState as Expected, TestAction, TestCase};
 use pitstop::backend::dial::{Dialer, Stream};
 use pitstop::backend::etcd::{Access, Etcd, EtcdOptions};
-use pitstop::backend::host::{Hosts, SshOptions};
+use pitstop::backend::host::{Hosts, SshOptions, Via};
 use pitstop::backend::kube::Cluster;
 use pitstop::domain::config::{DrainOptions, Policy};
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
@@ -64,6 +64,24 @@ impl TestEnv {
         let dir = tempfile::tempdir().expect("a directory");
         let backends = build_backends(&sim, dir.path(), user);
         Self { sim, backends, dir }
+    }
+
+    /// Switches to host pods, with SSH disabled and with no etcd certificates or direct route to etcd.
+    pub fn via_pod(mut self) -> Self {
+        let unreachable =
+            Dialer::new(|_| Box::pin(async { Err(std::io::ErrorKind::HostUnreachable.into()) }));
+        self.backends.hosts = None;
+        self.backends.etcd = Some(Etcd::new(EtcdOptions::default(), unreachable, None));
+        self.backends.settings.service.hosts.via = Via::Pod;
+        self.backends.apply_host_access();
+        self
+    }
+
+    /// Returns all host pods.
+    pub fn host_pods(&self) -> Vec<Arc<Value>> {
+        let mut pods = self.sim.store().list(&PODS, None);
+        pods.retain(|pod| pod["metadata"]["labels"]["pitstop.dev/host-pod"].is_string());
+        pods
     }
 
     /// Returns all Node objects.
@@ -161,7 +179,11 @@ fn expect_duration(text: &str) -> Duration {
 
 /// Runs a test case and asserts all its expectations.
 pub async fn run_case(name: &str, case: &TestCase) {
-    let env = TestEnv::new(&case.sim);
+    run_case_in(TestEnv::new(&case.sim), name, case).await;
+}
+
+/// Runs a test case in an environment that was started from its scenario.
+pub async fn run_case_in(env: TestEnv, name: &str, case: &TestCase) {
     for scripted in &case.before {
         apply_action(&env, None, scripted).await;
     }
@@ -381,6 +403,7 @@ fn assert_run(name: &str, case: &TestCase, view: &RunView) {
 
 fn assert_final_state(name: &str, case: &TestCase, env: &TestEnv) {
     let expected = &case.world;
+    assert!(env.host_pods().is_empty(), "{name}: a host pod is left");
     for machine in env.sim.machines() {
         let want = expected.reboots.get(machine.name()).copied().unwrap_or(0);
         assert_eq!(machine.reboots(), want, "{name}: reboots of {}", machine.name());

@@ -109,6 +109,9 @@ impl Change {
             Self::Provision { node, program } => format!("provision a new machine for {node}: {program}"),
             Self::TakeLock => "acquire the maintenance lock".to_owned(),
             Self::ReturnLock => "release the maintenance lock".to_owned(),
+            Self::Borrow(temporary) | Self::Return(temporary) if temporary.is_host_pod() => {
+                self.journal_key()
+            }
             Self::Borrow(temporary) => {
                 format!("set {} to {}", temporary.title(), temporary.applied_value().describe())
             }

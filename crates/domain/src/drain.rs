@@ -30,6 +30,9 @@ pub enum PodClass {
 ///
 /// `daemonset_exists` matters only for DaemonSet pods, and `now` only with `skip_wait_for_delete`.
 pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, now: Stamp) -> PodClass {
+    if pod.is_host_pod() {
+        return PodClass::Skip(vec!["pitstop's host pod".into()]);
+    }
     match selector::parse(&options.pod_selector) {
         Err(error) => return PodClass::Refuse(vec![error]),
         Ok(selector) if !selector.matches(&pod.labels) => {

@@ -117,6 +117,10 @@ impl Permit {
             (Change::TakeLock | Change::ReturnLock | Change::ClearLock, _) => {
                 self.kind.rules().changes_cluster
             }
+            // etcd's certificates may have to be read on a node that the run does not service.
+            (Change::Borrow(temporary) | Change::Return(temporary), None) if temporary.is_host_pod() => {
+                self.kind.rules().uses_hosts || self.kind.rules().drains
+            }
             (_, Some(resolution)) => resolution.permits(change),
             (_, None) => (self.kind.rules().permits)(change),
         };

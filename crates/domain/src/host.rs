@@ -1,8 +1,19 @@
-//! Facts about a host gathered over SSH: its identity, its uptime and anything that would prevent a reboot.
+//! Facts about a host: its identity, its uptime and anything that would prevent a reboot.
 
 use crate::{NodeName, Stamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+
+/// The label of a host pod, the privileged pod through which a run reaches a host without SSH.
+pub const HOST_POD_LABEL: &str = "pitstop.dev/host-pod";
+/// The start of every host pod's name.
+pub const HOST_POD_PREFIX: &str = "pitstop-host-";
+
+/// Extends the hint of an SSH failure with the alternative to SSH.
+pub fn suggest_host_pod(hint: Option<&str>) -> String {
+    let first = hint.map(|hint| format!("{hint}; ")).unwrap_or_default();
+    format!("{first}without SSH, use --via pod")
+}
 
 /// Whether the SSH user may reboot the host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -58,6 +58,8 @@ pub enum ObjectReading {
     Marked(Vec<NodeName>),
     /// The object was replaced by another with the same name.
     Replaced,
+    /// An object that the run created exists.
+    Present,
     Gone,
 }
 
@@ -73,6 +75,7 @@ impl ObjectReading {
                 format!("on {}", names.join(", "))
             }
             Self::Replaced => "a different object with the same name".to_owned(),
+            Self::Present => "present".to_owned(),
             Self::Gone => "absent".to_owned(),
         }
     }
@@ -86,6 +89,7 @@ impl TemporaryChange {
             Self::OwnerScaled { owner, .. } => format!("{owner} replicas"),
             Self::HpaRaised { autoscaler, .. } => format!("{autoscaler} minReplicas"),
             Self::NodesMarked { .. } => format!("taint {SCHEDULED_TAINT}"),
+            Self::HostPod { namespace, name, .. } => format!("host pod {namespace}/{name}"),
         }
     }
 
@@ -95,6 +99,7 @@ impl TemporaryChange {
             Self::OwnerScaled { before, .. } => ObjectReading::Count(*before),
             Self::HpaRaised { before, .. } => ObjectReading::Count(before.unwrap_or(1)),
             Self::NodesMarked { .. } => ObjectReading::Marked(Vec::new()),
+            Self::HostPod { .. } => ObjectReading::Gone,
         }
     }
 
@@ -103,6 +108,7 @@ impl TemporaryChange {
             Self::BudgetChanged { ours, .. } => ObjectReading::Budget(*ours),
             Self::OwnerScaled { ours, .. } | Self::HpaRaised { ours, .. } => ObjectReading::Count(*ours),
             Self::NodesMarked { nodes } => ObjectReading::Marked(nodes.clone()),
+            Self::HostPod { .. } => ObjectReading::Present,
         }
     }
 

@@ -216,9 +216,16 @@ impl PodRow {
         share_if_equal(&mut self.priority_class, &like.priority_class);
     }
 
-    /// Returns `true` unless the pod is finished, a DaemonSet pod or a mirror pod.
+    /// Returns `true` unless the pod is finished, a DaemonSet pod, a mirror pod or a host pod.
     pub fn needs_eviction(&self) -> bool {
-        !self.is_finished() && !self.is_daemon() && !self.mirror
+        !self.is_finished() && !self.is_daemon() && !self.mirror && !self.is_host_pod()
+    }
+
+    /// Returns `true` for a pod through which pitstop reaches a host. Drains and checks ignore it.
+    pub fn is_host_pod(&self) -> bool {
+        self.key.name.starts_with(crate::host::HOST_POD_PREFIX)
+            && self.labels.get(crate::host::HOST_POD_LABEL).is_some()
+            && self.owner.is_none()
     }
 
     /// Returns `true` if an `apps/v1` DaemonSet controls the pod. `kubectl drain` recognizes no other API version.

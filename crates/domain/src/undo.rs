@@ -358,15 +358,16 @@ fn uncordon_step(node: &NodeName) -> Step {
 }
 
 fn restore_step(change: &TemporaryChange) -> Step {
+    let what = if change.is_host_pod() {
+        Change::Return(change.clone()).describe()
+    } else {
+        format!("revert unless modified since: {}", change.describe())
+    };
     Step {
         timeout: Duration::from_mins(2),
         may_skip: true,
         reverts: Some(Box::new(change.clone())),
-        ..Step::new(
-            StepKind::Restore,
-            format!("revert unless modified since: {}", change.describe()),
-            change.revert_command(),
-        )
+        ..Step::new(StepKind::Restore, what, change.revert_command())
     }
 }
 

@@ -25,6 +25,10 @@ pub async fn fetch_object_state(cluster: &Cluster, change: &TemporaryChange) -> 
             };
             ObjectReading::Marked(nodes.iter().filter(is_marked).cloned().collect())
         }),
+        TemporaryChange::HostPod { namespace, name, .. } => {
+            let pod = cluster.fetch_host_pod(namespace, name).await;
+            pod.map(|pod| if pod.is_some() { ObjectReading::Present } else { ObjectReading::Gone })
+        }
         TemporaryChange::BudgetChanged { budget, uid, .. } => {
             let current = cluster.fetch_budget(budget).await;
             current.map(|current| if_same(current.row.uid == *uid, ObjectReading::Budget(current.spec)))

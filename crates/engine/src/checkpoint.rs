@@ -139,7 +139,9 @@ impl Checkpoint {
 
     /// Records a temporary change. Only the first change to an object is kept, since it holds the original value.
     pub fn record_temporary_change(&mut self, change: TemporaryChange) {
-        for list in [&mut self.temporary_changes, &mut self.pending_reverts] {
+        // A host pod replaces no value that the end of the run could compare.
+        let history = (!change.is_host_pod()).then_some(&mut self.temporary_changes);
+        for list in history.into_iter().chain([&mut self.pending_reverts]) {
             if !list.iter().any(|existing| existing.has_same_target(&change)) {
                 list.push(change.clone());
             }

@@ -1,5 +1,6 @@
 //! Options for servicing nodes: the reboot method, user-defined commands and BMC access.
 
+use crate::host_access::HostAccess;
 use pitstop_backend::Bmc;
 use pitstop_domain::secret::redact;
 use pitstop_domain::{NodeName, cmd, shell};
@@ -10,7 +11,7 @@ use std::time::Duration;
 /// How a node is rebooted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum RebootMethod {
-    /// `systemctl reboot` over SSH.
+    /// `systemctl reboot` on the host, over SSH or through a host pod.
     #[default]
     Ssh,
     /// A local program, with `{node}` and `{address}` substituted in its arguments.
@@ -30,6 +31,8 @@ pub struct CommandSpec {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceOptions {
     pub reboot_method: RebootMethod,
+    /// After changing this, call `Backends::apply_host_access`.
+    pub hosts: HostAccess,
     /// Timeout for the reboot command.
     pub command_timeout: Duration,
     /// The pitstop command line, with the flags needed to find the same configuration and contexts.
@@ -75,6 +78,7 @@ impl Default for ServiceOptions {
     fn default() -> Self {
         Self {
             reboot_method: RebootMethod::default(),
+            hosts: HostAccess::default(),
             command_timeout: Duration::from_mins(2),
             program: vec!["pitstop".to_owned()],
             patch: None,

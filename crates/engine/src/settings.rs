@@ -18,7 +18,7 @@ pub struct Backends {
     pub cluster: Cluster,
     /// The etcd client, or `None` if etcd is not configured.
     pub etcd: Option<Etcd>,
-    /// The SSH client for hosts, or `None` if SSH is not configured.
+    /// The client for hosts, or `None` if they are reached over SSH and it is disabled.
     pub hosts: Option<Hosts>,
     /// PDB reservations, shared by all drains and remedies in this process.
     pub reserved: Reservations,

@@ -14,8 +14,9 @@ use crate::domain::gate::explain_hint;
 use crate::domain::text::pluralize;
 use crate::domain::{Failure, Gate, GateId, Pods, Stamp, Verdict};
 use crate::engine::gate::{evaluate_checks, host_access};
+use crate::engine::host_access::preview;
 use crate::engine::node_cache::diagnose_api_failure;
-use crate::engine::{Backends, DetailCache, GateInput, check_version_skew};
+use crate::engine::{Backends, DetailCache, GateInput, RebootMethod, check_version_skew};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -59,10 +60,14 @@ pub async fn evaluate(
     }
     let mut gates = evaluate_checks(&input);
     gates.extend(check_version_skew(backends).await);
-    if with_hosts {
+    if with_hosts || backends.host_pods().is_some() {
         let rows = input.cluster.nodes.values().filter(|row| row.is_ready() && !row.is_windows());
         let patch = backends.settings.service.patch.as_ref().map_or(&[][..], |patch| &patch.argv);
         gates.push(host_access(backends, &input, rows.cloned().collect(), patch, Duration::MAX).await);
+    }
+    // If no run could start a pod, etcd stays unknown.
+    if gates.last().is_some_and(|gate| gate.verdict.allows_progress()) {
+        preview::defer_checks(backends, input.etcd_view(), &mut gates).await;
     }
     DetailCache::default().annotate(&backends.cluster, &mut gates).await;
     Ok((input, gates))
@@ -71,8 +76,10 @@ pub async fn evaluate(
 /// Checks the whole cluster and prints the result.
 pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Result<Exit, Failure> {
     let (input, gates) = evaluate(backends, with_hosts, None).await?;
-    let (not_checked, omitted): (&[GateId], _) = if with_hosts {
+    let (not_checked, omitted): (&[GateId], _) = if with_hosts || backends.host_pods().is_some() {
         (&[], "")
+    } else if backends.hosts.is_none() && backends.settings.service.reboot_method == RebootMethod::Ssh {
+        (&[GateId::HostAccess], "; SSH is disabled, so reboots need --via pod")
     } else {
         (&[GateId::HostAccess], "; not checked: SSH and sudo on the nodes (add --hosts)")
     };

@@ -223,7 +223,7 @@ async fn mark_lost_peers(backends: &Backends, peers: &mut [Peer], view: Option<&
             return true;
         }
         let row = rows.iter().find(|row| Some(&row.name) == peer.node.as_ref());
-        let (Some(hosts), Some(row)) = (&backends.hosts, row) else { return false };
+        let (Some(hosts), Some(row)) = (backends.ssh_hosts(), row) else { return false };
         matches!(timeout(QUERY_TIMEOUT, hosts.boot_id(row)).await, Ok(Ok(_)))
     });
     let reachable = join_all(reachable).await;

@@ -117,7 +117,7 @@ pub async fn unlock(backends: Backends, policy: &Policy, options: &RunOptions) -
 /// Resolves SSH prompts for the target nodes and the control-plane nodes (for etcd) before the run needs them.
 async fn prepare_ssh(backends: &Backends, request: &Request, prompt: &mut LinePrompt) -> Result<(), Failure> {
     let should_connect = request.kind.rules().uses_hosts && prompt::is_interactive();
-    let Some(hosts) = backends.hosts.as_ref().filter(|_| should_connect) else { return Ok(()) };
+    let Some(hosts) = backends.ssh_hosts().filter(|_| should_connect) else { return Ok(()) };
     // An unreachable API server is reported later, by the code that needs it.
     let rows = if request.kind.rules().needs_api {
         backends.cluster.list_nodes().await.map_err(Failure::from)

@@ -18,10 +18,10 @@ where
     pub(super) fn open_shell(&mut self, node: NodeName) {
         let row = self.model.known.cluster.nodes.get(&node).cloned();
         let (hosts, policy) = (self.executor.hosts(), self.model.setup.policy.clone());
-        let kubeconfig = self.kubeconfig.clone();
+        let (access, kubeconfig) = (self.executor.host_access(), self.kubeconfig.clone());
         self.suspend_for_shell(node, || {
             let row = row.ok_or_else(|| Failure::new(FailureKind::NotFound, "the node no longer exists"))?;
-            NodeShell::start(&row, hosts.as_ref(), &policy, kubeconfig.as_deref())
+            NodeShell::start(&row, hosts.as_ref(), &access, &policy, kubeconfig.as_deref())
         });
     }
 

@@ -251,6 +251,11 @@ impl Etcd {
                 dialed.map_err(|error| Error::unreachable("connect to", &slot.label, error))
             }
             (EtcdRoute::Ssh, Some(hosts), Some(row)) => hosts.tunnel(row, address).await,
+            (EtcdRoute::PortForward, Some(hosts), Some(row))
+                if slot.pod.is_none() && hosts.pods().is_some() =>
+            {
+                hosts.tunnel(row, address).await
+            }
             (EtcdRoute::Ssh, ..) => {
                 Err(fail("not a cluster node, so there is no SSH host to tunnel through"))
             }

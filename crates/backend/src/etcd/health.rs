@@ -15,6 +15,7 @@ use crate::error::root_cause;
 use crate::http::send;
 use crate::{Error, Result};
 use bytes::Bytes;
+use pitstop_domain::host::suggest_host_pod;
 use pitstop_domain::{EtcdView, FailureKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +47,11 @@ impl Etcd {
         if replies.iter().all(|reply| reply.response.is_err()) {
             let reason = replies.into_iter().filter_map(|reply| reply.response.err());
             let merged = Error::merge(std::iter::once(no_certificate.clone()).chain(reason));
-            return Err(merged.unwrap_or_else(|| no_certificate.clone()).hint(CONFIGURE_HINT));
+            let hint = match self.host_pods() {
+                Some(_) => no_certificate.hint.clone(),
+                None => Some(suggest_host_pod(Some(CONFIGURE_HINT))),
+            };
+            return Err(Error { hint, ..merged.unwrap_or_else(|| no_certificate.clone()) });
         }
         Ok(self.lock_cache().build_health_view(&replies, no_certificate, clock::now()))
     }

@@ -9,6 +9,7 @@ mod credentials;
 mod fault;
 mod health;
 mod health_view;
+mod host_pods;
 mod leader;
 mod maintenance;
 mod metrics;
@@ -267,9 +268,17 @@ impl Etcd {
             let reason = format!("not available: {reason}");
             return Err(Error::local("connect to etcd", "", reason).hint(hint));
         }
-        let transports =
-            Transports { ssh: self.inner.hosts.is_some(), port_forward: self.inner.kube.get().is_some() };
-        self.inner.options.routes(transports)
+        let ssh = self.inner.hosts.is_some() && self.host_pods().is_none();
+        let mut routes =
+            self.inner.options.routes(Transports { ssh, port_forward: self.inner.kube.get().is_some() })?;
+        // Host pods supply the certificates that a direct connection needs.
+        if self.host_pods().is_some()
+            && self.inner.options.access == Access::Auto
+            && routes == [EtcdRoute::PortForward]
+        {
+            routes.push(EtcdRoute::Direct);
+        }
+        Ok(routes)
     }
 
     fn slots(&self) -> Vec<Arc<MemberSlot>> {

@@ -82,7 +82,7 @@ impl EtcdOptions {
         Some(CertFiles { ca: self.ca.as_deref()?, cert: self.cert.as_deref()?, key: self.key.as_deref()? })
     }
 
-    fn is_plaintext(&self) -> bool {
+    pub(super) fn is_plaintext(&self) -> bool {
         !self.endpoints.is_empty() && self.endpoints.values().all(|address| address.starts_with("http://"))
     }
 

@@ -6,6 +6,7 @@ use super::connect::staggered;
 use super::credentials::Credentials;
 use crate::{Error, Hosts, Result};
 use futures::stream::StreamExt as _;
+use pitstop_domain::host::suggest_host_pod;
 use pitstop_domain::{FailureKind, NodeRow};
 use rustls::ClientConfig;
 use std::sync::Arc;
@@ -24,6 +25,17 @@ pub(super) enum TlsState {
     NotLoaded,
     Ready(Arc<ClientConfig>),
     Refused(Instant, Box<Error>),
+}
+
+impl TlsState {
+    /// Returns whether the next connection has to load the credentials first.
+    pub(super) fn needs_loading(&self) -> bool {
+        match self {
+            Self::NotLoaded => true,
+            Self::Ready(_) => false,
+            Self::Refused(refused_at, _) => refused_at.elapsed() >= REFUSAL_BACKOFF,
+        }
+    }
 }
 
 impl Etcd {
@@ -64,7 +76,16 @@ impl Etcd {
     /// down does not block the others.
     async fn fetch_credentials(&self, hosts: &Hosts) -> Result<Credentials> {
         let location = self.location();
-        let rows: Vec<NodeRow> = self.slots().iter().filter_map(|slot| slot.row.clone()).collect();
+        let mut rows: Vec<NodeRow> = self.member_nodes();
+        if let Some(pods) = hosts.pods() {
+            rows.retain(|row| pods.has_pod_on(&row.name));
+            if rows.is_empty() {
+                let reason = "its certificates are read through a host pod, which exists only during a run";
+                return Err(Error::local("connect to etcd", "", reason).hint(
+                    "to read etcd at any time, set etcd.ca, etcd.cert and etcd.key in the configuration",
+                ));
+            }
+        }
         let mut attempts =
             staggered(rows.iter().map(|row| Credentials::from_host(hosts, row, location.as_ref())));
         let mut failed = Vec::new();
@@ -86,12 +107,16 @@ impl Etcd {
         let first = failed.iter().find(|error| has_responded(error) == any_responded).cloned();
         let Some(first) = first else { return Err(no_certificates_error()) };
         let similar = failed.into_iter().filter(|error| error.message == first.message);
-        Err(Error::merge(similar).unwrap_or(first))
+        let mut error = Error::merge(similar).unwrap_or(first);
+        if error.no_login.is_some() {
+            error.hint = Some(suggest_host_pod(error.hint.as_deref()));
+        }
+        Err(error)
     }
 }
 
 fn no_certificates_error() -> Error {
     let reason = "no certificates are configured, and none could be read from a host";
     Error::local("connect to etcd", "", reason)
-        .hint("set etcd.ca, etcd.cert and etcd.key, or ssh, in the configuration")
+        .hint(suggest_host_pod(Some("set etcd.ca, etcd.cert and etcd.key, or ssh, in the configuration")))
 }

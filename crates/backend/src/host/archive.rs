@@ -1,9 +1,9 @@
 //! Downloads files from a host as a local tar archive, typically `/etc/kubernetes` and its keys before the host is
 //! changed.
 
-use super::exec::OutputChunk;
 use super::tar::{self, TarValidator};
-use super::{CommandOutput, HostTarget, Hosts};
+use super::transport::OutputChunk;
+use super::{CommandOutput, HostTarget, Hosts, quote};
 use crate::clock;
 use crate::error::cancellable;
 use crate::store::part::PartFile;
@@ -134,7 +134,7 @@ impl Hosts {
     ) -> Result<()> {
         let tar = [&["tar", "-C", "/", EXCLUDE_KUBEADM_BACKUPS, "-cf", "-", "--"], paths].concat();
         let argv = self.as_root(target, &tar).await?;
-        let mut running = self.start(target, &argv).await?;
+        let mut running = self.transport().start_transfer(target, quote::join_args(&argv)?).await?;
         let mut errors = Vec::new();
         loop {
             let chunk = timeout(IDLE_TIMEOUT, running.next()).await;
@@ -155,11 +155,12 @@ impl Hosts {
                 None => break,
             }
         }
-        if running.status() == Some(0) {
+        let status = running.end().status;
+        if status == Some(0) {
             return Ok(());
         }
         let stderr = String::from_utf8_lossy(&errors).into_owned();
-        let output = CommandOutput { stdout: String::new(), stderr, status: running.status(), signal: None };
+        let output = CommandOutput { stdout: String::new(), stderr, status, signal: None };
         Err(output.to_error(&argv, target))
     }
 }

@@ -7,7 +7,7 @@ use pitstop_domain::text::sanitize;
 use pitstop_domain::{HostFacts, NodeRow};
 use std::time::Duration;
 
-const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
+pub(super) const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
 impl Hosts {
     /// Reads `/proc/sys/kernel/random/boot_id`, which changes with every kernel start.

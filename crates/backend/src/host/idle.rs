@@ -1,7 +1,7 @@
 //! Closes idle SSH connections, which would otherwise accumulate as the console displays the hosts of a large cluster.
 
-use super::Hosts;
 use super::session::HostSession;
+use super::ssh::SshClient;
 use pitstop_domain::NodeName;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 /// Number of connections kept open to hosts that were only displayed.
 const MAX_DISPLAYED_SESSIONS: usize = 8;
 
-impl Hosts {
+impl SshClient {
     /// Spawns a task that closes the node's connection once it is idle. It is reopened on demand, and stays open while
     /// it carries tunnels.
     pub(super) fn close_when_idle(&self, node: String, session: &Arc<HostSession>) {
@@ -30,7 +30,7 @@ impl Hosts {
 
     /// Records that a host was queried only for display. Its connection is closed once enough other hosts have been
     /// displayed, unless it is used in the meantime.
-    pub fn mark_displayed(&self, node: &NodeName) {
+    pub(super) fn mark_displayed(&self, node: &NodeName) {
         if let Ok(slot) = self.slot(node.as_str()).try_lock()
             && let Some(session) = &*slot
         {

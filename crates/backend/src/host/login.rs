@@ -1,16 +1,17 @@
 //! Builds an `ssh` command line that connects to a host with pitstop's SSH settings.
 
-use super::{Hosts, is_host_name};
+use super::is_host_name;
+use super::ssh::SshClient;
 use crate::{Error, Result};
 use pitstop_domain::{FailureKind, NodeRow};
 use std::path::Path;
 
-impl Hosts {
+impl SshClient {
     /// Returns the `ssh` command and arguments that open a shell on the node's host.
     ///
     /// Options that are not set in pitstop's configuration are left for `ssh` to resolve.
-    pub fn ssh_command(&self, node: &NodeRow) -> Result<Vec<String>> {
-        let target = self.target(node);
+    pub(super) fn ssh_command(&self, node: &NodeRow) -> Result<Vec<String>> {
+        let target = self.endpoint(node);
         if !is_host_name(&target.host) {
             let args = "invalid address";
             return Err(Error::new(FailureKind::Denied, "log in to", target.label(), args)

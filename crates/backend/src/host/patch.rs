@@ -29,6 +29,9 @@ const START: &str = "d=$1; run=$2; command=$3; shift 3; \
     if started; then exit 0; fi; \
     if ln -s none \"$d/pid\"; then rm -r \"$d\"; echo neither systemd-run nor setsid started it >&2; exit 1; fi";
 
+/// The part of [`START`] that starts the command without systemd.
+const DETACH: &str = "setsid /bin/sh \"$d/run\" </dev/null >/dev/null 2>&1 & ";
+
 /// Runs the command at most once, even if it is itself started twice. The command line is deleted first: it may contain secrets.
 const RUN: &str = "d=${0%/*}; ln -s \"$(cat /proc/sys/kernel/random/boot_id):$$\" \"$d/pid\" || exit 0; \
     command=$(cat \"$d/command\") || exit 0; rm -f \"$d/command\"; \
@@ -117,7 +120,9 @@ impl Hosts {
         let user = format!("--uid={}", self.uid(&target).await?);
         let launcher = unit::systemd_run(name, &[&[user.as_str()][..], &UNIT_OPTIONS].concat());
         let launcher: Vec<&str> = launcher.iter().map(String::as_str).collect();
-        let mut script = vec!["sh", "-c", START, "pitstop-start", &directory, RUN, &command];
+        // a detached process would stay in the pod's cgroup and be killed with the pod
+        let start = if self.ssh().is_some() { START.to_owned() } else { START.replace(DETACH, "") };
+        let mut script = vec!["sh", "-c", start.as_str(), "pitstop-start", &directory, RUN, &command];
         if self.check_privilege(&target).await?.can_read_as_root() {
             script.extend(self.as_root(&target, &launcher).await?);
         }
@@ -162,4 +167,14 @@ fn parse_status(stdout: &str) -> Option<PatchStatus> {
     };
     let (is_own, output) = (owner == "self", output.to_owned());
     Some(PatchStatus { process, is_own, output, offset: offset.parse().ok()? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn start_script_contains_the_fallback_that_pods_omit() {
+        assert_eq!(START.matches(DETACH).count(), 1);
+    }
 }

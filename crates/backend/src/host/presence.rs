@@ -1,7 +1,8 @@
 //! Detects whether a machine is still running when SSH login fails, by probing its SSH port.
 
+use super::HostTarget;
 use super::route::{self, HostRoute};
-use super::{HostTarget, Hosts};
+use super::ssh::SshClient;
 use crate::Error;
 use pitstop_domain::{FailureKind, NodeRow};
 use std::io::ErrorKind;
@@ -10,13 +11,13 @@ use tokio::time::timeout;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Hosts {
+impl SshClient {
     /// Returns a reason to believe that the node's machine is running although SSH failed, or `None` if there is none.
     ///
     /// Loopback addresses are not probed, because a local port forward responds whether or not the machine is up.
-    pub async fn evidence_of_running(&self, node: &NodeRow, failure: &Error) -> Option<&'static str> {
+    pub(super) async fn evidence_of_running(&self, node: &NodeRow, failure: &Error) -> Option<&'static str> {
         const NO_ROUTE: &str = "its SSH route could not be resolved";
-        let target = self.target(node);
+        let target = self.endpoint(node);
         let Ok(routes) = route::resolve_all(&self.inner.options, &target).await else {
             return Some(NO_ROUTE);
         };

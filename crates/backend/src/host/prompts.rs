@@ -3,9 +3,9 @@
 //! Nothing blocks on a prompt. A connection attempt registers its prompt and fails, and the next attempt uses the
 //! response. Passphrases are discarded after use, while the decrypted keys stay in memory.
 
-use super::Hosts;
 use super::keys;
 use super::known_hosts::{HostKey, KeyVerdict, KnownHosts};
+use super::ssh::SshClient;
 use crate::state_file::create_private_dir;
 use crate::{Error, Result};
 use parking_lot::Mutex;
@@ -59,15 +59,15 @@ fn is_same_host(a: &SshPrompt, b: &SshPrompt) -> bool {
     matches!((a, b), (SshPrompt::HostKey(a), SshPrompt::HostKey(b)) if a.name == b.name)
 }
 
-impl Hosts {
+impl SshClient {
     /// Subscribes to the list of pending prompts.
-    pub fn watch_prompts(&self) -> watch::Receiver<Vec<SshPrompt>> {
+    pub(super) fn watch_prompts(&self) -> watch::Receiver<Vec<SshPrompt>> {
         self.inner.prompts.prompts.subscribe()
     }
 
     /// Decrypts a key file and keeps the key in memory until the process exits. The passphrase is zeroized on return
     /// and never appears in an error.
-    pub async fn unlock(&self, path: &Path, passphrase: Zeroizing<String>) -> Result<()> {
+    pub(super) async fn unlock(&self, path: &Path, passphrase: Zeroizing<String>) -> Result<()> {
         let display_path = path.display().to_string();
         let fail = |reason: &str| Error::new(FailureKind::Unauthorized, "decrypt key", &display_path, reason);
         let file = path.to_owned();
@@ -82,7 +82,7 @@ impl Hosts {
     /// Adds a host key from a pending prompt to pitstop's own known hosts file (`record` in the options).
     ///
     /// Only a key that the host presented and that conflicts with no entry is accepted, never a changed or revoked one.
-    pub fn trust(&self, host: &UnknownHost) -> Result<()> {
+    pub(super) fn trust(&self, host: &UnknownHost) -> Result<()> {
         let fail = |kind, reason: &str| Error::new(kind, "save the host key of", &host.name, reason);
         let prompt = SshPrompt::HostKey(host.clone());
         if !self.inner.prompts.prompts.borrow().contains(&prompt) {

@@ -1,15 +1,21 @@
 //! Requests a reboot of a host, at most once and only after verifying its boot ID.
 
+use super::exec::{COMMAND_TIMEOUT, collect};
+use super::facts::BOOT_ID_PATH;
 use super::readiness::REBOOT_COMMAND;
-use super::{CommandOutput, HostTarget, Hosts};
+use super::{CommandOutput, HostTarget, Hosts, quote};
 use crate::{Error, Result};
 use pitstop_domain::{Change, FailureKind, NodeRow, Permit};
+use tokio::time::timeout;
+
+/// The exit status of a reboot command that found another boot ID.
+const OTHER_BOOT: u32 = 97;
 
 /// A host's response to a reboot request. A rejected request is reported as an error instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RebootResponse {
     /// The host accepted the request. `status` is 0, or `None` if the connection closed first, which happens when the
-    /// SSH server is stopped early.
+    /// SSH server is stopped early. With a pod, `None` proves nothing, because the API server may have closed it.
     Requested { status: Option<u32> },
 }
 
@@ -39,19 +45,41 @@ impl Hosts {
             return Err(Error::new(FailureKind::Identity, "reboot", target.label(), message)
                 .hint("the address points to a different host, or the host has since rebooted"));
         }
+        let Some(ssh) = self.ssh() else { return self.reboot_from_pod(&target, &boot_id, before_send).await };
         let argv = self.as_root(&target, &REBOOT_COMMAND).await?;
         let result = self.run_with_hook(&target, &argv, before_send).await;
         // Never reuse this connection, whatever the result.
-        if let Some(session) = self.cached_session(&target).await {
-            self.discard_session(&target, &session).await;
-            session.disconnect().await;
-        }
+        ssh.disconnect(&target).await;
         match result {
             Ok(output) => interpret_output(&output, &argv, &target),
             Err(error) if error.kind == FailureKind::Timeout => {
                 Err(error.hint("the host may still reboot; check its boot ID before retrying"))
             }
             Err(error) => Err(error),
+        }
+    }
+
+    /// Reboots the host if it still has `boot_id`. The comparison is part of the command, so that a request which is
+    /// delayed on its way through the API server cannot reboot the host a second time.
+    async fn reboot_from_pod(
+        &self,
+        target: &HostTarget,
+        boot_id: &str,
+        before_send: impl Future<Output = Result<()>> + Send,
+    ) -> Result<RebootResponse> {
+        let compare = quote::join_args(&["grep", "-q", "-x", "-F", "-e", boot_id])?;
+        let line = format!("cat {BOOT_ID_PATH} | {compare} || exit {OTHER_BOOT}; systemctl reboot");
+        let running = self.transport().start(target, line, Box::pin(before_send)).await?;
+        // The stream may stall instead of closing when the kubelet or an API server goes down.
+        let output = timeout(COMMAND_TIMEOUT, collect(running)).await.map(|(output, _)| output).ok();
+        match output.filter(|output| output.status.is_some()) {
+            None => Ok(RebootResponse::Requested { status: None }),
+            Some(output) if output.status == Some(OTHER_BOOT) => {
+                let message = format!("the host's boot ID is no longer {boot_id}");
+                Err(Error::new(FailureKind::Identity, "reboot", target.label(), message)
+                    .hint("the host has rebooted in the meantime; retry to continue without another reboot"))
+            }
+            Some(output) => interpret_output(&output, &["systemctl", "reboot"], target),
         }
     }
 }

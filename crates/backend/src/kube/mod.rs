@@ -31,8 +31,10 @@ mod diagnostics;
 mod endpoints;
 mod events;
 mod evict;
+mod exec;
 pub mod extract;
 mod hedge;
+mod host_pod;
 mod inspect;
 mod journal_copies;
 mod kured;
@@ -66,6 +68,8 @@ pub use connect::{
     KubeconfigNames, KubeconfigOverrides, capture_plugin_output, command_target, kubeconfig_names,
 };
 pub use endpoints::ServerReadiness;
+pub(crate) use exec::{ExecFrame, ExecStream};
+pub use host_pod::{HostPodOptions, HostPodStatus};
 pub use inspect::LogRequest;
 pub use journal_copies::JournalCopies;
 pub use observe::observe;
@@ -249,6 +253,11 @@ impl Cluster {
             inner: ClusterInner::new(Routes::fork(routes), identity.clone(), *request_timeout, true),
             ..self.clone()
         }
+    }
+
+    /// Returns whether this handle rejects all writes.
+    pub fn is_read_only(&self) -> bool {
+        self.inner.read_only
     }
 
     /// Returns the name of the kubeconfig context.

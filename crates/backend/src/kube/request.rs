@@ -144,9 +144,11 @@ impl ApiRequest {
         Self::post(op, "", path, body).with_hedge_delay(READ_HEDGE_DELAY)
     }
 
-    /// Returns whether the request modifies the cluster. Reviews do not.
+    /// Returns whether the request modifies the cluster. Reviews and dry runs do not.
     pub(super) fn is_write(&self) -> bool {
-        self.method != Method::GET && !self.path.starts_with("/apis/auth")
+        self.method != Method::GET
+            && !self.path.starts_with("/apis/auth")
+            && !self.path.ends_with("?dryRun=All")
     }
 
     /// Describes the RBAC permission that an eviction or pod deletion needs.

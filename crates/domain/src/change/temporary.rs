@@ -113,6 +113,8 @@ pub enum TemporaryChange {
     },
     /// The nodes of a rolling update are tainted so that the scheduler prefers other nodes.
     NodesMarked { nodes: Vec<NodeName> },
+    /// A privileged pod gives the run access to the host of `node`.
+    HostPod { node: NodeName, namespace: String, name: String },
 }
 
 /// The key of the `PreferNoSchedule` taint that steers pods toward other nodes without excluding any.
@@ -138,8 +140,14 @@ impl TemporaryChange {
                 left == right
             }
             (Self::NodesMarked { .. }, Self::NodesMarked { .. }) => true,
+            (Self::HostPod { .. }, Self::HostPod { .. }) => self == other,
             _ => false,
         }
+    }
+
+    /// Returns `true` if the change is a host pod.
+    pub fn is_host_pod(&self) -> bool {
+        matches!(self, Self::HostPod { .. })
     }
 
     /// Describes the changed state, with the current and original values.
@@ -158,6 +166,9 @@ impl TemporaryChange {
             Self::NodesMarked { nodes } => {
                 format!("{} tainted with {SCHEDULED_TAINT}", subject_phrase(nodes))
             }
+            Self::HostPod { node, namespace, name } => {
+                format!("privileged pod {namespace}/{name} exists on {node}")
+            }
         }
     }
 
@@ -168,6 +179,7 @@ impl TemporaryChange {
             Self::OwnerScaled { owner, .. } => format!("{owner} is scaled up"),
             Self::HpaRaised { autoscaler, .. } => format!("{autoscaler} minReplicas is raised"),
             Self::NodesMarked { nodes } => format!("{} tainted", subject_phrase(nodes)),
+            Self::HostPod { node, .. } => format!("{node} has a host pod"),
         }
     }
 
@@ -180,6 +192,9 @@ impl TemporaryChange {
                 format!("raise minReplicas of {autoscaler} to {ours}")
             }
             Self::NodesMarked { nodes } => format!("mark {}", pluralize(nodes.len(), "node")),
+            Self::HostPod { node, namespace, name } => {
+                format!("create host pod {namespace}/{name} on {node}")
+            }
         }
     }
 
@@ -193,6 +208,7 @@ impl TemporaryChange {
                 format!("put minReplicas of {autoscaler} back to {before}")
             }
             Self::NodesMarked { nodes } => format!("unmark {}", pluralize(nodes.len(), "node")),
+            Self::HostPod { namespace, name, .. } => format!("delete host pod {namespace}/{name}"),
         }
     }
 
@@ -222,6 +238,9 @@ impl TemporaryChange {
             Self::NodesMarked { nodes } => {
                 let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
                 crate::cmd!("kubectl taint nodes {} {}:PreferNoSchedule-", ..names, SCHEDULED_TAINT)
+            }
+            Self::HostPod { namespace, name, .. } => {
+                crate::cmd!("kubectl -n {} delete pod {}", namespace, name)
             }
         }
     }

@@ -270,9 +270,15 @@ fn is_implied_by_later_events(command: &RunCommand) -> bool {
 fn temporary_changes_entry(changes: &[TemporaryChange]) -> LogEntry {
     // A roll removes its node taints one at a time. The report and the run list show any that remain.
     let reported = changes.iter().filter(|change| !matches!(change, TemporaryChange::NodesMarked { .. }));
+    // The steps log the host pods that they start.
+    let reported = reported.filter(|change| !change.is_host_pod());
     let descriptions: Vec<String> = reported.map(TemporaryChange::describe_with_command).collect();
     match descriptions.as_slice() {
         [] if changes.is_empty() => LogEntry::info("all temporary changes reverted").into_detail(),
+        [] if changes.iter().any(TemporaryChange::is_host_pod) => {
+            let summaries: Vec<String> = changes.iter().map(TemporaryChange::summary).collect();
+            LogEntry::info(summaries.join(", ")).into_detail()
+        }
         [] => LogEntry::info("temporary node markers applied").into_detail(),
         descriptions => LogEntry::info(format!("temporary changes: {}", descriptions.join("; "))),
     }

@@ -12,11 +12,12 @@ use pitstop_domain::state_diff::{IntendedChanges, StateSnapshot, compare, compar
 use pitstop_domain::undo::{collect_leftovers, is_cordon_unconfirmed, marked_lock_leftover, plan_undo};
 use pitstop_domain::{
     Change, Kind, Leftover, LeftoverState, Outcome, Plan, RollAction, RunChange, RunState, RunView, StepKind,
-    cmd,
+    TemporaryChange, cmd,
 };
 use std::time::Duration;
 
 const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+const POD_RELEASE_TIMEOUT: Duration = Duration::from_mins(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Driver {
@@ -67,6 +68,21 @@ impl Driver {
             }
         }
         if has_failed && self.shared.plan.parent.is_some() { RunState::Failed } else { RunState::Aborted }
+    }
+
+    /// Deletes the run's host pods, unless another process has taken over the run.
+    pub(super) async fn release_host_pods(&self) {
+        if !self.shared.checkpoint().pending_reverts.iter().any(TemporaryChange::is_host_pod)
+            || self.shared.find_new_owner().await.is_some()
+        {
+            return;
+        }
+        let Some(view) = self.shared.events.view() else { return };
+        let step = view.current().unwrap_or(view.steps.len().saturating_sub(1));
+        let limit = if self.cancel.is_cancelled() { LOCK_RELEASE_TIMEOUT } else { POD_RELEASE_TIMEOUT };
+        if let Some(ctx) = self.step_context(step) {
+            crate::host_access::release_all(&ctx, limit).await;
+        }
     }
 
     /// Saves the state of the nodes before the run to the checkpoint. Failures are only logged.

@@ -31,6 +31,7 @@ pub(super) fn open_with_settings(
     deny_unapproved(&record, &restored)?;
     backends.probes = backends.probes.with_addresses(restored.probes, &backends.cluster, &Dialer::tcp());
     backends.settings = restored.settings;
+    backends.apply_host_access();
     Ok((journal, record, restored.trusted))
 }
 

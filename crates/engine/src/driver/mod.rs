@@ -176,6 +176,7 @@ impl RunStart {
         driver.capture_initial_state().await;
         driver.start_probes(&Baselines::new()).await;
         let end = driver.run_steps().boxed().await;
+        driver.release_host_pods().boxed().await;
         driver.finish(end).boxed().await;
     }
 }
@@ -338,6 +339,8 @@ impl Driver {
         if self.shared.hand_over.is_cancelled() {
             return Err(RunState::Interrupted);
         }
+        // Each node run starts its own pod.
+        self.release_host_pods().boxed().await;
         match self.run_nodes().await {
             RollOutcome::Finished(false) => Ok(RunState::Done),
             RollOutcome::Finished(true) => Ok(RunState::Failed),

@@ -155,11 +155,17 @@ fn take_over(
     let resumed = RunChange::Resumed { by, confirmed, aborts, view: Some(Box::new(view)) };
     let work = driver.shared.backends.cluster.command_target().scope(async move {
         driver.shared.events.emit(resumed).await;
-        let end = match driver.reacquire_lock().await {
+        let locked = driver.reacquire_lock().await;
+        let owns_run = locked.is_ok();
+        let end = match locked {
             Err(failure) => driver.fail_takeover(failure).await,
             Ok(()) if aborts => driver.run_undo().await,
             Ok(()) => driver.resume_steps(record).boxed().await,
         };
+        // Otherwise the process that still drives the run may be using them.
+        if owns_run {
+            driver.release_host_pods().boxed().await;
+        }
         driver.finish(end).await;
     });
     tokio::spawn(work.boxed());

@@ -4,13 +4,27 @@ use super::input::unavailable;
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use crate::RebootMethod;
 use crate::service::missing_program_error;
-use pitstop_domain::host::Privilege;
+use pitstop_backend::host::Via;
+use pitstop_domain::host::{Privilege, suggest_host_pod};
 use pitstop_domain::text::short_boot_id;
 use pitstop_domain::{Failure, NodeRow, Offender};
 
 fn no_ssh() -> Failure {
     failure!(Denied, "cannot reach the host because SSH is disabled")
-        .with_hint("enable [cluster.CONTEXT.ssh], or configure another method in [cluster.CONTEXT.reboot]")
+        .with_hint("use --via pod, enable [cluster.CONTEXT.ssh], or configure another method in [cluster.CONTEXT.reboot]")
+}
+
+/// Points to host pods if the host could not be reached over SSH.
+fn with_alternative(input: &GateInput, failure: Failure) -> Failure {
+    if is_via_pod(input) {
+        return failure;
+    }
+    let hint = suggest_host_pod(failure.hint.as_deref());
+    failure.with_hint(hint)
+}
+
+fn is_via_pod(input: &GateInput) -> bool {
+    input.settings.service.hosts.via == Via::Pod
 }
 
 fn boot_mismatch(host_boot_id: &str, row: &NodeRow) -> String {
@@ -18,9 +32,10 @@ fn boot_mismatch(host_boot_id: &str, row: &NodeRow) -> String {
     format!("the host reports boot ID {host}, but the node reports {node}")
 }
 
-/// Checks that the host reached over SSH is the node, by comparing boot IDs and machine IDs.
+/// Checks that the host that pitstop reaches is the node, by comparing boot IDs and machine IDs.
 pub(super) fn check_identity(input: &GateInput) -> RuleResult {
-    let Some(facts) = input.host.clone().transpose()? else { return without_ssh(input) };
+    let facts = input.host.clone().transpose().map_err(|failure| with_alternative(input, failure))?;
+    let Some(facts) = facts else { return without_ssh(input) };
     let row = input.target().ok_or_else(|| unavailable("node not found"))?;
     if row.boot_id.is_empty() || facts.boot_id.is_empty() {
         return Err(unavailable("cannot compare host and node because a boot ID is missing"));
@@ -50,9 +65,12 @@ pub(super) fn check_can_reboot(input: &GateInput) -> RuleResult {
             String::new(),
         );
     }
-    let Some(readiness) = input.readiness.clone().transpose()? else { return without_ssh(input) };
+    let readiness =
+        input.readiness.clone().transpose().map_err(|failure| with_alternative(input, failure))?;
+    let Some(readiness) = readiness else { return without_ssh(input) };
     let offenders: Vec<String> = readiness.blocking().map(|finding| finding.text.clone()).collect();
     let mut evidence = match &readiness.privilege {
+        Privilege::Root if is_via_pod(input) => "the host pod runs as root".to_owned(),
         Privilege::Root => "the SSH user is root".to_owned(),
         Privilege::Sudo | Privilege::RebootOnly => "sudo allows the reboot".to_owned(),
         // A known blocker is more informative than uncertain privileges.
@@ -88,7 +106,7 @@ pub(super) fn check_rebooted(input: &GateInput) -> RuleResult {
     match &input.host {
         Some(Ok(facts)) if facts.boot_id != row.boot_id => offenders.push(boot_mismatch(&facts.boot_id, row)),
         Some(Err(failure)) => return Err(failure.clone()),
-        None if input.settings.service.reboot_method == RebootMethod::Ssh => {
+        None if input.settings.service.reboot_method == RebootMethod::Ssh && !is_via_pod(input) => {
             return Err(no_ssh());
         }
         // Both report the same boot ID, or only the kubelet's is available.
@@ -101,6 +119,7 @@ pub(super) fn check_rebooted(input: &GateInput) -> RuleResult {
 /// other means.
 fn without_ssh(input: &GateInput) -> RuleResult {
     match &input.settings.service.reboot_method {
+        RebootMethod::Ssh if is_via_pod(input) => Err(unavailable("node not found")),
         RebootMethod::Ssh => Err(no_ssh()),
         RebootMethod::Command(_) | RebootMethod::Manual => not_applicable("hosts are rebooted without SSH"),
     }

@@ -1,7 +1,8 @@
 //! The `host-access` check: applies the host checks of a reboot to many nodes at once.
 
 use super::{GateInput, RuleOutcome, host, patch_access};
-use crate::Backends;
+use crate::host_access::{preview, with_host};
+use crate::{Backends, StepContext};
 use futures::StreamExt;
 use pitstop_backend::Hosts;
 use pitstop_backend::clock::now;
@@ -29,6 +30,22 @@ pub async fn host_access(
     patch: &[String],
     budget: Duration,
 ) -> Gate {
+    check_hosts(backends, cluster, nodes, patch, budget, None).await
+}
+
+/// Like [`host_access`], but a `run` briefly holds a host pod on each node if it needs one. Without a run, host pods are
+/// only checked with a dry run.
+pub(crate) async fn check_hosts(
+    backends: &Backends,
+    cluster: &GateInput,
+    nodes: Vec<NodeRow>,
+    patch: &[String],
+    budget: Duration,
+    run: Option<&StepContext>,
+) -> Gate {
+    if backends.host_pods().is_some() && run.is_none() {
+        return preview::check_host_access(backends, &nodes).await;
+    }
     let gate = |verdict, evidence: String| GateId::HostAccess.gate(verdict, evidence, now());
     let mut input = GateInput { host: None, readiness: None, ..cluster.clone() };
     let Some(hosts) = &backends.hosts else {
@@ -38,7 +55,8 @@ pub async fn host_access(
         };
     };
     let (total, started) = (nodes.len(), Instant::now());
-    let probes: Vec<_> = nodes.into_iter().map(|row| probe(hosts.clone(), row, patch.to_vec())).collect();
+    let probes: Vec<_> =
+        nodes.into_iter().map(|row| probe_in(run.cloned(), hosts.clone(), row, patch.to_vec())).collect();
     let in_time = probes.into_iter().take_while(move |_| started.elapsed() < budget);
     let results: Vec<Probe> = futures::stream::iter(in_time).buffer_unordered(CONCURRENCY).collect().await;
     let (checked, mut offenders) = (results.len(), Vec::new());
@@ -58,6 +76,13 @@ pub async fn host_access(
     };
     let warning = warning.map(|text| format!("; {text}")).unwrap_or_default();
     gate(Verdict::Passed, format!("{} checked{rest}{warning}", pluralize(checked, "host")))
+}
+
+async fn probe_in(run: Option<StepContext>, hosts: Hosts, row: NodeRow, patch: Vec<String>) -> Probe {
+    let probe = Box::pin(probe(hosts, row.clone(), patch));
+    let Some(ctx) = run else { return probe.await };
+    let result = with_host(&ctx, &row, probe).await;
+    result.unwrap_or_else(|failure| (row, Err(failure), None))
 }
 
 async fn probe(hosts: Hosts, row: NodeRow, patch: Vec<String>) -> Probe {

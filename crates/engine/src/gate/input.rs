@@ -323,8 +323,9 @@ impl GateInput {
         let is_loss = matches!(purpose, CheckPurpose::Loss { .. });
         let to_reboot = target.as_ref().filter(|_| matches!(purpose, CheckPurpose::Before { .. }));
         let worker = to_reboot.filter(|row| !was_control_plane && !row.is_control_plane());
-        let facts =
-            async { Some(backends.hosts.as_ref()?.fetch_facts(target.as_ref().filter(|_| !is_loss)?).await) };
+        // A run deletes its host pod once the node is back, and then relies on the kubelet's boot ID.
+        let hosts = if to_reboot.is_some() { backends.hosts.as_ref() } else { backends.ssh_hosts() };
+        let facts = async { Some(hosts?.fetch_facts(target.as_ref().filter(|_| !is_loss)?).await) };
         let (pods, (addresses, servers), lease, (), etcd, host, readiness, permissions, loss) = futures::join!(
             fetch_pods(backends, is_loss || matches!(purpose, CheckPurpose::Check), watched_pods).boxed(),
             cluster.probe_api_servers().boxed(),

@@ -98,7 +98,7 @@ async fn fetch_power_state(backends: &Backends, row: &NodeRow) -> Option<Result<
 
 /// Probes a node's host over SSH. Returns `None` if SSH is not configured.
 async fn probe_host(backends: &Backends, row: &NodeRow) -> Option<HostPresence> {
-    let hosts = backends.hosts.as_ref()?;
+    let hosts = backends.ssh_hosts()?;
     let error = match hosts.boot_id(row).await {
         Ok(boot) => {
             let detail = format!("its host is reachable over SSH (boot ID {})", short_boot_id(&boot));

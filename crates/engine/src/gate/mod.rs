@@ -40,6 +40,7 @@ mod topology_tests;
 pub use baseline::build_baseline;
 pub use detail::DetailCache;
 pub use etcd::detect_data_loss;
+pub(crate) use host_access::check_hosts;
 pub use host_access::host_access;
 pub use input::{CheckPurpose, GateInput, StabilitySnapshot};
 pub use loss::{HostPresence, LossEvidence, verify_still_lost};

@@ -3,6 +3,7 @@
 use super::{Caller, Prepared};
 use crate::service::missing_program_error;
 use crate::{Backends, PlanInput, step};
+use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
 use pitstop_domain::guard::required_level;
 use pitstop_domain::time::format_duration;
@@ -37,6 +38,10 @@ pub(super) async fn admit(
     let plan = crate::plan(&request, &facts);
     refusals
         .extend(plan.applicable_steps().find_map(|step| check_setup(backends, &plan, step, &facts).err()));
+    match Box::pin(crate::host_access::preview::admit(backends, &plan)).await {
+        Ok(warning) => warnings.extend(warning),
+        Err(failure) => refusals.push(failure),
+    }
     Prepared {
         confirmation: confirmation.ok(),
         request,
@@ -135,6 +140,15 @@ pub async fn lock_holder(backends: &Backends, request: &Request, own: Option<&Ru
 fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput) -> Result<(), Failure> {
     let service = &backends.settings.service;
     let (program, table) = match (step.kind, &step.node, plan.roll_action()) {
+        (StepKind::Backup, ..)
+            if plan.kind == Kind::Snapshot
+                && backends.hosts.is_none()
+                && backends.etcd.as_ref().is_some_and(Etcd::uses_host_credentials) =>
+        {
+            let failure = failure!(Local, "no etcd certificates are configured, and SSH is disabled");
+            return Err(failure
+                .with_hint("use --via pod, or set etcd.ca, etcd.cert and etcd.key in the configuration"));
+        }
         (StepKind::Backup, node, _) => {
             return step::backup::check_destination(&backends.settings, node.as_ref(), &facts.cluster);
         }
@@ -143,7 +157,9 @@ fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput)
             if service.patch.is_some() && backends.hosts.is_none() =>
         {
             let failure = failure!(Denied, "the patch command needs SSH, which is disabled");
-            return Err(failure.with_hint("enable [cluster.CONTEXT.ssh], or remove the patch command"));
+            return Err(
+                failure.with_hint("use --via pod, enable [cluster.CONTEXT.ssh], or remove the patch command")
+            );
         }
         (StepKind::Before, ..) => (service.before.as_ref(), "around"),
         (StepKind::After, ..) => (service.after.as_ref(), "around"),

@@ -2,13 +2,14 @@
 
 use super::{Caller, Prepared};
 use crate::forecast::forecast;
-use crate::gate::{evaluate_checks, failed_gates, host_access, patch_access};
+use crate::gate::{check_hosts, evaluate_checks, failed_gates, patch_access};
+use crate::host_access::{hold_if_ready, preview, reach_etcd};
 use crate::overrides::Overrides;
 use crate::roll::{RollEstimate, forecast_roll};
 use crate::step::gates::checks_failure;
 use crate::step::upgrade::{check_upgrade, pending_nodes};
 use crate::step::{command, defragment, predict};
-use crate::{Backends, CheckPurpose, DetailCache, DrainForecast, GateInput};
+use crate::{Backends, CheckPurpose, DetailCache, DrainForecast, GateInput, StepContext};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_domain::forecast::findings;
@@ -65,8 +66,21 @@ impl StepChecks<'_> {
         Ok((input, gates))
     }
 
+    /// Starts the host pods that the checks for `purpose` need, if hosts are reached through pods.
+    pub async fn start_host_pods(&self, ctx: &StepContext, purpose: &CheckPurpose) -> Result<(), Failure> {
+        let checks_host = matches!(purpose, CheckPurpose::Before { .. }) && !self.only_drains();
+        if checks_host && self.backends.host_pods().is_some() {
+            hold_if_ready(ctx, &self.node().await?).await?;
+        }
+        reach_etcd(ctx).await
+    }
+
     /// Checks the hosts of a roll's later nodes. Returns `None` if there are none, or if the plan needs no hosts.
-    pub async fn later_hosts(&self, input: &GateInput) -> Result<Option<Gate>, Failure> {
+    pub async fn later_hosts(
+        &self,
+        input: &GateInput,
+        run: Option<&StepContext>,
+    ) -> Result<Option<Gate>, Failure> {
         let Some(roll) = self.plan.roll.as_ref().filter(|_| self.is_roll_preflight()) else {
             return Ok(None);
         };
@@ -78,7 +92,7 @@ impl StepChecks<'_> {
             return Ok(None);
         }
         let mut gate =
-            host_access(self.backends, input, rows, self.pending_patch(), HOST_BUDGET).boxed().await;
+            check_hosts(self.backends, input, rows, self.pending_patch(), HOST_BUDGET, run).boxed().await;
         if roll.options.keep_going && !gate.verdict.allows_progress() {
             gate.verdict = Verdict::Accepted("--keep-going".to_owned());
         }
@@ -170,22 +184,25 @@ async fn run_checks(
     accepted: &Overrides,
 ) -> Result<(), Failure> {
     let plan = &prepared.plan.clone();
+    let mut deferred = Vec::new();
     for step in plan.applicable_steps() {
         match (step.kind, plan.roll_action()) {
             (StepKind::Preflight, _) if plan.kind == Kind::Defrag => {
-                let gates = defragment::checks(backends, &plan.nodes).boxed().await;
+                let mut gates = defragment::checks(backends, &plan.nodes).boxed().await;
                 let unchecked = gates.iter().filter(|gate| gate.verdict == Verdict::NotApplicable);
                 prepared.warnings.extend(unchecked.map(|gate| gate.evidence.clone()));
+                deferred.extend(preview::defer_checks(backends, None, &mut gates).await);
                 record_checks(prepared, gates);
             }
             (StepKind::Preflight, _) => {
                 let siblings = BTreeSet::new();
                 let checks = StepChecks { backends, plan, step, accepted, siblings, is_patched: false };
-                let (input, gates) =
+                let (input, mut gates) =
                     checks.read(before_change(plan, None, false), &mut DetailCache::default()).await?;
+                deferred.extend(preview::defer_checks(backends, input.etcd_view(), &mut gates).await);
                 record_checks(prepared, gates);
                 prepared.warnings.extend(input.readiness.iter().flatten().filter_map(patch_access::warning));
-                record_checks(prepared, checks.later_hosts(&input).await?.into_iter().collect());
+                record_checks(prepared, checks.later_hosts(&input, None).await?.into_iter().collect());
                 let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
                 match command::run_guard(backends, plan, address).await {
                     Ok(output) => prepared.guard_output = output,
@@ -196,11 +213,18 @@ async fn run_checks(
                 let mut upgrade = check_upgrade(backends, plan, target.to).await?;
                 upgrade.gates =
                     upgrade.gates.into_iter().map(|gate| accepted.apply(gate, step.kind)).collect();
+                deferred.extend(preview::defer_checks(backends, None, &mut upgrade.gates).await);
                 record_checks(prepared, upgrade.gates.clone());
                 prepared.upgrade = Some(upgrade);
             }
             _ => {}
         }
+    }
+    if !deferred.is_empty() {
+        let names = crate::text::join(deferred, ", ");
+        prepared.warnings.push(format!(
+            "not checked until the run has started a host pod, before any other change: {names}"
+        ));
     }
     Ok(())
 }

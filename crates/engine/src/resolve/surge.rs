@@ -155,7 +155,9 @@ async fn ensure_surge_intact(ctx: &StepContext, change: &TemporaryChange) -> Res
             let hpa = ctx.retry("reading the autoscaler", || cluster.fetch_min_replicas(autoscaler)).await?;
             (autoscaler, hpa.min.unwrap_or(1), *ours)
         }
-        TemporaryChange::BudgetChanged { .. } | TemporaryChange::NodesMarked { .. } => return Ok(()),
+        TemporaryChange::BudgetChanged { .. }
+        | TemporaryChange::NodesMarked { .. }
+        | TemporaryChange::HostPod { .. } => return Ok(()),
     };
     if current == surged { Ok(()) } else { Err(concurrent_change_failure(key, &current.to_string())) }
 }

@@ -115,8 +115,8 @@ async fn try_revert(ctx: &StepContext, change: &TemporaryChange) -> Result<Rever
         TemporaryChange::BudgetChanged { .. } => revert_budget(ctx, change).await,
         TemporaryChange::OwnerScaled { .. } => revert_scale(ctx, change).await,
         TemporaryChange::HpaRaised { .. } => revert_autoscaler(ctx, change).await,
-        // A roll removes its own taints.
-        TemporaryChange::NodesMarked { .. } => Ok(nothing_to_revert()),
+        // Remedies never make these changes.
+        TemporaryChange::NodesMarked { .. } | TemporaryChange::HostPod { .. } => Ok(nothing_to_revert()),
     }
 }
 

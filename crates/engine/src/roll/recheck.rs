@@ -164,6 +164,9 @@ async fn last_check(ctx: &StepContext) -> Gate {
     let baseline = Box::new(ctx.checkpoint().baseline);
     let purpose =
         CheckPurpose::Between { is_node_run: true, baseline, steady: None, concurrent: BTreeSet::new() };
+    if let Err(failure) = Box::pin(crate::host_access::reach_etcd(ctx)).await {
+        ctx.warn(failure.to_line()).await;
+    }
     let input = GateInput::fetch(ctx.backends(), None, purpose).await;
     // As in the last check of a worker, etcd is not checked unless the roll includes a control-plane node.
     let nodes = ctx.shared.plan.roll.as_ref().map_or(&[][..], |roll| &roll.nodes);

@@ -16,6 +16,7 @@ pub(super) use rebuild::rebuild_steps;
 pub(super) use restore::{RestoredSettings, restore};
 pub use restore::{approval_required, review};
 
+use crate::host_access::HostAccess;
 use crate::{Backends, RebootMethod, Record, Settings};
 use pitstop_domain::checklist::ComponentSpec;
 use pitstop_domain::probe::{Budget, ProbePace};
@@ -38,6 +39,9 @@ pub struct RunSpec {
     /// Commands and destinations. A slot that is absent was not configured or is not used by this run.
     values: BTreeMap<SpecSlot, SpecValue>,
     manual_reboot: bool,
+    /// How hosts are reached, or `None` if the run was started by a version that had only SSH.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    hosts: Option<HostAccess>,
     /// The run's nodes that had a management controller configured.
     bmc_nodes: Vec<NodeName>,
     components: Vec<ComponentSpec>,
@@ -98,6 +102,7 @@ impl RunSpec {
             request: request_of(plan),
             values: SpecSlot::used_by(plan).filter_map(value).collect(),
             manual_reboot: settings.service.reboot_method == RebootMethod::Manual,
+            hosts: Some(HostAccess { is_forced: false, ..settings.service.hosts.clone() }),
             bmc_nodes: plan.nodes.iter().filter(has_bmc).cloned().collect(),
             components: settings.components.clone(),
             probes: backends.probes.specs().map(StoredProbe::new).collect(),

@@ -6,6 +6,7 @@
 use super::slot::{SpecArgs, SpecSlot};
 use super::{RunSpec, invalid_copy, legacy, request_of};
 use crate::{Backends, PlanInput, Record, kinds};
+use pitstop_backend::host::Via;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{
     ClusterState, Failure, Kind, LockChoice, NodeName, NodeRow, Plan, Request, RollGroup, Step, StepKind,
@@ -50,6 +51,8 @@ pub(super) fn rebuild(
         }
     }
     spec.apply_options(&mut facts.settings);
+    facts.settings.service.hosts =
+        spec.hosts.clone().filter(|_| source.header.spec.is_some()).unwrap_or_default();
     let mut expected = match roll {
         Some(roll) => node_run_steps(plan, roll, &facts)?,
         None => run_steps(plan, &spec.request, &facts)?,
@@ -58,9 +61,11 @@ pub(super) fn rebuild(
         legacy::adapt_steps(record, &mut expected);
     }
     let is_same_version = source.header.spec.is_some() && record.header.program == env!("CARGO_PKG_VERSION");
-    // Other versions may format commands differently, and redacted ones cannot be reproduced.
-    let compares_commands =
-        is_same_version && spec.values.values().all(|value| matches!(value.args, SpecArgs::Plain(_)));
+    // Other versions may format commands differently, redacted ones cannot be reproduced, and those for a host pod name
+    // the first machine's kubeconfig.
+    let compares_commands = is_same_version
+        && facts.settings.service.hosts.via == Via::Ssh
+        && spec.values.values().all(|value| matches!(value.args, SpecArgs::Plain(_)));
     let has_same_kinds = plan.steps.iter().map(|step| step.kind).eq(expected.iter().map(|step| step.kind));
     if plan.kind == Kind::Defrag && (has_same_kinds || !is_same_version) {
         return merge_defrag(plan, &expected);

@@ -4,6 +4,8 @@ use super::slot::{SpecArgs, SpecSlot, SpecValue};
 use super::{RunSpec, StoredProbe, details, escape, history, invalid_copy, with_node_steps};
 use crate::text::join;
 use crate::{Backends, CommandSpec, Record, Settings, journal};
+use pitstop_backend::host::Via;
+use pitstop_backend::kube::HostPodOptions;
 use pitstop_domain::probe::ProbePace;
 use pitstop_domain::resume::OnResume;
 use pitstop_domain::review::TakeoverReview;
@@ -81,6 +83,7 @@ pub(crate) fn restore(
         merge.slot(slot, spec.values.get(&slot)).map_err(|reason| invalid_copy(record, &reason))?;
     }
     merge.options(&spec);
+    merge.host_access(&spec);
     merge.targets(&spec);
     if !aborts {
         merge.probes(&spec, backends);
@@ -106,6 +109,7 @@ fn trusted_earlier(record: &Record, backends: &Backends) -> Result<BTreeSet<Stri
         local.later_headers.iter().flat_map(|header| header.approved.clone()).collect();
     if let Some(spec) = local.header.spec.as_ref().filter(|_| !local.is_imported()) {
         trusted.extend(spec.values.iter().map(|(slot, value)| digest(&slot_item(*slot, value))));
+        trusted.extend(spec.hosts.iter().map(|hosts| digest(&host_pod_item(&hosts.pod))));
         trusted.extend(spec.probes.iter().map(|probe| digest(&probe_item(probe))));
     }
     Ok(trusted)
@@ -138,6 +142,10 @@ fn digest(text: &str) -> String {
 
 fn slot_item(slot: SpecSlot, value: &SpecValue) -> String {
     format!("{}: {}", slot.labels().0, value.line())
+}
+
+fn host_pod_item(pod: &HostPodOptions) -> String {
+    format!("privileged host pods: image {} in namespace {}", pod.image, pod.namespace)
 }
 
 fn probe_item(probe: &StoredProbe) -> String {
@@ -239,6 +247,26 @@ impl SpecMerge<'_> {
         }
     }
 
+    /// Restores the run's transport, unless `--via` overrides it. The image of a host pod runs as root on the nodes, so
+    /// it needs approval like a command.
+    fn host_access(&mut self, spec: &RunSpec) {
+        let Some(stored) = &spec.hosts else { return };
+        let mut access = self.out.settings.service.hosts.clone();
+        if !access.is_forced {
+            access.via = stored.via;
+        }
+        let rules = self.plan.kind.rules();
+        if access.via == Via::Pod && stored.via == Via::Pod && rules.uses_hosts {
+            let item = host_pod_item(&stored.pod);
+            // An abort rarely needs a pod, and must not wait for an approval.
+            if !self.aborts || self.is_trusted(&item) {
+                self.require(item, stored.pod == access.pod);
+                access.pod = stored.pod.clone();
+            }
+        }
+        self.out.settings.service.hosts = access;
+    }
+
     /// Requires approval for built-in operations on contexts and objects that the copy names.
     fn targets(&mut self, spec: &RunSpec) {
         if !self.record.is_imported() {
@@ -255,7 +283,7 @@ impl SpecMerge<'_> {
         let children = journal::read_node_runs(self.record);
         let records = std::iter::once(self.record).chain(&children);
         for change in records.flat_map(|record| &record.checkpoint.pending_reverts) {
-            if !matches!(change, TemporaryChange::NodesMarked { .. }) {
+            if !matches!(change, TemporaryChange::NodesMarked { .. } | TemporaryChange::HostPod { .. }) {
                 self.require(format!("undo a temporary change: {}", change.describe_with_command()), false);
             }
         }

@@ -1,4 +1,5 @@
-//! Reads a node's boot ID from its host over SSH, or from its kubelet if SSH is not configured.
+//! Reads a node's boot ID from its host over SSH, or else from its kubelet. A host pod would add nothing, because it
+//! needs that kubelet, and its failure does not show that the host is down.
 
 use crate::StepContext;
 use pitstop_backend::Error;
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 /// Fetches the node's current boot ID.
 pub(super) async fn fetch_boot_id(ctx: &StepContext, row: &NodeRow) -> Result<String, Error> {
-    match &ctx.backends().hosts {
+    match ctx.backends().ssh_hosts() {
         Some(hosts) => hosts.boot_id(row).await,
         None => ctx.cluster().fetch_node(&row.name).await.map(|row| row.boot_id),
     }
@@ -16,7 +17,7 @@ pub(super) async fn fetch_boot_id(ctx: &StepContext, row: &NodeRow) -> Result<St
 
 /// Returns whether boot IDs come from the host over SSH.
 pub(super) fn has_ssh(ctx: &StepContext) -> bool {
-    ctx.backends().hosts.is_some()
+    ctx.backends().ssh_hosts().is_some()
 }
 
 /// Tracks across polls whether the reported boot ID is current.
@@ -27,17 +28,20 @@ pub(super) fn has_ssh(ctx: &StepContext) -> bool {
 pub(super) struct BootEvidence {
     last_heartbeat: Option<Stamp>,
     confirmed_at: Option<Stamp>,
+    /// Whether the API server last reported the node as not Ready.
+    pub(super) is_unready: bool,
 }
 
 impl BootEvidence {
     /// Fetches the boot ID and records whether the response shows that it is current.
     pub(super) async fn poll_boot_id(&mut self, ctx: &StepContext, row: &NodeRow) -> Result<String, Error> {
-        let Some(hosts) = &ctx.backends().hosts else {
+        let Some(hosts) = ctx.backends().ssh_hosts() else {
             let node = ctx.cluster().fetch_node(&row.name).await?;
             let is_new = self.last_heartbeat.is_some() && node.heartbeat > self.last_heartbeat;
             if is_new && node.is_ready() {
                 self.confirmed_at = Some(now());
             }
+            self.is_unready = !node.is_ready();
             self.last_heartbeat = node.heartbeat.or(self.last_heartbeat);
             return Ok(node.boot_id);
         };

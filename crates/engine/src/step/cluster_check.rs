@@ -93,6 +93,9 @@ async fn check_cluster_once(
     let (is_node_run, baseline) = (drained_node(ctx).is_some(), Box::new(roll_baseline(ctx)));
     let concurrent = if is_node_run { ctx.shared.siblings() } else { BTreeSet::new() };
     let purpose = CheckPurpose::Between { is_node_run, baseline, steady, concurrent };
+    if let Err(failure) = Box::pin(crate::host_access::reach_etcd(ctx)).await {
+        ctx.warn(failure.to_line()).await;
+    }
     let input = GateInput::fetch(ctx.backends(), None, purpose).await;
     let apply_overrides =
         |gate: Gate| ctx.shared.accepted.apply(gate, ctx.step.kind).with_deadline(ctx.deadline);

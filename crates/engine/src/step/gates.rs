@@ -29,7 +29,9 @@ pub(super) async fn evaluate_checks(
     purpose: CheckPurpose,
     details: &mut DetailCache,
 ) -> Result<(GateInput, Vec<Gate>), Failure> {
-    let (input, gates) = checks(ctx).read(purpose, details).await?;
+    let checks = checks(ctx);
+    Box::pin(checks.start_host_pods(ctx, &purpose)).await?;
+    let (input, gates) = checks.read(purpose, details).await?;
     let gates: Vec<Gate> = gates.into_iter().map(|gate| gate.with_deadline(ctx.deadline)).collect();
     ctx.emit_gates(&gates).await;
     Ok((input, gates))

@@ -44,8 +44,16 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use pitstop_domain::{Kind, StepKind};
 
-/// Executes the step in `ctx`, dispatching on its kind.
+/// Executes the step in `ctx`.
 pub fn execute(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
+    async move {
+        crate::host_access::prepare_step(ctx).boxed().await?;
+        dispatch(ctx).await
+    }
+    .boxed()
+}
+
+fn dispatch(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
     match ctx.step.kind {
         StepKind::Preflight if ctx.shared.plan.kind == Kind::Defrag => defragment::preflight(ctx).boxed(),
         StepKind::Preflight => preflight::run_preflight(ctx).boxed(),

@@ -1,6 +1,6 @@
 //! Waits for a rebooted node to return: first for a new boot ID, then for that boot's kubelet to report Ready.
 
-use super::boot_id::fetch_boot_id;
+use super::boot_id::{fetch_boot_id, has_ssh};
 use super::power;
 use super::reboot::last_known_node;
 use crate::{Checkpoint, StepContext, StepResult, Timing};
@@ -73,7 +73,7 @@ async fn wait_for_new_boot(
             }
             Ok(boot) if boot != before => return Ok(boot.clone()),
             Ok(_) => format!("{} has not rebooted yet, {elapsed}", row.name),
-            Err(error) if error.kind.is_transient() => {
+            Err(error) if error.kind.is_transient() && has_ssh(ctx) => {
                 format!("waiting for SSH on {}, {elapsed}", row.name)
             }
             // sshd may refuse connections just after boot, and until then another machine may respond at one of the

@@ -26,7 +26,7 @@ pub(super) async fn run_preflight(ctx: &StepContext) -> StepResult {
     let (_, input, mut gates) = wait_until_passing(ctx).await?;
     // a resumed roll may have a node that is down for its reboot
     if ctx.checkpoint().node_uid.is_none()
-        && let Some(hosts) = checks(ctx).later_hosts(&input).await?
+        && let Some(hosts) = checks(ctx).later_hosts(&input, Some(ctx)).await?
     {
         ctx.emit_gate(hosts.clone()).await;
         gates.push(hosts);

@@ -8,6 +8,7 @@ use pitstop_backend::clock::now;
 use pitstop_backend::host::RebootResponse;
 use pitstop_backend::{Error, Hosts, local};
 use pitstop_domain::guard::{OUTAGE_IMPACT, causes_outage};
+use pitstop_domain::host::suggest_host_pod;
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::text::short_boot_id;
 use pitstop_domain::time::{format_duration, format_timer};
@@ -59,11 +60,11 @@ pub(crate) fn plan_shutdown(node: &NodeName, settings: &Settings) -> Step {
     Step { timeout, may_skip: true, ..Step::for_node(StepKind::Down, node, what, command) }
 }
 
-/// Returns the SSH backend, or fails if SSH is not configured.
+/// Returns the host client, or fails if there is none.
 pub(super) fn require_hosts(ctx: &StepContext) -> Result<&Hosts, Failure> {
     ctx.backends().hosts.as_ref().ok_or_else(|| {
         failure!(Local, "cannot connect to the host: SSH is not configured")
-            .with_hint("set [cluster.CONTEXT.ssh] in the configuration")
+            .with_hint(suggest_host_pod(Some("set [cluster.CONTEXT.ssh] in the configuration")))
     })
 }
 
@@ -91,6 +92,9 @@ pub(super) async fn request_reboot(ctx: &StepContext) -> StepResult {
             Identity,
             "not the same machine: the host reports boot ID {host}, but Node {node} reports {reported}"
         );
+    }
+    if method == RebootMethod::Ssh {
+        crate::host_access::hold(ctx, &row.name).await?;
     }
     super::recheck::recheck_if_stale(ctx).await?;
     // The check results may be 15s old, so read the node again.
@@ -122,6 +126,9 @@ async fn handle_reboot_response(
         }
         Ok(RebootResponse::Requested { status: Some(_) }) => {
             Ok(Outcome::Done(format!("{} accepted the reboot request (boot ID {boot})", row.name)))
+        }
+        Ok(RebootResponse::Requested { status: None }) if !has_ssh(ctx) => {
+            reboot_check::confirm_unanswered_request(ctx).await.map(Outcome::Done)
         }
         Ok(RebootResponse::Requested { status: None }) => Ok(Outcome::Done(format!(
             "{} closed the connection after the request (boot ID {boot})",
@@ -224,7 +231,7 @@ pub(super) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
 async fn report_pending_shutdown(ctx: &StepContext, row: &NodeRow, elapsed: Duration) {
     let name = &row.name;
     let is_manual = ctx.settings().service.reboot_method == RebootMethod::Manual;
-    let blocker = match &ctx.backends().hosts {
+    let blocker = match ctx.backends().ssh_hosts() {
         Some(hosts) if !is_manual => hosts.describe_shutdown_delay(row).await.ok().flatten(),
         _ => None,
     };

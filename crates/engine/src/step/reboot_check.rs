@@ -59,6 +59,38 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
     let (Some(requested), Some(before)) = (checkpoint.reboot_requested, checkpoint.boot_before) else {
         return Ok(None);
     };
+    let message = observe_request(ctx, requested, &before).await?;
+    if message.is_none() {
+        ctx.warn(format!("{}; resending the lost reboot request", unchanged_message(ctx)?)).await;
+    }
+    Ok(message)
+}
+
+/// Determines the result of the request that was just sent through a host pod, whose stream broke before the response.
+/// The API server may have broken it, so this proves nothing about the host.
+pub(super) async fn confirm_unanswered_request(ctx: &StepContext) -> Result<String, Failure> {
+    ctx.note("the connection to the host pod broke after the reboot request; watching the node").await;
+    ctx.extend(ctx.settings().timing.shutdown_timeout);
+    let before = ctx.checkpoint().boot_before.unwrap_or_default();
+    match observe_request(ctx, now(), &before).await? {
+        Some(message) => Ok(message),
+        None => Err(failure!(Timeout, "the reboot request was lost: {}", unchanged_message(ctx)?)
+            .with_hint("retry; the boot ID is compared again before the host is rebooted")),
+    }
+}
+
+fn unchanged_message(ctx: &StepContext) -> Result<String, Failure> {
+    let timeout = format_duration(ctx.settings().timing.shutdown_timeout);
+    Ok(format!("the boot ID of {} has not changed for {timeout}", ctx.node()?))
+}
+
+/// Watches the node after a request with an unknown result. Returns a message if no further request may be sent, or
+/// `None` if the request was lost.
+async fn observe_request(
+    ctx: &StepContext,
+    requested: Stamp,
+    before: &str,
+) -> Result<Option<String>, Failure> {
     let row = last_known_node(ctx).await?;
     let timing = &ctx.settings().timing;
     // Allow time for the next kubelet heartbeat.
@@ -67,13 +99,13 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
     let (mut missed, mut evidence) = (0, BootEvidence::default());
     loop {
         match evidence.poll_boot_id(ctx, &row).await {
-            Ok(boot) if boot != before => return Ok(Some(already_rebooted_message(&row, &boot, &before))),
+            Ok(boot) if boot != before => return Ok(Some(already_rebooted_message(&row, &boot, before))),
             Ok(_) => missed = 0,
             Err(error) if error.kind == FailureKind::Identity => return Err(error.into()),
             // A single lost response does not indicate a reboot.
             Err(error) if error.kind.is_transient() && missed < 2 => missed += 1,
             Err(error) if error.kind.is_transient() && has_ssh(ctx) => {
-                let (node, boot) = (&row.name, short_boot_id(&before));
+                let (node, boot) = (&row.name, short_boot_id(before));
                 return Ok(Some(format!(
                     "{node} is unreachable after an earlier reboot request (boot ID {boot})"
                 )));
@@ -81,13 +113,16 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
             // A host that is shutting down refuses logins.
             Err(error) => ctx.set_status(format!("{}: {error}", row.name)),
         }
-        if now() >= deadline && !evidence.is_confirmed(timing.stale_after) {
+        let is_unknown = now() >= deadline && !evidence.is_confirmed(timing.stale_after);
+        // A pod could not deliver another request now. The next steps wait for a new boot ID.
+        if ctx.backends().host_pods().is_some() && (is_unknown || evidence.is_unready) {
+            let (node, boot) = (&row.name, short_boot_id(before));
+            return Ok(Some(format!("{node} stopped reporting after the reboot request (boot ID {boot})")));
+        }
+        if is_unknown {
             return Err(unknown_state_failure(&row, requested));
         }
         if now() >= deadline {
-            let (node, timeout) = (&row.name, format_duration(timing.shutdown_timeout));
-            let message = format!("the boot ID of {node} has not changed for {timeout}");
-            ctx.warn(format!("{message}; resending the lost reboot request")).await;
             return Ok(None);
         }
         ctx.set_status(format!(

@@ -28,7 +28,8 @@ pub(super) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
     let cluster = ctx.cluster();
     super::node_check::recheck_node(ctx).await?;
     loop {
-        let pods = ctx.retry("listing the node's pods", || cluster.list_pods_on_node(node)).await?;
+        let mut pods = ctx.retry("listing the node's pods", || cluster.list_pods_on_node(node)).await?;
+        pods.retain(|pod| !pod.is_host_pod());
         let attached = ctx
             .retry("listing volume attachments", || cluster.list_attachments(std::slice::from_ref(node)))
             .await?;

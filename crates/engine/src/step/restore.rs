@@ -20,6 +20,10 @@ pub(super) async fn revert_changes(ctx: &StepContext) -> StepResult {
 }
 
 async fn revert_change(ctx: &StepContext, change: &TemporaryChange) -> Result<String, Failure> {
+    if change.is_host_pod() {
+        crate::host_access::release(ctx, change).await?;
+        return Ok(format!("{} is deleted", change.title()));
+    }
     let TemporaryChange::NodesMarked { nodes } = change else { return resolve::revert(ctx, change).await };
     let message = ctx.retry("removing taints", || super::taint::untaint_nodes(ctx, nodes)).await?;
     ctx.mark_reverted(change).await?;

@@ -40,7 +40,14 @@ pub(super) async fn run_with_output(
         ctx.note(text).await;
     } else {
         ctx.note(format!("on {}: {command}", row.name)).await;
-        ctx.apply_change(&change, hosts.start_unit(row, &name, &task.argv, ctx.permit())).await?;
+        let start = || ctx.apply_change(&change, hosts.start_unit(row, &name, &task.argv, ctx.permit()));
+        if hosts.pods().is_none() {
+            start().await?;
+        } else {
+            // A task that restarts the kubelet can break the stream that started it.
+            let start_once = || async { if fetch_unit().await?.is_some() { Ok(()) } else { start().await } };
+            ctx.retry("starting the command", start_once).await?;
+        }
     }
     // In a step that covers several hosts, prefix each line with its host.
     let prefix = if ctx.step.node.is_none() { format!("{}: ", row.name) } else { String::new() };
@@ -57,7 +64,11 @@ pub(super) async fn run_with_output(
         }
         logged = logged.max(lines.len());
         if let Some(status) = unit.exit_code {
-            ctx.retry("cleaning up", || hosts.remove_unit(row, &unit, &name)).await?;
+            let removed = ctx.retry("cleaning up", || hosts.remove_unit(row, &unit, &name)).await;
+            // An attempt whose response was lost may have removed it already.
+            if removed.is_err() && ctx.retry("querying the host", fetch_unit).await?.is_some() {
+                removed?;
+            }
             output.extend(lines);
             return check_exit_status(row, task, status, output);
         }

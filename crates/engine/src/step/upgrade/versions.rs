@@ -185,7 +185,7 @@ pub(crate) async fn check_versions(ctx: &StepContext) -> StepResult {
 
 async fn check_hosts(backends: &Backends, nodes: &[NodeName], target: Version) -> Result<Gate, Error> {
     let Some(hosts) = &backends.hosts else {
-        let evidence = "an upgrade needs SSH, which is disabled";
+        let evidence = "an upgrade needs SSH, which is disabled; enable it or use --via pod";
         return Ok(GateId::UpgradeHosts.gate(Verdict::Unknown, evidence, now()));
     };
     // The upgrade applies this configuration to every kubelet.

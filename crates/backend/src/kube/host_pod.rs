@@ -1,0 +1,231 @@
+//! Creates, reads and deletes host pods: the privileged pods through which runs reach hosts without SSH.
+
+use super::Cluster;
+use super::request::{ApiRequest, core_path};
+use crate::error::ignore_not_found;
+use crate::{Error, Result};
+use pitstop_domain::host::{HOST_POD_LABEL, HOST_POD_PREFIX};
+use pitstop_domain::text::sanitize;
+use pitstop_domain::{Change, FailureKind, NodeName, Permit, PodKey, RunId, TemporaryChange, cmd};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// The name of a host pod's only container.
+pub(super) const CONTAINER: &str = "host";
+const CREATE: &str = "create a host pod in namespace";
+/// The verbs and subresources of `pods` that a dry run does not exercise. Since Kubernetes 1.35, an exec over a
+/// WebSocket requires `create` as well as `get`.
+const PERMISSIONS: [(&str, &str); 3] = [("get", "exec"), ("create", "exec"), ("delete", "")];
+/// The waiting reasons of a container that will not start without intervention.
+const START_ERRORS: [&str; 7] = [
+    "ImagePullBackOff",
+    "ErrImageNeverPull",
+    "InvalidImageName",
+    "CreateContainerConfigError",
+    "CreateContainerError",
+    "RunContainerError",
+    "CrashLoopBackOff",
+];
+
+/// The configurable parts of a host pod.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostPodOptions {
+    /// An image that contains `sleep` and `nsenter`.
+    pub image: String,
+    pub namespace: String,
+}
+
+impl Default for HostPodOptions {
+    fn default() -> Self {
+        Self { image: "docker.io/library/busybox:1.37.0".to_owned(), namespace: "kube-system".to_owned() }
+    }
+}
+
+/// The state of a host pod.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HostPodStatus {
+    pub key: PodKey,
+    pub is_running: bool,
+    /// Whether the pod has finished or is being deleted.
+    pub has_ended: bool,
+    /// Whether its container failed to start in a way that waiting is unlikely to fix.
+    pub is_stuck: bool,
+    /// The phase, or the reason and message that the kubelet gives for it.
+    pub detail: String,
+}
+
+impl HostPodStatus {
+    fn parse(pod: &Value) -> Self {
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let (metadata, status) = (&pod["metadata"], &pod["status"]);
+        let (phase, state) = (text(&status["phase"]), &status["containerStatuses"][0]["state"]);
+        let source = if status["reason"].is_string() { status } else { &state["waiting"] };
+        let (reason, message) = (text(&source["reason"]), text(&source["message"]));
+        let field = |name: &str| metadata[name].as_str().unwrap_or_default();
+        Self {
+            key: PodKey {
+                namespace: field("namespace").into(),
+                name: field("name").into(),
+                uid: field("uid").into(),
+            },
+            is_running: phase == "Running" && state["running"].is_object(),
+            has_ended: matches!(phase.as_str(), "Succeeded" | "Failed")
+                || metadata["deletionTimestamp"].is_string(),
+            is_stuck: START_ERRORS.contains(&reason.as_str()),
+            detail: sanitize(&match (reason.is_empty(), message.is_empty()) {
+                (true, _) => phase,
+                (false, true) => reason,
+                (false, false) => format!("{reason} ({message})"),
+            }),
+        }
+    }
+}
+
+impl HostPodOptions {
+    /// Builds a pod that only sleeps, so that restarting it, as the kubelet does after a reboot, has no effect. The
+    /// kubelet ends it after `lifetime`, even if pitstop was killed.
+    fn manifest(&self, node: &NodeName, name: &str, run: &str, lifetime: Duration) -> Value {
+        json!({
+            "apiVersion": "v1",
+            "kind": "Pod",
+            "metadata": {
+                "name": name,
+                "namespace": self.namespace,
+                "labels": {HOST_POD_LABEL: "true", "app.kubernetes.io/managed-by": "pitstop"},
+                "annotations": {"pitstop.dev/run": run},
+            },
+            "spec": {
+                "nodeName": node.as_str(),
+                "hostPID": true,
+                "hostNetwork": true,
+                "tolerations": [{"operator": "Exists"}],
+                // A patch or an upgrade may restart the container runtime while the pod is in use.
+                "restartPolicy": "Always",
+                "activeDeadlineSeconds": lifetime.as_secs(),
+                "terminationGracePeriodSeconds": 1,
+                "automountServiceAccountToken": false,
+                "enableServiceLinks": false,
+                "containers": [{
+                    "name": CONTAINER,
+                    "image": self.image,
+                    "imagePullPolicy": "IfNotPresent",
+                    "command": ["sleep", lifetime.as_secs().to_string()],
+                    "securityContext": {"privileged": true, "runAsUser": 0},
+                }],
+            },
+        })
+    }
+
+    fn create_request(&self, manifest: &Value) -> ApiRequest {
+        ApiRequest::post(CREATE, &self.namespace, core_path(&self.namespace, &["pods"]), manifest)
+    }
+
+    /// Adds the fix to a refusal to create the pod.
+    fn explain(&self, error: Error) -> Error {
+        let namespace = &self.namespace;
+        let other = "set namespace in [cluster.CONTEXT.hosts] to";
+        match error.kind {
+            FailureKind::Refused if error.message.contains("violates PodSecurity") => {
+                let label = "pod-security.kubernetes.io/enforce=privileged";
+                let command = cmd!("kubectl label namespace {} {} --overwrite", namespace, label);
+                error.hint(format!("{other} one that allows privileged pods, or run {command}"))
+            }
+            FailureKind::Refused => error.hint(format!(
+                "exempt host pods from this policy, or {other} one that allows privileged pods"
+            )),
+            FailureKind::NotFound => error.hint(format!("create the namespace, or {other} an existing one")),
+            FailureKind::Forbidden => error.hint(self.role_hint()),
+            _ => error,
+        }
+    }
+
+    fn role_hint(&self) -> String {
+        format!("bind the Role pitstop-host-access (rbac.yaml) in namespace {}", self.namespace)
+    }
+}
+
+impl Cluster {
+    /// Checks with a dry run and access reviews that a host pod could be created and used on `node`. Changes nothing.
+    pub async fn dry_run_host_pod(&self, options: &HostPodOptions, node: &NodeName) -> Result<()> {
+        let name = format!("{HOST_POD_PREFIX}dry-run");
+        let manifest = options.manifest(node, &name, "", Duration::from_hours(1));
+        let request = options.create_request(&manifest).query("dryRun", "All");
+        self.inner.execute(&request).await.map_err(|error| options.explain(error))?;
+        let reviews = PERMISSIONS
+            .map(|(verb, subresource)| self.review_access(verb, "", "pods", subresource, &options.namespace));
+        // If a review itself fails, the run finds out when it starts the pod.
+        let Some(denial) =
+            futures::future::join_all(reviews).await.into_iter().find_map(|review| review.ok()?)
+        else {
+            return Ok(());
+        };
+        Err(Error::new(FailureKind::Forbidden, "use a host pod in namespace", &options.namespace, denial)
+            .hint(options.role_hint()))
+    }
+
+    /// Creates the host pod `name` on `node`. A pod of that name from an earlier attempt is replaced, because someone
+    /// else could have created or modified it.
+    pub async fn create_host_pod(
+        &self,
+        options: &HostPodOptions,
+        (node, name): (&NodeName, &str),
+        run: &RunId,
+        lifetime: Duration,
+        permit: &Permit,
+    ) -> Result<HostPodStatus> {
+        let namespace = options.namespace.clone();
+        let change = TemporaryChange::HostPod { node: node.clone(), namespace, name: name.to_owned() };
+        permit.check(&Change::Borrow(change.clone()))?;
+        self.delete_host_pod(&change, permit).await?;
+        let request = options.create_request(&options.manifest(node, name, run.as_str(), lifetime));
+        let created: Value = self.fetch(&request).await.map_err(|error| options.explain(error))?;
+        Ok(HostPodStatus::parse(&created))
+    }
+
+    /// Fetches a host pod. Returns `None` if no pod has this name, or if that pod is not a host pod.
+    pub async fn fetch_host_pod(&self, namespace: &str, name: &str) -> Result<Option<HostPodStatus>> {
+        let url = core_path(namespace, &["pods", name]);
+        let pod: Option<Value> = self.get_opt("read host pod", format!("{namespace}/{name}"), url).await?;
+        let is_host_pod = |pod: &Value| super::pod_row(pod).is_some_and(|row| row.is_host_pod());
+        Ok(pod.filter(is_host_pod).as_ref().map(HostPodStatus::parse))
+    }
+
+    /// Deletes the host pod of `change` if it exists, without waiting for its kubelet, which may be down. Never deletes
+    /// any other kind of pod, whatever a journal claims.
+    pub async fn delete_host_pod(&self, change: &TemporaryChange, permit: &Permit) -> Result<()> {
+        permit.check(&Change::Return(change.clone()))?;
+        let TemporaryChange::HostPod { namespace, name, .. } = change else { return Ok(()) };
+        let Some(HostPodStatus { key, .. }) = self.fetch_host_pod(namespace, name).await? else {
+            return Ok(());
+        };
+        let body = json!({
+            "apiVersion": "v1",
+            "kind": "DeleteOptions",
+            "gracePeriodSeconds": 0,
+            "preconditions": {"uid": key.uid.as_str()},
+        });
+        let request =
+            ApiRequest::delete("delete host pod", &key, core_path(namespace, &["pods", name]), &body);
+        ignore_not_found(self.inner.execute(&request).await).map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_why_a_pod_does_not_start() {
+        let parse = |status: Value| HostPodStatus::parse(&json!({"status": status}));
+        let waiting = |reason: &str| {
+            let state = json!({"waiting": {"reason": reason, "message": "busybox"}});
+            parse(json!({"phase": "Pending", "containerStatuses": [{"state": state}]}))
+        };
+        assert!(!waiting("ContainerCreating").is_stuck && !waiting("ErrImagePull").is_stuck);
+        assert!(waiting("ImagePullBackOff").is_stuck);
+        assert_eq!(waiting("ImagePullBackOff").detail, "ImagePullBackOff (busybox)");
+        let rejected = parse(json!({"phase": "Failed", "reason": "OutOfpods"}));
+        assert!(rejected.has_ended && !rejected.is_running && rejected.detail == "OutOfpods");
+    }
+}

@@ -1,0 +1,75 @@
+//! Gives a run access to hosts. SSH needs no preparation; otherwise the run holds a host pod on each node that it needs.
+//!
+//! A host pod is a temporary change: it is journaled before it is created, and the run deletes its pods however it ends.
+//! A resumed run replaces the pods that it needs. To query a host outside the steps that service it, use [`with_host`].
+
+mod pods;
+pub mod preview;
+mod steps;
+
+pub use pods::with_host;
+pub(crate) use pods::{hold, release, release_all};
+pub(crate) use steps::{hold_if_ready, prepare_step, reach_etcd};
+
+use crate::Backends;
+use pitstop_backend::Hosts;
+use pitstop_backend::host::{HostPods, Via};
+use pitstop_backend::kube::HostPodOptions;
+use pitstop_domain::secret::redact;
+use pitstop_domain::{Plan, StepKind, cmd, shell};
+use serde::{Deserialize, Serialize};
+
+/// How runs reach hosts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostAccess {
+    pub via: Via,
+    /// Whether `via` was given on the command line, in which case it also applies to a resumed run.
+    #[serde(skip)]
+    pub is_forced: bool,
+    pub pod: HostPodOptions,
+}
+
+impl Backends {
+    /// Makes the host and etcd clients use the transport in the settings.
+    pub fn apply_host_access(&mut self) {
+        let via = self.settings.service.hosts.via;
+        if (via == Via::Pod) != self.host_pods().is_some() {
+            self.hosts = Hosts::switch(self.hosts.take(), via, &self.cluster);
+            self.etcd = self.etcd.as_ref().map(|etcd| etcd.with_hosts(self.hosts.clone(), &self.cluster));
+        }
+    }
+
+    /// Returns the host pods, or `None` unless hosts are reached through pods.
+    pub fn host_pods(&self) -> Option<&HostPods> {
+        self.hosts.as_ref()?.pods()
+    }
+
+    /// Returns the host client if it uses SSH, which also reaches a host whose kubelet is down.
+    pub fn ssh_hosts(&self) -> Option<&Hosts> {
+        self.hosts.as_ref().filter(|hosts| hosts.pods().is_none())
+    }
+}
+
+/// Returns whether a run with this plan reads or changes etcd.
+fn uses_etcd(plan: &Plan) -> bool {
+    plan.applicable_steps().any(|step| matches!(step.kind, StepKind::Backup | StepKind::Components))
+}
+
+/// If hosts are reached through pods, replaces `ssh NODE` in the equivalent commands of a plan.
+pub(crate) fn adapt_commands(plan: &mut Plan, service: &crate::service::ServiceOptions) {
+    if service.hosts.via != Via::Pod {
+        return;
+    }
+    let exec = cmd!("kubectl -n {} exec HOST-POD -- nsenter -t 1 -m --", service.hosts.pod.namespace);
+    for step in &mut plan.steps {
+        let Some(node) = &step.node else { continue };
+        step.command = match &service.patch {
+            Some(patch) if step.kind == StepKind::Patch => {
+                format!("{exec} {}", redact(&shell::join(&patch.argv)))
+            }
+            _ => [" sudo -n ", " sudo ", " "].iter().fold(step.command.clone(), |command, sudo| {
+                command.replace(&(cmd!("ssh {}", node) + sudo), &format!("{exec} "))
+            }),
+        };
+    }
+}

@@ -1,0 +1,303 @@
+//! Runs that reach their hosts through pods: what they create, that they reboot once, and that no pod is left.
+
+use super::spec::{follow, roll};
+use super::{RunDriver, assert_final_state, bobs_backends, find_record, start_run, take_over};
+use crate::test_env::TestEnv;
+use pitstop::backend::etcd::{Etcd, EtcdOptions};
+use pitstop::backend::host::Via;
+use pitstop::backend::{Dialer, Hosts};
+use pitstop::domain::upgrade::Upgrade;
+use pitstop::domain::{
+    FailureKind, GateId, Kind, NodeName, Outcome, Policy, Request, RollAction, RunChange, RunState, RunView,
+    StepKind, StepState, TemporaryChange, Verdict,
+};
+use pitstop::engine::host_access::HostAccess;
+use pitstop::engine::prepare::Readiness;
+use pitstop::engine::{Backends, Caller, CommandSpec, Prepared, prepare, spec};
+use pitstop::sim::api::faults::RequestFilter;
+use pitstop::sim::store::resources::{NAMESPACES, PODS};
+use serde_json::json;
+use std::time::Duration;
+
+fn request(kind: Kind, nodes: &[&str]) -> Request {
+    Request::new(kind, nodes.iter().map(|node| NodeName::from(*node)).collect())
+}
+
+fn reboot(node: &str) -> Request {
+    request(Kind::Reboot, &[node])
+}
+
+async fn plan(backends: &Backends, request: &Request) -> Prepared {
+    prepare(backends, &Policy::default(), request, &Caller::Plan).await.expect("a plan")
+}
+
+async fn run(env: &TestEnv, request: &Request) -> RunView {
+    follow(env, start_run(&env.backends, request).await, |_| false).await
+}
+
+/// Returns the outcome of every step that has one.
+fn outcomes(view: &RunView) -> String {
+    let ended = view.steps.iter().filter_map(|step| match &step.state {
+        StepState::Ended(outcome, _) => Some(format!("{:?}: {outcome:?}\n", step.step.kind)),
+        _ => None,
+    });
+    ended.collect()
+}
+
+fn assert_done(env: &TestEnv, view: &RunView) {
+    assert_eq!(view.state, RunState::Done, "{}", outcomes(view));
+    assert!(view.left.is_empty() && env.host_pods().is_empty(), "{:?}", view.left);
+}
+
+/// Returns the nodes on which pods were created through the API, in order.
+fn pod_nodes(env: &TestEnv) -> Vec<String> {
+    let log = env.sim.store().audit_log();
+    let created = log.iter().filter(|entry| entry.path.ends_with("/pods") && entry.code == 201);
+    let created = created.filter(|entry| !entry.query.contains("dryRun"));
+    created.map(|entry| entry.body["spec"]["nodeName"].as_str().expect("a node").to_owned()).collect()
+}
+
+fn cordon_count(env: &TestEnv) -> usize {
+    let log = env.sim.store().audit_log();
+    log.iter().filter(|entry| entry.body["spec"]["unschedulable"] == true).count()
+}
+
+/// Interrupts a run while pods cannot be deleted, which leaves them as a kill does. Returns its ID.
+async fn kill(env: &TestEnv, run: RunDriver) -> String {
+    let filter = RequestFilter {
+        verbs: vec!["delete".into()],
+        name: Some("pitstop-host-*".into()),
+        ..RequestFilter::default()
+    };
+    env.sim.faults().forbid(filter);
+    run.run.cancel.cancel();
+    let (view, _) = run.finish().await;
+    env.sim.faults().clear();
+    assert_eq!(env.host_pods().len(), 1);
+    assert!(view.left.iter().any(|text| text.contains("delete pod pitstop-host-")), "{:?}", view.left);
+    view.id.to_string()
+}
+
+/// Returns the backends of another machine, which has no SSH, no etcd certificates and no `--via` flag.
+fn other_machine(env: &TestEnv) -> Backends {
+    let mut backends = bobs_backends(env);
+    let unreachable = Dialer::new(|_| Box::pin(async { Err(std::io::ErrorKind::HostUnreachable.into()) }));
+    let etcd =
+        Etcd::new(EtcdOptions::default(), unreachable, None).with_port_forward(backends.cluster.clone());
+    (backends.hosts, backends.etcd, backends.settings.service.hosts) =
+        (None, Some(etcd), HostAccess::default());
+    backends
+}
+
+async fn continue_elsewhere(env: &TestEnv, id: &str, aborts: bool) -> RunView {
+    let backends = other_machine(env);
+    let record = find_record(&backends, id).await.expect("the copy");
+    follow(env, take_over(&backends, &record, aborts).await.expect("taken over"), |_| false).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_is_patched_backed_up_and_rebooted_under_the_shipped_roles() {
+    let mut env = TestEnv::with_user("default", Some("host-operator")).via_pod();
+    let argv = ["echo", "password=hunter2"].map(str::to_owned).to_vec();
+    env.backends.settings.service.patch = Some(CommandSpec { argv, timeout: Duration::from_mins(1) });
+    let prepared = plan(&env.backends, &reboot("cp-1")).await;
+    assert_eq!(prepared.readiness(), Readiness::Ready, "{:?}", prepared.refusals);
+    let quorum = prepared.checks.iter().find(|gate| gate.name == GateId::EtcdQuorum).expect("the check");
+    assert_eq!(quorum.verdict, Verdict::NotApplicable, "it is left to the run, and has not passed");
+    assert!(prepared.warnings.iter().any(|text| text.contains("etcd-quorum")), "{:?}", prepared.warnings);
+    assert!(prepared.plan.steps.iter().all(|step| !step.command.contains("ssh ")), "{:?}", prepared.plan);
+    assert!(pod_nodes(&env).is_empty(), "a plan creates no pod");
+
+    let view = run(&env, &reboot("cp-1")).await;
+    assert_done(&env, &view);
+    assert_final_state(&env, "cp-1", 1, "leader").await;
+    let text = outcomes(&view);
+    assert!(text.contains("is now the leader") && text.contains("/etc/kubernetes"), "{text}");
+    assert!(!text.contains("Warned"), "{text}");
+    assert_eq!(pod_nodes(&env), ["cp-1"]);
+    let patches = env.sim.host("cp-1").expect("a host").patch_runs();
+    assert!(matches!(&patches[..], [patch] if patch.in_unit && patch.status == Some(0)), "{patches:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn checks_that_the_plan_leaves_to_the_run_stop_it_before_the_cordon() {
+    let env = TestEnv::new("[[node]]\nname = \"worker-1\"\nhost = { disabled = \"kubelet\" }\n").via_pod();
+    assert_eq!(plan(&env.backends, &reboot("worker-1")).await.readiness(), Readiness::Ready);
+    let view = run(&env, &reboot("worker-1")).await;
+    assert!(view.state == RunState::Failed && outcomes(&view).contains("kubelet"), "{}", outcomes(&view));
+    let view = run(&env, &roll(RollAction::Reboot, &["worker-2", "worker-1"])).await;
+    assert!(view.state == RunState::Failed && outcomes(&view).contains("kubelet"), "{}", outcomes(&view));
+    assert!(cordon_count(&env) == 0 && env.host_pods().is_empty() && view.left.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_baseline_namespace_is_refused_with_the_reason_and_the_fix() {
+    let env = TestEnv::new("default").via_pod();
+    let label = |namespace: &mut serde_json::Value| {
+        namespace["metadata"]["labels"]["pod-security.kubernetes.io/enforce"] = json!("baseline");
+    };
+    env.sim.store().modify(&NAMESPACES, "", "kube-system", label).expect("the namespace");
+    let read_only = Backends { cluster: env.backends.cluster.read_only(), ..env.backends.clone() };
+    let refusal = plan(&read_only, &reboot("worker-1")).await.refusals.remove(0).to_line();
+    let view = run(&env, &reboot("worker-1")).await;
+    for text in [refusal, outcomes(&view)] {
+        assert!(text.contains("violates PodSecurity") && text.contains("enforce=privileged"), "{text}");
+    }
+    assert!(cordon_count(&env) == 0 && view.left.is_empty(), "{:?}", view.left);
+}
+
+#[tokio::test(start_paused = true)]
+async fn pods_need_their_own_role_and_a_writable_session() {
+    let env = TestEnv::with_user("default", Some("operator")).via_pod();
+    let refusal = plan(&env.backends, &reboot("worker-1")).await.refusals.remove(0);
+    assert!(refusal.to_line().contains("pitstop-host-access"), "{refusal}");
+
+    let mut env = TestEnv::new("default").via_pod();
+    env.sim.faults().forbid(RequestFilter { resource: Some("pods/exec".into()), ..RequestFilter::default() });
+    let refusal = plan(&env.backends, &reboot("worker-1")).await.refusals.remove(0);
+    assert!(refusal.to_line().contains("pods/exec"), "{refusal}");
+    env.sim.faults().clear();
+    env.backends.cluster = env.backends.cluster.read_only();
+    let view = run(&env, &request(Kind::Snapshot, &[])).await;
+    assert!(outcomes(&view).contains("read-only") && pod_nodes(&env).is_empty(), "{}", outcomes(&view));
+}
+
+#[tokio::test(start_paused = true)]
+async fn ssh_failures_point_to_pods() {
+    let env = TestEnv::new("default");
+    let refused = Dialer::new(|_| Box::pin(async { Err(std::io::ErrorKind::ConnectionRefused.into()) }));
+    for hosts in [None, Some(Hosts::new(pitstop::backend::host::SshOptions::default(), refused))] {
+        let refusal =
+            plan(&Backends { hosts, ..env.backends.clone() }, &reboot("worker-1")).await.refusals.remove(0);
+        assert!(refusal.to_line().contains("--via pod"), "{refusal}");
+    }
+    let refusal = plan(&other_machine(&env), &request(Kind::Snapshot, &[])).await.refusals.remove(0);
+    assert!(refusal.to_line().contains("--via pod"), "{refusal}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_killed_run_is_resumed_elsewhere_without_a_flag() {
+    for (node, kind) in
+        [("worker-1", StepKind::Drain), ("worker-1", StepKind::Down), ("cp-1", StepKind::Back)]
+    {
+        let env = TestEnv::new("default").via_pod();
+        let mut run = start_run(&env.backends, &reboot(node)).await;
+        run.wait_for_step(kind).await;
+        let id = kill(&env, run).await;
+        assert_done(&env, &continue_elsewhere(&env, &id, false).await);
+        assert_final_state(&env, node, 1, kind.label()).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_abort_elsewhere_deletes_the_pod() {
+    let env = TestEnv::new("default").via_pod();
+    let mut run = start_run(&env.backends, &reboot("worker-1")).await;
+    run.wait_for_step(StepKind::Drain).await;
+    let id = kill(&env, run).await;
+    assert_eq!(continue_elsewhere(&env, &id, true).await.state, RunState::Aborted);
+    assert!(env.host_pods().is_empty());
+    assert_final_state(&env, "worker-1", 0, "aborted").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_image_from_the_copy_needs_approval() {
+    let mut env = TestEnv::new("default").via_pod();
+    env.backends.settings.service.hosts.pod.image = "registry.example.org/other:1".into();
+    let mut run = start_run(&env.backends, &reboot("worker-1")).await;
+    run.wait_for_step(StepKind::Drain).await;
+    let id = kill(&env, run).await;
+    let mut backends = other_machine(&env);
+    let record = find_record(&backends, &id).await.expect("the copy");
+    let unapproved =
+        |backends: &Backends, aborts| spec::review(backends, &record, aborts).expect("a review").unapproved;
+    assert!(unapproved(&backends, false).concat().contains("registry.example.org/other:1"));
+    assert!(unapproved(&backends, true).is_empty(), "an abort uses the local image");
+    backends.settings.service.hosts = HostAccess { via: Via::Ssh, is_forced: true, ..HostAccess::default() };
+    assert!(unapproved(&backends, false).is_empty(), "--via ssh uses no image");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broken_stream_is_not_taken_for_a_reboot() {
+    let env = TestEnv::new("[[node]]\nname = \"worker-1\"\nhost = { reboot_lost = true }\n").via_pod();
+    let view = run(&env, &reboot("worker-1")).await;
+    let step = view.steps.iter().find(|step| step.step.kind == StepKind::Reboot).expect("the step");
+    assert!(matches!(step.state, StepState::Ended(Outcome::Failed(_), _)), "{}", outcomes(&view));
+    assert_eq!(env.sim.machine("worker-1").expect("a machine").reboots(), 0);
+    assert_done(&env, &continue_elsewhere(&env, view.id.as_str(), false).await);
+    assert_final_state(&env, "worker-1", 1, "lost").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reboot_that_breaks_the_stream_is_not_repeated() {
+    for boot in ["20s", "5m"] {
+        let scenario = format!(
+            "[timings]\nboot = \"{boot}\"\n[[node]]\nname = \"worker-1\"\nhost = {{ reboot_cuts = true }}\n"
+        );
+        let env = TestEnv::new(&scenario).via_pod();
+        assert_done(&env, &run(&env, &reboot("worker-1")).await);
+        assert_final_state(&env, "worker-1", 1, boot).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_command_itself_refuses_to_reboot_another_boot() {
+    let env = TestEnv::new("default").via_pod();
+    let mut run = start_run(&env.backends, &reboot("worker-1")).await;
+    run.wait_for_step(StepKind::Predict).await;
+    run.run.commands.send(pitstop::domain::RunCommand::Pause).await.expect("sent");
+    while !matches!(
+        run.next_event().await.expect("an event").change,
+        RunChange::State { state: RunState::Waiting, .. }
+    ) {}
+    let row = env.backends.cluster.fetch_node(&"worker-1".into()).await.expect("the node");
+    let machine = env.sim.machine("worker-1").expect("a machine").clone();
+    // The boot ID changes between the last read and the command.
+    let permit = crate::rows::permit(Kind::Reboot, &["worker-1"]);
+    let restart = async {
+        machine.power_off();
+        machine.power_on();
+        Ok(())
+    };
+    let result = env.backends.hosts.as_ref().expect("hosts").reboot(&row, &permit, restart).await;
+    assert_eq!(result.map_err(|error| error.kind), Err(FailureKind::Identity));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_pod_is_replaced_and_other_pods_are_never_deleted() {
+    let env = TestEnv::new("default").via_pod();
+    let mut run = start_run(&env.backends, &reboot("worker-1")).await;
+    run.wait_for_step(StepKind::Drain).await;
+    let pod = env.host_pods().remove(0);
+    env.sim.store().remove(&PODS, "kube-system", pod["metadata"]["name"].as_str().expect("a name"));
+    assert_done(&env, &run.finish().await.0);
+    assert_eq!(pod_nodes(&env), ["worker-1", "worker-1"]);
+
+    let claimed = TemporaryChange::HostPod {
+        node: "cp-1".into(),
+        namespace: "kube-system".into(),
+        name: "etcd-cp-1".into(),
+    };
+    let permit = crate::rows::permit(Kind::Reboot, &["cp-1"]);
+    env.backends.cluster.delete_host_pod(&claimed, &permit).await.expect("nothing to delete");
+    assert!(env.sim.store().audit_log().iter().all(|entry| !entry.path.ends_with("/etcd-cp-1")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn rolls_upgrades_and_defragmentation_work_through_pods() {
+    let nodes = ["cp-1", "cp-2", "cp-3", "worker-1"];
+    let upgrade = RollAction::Upgrade(Upgrade { to: "v1.35.1".parse().expect("a version"), reboots: false });
+    for request in [
+        roll(RollAction::Reboot, &["cp-2", "worker-1"]),
+        roll(RollAction::DrainOnly, &["worker-1"]),
+        roll(upgrade, &nodes),
+        request(Kind::Defrag, &["cp-2"]),
+    ] {
+        let env = TestEnv::new("default").via_pod();
+        let prepared = plan(&env.backends, &request).await;
+        assert!(prepared.refusals.is_empty() && pod_nodes(&env).is_empty(), "{:?}", prepared.refusals);
+        let view = run(&env, &request).await;
+        assert_eq!(view.state, RunState::Done, "{}", outcomes(&view));
+        assert!(env.host_pods().is_empty() && !outcomes(&view).contains("Warned"), "{}", outcomes(&view));
+    }
+}
