@@ -6,6 +6,7 @@
 mod diagnostics;
 mod file;
 mod health;
+mod hosts;
 mod notify;
 mod paths;
 mod probe;

@@ -1,6 +1,7 @@
 //! The schema of the configuration file.
 
 use super::health::{HealthCheckConfig, MonitoringConfig};
+use super::hosts::HostsConfig;
 use super::notify::{NotifyConfig, WindowConfig};
 use super::probe::{ComponentConfig, ProbeConfig};
 use super::service::{
@@ -118,6 +119,8 @@ pub struct ClusterConfig {
     pub maintenance_namespace: String,
     pub etcd: EtcdConfig,
     pub ssh: SshConfig,
+    /// How hosts are reached.
+    pub hosts: HostsConfig,
     /// How nodes are rebooted and patched.
     pub reboot: RebootConfig,
     /// How a failed machine is replaced.
@@ -147,6 +150,7 @@ impl Default for ClusterConfig {
             maintenance_namespace: "kube-system".to_owned(),
             etcd: EtcdConfig::default(),
             ssh: SshConfig::default(),
+            hosts: HostsConfig::default(),
             reboot: RebootConfig::default(),
             replace: ReplaceConfig::default(),
             migration: MoveConfig::default(),

@@ -72,7 +72,7 @@ impl ClusterConnection {
         let alerts = Arc::default();
         let alerts_task = super::alerts::poll(backends.clone(), Arc::clone(&alerts));
         tokio::spawn(cancel.child_token().run_until_cancelled_owned(alerts_task));
-        let probes = if let Some(hosts) = &backends.hosts {
+        let probes = if let Some(hosts) = backends.ssh_hosts() {
             let (probe_tx, probe_rx) = mpsc::channel(PROBE_QUEUE_CAPACITY);
             probe::spawn(hosts.clone(), generation, probe_rx, tx.clone(), cancel.child_token());
             let prompts_task = super::hosts::forward_prompts(hosts.watch_prompts(), generation, tx.clone());
@@ -82,7 +82,12 @@ impl ClusterConnection {
             });
             Some(probe_tx)
         } else {
-            report_absent(tx, generation, Source::Ssh, "disabled in the configuration");
+            let reason = if backends.hosts.is_some() {
+                "not used; runs create host pods"
+            } else {
+                "disabled in the configuration"
+            };
+            report_absent(tx, generation, Source::Ssh, reason);
             None
         };
         Self {

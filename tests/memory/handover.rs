@@ -3,6 +3,7 @@
 
 mod fleet;
 mod health;
+mod host_pods;
 mod liveness;
 mod network;
 mod patch;

@@ -120,6 +120,10 @@ impl Permit {
             (Change::Silence(_) | Change::Unsilence(_), _) => {
                 self.kind.rules().drains || self.kind.rules().cuts_power
             }
+            // etcd's certificates may have to be read on a node that the run does not service.
+            (Change::Borrow(temporary) | Change::Return(temporary), None) if temporary.is_host_pod() => {
+                self.kind.rules().uses_hosts || self.kind.rules().drains
+            }
             (_, Some(resolution)) => resolution.permits(change),
             (_, None) => (self.kind.rules().permits)(change),
         };

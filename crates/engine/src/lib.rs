@@ -20,6 +20,7 @@ pub mod forecast;
 pub mod gate;
 pub mod handover;
 pub mod health;
+pub mod host_access;
 pub mod journal;
 pub mod kinds;
 pub mod leftovers;

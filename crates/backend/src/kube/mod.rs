@@ -32,9 +32,11 @@ mod diagnostics;
 mod endpoints;
 mod events;
 mod evict;
+mod exec;
 pub mod extract;
 mod hazards;
 mod hedge;
+mod host_pod;
 mod inspect;
 mod journal_copies;
 mod kured;
@@ -73,6 +75,8 @@ pub use connect::{
 };
 pub use endpoints::ServerReadiness;
 pub use hazards::MAX_INSPECTED_OWNERS;
+pub(crate) use exec::{ExecFrame, ExecStream};
+pub use host_pod::{HostPodOptions, HostPodStatus};
 pub use inspect::LogRequest;
 pub use journal_copies::JournalCopies;
 pub use node_status::{MaintenanceState, NodeEvent};
@@ -257,6 +261,11 @@ impl Cluster {
             inner: ClusterInner::new(Routes::fork(routes), identity.clone(), *request_timeout, true),
             ..self.clone()
         }
+    }
+
+    /// Returns whether this handle rejects all writes.
+    pub fn is_read_only(&self) -> bool {
+        self.inner.read_only
     }
 
     /// Returns the name of the kubeconfig context.

@@ -340,8 +340,9 @@ impl GateInput {
         let skips_etcd = worker.is_some() && input.checkpoint().is_some();
         let samples =
             async { if skips_etcd { None } else { sample_etcd(backends, has_control_plane, worker).await } };
-        let facts =
-            async { Some(backends.hosts.as_ref()?.fetch_facts(target.as_ref().filter(|_| !is_loss)?).await) };
+        // A run deletes its host pod once the node is back, and then relies on the kubelet's boot ID.
+        let hosts = if to_reboot.is_some() { backends.hosts.as_ref() } else { backends.ssh_hosts() };
+        let facts = async { Some(hosts?.fetch_facts(target.as_ref().filter(|_| !is_loss)?).await) };
         let (pods, (addresses, servers), lease, (), etcd, host, readiness, permissions, loss) = futures::join!(
             fetch_pods(backends, is_loss || matches!(purpose, CheckPurpose::Check), watched_pods).boxed(),
             cluster.probe_api_servers().boxed(),

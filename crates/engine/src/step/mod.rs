@@ -46,8 +46,17 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use pitstop_domain::{GateId, Kind, StepKind};
 
-/// Executes the step in `ctx`. If the run checks etcd, samples it during the steps that wait before a check.
+/// Executes the step in `ctx`.
 pub fn execute(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
+    async move {
+        crate::host_access::prepare_step(ctx).boxed().await?;
+        dispatch_while_sampling(ctx).await
+    }
+    .boxed()
+}
+
+/// Dispatches the step. If the run checks etcd, samples it during the steps that wait before a check.
+fn dispatch_while_sampling(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
     use StepKind as S;
     let waits = matches!(
         ctx.step.kind,

@@ -1,4 +1,4 @@
-//! Enforces pitstop's shipped RBAC roles for the users `viewer` and `operator`.
+//! Enforces pitstop's shipped RBAC roles for the users `viewer`, `operator` and `host-operator`.
 //!
 //! Use `--as viewer` or the `Impersonate-User` header to see what the console can do under `assets/rbac.yaml`, with a
 //! real API server's error messages.
@@ -74,12 +74,12 @@ impl Roles {
         Ok(Self(documents.into_iter().filter(is_role).collect()))
     }
 
-    /// Returns `true` if the user's roles do not allow the request. All users other than `viewer` and `operator` are
-    /// unrestricted.
+    /// Returns `true` if the user's roles do not allow the request. Users who have no roles are unrestricted.
     pub(super) fn forbid(&self, request: &Attributes) -> bool {
         let bound: &[&str] = match request.user.as_str() {
             "viewer" => &["pitstop-viewer"],
             "operator" => &["pitstop-viewer", "pitstop-operator"],
+            "host-operator" => &["pitstop-viewer", "pitstop-operator", "pitstop-host-access"],
             _ => return false,
         };
         let is_public = request.plural.is_empty()
