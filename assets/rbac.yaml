@@ -74,6 +74,12 @@ rules:
   # - apiGroups: [""]
   #   resources: ["services/proxy"]
   #   verbs: ["get"]
+  # monitoring addresses of the form service://NAMESPACE/NAME:PORT; enter your own Services, preferably in a Role in their
+  # namespace. Only silence = true needs create and delete, and only for Alertmanager.
+  # - apiGroups: [""]
+  #   resources: ["services/proxy"]
+  #   resourceNames: ["prometheus-k8s:web", "alertmanager-main:web"]
+  #   verbs: ["get", "create", "delete"]
   # CPU and memory usage in the node table; without it, the table shows requests
   - apiGroups: ["metrics.k8s.io"]
     resources: ["nodes"]

@@ -5,6 +5,7 @@
 
 mod diagnostics;
 mod file;
+mod health;
 mod notify;
 mod paths;
 mod probe;

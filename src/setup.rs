@@ -9,6 +9,7 @@ use crate::config::{ClusterConfig, Config, holder_identity};
 use crate::domain::probe::deduplicate_names;
 use crate::domain::window::Windows;
 use crate::domain::{Failure, Policy, ProbeSpec, ProbeTarget};
+use crate::engine::health::HealthOptions;
 use crate::engine::probe::ProbeRunner;
 use crate::engine::service::ServiceOptions;
 use crate::engine::settings::BackupOptions;
@@ -111,6 +112,10 @@ impl Environment {
         if service.patch.is_some() {
             notes.push("pre-reboot host commands are not simulated; add their duration".to_owned());
         }
+        let has_checks = self.config.health_checks(context).is_ok_and(|checks| !checks.is_empty());
+        if has_checks || service.health != HealthOptions::default() {
+            notes.push("health checks, alerts and per-node hooks are not simulated".to_owned());
+        }
         if service.reboot_method != RebootMethod::Ssh {
             notes.push("the simulation reboots nodes over SSH, not by the configured method".to_owned());
         }
@@ -199,6 +204,8 @@ fn assemble_backends(
     let flag_probes = environment.probes.iter().cloned().map(ProbeSpec::new);
     let probes =
         deduplicate_names(environment.config.probes(&context).into_iter().chain(flag_probes).collect());
+    let mut service = environment.service_options(config);
+    service.health.checks = environment.config.health_checks(&context)?;
     let settings = Settings {
         holder: holder_identity(),
         lease_namespace: config.maintenance_namespace.clone(),
@@ -206,7 +213,7 @@ fn assemble_backends(
         backup,
         state_dir: environment.state_dir.clone(),
         timing: environment.timing(config),
-        service: environment.service_options(config),
+        service,
         components: environment.config.components(&context),
         confirm: environment.config.confirm,
         context,

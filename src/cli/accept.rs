@@ -26,7 +26,7 @@ pub(super) fn parse_acceptance(text: &str) -> Result<(String, String), String> {
         let objection =
             if id.weight() == Severity::Word { "it never blocks a run" } else { objection.message() };
         return Err(format!(
-            "cannot accept {name}: {objection} (valid names are {})",
+            "cannot accept {name}: {objection} (valid names are {}, and health:NAME for a health check)",
             GateId::join(&findings)
         ));
     }

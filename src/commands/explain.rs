@@ -114,8 +114,10 @@ fn describe_use(remedy: Remedy) -> String {
 /// Finds an entry by its name, with or without a rule code such as `V7-`.
 fn find(all: &[Entry], name: &str) -> Result<Entry, Failure> {
     let label = |entry: &Entry| check_label(&GateId::from(&entry.name)).to_owned();
-    let found =
-        all.iter().find(|entry| is_equivalent(&entry.name, name) || is_equivalent(&label(entry), name));
+    let general = GateId::from(name).general();
+    let found = all
+        .iter()
+        .find(|entry| is_equivalent(&entry.name, general.as_str()) || is_equivalent(&label(entry), name));
     found.cloned().ok_or_else(|| {
         let labels: Vec<String> = all.iter().map(label).collect();
         let hint = did_you_mean(name, labels.iter().map(String::as_str))

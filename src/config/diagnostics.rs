@@ -6,7 +6,7 @@ use crate::domain::{Failure, FailureKind};
 use std::path::Path;
 
 /// The names of the tables under `[cluster.X]`.
-const CLUSTER_SUBTABLES: [&str; 13] = [
+const CLUSTER_SUBTABLES: [&str; 15] = [
     "etcd",
     "ssh",
     "reboot",
@@ -18,6 +18,8 @@ const CLUSTER_SUBTABLES: [&str; 13] = [
     "snapshot",
     "timing",
     "window",
+    "health_check",
+    "monitoring",
     "probe",
     "component",
 ];

@@ -1,5 +1,6 @@
 //! The schema of the configuration file.
 
+use super::health::{HealthCheckConfig, MonitoringConfig};
 use super::notify::{NotifyConfig, WindowConfig};
 use super::probe::{ComponentConfig, ProbeConfig};
 use super::service::{BmcConfig, CommandConfig, HooksConfig, RebootConfig, ReplaceConfig, UpgradeConfig};
@@ -38,6 +39,8 @@ pub struct Config {
     pub probe: Vec<ProbeConfig>,
     /// Components added to the built-in checklist, in addition to those in the context's table.
     pub component: Vec<ComponentConfig>,
+    /// Checks that must pass before and after each node, in addition to those in the context's table.
+    pub health_check: Vec<HealthCheckConfig>,
     /// Settings per context. The `*` table applies to every context that has none of its own.
     pub cluster: BTreeMap<String, ClusterConfig>,
     /// The path of the file that was loaded, if any.
@@ -129,6 +132,8 @@ pub struct ClusterConfig {
     pub window: Vec<WindowConfig>,
     pub probe: Vec<ProbeConfig>,
     pub component: Vec<ComponentConfig>,
+    pub health_check: Vec<HealthCheckConfig>,
+    pub monitoring: MonitoringConfig,
 }
 
 impl Default for ClusterConfig {
@@ -148,6 +153,8 @@ impl Default for ClusterConfig {
             window: Vec::new(),
             probe: Vec::new(),
             component: Vec::new(),
+            health_check: Vec::new(),
+            monitoring: MonitoringConfig::default(),
         }
     }
 }
@@ -169,6 +176,7 @@ impl ClusterConfig {
             resolve(dir);
         }
         self.ssh.paths_mut().for_each(resolve);
+        self.monitoring.paths_mut().for_each(resolve);
         self.probe.iter_mut().for_each(|probe| probe.resolve_paths(base));
         self.bmc.values_mut().flat_map(BmcConfig::paths_mut).for_each(resolve);
     }

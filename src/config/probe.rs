@@ -86,7 +86,7 @@ impl ProbeConfig {
     }
 }
 
-fn matches_context(contexts: &[String], context: &str) -> bool {
+pub(super) fn matches_context(contexts: &[String], context: &str) -> bool {
     contexts.is_empty() || contexts.iter().any(|pattern| matches_glob(pattern, context))
 }
 

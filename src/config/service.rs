@@ -5,6 +5,7 @@
 use super::file::{ClusterConfig, Span};
 use crate::backend::Bmc;
 use crate::backend::power::{PasswordSource, Protocol};
+use crate::engine::health::HealthOptions;
 use crate::engine::service::{ReplaceOptions, ServiceOptions};
 use crate::engine::{CommandSpec, RebootMethod};
 use serde::Deserialize;
@@ -95,12 +96,22 @@ pub struct HooksConfig {
     pub before: Vec<String>,
     /// A command to run locally when a run ends or is aborted. Skipped if empty.
     pub after: Vec<String>,
+    /// A command to run locally before each node is drained. Skipped if empty.
+    pub before_node: Vec<String>,
+    /// A command to run locally after each node is uncordoned. Skipped if empty.
+    pub after_node: Vec<String>,
     pub timeout: Span,
 }
 
 impl Default for HooksConfig {
     fn default() -> Self {
-        Self { before: Vec::new(), after: Vec::new(), timeout: Span(Duration::from_mins(5)) }
+        Self {
+            before: Vec::new(),
+            after: Vec::new(),
+            before_node: Vec::new(),
+            after_node: Vec::new(),
+            timeout: Span(Duration::from_mins(5)),
+        }
     }
 }
 
@@ -221,6 +232,13 @@ impl ClusterConfig {
             replace: self.replace.options(),
             before: command_spec(&self.around.before, self.around.timeout),
             after: command_spec(&self.around.after, self.around.timeout),
+            health: HealthOptions {
+                // These also depend on the top level of the configuration.
+                checks: Vec::new(),
+                monitoring: self.monitoring.0.clone(),
+                before_node: command_spec(&self.around.before_node, self.around.timeout),
+                after_node: command_spec(&self.around.after_node, self.around.timeout),
+            },
             kubeadm_flags: self.upgrade.flags.clone(),
             images: (!self.upgrade.images.is_empty()).then(|| self.upgrade.images.clone()),
         }

@@ -6,6 +6,7 @@ use crate::backend::etcd::observe_etcd;
 use crate::backend::kube::observe;
 use crate::console::{Model, Msg, UnfinishedRun};
 use crate::domain::etcd::EtcdUpdate;
+use crate::domain::finding::Finding;
 use crate::domain::{
     Generation, LeftoverState, Liveness, NodeName, NodeRow, Observation, RunId, Source, Table, TableKind,
     access,
@@ -14,6 +15,7 @@ use crate::engine::gate::current_findings;
 use crate::engine::leftovers::verify;
 use crate::engine::node_cache::restore;
 use crate::engine::{Backends, journal, locate_etcd};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -32,6 +34,8 @@ const PROBE_QUEUE_CAPACITY: usize = 1024;
 /// A connection to a cluster. Dropping it cancels its background tasks.
 pub(super) struct ClusterConnection {
     pub(super) backends: Backends,
+    /// The alerts that block maintenance, as last polled.
+    alerts: Arc<Mutex<Vec<Finding>>>,
     probes: Option<mpsc::Sender<NodeRow>>,
     generation: Generation,
     cancel: CancellationToken,
@@ -65,6 +69,9 @@ impl ClusterConnection {
         tokio::spawn(async move { token.run_until_cancelled(actors_task).await });
         let usage_task = super::fetch::poll_usage(backends.cluster.clone(), generation, tx.clone());
         tokio::spawn(cancel.child_token().run_until_cancelled_owned(usage_task));
+        let alerts = Arc::default();
+        let alerts_task = super::alerts::poll(backends.clone(), Arc::clone(&alerts));
+        tokio::spawn(cancel.child_token().run_until_cancelled_owned(alerts_task));
         let probes = if let Some(hosts) = &backends.hosts {
             let (probe_tx, probe_rx) = mpsc::channel(PROBE_QUEUE_CAPACITY);
             probe::spawn(hosts.clone(), generation, probe_rx, tx.clone(), cancel.child_token());
@@ -80,6 +87,7 @@ impl ClusterConnection {
         };
         Self {
             backends,
+            alerts,
             probes,
             generation,
             is_locating: Arc::default(),
@@ -101,8 +109,10 @@ impl ClusterConnection {
         }
         let (cluster, previous, now) = (cluster.clone(), model.known.findings.clone(), model.now);
         let (settings, generation, tx) = (self.backends.settings.clone(), self.generation, tx.clone());
+        let alerts = self.alerts.lock().clone();
         self.checks = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-            let findings = current_findings(&cluster, &settings, now);
+            let mut findings = current_findings(&cluster, &settings, now);
+            findings.extend(alerts);
             if findings != previous {
                 let _ = tx.send(Msg::Findings(generation, findings)).await;
             }

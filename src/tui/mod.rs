@@ -3,6 +3,7 @@
 //! This is the only part of the console with tasks, channels, a terminal or a clock. `run` opens the real terminal.
 //! Tests call `app::run_event_loop` with their own terminal and input stream.
 
+mod alerts;
 pub mod app;
 mod background;
 mod child;

@@ -2,6 +2,7 @@
 //! the original process behaves when it wakes up.
 
 mod fleet;
+mod health;
 mod liveness;
 mod network;
 mod patch;

@@ -1,12 +1,15 @@
-//! Tests against real servers on loopback: etcd, OpenSSH, BMCs and object stores. `tests/run` installs them.
+//! Tests against real servers on loopback: etcd, OpenSSH, BMCs, object stores, Prometheus and Alertmanager. `tests/run` installs them.
 
 #![expect(clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod etcd;
+mod monitoring;
 mod outcomes;
 #[path = "../support/ports.rs"]
 mod ports;
 mod power;
+#[path = "../support/recipes.rs"]
+mod recipes;
 #[path = "../support/rows.rs"]
 mod rows;
 mod secrets;

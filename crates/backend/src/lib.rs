@@ -9,6 +9,7 @@ pub mod host;
 mod http;
 pub mod kube;
 pub mod local;
+pub mod monitoring;
 pub mod notifier;
 mod pipe;
 pub mod power;

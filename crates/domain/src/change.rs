@@ -65,6 +65,9 @@ pub enum Change {
     },
     /// Runs a hook command.
     Around(String),
+    /// Silences the alerts of a node in Alertmanager.
+    Silence(NodeName),
+    Unsilence(NodeName),
     TakeLock,
     ReturnLock,
     ClearLock,
@@ -84,6 +87,7 @@ pub enum Change {
 pub enum Inverse {
     Uncordon(NodeName),
     ReleaseLock,
+    Unsilence(NodeName),
     /// Restores the value that a temporary change replaced.
     Restore(Box<TemporaryChange>),
 }
@@ -93,6 +97,7 @@ impl From<Inverse> for Change {
         match inverse {
             Inverse::Uncordon(node) => Self::Uncordon(node),
             Inverse::ReleaseLock => Self::ReturnLock,
+            Inverse::Unsilence(node) => Self::Unsilence(node),
             Inverse::Restore(temporary) => Self::Return(*temporary),
         }
     }
@@ -140,6 +145,8 @@ impl Change {
             Self::DeleteNode(node) => format!("delete the Node object of {node}"),
             Self::Provision { node, program } => format!("make a new machine for {node}: {program}"),
             Self::Around(command) => format!("run {command}"),
+            Self::Silence(node) => format!("silence the alerts of {node}"),
+            Self::Unsilence(node) => format!("end the silences of {node}"),
             Self::TakeLock => "take the maintenance lock".to_owned(),
             Self::ReturnLock => "give the maintenance lock back".to_owned(),
             Self::ClearLock => "clear the maintenance lock".to_owned(),
@@ -157,6 +164,7 @@ impl Change {
         match self {
             Self::Cordon(node) => Some(Inverse::Uncordon(node.clone())),
             Self::TakeLock => Some(Inverse::ReleaseLock),
+            Self::Silence(node) => Some(Inverse::Unsilence(node.clone())),
             Self::Borrow(temporary) => Some(Inverse::Restore(Box::new(temporary.clone()))),
             // A roll records all of its taints as one temporary change before it sets the first.
             Self::Mark(_)
@@ -178,6 +186,7 @@ impl Change {
             | Self::DeleteNode(_)
             | Self::Provision { .. }
             | Self::Around(_)
+            | Self::Unsilence(_)
             | Self::ClearLock
             | Self::Restart(_)
             | Self::File(_)
@@ -212,6 +221,8 @@ impl Change {
             | Self::Reboot(node)
             | Self::PowerCycle(node)
             | Self::PowerOff(node)
+            | Self::Silence(node)
+            | Self::Unsilence(node)
             | Self::RemoveMember { node, .. }
             | Self::OutOfService(node)
             | Self::DeleteNode(node)

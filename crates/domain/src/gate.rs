@@ -191,8 +191,9 @@ impl Gate {
 
 /// Returns the sentence that points to the explanations of the checks that did not pass, or `None` if there are none.
 pub fn explain_hint<'a>(gates: impl IntoIterator<Item = &'a Gate>) -> Option<String> {
-    let failed = gates.into_iter().filter(|gate| !gate.verdict.allows_progress()).map(|gate| &gate.name);
-    let names: BTreeSet<&GateId> = failed.filter(|name| !matches!(name, GateId::Unknown(_))).collect();
+    let failed =
+        gates.into_iter().filter(|gate| !gate.verdict.allows_progress()).map(|gate| gate.name.general());
+    let names: BTreeSet<GateId> = failed.filter(|name| !matches!(name, GateId::Unknown(_))).collect();
     (!names.is_empty()).then(|| format!("for help, run {}", crate::cmd!("pitstop explain {}", ..names)))
 }
 

@@ -117,6 +117,9 @@ impl Permit {
             (Change::TakeLock | Change::ReturnLock | Change::ClearLock, _) => {
                 self.kind.rules().changes_cluster
             }
+            (Change::Silence(_) | Change::Unsilence(_), _) => {
+                self.kind.rules().drains || self.kind.rules().cuts_power
+            }
             (_, Some(resolution)) => resolution.permits(change),
             (_, None) => (self.kind.rules().permits)(change),
         };

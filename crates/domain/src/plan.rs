@@ -72,6 +72,14 @@ pub enum StepKind {
     Kubelet,
     Before,
     After,
+    /// Waits for the configured health checks before a node is disrupted.
+    Health,
+    /// Waits for the configured health checks after the work on a node.
+    HealthAfter,
+    /// Runs the per-node hook before the drain.
+    BeforeNode,
+    /// Runs the per-node hook after the uncordon.
+    AfterNode,
     Compact,
     Defragment,
     Disarm,
@@ -113,6 +121,8 @@ impl StepKind {
                 | Self::Kubelet
                 | Self::Before
                 | Self::After
+                | Self::BeforeNode
+                | Self::AfterNode
                 | Self::Compact
                 | Self::Defragment
                 | Self::Disarm
@@ -146,17 +156,21 @@ impl StepKind {
 
     /// Returns `true` if the step needs no confirmation because it only waits for the effects of earlier ones.
     pub fn follows_automatically(self) -> bool {
-        matches!(self, Self::Down | Self::Back | Self::Join | Self::WorkloadRecovery)
+        matches!(self, Self::Down | Self::Back | Self::Join | Self::WorkloadRecovery | Self::HealthAfter)
     }
 
     /// Returns `true` for the steps that wait for, verify and uncordon a returning node.
     pub fn is_after_reboot(self) -> bool {
         matches!(self, Self::Down | Self::Back | Self::Join | Self::Verify | Self::Uncordon | Self::Settle)
+            || self == Self::HealthAfter
     }
 
     /// Returns `true` if the step undoes something. Such a step needs no lock and runs even after the lock is lost.
     pub fn is_cleanup(self) -> bool {
-        matches!(self, Self::Uncordon | Self::Unlock | Self::Restore | Self::Untaint | Self::After)
+        matches!(
+            self,
+            Self::Uncordon | Self::Unlock | Self::Restore | Self::Untaint | Self::After | Self::AfterNode
+        )
     }
 
     /// Returns the stable name used in files and JSON.
@@ -201,6 +215,10 @@ impl StepKind {
             Self::Kubelet => "new kubelet",
             Self::Before => "command before",
             Self::After => "command after",
+            Self::Health => "health checks",
+            Self::HealthAfter => "recheck health",
+            Self::BeforeNode => "pre-drain hook",
+            Self::AfterNode => "post-return hook",
             Self::Compact => "compact",
             Self::Defragment => "defragment",
             Self::Disarm => "end alarm",

@@ -60,6 +60,8 @@ fn step_action(view: &RunView, steps: &[&StepView], step: &StepView, request_sen
         StepKind::Predict if view.kind == Kind::Roll => false,
         StepKind::Predict => !has_started(StepKind::Drain) && !request_sent,
         StepKind::Verify => !is_complete(StepKind::Uncordon),
+        StepKind::Health if view.kind == Kind::Drain => !is_complete(StepKind::Drain),
+        StepKind::Health if view.kind.rules().cuts_power => !is_complete(StepKind::Power),
         kind if view.kind.rules().confirms_each_step && view.kind != Kind::Roll => {
             is_before_reboot(kind) && !request_sent
         }
@@ -97,6 +99,7 @@ fn is_before_reboot(kind: StepKind) -> bool {
     matches!(
         kind,
         StepKind::Preflight
+            | StepKind::Health
             | StepKind::Lock
             | StepKind::Backup
             | StepKind::Predict

@@ -137,11 +137,14 @@ pub fn descriptions(leftovers: Vec<Leftover>) -> Vec<String> {
     leftovers.into_iter().map(|leftover| leftover.description).collect()
 }
 
-fn pending_after_command(view: &RunView) -> Option<Step> {
-    let steps_of = |kind| view.steps.iter().filter(move |step| step.step.kind == kind);
-    let is_due =
-        steps_of(StepKind::Before).any(may_have_acted) && !steps_of(StepKind::After).any(has_succeeded);
-    steps_of(StepKind::After).find(|_| is_due).map(|step| step.step.clone())
+/// Returns the hooks that are due because their counterparts have run, the node's own first.
+fn pending_after_hooks(view: &RunView) -> impl Iterator<Item = Step> {
+    let steps_of = move |kind| view.steps.iter().filter(move |step| step.step.kind == kind);
+    let pairs = [(StepKind::BeforeNode, StepKind::AfterNode), (StepKind::Before, StepKind::After)];
+    pairs.into_iter().filter_map(move |(before, after)| {
+        let is_due = steps_of(before).any(may_have_acted) && !steps_of(after).any(has_succeeded);
+        steps_of(after).find(|_| is_due).map(|step| step.step.clone())
+    })
 }
 
 /// Returns the changes that revert the run, most recent first. The lock is released last.
@@ -164,7 +167,11 @@ pub fn plan_undo(view: &RunView) -> UndoPlan {
     plan.steps.extend(upgrading.map(await_kubeadm_step));
     plan.steps.extend(patch::wait_step(view));
     plan.steps.extend(inverse_changes(view).iter().filter_map(|change| undo_step(change, view)));
-    if let Some(step) = pending_after_command(view) {
+    for step in pending_after_hooks(view) {
+        if step.node.as_ref().is_some_and(|node| NodeHistory { view, node }.is_down()) {
+            plan.remaining.push(format!("once the node is back, run its hook: {}", step.command));
+            continue;
+        }
         // Release the lock last.
         let position = plan.steps.iter().position(|step| step.kind == StepKind::Unlock);
         plan.steps.insert(position.unwrap_or(plan.steps.len()), step);
@@ -194,6 +201,8 @@ fn undo_step(change: &Inverse, view: &RunView) -> Option<Step> {
         Inverse::Restore(temporary) => Some(restore_step(temporary)),
         Inverse::Uncordon(node) => (!NodeHistory { view, node }.is_down()).then(|| uncordon_step(node)),
         Inverse::ReleaseLock => Some(unlock_step(view)),
+        // The engine ends the silences whenever a run stops.
+        Inverse::Unsilence(_) => None,
     }
 }
 
@@ -264,7 +273,7 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
     if let Some(roll) = &view.roll {
         leftovers.extend(self::roll::roll_leftovers(roll, view, end));
     }
-    leftovers.extend(pending_after_command(view).map(|step| {
+    leftovers.extend(pending_after_hooks(view).map(|step| {
         Leftover::from_description(format!("the post-run command has not run: {}", step.command))
     }));
     leftovers.extend(defrag::left(view));

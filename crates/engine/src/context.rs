@@ -6,6 +6,7 @@ pub use change::{BeforeSend, Direction};
 
 use super::copier::Copier;
 use super::event_log::EventLog;
+use super::health::Silencer;
 use super::journal::JournalLine;
 use super::lock::LeaseRenewer;
 use super::overrides::Overrides;
@@ -45,6 +46,9 @@ pub struct RunContext {
     pub hand_over: CancellationToken,
     /// The run's lock as observed before a takeover, during which it was not renewed.
     pub idle_lock: Option<Box<LeaseRow>>,
+    /// When the health checks passed, until the first change that they guard has started.
+    pub health_passed: Mutex<Option<Stamp>>,
+    pub silencer: Silencer,
     checkpoint: Mutex<Checkpoint>,
     renewer: Mutex<Option<Arc<LeaseRenewer>>>,
     copier: OnceLock<Arc<Copier>>,
@@ -73,6 +77,8 @@ impl RunContext {
             stop,
             hand_over: CancellationToken::new(),
             idle_lock: None,
+            health_passed: Mutex::default(),
+            silencer: Silencer::default(),
             checkpoint: Mutex::default(),
             renewer: Mutex::default(),
             copier: OnceLock::new(),

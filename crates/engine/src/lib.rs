@@ -19,6 +19,7 @@ pub mod event_log;
 pub mod forecast;
 pub mod gate;
 pub mod handover;
+pub mod health;
 pub mod journal;
 pub mod kinds;
 pub mod leftovers;

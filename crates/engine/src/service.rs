@@ -1,5 +1,6 @@
 //! Options for servicing nodes: the reboot method, user-defined commands and BMC access.
 
+use crate::health::HealthOptions;
 use pitstop_backend::Bmc;
 use pitstop_domain::secret::redact;
 use pitstop_domain::{NodeName, cmd, shell};
@@ -48,6 +49,7 @@ pub struct ServiceOptions {
     pub before: Option<CommandSpec>,
     /// The local hook that runs after the nodes are back.
     pub after: Option<CommandSpec>,
+    pub health: HealthOptions,
     /// Flags for `kubeadm upgrade`.
     pub kubeadm_flags: Vec<String>,
     /// Path of an archive of the upgrade images that exists on every host. If `None`, the images are pulled.
@@ -85,6 +87,7 @@ impl Default for ServiceOptions {
             replace: ReplaceOptions::default(),
             before: None,
             after: None,
+            health: HealthOptions::default(),
             kubeadm_flags: Vec::new(),
             images: None,
         }

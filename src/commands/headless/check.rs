@@ -15,7 +15,7 @@ use crate::domain::text::pluralize;
 use crate::domain::{Failure, Gate, GateId, Pods, Stamp, Verdict};
 use crate::engine::gate::{evaluate_checks, host_access};
 use crate::engine::node_cache::diagnose_api_failure;
-use crate::engine::{Backends, DetailCache, GateInput, check_version_skew};
+use crate::engine::{Backends, DetailCache, GateInput, check_version_skew, health};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -59,6 +59,7 @@ pub async fn evaluate(
     }
     let mut gates = evaluate_checks(&input);
     gates.extend(check_version_skew(backends).await);
+    gates.extend(Box::pin(health::check_cluster(backends, &input.cluster)).await);
     if with_hosts {
         let rows = input.cluster.nodes.values().filter(|row| row.is_ready() && !row.is_windows());
         let patch = backends.settings.service.patch.as_ref().map_or(&[][..], |patch| &patch.argv);
@@ -120,6 +121,9 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
             };
             explain_hint(gates.iter().filter(is_listed)).inspect(|hint| print_notice(hint));
         }
+    }
+    if let Some(message) = Box::pin(health::unverified_replication(backends, &input.cluster, &[])).await {
+        print_notice(&message);
     }
     if let Some(message) = backends.cluster.stall_warning() {
         print_notice(&message);

@@ -174,7 +174,16 @@ fn print_plan_text(
     details: Vec<String>,
     is_verbose: bool,
 ) -> Result<(), Failure> {
-    let mut result = vec![result_label(prepared.readiness()).to_owned()];
+    let is_unhealthy = |gate: &Gate| {
+        matches!(gate.name, GateId::Health(_) | GateId::Alerts) && !gate.verdict.allows_progress()
+    };
+    let label = match prepared.readiness() {
+        Readiness::Stops if prepared.checks.iter().any(is_unhealthy) => {
+            "result: the run would wait for a health check, and stop if it does not pass"
+        }
+        readiness => result_label(readiness),
+    };
+    let mut result = vec![label.to_owned()];
     result.extend(prepared.refusals.iter().chain(&prepared.stops).flat_map(reason_lines));
     result.extend(explain_hint(&prepared.checks).iter().flat_map(|hint| wrap_labeled("  ", hint, width())));
     let steps =

@@ -1,9 +1,11 @@
 //! Sends HTTP requests to Services through the API server's proxy, which works wherever the API is reachable.
 
-use super::Cluster;
 use super::request::ApiRequest;
 use super::transport::next_chunk;
+use super::{Cluster, api_error};
 use crate::Result;
+use http::Method;
+use serde_json::Value;
 use std::time::Duration;
 
 impl Cluster {
@@ -33,5 +35,31 @@ impl Cluster {
             Ok((parts.status.as_u16(), String::from_utf8_lossy(&bytes).into_owned()))
         };
         self.inner.with_timeout(&request, exchange).await
+    }
+
+    /// Sends a GET, POST or DELETE to a Service and returns its status code and body. A response from the API server
+    /// itself, such as an RBAC denial, is an error.
+    pub(crate) async fn proxy_json(
+        &self,
+        op: &'static str,
+        method: Method,
+        namespace: &str,
+        service: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<(u16, Vec<u8>)> {
+        let url = format!("/api/v1/namespaces/{namespace}/services/{service}/proxy{path}");
+        let (target, empty) = (format!("service://{namespace}/{service}"), serde_json::json!({}));
+        let mut request = match method {
+            Method::POST => ApiRequest::post(op, target, url, body.unwrap_or(&empty)),
+            Method::DELETE => ApiRequest::delete(op, target, url, body.unwrap_or(&empty)),
+            _ => ApiRequest::get(op, target, url),
+        };
+        request.is_proxied = true;
+        let (code, body) = self.inner.execute_raw(&request).await?;
+        if code >= 400 && serde_json::from_slice::<Value>(&body).is_ok_and(|json| json["kind"] == "Status") {
+            return Err(api_error::from_response(&request, code, None, &body, &self.inner.identity));
+        }
+        Ok((code, body))
     }
 }

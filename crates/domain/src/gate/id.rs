@@ -47,6 +47,8 @@ macro_rules! gate_ids {
         #[serde(from = "String", into = "String")]
         pub enum GateId {
             $($id,)*
+            /// A user-defined health check. Holds its full name, such as `health:ceph`.
+            Health(String),
             /// A name that this version does not know. It stops a run and cannot be accepted.
             Unknown(String),
         }
@@ -58,13 +60,14 @@ macro_rules! gate_ids {
             pub fn as_str(&self) -> &str {
                 match self {
                     $(Self::$id => $name,)*
-                    Self::Unknown(name) => name,
+                    Self::Health(name) | Self::Unknown(name) => name,
                 }
             }
 
             fn row(&self) -> GateProperties {
                 match self {
                     $(Self::$id => GateProperties(GateGroup::$group, Severity::$weight, $accept, Persistence::$lasts, $text),)*
+                    Self::Health(_) => Self::HealthCheck.row(),
                     Self::Unknown(_) => GateProperties(GateGroup::Check, Severity::Stops, Never(Unacceptable::Unlisted), Persistence::Transient, ""),
                 }
             }
@@ -100,6 +103,9 @@ gate_ids! {
     EtcdRead = "etcd-read", Check, Stops, Never(Unacceptable::Quorum), Transient: "a quorum read succeeds through another member or the node's own";
     EtcdHash = "etcd-hash", Check, Stops, Never(Unacceptable::Quorum), Transient: "all etcd members have the same keys";
     EtcdBackup = "etcd-backup", Check, StopsYes, Always, Lasting: "a recent scheduled etcd backup exists";
+    HealthCheck = "health-check", Check, StopsYes, Always, Transient: "the configured health check passes";
+    Alerts = "alerts", Check, StopsYes, Always, Transient: "no alert that blocks maintenance is firing";
+    AlreadyDisrupted = "already-disrupted", Check, StopsYes, Always, Transient: "the health checks pass although the node is already down or drained";
     HostAccess = "host-access", Check, StopsYes, Always, Transient: "every host is reachable over SSH, is the expected machine, and can be rebooted";
     UpgradeHosts = "upgrade-hosts", Check, StopsYes, Always, Transient: "every host can download and store the packages and run the new kubelet";
     VersionSkew = "version-skew", Check, Word, Never(Unacceptable::Unlisted), Transient: "component versions are compatible";
@@ -144,7 +150,20 @@ gate_ids! {
     NoWindow = "no-window", Finding, StopsYes, Always, Transient: "the run ends within the maintenance window";
 }
 
+const HEALTH_PREFIX: &str = "health:";
+
 impl GateId {
+    /// Returns the ID of the user-defined health check with this name.
+    pub fn for_health_check(name: &str) -> Self {
+        Self::Health(format!("{HEALTH_PREFIX}{name}"))
+    }
+
+    /// Returns the ID under which this check is documented, which all user-defined checks share.
+    #[must_use]
+    pub fn general(&self) -> Self {
+        if matches!(self, Self::Health(_)) { Self::HealthCheck } else { self.clone() }
+    }
+
     /// Returns the IDs of a group in table order.
     pub fn all_in(group: GateGroup) -> impl Iterator<Item = Self> {
         Self::KNOWN.iter().filter(move |id| id.group() == group).cloned()
@@ -210,6 +229,9 @@ impl GateId {
 
 impl<T: AsRef<str>> From<T> for GateId {
     fn from(name: T) -> Self {
+        if let Some(check) = name.as_ref().strip_prefix(HEALTH_PREFIX).filter(|check| !check.is_empty()) {
+            return Self::for_health_check(check);
+        }
         let known = Self::KNOWN.iter().find(|id| id.as_str() == name.as_ref());
         known.cloned().unwrap_or_else(|| Self::Unknown(name.as_ref().to_owned()))
     }

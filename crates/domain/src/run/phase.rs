@@ -95,6 +95,8 @@ fn placement(kind: StepKind) -> Placement {
             return Placement::After;
         }
         S::WorkloadRecovery | S::Untaint | S::After | S::Unlock | S::Restore => return Placement::After,
+        S::Health | S::BeforeNode => return Placement::Before,
+        S::HealthAfter | S::AfterNode => return Placement::After,
         S::Preflight | S::Versions | S::Diagnose | S::Inspect => RunPhase::Checks,
         S::Backup => RunPhase::Snapshot,
         S::Fetch => RunPhase::Download,
@@ -310,6 +312,9 @@ pub fn describe_activity(step: &Step) -> String {
         S::Kubelet => "Upgrading the kubelet on {}",
         S::Before => "Running the pre-command",
         S::After => "Running the post-command",
+        S::Health => "Waiting for the health checks before {}",
+        S::HealthAfter => "Waiting for the health checks after {}",
+        S::BeforeNode | S::AfterNode => "Running the hook for {}",
         S::Compact => "Compacting etcd's history",
         S::Defragment => "Defragmenting etcd on {}",
         S::Disarm => "Disarming the NOSPACE alarm",

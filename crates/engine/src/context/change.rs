@@ -107,7 +107,7 @@ impl StepContext {
                     self.emit_temporary_changes().await;
                 }
                 // The intent itself records these, because they need no earlier value.
-                Some(Inverse::Uncordon(_) | Inverse::ReleaseLock) | None => {}
+                Some(Inverse::Uncordon(_) | Inverse::Unsilence(_) | Inverse::ReleaseLock) | None => {}
             }
             let what = Some(change.clone());
             let line =

@@ -4,7 +4,7 @@ use super::{Driver, handover, probes};
 use crate::drain::REMEDY_HINT;
 use crate::gate::describe_gates;
 use crate::text::millis;
-use crate::{StepContext, StepResult, step};
+use crate::{StepContext, StepResult, health};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_domain::time::format_duration;
@@ -44,10 +44,20 @@ impl Driver {
         let started = Instant::now();
         let (outcome, stop) = self.supervise(&ctx).await;
         let took_ms = millis(started.elapsed());
+        if matches!(outcome, Outcome::Failed(_)) {
+            self.end_silences(index).await;
+        }
         let change = RunChange::StepEnded { step: index, outcome: outcome.clone(), took_ms };
         self.shared.events.emit(change).await;
         self.shared.sync_journal_copy(index, false).await;
         stop.unwrap_or(Attempt::Ended(outcome))
+    }
+
+    /// Ends the run's silences in Alertmanager, and reports that under step `index`.
+    pub(super) async fn end_silences(&self, index: usize) {
+        if let Some(ctx) = self.step_context(index) {
+            health::end_silences(&ctx).boxed().await;
+        }
     }
 
     /// Builds the context for step `index`, or returns `None` if there is no such step.
@@ -63,7 +73,7 @@ impl Driver {
     }
 
     async fn supervise(&mut self, ctx: &StepContext) -> (Outcome, Option<Attempt>) {
-        let mut work = AssertUnwindSafe(step::execute(ctx)).catch_unwind();
+        let mut work = AssertUnwindSafe(health::execute_step(ctx).boxed()).catch_unwind();
         let started = Instant::now();
         let mut timeout = ctx.step.timeout;
         let (mut is_channel_open, mut is_handing_over) = (true, false);

@@ -65,7 +65,8 @@ fn steps(request: &Request, input: &PlanInput, roll: &Roll, nodes: &[NodeName]) 
 /// Plans the steps of a roll whose node order is already fixed. The result has no options besides the steps.
 pub(crate) fn roll_in_order(request: &Request, input: &PlanInput, roll: &Roll) -> Plan {
     let steps = steps(request, input, roll, &request.nodes);
-    step::hooks::insert_hooks(Plan::new(Kind::Roll, request.nodes.clone(), steps), input)
+    let plan = crate::health::insert_steps(Plan::new(Kind::Roll, request.nodes.clone(), steps), input);
+    step::hooks::insert_hooks(plan, input)
 }
 
 fn node_run_step(roll: &Roll, index: usize, total: usize, input: &PlanInput) -> Step {
@@ -136,6 +137,8 @@ pub(crate) fn plan_node_run(parent: &Plan, roll: &RunId, node: &NodeName, input:
         RollAction::DrainOnly => {
             plan.steps.push(step::cluster_check::plan_after_drain(node, &input.settings.timing));
             plan.steps.push(step::workload_recovery::plan(node));
+            // The health checks stay last.
+            plan.steps.sort_by_key(|step| step.kind == StepKind::HealthAfter);
         }
         // A command replaces the reboot steps, and is not assumed to reboot the machine.
         RollAction::Command(name) => {

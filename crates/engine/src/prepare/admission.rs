@@ -147,6 +147,12 @@ fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput)
         }
         (StepKind::Before, ..) => (service.before.as_ref(), "around"),
         (StepKind::After, ..) => (service.after.as_ref(), "around"),
+        (StepKind::BeforeNode | StepKind::AfterNode | StepKind::NodeRun, _, action)
+            if action != Some(&RollAction::DrainOnly) =>
+        {
+            let mut hooks = service.health.before_node.iter().chain(&service.health.after_node);
+            (hooks.find(|hook| missing_program_error(&hook.argv).is_some()), "around")
+        }
         (StepKind::Provision, ..) => (service.replace.command.as_ref(), "replace"),
         _ => return Ok(()),
     };

@@ -8,7 +8,7 @@ use crate::roll::{RollEstimate, forecast_roll};
 use crate::step::gates::checks_failure;
 use crate::step::upgrade::{check_upgrade, pending_nodes};
 use crate::step::{command, defragment, predict};
-use crate::{Backends, CheckPurpose, DetailCache, DrainForecast, GateInput};
+use crate::{Backends, CheckPurpose, DetailCache, DrainForecast, GateInput, health};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_domain::forecast::findings;
@@ -170,6 +170,7 @@ async fn run_checks(
     accepted: &Overrides,
 ) -> Result<(), Failure> {
     let plan = &prepared.plan.clone();
+    let mut is_health_checked = false;
     for step in plan.applicable_steps() {
         match (step.kind, plan.roll_action()) {
             (StepKind::Preflight, _) if plan.kind == Kind::Defrag => {
@@ -191,6 +192,11 @@ async fn run_checks(
                     Ok(output) => prepared.guard_output = output,
                     Err(failure) => refuse(prepared, failure),
                 }
+            }
+            (StepKind::Health, _) if !std::mem::replace(&mut is_health_checked, true) => {
+                let gates = health::preview(backends, plan, &prepared.facts.cluster, accepted).boxed().await;
+                prepared.stops.extend(failed_gates(&gates).into_iter().map(health::describe_stop));
+                prepared.checks.extend(gates);
             }
             (StepKind::Versions, Some(RollAction::Upgrade(target))) => {
                 let mut upgrade = check_upgrade(backends, plan, target.to).await?;

@@ -13,7 +13,7 @@ pub use admission::lock_holder;
 
 use super::roll::{RollEstimate, estimate_roll, without_skipped};
 use super::step::upgrade::UpgradePlan;
-use crate::{Backends, DrainForecast, PlanInput};
+use crate::{Backends, DrainForecast, PlanInput, health};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_domain::guard::required_level;
@@ -73,7 +73,7 @@ pub struct Prepared {
     pub refusals: Vec<Failure>,
     /// The index in `refusals` of the one that lists the pods that the drain cannot move.
     pub pod_refusal: Option<usize>,
-    /// Findings of the forecast that stop `--yes` and have not been accepted.
+    /// Failing health checks and findings of the forecast that stop `--yes` and have not been accepted.
     pub stops: Vec<Failure>,
     /// Risks that the operator should read before confirming.
     pub warnings: Vec<String>,
@@ -133,6 +133,12 @@ pub async fn prepare(
     let mut prepared = admission::admit(backends, policy, request.clone(), facts, caller).boxed().await;
     if !matches!(caller, Caller::Unattended) {
         checks::evaluate(backends, &mut prepared, caller).boxed().await?;
+    }
+    if health::disrupts_nodes(&prepared.plan) {
+        let cluster =
+            prepared.forecast.as_ref().map_or(&prepared.facts.cluster, |forecast| &*forecast.cluster);
+        let warning = health::unverified_replication(backends, cluster, &request.nodes).boxed().await;
+        prepared.warnings.extend(warning);
     }
     if prepared.confirmation.is_some() {
         // a blocked drain needs a stronger confirmation

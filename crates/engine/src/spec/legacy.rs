@@ -16,6 +16,7 @@ const FIRST_RELEASE: &str = "0.1.0";
 /// Starts from the local configuration and overrides whatever the plans of the run and of its nodes show.
 pub(super) fn infer(record: &Record, plan: &Plan, backends: &Backends) -> RunSpec {
     let mut spec = RunSpec::capture(plan, backends);
+    spec.health = super::HealthSpec::default();
     if plan.steps.iter().any(|step| step.kind == StepKind::Settle) {
         spec.settle = backends.settings.timing.planned_settle_period(plan);
         spec.settle_control_plane = spec.settle;
@@ -33,6 +34,8 @@ pub(super) fn infer(record: &Record, plan: &Plan, backends: &Backends) -> RunSpe
     let displayed = |step: &Step| SpecArgs::Displayed(step.command.clone());
     set(SpecSlot::HookBefore, find(StepKind::Before).map(displayed), None);
     set(SpecSlot::HookAfter, find(StepKind::After).map(displayed), None);
+    set(SpecSlot::HookBeforeNode, None, None);
+    set(SpecSlot::HookAfterNode, None, None);
     // Only a step that runs a command may be skipped.
     set(SpecSlot::Provision, find(StepKind::Provision).filter(|step| step.may_skip).map(displayed), None);
     if SpecSlot::used_by(plan).any(|slot| slot == SpecSlot::Command) {

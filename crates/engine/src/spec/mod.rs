@@ -5,6 +5,7 @@
 //! used only if they match the local configuration or the user approved them.
 
 mod details;
+mod health;
 mod history;
 mod legacy;
 mod rebuild;
@@ -17,6 +18,7 @@ pub(super) use restore::{RestoredSettings, restore};
 pub use restore::{approval_required, review};
 
 use crate::{Backends, RebootMethod, Record, Settings};
+use health::HealthSpec;
 use pitstop_domain::checklist::ComponentSpec;
 use pitstop_domain::probe::{Budget, ProbePace};
 use pitstop_domain::text::sanitize;
@@ -42,6 +44,8 @@ pub struct RunSpec {
     bmc_nodes: Vec<NodeName>,
     components: Vec<ComponentSpec>,
     probes: Vec<StoredProbe>,
+    #[serde(default, skip_serializing_if = "HealthSpec::is_empty")]
+    health: HealthSpec,
     lease_namespace: String,
     snapshot_dir: String,
     snapshots_kept: usize,
@@ -101,6 +105,7 @@ impl RunSpec {
             bmc_nodes: plan.nodes.iter().filter(has_bmc).cloned().collect(),
             components: settings.components.clone(),
             probes: backends.probes.specs().map(StoredProbe::new).collect(),
+            health: HealthSpec::capture(plan, &settings.service.health),
             lease_namespace: settings.lease_namespace.clone(),
             snapshot_dir: settings.snapshot_dir.display().to_string(),
             snapshots_kept: settings.backup.keep,
@@ -160,6 +165,9 @@ fn request_of(plan: &Plan) -> Request {
 fn with_node_steps(plan: &Plan, kinds: impl Iterator<Item = StepKind>) -> BTreeSet<StepKind> {
     let mut kinds: BTreeSet<StepKind> = kinds.collect();
     let Some(roll) = plan.roll.as_ref().filter(|_| kinds.contains(&StepKind::NodeRun)) else { return kinds };
+    if roll.options.action != RollAction::DrainOnly {
+        kinds.extend([StepKind::BeforeNode, StepKind::AfterNode]);
+    }
     kinds.extend::<&[StepKind]>(match &roll.options.action {
         RollAction::Reboot => &[StepKind::Patch, StepKind::Reboot],
         RollAction::DrainOnly => &[],

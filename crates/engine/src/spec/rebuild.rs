@@ -43,13 +43,18 @@ pub(super) fn rebuild(
     roles.extend(control_planes.iter().cloned());
     let mut facts = planning_input(record, plan, roles, backends);
     let always = [SpecSlot::Patch, SpecSlot::HookBefore, SpecSlot::HookAfter];
-    for slot in SpecSlot::used_by(source_plan).chain(always) {
+    for slot in SpecSlot::used_by(source_plan)
+        .chain(always)
+        .chain([SpecSlot::HookBeforeNode, SpecSlot::HookAfterNode])
+    {
         // A destination is irrelevant to the plan, and is validated when it is restored.
         if slot.step() != StepKind::Backup {
             slot.set(&mut facts.settings, plan, spec.values.get(&slot).map(|value| value.to_patch()))?;
         }
     }
     spec.apply_options(&mut facts.settings);
+    let has_checks = plan.parent.is_some() && plan.steps.iter().any(|step| step.kind == StepKind::Health);
+    spec.health.apply_for_planning(&mut facts.settings.service.health, has_checks);
     let mut expected = match roll {
         Some(roll) => node_run_steps(plan, roll, &facts)?,
         None => run_steps(plan, &spec.request, &facts)?,
@@ -89,6 +94,7 @@ fn check_bounds(spec: &RunSpec) -> Result<(), String> {
         .into_iter()
         .chain(pauses)
         .chain(drain.wait.as_ref().map(|wait| wait.timeout))
+        .chain(spec.health.durations())
         .chain(spec.values.values().map(|value| value.timeout))
         .chain(spec.probes.iter().map(|probe| probe.budget.window));
     if durations.any(|duration| duration > MAX_DURATION) {

@@ -81,6 +81,7 @@ pub(crate) fn restore(
         merge.slot(slot, spec.values.get(&slot)).map_err(|reason| invalid_copy(record, &reason))?;
     }
     merge.options(&spec);
+    merge.health(&spec);
     merge.targets(&spec);
     if !aborts {
         merge.probes(&spec, backends);
@@ -107,6 +108,7 @@ fn trusted_earlier(record: &Record, backends: &Backends) -> Result<BTreeSet<Stri
     if let Some(spec) = local.header.spec.as_ref().filter(|_| !local.is_imported()) {
         trusted.extend(spec.values.iter().map(|(slot, value)| digest(&slot_item(*slot, value))));
         trusted.extend(spec.probes.iter().map(|probe| digest(&probe_item(probe))));
+        trusted.extend(spec.health.items().iter().map(|item| digest(item)));
     }
     Ok(trusted)
 }
@@ -115,7 +117,9 @@ fn trusted_earlier(record: &Record, backends: &Backends) -> Result<BTreeSet<Stri
 fn pending_steps(record: &Record, plan: &Plan, view: &RunView, aborts: bool) -> BTreeSet<StepKind> {
     if aborts {
         let kinds = plan_undo(view).steps.into_iter().map(|step| step.kind);
-        return kinds.filter(|kind| *kind == StepKind::After).collect();
+        // The undo of a node run may include that node's hook.
+        let kinds = kinds.map(|kind| if kind == StepKind::NodeRun { StepKind::AfterNode } else { kind });
+        return kinds.filter(|kind| matches!(kind, StepKind::After | StepKind::AfterNode)).collect();
     }
     // A patch that was started is only followed; one that failed would be started again.
     let is_followed = |index: usize, state: &StepState| {
@@ -236,6 +240,27 @@ impl SpecMerge<'_> {
             let namespace = &spec.lease_namespace;
             self.missing
                 .push(format!("lock namespace: {namespace}; set [cluster.CONTEXT] maintenance_namespace"));
+        }
+    }
+
+    fn health(&mut self, spec: &RunSpec) {
+        let mut options = self.out.settings.service.health.clone();
+        let merged = spec.health.merge(&mut options, self.is_own);
+        if self.aborts {
+            // An abort runs no checks and needs no approval. Silences that it cannot end expire.
+            let is_usable = |(item, is_local): &(String, bool)| *is_local || self.is_trusted(item);
+            if merged.missing.is_empty() && merged.required.iter().all(is_usable) {
+                self.out.settings.service.health.monitoring = options.monitoring;
+            }
+            return;
+        }
+        self.out.settings.service.health = options;
+        self.missing.extend(merged.missing);
+        for (item, is_local) in merged.required {
+            self.require(item, is_local);
+        }
+        for item in merged.ignored {
+            self.note(format!("ignoring a local setting that the run was not started with: {item}"));
         }
     }
 

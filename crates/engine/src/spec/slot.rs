@@ -21,6 +21,8 @@ pub(super) enum SpecSlot {
     CommandCheck,
     HookBefore,
     HookAfter,
+    HookBeforeNode,
+    HookAfterNode,
     KubeadmFlags,
     Images,
     Provision,
@@ -30,7 +32,7 @@ pub(super) enum SpecSlot {
 }
 
 impl SpecSlot {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 15] = [
         Self::Patch,
         Self::Reboot,
         Self::Command,
@@ -38,6 +40,8 @@ impl SpecSlot {
         Self::CommandCheck,
         Self::HookBefore,
         Self::HookAfter,
+        Self::HookBeforeNode,
+        Self::HookAfterNode,
         Self::KubeadmFlags,
         Self::Images,
         Self::Provision,
@@ -60,6 +64,8 @@ impl SpecSlot {
             Self::Command | Self::CommandBefore | Self::CommandCheck => StepKind::Command,
             Self::HookBefore => StepKind::Before,
             Self::HookAfter => StepKind::After,
+            Self::HookBeforeNode => StepKind::BeforeNode,
+            Self::HookAfterNode => StepKind::AfterNode,
             Self::KubeadmFlags | Self::Images => StepKind::Kubeadm,
             Self::Provision => StepKind::Provision,
             Self::ProvisionCheck => StepKind::DeleteNode,
@@ -81,6 +87,8 @@ impl SpecSlot {
             Self::CommandCheck => ("roll check (runs locally)", "[cluster.CONTEXT.command.NAME] check"),
             Self::HookBefore => ("before hook (runs locally)", "[cluster.CONTEXT.around] before"),
             Self::HookAfter => ("after hook (runs locally)", "[cluster.CONTEXT.around] after"),
+            Self::HookBeforeNode => ("pre-drain hook (runs locally)", "[cluster.CONTEXT.around] before_node"),
+            Self::HookAfterNode => ("post-return hook (runs locally)", "[cluster.CONTEXT.around] after_node"),
             Self::KubeadmFlags => ("kubeadm flags", "[cluster.CONTEXT.upgrade] flags"),
             Self::Images => ("image archive", "[cluster.CONTEXT.upgrade] images"),
             Self::Provision => ("replace command (runs locally)", "[cluster.CONTEXT.replace] command"),
@@ -118,6 +126,8 @@ impl SpecSlot {
             Self::CommandCheck => list(service.checks.get(name)?.clone()),
             Self::HookBefore => service.before.clone(),
             Self::HookAfter => service.after.clone(),
+            Self::HookBeforeNode => service.health.before_node.clone(),
+            Self::HookAfterNode => service.health.after_node.clone(),
             Self::KubeadmFlags => list(service.kubeadm_flags.clone()),
             Self::Images => list(vec![service.images.clone()?]),
             Self::Provision => service.replace.command.clone(),
@@ -147,6 +157,8 @@ impl SpecSlot {
             Self::CommandCheck => set_entry(&mut service.checks, name, argv),
             Self::HookBefore => service.before = value,
             Self::HookAfter => service.after = value,
+            Self::HookBeforeNode => service.health.before_node = value,
+            Self::HookAfterNode => service.health.after_node = value,
             Self::KubeadmFlags => service.kubeadm_flags = argv.unwrap_or_default(),
             Self::Images => service.images = argv.and_then(|argv| argv.into_iter().next()),
             Self::Provision => service.replace.command = value,

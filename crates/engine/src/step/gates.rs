@@ -37,7 +37,7 @@ pub(super) async fn evaluate_checks(
 
 /// Formats a summary such as `11 checks passed, 1 accepted`, with `qualifier` inserted after "passed". Inapplicable
 /// checks are not counted.
-pub(super) fn summarize_passed(gates: &[Gate], qualifier: &str) -> String {
+pub(crate) fn summarize_passed(gates: &[Gate], qualifier: &str) -> String {
     let passed = gates.iter().filter(|gate| gate.verdict == Verdict::Passed).count();
     let accepted = gates.iter().filter(|gate| matches!(gate.verdict, Verdict::Accepted(_))).count();
     let accepted = if accepted == 0 { String::new() } else { format!(", {accepted} accepted") };

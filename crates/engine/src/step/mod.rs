@@ -88,6 +88,8 @@ pub fn execute(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
         StepKind::Join => replace::wait_for_join(ctx).boxed(),
         StepKind::Untaint => taint::untaint_remaining(ctx).boxed(),
         StepKind::Before | StepKind::After => hooks::run(ctx).boxed(),
+        StepKind::BeforeNode | StepKind::AfterNode => crate::health::run_hook(ctx).boxed(),
+        StepKind::Health | StepKind::HealthAfter => crate::health::run_checks(ctx).boxed(),
         StepKind::Compact => defragment::compact(ctx).boxed(),
         StepKind::Defragment => defragment::defragment(ctx).boxed(),
         StepKind::Disarm => defragment::disarm(ctx).boxed(),

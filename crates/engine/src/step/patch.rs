@@ -46,7 +46,7 @@ pub(super) async fn log_output(ctx: &StepContext, mut receiver: mpsc::Receiver<S
 }
 
 /// Runs a local program with its output in the log. Returns its exit status and its last line.
-pub(super) async fn run_logged(
+pub(crate) async fn run_logged(
     ctx: &StepContext,
     argv: &[String],
     timeout: impl Fn() -> Duration + Send + Sync,

@@ -268,6 +268,7 @@ fn is_action(view: &StepView) -> bool {
         || RunPhase::of_action(kind).is_some()
         || matches!(kind, S::Back | S::Join | S::Verify | S::WorkloadRecovery | S::MoveLeader | S::Restore)
         || matches!(kind, S::Before | S::After | S::WaitForPods)
+        || matches!(kind, S::BeforeNode | S::AfterNode | S::Health | S::HealthAfter)
 }
 
 /// Shortens the message of a successful step to its result.

@@ -1,0 +1,183 @@
+//! The health checks and monitoring settings of a specification, and how a resume merges them with the local ones.
+//!
+//! The run's values win, as for the patch command. Checks that exist only locally stay in effect, so that editing a copy
+//! cannot remove them.
+
+use super::slot::{SpecArgs, SpecSlot, SpecValue};
+use crate::CommandSpec;
+use crate::health::{Bounds, HealthCheck, HealthOptions, disrupts_nodes};
+use pitstop_backend::monitoring::{Endpoint, Monitoring};
+use pitstop_domain::Plan;
+use pitstop_domain::text::{join, prefixed};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The checks and monitoring settings that a run was started with.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct HealthSpec {
+    checks: Vec<StoredCheck>,
+    monitoring: Monitoring,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct StoredCheck {
+    name: String,
+    /// The command or query, with the time for which it is retried.
+    value: SpecValue,
+    bounds: Option<Bounds>,
+    #[serde(rename = "command_timeout_seconds", with = "pitstop_domain::time::seconds")]
+    command_timeout: Duration,
+    after_drain: bool,
+}
+
+impl StoredCheck {
+    fn new(check: &HealthCheck) -> Self {
+        let command = CommandSpec { argv: check.args.clone(), timeout: check.timeout };
+        Self {
+            name: check.name.clone(),
+            value: SpecValue::new(SpecSlot::CommandCheck, command),
+            bounds: check.bounds,
+            command_timeout: check.command_timeout,
+            after_drain: check.after_drain,
+        }
+    }
+
+    fn to_check(&self) -> HealthCheck {
+        HealthCheck {
+            name: self.name.clone(),
+            args: self.value.to_patch().argv,
+            bounds: self.bounds,
+            timeout: self.value.timeout,
+            command_timeout: self.command_timeout,
+            after_drain: self.after_drain,
+        }
+    }
+
+    /// Describes everything that decides whether the check passes.
+    fn item(&self) -> String {
+        let how = self.bounds.map_or_else(|| "runs locally".to_owned(), |bounds| format!("PromQL, {bounds}"));
+        let when = if self.after_drain { "" } else { ", not after a drain" };
+        format!("health check {} ({how}{when}): {}", self.name, self.value.line())
+    }
+}
+
+fn endpoint_item(name: &str, endpoint: &Endpoint) -> String {
+    format!("{name}: {}", endpoint.address)
+}
+
+fn alerts_item(monitoring: &Monitoring) -> Option<String> {
+    let ignore = (!monitoring.ignore.is_empty()).then(|| join(&monitoring.ignore, " or "));
+    let item =
+        format!("blocking alerts: {}{}", join(&monitoring.block_on, " or "), prefixed(", except ", ignore));
+    (!monitoring.block_on.is_empty()).then_some(item)
+}
+
+const SILENCE_ITEM: &str = "silencing the alerts of each node under maintenance";
+
+/// The result of a merge.
+#[derive(Default)]
+pub(super) struct HealthMerge {
+    /// The values that the run will use, each with whether it is configured locally.
+    pub(super) required: Vec<(String, bool)>,
+    /// Values that only the local configuration can supply.
+    pub(super) missing: Vec<String>,
+    /// Local values that the run's own replace.
+    pub(super) ignored: Vec<String>,
+}
+
+impl HealthSpec {
+    /// Records `options` if `plan` uses them.
+    pub(super) fn capture(plan: &Plan, options: &HealthOptions) -> Self {
+        if !disrupts_nodes(plan) {
+            return Self::default();
+        }
+        Self {
+            checks: options.checks.iter().map(StoredCheck::new).collect(),
+            monitoring: options.monitoring.clone(),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn durations(&self) -> impl Iterator<Item = Duration> {
+        let checks = self.checks.iter().flat_map(|check| [check.value.timeout, check.command_timeout]);
+        checks.chain([self.monitoring.timeout])
+    }
+
+    /// Describes each value that needs approval on another machine.
+    pub(super) fn items(&self) -> Vec<String> {
+        self.merge(&mut HealthOptions::default(), true).required.into_iter().map(|(item, _)| item).collect()
+    }
+
+    /// Sets the values for rebuilding a plan. They must not be executed.
+    ///
+    /// `has_local_checks` is set for a node run with health steps, which may stem from the configuration of a machine
+    /// that resumed the roll.
+    pub(super) fn apply_for_planning(&self, options: &mut HealthOptions, has_local_checks: bool) {
+        let local =
+            std::mem::replace(&mut options.checks, self.checks.iter().map(StoredCheck::to_check).collect());
+        options.monitoring = self.monitoring.clone();
+        if has_local_checks && options.checks.is_empty() {
+            options.checks.push(local.into_iter().next().unwrap_or_default());
+        }
+    }
+
+    /// Applies the run's values to `options`. The paths of tokens and certificates are used only if `is_own` is set,
+    /// because a copy must not choose which files this machine reads and sends.
+    pub(super) fn merge(&self, options: &mut HealthOptions, is_own: bool) -> HealthMerge {
+        let mut merge = HealthMerge::default();
+        let mut local_checks = std::mem::take(&mut options.checks);
+        for stored in &self.checks {
+            let local = local_checks.extract_if(.., |check| check.name == stored.name).next();
+            let (item, mut check) = (stored.item(), stored.to_check());
+            let local_item = local.as_ref().map(|local| StoredCheck::new(local).item());
+            let same =
+                local.filter(|local| local_item.as_ref() == Some(&item) && stored.value.matches(&local.args));
+            merge.required.push((item.clone(), same.is_some()));
+            match same {
+                Some(local) => check.args = local.args,
+                None if matches!(stored.value.args, SpecArgs::Plain(_)) => merge.ignored.extend(local_item),
+                None => merge
+                    .missing
+                    .push(format!("{item}; the journal does not store it in full, so set [[health_check]]")),
+            }
+            options.checks.push(check);
+        }
+        options.checks.append(&mut local_checks);
+        self.merge_monitoring(&mut options.monitoring, is_own, &mut merge);
+        merge
+    }
+
+    fn merge_monitoring(&self, local: &mut Monitoring, is_own: bool, merge: &mut HealthMerge) {
+        let stored = &self.monitoring;
+        for (name, stored, local) in [
+            ("Prometheus", &stored.prometheus, &mut local.prometheus),
+            ("Alertmanager", &stored.alertmanager, &mut local.alertmanager),
+        ] {
+            let Some(stored) = stored else { continue };
+            let item = endpoint_item(name, stored);
+            let is_local = local.as_ref().is_some_and(|local| local.address == stored.address);
+            if !is_local && !is_own && (stored.token_file.is_some() || stored.ca.is_some()) {
+                merge.missing.push(format!(
+                    "{item}; it needs a token or CA file, so set [cluster.CONTEXT.monitoring]"
+                ));
+            } else if !is_local {
+                merge.ignored.extend(local.replace(stored.clone()).map(|local| endpoint_item(name, &local)));
+            }
+            merge.required.push((item, is_local));
+        }
+        if let Some(item) = alerts_item(stored) {
+            let is_local = (&local.block_on, &local.ignore) == (&stored.block_on, &stored.ignore);
+            merge.ignored.extend(alerts_item(local).filter(|_| !is_local));
+            merge.required.push((item, is_local));
+            (local.block_on, local.ignore, local.timeout) =
+                (stored.block_on.clone(), stored.ignore.clone(), stored.timeout);
+        }
+        if stored.silence {
+            merge.required.push((SILENCE_ITEM.to_owned(), std::mem::replace(&mut local.silence, true)));
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Tests silences and the alerts that they cover against a real Alertmanager.
+
+use super::{Server, options, wait_until};
+use crate::served::ServedCluster;
+use crate::terminal::Terminal;
+use crate::test_env::TestEnv;
+use pitstop::backend::clock::{ago, now, rfc3339};
+use pitstop::backend::monitoring::Silence;
+use pitstop::domain::guard::grant;
+use pitstop::domain::{Confirmation, GuardInput, Kind, Policy, Request, RunId, Verdict};
+use pitstop::engine::PlanInput;
+use pitstop::engine::health::check_alerts;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+impl Server {
+    fn list(&self, path: &str) -> Vec<Value> {
+        serde_json::from_value(self.request("GET", path, "").expect("a response")).expect("a list")
+    }
+
+    /// Returns the end of each active silence, by ID.
+    fn silences(&self) -> BTreeMap<String, String> {
+        let active =
+            self.list("/api/v2/silences").into_iter().filter(|one| one["status"]["state"] == "active");
+        active.map(|one| (one["id"].to_string(), one["endsAt"].to_string())).collect()
+    }
+
+    fn fire(&self, name: &str, label: &str, value: &str) {
+        let alerts = json!([{"labels": {"alertname": name, label: value}}]);
+        self.request("POST", "/api/v2/alerts", &alerts.to_string()).expect("accepted");
+    }
+}
+
+/// A pitstop process that receives SIGKILL on drop.
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn silence_is_renewed_expires_after_a_kill_and_ends_on_failure() {
+    let (server, served) = (Server::alertmanager(), ServedCluster::start("default"));
+    let (hold, config) = (served.home().join("hold"), served.sim_dir().join("config.toml"));
+    std::fs::write(&hold, "").expect("a file");
+    let original = std::fs::read_to_string(&config).expect("a configuration");
+    let monitoring = format!("[cluster.pitstop-sim.monitoring]\nalertmanager = '{}'\n", server.url());
+    let hook = format!("['sh', '-c', 'while [ -e {} ]; do sleep 0.2; done; exit 1']", hold.display());
+    let text =
+        format!("{original}\n{monitoring}silence = true\n[cluster.pitstop-sim.around]\nbefore_node = {hook}");
+    std::fs::write(&config, text.replace(".timing]\n", ".timing]\nlease = '6s'\n")).expect("a file");
+    let spawn =
+        |args: &[&str]| Process(served.command().args(args).stdout(Stdio::null()).spawn().expect("pitstop"));
+
+    let run = spawn(&["reboot", "worker-1", "--yes", "--delete-emptydir-data"]);
+    wait_until("the node is silenced", || server.silences().len() == 2);
+    server.fire("OwnNode", "node", "worker-1");
+    server.fire("OwnInstance", "instance", "127.10.1.11:9100");
+    server.fire("OtherNode", "node", "worker-10");
+    server.fire("OtherInstance", "instance", "127.10.1.111:9100");
+    for alert in server.list("/api/v2/alerts") {
+        let is_own = alert["labels"]["alertname"].to_string().contains("Own");
+        assert_eq!(alert["status"]["state"] == "suppressed", is_own, "{alert}");
+    }
+    let wait_for_renewal = || {
+        let before = server.silences();
+        wait_until("both are renewed", || {
+            server.silences().iter().all(|(id, end)| before.get(id) != Some(end))
+        });
+        assert!(before.len() == 2 && server.silences().keys().eq(before.keys()), "no duplicates");
+    };
+    wait_for_renewal();
+    drop(run);
+
+    let comment = server.list("/api/v2/silences")[0]["comment"].as_str().expect("a comment").to_owned();
+    let resume = ["runs", "resume", comment.rsplit(' ').next().expect("the run ID"), "--yes"];
+    let run = spawn(&resume);
+    wait_for_renewal();
+    drop(run);
+    wait_until("the silences expire", || server.silences().is_empty());
+
+    let mut run = spawn(&resume);
+    wait_until("the node is silenced again", || server.silences().len() == 2);
+    std::fs::remove_file(&hold).expect("removed");
+    assert!(!run.0.wait().expect("an exit status").success());
+    assert_eq!(server.silences().len(), 0);
+
+    std::fs::write(&config, format!("{original}\n{monitoring}block_on = ['alertname=OtherNode']"))
+        .expect("a file");
+    let [kubeconfig, config] =
+        [served.sim_dir().join("kubeconfig"), config].map(|path| path.display().to_string());
+    assert!(
+        served
+            .command()
+            .args(["runs", "abort", resume[2], "--yes"])
+            .output()
+            .expect("pitstop")
+            .status
+            .success()
+    );
+    let console =
+        Terminal::start(served.home(), 120, 40, &["--kubeconfig", &kubeconfig, "--config", &config]);
+    console.wait_for_text("Alert OtherNode is firing");
+}
+
+#[tokio::test]
+async fn only_a_persons_silence_excuses_an_alert() {
+    let (server, mut env) = (Server::alertmanager(), TestEnv::new("default"));
+    let facts = PlanInput::fetch(&env.backends).await.expect("facts");
+    let request = Request::new(Kind::Drain, vec!["worker-1".into()]);
+    let input = GuardInput::from_cluster(&facts.cluster);
+    let permit =
+        grant(&Policy::default(), &request, input, Confirmation::Flag { context: None }).expect("a permit");
+    let text =
+        "[cluster.'*'.monitoring]\nalertmanager = 'service://monitoring/main:web'\nblock_on = ['node!=\"\"']";
+    env.backends.settings.service.health = options(env.dir.path(), text);
+    env.backends.cluster = server.as_api_server().await;
+    let backends = &env.backends;
+    let result = async || check_alerts(backends).await.expect("a result");
+    assert_eq!(result().await.verdict, Verdict::Unknown, "it has only just started");
+
+    let client =
+        backends.settings.service.health.monitoring.alertmanager(&backends.cluster).expect("a client");
+    let (run, node, end) = (RunId("drain-1".into()), &request.nodes[0], now().plus(Duration::from_mins(5)));
+    let [silence, _] = Silence::for_node(facts.cluster.nodes.get(node).expect("a node"), &run, "ann");
+    client.put_silence(&permit, node, &silence, end).await.expect("created");
+    assert!(client.put_silence(&permit, &"worker-2".into(), &silence, end).await.is_err(), "not permitted");
+    let manual = json!({
+        "matchers": [{"name": "node", "value": "worker-2", "isRegex": false}], "createdBy": "bob", "comment": "known",
+        "startsAt": rfc3339(ago(Duration::from_mins(1))), "endsAt": rfc3339(end),
+    });
+    server.request("POST", "/api/v2/silences", &manual.to_string()).expect("created");
+    server.fire("Ours", "node", "worker-1");
+    server.fire("Theirs", "node", "worker-2");
+    assert_eq!(result().await.evidence, "Ours is firing (node=worker-1)");
+
+    for silence in client.list_silences_of(&run).await.expect("a list") {
+        client.expire_silence(&permit, node, &silence).await.expect("ended");
+    }
+    assert_eq!(server.silences().len(), 1);
+}
