@@ -113,7 +113,8 @@ impl Environment {
             notes.push("pre-reboot host commands are not simulated; add their duration".to_owned());
         }
         let has_checks = self.config.health_checks(context).is_ok_and(|checks| !checks.is_empty());
-        if has_checks || service.health != HealthOptions::default() {
+        let HealthOptions { monitoring, before_node, after_node, .. } = &service.health;
+        if has_checks || !monitoring.block_on.is_empty() || before_node.is_some() || after_node.is_some() {
             notes.push("health checks, alerts and per-node hooks are not simulated".to_owned());
         }
         if service.reboot_method != RebootMethod::Ssh {

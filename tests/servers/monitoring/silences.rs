@@ -50,7 +50,7 @@ fn silence_is_renewed_expires_after_a_kill_and_ends_on_failure() {
     std::fs::write(&hold, "").expect("a file");
     let original = std::fs::read_to_string(&config).expect("a configuration");
     let monitoring = format!("[cluster.pitstop-sim.monitoring]\nalertmanager = '{}'\n", server.url());
-    let hook = format!("['sh', '-c', 'while [ -e {} ]; do sleep 0.2; done; exit 1']", hold.display());
+    let hook = format!("['/bin/sh', '-c', 'while [ -e {} ]; do sleep 0.2; done; exit 1']", hold.display());
     let text =
         format!("{original}\n{monitoring}silence = true\n[cluster.pitstop-sim.around]\nbefore_node = {hook}");
     std::fs::write(&config, text.replace(".timing]\n", ".timing]\nlease = '6s'\n")).expect("a file");

@@ -88,15 +88,28 @@ enum Placement {
 fn placement(kind: StepKind) -> Placement {
     use StepKind as S;
     Placement::Action(match kind {
-        S::Lock | S::Before | S::Predict | S::Recheck | S::Taint | S::WaitForPods => {
+        S::Lock
+        | S::Before
+        | S::BeforeNode
+        | S::Health
+        | S::Predict
+        | S::Recheck
+        | S::Taint
+        | S::WaitForPods => {
             return Placement::Before;
         }
-        S::MoveLeader | S::Residual | S::Down | S::Back | S::Join | S::Verify | S::Settle => {
+        S::MoveLeader
+        | S::Residual
+        | S::Down
+        | S::Back
+        | S::Join
+        | S::Verify
+        | S::Settle
+        | S::HealthAfter
+        | S::AfterNode => {
             return Placement::After;
         }
         S::WorkloadRecovery | S::Untaint | S::After | S::Unlock | S::Restore => return Placement::After,
-        S::Health | S::BeforeNode => return Placement::Before,
-        S::HealthAfter | S::AfterNode => return Placement::After,
         S::Preflight | S::Versions | S::Diagnose | S::Inspect => RunPhase::Checks,
         S::Backup => RunPhase::Snapshot,
         S::Fetch => RunPhase::Download,

@@ -80,28 +80,34 @@ pub async fn check_alerts(backends: &Backends) -> Option<Gate> {
     read_alerts(backends).await.map(|reading| reading.gate)
 }
 
-/// Evaluates the checks that `plan` waits for before it changes anything.
+/// Evaluates the checks that `plan` waits for before it changes anything. Also describes those that do not pass.
 pub(crate) async fn preview(
     backends: &Backends,
     plan: &Plan,
     cluster: &ClusterState,
     accepted: &Overrides,
-) -> Vec<Gate> {
+) -> (Vec<Gate>, Vec<Failure>) {
     let rows = || plan.nodes.iter().filter_map(|node| cluster.nodes.get(node));
     let targets: Vec<Target> = rows().map(Target::from).collect();
     let is_down = rows().next().is_some_and(|row| !row.is_ready());
     let readings = read(backends, &backends.settings.service.health.checks, &targets).await;
-    readings
-        .into_iter()
-        .map(|reading| apply_overrides(reading.gate, accepted, StepKind::Health, is_down))
-        .collect()
+    let apply = |reading: Reading| apply_overrides(reading.gate, accepted, StepKind::Health, is_down);
+    let gates: Vec<Gate> = readings.into_iter().map(apply).collect();
+    let describe = |gate: &Gate| {
+        let hint = if is_down {
+            format!("if the node that is down is the cause, add {}", accept_flag(&GateId::AlreadyDisrupted))
+        } else {
+            format!("to continue without waiting for it, add {}", accept_flag(&gate.name))
+        };
+        Failure::new(FailureKind::Denied, gate.evidence.clone()).with_hint(hint)
+    };
+    let stops = gates.iter().filter(|gate| !gate.verdict.allows_progress()).map(describe).collect();
+    (gates, stops)
 }
 
-/// Describes a check that a run would wait for.
-pub(crate) fn describe_stop(gate: &Gate) -> Failure {
-    let flag = format!("--accept {}=\"REASON\"", shell::quote(&gate.name));
-    Failure::new(FailureKind::Denied, gate.evidence.clone())
-        .with_hint(format!("the run retries this check until its timeout; to continue anyway, add {flag}"))
+/// Returns the flag that accepts a check.
+pub(super) fn accept_flag(name: &GateId) -> String {
+    format!("--accept {}=\"REASON\"", shell::quote(name))
 }
 
 /// Accepts `gate` if it was overridden by its own name or by a name that includes it.

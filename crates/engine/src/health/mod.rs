@@ -14,7 +14,7 @@ pub use evaluate::{check_alerts, check_cluster};
 pub use replication::unverified_replication;
 pub use silence::Silencer;
 
-pub(crate) use evaluate::{describe_stop, preview};
+pub(crate) use evaluate::preview;
 pub(crate) use hooks::run_hook;
 pub(crate) use silence::end_silences;
 pub(crate) use steps::{disrupts_nodes, insert_steps};

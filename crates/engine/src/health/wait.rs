@@ -1,7 +1,7 @@
 //! Retries the health checks until they all pass or one of them reaches its timeout.
 
 use super::HealthCheck;
-use super::evaluate::{Reading, Target, apply_overrides, read};
+use super::evaluate::{Reading, Target, accept_flag, apply_overrides, read};
 use super::steps::step_timeout;
 use crate::gate::failed_gates;
 use crate::step::gates::summarize_passed;
@@ -10,7 +10,6 @@ use pitstop_backend::clock::now;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
     Failure, FailureKind, Gate, GateId, Kind, NodeName, Outcome, Progress, RunView, Stamp, StepKind, Verdict,
-    shell,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -193,14 +192,13 @@ fn timeout_failure(ctx: &StepContext, scope: &Scope, failing: &[&Gate], waited: 
     } else {
         format!(" within {}", format_duration(Duration::from_secs(waited.as_secs())))
     };
-    let flag = |name: &GateId| format!("--accept {}=\"REASON\"", shell::quote(name));
     let hint = match &scope.disruption {
         Some(disruption) => format!(
             "{disruption}; if that is the cause, resume with {}, which does not affect other nodes",
-            flag(&GateId::AlreadyDisrupted)
+            accept_flag(&GateId::AlreadyDisrupted)
         ),
         None => {
-            let flags: Vec<String> = failing.iter().map(|gate| flag(&gate.name)).collect();
+            let flags: Vec<String> = failing.iter().map(|gate| accept_flag(&gate.name)).collect();
             format!("fix the problem and resume the run, or resume it with {}", flags.join(" "))
         }
     };

@@ -194,8 +194,9 @@ async fn run_checks(
                 }
             }
             (StepKind::Health, _) if !std::mem::replace(&mut is_health_checked, true) => {
-                let gates = health::preview(backends, plan, &prepared.facts.cluster, accepted).boxed().await;
-                prepared.stops.extend(failed_gates(&gates).into_iter().map(health::describe_stop));
+                let (gates, stops) =
+                    health::preview(backends, plan, &prepared.facts.cluster, accepted).boxed().await;
+                prepared.stops.extend(stops);
                 prepared.checks.extend(gates);
             }
             (StepKind::Versions, Some(RollAction::Upgrade(target))) => {
