@@ -46,7 +46,7 @@ pub struct RunContext {
     pub hand_over: CancellationToken,
     /// The run's lock as observed before a takeover, during which it was not renewed.
     pub idle_lock: Option<Box<LeaseRow>>,
-    /// When the health checks passed, until the first change that they guard has started.
+    /// When the health checks passed, until the disruption that they guard has started.
     pub health_passed: Mutex<Option<Stamp>>,
     pub silencer: Silencer,
     checkpoint: Mutex<Checkpoint>,

@@ -19,6 +19,8 @@ use tokio::time::Instant;
 const SHORT_WAIT: Duration = Duration::from_mins(1);
 /// How long a pass remains valid for the first change to a node.
 const MAX_RESULT_AGE: Duration = Duration::from_mins(1);
+/// A cordon can itself disturb a check, for example by causing a switchover, so only a long delay repeats it.
+const MAX_RESULT_AGE_AFTER_CORDON: Duration = Duration::from_mins(5);
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const NODE_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -37,18 +39,26 @@ pub(crate) async fn run_checks(ctx: &StepContext) -> StepResult {
     Ok(Outcome::Done(format!("{}: {}", summarize_passed(&gates, ""), GateId::join(&names))))
 }
 
-/// Repeats the checks before the first change to a node if they passed long ago, for example before a prompt.
+/// Repeats the checks before a node is cordoned or disrupted if they passed long ago, for example before a prompt.
 pub(super) async fn recheck_if_stale(ctx: &StepContext) -> Result<(), Failure> {
     use StepKind as S;
-    let is_first_change = matches!(ctx.step.kind, S::Cordon | S::Power | S::RemoveMember | S::DeleteNode);
-    let Some(passed) = (*ctx.shared.health_passed.lock()).filter(|_| is_first_change) else { return Ok(()) };
+    let max_age = match ctx.step.kind {
+        S::Cordon | S::Power | S::RemoveMember | S::DeleteNode => MAX_RESULT_AGE,
+        S::BeforeNode | S::Drain => MAX_RESULT_AGE_AFTER_CORDON,
+        _ => return Ok(()),
+    };
+    let Some(mut passed) = *ctx.shared.health_passed.lock() else { return Ok(()) };
     let age = now().since(passed);
-    if age > MAX_RESULT_AGE {
+    if age > max_age {
         ctx.note(format!("the health checks last ran {} ago; running them now", format_duration(age))).await;
+        let started = Instant::now();
         ctx.extend(step_timeout(&ctx.settings().service.health));
         wait_until_passing(ctx).await?;
+        // The step keeps its whole timeout for its own work.
+        *ctx.extension.lock() = started.elapsed();
+        passed = now();
     }
-    *ctx.shared.health_passed.lock() = None;
+    *ctx.shared.health_passed.lock() = Some(passed).filter(|_| ctx.step.kind == S::Cordon);
     Ok(())
 }
 
