@@ -190,7 +190,7 @@ async fn queries_and_alerts_never_pass_on_a_restarted_prometheus() {
     assert!(check(&env.backends).await.iter().all(|gate| gate.verdict == Verdict::Unknown));
     let _restarted = Server::prometheus(port, exporter);
     let gates = wait_for_verdict(&env.backends, Verdict::Failed, Some(Verdict::Passed)).await;
-    assert_eq!(gates[3].evidence, "Degraded is firing (severity=critical)");
+    assert_eq!(gates[3].offenders.iter().map(|alert| alert.name.as_str()).collect::<Vec<_>>(), ["Degraded"]);
 }
 
 #[tokio::test]
