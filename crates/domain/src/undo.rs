@@ -274,7 +274,8 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
         leftovers.extend(self::roll::roll_leftovers(roll, view, end));
     }
     leftovers.extend(pending_after_hooks(view).map(|step| {
-        Leftover::from_description(format!("the post-run command has not run: {}", step.command))
+        let name = if step.kind == StepKind::After { "post-run command" } else { step.kind.label() };
+        Leftover::from_description(format!("the {name} has not run: {}", step.command))
     }));
     leftovers.extend(defrag::left(view));
     for node in &view.nodes {

@@ -45,7 +45,7 @@ impl Driver {
         let (outcome, stop) = self.supervise(&ctx).await;
         let took_ms = millis(started.elapsed());
         if matches!(outcome, Outcome::Failed(_)) {
-            self.end_silences(index).await;
+            self.end_silences().await;
         }
         let change = RunChange::StepEnded { step: index, outcome: outcome.clone(), took_ms };
         self.shared.events.emit(change).await;
@@ -53,9 +53,10 @@ impl Driver {
         stop.unwrap_or(Attempt::Ended(outcome))
     }
 
-    /// Ends the run's silences in Alertmanager, and reports that under step `index`.
-    pub(super) async fn end_silences(&self, index: usize) {
-        if let Some(ctx) = self.step_context(index) {
+    /// Ends the run's silences in Alertmanager, and reports that under the last step that has started.
+    pub(super) async fn end_silences(&self) {
+        let last = self.shared.events.with_view(|view| view.steps.iter().rposition(|step| step.attempts > 0));
+        if let Some(ctx) = last.flatten().and_then(|index| self.step_context(index)) {
             health::end_silences(&ctx).boxed().await;
         }
     }

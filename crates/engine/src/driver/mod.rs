@@ -234,7 +234,7 @@ impl Driver {
                 RunChange::Finished { state: RunState::Interrupted, left: Vec::new(), open: Vec::new() };
             return self.shared.events.emit(end).await;
         }
-        self.end_silences(step).await;
+        self.end_silences().await;
         if self.is_handed_over(end) {
             self.complete_handover(step).await;
         }

@@ -58,7 +58,7 @@ pub(super) async fn recheck_if_stale(ctx: &StepContext) -> Result<(), Failure> {
         *ctx.extension.lock() = started.elapsed();
         passed = now();
     }
-    *ctx.shared.health_passed.lock() = Some(passed).filter(|_| ctx.step.kind == S::Cordon);
+    *ctx.shared.health_passed.lock() = (ctx.step.kind == S::Cordon).then_some(passed);
     Ok(())
 }
 
