@@ -18,8 +18,8 @@ const MAX_TIMEOUT: Duration = Duration::from_hours(24 * 365);
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "RawHealthCheck")]
 pub struct HealthCheckConfig {
-    check: HealthCheck,
-    contexts: Vec<String>,
+    pub(super) check: HealthCheck,
+    pub(super) contexts: Vec<String>,
 }
 
 #[derive(Deserialize)]

@@ -35,11 +35,14 @@ impl Config {
         let probes = self.probe.iter().chain(self.cluster.values().flat_map(|cluster| &cluster.probe));
         let components =
             self.component.iter().chain(self.cluster.values().flat_map(|cluster| &cluster.component));
+        let checks =
+            self.health_check.iter().chain(self.cluster.values().flat_map(|cluster| &cluster.health_check));
         let mut settings = vec![("protected".to_owned(), &self.protected, true)];
         let mut add =
             |kind, name: &str, globs| settings.push((format!("contexts of {kind} {name}"), globs, false));
         probes.for_each(|probe| add("probe", &probe.spec.name, &probe.contexts));
         components.for_each(|component| add("component", &component.spec.name, &component.contexts));
+        checks.for_each(|health| add("health check", &health.check.name, &health.contexts));
         let patterns = settings.into_iter().flat_map(|(setting, globs, ignores_case)| {
             globs.iter().map(move |glob| ContextPattern { setting: setting.clone(), glob, ignores_case })
         });
