@@ -31,8 +31,8 @@ rules:
     verbs: ["get"]
   # capture, rehearse, compare and the diagnosis of a blocking PDB
   - apiGroups: [""]
-    resources: ["namespaces", "replicationcontrollers"]
-    verbs: ["get", "list"]
+    resources: ["namespaces"]
+    verbs: ["list"]
   - apiGroups: ["apiextensions.k8s.io"]
     resources: ["customresourcedefinitions"]
     verbs: ["list"]

@@ -9,6 +9,7 @@ use std::path::Path;
 const CLUSTER_SUBTABLES: &[&str] = &[
     "etcd",
     "ssh",
+    "hosts",
     "reboot",
     "replace",
     "move",

@@ -18,8 +18,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 const RELEASED_ROLES: &str = include_str!("../released/98f078c9/rbac.yaml");
-/// The rules that `assets/rbac.yaml` documents but comments out.
-const OPT_IN: [&str; 2] = ["pods/portforward", "services/proxy"];
+/// The requests that only an optional rule or role of `assets/rbac.yaml` allows.
+const OPT_IN: [&str; 6] = [
+    "get pods/portforward",
+    "get services/proxy",
+    "get pods/exec",
+    "create pods",
+    "get secrets",
+    "get configmaps",
+];
 const SMALL: &str = "[size]\nworkers = 2\n[[workload]]\nkind = 'StatefulSet'\nnamespace = 'shop'\nname = 'db'\n\
     replicas = 2\nclaim = true\nport = 5432\nbudget = { max_unavailable = 1 }\n\
     [[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'policy'\nreplicas = 2\nport = 443\nwebhook = true\n";
@@ -42,8 +49,8 @@ impl Audit {
 
     fn collect(&mut self, env: &TestEnv) {
         let denied = env.sim.request_counts().into_iter().filter(|entry| entry.code == 403);
-        let required = denied.filter(|entry| !OPT_IN.contains(&entry.resource.as_str()));
-        self.denied.extend(required.map(|entry| format!("{} {}", entry.verb, entry.resource)));
+        let requests = denied.map(|entry| format!("{} {}", entry.verb, entry.resource));
+        self.denied.extend(requests.filter(|request| !OPT_IN.contains(&request.as_str())));
     }
 
     /// Plans and executes a run. Without a BMC, a power action is planned but cannot succeed.
@@ -148,6 +155,11 @@ async fn shipped_roles_cover_every_kind_of_run() {
         .await
         .expect("no run hangs");
     assert_eq!(audit.denied, BTreeSet::new());
+    // Reading arbitrary ConfigMaps is optional, but these are not.
+    let env = audit.env("minimal");
+    for name in ["pitstop", "kubeadm-config", "kubelet-config"] {
+        env.backends.cluster.fetch_config_map("kube-system", name).await.expect(name);
+    }
 }
 
 #[tokio::test(start_paused = true)]

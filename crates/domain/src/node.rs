@@ -8,7 +8,7 @@ use self::condition::NodeCondition;
 use self::load_balancer::{EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};
 use super::mark::NodeMark;
 use super::placement::ResourceAmounts;
-use crate::{Labels, Kind, NodeName, RunId, Stamp};
+use crate::{Kind, Labels, NodeName, RunId, Stamp};
 use serde::{Deserialize, Serialize};
 
 /// Keys of the annotations that pitstop sets on nodes.

@@ -74,8 +74,8 @@ pub use connect::{
     kubeconfig_names, observe_logins,
 };
 pub use endpoints::ServerReadiness;
-pub use hazards::MAX_INSPECTED_OWNERS;
 pub(crate) use exec::{ExecFrame, ExecStream};
+pub use hazards::MAX_INSPECTED_OWNERS;
 pub use host_pod::{HostPodOptions, HostPodStatus};
 pub use inspect::LogRequest;
 pub use journal_copies::JournalCopies;

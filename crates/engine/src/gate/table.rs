@@ -2,8 +2,8 @@
 
 use super::input::{CheckPurpose, GateInput, Samples};
 use super::{
-    RuleOutcome, RuleResult, apps, backups, budgets, claims, cluster, etcd, host, locks, loss, network, node_state,
-    nodes, pods,
+    RuleOutcome, RuleResult, apps, backups, budgets, claims, cluster, etcd, host, locks, loss, network,
+    node_state, nodes, pods,
 };
 use GatePhase::{Before, Between, Check, End, Loss, Return, Settle};
 use pitstop_domain::etcd::discovery::expand_etcdctl;
