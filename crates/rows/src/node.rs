@@ -204,7 +204,7 @@ impl NodeWire {
 
     /// Returns the value of the label `key`, if present.
     pub fn label(&self, key: &str) -> Option<&str> {
-        self.metadata.labels.get(key).map(String::as_str)
+        self.metadata.labels.get(key)
     }
 
     /// Returns who cordoned the node, from pitstop's annotations if they are still current and otherwise from the field

@@ -49,7 +49,7 @@ impl SshClient {
     }
 
     /// Stops reusing the node's connection. A host that goes down does not always close its connections.
-    pub fn forget_connection(&self, node: &NodeName) {
+    pub(super) fn forget_connection(&self, node: &NodeName) {
         if let Ok(mut slot) = self.slot(node.as_str()).try_lock() {
             *slot = None;
         }

@@ -126,6 +126,13 @@ impl Hosts {
         }
     }
 
+    /// Makes the next SSH command for `node` open a new connection.
+    pub fn forget_connection(&self, node: &pitstop_domain::NodeName) {
+        if let Some(ssh) = self.ssh() {
+            ssh.forget_connection(node);
+        }
+    }
+
     pub(super) fn transport(&self) -> &dyn HostTransport {
         match &self.0 {
             Transport::Ssh(ssh) => ssh,

@@ -58,7 +58,7 @@ mod tests {
     #[test]
     fn last_node_of_a_load_balancer_is_not_excluded() {
         let (node, other) = (sample(), NodeRow { name: "worker-2".into(), ..sample() });
-        let labeled = NodeRow { labels: [(EXCLUDE_LABEL.to_owned(), String::new())].into(), ..other.clone() };
+        let labeled = NodeRow { labels: [(EXCLUDE_LABEL, "")].into(), ..other.clone() };
         let service = |local: Option<&[&str]>| {
             let local_nodes = local.map(|names| names.iter().map(|name| NodeName::from(*name)).collect());
             [BalancedService { name: "edge/gateway".into(), local_nodes }]

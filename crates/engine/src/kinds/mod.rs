@@ -36,7 +36,7 @@ pub fn plan(request: &Request, input: &PlanInput) -> Plan {
         let etcdctl = location.and_then(|at| etcd_client_command(at, &input.cluster.nodes, is_wanted));
         step.command = expand_etcdctl(&step.command, etcdctl.as_deref());
     }
-    let plan = crate::health::insert_steps(plan, input);
+    let mut plan = crate::health::insert_steps(plan, input);
     crate::host_access::adapt_commands(&mut plan, &input.settings.service);
     if request.lock == LockChoice::Parent { plan } else { step::hooks::insert_hooks(plan, input) }
 }

@@ -125,10 +125,8 @@ impl Template {
             metadata["generateName"] = json!(format!("{}-", owner.name));
         } else {
             metadata["name"] = json!(row.key.name);
-            for (key, value) in
-                row.labels.iter().filter(|(key, _)| STATEFUL_SET_LABELS.contains(&key.as_str()))
-            {
-                labels.insert(key.as_str().to_owned(), json!(value));
+            for (key, value) in row.labels.iter().filter(|(key, _)| STATEFUL_SET_LABELS.contains(key)) {
+                labels.insert(key.to_owned(), json!(value));
             }
         }
         metadata["labels"] = labels.into();
