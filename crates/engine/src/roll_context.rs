@@ -6,7 +6,7 @@ use crate::lock::LeaseRenewer;
 use crate::step::cluster_check::FirstPass;
 use parking_lot::Mutex;
 use pitstop_domain::apps::{AppBefore, Application};
-use pitstop_domain::{Baseline, NodeName};
+use pitstop_domain::{Baseline, NodeName, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -25,6 +25,8 @@ pub struct RollState {
     pub(crate) is_queue_empty: AtomicBool,
     /// The first pass of the roll's final check, made while the last node was verified.
     pub(crate) first_pass: Mutex<Option<FirstPass>>,
+    /// When each node was returned to the external load balancers.
+    pub(crate) returned_to_load_balancers: Mutex<BTreeMap<NodeName, Stamp>>,
     /// Whether a node run has reported that it may not publish its status.
     pub(crate) has_reported_status_denial: AtomicBool,
 }

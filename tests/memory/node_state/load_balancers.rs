@@ -109,6 +109,21 @@ async fn plan_and_run_keep_the_last_node_in_the_load_balancer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn roll_lets_the_only_other_node_register_before_it_labels_the_next() {
+    let env = balanced();
+    let mut returned = None;
+    let on_step = |kind: StepKind| {
+        if kind == StepKind::Uncordon {
+            returned = Some(Instant::now());
+        }
+        false
+    };
+    let (view, _) = follow(begin(&env, &request(Kind::Roll, &[NODE, "worker-2"])).await, on_step).await;
+    assert_eq!((view.state, label(&env, "worker-2")), (RunState::Done, None));
+    assert!(returned.expect("an uncordon").elapsed() >= DELAY * 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_label_or_wait_without_a_visible_load_balancer() {
     let mut plain = cluster();
     plain.backends.settings.timing.load_balancer_delay = DELAY;

@@ -210,7 +210,7 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
             return keep_foreign_cordon(ctx, &row).await;
         }
     }
-    let previous_owner = describe_cordon_owner(&row);
+    let (previous_owner, was_excluded) = (describe_cordon_owner(&row), row.is_excluded_by_pitstop());
     let attempt = || async {
         let row = cluster.fetch_node_object(node).await?;
         if row.uid != uid {
@@ -227,6 +227,9 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
     }
     if row.cordoned {
         bail!(Unexpected, "{node} is still unschedulable after uncordoning");
+    }
+    if was_excluded {
+        super::load_balancer::record_return(ctx, node);
     }
     let owner_note =
         if is_standalone { format!("; it was cordoned {previous_owner}") } else { String::new() };

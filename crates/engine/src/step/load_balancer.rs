@@ -8,7 +8,7 @@ use pitstop_domain::node::load_balancer::{BalancedService, Exclusion, exclusion}
 use pitstop_domain::text::{abbreviate, pluralize};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
-    Change, Failure, FailureKind, Kind, NodeName, NodeRow, Plan, Progress, RollAction, cmd,
+    Change, Failure, FailureKind, Kind, NodeName, NodeRow, Plan, Progress, RollAction, Stamp, cmd,
 };
 use std::collections::BTreeSet;
 
@@ -125,6 +125,11 @@ async fn try_exclude(ctx: &StepContext, targets: &[NodeName]) -> Result<(), Fail
     let rows = ctx.retry("listing nodes", || cluster.list_node_objects()).await?;
     let rows: Vec<&NodeRow> = rows.iter().collect();
     let (selected, warnings) = select(targets, &services, &rows, ctx.shared.siblings(), true);
+    wait_for_returned_nodes(ctx, |mut unavailable| {
+        unavailable.extend(ctx.shared.siblings());
+        select(targets, &services, &rows, unavailable, true).0.len() < selected.len()
+    })
+    .await;
     for warning in warnings {
         ctx.warn(warning).await;
     }
@@ -152,16 +157,35 @@ async fn wait(ctx: &StepContext, nodes: &[NodeName]) {
     let Some(since) = nodes.iter().filter(is_excluded).filter_map(|node| labeled.get(node)).max() else {
         return;
     };
-    let remaining = ctx.settings().timing.load_balancer_delay.saturating_sub(now().since(*since));
+    sleep_out_delay(ctx, *since, format!("deregister {}", NodeName::list(nodes))).await;
+}
+
+/// Records that the step's node has returned to the load balancers, for the next node of the roll.
+pub(super) fn record_return(ctx: &StepContext, node: &NodeName) {
+    if let Some(roll) = &ctx.shared.siblings {
+        roll.returned_to_load_balancers.lock().insert(node.clone(), now());
+    }
+}
+
+/// Registering a node takes time too. Waits for the nodes that the roll has just returned if a Service depends on them.
+async fn wait_for_returned_nodes(ctx: &StepContext, depends_on: impl FnOnce(BTreeSet<NodeName>) -> bool) {
+    let Some(roll) = &ctx.shared.siblings else { return };
+    let mut recent = roll.returned_to_load_balancers.lock().clone();
+    recent.retain(|_, at| now().since(*at) < ctx.settings().timing.load_balancer_delay);
+    let Some((node, at)) = recent.iter().max_by_key(|(_, at)| **at) else { return };
+    if depends_on(recent.keys().cloned().collect()) {
+        sleep_out_delay(ctx, *at, format!("register {node}")).await;
+    }
+}
+
+/// Sleeps until the configured time has passed since `since`, and extends the step's timeout by as much.
+async fn sleep_out_delay(ctx: &StepContext, since: Stamp, action: String) {
+    let remaining = ctx.settings().timing.load_balancer_delay.saturating_sub(now().since(since));
     if remaining.is_zero() {
         return;
     }
     ctx.extend(remaining);
-    let text = format!(
-        "waiting {} for load balancers to deregister {}",
-        format_duration(remaining),
-        NodeName::list(nodes)
-    );
+    let text = format!("waiting {} for load balancers to {action}", format_duration(remaining));
     ctx.progress(Progress { text, deadline: Some(now().plus(remaining)), ..Progress::default() });
     tokio::time::sleep(remaining).await;
 }
