@@ -7,7 +7,6 @@ use futures::StreamExt;
 use pitstop_backend::Error;
 use pitstop_backend::error::RefusalClass;
 use pitstop_backend::kube::Eviction;
-use pitstop_domain::forecast::Hazard;
 use pitstop_domain::remedy::PodToMove;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
@@ -24,13 +23,15 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 ///
 /// Returns a log message once the eviction is accepted or the pod is gone.
 pub(super) async fn evict(ctx: &StepContext, target: &PodToMove) -> Result<String, Failure> {
-    ensure_data_survives(ctx, target).await?;
     let deadline = Instant::now() + EVICTION_TIMEOUT;
     let cluster = ctx.cluster();
     let change = Change::Evict { node: Some(target.node.clone()), pod: target.pod.clone() };
     loop {
-        let request = cluster.evict(&target.pod, &target.node, None, ctx.permit());
-        let error = match ctx.apply_change(&change, request).await {
+        let attempt = async {
+            ensure_data_survives(ctx, target).await?;
+            ctx.apply_change(&change, cluster.evict(&target.pod, &target.node, None, ctx.permit())).await
+        };
+        let error = match attempt.await {
             Ok(Eviction::Accepted) => return Ok(format!("{} was evicted", target.pod)),
             Ok(Eviction::Gone) => return Ok(format!("{} was already deleted", target.pod)),
             Err(error) => error,
@@ -53,18 +54,13 @@ pub(super) async fn evict(ctx: &StepContext, target: &PodToMove) -> Result<Strin
     }
 }
 
-/// Fails if evicting `target` would destroy the data of a claim that is being deleted.
-async fn ensure_data_survives(ctx: &StepContext, target: &PodToMove) -> Result<(), Failure> {
-    let cluster = ctx.cluster();
-    let found = ctx.retry("reading the pod", || cluster.fetch_pod_by_uid(&target.pod)).await?;
-    let Some((row, _)) = found.filter(|(row, _)| row.is_active() && !row.claims.is_empty()) else {
-        return Ok(());
-    };
-    let rows = [row];
-    let inspection = ctx.retry("reading the pod's claims", || Box::pin(cluster.inspect_pods(&rows))).await?;
-    match inspection.hazards.get(&target.pod) {
-        Some(Hazard::DataLoss(why)) => Err(failure!(Denied, "cannot evict {}: {why}", target.pod)),
-        _ => Ok(()),
+/// Fails if stopping `target` would destroy the data of a claim that is being deleted.
+async fn ensure_data_survives(ctx: &StepContext, target: &PodToMove) -> Result<(), Error> {
+    let found = ctx.cluster().fetch_pod_by_uid(&target.pod).await?;
+    let Some((row, _)) = found.filter(|(row, _)| row.is_active()) else { return Ok(()) };
+    match Box::pin(ctx.cluster().find_data_loss(&row)).await? {
+        Some(why) => Err(Error::new(FailureKind::Denied, "stop", &target.pod, why)),
+        None => Ok(()),
     }
 }
 
@@ -145,6 +141,7 @@ async fn delete_if_unready(ctx: &StepContext, target: &PodToMove) -> Result<Stri
     let operation = "deleting the unready pod";
     let message = ctx
         .retry(operation, || async {
+            ensure_data_survives(ctx, target).await?;
             // Re-read before each attempt because the status of a crashing pod changes constantly.
             let Some((row, version)) = cluster.fetch_pod_by_uid(&target.pod).await? else {
                 return Ok(format!("{} was already deleted", target.pod));
@@ -175,6 +172,7 @@ pub(super) async fn delete_healthy(ctx: &StepContext) -> StepResult {
     let started = Instant::now();
     let eviction = ctx
         .retry("deleting the pod", || async {
+            ensure_data_survives(ctx, target).await?;
             // Another replica may have failed since the confirmation or the previous attempt.
             match cluster.fetch_pod_by_uid(&target.pod).await? {
                 None => return Ok(Eviction::Gone),

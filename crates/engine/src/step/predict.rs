@@ -62,12 +62,11 @@ pub(super) async fn predict(ctx: &StepContext) -> StepResult {
         let waiting_helps = match prediction.verdict() {
             DrainVerdict::Blocked { by: blocks } => blocks.iter().any(|block| block.helps.is_some()),
             _ => false,
-        } || prediction
-            .inspection
-            .hazards
-            .values()
-            .any(|hazard| matches!(hazard, Hazard::AdmissionDown(_)));
-        if plan.parent.is_none() || !waiting_helps || Instant::now() >= deadline {
+        };
+        // They may also have just evicted the pod of a webhook.
+        let is_webhook_down =
+            prediction.inspection.hazards.values().any(|hazard| matches!(hazard, Hazard::AdmissionDown(_)));
+        if plan.parent.is_none() || !(waiting_helps || is_webhook_down) || Instant::now() >= deadline {
             break prediction;
         }
         let message =

@@ -57,7 +57,6 @@ impl Inspector<'_> {
             (Some(denial), _) => return self.judge(denial, template).await,
             (None, FailureKind::Conflict) => return None,
             (None, FailureKind::Forbidden) => NO_PERMISSION.to_owned(),
-            (None, FailureKind::Denied) => "read-only mode".to_owned(),
             (None, FailureKind::Timeout) => {
                 self.is_admission_slow.store(true, Ordering::Relaxed);
                 "the dry run timed out".to_owned()

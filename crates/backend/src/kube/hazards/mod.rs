@@ -42,11 +42,7 @@ struct Inspector<'a> {
 impl Cluster {
     /// Finds the hazards of evicting `pods`. Whatever the user may not read is reported in the notes.
     pub async fn inspect_pods(&self, pods: &[PodRow]) -> Result<Inspection> {
-        let inspector = Inspector {
-            cluster: self,
-            unchecked: Mutex::default(),
-            is_admission_slow: AtomicBool::new(false),
-        };
+        let inspector = Inspector::new(self);
         let (claims, replacements) =
             futures::join!(inspector.check_claims(pods).boxed(), inspector.check_replacements(pods).boxed());
         let mut inspection = replacements?;
@@ -60,9 +56,23 @@ impl Cluster {
         }
         Ok(inspection)
     }
+
+    /// Returns why stopping `pod` would destroy data, if it would. Reads only its claims and their volumes.
+    pub async fn find_data_loss(&self, pod: &PodRow) -> Result<Option<String>> {
+        let inspector = Inspector::new(self);
+        let hazards = inspector.check_claims(std::slice::from_ref(pod)).await?;
+        Ok(hazards.into_iter().find_map(|(_, hazard)| match hazard {
+            Hazard::DataLoss(why) => Some(why),
+            _ => None,
+        }))
+    }
 }
 
-impl Inspector<'_> {
+impl<'a> Inspector<'a> {
+    fn new(cluster: &'a Cluster) -> Self {
+        Self { cluster, unchecked: Mutex::default(), is_admission_slow: AtomicBool::new(false) }
+    }
+
     async fn check_replacements(&self, pods: &[PodRow]) -> Result<Inspection> {
         let mut inspection = Inspection::default();
         let mut groups = group_by_owner(pods);
