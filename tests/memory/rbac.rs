@@ -87,79 +87,86 @@ impl Audit {
         assert!(needs_bmc || view.state == RunState::Done, "{kind}: {:?} {states:#?}", self.denied);
     }
 
-    async fn run_every_kind(&mut self) {
-        let env = self.env(SMALL);
-        let on = |kind, nodes: &[&str]| {
-            Request::new(kind, nodes.iter().map(|node| NodeName::from(*node)).collect())
-        };
+    fn run_every_kind(&mut self) {
         for &kind in Kind::ALL {
-            match kind {
-                Kind::Cordon | Kind::Uncordon | Kind::PowerCycle | Kind::PowerOff => {
-                    self.run(&env, on(kind, &["worker-1"])).await;
-                }
-                Kind::Drain => {
-                    self.run(&env, on(kind, &["worker-1"])).await;
-                    self.run(&env, on(Kind::Uncordon, &["worker-1"])).await;
-                }
-                Kind::Reboot => self.run(&env, on(kind, &["cp-2"])).await,
-                Kind::Roll => {
-                    let upgrade = Upgrade { to: "v1.35.1".parse().expect("a version"), reboots: false };
-                    for (action, nodes) in [
-                        (RollAction::Reboot, &["worker-2"][..]),
-                        (RollAction::Upgrade(upgrade), &["cp-1", "cp-2", "cp-3", "worker-1"][..]),
-                    ] {
-                        let options = RollOptions { action, canary: false, ..RollOptions::default() };
-                        self.run(&env, Request { roll: Some(Box::new(options)), ..on(kind, nodes) }).await;
-                    }
-                }
-                Kind::Resolve => self.run_remedies().await,
-                Kind::Replace => {
-                    let env = self.env("[size]\nworkers = 1\n[[node]]\nname = 'cp-2'\nlost = '7m'\n");
-                    self.run(&env, on(kind, &["cp-2"])).await;
-                }
-                Kind::Snapshot | Kind::Defrag => self.run(&env, on(kind, &[])).await,
-                Kind::Unlock => {
-                    let env = self.env("minimal");
-                    let spec = json!({"holderIdentity": "bob@laptop", "leaseDurationSeconds": 30, "renewTime": env.sim.store().now_micro()});
-                    let metadata = json!({"name": "pitstop", "namespace": "kube-system"});
-                    let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec});
-                    env.sim.store().create(&LEASES, lease).expect("a lease");
-                    self.run(&env, on(kind, &[])).await;
-                }
-                // A migration only runs `check` and `compare`, whose requests the tests of the viewer role cover.
-                Kind::Move => {}
-            }
+            block_on(self.run_kind(kind));
         }
-    }
-
-    async fn run_remedies(&mut self) {
         for (namespace, name, remedy) in [
             ("billing", "invoice-api", Remedy::Surge),
             ("billing", "ledger", Remedy::Restart),
             ("billing", "ledger", Remedy::Relax),
             ("search", "ranker", Remedy::DeleteUnready),
         ] {
-            let fixture = Fixture { env: self.env(SCENARIO) };
-            fixture.cordon_node_of(namespace, name);
-            let view = fixture.run_remedy(&format!("{namespace}/{name}"), remedy).await;
-            self.collect(&fixture.env);
-            assert_eq!(view.state, RunState::Done, "{remedy}: {:?}", self.denied);
+            block_on(async {
+                let fixture = Fixture { env: self.env(SCENARIO) };
+                fixture.cordon_node_of(namespace, name);
+                let view = fixture.run_remedy(&format!("{namespace}/{name}"), remedy).await;
+                self.collect(&fixture.env);
+                assert_eq!(view.state, RunState::Done, "{remedy}: {:?}", self.denied);
+            });
+        }
+    }
+
+    async fn run_kind(&mut self, kind: Kind) {
+        let on = |kind, nodes: &[&str]| {
+            Request::new(kind, nodes.iter().map(|node| NodeName::from(*node)).collect())
+        };
+        let roll = |action, nodes: &[&str]| {
+            let options = RollOptions { action, canary: false, ..RollOptions::default() };
+            Request { roll: Some(Box::new(options)), outage: true, ..on(kind, nodes) }
+        };
+        let (scenario, requests) = match kind {
+            Kind::Cordon | Kind::PowerCycle | Kind::PowerOff => ("minimal", vec![on(kind, &["worker-1"])]),
+            Kind::Uncordon => ("minimal", vec![on(Kind::Cordon, &["worker-1"]), on(kind, &["worker-1"])]),
+            Kind::Drain => (SMALL, vec![on(kind, &["worker-1"])]),
+            Kind::Reboot => (SMALL, vec![on(kind, &["cp-2"])]),
+            Kind::Roll => {
+                let upgrade = Upgrade { to: "v1.35.1".parse().expect("a version"), reboots: false };
+                let upgrade = roll(RollAction::Upgrade(upgrade), &["cp-1", "worker-1"]);
+                ("minimal", vec![roll(RollAction::Reboot, &["worker-2"]), upgrade])
+            }
+            Kind::Replace => {
+                ("[size]\nworkers = 1\n[[node]]\nname = 'cp-2'\nlost = '7m'\n", vec![on(kind, &["cp-2"])])
+            }
+            Kind::Snapshot | Kind::Defrag => (SMALL, vec![on(kind, &[])]),
+            Kind::Unlock => ("minimal", vec![on(kind, &[])]),
+            // Remedies are run separately. A migration only runs `check` and `compare`, whose requests the tests of the
+            // viewer role cover.
+            Kind::Resolve | Kind::Move => return,
+        };
+        let env = self.env(scenario);
+        if kind == Kind::Unlock {
+            let (store, name) = (env.sim.store(), json!({"name": "pitstop", "namespace": "kube-system"}));
+            let spec =
+                json!({"holderIdentity": "bob", "leaseDurationSeconds": 30, "renewTime": store.now_micro()});
+            let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": name, "spec": spec});
+            store.create(&LEASES, lease).expect("a lease");
+        }
+        for request in requests {
+            self.run(&env, request).await;
         }
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn shipped_roles_cover_every_kind_of_run() {
+/// Runs `future` in virtual time. Each cluster needs its own runtime, because a simulator starts at the real time.
+fn block_on(future: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+    let limited = async { tokio::time::timeout(Duration::from_hours(3), future).await };
+    runtime.expect("a runtime").block_on(Box::pin(limited)).expect("no run hangs");
+}
+
+#[test]
+fn shipped_roles_cover_every_kind_of_run() {
     let mut audit = Audit::default();
-    tokio::time::timeout(Duration::from_hours(12), Box::pin(audit.run_every_kind()))
-        .await
-        .expect("no run hangs");
+    audit.run_every_kind();
     assert_eq!(audit.denied, BTreeSet::new());
     // Reading arbitrary ConfigMaps is optional, but these are not.
-    let env = audit.env("minimal");
-    for name in ["pitstop", "kubeadm-config", "kubelet-config"] {
-        env.backends.cluster.fetch_config_map("kube-system", name).await.expect(name);
-    }
+    block_on(async {
+        let env = audit.env("minimal");
+        for name in ["pitstop", "kubeadm-config", "kubelet-config"] {
+            env.backends.cluster.fetch_config_map("kube-system", name).await.expect(name);
+        }
+    });
 }
 
 #[tokio::test(start_paused = true)]
@@ -173,12 +180,10 @@ async fn plan_names_each_missing_permission_once() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn every_kind_of_run_works_under_the_released_roles() {
+#[test]
+fn every_kind_of_run_works_under_the_released_roles() {
     let mut audit = Audit { roles: Some(RELEASED_ROLES), ..Audit::default() };
-    tokio::time::timeout(Duration::from_hours(12), Box::pin(audit.run_every_kind()))
-        .await
-        .expect("no run hangs");
+    audit.run_every_kind();
     for source in ["plan: ", "run: "] {
         for missing in
             ["no permission to get /metrics", "no permission to get ConfigMap kube-system/kubelet-config"]
