@@ -97,7 +97,11 @@ async fn plan_and_run_keep_the_last_node_in_the_load_balancer() {
     request.accept.insert("no-node".into(), "known".into());
     let prepared = prepare(&env.backends, &Policy::default(), &request, &Caller::Plan).await.expect("a plan");
     let text = prepared.load_balancers.unwrap_or_default();
-    assert!(text.starts_with("worker-1 is excluded from load balancers (edge/gateway) from 3m"), "{text}");
+    assert!(
+        text.starts_with("worker-1 is excluded from load balancers (edge/gateway)")
+            && text.contains("waits 3m"),
+        "{text}"
+    );
     assert!(
         prepared.warnings[0].starts_with("worker-2 stays in the load balancers"),
         "{:?}",

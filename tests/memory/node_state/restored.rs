@@ -73,7 +73,8 @@ async fn resume_before_the_reboot_keeps_the_baseline() {
 
 #[tokio::test(start_paused = true)]
 async fn loss_after_the_uncordon_holds_a_resumed_roll() {
-    let env = cluster();
+    let mut env = cluster();
+    env.backends.settings.timing.settle = Duration::from_mins(1);
     set_gpus(&env, "8");
     let view =
         run_with(&env, &request(Kind::Roll, &WORKERS), StepKind::Settle, |env| set_gpus(env, "0")).await;

@@ -74,7 +74,7 @@ pub(crate) async fn preview(
     let names = abbreviate(services.iter().map(|service| &service.name), MAX_NAMED);
     let delay = format_duration(backends.settings.timing.load_balancer_delay);
     let text = format!(
-        "{subject} excluded from load balancers ({names}) from {delay} before its pods stop until its uncordon"
+        "{subject} excluded from load balancers ({names}) until its uncordon; the run waits {delay} for traffic to move"
     );
     (Some(text), warnings)
 }
