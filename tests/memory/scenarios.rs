@@ -63,14 +63,8 @@ mod via_pod {
         reboot_host_stays_down,
         reboot_with_unchanged_boot_id,
         reboot_with_preexisting_failure,
-        reboot_aborted_during_drain,
-        reboot_interrupted,
         reboot_with_lock_held_by_another_user,
-        reboot_node_deleted_while_down,
         reboot_uncordoned_after_drain,
-        reboot_that_would_lose_quorum,
-        replace_lost_control_plane,
-        replace_lost_worker,
         snapshot,
     }
 }

@@ -8,8 +8,8 @@ use pitstop::backend::host::Via;
 use pitstop::backend::{Dialer, Hosts};
 use pitstop::domain::upgrade::Upgrade;
 use pitstop::domain::{
-    FailureKind, GateId, Kind, NodeName, Outcome, Policy, Request, RollAction, RunChange, RunState, RunView,
-    StepKind, StepState, TemporaryChange, Verdict,
+    FailureKind, GateId, Kind, NodeName, Outcome, Policy, Request, RollAction, RunState, RunView, StepKind,
+    StepState, TemporaryChange, Verdict,
 };
 use pitstop::engine::host_access::HostAccess;
 use pitstop::engine::prepare::Readiness;
@@ -178,7 +178,7 @@ async fn ssh_failures_point_to_pods() {
 #[tokio::test(start_paused = true)]
 async fn a_killed_run_is_resumed_elsewhere_without_a_flag() {
     for (node, kind) in
-        [("worker-1", StepKind::Drain), ("worker-1", StepKind::Down), ("cp-1", StepKind::Back)]
+        [("worker-1", StepKind::Drain), ("worker-1", StepKind::Down), ("cp-1", StepKind::Down)]
     {
         let env = TestEnv::new("default").via_pod();
         let mut run = start_run(&env.backends, &reboot(node)).await;
@@ -244,12 +244,7 @@ async fn a_reboot_that_breaks_the_stream_is_not_repeated() {
 async fn the_command_itself_refuses_to_reboot_another_boot() {
     let env = TestEnv::new("default").via_pod();
     let mut run = start_run(&env.backends, &reboot("worker-1")).await;
-    run.wait_for_step(StepKind::Predict).await;
-    run.run.commands.send(pitstop::domain::RunCommand::Pause).await.expect("sent");
-    while !matches!(
-        run.next_event().await.expect("an event").change,
-        RunChange::State { state: RunState::Waiting, .. }
-    ) {}
+    run.wait_for_step(StepKind::Drain).await;
     let row = env.backends.cluster.fetch_node(&"worker-1".into()).await.expect("the node");
     let machine = env.sim.machine("worker-1").expect("a machine").clone();
     // The boot ID changes between the last read and the command.
@@ -300,4 +295,35 @@ async fn rolls_upgrades_and_defragmentation_work_through_pods() {
         assert_eq!(view.state, RunState::Done, "{}", outcomes(&view));
         assert!(env.host_pods().is_empty() && !outcomes(&view).contains("Warned"), "{}", outcomes(&view));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_interrupted_upgrade_follows_kubeadm_through_a_new_pod() {
+    let env = TestEnv::new("default").via_pod();
+    let upgrade = RollAction::Upgrade(Upgrade { to: "v1.34.3".parse().expect("a version"), reboots: false });
+    let run = start_run(&env.backends, &roll(upgrade, &["cp-1", "cp-2", "cp-3"])).await;
+    let view = follow(&env, run, |step| step.kind == StepKind::Kubeadm).await;
+    assert!(view.state == RunState::Interrupted && env.host_pods().is_empty(), "{}", outcomes(&view));
+    assert_done(&env, &continue_elsewhere(&env, view.id.as_str(), false).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_that_do_not_run_in_pods_are_reached_through_host_pods() {
+    let env = TestEnv::new("default").via_pod();
+    plan(&env.backends, &reboot("cp-1")).await;
+    let etcd = env.backends.etcd.as_ref().expect("a client");
+    let mut location = etcd.location().expect("discovered");
+    location.pods.clear();
+    etcd.set_discovery(pitstop::domain::etcd::discovery::Discovery::Found(location));
+    assert_done(&env, &run(&env, &reboot("cp-1")).await);
+    assert_final_state(&env, "cp-1", 1, "no etcd pods").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_plan_reports_what_the_health_ports_show() {
+    let env = TestEnv::new("default").via_pod();
+    env.sim.ensemble().update_faults("cp-2", |faults| faults.nospace = true);
+    let prepared = plan(&env.backends, &reboot("cp-1")).await;
+    let health = prepared.checks.iter().find(|gate| gate.name == GateId::EtcdHealthy).expect("the check");
+    assert_eq!(health.verdict, Verdict::Failed, "{health:?}");
 }

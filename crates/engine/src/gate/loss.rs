@@ -10,6 +10,7 @@ use super::input::unavailable;
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use crate::Backends;
 use futures::FutureExt;
+use pitstop_backend::host::Via;
 use pitstop_backend::{Hosts, local};
 use pitstop_domain::power::PowerState;
 use pitstop_domain::text::short_boot_id;
@@ -98,7 +99,8 @@ async fn fetch_power_state(backends: &Backends, row: &NodeRow) -> Option<Result<
 
 /// Probes a node's host over SSH. Returns `None` if SSH is not configured.
 async fn probe_host(backends: &Backends, row: &NodeRow) -> Option<HostPresence> {
-    let hosts = backends.ssh_hosts()?;
+    // No pod can run on a lost node, so this uses SSH whatever the transport.
+    let hosts = &Hosts::switch(backends.hosts.clone(), Via::Ssh, &backends.cluster)?;
     let error = match hosts.boot_id(row).await {
         Ok(boot) => {
             let detail = format!("its host is reachable over SSH (boot ID {})", short_boot_id(&boot));

@@ -16,7 +16,7 @@ use pitstop_backend::Hosts;
 use pitstop_backend::host::{HostPods, Via};
 use pitstop_backend::kube::HostPodOptions;
 use pitstop_domain::secret::redact;
-use pitstop_domain::{Plan, StepKind, cmd, shell};
+use pitstop_domain::{Failure, NodeName, Plan, StepKind, cmd, shell};
 use serde::{Deserialize, Serialize};
 
 /// How runs reach hosts.
@@ -48,6 +48,11 @@ impl Backends {
     pub fn ssh_hosts(&self) -> Option<&Hosts> {
         self.hosts.as_ref().filter(|hosts| hosts.pods().is_none())
     }
+}
+
+fn read_only_failure(node: &NodeName) -> Failure {
+    failure!(Denied, "cannot create a host pod on {node} in read-only mode")
+        .with_hint("omit --read-only, or set etcd.ca, etcd.cert and etcd.key in the configuration")
 }
 
 /// Returns whether a run with this plan reads or changes etcd.

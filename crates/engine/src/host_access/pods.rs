@@ -73,8 +73,7 @@ pub(crate) fn hold<'a>(ctx: &'a StepContext, node: &'a NodeName) -> BoxFuture<'a
             return Ok(());
         }
         if ctx.cluster().is_read_only() {
-            return Err(failure!(Denied, "cannot create a host pod on {node} in read-only mode")
-                .with_hint("omit --read-only, or set etcd.ca, etcd.cert and etcd.key in the configuration"));
+            return Err(super::read_only_failure(node));
         }
         pods.detach(&name);
         let started = start(ctx, pods, node, &name).await;

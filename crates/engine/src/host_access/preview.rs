@@ -9,7 +9,7 @@ use pitstop_domain::{
 };
 
 /// The evidence of a check that only a run can evaluate.
-const DEFERRED: &str = "not checked yet; a run checks this through a host pod before it cordons a node";
+const DEFERRED: &str = "not checked until a run starts a host pod";
 
 /// Returns whether a run with this plan creates host pods.
 pub(crate) fn needs_pods(backends: &Backends, plan: &Plan) -> bool {
@@ -42,6 +42,10 @@ pub(crate) async fn admit(backends: &Backends, plan: &Plan) -> Result<Option<Str
     };
     let Some(node) = node else { return Ok(None) };
     dry_run(backends, &node).await?;
+    // The policy already denies the other kinds of runs.
+    if backends.cluster.is_read_only() && !plan.kind.rules().changes_cluster {
+        return Err(super::read_only_failure(&node));
+    }
     let pod = &backends.settings.service.hosts.pod;
     Ok(Some(format!(
         "creates temporary privileged pods in namespace {} ({}); they cannot inspect a node whose kubelet is down, or \
@@ -93,9 +97,9 @@ pub async fn defer_checks(backends: &Backends, etcd: Option<&EtcdView>, gates: &
             }
             GateId::HostIdentity | GateId::HostReady => is_unknown,
             GateId::UpgradeHosts => true,
-            GateId::EtcdQuorum | GateId::EtcdHealthy | GateId::EtcdRead => lacks_etcd && is_unknown,
-            GateId::EtcdQuota | GateId::EtcdDisk | GateId::EtcdPause => lacks_etcd && is_unknown,
-            GateId::EtcdUpgrade => lacks_etcd,
+            // An alarm is known without the certificates.
+            GateId::EtcdHealthy => lacks_etcd && is_unknown,
+            GateId::EtcdQuorum | GateId::EtcdRead | GateId::EtcdUpgrade => lacks_etcd,
             _ => false,
         };
         if needs_pod {
