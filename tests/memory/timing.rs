@@ -10,7 +10,7 @@ use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::RollOptions;
 use pitstop::domain::run::{RunChange, RunState, RunView};
 use pitstop::engine::{Caller, CheckPurpose, GateInput, prepare, start};
-use pitstop::sim::store::resources::NODES;
+use pitstop::sim::store::resources::{NODES, SERVICES};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -231,7 +231,7 @@ async fn roll_keeps_its_pauses_and_overlaps_its_own_checks() {
 
 async fn assert_estimate(env: &TestEnv, request: Request) {
     let name = format!("{:?}", request.nodes);
-    let timed = run(env, request, Caller::Prompt, None).await;
+    let timed = run(env, request, Caller::Unattended, None).await;
     assert_eq!(timed.view.state, RunState::Done, "{name}");
     let (estimate, total) = (timed.estimate.expect("an estimate"), timed.total);
     println!("{name}: estimated {estimate:?}, took {total:?}");
@@ -270,4 +270,13 @@ async fn estimate_learns_slow_machines_and_pods_from_one_reboot() {
     let env = TestEnv::new(&format!("{}{}", CLUSTER.replace("14s", "2m"), workload(3, "30s", "3s")));
     assert_eq!(run(&env, reboot("worker-1"), Caller::Unattended, None).await.view.state, RunState::Done);
     assert_estimate(&env, roll(&["worker-2", "worker-3"], RollOptions::default())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn estimate_includes_the_wait_for_load_balancers() {
+    let env = TestEnv::new(&format!("{CLUSTER}{}port = 80\n", workload(3, "5s", "8s")));
+    let expose = |service: &mut Value| service["spec"]["type"] = json!("LoadBalancer");
+    env.sim.store().modify(&SERVICES, "shop", "web", expose).expect("the Service");
+    let options = RollOptions { canary_pause: Duration::ZERO, ..RollOptions::default() };
+    assert_estimate(&env, roll(&["worker-1", "worker-2"], options)).await;
 }

@@ -11,11 +11,10 @@ pub(super) mod checks;
 
 pub use admission::lock_holder;
 
-use super::roll::{RollEstimate, estimate_roll, without_skipped};
+use super::roll::{RollEstimate, estimate_plan};
 use super::step::upgrade::UpgradePlan;
 use crate::{Backends, DrainForecast, PlanInput, health};
 use futures::FutureExt;
-use pitstop_backend::clock::now;
 use pitstop_domain::guard::required_level;
 use pitstop_domain::typo::unknown_node;
 use pitstop_domain::{
@@ -148,8 +147,7 @@ pub async fn prepare(
     }
     if let (Some(roll), None, true) = (&prepared.plan.roll, &prepared.estimate, prepared.refusals.is_empty())
     {
-        let roll = without_skipped(backends, &prepared.plan, roll).await?;
-        prepared.estimate = Some(estimate_roll(&backends.settings, &roll, None, now()));
+        prepared.estimate = Some(estimate_plan(backends, &prepared.plan, roll).boxed().await?);
     }
     Ok(prepared)
 }

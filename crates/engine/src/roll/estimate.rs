@@ -7,9 +7,11 @@ use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::window::Windows;
 use pitstop_domain::{
-    Kind, Roll, RollAction, RollGroup, RollView, RunState, RunView, Stamp, StepKind, StepView, WindowState,
+    Kind, NodeName, Roll, RollAction, RollGroup, RollView, RunState, RunView, Stamp, StepKind, StepView,
+    WindowState,
 };
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The time that a maintenance window must have left for a reboot that has never been measured, for a control-plane node and
@@ -137,15 +139,21 @@ pub(super) fn estimate_next_run(
 }
 
 /// Estimates the total duration of `roll`, including pauses, and checks it against the maintenance window.
+///
+/// The drains of the `balanced` nodes wait for load balancers.
 pub fn estimate_roll(
     settings: &Settings,
     roll: &Roll,
     forecast: Option<&DrainForecast>,
+    balanced: &BTreeSet<NodeName>,
     now: Stamp,
 ) -> RollEstimate {
     let (past_control_planes, past_workers) = past_runs(settings, roll);
-    let (options, delays) =
-        (&roll.options, forecast.map(|forecast| pod_delays(roll, forecast)).unwrap_or_default());
+    let options = &roll.options;
+    let mut delays = forecast.map(|forecast| pod_delays(roll, forecast)).unwrap_or_default();
+    for (_, delays) in delays.iter_mut().filter(|(node, _)| balanced.contains(*node)) {
+        delays.drain += settings.timing.load_balancer_delay;
+    }
     let average = |past: &PastRuns, is_control_plane: bool| {
         let nodes =
             roll.nodes.iter().filter(|node| (node.group == RollGroup::ControlPlane) == is_control_plane);

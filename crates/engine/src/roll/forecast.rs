@@ -1,7 +1,8 @@
 //! Forecasts a whole roll: its drains in order, grouped by the nodes that are down together, and its duration.
 
 use super::estimate::{RollEstimate, estimate_roll};
-use crate::forecast::{forecast_in_waves, format_pod_line, summarize_pods};
+use crate::forecast::{forecast_in_waves, forecast_inspecting, format_pod_line, summarize_pods};
+use crate::step::load_balancer::delayed_nodes;
 use crate::step::predict::{emit_forecast, ensure_pods_movable, findings_outcome};
 use crate::step::upgrade::pending_nodes;
 use crate::{Backends, DrainForecast, StepContext, StepResult};
@@ -50,12 +51,39 @@ pub async fn forecast_roll(backends: &Backends, plan: &Plan) -> Result<Option<Ro
     let Some(roll) = &plan.roll else { return Ok(None) };
     let roll = without_skipped(backends, plan, roll).await?;
     let forecast = forecast_in_waves(&backends.cluster, &group_into_waves(&roll), &plan.drain).await?;
-    let estimate = estimate_roll(&backends.settings, &roll, Some(&forecast), now());
+    let estimate = Box::pin(estimate_from(backends, plan, &roll, &forecast)).await;
     Ok(Some(RollForecast { forecast, estimate }))
 }
 
+/// Estimates a roll whose drains have not been forecast yet. The run's own forecast reports a failure to read the pods.
+pub(crate) async fn estimate_plan(
+    backends: &Backends,
+    plan: &Plan,
+    roll: &Roll,
+) -> Result<RollEstimate, Error> {
+    let roll = without_skipped(backends, plan, roll).await?;
+    let waves = group_into_waves(&roll);
+    if !plan.drain.skip
+        && let Ok(forecast) = Box::pin(forecast_inspecting(&backends.cluster, &waves, &[], &plan.drain)).await
+    {
+        return Ok(Box::pin(estimate_from(backends, plan, &roll, &forecast)).await);
+    }
+    Ok(estimate_roll(&backends.settings, &roll, None, &BTreeSet::new(), now()))
+}
+
+async fn estimate_from(
+    backends: &Backends,
+    plan: &Plan,
+    roll: &Roll,
+    forecast: &DrainForecast,
+) -> RollEstimate {
+    let rows: Vec<_> = forecast.cluster.nodes.values().collect();
+    let balanced = delayed_nodes(backends, plan, &rows).await;
+    estimate_roll(&backends.settings, roll, Some(forecast), &balanced, now())
+}
+
 /// Returns `roll` without the nodes that an upgrade will skip.
-pub(crate) async fn without_skipped(backends: &Backends, plan: &Plan, roll: &Roll) -> Result<Roll, Error> {
+async fn without_skipped(backends: &Backends, plan: &Plan, roll: &Roll) -> Result<Roll, Error> {
     let pending: BTreeSet<NodeName> = pending_nodes(backends, plan).await?.into_iter().collect();
     let nodes = roll.nodes.iter().filter(|entry| pending.contains(&entry.node)).cloned().collect();
     Ok(Roll { nodes, ..roll.clone() })

@@ -20,7 +20,7 @@ mod undo;
 
 pub use estimate::{RollEstimate, estimate_roll};
 pub use forecast::{RollForecast, forecast_roll};
-pub(super) use forecast::{predict, without_skipped};
+pub(super) use forecast::{estimate_plan, predict};
 pub(super) use undo::undo_node_run;
 
 use super::driver::probe_alarm;

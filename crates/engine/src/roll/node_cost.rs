@@ -56,7 +56,7 @@ pub(super) fn final_wait(timing: &Timing, action: &RollAction, is_control_plane:
 /// The expected delays from moving the pods of one node.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct PodDelays {
-    drain: Duration,
+    pub drain: Duration,
     /// The longest startup of a replacement on another node, which runs while the node is serviced.
     elsewhere: Duration,
     /// The longest startup of a replacement that waits for the node to return.
@@ -66,7 +66,7 @@ pub(super) struct PodDelays {
 }
 
 impl PodDelays {
-    /// Returns whether the drain has no pod to wait for.
+    /// Returns whether the drain has nothing to wait for.
     pub fn is_empty(self) -> bool {
         self.drain.is_zero()
     }

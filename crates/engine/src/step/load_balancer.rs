@@ -79,6 +79,20 @@ pub(crate) async fn preview(
     (Some(text), warnings)
 }
 
+/// Returns the nodes of `plan` whose drains are expected to wait for load balancers.
+pub(crate) async fn delayed_nodes(
+    backends: &Backends,
+    plan: &Plan,
+    nodes: &[&NodeRow],
+) -> BTreeSet<NodeName> {
+    let services = backends.cluster.list_load_balancers().await.unwrap_or_default();
+    if services.is_empty() || !applies(plan) {
+        return BTreeSet::new();
+    }
+    let (selected, _) = select(&plan.nodes, &services, nodes, BTreeSet::new(), false);
+    selected.into_iter().map(|row| row.name.clone()).collect()
+}
+
 /// Labels the node of a single-node run, so that the wait overlaps with the steps before the drain.
 pub(super) async fn after_cordon(ctx: &StepContext) -> Result<(), Failure> {
     let plan = &ctx.shared.plan;
