@@ -10,7 +10,10 @@ use pitstop::domain::{
 };
 use pitstop::engine::forecast::forecast;
 use pitstop::engine::{DrainForecast, PlanInput, Run, plan, start};
-use pitstop::sim::store::resources::{JOBS, NODES, PODS, REPLICA_SETS, SERVICES, VOLUME_ATTACHMENTS};
+use pitstop::sim::store::DeleteOptions;
+use pitstop::sim::store::resources::{
+    JOBS, NODES, PERSISTENT_VOLUME_CLAIMS, PODS, REPLICA_SETS, SERVICES, VOLUME_ATTACHMENTS,
+};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -217,6 +220,21 @@ async fn job_that_would_fail_does_not_stop_a_run_that_waits_for_it() {
     let view = run(&env, Kind::Drain, waiting_for("auto", 5)).await;
     let view = resume_to_end(&env.backends, &view, &["pods-running"]).await;
     assert_eq!(count_evictions(&env), 0, "job-fails was not accepted: {:#?}", outcomes(&view));
+}
+
+#[tokio::test(start_paused = true)]
+async fn awaited_pod_is_refused_if_its_claim_is_being_deleted() {
+    let env =
+        with_step("100h", json!([{"name": "data", "persistentVolumeClaim": {"claimName": "results"}}])).await;
+    let metadata =
+        json!({"name": "results", "namespace": "ci", "finalizers": ["kubernetes.io/pvc-protection"]});
+    let claim = json!({"metadata": metadata, "spec": {"volumeName": "pv-1"}, "status": {"phase": "Bound"}});
+    let store = env.sim.store();
+    store.create(&PERSISTENT_VOLUME_CLAIMS, claim).expect("a claim");
+    store.delete(&PERSISTENT_VOLUME_CLAIMS, "ci", "results", &DeleteOptions::default()).expect("deleted");
+    let prediction = predict(&env, &waiting_for("auto", 5)).await;
+    let step = prediction.nodes[0].pods.iter().find(|pod| pod.pod.name == "step").expect("the step");
+    assert!(matches!(step.class, PodClass::Refuse(_)), "{step:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -151,7 +151,8 @@ pub(crate) async fn inspect(
     let at = now();
     let rows: Vec<PodRow> = (nodes.iter().flat_map(|node| pods.on_node(node)))
         .filter(|pod| {
-            !options.expects_completion(pod) && needs_inspection(pod, &classify(pod, options, true, at))
+            (!options.expects_completion(pod) || !pod.claims.is_empty())
+                && needs_inspection(pod, &classify(pod, options, true, at))
         })
         .map(|pod| PodRow::clone(pod))
         .collect();

@@ -40,7 +40,8 @@ impl Inspection {
     pub(super) fn reclassify(&self, pod: &PodKey, class: PodClass) -> PodClass {
         let Some(Hazard::DataLoss(why)) = self.hazards.get(pod) else { return class };
         match class {
-            PodClass::Evict => PodClass::Refuse(vec![why.clone()]),
+            // The drain would remove an awaited pod once it has finished, which also releases the claim.
+            PodClass::Evict | PodClass::Awaited => PodClass::Refuse(vec![why.clone()]),
             PodClass::Refuse(reasons) => PodClass::Refuse([vec![why.clone()], reasons].concat()),
             other => other,
         }
