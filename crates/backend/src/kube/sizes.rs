@@ -10,6 +10,7 @@ use pitstop_domain::pod::TEMPLATE_HASH_LABELS;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 type SizeWire = KubeObject<WorkloadSpec, ObjectStatus>;
 
@@ -48,30 +49,45 @@ fn total_size(app: Application, objects: &[SizeWire]) -> AppSize {
     }
 }
 
-impl Cluster {
-    /// Lists the desired replicas and any `ReplicaFailure` of each Deployment and StatefulSet, in one namespace or in
-    /// all.
-    pub async fn list_app_sizes(&self, namespace: Option<&str>) -> Result<Vec<AppSize>> {
-        let (deployments, stateful_sets) = futures::join!(
-            self.list_sizes_of_kind("Deployment", namespace),
-            self.list_sizes_of_kind("StatefulSet", namespace)
-        );
-        Ok(deployments?.into_iter().chain(stateful_sets?).collect())
-    }
+/// Returns the name of the Deployment or Rollout that a ReplicaSet is a revision of, as its pods imply it.
+fn revision_of(set: &SizeWire) -> Option<&str> {
+    let hash = TEMPLATE_HASH_LABELS.iter().find_map(|key| set.spec.template.metadata.labels.get(*key))?;
+    set.metadata.name.as_str().strip_suffix(hash)?.strip_suffix('-')
+}
 
-    async fn list_sizes_of_kind(&self, kind: &str, namespace: Option<&str>) -> Result<Vec<AppSize>> {
-        let plural = format!("{}s", kind.to_lowercase());
-        let mut segments = vec!["apis", "apps", "v1"];
-        segments.extend(namespace.iter().flat_map(|namespace| ["namespaces", namespace]));
-        segments.push(&plural);
-        let list: Vec<SizeWire> =
-            self.fetch_items(&ApiRequest::list("list workloads", path(&segments))).await?;
-        let row = |object: SizeWire| {
-            let namespace = sanitize_owned(object.metadata.namespace.clone());
-            let name = sanitize_owned(object.metadata.name.clone());
-            total_size(Application { namespace, kind: kind.into(), name }, &[object])
+impl Cluster {
+    /// Lists the desired replicas and any `ReplicaFailure` of each Deployment, StatefulSet, Rollout and standalone ReplicaSet,
+    /// in one namespace or in all.
+    pub async fn list_app_sizes(&self, namespace: Option<&str>) -> Result<Vec<AppSize>> {
+        let list = |kind: &'static str, selector: &'static str| {
+            let scope = namespace.map(|namespace| path(&["namespaces", namespace])).unwrap_or_default();
+            let url = format!("/apis/apps/v1{scope}/{}s", kind.to_lowercase());
+            let request = ApiRequest::list("list workloads", url).query_if_set("labelSelector", selector);
+            async move { self.fetch_items::<SizeWire>(&request).await.map(|objects| (kind, objects)) }
         };
-        Ok(list.into_iter().map(row).collect())
+        // Most ReplicaSets are revisions of Deployments, which are not needed.
+        let (deployments, stateful_sets, replica_sets) = futures::join!(
+            list("Deployment", ""),
+            list("StatefulSet", ""),
+            list("ReplicaSet", "!pod-template-hash")
+        );
+        let mut apps: BTreeMap<Application, Vec<SizeWire>> = BTreeMap::new();
+        for (kind, objects) in [deployments?, stateful_sets?].into_iter().chain(replica_sets.ok()) {
+            for object in objects {
+                let rollout = revision_of(&object).filter(|_| kind == "ReplicaSet");
+                if rollout.is_some() && object.spec.template.metadata.labels.contains_key("pod-template-hash")
+                {
+                    continue;
+                }
+                let app = Application {
+                    namespace: sanitize_owned(object.metadata.namespace.clone()),
+                    kind: rollout.map_or(kind, |_| "Rollout").into(),
+                    name: sanitize_owned(rollout.unwrap_or(object.metadata.name.as_str())),
+                };
+                apps.entry(app).or_default().push(object);
+            }
+        }
+        Ok(apps.into_iter().map(|(app, objects)| total_size(app, &objects)).collect())
     }
 
     /// Fetches the desired size of any application. It is zero if the application no longer exists, and `None` if its kind
@@ -104,11 +120,7 @@ impl Cluster {
     async fn fetch_size_of_replica_sets(&self, app: &Application) -> Result<AppSize> {
         let url = path(&["apis", "apps", "v1", "namespaces", &app.namespace, "replicasets"]);
         let mut sets: Vec<SizeWire> = self.fetch_items(&ApiRequest::list("list ReplicaSets", url)).await?;
-        sets.retain(|set| {
-            let mut hashes =
-                TEMPLATE_HASH_LABELS.iter().filter_map(|key| set.spec.template.metadata.labels.get(*key));
-            hashes.any(|hash| set.metadata.name.as_str() == format!("{}-{hash}", app.name))
-        });
+        sets.retain(|set| revision_of(set) == Some(app.name.as_str()));
         Ok(total_size(app.clone(), &sets))
     }
 
