@@ -13,7 +13,7 @@ use pitstop::domain::{ClusterState, GateId};
 use pitstop::engine::gate::{GateInput, evaluate_checks};
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::{Caller, Prepared, prepare, start};
-use pitstop::sim::api::faults::RequestFilter;
+use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::api::webhook::Webhook;
 use pitstop::sim::store::resources::{
     NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, SECRETS, STATEFUL_SETS,
@@ -198,8 +198,22 @@ async fn checks_again_before_the_eviction() {
         [(delete_claim, "destroy the data"), (enforce_restricted, "PodSecurity")];
     for (damage, expected) in cases {
         let env = ledger_as(None).await;
+        let cordon = RequestFilter { verbs: vec!["patch".into()], ..RequestFilter::default() };
+        env.sim.faults().add(Rule::always(cordon, Effect::DelayMs(100)));
         let message = run_with(&env, &drain(), || damage(&env)).await.unwrap_err();
         assert!(message.contains("could not evict data/ledger-0") && message.contains(expected), "{message}");
+        assert_eq!(pods_on(&env, "data", "worker-1"), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reboot_and_roll_stop_before_the_cordon() {
+    for roll in [None, Some(Box::default())] {
+        let env = ledger_as(None).await;
+        enforce_restricted(&env);
+        let kind = if roll.is_some() { Kind::Roll } else { Kind::Reboot };
+        assert!(run(&env, &Request { kind, roll, ..drain() }).await.is_err());
+        assert!(env.nodes().iter().all(|node| node["spec"]["unschedulable"] != true));
         assert_eq!(pods_on(&env, "data", "worker-1"), 1);
     }
 }

@@ -424,6 +424,12 @@ pub(crate) fn sample(kind: Kind, steps: Vec<StepView>) -> RunView {
 }
 
 impl StepView {
+    /// Returns whether this is a drain that has not removed all of its pods. It can end that way if a later step retries them.
+    pub fn has_remaining_pods(&self) -> bool {
+        self.step.kind == StepKind::Drain
+            && self.progress.as_ref().is_some_and(|progress| progress.done < progress.total)
+    }
+
     fn start(&mut self, at: Stamp, attempt: u32) {
         self.state = StepState::Running(at);
         self.attempts = attempt;

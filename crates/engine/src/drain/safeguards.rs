@@ -52,7 +52,7 @@ pub(super) struct Safeguards<'a> {
     /// The earliest time of the next inspection, or `None` while one is in flight.
     inspection_due: Option<Instant>,
     inspection_error: Option<String>,
-    /// The owners whose pods the forecast reported as unable to start, after which the run was continued.
+    /// The owners whose pods cannot start again and are evicted anyway, as the operator has decided.
     unstartable: BTreeSet<Text>,
     baseline: Vec<AppBefore>,
     /// Whether the run had evicted nothing before this step, so that `baseline` is still accurate.
@@ -140,6 +140,9 @@ impl<'a> Safeguards<'a> {
         let unsent = active.iter().flat_map(|index| drains[*index].pods.values());
         for entry in unsent.filter(|entry| entry.is_evictable() && entry.wait().is_some()) {
             let row = &entry.row;
+            if self.has_hazard(row) && self.is_accepted(&GateId::CannotStart) {
+                self.unstartable.extend(row.owner.as_ref().map(|owner| owner.uid.clone()));
+            }
             holds.extend(self.hazard_hold(entry, now).map(|hold| (row.key.clone(), hold)));
             if let Some(app) = replicated_app(row)
                 && is_paced

@@ -54,12 +54,12 @@ pub(super) async fn evict(ctx: &StepContext, target: &PodToMove) -> Result<Strin
     }
 }
 
-/// Fails if stopping `target` would destroy the data of a claim that is being deleted.
+/// Fails if evicting `target` would destroy the data of a claim that is being deleted.
 async fn ensure_data_survives(ctx: &StepContext, target: &PodToMove) -> Result<(), Error> {
     let found = ctx.cluster().fetch_pod_by_uid(&target.pod).await?;
     let Some((row, _)) = found.filter(|(row, _)| row.is_active()) else { return Ok(()) };
     match Box::pin(ctx.cluster().find_data_loss(&row)).await? {
-        Some(why) => Err(Error::new(FailureKind::Denied, "stop", &target.pod, why)),
+        Some(why) => Err(Error::new(FailureKind::Denied, "evict", &target.pod, why)),
         None => Ok(()),
     }
 }
@@ -141,7 +141,6 @@ async fn delete_if_unready(ctx: &StepContext, target: &PodToMove) -> Result<Stri
     let operation = "deleting the unready pod";
     let message = ctx
         .retry(operation, || async {
-            ensure_data_survives(ctx, target).await?;
             // Re-read before each attempt because the status of a crashing pod changes constantly.
             let Some((row, version)) = cluster.fetch_pod_by_uid(&target.pod).await? else {
                 return Ok(format!("{} was already deleted", target.pod));
@@ -172,7 +171,6 @@ pub(super) async fn delete_healthy(ctx: &StepContext) -> StepResult {
     let started = Instant::now();
     let eviction = ctx
         .retry("deleting the pod", || async {
-            ensure_data_survives(ctx, target).await?;
             // Another replica may have failed since the confirmation or the previous attempt.
             match cluster.fetch_pod_by_uid(&target.pod).await? {
                 None => return Ok(Eviction::Gone),

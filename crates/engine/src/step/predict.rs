@@ -96,9 +96,13 @@ pub(super) async fn predict(ctx: &StepContext) -> StepResult {
     evaluate_forecast(ctx, &prediction).await
 }
 
-/// Saves the owners of the pods that are reported as unable to start again. If the run continues after that finding, the
-/// drain evicts them.
+/// Saves the owners of the pods that are reported as unable to start again. If the operator confirms the next step
+/// after that finding, the drain evicts them. A run that does not pause for this needs the finding to be accepted.
 fn record_unstartable(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Failure> {
+    let plan = &ctx.shared.plan;
+    if !plan.kind.rules().confirms_each_step && plan.parent.is_none() {
+        return Ok(());
+    }
     let pods = prediction.nodes.iter().flat_map(|node| &node.pods);
     let reported = pods.filter(|pod| matches!(pod.replacement, Replacement::CannotStart { .. }));
     let rows = reported.filter_map(|pod| prediction.cluster.pods().rows().get(&pod.pod));

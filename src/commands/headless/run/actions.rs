@@ -228,6 +228,7 @@ impl ActionFormatter {
             Outcome::Done(_) if kind == StepKind::Reboot => {
                 (Mark::Running, vec![format!("waiting for {} to reboot", view.step.node.as_ref()?)])
             }
+            Outcome::Done(message) if view.has_remaining_pods() => (Mark::Warning, split_clauses(message)),
             Outcome::Done(message) if is_action(view) => (Mark::Done, success_rows(run, view, message)),
             Outcome::Skipped(SkipReason::NotNeeded(reason))
                 if RunPhase::of_action(kind).is_some() && view.step.not_applicable.is_none() =>

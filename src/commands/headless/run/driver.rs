@@ -194,6 +194,7 @@ impl RunDriver {
                 step.step.kind == StepKind::Drain
                     && step.step.node.as_ref().is_none_or(|step_node| step_node == node)
                     && step.state.is_done()
+                    && !step.has_remaining_pods()
             })
         };
         let pending: Vec<&str> =

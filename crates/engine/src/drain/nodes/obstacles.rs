@@ -35,7 +35,6 @@ impl Drain<'_> {
                 join(&nodes, ", ")
             );
             self.ctx.save(|checkpoint| checkpoint.undrained.extend(nodes))?;
-            self.ctx.warn(message.clone()).await;
             return Ok(Outcome::Done(message));
         }
         let mut findings: BTreeMap<GateId, String> = BTreeMap::new();
