@@ -1,9 +1,9 @@
-# The RBAC permissions that pitstop needs, as three roles.
+# The RBAC permissions that pitstop needs.
 #
-#   pitstop-viewer    read-only: the console, check and watch. plan prints the plan, but exits 2 because the run would be refused.
-#   pitstop-operator  adds cordon, uncordon, drain, reboot, upgrade, replace, the maintenance lock and the remedies for a blocking PDB.
-#   pitstop-inspector optional: checks before an eviction that the replacement pod would be admitted and find its Secrets and ConfigMaps.
-#   pitstop-host-access  optional, for --via pod. It grants root access to every node.
+#   pitstop-viewer       read-only: the console, check and watch. plan prints the plan, but exits 2 because the run would be refused.
+#   pitstop-operator     adds cordon, uncordon, drain, reboot, upgrade, replace, the maintenance lock and the remedies for a blocking PDB.
+#   pitstop-inspector    optional: checks that a replacement pod would be admitted, and that its Secrets and ConfigMaps exist.
+#   pitstop-host-access  optional: enables --via pod, and grants root access to every node.
 #
 # An operator needs the first two. Bind them to your engineers, for example:
 #
@@ -22,7 +22,7 @@ rules:
   - apiGroups: [""]
     resources: ["nodes", "pods", "events", "services", "persistentvolumes", "persistentvolumeclaims"]
     verbs: ["get", "list", "watch"]
-  # checks that what a replacement pod references still exists
+  # checks that the objects that a replacement pod references still exist
   - apiGroups: [""]
     resources: ["namespaces", "serviceaccounts", "replicationcontrollers"]
     verbs: ["get"]
@@ -162,8 +162,8 @@ rules:
     verbs: ["patch"]
 ---
 # Optional. pitstop requests only the metadata of Secrets and ConfigMaps and creates these pods only as dry runs, but RBAC cannot
-# enforce either. Whoever has this role can read every Secret and run any pod, so bind it only to users who already may, or
-# with a RoleBinding in selected namespaces. Without it, the forecast lists these checks as "not checked".
+# enforce either. This role allows reading every Secret and running any pod, so bind it only to users who already have those
+# permissions, or with a RoleBinding in selected namespaces. Without it, the forecast lists these checks as "not checked".
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -200,7 +200,7 @@ rules:
     resourceNames: ["pitstop"]
     verbs: ["get", "patch"]
 ---
-# Host access through privileged pods (--via pod). Whoever has this Role is root on every node, so bind it separately and only
+# Host access through privileged pods (--via pod). This Role grants root access to every node, so bind it separately and only
 # if you need it:
 #
 #   kubectl -n kube-system create rolebinding pitstop-host-access --role=pitstop-host-access --group=oncall
