@@ -171,7 +171,9 @@ async fn resumes_reboot_elsewhere_from_every_step_and_fences_original_process() 
     for (index, (kind, wakes_early)) in SUSPEND_POINTS.into_iter().enumerate() {
         let node = if index % 2 == 0 { "cp-2" } else { "worker-1" };
         let name = format!("{node} lost at {kind:?}");
-        let env = TestEnv::new("default");
+        let mut env = TestEnv::new("default");
+        env.backends.settings.timing.settle = Duration::from_secs(15);
+        env.backends.settings.timing.settle_control_plane = Duration::from_secs(15);
         let network = Network::default();
         let mut ann = env.backends.clone();
         ann.cluster = network.cluster(&env.sim);

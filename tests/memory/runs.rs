@@ -466,7 +466,8 @@ async fn accepting_check_requires_reason_and_overridable_failure() {
 
 #[tokio::test(start_paused = true)]
 async fn settle_time_can_change_during_step() {
-    let env = TestEnv::new("default");
+    let mut env = TestEnv::new("default");
+    env.backends.settings.timing.settle = Duration::from_secs(15);
     let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", true).await;
     driver.wait_for_step(StepKind::Settle).await;
     let start = tokio::time::Instant::now();

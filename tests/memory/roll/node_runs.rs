@@ -235,7 +235,7 @@ async fn does_not_start_node_run_that_would_overrun_window() {
     // Five minutes are reserved for a worker, which actually takes about one. The estimate gets a 25% margin.
     let (windows, closes) = window_closing_in(Duration::from_secs(400)).await;
     env.backends.settings.timing.windows = windows;
-    let options = RollOptions { node_interval: Duration::from_mins(1), ..no_canary_options() };
+    let options = RollOptions { node_interval: Duration::from_mins(2), ..no_canary_options() };
     let mut roll = RollDriver::start(&env, &WORKERS, options, flag_confirmation()).await;
     let held = roll.wait_until(|change| matches!(change, RunChange::Held { .. })).await;
     let RunChange::Held { why: reason, .. } = &held.change else { panic!("{held:?}") };

@@ -62,7 +62,8 @@ async fn every_step_prompts_if_configured() {
 
 #[tokio::test(start_paused = true)]
 async fn warning_stops_the_run_before_it_releases_the_lock() {
-    let env = TestEnv::new("default");
+    let mut env = TestEnv::new("default");
+    env.backends.settings.timing.settle = std::time::Duration::from_secs(15);
     let mut driver = start_interactive(&env, Kind::Reboot, Some("worker-1")).await;
     for _ in 0..4 {
         driver.wait_for_state(RunState::Waiting).await;
