@@ -11,8 +11,9 @@ pub enum Hazard {
     DataLoss(String),
     /// The replacement needs an object that is missing, or would not be admitted.
     CannotStart(String),
-    /// No replacement can be created until an admission webhook is available again.
-    AdmissionDown(String),
+    /// No replacement can be created now, but waiting should resolve that: an admission webhook is unavailable, or the
+    /// pod is about to be deleted with its namespace or owner.
+    Transient(String),
     /// The dry run was denied, but the pod's controller may be treated differently.
     Inconclusive(String),
 }
@@ -50,7 +51,7 @@ impl Inspection {
     /// Returns why the pod's replacement would not start, if that is established.
     pub fn start_failure(&self, pod: &PodKey) -> Option<&String> {
         match self.hazards.get(pod)? {
-            Hazard::CannotStart(why) | Hazard::AdmissionDown(why) => Some(why),
+            Hazard::CannotStart(why) | Hazard::Transient(why) => Some(why),
             Hazard::DataLoss(_) | Hazard::Inconclusive(_) => None,
         }
     }

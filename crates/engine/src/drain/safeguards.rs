@@ -226,7 +226,7 @@ impl<'a> Safeguards<'a> {
                 format!("its replacement would not start: {why}"),
                 Some(GateId::CannotStart),
             )),
-            Some(Hazard::AdmissionDown(why)) if !is_accepted => {
+            Some(Hazard::Transient(why)) if !is_accepted => {
                 Some(Hold { wait: Wait::new(format!("waiting because {why}")).uncertain(), obstacle: None })
             }
             _ if last.is_some_and(|(at, _)| now - *at < INSPECTION_TTL) => None,

@@ -64,9 +64,9 @@ pub(super) async fn predict(ctx: &StepContext) -> StepResult {
             _ => false,
         };
         // They may also have just evicted the pod of a webhook.
-        let is_webhook_down =
-            prediction.inspection.hazards.values().any(|hazard| matches!(hazard, Hazard::AdmissionDown(_)));
-        if plan.parent.is_none() || !(waiting_helps || is_webhook_down) || Instant::now() >= deadline {
+        let is_transient =
+            prediction.inspection.hazards.values().any(|hazard| matches!(hazard, Hazard::Transient(_)));
+        if plan.parent.is_none() || !(waiting_helps || is_transient) || Instant::now() >= deadline {
             break prediction;
         }
         let message =

@@ -72,7 +72,7 @@ impl Inspector<'_> {
     async fn judge(&self, denial: Denial, template: &Template) -> Option<Hazard> {
         let (source, message) = match denial {
             Denial::WebhookUnavailable { name } => {
-                return Some(Hazard::AdmissionDown(format!("admission webhook {name} is unavailable")));
+                return Some(Hazard::Transient(format!("admission webhook {name} is unavailable")));
             }
             Denial::Policy { name, message } if !name.starts_with("policy ") => {
                 return builtin_hazard(message);

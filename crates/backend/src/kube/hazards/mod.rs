@@ -118,8 +118,14 @@ impl<'a> Inspector<'a> {
             futures::join!(self.find_missing(&references, &permitted), concurrently(dry_runs));
         let problems = problems?;
         let hazards = templates.iter().zip(admissions).map(|((_, template), admission)| {
-            let missing = template.references.iter().filter_map(|object| problems.get(object));
-            let missing = join(template.owner_problem.iter().chain(missing), "; ");
+            let namespace = template.references.iter().find(|object| object.kind == ObjectKind::Namespace);
+            // Kubernetes is about to delete such a pod itself.
+            if let Some(why) =
+                template.owner_problem.as_ref().or(namespace.and_then(|object| problems.get(object)))
+            {
+                return Some(Hazard::Transient(why.clone()));
+            }
+            let missing = join(template.references.iter().filter_map(|object| problems.get(object)), "; ");
             if missing.is_empty() { admission } else { Some(Hazard::CannotStart(missing)) }
         });
         Ok(hazards.collect())
