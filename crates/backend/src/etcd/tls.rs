@@ -80,7 +80,7 @@ impl Etcd {
         if let Some(pods) = hosts.pods() {
             rows.retain(|row| pods.has_pod_on(&row.name));
             if rows.is_empty() {
-                let reason = "its certificates are read through a host pod, which exists only during a run";
+                let reason = "etcd's certificates are read through a host pod, which only a run creates";
                 return Err(Error::local("connect to etcd", "", reason).hint(
                     "to read etcd at any time, set etcd.ca, etcd.cert and etcd.key in the configuration",
                 ));
