@@ -8,7 +8,7 @@ use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 const LEAF_CAPACITY: usize = 256;
 
@@ -29,6 +29,8 @@ pub struct Table<R> {
     leaves: Vec<Shared<Vec<Shared<R>>>>,
     len: usize,
     key_set: KeySetId,
+    /// The leaf and position of the last key found. Lookups in key order try the next position before searching.
+    cursor: [AtomicUsize; 2],
 }
 
 impl<R> Table<R> {
@@ -59,6 +61,20 @@ impl<R> Table<R> {
 impl<R: Row> Table<R> {
     /// Returns the index of the leaf for `key` and the result of a binary search within it.
     fn locate(&self, key: &R::Key) -> (usize, Result<usize, usize>) {
+        let [leaf_index, position] = self.cursor.each_ref().map(|index| index.load(Ordering::Relaxed));
+        let row_at = |position: &usize| self.leaves.get(leaf_index)?.get(*position);
+        let has_key = |position: &usize| row_at(position).is_some_and(|row| row.key() == key);
+        let (leaf_index, found) = match [position + 1, position].into_iter().find(has_key) {
+            Some(position) => (leaf_index, Ok(position)),
+            None => self.search(key),
+        };
+        let (Ok(position) | Err(position)) = found;
+        self.cursor[0].store(leaf_index, Ordering::Relaxed);
+        self.cursor[1].store(position, Ordering::Relaxed);
+        (leaf_index, found)
+    }
+
+    fn search(&self, key: &R::Key) -> (usize, Result<usize, usize>) {
         // Rows mostly arrive in order, so check for an append first.
         if let Some(leaf) = self.leaves.last().filter(|leaf| leaf.last().is_some_and(|last| last.key() < key))
         {
@@ -160,19 +176,19 @@ impl<R: Row, T: Into<Shared<R>>> FromIterator<T> for Table<R> {
             is_same
         });
         let leaves = rows.chunks(LEAF_CAPACITY / 2).map(|leaf| Shared::from(leaf.to_vec())).collect();
-        Self { leaves, len: rows.len(), key_set: KeySetId::new() }
+        Self { leaves, len: rows.len(), key_set: KeySetId::new(), ..Self::default() }
     }
 }
 
 impl<R> Default for Table<R> {
     fn default() -> Self {
-        Self { leaves: Vec::new(), len: 0, key_set: KeySetId::default() }
+        Self { leaves: Vec::new(), len: 0, key_set: KeySetId::default(), cursor: Default::default() }
     }
 }
 
 impl<R> Clone for Table<R> {
     fn clone(&self) -> Self {
-        Self { leaves: self.leaves.clone(), len: self.len, key_set: self.key_set }
+        Self { leaves: self.leaves.clone(), len: self.len, key_set: self.key_set, ..Self::default() }
     }
 }
 

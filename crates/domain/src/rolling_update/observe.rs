@@ -351,7 +351,7 @@ impl RollingUpdate {
 
     fn refresh_baseline(&mut self) {
         for track in self.tracks.values_mut() {
-            if track.readiness == Readiness::Ready {
+            if track.readiness == Readiness::Ready && track.start != track.now {
                 track.start = track.now.clone();
             }
             track.is_extra = false;
