@@ -225,7 +225,7 @@ where
     /// turn.
     fn dispatch(&mut self, msg: Msg) {
         let _target = self.executor.command_target().enter();
-        let is_node_update = matches!(msg, Msg::Seen(_, Observation::Nodes(_)));
+        let is_node_update = matches!(&msg, Msg::Seen(_, seen @ Observation::Nodes(_)) if !self.model.known.cluster.is_heartbeat(seen));
         let frame_interval =
             if matches!(msg, Msg::Seen(..)) { OBSERVATION_FRAME_INTERVAL } else { FRAME_INTERVAL };
         // Timestamp node changes when they are observed rather than at the last tick.
@@ -306,13 +306,12 @@ where
     }
 
     fn save_recording(&self) {
-        if let Some(recording) = self.recorder.recording() {
-            let written = recordings::save(recording, self.state_dir.clone(), now());
-            let tx = self.executor.sender();
-            tokio::spawn(async move {
-                let _ = tx.send(Msg::Recorded(written.await)).await;
-            });
-        }
+        let recording = self.recorder.recording().unwrap_or_else(|| self.recorder.snapshot(&self.model));
+        let written = recordings::save(recording, self.state_dir.clone(), now());
+        let tx = self.executor.sender();
+        tokio::spawn(async move {
+            let _ = tx.send(Msg::Recorded(written.await)).await;
+        });
     }
 
     fn copy_report(&mut self, run: &RunId, rendered: Result<String, Failure>) {

@@ -20,6 +20,8 @@ use std::sync::Arc;
 const MAX_SEGMENT_MESSAGES: usize = 4_096;
 /// A segment is full once its messages carry this many table rows. A pod row takes about 0.7 KiB.
 const MAX_SEGMENT_ROWS: usize = 12_000;
+/// In a larger cluster, no messages are kept, because each older copy of the model would take tens of megabytes.
+const MAX_RECORDED_NODES: usize = 2_000;
 
 /// An event and the time at which it was recorded.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -94,6 +96,10 @@ impl Recorder {
 
     /// Records `msg`. `model` must be the state before the message is applied.
     pub fn record(&mut self, model: &Model, msg: &Msg, at: Stamp) {
+        self.secrets.extend(mask::submitted_free_text(model, msg));
+        if model.known.cluster.nodes.len() > MAX_RECORDED_NODES {
+            return self.segments.clear();
+        }
         if self.segments.back().is_none_or(|segment| {
             segment.events.len() >= MAX_SEGMENT_MESSAGES || segment.rows >= MAX_SEGMENT_ROWS
         }) {
@@ -102,11 +108,15 @@ impl Recorder {
                 self.segments.pop_front();
             }
         }
-        self.secrets.extend(mask::submitted_free_text(model, msg));
         if let Some(segment) = self.segments.back_mut() {
             segment.rows += message_row_count(msg);
             segment.events.push(Arc::new(Recorded { at, what: mask::mask_message(model, msg) }));
         }
+    }
+
+    /// Returns a recording that consists of the current state only.
+    pub fn snapshot(&self, model: &Model) -> Recording {
+        Recording { start: Segment::new(model).start, events: Vec::new(), secrets: self.secrets.clone() }
     }
 
     /// Returns everything that is currently buffered as one recording.

@@ -21,8 +21,9 @@ pub(super) enum RowChanges {
 }
 
 impl RowChanges {
-    pub(super) fn of(msg: &Msg) -> Self {
+    pub(super) fn of(model: &Model, msg: &Msg) -> Self {
         match msg {
+            Msg::Seen(_, observation) if model.known.cluster.is_heartbeat(observation) => Self::None,
             Msg::Seen(_, Observation::Pods(_)) => Self::Pods,
             Msg::Seen(_, Observation::Nodes(_)) => Self::Nodes,
             Msg::Seen(_, Observation::Budgets(_)) => Self::Budgets,

@@ -34,7 +34,7 @@ const FLASH_DURATION: Duration = Duration::from_secs(8);
 
 /// Applies `msg` to `model` and returns the effects to execute.
 pub fn update(model: &mut Model, msg: Msg) -> Vec<Effect> {
-    let changes = lists::RowChanges::of(&msg);
+    let changes = lists::RowChanges::of(model, &msg);
     let affects_prompt = matches!(msg, Msg::Key(..) | Msg::Tick(_) | Msg::Run(_));
     let mut effects = dispatch(model, msg);
     changes.invalidate(&mut model.lists);

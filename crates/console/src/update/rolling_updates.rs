@@ -22,7 +22,7 @@ const IDLE_REFRESH_INTERVAL: Duration = Duration::from_mins(2);
 /// unless a node is being updated.
 pub(super) fn needs_immediate_refresh(model: &Model, observation: &Observation) -> bool {
     match observation {
-        Observation::Nodes(_) | Observation::Lock(_) => true,
+        Observation::Nodes(_) | Observation::Lock(_) => !model.known.cluster.is_heartbeat(observation),
         Observation::Pods(_) | Observation::Budgets(_) => {
             let rolling_update = &model.watch.rolling_update;
             rolling_update.stage != RollStage::Idle && !rolling_update.active_nodes().is_empty()
@@ -35,7 +35,7 @@ pub(super) fn needs_immediate_refresh(model: &Model, observation: &Observation) 
 /// rolling update.
 pub(super) fn needs_refresh_on_tick(model: &Model, observation: &Observation) -> bool {
     match observation {
-        Observation::Nodes(_) | Observation::Lock(_) => true,
+        Observation::Nodes(_) | Observation::Lock(_) => !model.known.cluster.is_heartbeat(observation),
         Observation::Pods(_) | Observation::Budgets(_) => model.watch.rolling_update.stage != RollStage::Idle,
         _ => false,
     }

@@ -154,6 +154,13 @@ impl ClusterState {
         true
     }
 
+    /// Returns `true` if `observation` is a node's periodic status report, which changes nothing but its heartbeat.
+    pub fn is_heartbeat(&self, observation: &Observation) -> bool {
+        let Observation::Nodes(Delta::Upsert(new)) = observation else { return false };
+        let is_same = |old: &NodeRow| NodeRow { heartbeat: new.heartbeat, ..old.clone() } == *new;
+        self.is_live() && self.nodes.get(&new.name).is_some_and(is_same)
+    }
+
     /// Marks a table as listed and clears its failure.
     pub fn mark_listed(&mut self, table: TableKind) {
         self.listed.insert(table);

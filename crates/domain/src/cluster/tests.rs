@@ -153,3 +153,13 @@ fn finds_unready_control_plane_without_role_label() {
     assert_eq!(state.unready_control_plane(&"m".into()).map(|row| row.name.as_str()), Some("mm"));
     assert_eq!(state.unready_control_plane(&"mm".into()).map(|row| row.name.as_str()), None);
 }
+
+#[test]
+fn status_report_is_a_heartbeat_only_if_nothing_else_changed() {
+    let state = ClusterState::from_nodes([node()]);
+    let is_heartbeat = |row| state.is_heartbeat(&Observation::Nodes(Delta::Upsert(row)));
+    let reported = NodeRow { heartbeat: Some(crate::Stamp(99_000)), ..node() };
+    assert!(is_heartbeat(reported.clone()));
+    assert!(!is_heartbeat(NodeRow { boot_id: "new".into(), ..reported.clone() }));
+    assert!(!is_heartbeat(NodeRow { name: "new".into(), ..reported }));
+}
