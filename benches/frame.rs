@@ -73,9 +73,9 @@ fn pod(number: usize, nodes: usize) -> PodRow {
     PodRow {
         node: Some(format!("worker-{}", number % nodes).into()),
         created: Some(Stamp(0)),
-        requests: amounts(50 + number as u64 % 401, 512),
         ..sample_of(&namespace(app), &format!("app-{app}"), &format!("app-{app}-{number}"))
     }
+    .with_spec(|spec| spec.requests = amounts(50 + number as u64 % 401, 512))
 }
 
 fn budget(app: usize) -> BudgetRow {

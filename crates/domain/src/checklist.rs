@@ -274,9 +274,9 @@ mod tests {
             labels: labels.into_iter().collect::<crate::Labels>().into(),
             owner: Some(owner.into()),
             mirror: kind == "Node",
-            priority_class: "system-node-critical".into(),
             ..sample("kube-system", name)
         }
+        .with_spec(|spec| spec.priority_class = "system-node-critical".into())
     }
 
     fn daemon(name: &str, desired: usize) -> DaemonRow {

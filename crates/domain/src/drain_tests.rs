@@ -28,7 +28,7 @@ fn classifies_pods_like_kubectl() {
     let defaults = DrainOptions::default();
     let forced = DrainOptions { force: true, delete_emptydir_data: true, ..DrainOptions::default() };
     let bare = PodRow { owner: None, ..sample("shop", "bare") };
-    let local = PodRow { empty_dirs: vec!["cache".into()], ..sample("shop", "local") };
+    let local = sample("shop", "local").with_spec(|spec| spec.empty_dirs = vec!["cache".into()]);
     let finished = |pod: &PodRow| PodRow { phase: PodPhase::Succeeded, ..pod.clone() };
     let terminating = |pod: &PodRow| PodRow { deleting: Some(Stamp(9_000_000)), ..pod.clone() };
     let mirror = PodRow { mirror: true, ..bare.clone() };
@@ -67,7 +67,8 @@ fn classifies_pods_like_kubectl() {
 
 #[test]
 fn keeps_all_refusal_reasons() {
-    let pod = PodRow { owner: None, empty_dirs: vec!["a".into(), "b".into()], ..sample("shop", "bare") };
+    let pod = PodRow { owner: None, ..sample("shop", "bare") }
+        .with_spec(|spec| spec.empty_dirs = vec!["a".into(), "b".into()]);
     let PodClass::Refuse(reasons) = classify(&pod, &DrainOptions::default(), true, NOW) else {
         panic!("not refused")
     };
@@ -145,16 +146,9 @@ proptest! {
         deleted_ago in prop::option::of(-100_i64..100),
         (ignore_daemonsets, delete_emptydir_data, force, skips) in any::<(bool, bool, bool, bool)>(),
     ) {
-        let mut pod = PodRow {
-            phase: if finished { PodPhase::Failed } else { PodPhase::Running },
-            deleting: deleted_ago.map(|ago| Stamp(NOW.0 - ago * 1000)),
-            mirror,
-            empty_dirs: if local { vec!["cache".into()] } else { Vec::new() },
-            owner: owner.split_once(' ').map(|(api_version, kind)| Owner {
+        let mut pod = PodRow { phase: if finished { PodPhase::Failed } else { PodPhase::Running }, deleting: deleted_ago.map(|ago| Stamp(NOW.0 - ago * 1000)), mirror, owner: owner.split_once(' ').map(|(api_version, kind)| Owner {
                 api_version: api_version.into(), kind: kind.into(), name: "o".into(), uid: "o".into(),
-            }.into()),
-            ..sample("shop", "p")
-        };
+            }.into()), ..sample("shop", "p") }.with_spec(|spec| spec.empty_dirs = if local { vec!["cache".into()] } else { Vec::new() });
         pod.labels.insert("app".into(), if selected { "web" } else { "db" }.into());
         let options = DrainOptions {
             ignore_daemonsets, delete_emptydir_data, force,

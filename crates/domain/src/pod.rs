@@ -3,6 +3,7 @@
 use super::placement::{ResourceAmounts, SchedulingRules, UnreachableToleration};
 use crate::{Labels, NodeName, PodKey, Shared, Stamp, Text};
 use serde::{Deserialize, Serialize};
+use std::ops::{Deref, DerefMut};
 
 /// `status.phase`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,22 +69,12 @@ pub struct PodRow {
     pub ready_changed: Option<Stamp>,
     /// The `deletionTimestamp` of a terminating pod, which marks the end of its grace period.
     pub deleting: Option<Stamp>,
-    /// `terminationGracePeriodSeconds`, or the grace period of the deletion in progress.
-    pub grace_secs: i64,
     pub owner: Option<Shared<Owner>>,
     /// Whether this is the mirror of a static pod (annotation `kubernetes.io/config.mirror`).
     pub mirror: bool,
-    /// The hash of a static pod's manifest (annotation `kubernetes.io/config.hash`), if present.
-    pub manifest: Option<String>,
-    /// Names of `emptyDir` volumes.
-    pub empty_dirs: Vec<String>,
     /// The names of its PersistentVolumeClaims.
     pub claims: Vec<String>,
     pub labels: Shared<Labels>,
-    /// `spec.priority`.
-    pub priority: i32,
-    /// `spec.priorityClassName`.
-    pub priority_class: Text,
     pub restarts: u32,
     /// The earliest `startedAt` of its running containers, by the node's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -99,6 +90,25 @@ pub struct PodRow {
     /// The first container waiting reason, such as `CrashLoopBackOff`, the reason why the pod is unschedulable, or the
     /// readiness gates that it waits for.
     pub waiting: Option<String>,
+    pub created: Option<Stamp>,
+    /// Also accessible directly on the row, through `Deref`.
+    #[serde(flatten)]
+    pub spec: Shared<PodSpecRow>,
+}
+
+/// The fields of a pod that are usually the same for all replicas, which then share one copy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PodSpecRow {
+    /// `terminationGracePeriodSeconds`, or the grace period of the deletion in progress.
+    pub grace_secs: i64,
+    /// The hash of a static pod's manifest (annotation `kubernetes.io/config.hash`), if present.
+    pub manifest: Option<String>,
+    /// Names of `emptyDir` volumes.
+    pub empty_dirs: Vec<String>,
+    /// `spec.priority`.
+    pub priority: i32,
+    /// `spec.priorityClassName`.
+    pub priority_class: Text,
     /// Finalizers, which must be removed before the pod disappears.
     pub finalizers: Vec<String>,
     /// `spec.nodeSelector`.
@@ -109,7 +119,19 @@ pub struct PodRow {
     pub requests: ResourceAmounts,
     /// Other scheduling constraints. Most pods have none.
     pub rules: Option<Shared<SchedulingRules>>,
-    pub created: Option<Stamp>,
+}
+
+impl Deref for PodRow {
+    type Target = PodSpecRow;
+    fn deref(&self) -> &PodSpecRow {
+        &self.spec
+    }
+}
+
+impl DerefMut for PodRow {
+    fn deref_mut(&mut self) -> &mut PodSpecRow {
+        &mut self.spec
+    }
 }
 
 const BUILTIN_FINALIZERS: [&str; 3] = ["batch.kubernetes.io/job-tracking", "foregroundDeletion", "orphan"];
@@ -213,9 +235,12 @@ impl PodRow {
         if Shared::is_unique(&self.labels) {
             self.labels.share_with(&like.labels);
         }
-        share_if_equal(&mut self.node_selector, &like.node_selector);
-        share_if_equal(&mut self.rules, &like.rules);
-        share_if_equal(&mut self.priority_class, &like.priority_class);
+        share_if_equal(&mut self.spec, &like.spec);
+        if Shared::is_unique(&self.spec) {
+            share_if_equal(&mut self.node_selector, &like.node_selector);
+            share_if_equal(&mut self.rules, &like.rules);
+            share_if_equal(&mut self.priority_class, &like.priority_class);
+        }
     }
 
     /// Returns `true` unless the pod is finished, a DaemonSet pod, a mirror pod or a host pod.
@@ -238,6 +263,16 @@ impl PodRow {
 
 impl_row!(PodRow, key, PodKey);
 
+#[cfg(any(test, feature = "samples"))]
+impl PodRow {
+    /// Returns this pod with `edit` applied to its spec, for tests.
+    #[must_use]
+    pub fn with_spec(mut self, edit: impl FnOnce(&mut PodSpecRow)) -> Self {
+        edit(&mut self.spec);
+        self
+    }
+}
+
 /// Builds a running, Ready ReplicaSet pod on `worker-1` for tests.
 #[cfg(any(test, feature = "samples"))]
 pub fn sample(namespace: &str, name: &str) -> PodRow {
@@ -253,8 +288,8 @@ pub fn sample(namespace: &str, name: &str) -> PodRow {
         node: Some("worker-1".into()),
         phase: PodPhase::Running,
         ready: true,
-        grace_secs: 30,
         owner: Some(owner.into()),
+        spec: PodSpecRow { grace_secs: 30, ..PodSpecRow::default() }.into(),
         ..PodRow::default()
     }
 }

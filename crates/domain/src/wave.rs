@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn orders_by_priority_then_webhooks_then_dns() {
-        let pod = |name: &str, priority: i32| PodRow { priority, ..sample("shop", name) };
+        let pod = |name: &str, priority: i32| sample("shop", name).with_spec(|spec| spec.priority = priority);
         let labelled = |name: &str, key: &str, value: &str| {
             let mut row = pod(name, 2_000_000_000);
             row.labels.insert(key.into(), value.into());

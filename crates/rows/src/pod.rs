@@ -7,7 +7,7 @@ use super::rules::{AffinityWire, SpreadWire, TolerationWire, scheduling_rules};
 use super::{Meta, OwnerWire, Wire, WireCondition, nullable, sanitize_all, sanitize_labels, sanitize_owned};
 use crate::domain::ids::{PodKey, Text};
 use crate::domain::placement::{ResourceAmounts, SchedulingRules};
-use crate::domain::pod::{Owner, PodPhase, PodRow, READINESS_GATES_NOT_READY};
+use crate::domain::pod::{Owner, PodPhase, PodRow, PodSpecRow, READINESS_GATES_NOT_READY};
 use crate::domain::shared::Shared;
 use crate::domain::time::Stamp;
 use crate::domain::{Labels, Table};
@@ -211,32 +211,35 @@ impl Wire for PodWire {
             ready: ready.is_some_and(|condition| condition.status == "True"),
             ready_changed: ready.and_then(|condition| condition.last_transition_time),
             deleting: metadata.deletion_timestamp,
-            grace_secs: metadata.deletion_grace_period_seconds.unwrap_or(spec_grace),
             owner: owner.map(|wire| convert_owner(wire).into()),
             may_exit: matches!(spec.restart_policy.as_deref(), Some("Never" | "OnFailure")),
             do_not_disrupt: metadata.annotations.disruption_marker(),
             index_failures: metadata.annotations.index_failures.and_then(|count| count.parse().ok()),
             mirror: metadata.annotations.mirror.is_some(),
-            manifest: metadata.annotations.hash.map(sanitize_owned),
             claims: sanitize_all(spec.volumes.iter().filter_map(|volume| volume.claim_name(&metadata.name))),
-            tolerates_cordon,
-            requests,
-            rules,
-            priority: spec.priority.unwrap_or(0),
-            priority_class: sanitize_owned(spec.priority_class_name),
             restarts: status.containers().map(|container| container.restart_count).sum(),
             started: status.containers().filter_map(|one| one.state.running.as_ref()?.started_at).min(),
             waiting: status.waiting_reason(),
-            empty_dirs: sanitize_all(empty_dirs.map(|volume| volume.name.clone())),
             labels: sanitize_labels(metadata.labels).into(),
-            finalizers: sanitize_all(metadata.finalizers),
-            node_selector: sanitize_labels(spec.node_selector).into(),
             created: metadata.creation_timestamp,
             key: PodKey {
                 namespace: sanitize_owned(metadata.namespace),
                 name: sanitize_owned(metadata.name),
                 uid: sanitize_owned(metadata.uid),
             },
+            spec: PodSpecRow {
+                grace_secs: metadata.deletion_grace_period_seconds.unwrap_or(spec_grace),
+                manifest: metadata.annotations.hash.map(sanitize_owned),
+                tolerates_cordon,
+                requests,
+                rules,
+                priority: spec.priority.unwrap_or(0),
+                priority_class: sanitize_owned(spec.priority_class_name),
+                empty_dirs: sanitize_all(empty_dirs.map(|volume| volume.name.clone())),
+                finalizers: sanitize_all(metadata.finalizers),
+                node_selector: sanitize_labels(spec.node_selector).into(),
+            }
+            .into(),
         })
     }
 }

@@ -202,7 +202,7 @@ fn usage_is_shown_only_while_current() {
     let rows = model.known.cluster.nodes.values();
     let rows = rows.map(|row| NodeRow { allocatable: Some(amounts(1000)), ..row.clone() }).collect();
     observe(&mut model, Observation::Nodes(Delta::Reset(rows)));
-    let pod = PodRow { requests: amounts(300), ..samples::pod("team-a", "job", 1, "cp-3") };
+    let pod = samples::pod("team-a", "job", 1, "cp-3").with_spec(|spec| spec.requests = amounts(300));
     type_keys(&mut model, ":sort cpu");
     enter(&mut model);
     let column = |model: &Model| {

@@ -126,7 +126,7 @@ fn overlapping_budgets_block_eviction() {
 
 #[test]
 fn warns_about_lost_data_and_bare_pods() {
-    let mut pinned = PodRow { empty_dirs: vec!["cache".into()], ..pod("a", "web") };
+    let mut pinned = pod("a", "web").with_spec(|spec| spec.empty_dirs = vec!["cache".into()]);
     pinned.node_selector.insert("kubernetes.io/hostname".into(), "worker-1".into());
     let options = DrainOptions { delete_emptydir_data: true, force: true, ..DrainOptions::default() };
     let bare = PodRow { owner: None, ..pod("b", "web") };
@@ -250,7 +250,7 @@ fn node_with_cpu(name: &str, cpu: u64) -> NodeRow {
 
 fn with_cpu_requests(pods: Vec<PodRow>, cpu: u64) -> Vec<PodRow> {
     let requests = ResourceAmounts { cpu_milli: cpu, ..ResourceAmounts::default() };
-    pods.into_iter().map(|pod| PodRow { requests: requests.clone(), ..pod }).collect()
+    pods.into_iter().map(|pod| pod.with_spec(|spec| spec.requests = requests.clone())).collect()
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn pod(name: &str, node_name: &str, app: &str) -> PodRow {
 }
 
 fn pod_with(rules: SchedulingRules) -> PodRow {
-    PodRow { rules: Some(rules.into()), node: None, ..pod("new", "", "web") }
+    PodRow { node: None, ..pod("new", "", "web") }.with_spec(|spec| spec.rules = Some(rules.into()))
 }
 
 fn web() -> Selector {
@@ -53,7 +53,7 @@ fn filters_by_cordon_readiness_taint_and_selector() {
     let same = |_: &mut NodeRow| {};
     assert_eq!(obstacle_on_b(same, &[], &plain), None);
     assert_eq!(obstacle_on_b(|node| node.cordoned = true, &[], &plain), Some(Obstacle::Cordoned));
-    let tolerant = PodRow { tolerates_cordon: true, ..plain.clone() };
+    let tolerant = plain.clone().with_spec(|spec| spec.tolerates_cordon = true);
     assert_eq!(obstacle_on_b(|node| node.cordoned = true, &[], &tolerant), None);
     assert_eq!(
         obstacle_on_b(|node| node.readiness = Readiness::Unknown, &[], &plain),
@@ -72,16 +72,16 @@ fn filters_by_cordon_readiness_taint_and_selector() {
     );
     let soft = |node: &mut NodeRow| node.taints = vec!["gpu=yes:PreferNoSchedule".into()];
     assert_eq!(obstacle_on_b(soft, &[], &plain), None);
-    let selecting = PodRow { node_selector: Labels::from([("zone", "3")]).into(), ..plain };
+    let selecting = plain.with_spec(|spec| spec.node_selector = Labels::from([("zone", "3")]).into());
     let nodes = [node("a", "1")];
     assert_eq!(feasible(&nodes, &[], &selecting).1.keys().next(), Some(&Obstacle::Selector));
 }
 
 #[test]
 fn filters_by_resources_and_host_ports() {
-    let requesting = |cpu_milli, memory| PodRow {
-        requests: ResourceAmounts { cpu_milli, memory, others: None },
-        ..pod("new", "", "web")
+    let requesting = |cpu_milli, memory| {
+        pod("new", "", "web")
+            .with_spec(|spec| spec.requests = ResourceAmounts { cpu_milli, memory, others: None })
     };
     let busy = [PodRow { key: pod("x", "b", "db").key, node: Some("b".into()), ..requesting(600, 10) }];
     let first_obstacle = |pods: &[PodRow], requesting: &PodRow| {
@@ -103,7 +103,7 @@ fn filters_by_resources_and_host_ports() {
         ..ResourceAmounts::default()
     };
     assert_eq!(
-        first_obstacle(&[], &PodRow { requests: gpu, ..requesting(0, 0) }),
+        first_obstacle(&[], &requesting(0, 0).with_spec(|spec| spec.requests = gpu)),
         Some(Obstacle::Other("gpu".into()))
     );
     let ports = pod_with(SchedulingRules { ports: vec!["80/TCP".into()], ..SchedulingRules::default() });
@@ -117,7 +117,7 @@ fn filters_by_resources_and_host_ports() {
         Some(Obstacle::Port),
         "it is taken on every address"
     );
-    let taken = [PodRow { rules: bound_to("10.0.0.1").rules, ..taken[0].clone() }];
+    let taken = [taken[0].clone().with_spec(|spec| spec.rules = bound_to("10.0.0.1").rules.clone())];
     assert_eq!(first_obstacle(&taken, &bound_to("10.0.0.1")), Some(Obstacle::Port));
     assert_eq!(first_obstacle(&taken, &ports), Some(Obstacle::Port));
     assert_eq!(first_obstacle(&taken, &bound_to("127.0.0.1")), None);
@@ -142,8 +142,8 @@ fn filters_by_pod_affinity_and_anti_affinity() {
         BTreeMap::from([(Obstacle::PodAntiAffinity, 2)])
     );
     // The anti-affinity of an existing pod applies too.
-    let exclusive =
-        [PodRow { rules: pod_with(apart("kubernetes.io/hostname")).rules, ..pod("x", "b", "db") }];
+    let exclusive = [pod("x", "b", "db")
+        .with_spec(|spec| spec.rules = pod_with(apart("kubernetes.io/hostname")).rules.clone())];
     assert_eq!(
         obstacles_for(&exclusive, &pod("new", "", "web")),
         BTreeMap::from([(Obstacle::PodAntiAffinity, 1)])

@@ -334,7 +334,8 @@ async fn progress_shows_list_error() {
 }
 
 fn with_priority(name: &str, priority: i32) -> PodRow {
-    let mut row = PodRow { priority, labels: Shared::default(), ..pod(name) };
+    let mut row =
+        PodRow { labels: Shared::default(), ..pod(name) }.with_spec(|spec| spec.priority = priority);
     // This namespace has no PDB.
     row.key.namespace = "infra".into();
     row
@@ -433,17 +434,14 @@ async fn ignores_pod_that_returns_to_node() {
 #[tokio::test(start_paused = true)]
 async fn reports_stuck_pod_once() {
     let end = pitstop_backend::clock::now();
-    let held = PodRow {
-        deleting: Some(pitstop_domain::time::Stamp(end.0 - 60_000)),
-        finalizers: vec!["example.net/x".into()],
-        ..pod("a")
-    };
+    let held = PodRow { deleting: Some(pitstop_domain::time::Stamp(end.0 - 60_000)), ..pod("a") }
+        .with_spec(|spec| spec.finalizers = vec!["example.net/x".into()]);
     let mut fixture = Fixture::new(vec![held.clone()], Vec::new());
     fixture.drain.reclassify(&BTreeMap::new());
     assert!(fixture.take_log().contains("shop/a is stuck: blocked by finalizer example.net/x"));
     fixture.drain.reclassify(&BTreeMap::new());
     assert_eq!(fixture.take_log(), "", "once");
-    let mut fixture = Fixture::new(vec![PodRow { finalizers: Vec::new(), ..held }], Vec::new());
+    let mut fixture = Fixture::new(vec![held.with_spec(|spec| spec.finalizers = Vec::new())], Vec::new());
     assert!(fixture.progress().items[0].contains("w1 has not removed the pod"), "{:?}", fixture.progress());
     fixture.drain.host.is_not_ready = true;
     assert!(fixture.progress().items[0].contains("w1 has been unreachable"), "{:?}", fixture.progress());

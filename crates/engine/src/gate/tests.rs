@@ -29,9 +29,9 @@ pub(super) fn pod(name: &str, node_name: &str, mirror: bool) -> PodRow {
         node: Some(node_name.into()),
         owner: Some(Owner { api_version, kind, name: "proxy".into(), uid: "u".into() }.into()),
         mirror,
-        priority_class: "system-node-critical".into(),
         ..pitstop_domain::pod::sample("kube-system", name)
     }
+    .with_spec(|spec| spec.priority_class = "system-node-critical".into())
 }
 
 fn member(id: u64, node_name: &str, term: u64) -> MemberRow {
