@@ -24,5 +24,6 @@ pub(super) static RULES: KindRules = KindRules {
     respects_windows: false,
     leaves_cordoned: true,
     can_be_rehearsed: true,
+    only_schedulability: true,
     ..DEFAULT_RULES
 };

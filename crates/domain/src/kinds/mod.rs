@@ -96,6 +96,8 @@ pub struct KindRules {
     /// Whether the run may change anything other than local files. If not, it is allowed in a read-only context.
     pub changes_cluster: bool,
     pub needs_api: bool,
+    /// Whether the run changes only whether nodes are schedulable, and so needs no pods.
+    pub only_schedulability: bool,
     pub can_be_rehearsed: bool,
     pub uses_hosts: bool,
 }
@@ -146,6 +148,7 @@ const DEFAULT_RULES: KindRules = KindRules {
     may_replace_nodes: false,
     changes_cluster: true,
     needs_api: true,
+    only_schedulability: false,
     can_be_rehearsed: false,
     uses_hosts: false,
 };

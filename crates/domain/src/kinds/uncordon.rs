@@ -23,5 +23,6 @@ pub(super) static RULES: KindRules = KindRules {
     respects_windows: false,
     can_be_rehearsed: true,
     lifts_any_cordon: true,
+    only_schedulability: true,
     ..DEFAULT_RULES
 };

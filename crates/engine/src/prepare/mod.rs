@@ -18,8 +18,7 @@ use futures::FutureExt;
 use pitstop_domain::guard::required_level;
 use pitstop_domain::typo::unknown_node;
 use pitstop_domain::{
-    ClusterState, ConfirmLevel, DrainVerdict, Failure, Gate, GuardInput, Kind, NodeScope, Plan, Policy,
-    Request,
+    ClusterState, ConfirmLevel, DrainVerdict, Failure, Gate, GuardInput, NodeScope, Plan, Policy, Request,
 };
 use serde::Serialize;
 
@@ -121,9 +120,7 @@ pub async fn prepare(
         // a snapshot must work while the API server is down
         _ if !rules.needs_api => PlanInput::new(backends, ClusterState::default()),
         // a cordon needs etcd's location only to choose its prompt
-        Caller::Unattended if [Kind::Cordon, Kind::Uncordon].contains(&request.kind) => {
-            PlanInput::fetch_nodes(backends).await?
-        }
+        Caller::Unattended if rules.only_schedulability => PlanInput::fetch_nodes(backends).await?,
         _ => PlanInput::fetch(backends).await?,
     };
     let unknown = request.nodes.iter().find(|node| !facts.cluster.nodes.contains_key(*node));

@@ -1,0 +1,126 @@
+//! Tests for converting Pods to rows.
+
+use super::*;
+use serde_json::{Value, json};
+
+fn parse_row(pod: Value) -> PodRow {
+    serde_json::from_value::<PodWire>(pod).unwrap().into_row().unwrap()
+}
+
+fn typical_pod() -> Value {
+    let fields: serde_json::Map<String, Value> =
+        (0..70).map(|i| (format!("f:field-{i}"), json!({}))).collect();
+    let env: Vec<Value> =
+        (0..20).map(|i| json!({"name": format!("NAME_{i}"), "value": "something"})).collect();
+    json!({
+        "metadata": {
+            "name": "web-7d9c5b6f4-x2x9z", "namespace": "shop", "uid": "0b0c8a52-6a3e-4b0f-9c55-6f1d8a1f2b3c",
+            "resourceVersion": "123", "creationTimestamp": "2026-01-02T03:04:05Z",
+            "labels": {"app": "web", "pod-template-hash": "7d9c5b6f4", "team": "shop", "tier": "front"},
+            "annotations": {"kubernetes.io/config.seen": "2026", "big": "x".repeat(3000)},
+            "ownerReferences": [{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web-7d9c5b6f4",
+                                 "uid": "rs", "controller": true, "blockOwnerDeletion": true}],
+            "managedFields": [{"manager": "kubelet", "fieldsV1": {"f:status": fields}}],
+        },
+        "spec": {
+            "nodeName": "worker-1", "containers": [{"name": "web", "image": "web:1", "env": env}],
+            "volumes": [{"name": "tmp", "emptyDir": {}}, {"name": "data", "persistentVolumeClaim": {"claimName": "d0"}},
+                        {"name": "scratch", "ephemeral": {"volumeClaimTemplate": {}}},
+                        {"name": "kube-api-access", "projected": {"sources": []}}],
+            "tolerations": [{"key": "node.kubernetes.io/not-ready", "operator": "Exists", "effect": "NoExecute"}],
+            "priority": 100, "priorityClassName": "shop", "terminationGracePeriodSeconds": 60,
+        },
+        "status": {
+            "phase": "Running",
+            "conditions": [{"type": "Ready", "status": "True"}],
+            "containerStatuses": [{"restartCount": 2, "state": {"running": {}}}, {"restartCount": 3, "state": {}}],
+        },
+    })
+}
+
+#[test]
+fn parses_pod_from_api_json() {
+    let pod = parse_row(typical_pod());
+    assert_eq!(pod.node, Some("worker-1".into()));
+    assert_eq!((pod.phase, pod.ready, pod.restarts), (PodPhase::Running, true, 5));
+    assert_eq!(
+        (pod.empty_dirs.clone(), pod.claims.clone()),
+        (vec!["tmp".into()], vec!["d0".into(), "web-7d9c5b6f4-x2x9z-scratch".into()])
+    );
+    assert_eq!((pod.grace_secs, pod.priority, pod.mirror, pod.tolerates_cordon), (60, 100, false, false));
+    assert_eq!(pod.owner.as_ref().map(|owner| owner.kind.as_str()), Some("ReplicaSet"));
+}
+
+#[test]
+fn reports_waiting_reason() {
+    let mut pod = typical_pod();
+    pod["status"] = json!({"phase": "Pending", "conditions": [
+        {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "0/3 nodes\u{7}"}]});
+    assert_eq!(parse_row(pod.clone()).waiting.as_deref(), Some("Unschedulable: 0/3 nodes"));
+    pod["status"]["initContainerStatuses"] =
+        json!([{"restartCount": 9, "state": {"waiting": {"reason": "CrashLoopBackOff"}}}]);
+    assert_eq!(parse_row(pod).waiting.as_deref(), Some("CrashLoopBackOff"));
+}
+
+#[test]
+fn detects_cordon_tolerations() {
+    let mut pod = typical_pod();
+    let rules = parse_row(pod.clone()).rules.expect("an ephemeral volume");
+    assert!(!parse_row(pod.clone()).tolerates_cordon && rules.tolerations.is_empty());
+    assert_eq!(rules.ephemeral, ["scratch"]);
+    pod["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
+    assert!(parse_row(pod.clone()).tolerates_cordon);
+    pod["spec"]["tolerations"] =
+        json!([{"key": "node.kubernetes.io/unschedulable", "operator": "Exists", "effect": "NoExecute"}]);
+    assert!(!parse_row(pod).tolerates_cordon);
+}
+
+#[test]
+fn computes_requests_like_scheduler() {
+    let requesting = |cpu: &str| json!({"resources": {"requests": {"cpu": cpu, "memory": "1Mi"}}});
+    let mut pod = typical_pod();
+    pod["spec"]["containers"] = json!([requesting("100m"), requesting("200m")]);
+    assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 300);
+    let mut sidecar = requesting("50m");
+    sidecar["restartPolicy"] = json!("Always");
+    pod["spec"]["initContainers"] = json!([sidecar, requesting("250m")]);
+    assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 350, "the sidecar runs alongside both");
+    pod["spec"]["initContainers"] = json!([requesting("1"), sidecar]);
+    assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 1000, "an init container may request the most");
+    pod["spec"]["overhead"] = json!({"cpu": "10m"});
+    pod["spec"]["resources"] = json!({"requests": {"cpu": "2"}});
+    pod["spec"]["containers"][0]["ports"] =
+        json!([{"containerPort": 80, "hostPort": 8080}, {"containerPort": 1}]);
+    let pod = parse_row(pod);
+    assert_eq!((pod.requests.cpu_milli, pod.requests.memory), (2010, 3 << 20));
+    assert_eq!(pod.rules.map(|rules| rules.ports.clone()), Some(vec!["8080/TCP".to_owned()]));
+}
+
+#[test]
+fn counts_sidecar_ports_resizes_and_pod_level_huge_pages() {
+    let mut pod = typical_pod();
+    pod["spec"]["initContainers"] =
+        json!([{"restartPolicy": "Always", "ports": [{"hostPort": 81}]}, {"ports": [{"hostPort": 82}]}]);
+    pod["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "8", "memory": "1"}});
+    pod["spec"]["resources"] = json!({"requests": {"hugepages-2Mi": "4"}});
+    pod["status"]["containerStatuses"] =
+        json!([{"name": "web", "resources": {"requests": {"cpu": "1", "memory": "2"}}}]);
+    let row = parse_row(pod.clone());
+    assert_eq!(
+        (row.requests.cpu_milli, row.requests.memory, row.requests.other("hugepages-2Mi")),
+        (8000, 2, 4)
+    );
+    assert_eq!(row.rules.expect("a port").ports, ["81/TCP"]);
+    pod["status"]["conditions"] = json!([{"type": "PodResizePending", "reason": "Infeasible"}]);
+    assert_eq!(parse_row(pod).requests.cpu_milli, 1000);
+}
+
+#[test]
+fn pods_with_same_owner_share_data() {
+    let (first, mut second) = (parse_row(typical_pod()), parse_row(typical_pod()));
+    assert!(!Shared::ptr_eq(&first.labels, &second.labels));
+    second.share_with(&first);
+    assert!(Shared::ptr_eq(&first.labels, &second.labels));
+    assert!(first.owner.as_ref().zip(second.owner.as_ref()).is_some_and(|(a, b)| Shared::ptr_eq(a, b)));
+    assert!(size_of::<PodRow>() <= 400, "{}", size_of::<PodRow>());
+}
