@@ -134,3 +134,25 @@ async fn pod_status_from_before_the_reboot_does_not_count_as_ready() {
         gates.filter(|gate| !gate.verdict.allows_progress()).map(|gate| gate.evidence.as_str()).collect();
     assert_eq!(failed, [format!("kube-system/{name} has not been reported as started since the reboot")]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn daemon_set_pod_status_from_before_the_reboot_keeps_the_node_cordoned() {
+    let stage = TestEnv::new(&format!(
+        "{CLUSTER}[[workload]]\nkind = 'DaemonSet'\nnamespace = 'edge'\nname = 'agent'\n"
+    ));
+    let store = stage.sim.store();
+    let pods = store.list(&PODS, Some("edge"));
+    let old = pods.iter().find(|pod| pod["spec"]["nodeName"] == "worker-1").expect("a pod");
+    let name = old["metadata"]["name"].as_str().expect("a name");
+    let view = run(&stage, Kind::Reboot, |change, view| {
+        if matches!(change, RunChange::GateRead { step, .. } if view.steps[*step].step.kind == StepKind::Verify) {
+            let restore = |pod: &mut Value| pod["status"] = json!(old["status"]);
+            store.modify(&PODS, "edge", name, restore).expect("the pod");
+        }
+    })
+    .await;
+    assert_eq!(view.state, RunState::Failed);
+    let mut gates = view.steps.iter().flat_map(|step| &step.gates);
+    assert!(gates.any(|gate| gate.evidence.contains("has not been reported as started since the reboot")));
+    assert_eq!(store.get(&NODES, "", "worker-1").expect("the node")["spec"]["unschedulable"], true);
+}

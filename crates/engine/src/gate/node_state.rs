@@ -1,6 +1,6 @@
 //! Compares a node with its own state before the maintenance, and checks the conditions of all nodes.
 
-use super::pods::{is_critical, restart_offender, unhealthy_pod_offender};
+use super::pods::{is_critical, restart_offender, stale, unhealthy_pod_offender};
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use pitstop_domain::node::baseline::{NodeBaseline, daemon_set_of};
 use pitstop_domain::node::condition::NodeCondition;
@@ -41,7 +41,7 @@ pub fn node_regressions(
             match pods.iter().map(|pod| &**pod).filter(is_current).max_by_key(|pod| pod.ready) {
                 // The `critical-pods` check covers it.
                 Some(pod) if is_critical(pod) => None,
-                Some(pod) if pod.ready => restart_offender(input, pod),
+                Some(pod) if pod.ready => stale(input, pod).or_else(|| restart_offender(input, pod)),
                 Some(pod) => {
                     let offender = unhealthy_pod_offender(pod);
                     Some(Offender { what: format!("{} but was Ready before", offender.what), ..offender })

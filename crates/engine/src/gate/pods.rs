@@ -134,7 +134,7 @@ fn static_pod_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
 }
 
 /// Reports a pod whose Ready status dates from before the reboot of its node.
-fn stale(input: &GateInput, pod: &PodRow) -> Option<Offender> {
+pub(super) fn stale(input: &GateInput, pod: &PodRow) -> Option<Offender> {
     let (before, node) = (input.checkpoint()?.containers_before.as_ref()?, input.target()?);
     let is_stale = node.boot_id != before.boot_id && pod.ready && before.is_unchanged(pod);
     is_stale.then(|| {
