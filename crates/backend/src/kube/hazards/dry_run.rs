@@ -8,6 +8,7 @@ use crate::kube::request::{ApiRequest, core_path};
 use pitstop_domain::FailureKind;
 use pitstop_domain::forecast::Hazard;
 use pitstop_domain::secret::redact;
+use pitstop_domain::text::sanitize;
 use pitstop_rows::parse_exact_milli;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -16,6 +17,8 @@ use std::time::Duration;
 /// Slightly longer than the default timeout of an admission webhook.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(12);
 const SUBJECT: &str = "admission";
+/// The text between the pod's name and the fields in a validation error.
+const INVALID: &str = "\" is invalid: ";
 
 /// Lowercase phrases which suggest that a denial is about who sent the request, or how, rather than about the pod.
 const REQUESTER_PHRASES: [&str; 14] = [
@@ -49,12 +52,16 @@ impl Inspector<'_> {
                 .query("dryRun", "All")
                 .with_fixed_timeout(DRY_RUN_TIMEOUT);
         let error = self.cluster.inner.execute(&request).await.err()?;
-        // The body of a validation error can quote the pod, so only admission messages are shown.
+        // The body of a validation error can quote the pod, so only its field and admission messages are shown.
         let reason = match (Denial::parse(&redact(&error.message)), error.kind) {
             (Some(Denial::Webhook { name, message }), _) if message.contains("does not support dry run") => {
                 format!("webhook {name} does not support dry runs")
             }
             (Some(denial), _) => return self.judge(denial, template).await,
+            // A copy can be invalid only because a webhook injects the same fields twice.
+            (None, FailureKind::Refused) if !template.is_copy && error.message.contains(INVALID) => {
+                return Some(Hazard::CannotStart(describe_invalid(&error.message)));
+            }
             (None, FailureKind::Conflict) => return None,
             (None, FailureKind::Forbidden) => NO_PERMISSION.to_owned(),
             (None, FailureKind::Timeout) => {
@@ -86,6 +93,14 @@ impl Inspector<'_> {
         let is_conclusive = !template.is_copy && !is_about_requester(&message, user);
         Some(if is_conclusive { Hazard::CannotStart(why) } else { Hazard::Inconclusive(why) })
     }
+}
+
+/// Describes a validation error by its first field. The defaults of a LimitRange can make a valid template invalid.
+fn describe_invalid(message: &str) -> String {
+    let fields = message.split_once(INVALID).map_or("", |(_, fields)| fields);
+    let field = sanitize(fields.trim_start_matches('[').split(':').next().unwrap_or_default());
+    let advice = if field.contains(".resources") { "; check the namespace's LimitRanges" } else { "" };
+    format!("the API server rejects its {field} as invalid{advice}")
 }
 
 fn is_about_requester(message: &str, user: &str) -> bool {
@@ -139,6 +154,18 @@ mod tests {
         assert_eq!(hazard("4096Mi"), None);
         assert!(matches!(hazard("5Gi"), Some(Hazard::CannotStart(_))));
         assert!(builtin_hazard("failed quota: team: must specify limits.cpu for: main".into()).is_some());
+    }
+
+    #[test]
+    fn validation_error_is_described_without_its_values() {
+        let limit = "Pod \"web-1\" is invalid: spec.containers[0].resources.requests: Invalid value: \"700m\": must be less";
+        assert_eq!(
+            describe_invalid(limit),
+            "the API server rejects its spec.containers[0].resources.requests as invalid; check the namespace's LimitRanges"
+        );
+        let several =
+            "Pod \"web-1\" is invalid: [spec.hostname: Invalid value: \"A\", spec.subdomain: Required value]";
+        assert_eq!(describe_invalid(several), "the API server rejects its spec.hostname as invalid");
     }
 
     #[test]
