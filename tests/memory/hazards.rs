@@ -239,6 +239,15 @@ async fn raises_no_false_alarms() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn warns_about_a_missing_image_pull_secret() {
+    let env = ledger_as(None).await;
+    edit_set(&env, |set| set["template"]["spec"]["imagePullSecrets"] = json!([{ "name": "gone" }]));
+    let forecast = plan(&env, &Caller::Plan).await.forecast.unwrap();
+    let mut warnings = forecast.nodes.iter().flat_map(|node| &node.pods).flat_map(|pod| &pod.warnings);
+    assert!(warnings.any(|warning| warning.ends_with("image pull Secret gone does not exist")));
+}
+
+#[tokio::test(start_paused = true)]
 async fn reports_missing_permissions_in_one_line() {
     let env = ledger_as(Some("operator")).await;
     need_secret(&env, false);

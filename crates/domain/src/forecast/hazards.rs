@@ -14,7 +14,7 @@ pub enum Hazard {
     /// No replacement can be created now, but waiting should resolve that: an admission webhook is unavailable, or the
     /// pod is about to be deleted with its namespace or owner.
     Transient(String),
-    /// The dry run was denied, but the pod's controller may be treated differently.
+    /// The dry run was denied but the pod's controller may be treated differently, or an image pull secret is missing.
     Inconclusive(String),
 }
 

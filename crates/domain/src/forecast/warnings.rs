@@ -58,7 +58,7 @@ pub(super) fn for_pod(
     warnings.extend(owner_warning(input, row, siblings));
     warnings.extend(pod.replacement.warning());
     if let Some(Hazard::Inconclusive(why)) = input.inspection.hazards.get(&row.key) {
-        warnings.push(format!("its replacement may be rejected, as a dry run by this user was: {why}"));
+        warnings.push(format!("its replacement may not start: {why}"));
     }
     if options.disable_eviction {
         let covering = input.cluster.budgets_covering(row);

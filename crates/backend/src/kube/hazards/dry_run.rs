@@ -91,7 +91,11 @@ impl Inspector<'_> {
         let user = user.split(';').next().unwrap_or_default();
         let why = format!("denied by {source}: {message}");
         let is_conclusive = !template.is_copy && !is_about_requester(&message, user);
-        Some(if is_conclusive { Hazard::CannotStart(why) } else { Hazard::Inconclusive(why) })
+        Some(if is_conclusive {
+            Hazard::CannotStart(why)
+        } else {
+            Hazard::Inconclusive(format!("a dry run by this user was {why}"))
+        })
     }
 }
 

@@ -106,8 +106,10 @@ impl<'a> Inspector<'a> {
 
     /// Returns the hazard of each template, if it has one.
     async fn check_templates(&self, templates: &[(Vec<&PodRow>, Template)]) -> Result<Vec<Option<Hazard>>> {
-        let references: BTreeSet<Reference> =
-            templates.iter().flat_map(|(_, template)| template.references.iter().cloned()).collect();
+        let references: BTreeSet<Reference> = templates
+            .iter()
+            .flat_map(|(_, template)| template.references.union(&template.pull_secrets).cloned())
+            .collect();
         let mut scopes: BTreeSet<Scope> =
             references.iter().map(|object| (object.kind, object.namespace.clone())).collect();
         scopes.extend(templates.iter().map(|(_, template)| (ObjectKind::Pod, template.namespace.clone())));
@@ -126,7 +128,9 @@ impl<'a> Inspector<'a> {
                 return Some(Hazard::Transient(why.clone()));
             }
             let missing = join(template.references.iter().filter_map(|object| problems.get(object)), "; ");
-            if missing.is_empty() { admission } else { Some(Hazard::CannotStart(missing)) }
+            let pull_problem = template.pull_secrets.iter().find_map(|secret| problems.get(secret));
+            let warning = pull_problem.map(|problem| Hazard::Inconclusive(format!("image pull {problem}")));
+            if missing.is_empty() { admission.or(warning) } else { Some(Hazard::CannotStart(missing)) }
         });
         Ok(hazards.collect())
     }

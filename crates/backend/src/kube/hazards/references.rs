@@ -129,6 +129,19 @@ pub(super) fn required_by(namespace: &str, spec: &Value) -> BTreeSet<Reference> 
     found
 }
 
+/// Returns the image pull secrets of a pod. It starts without them only if its images are public or already on the node.
+pub(super) fn pull_secrets(namespace: &str, spec: &Value) -> BTreeSet<Reference> {
+    let names = items(&spec["imagePullSecrets"]).iter().filter_map(|secret| secret["name"].as_str());
+    names
+        .filter(|name| !name.is_empty())
+        .map(|name| Reference {
+            kind: ObjectKind::Secret,
+            namespace: namespace.into(),
+            name: sanitize(name).into(),
+        })
+        .collect()
+}
+
 impl Inspector<'_> {
     /// Describes each of the objects that does not exist or is being deleted.
     pub(super) async fn find_missing(

@@ -1,7 +1,7 @@
 //! Builds the pod that an owner would create in place of an evicted one.
 
 use super::Inspector;
-use super::references::{ObjectKind, Reference, items, required_by};
+use super::references::{ObjectKind, Reference, items, pull_secrets, required_by};
 use crate::Result;
 use crate::kube::request::{core_path, path};
 use pitstop_domain::pod::Owner;
@@ -28,6 +28,7 @@ pub(super) struct Template {
     pub is_parallel: bool,
     /// The objects that the pod needs, other than the claims of the running pod.
     pub references: BTreeSet<Reference>,
+    pub pull_secrets: BTreeSet<Reference>,
     pub owner_problem: Option<String>,
 }
 
@@ -107,6 +108,7 @@ impl Template {
     fn new(row: &PodRow, owner: &Owner, mut source: Value) -> Self {
         let namespace = row.key.namespace.clone();
         let spec = source.get_mut("spec").map(Value::take).unwrap_or_default();
+        let pull_secrets = pull_secrets(&namespace, &spec);
         let mut references = required_by(&namespace, &spec);
         references.retain(|object| {
             object.kind != ObjectKind::PersistentVolumeClaim
@@ -137,6 +139,7 @@ impl Template {
             is_copy: false,
             is_parallel: false,
             references,
+            pull_secrets,
             owner_problem: None,
         }
     }
@@ -148,6 +151,7 @@ impl Template {
             is_copy: false,
             is_parallel: false,
             references: BTreeSet::new(),
+            pull_secrets: BTreeSet::new(),
             owner_problem: Some(problem),
         }
     }
