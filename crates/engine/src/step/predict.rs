@@ -8,8 +8,9 @@ use pitstop_domain::run::PodForecast;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{
     DrainOptions, DrainVerdict, Expectation, Failure, Forecast, GateId, Kind, NodeName, Outcome, PodClass,
-    Progress, Replacement, Roll, RunChange, Step, StepKind, cmd,
+    Progress, Replacement, Roll, RunChange, Step, StepKind, Text, cmd,
 };
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -106,8 +107,12 @@ fn record_unstartable(ctx: &StepContext, prediction: &DrainForecast) -> Result<(
     let pods = prediction.nodes.iter().flat_map(|node| &node.pods);
     let reported = pods.filter(|pod| matches!(pod.replacement, Replacement::CannotStart { .. }));
     let rows = reported.filter_map(|pod| prediction.cluster.pods().rows().get(&pod.pod));
-    let owners: Vec<_> = rows.filter_map(|row| Some(row.owner.as_ref()?.uid.clone())).collect();
-    if owners.is_empty() { Ok(()) } else { ctx.save(|checkpoint| checkpoint.unstartable.extend(owners)) }
+    let owners: BTreeSet<Text> = rows.filter_map(|row| Some(row.owner.as_ref()?.uid.clone())).collect();
+    // An owner that was repaired before a resume is inspected and paced again.
+    if owners == ctx.checkpoint().unstartable {
+        return Ok(());
+    }
+    ctx.save(|checkpoint| checkpoint.unstartable = owners)
 }
 
 /// Returns the step outcome, which is a warning unless every finding is accepted.
