@@ -7,6 +7,7 @@
 //! Predictions are snapshots anyway, and share the cached nodes and admission webhooks.
 
 use crate::Result;
+use futures::future::{BoxFuture, WeakShared};
 use parking_lot::Mutex;
 use pitstop_domain::{BudgetRow, NodeName, NodeRow, PodRow, Pods, Shared, Table, WebhookBackends};
 use std::collections::BTreeSet;
@@ -64,6 +65,8 @@ pub(super) struct ListCache {
     invalidated_at: Mutex<Option<Instant>>,
     /// A pod list that is still in flight.
     pub prefetch: Mutex<Option<PodPrefetch>>,
+    /// The prefetch while a caller awaits it, so that concurrent callers share it.
+    pub awaited_prefetch: Mutex<Option<WeakShared<BoxFuture<'static, Result<Pods>>>>>,
     /// The size of the last full pod list.
     pub pod_count: Mutex<Option<usize>>,
     /// Cancelled as soon as any list has a second page.
@@ -88,6 +91,7 @@ impl Default for ListCache {
             pods: Cached::new(LIST_TTL),
             invalidated_at: Mutex::default(),
             prefetch: Mutex::default(),
+            awaited_prefetch: Mutex::default(),
             pod_count: Mutex::default(),
             has_paginated: CancellationToken::new(),
             namespaces: Cached::new(NAMESPACES_TTL),
@@ -129,6 +133,7 @@ impl ListCache {
         *invalidated_at = Some(Instant::now());
         self.pods.take();
         self.prefetch.lock().take();
+        self.awaited_prefetch.lock().take();
     }
 
     /// Takes the patched node if it has this name.

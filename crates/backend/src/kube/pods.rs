@@ -4,7 +4,8 @@ use super::list::{PAGE_SIZE, page_task_error};
 use super::rows::SharedPodWire;
 use super::{Cluster, pods_scope};
 use crate::Result;
-use futures::{StreamExt, TryStreamExt};
+use futures::future::{BoxFuture, Shared};
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use pitstop_domain::{PodRow, Pods, Table};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
@@ -15,11 +16,21 @@ const MAX_CONCURRENT_LISTS: usize = 4;
 impl Cluster {
     /// Lists all pods, using the result of `prefetch_pods` if one is pending.
     pub async fn list_pods(&self) -> Result<Pods> {
-        let prefetch = self.inner.cache.prefetch.lock().take();
-        match prefetch {
-            Some(prefetch) => prefetch.await.map_err(|error| page_task_error("list pods", error))?,
+        match self.join_prefetch() {
+            Some(prefetch) => prefetch.await,
             None => self.clone().fetch_all_pods().await,
         }
+    }
+
+    /// Returns the prefetch, unless there is none or its result has already been delivered.
+    fn join_prefetch(&self) -> Option<Shared<BoxFuture<'static, Result<Pods>>>> {
+        let task = self.inner.cache.prefetch.lock().take();
+        let mut awaited = self.inner.cache.awaited_prefetch.lock();
+        let Some(task) = task else { return awaited.as_ref()?.upgrade() };
+        let list = task.map(|joined| joined.unwrap_or_else(|error| Err(page_task_error("list pods", error))));
+        let list = list.boxed().shared();
+        *awaited = list.downgrade();
+        Some(list)
     }
 
     /// Starts listing all pods in the background for the next `list_pods` call. This is the slowest request on a large
@@ -123,6 +134,22 @@ mod tests {
                 .len();
         }
         (sizes, log.count("GET", "/namespaces/"))
+    }
+
+    #[tokio::test]
+    async fn concurrent_callers_share_the_prefetch() {
+        let (cluster, log) = mock_cluster(move |_: RecordedRequest| async move {
+            json_response(
+                200,
+                &json!({"metadata": {"resourceVersion": "7"}, "items": pod_objects("shop", 2)}),
+            )
+        });
+        cluster.prefetch_pods();
+        let (first, second) = futures::join!(cluster.list_pods().boxed(), cluster.list_pods().boxed());
+        assert_eq!([first, second].map(|pods| pods.expect("pods").rows().len()), [2, 2]);
+        assert_eq!(log.count("GET", "/pods"), 1);
+        cluster.list_pods().await.expect("pods");
+        assert_eq!(log.count("GET", "/pods"), 2, "a later call lists again");
     }
 
     #[tokio::test]
