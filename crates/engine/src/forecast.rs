@@ -1,6 +1,6 @@
 //! Fetches the cluster state and predicts the outcome of a drain, without changing anything.
 
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::drain::classify;
@@ -19,6 +19,11 @@ use tokio::time::{Instant, timeout_at};
 /// How long a PDB's status may lag behind its spec before it counts as unknown. A working disruption controller needs
 /// far less.
 const STATUS_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most nodes whose pods are inspected while all pods are listed, because each needs a request.
+const MAX_EARLY_NODES: usize = 5;
+
+/// The pods that were inspected, and the result.
+type EarlyInspection = (Vec<PodRow>, Inspection);
 
 /// The predicted outcome of draining a set of nodes.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -84,9 +89,9 @@ pub(crate) async fn forecast_inspecting(
     options: &DrainOptions,
 ) -> Result<DrainForecast, Error> {
     let targets: Vec<NodeName> = waves.concat();
-    let (nodes, pods, budgets, admission, attachments) = futures::join!(
+    let (nodes, (pods, early), budgets, admission, attachments) = futures::join!(
         cluster.list_node_objects_cached(),
-        cluster.list_pods(),
+        list_pods_and_inspect(cluster, inspected, options).boxed(),
         cluster.list_budgets(),
         cluster.fetch_admission(),
         cluster.list_attachments(&targets)
@@ -113,7 +118,12 @@ pub(crate) async fn forecast_inspecting(
         admission => admission?,
     };
     let lost_daemonsets = find_missing_daemonsets(cluster, &target_pods).await?;
-    let inspection = inspect(cluster, &pods, inspected, options).await?;
+    let inspection = match early {
+        Some((rows, inspection)) if is_same_set(&rows, &pods_to_inspect(&pods, inspected, options)) => {
+            inspection
+        }
+        _ => inspect(cluster, &pods, inspected, options).await?,
+    };
     notes.extend_from_slice(&inspection.notes);
     let mut state = ClusterState::from_nodes(nodes);
     state.set_pods(pods);
@@ -148,15 +158,59 @@ pub(crate) async fn inspect(
     nodes: &[NodeName],
     options: &DrainOptions,
 ) -> Result<Inspection, Error> {
+    let rows = pods_to_inspect(pods, nodes, options);
+    Box::pin(cluster.inspect_pods(&rows)).await
+}
+
+fn pods_to_inspect(pods: &Pods, nodes: &[NodeName], options: &DrainOptions) -> Vec<PodRow> {
     let at = now();
-    let rows: Vec<PodRow> = (nodes.iter().flat_map(|node| pods.on_node(node)))
+    (nodes.iter().flat_map(|node| pods.on_node(node)))
         .filter(|pod| {
             (!options.expects_completion(pod) || !pod.claims.is_empty())
                 && needs_inspection(pod, &classify(pod, options, true, at))
         })
         .map(|pod| PodRow::clone(pod))
-        .collect();
-    Box::pin(cluster.inspect_pods(&rows)).await
+        .collect()
+}
+
+fn is_same_set(first: &[PodRow], second: &[PodRow]) -> bool {
+    first.len() == second.len() && first.iter().all(|row| second.contains(row))
+}
+
+/// Lists all pods. On a large cluster, inspects the pods on `nodes` in the meantime.
+async fn list_pods_and_inspect(
+    cluster: &Cluster,
+    nodes: &[NodeName],
+    options: &DrainOptions,
+) -> (Result<Pods, Error>, Option<EarlyInspection>) {
+    let mut list = cluster.list_pods().boxed();
+    if nodes.is_empty() || nodes.len() > MAX_EARLY_NODES {
+        return (list.await, None);
+    }
+    tokio::select! {
+        biased;
+        pods = &mut list => return (pods, None),
+        () = cluster.wait_for_long_list() => {}
+    }
+    let (pods, early) = futures::join!(list, list_and_inspect(cluster, nodes, options).boxed());
+    // After an error, the caller inspects the pods again and reports it.
+    (pods, early.ok())
+}
+
+/// Lists only the pods on `nodes`, and inspects them.
+async fn list_and_inspect(
+    cluster: &Cluster,
+    nodes: &[NodeName],
+    options: &DrainOptions,
+) -> Result<EarlyInspection, Error> {
+    let mut listed: Vec<PodRow> = Vec::new();
+    for node in nodes {
+        listed.extend(cluster.list_pods_on_node(node).await?);
+    }
+    let pods: Pods = listed.into_iter().collect();
+    let rows = pods_to_inspect(&pods, nodes, options);
+    let inspection = Box::pin(cluster.inspect_pods(&rows)).await?;
+    Ok((rows, inspection))
 }
 
 fn has_stale_budget(budgets: &[BudgetRow], target_pods: &[&PodRow]) -> bool {
