@@ -12,6 +12,8 @@ use std::time::Duration;
 const DELAY: Duration = Duration::from_secs(2);
 /// The most nodes to preview, because each needs a request.
 const MAX_NODES: usize = 5;
+/// The most namespaces whose PDBs are listed at a time.
+const MAX_CONCURRENT_LISTS: usize = 8;
 
 /// Awaits `plan`. If it has to wait for a long or slow pod list, prints the preview in the meantime.
 pub(super) async fn while_waiting<T>(
@@ -38,15 +40,34 @@ async fn fetch(cluster: &Cluster, nodes: &[NodeName]) -> Option<String> {
         return None;
     }
     let pods = try_join_all(nodes.iter().map(|node| cluster.list_pods_on_node(node)));
-    let (pods, budgets) = futures::try_join!(pods, cluster.list_budgets()).ok()?;
+    let pods = pods.await.ok()?;
     // A node that does not exist has no pods either.
     if pods.iter().all(Vec::is_empty) {
         return None;
     }
+    let budgets = fetch_budgets(cluster, &pods).await?;
     let mut lines =
         wrap_labeled("preview: ", "no verdict yet; still reading the rest of the cluster", width());
     lines.extend(nodes.iter().zip(&pods).flat_map(|(node, pods)| format_node(node, pods, &budgets)));
     Some(lines.join("\n") + "\n")
+}
+
+/// Lists the PDBs in the namespaces of the pods to evict. The plan itself is already listing all of them.
+async fn fetch_budgets(cluster: &Cluster, pods: &[Vec<PodRow>]) -> Option<Vec<BudgetRow>> {
+    let mut namespaces: Vec<&str> = pods
+        .iter()
+        .flatten()
+        .filter(|pod| pod.needs_eviction())
+        .map(|pod| pod.key.namespace.as_str())
+        .collect();
+    namespaces.sort_unstable();
+    namespaces.dedup();
+    let mut budgets = Vec::new();
+    for batch in namespaces.chunks(MAX_CONCURRENT_LISTS) {
+        let lists = try_join_all(batch.iter().map(|namespace| cluster.list_budgets_in_namespace(namespace)));
+        budgets.extend(lists.await.ok()?.into_iter().flatten());
+    }
+    Some(budgets)
 }
 
 /// Formats a node's pods, grouped by PDB. The PDBs that allow the fewest disruptions come first.

@@ -405,6 +405,12 @@ impl Cluster {
         Ok(rows)
     }
 
+    /// Lists the PDBs in a namespace.
+    pub async fn list_budgets_in_namespace(&self, namespace: &str) -> Result<Vec<BudgetRow>> {
+        let path = request::path(&["apis", "policy", "v1", "namespaces", namespace, "poddisruptionbudgets"]);
+        Ok(self.inner.list::<BudgetWire>(&ListScope { path, ..budgets_scope() }).await?.0)
+    }
+
     /// Lists the volume attachment limits of each node, from CSINode objects.
     pub async fn list_csi_nodes(&self) -> Result<Vec<SlotRow>> {
         Ok(self.inner.list::<rows::CsiNodeWire>(&csi_nodes_scope()).await?.0)
