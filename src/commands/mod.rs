@@ -136,7 +136,7 @@ async fn run_command(global: &GlobalFlags, command: CliCommand) -> Result<Exit, 
         CliCommand::Rehearse(args) => rehearse(global, args).await,
         CliCommand::Compare { with, file, output } => compare(global, &with, file.as_deref(), output).await,
         CliCommand::Run(args) => Box::pin(start::run(global, args)).await,
-        CliCommand::Snapshot { nodes, to, output } => snapshot(global, &nodes, to, output).await,
+        CliCommand::Snapshot { nodes, to, output } => Box::pin(snapshot(global, &nodes, to, output)).await,
         CliCommand::Watch { to_version, since, baseline, output } => {
             let environment = Environment::new(global)?;
             let since = since.map(|since| match since {

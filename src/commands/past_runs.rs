@@ -41,7 +41,7 @@ pub(super) async fn run_subcommand(global: &GlobalFlags, command: Runs) -> Resul
             let backends = build_backends(&environment).await?;
             let policy = environment.policy(backends.cluster.context());
             let options = run_options(global, &environment, yes, false, output)?;
-            run::unlock(backends, &policy, &options).await
+            Box::pin(run::unlock(backends, &policy, &options)).await
         }
         Runs::List { output } => {
             let remote =

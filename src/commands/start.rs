@@ -95,7 +95,7 @@ pub(super) async fn run(global: &GlobalFlags, args: RunArgs) -> Result<Exit, Fai
         let args = ResolveArgs { budgets: target.nodes, remedy, pods: pods.pods, drain: drain.options()? };
         let backends = connect(&environment).await?;
         let policy = environment.policy(backends.cluster.context());
-        return resolve::run(backends, &policy, &args, &options).await;
+        return Box::pin(resolve::run(backends, &policy, &args, &options)).await;
     }
     if target.kind == Action::Run(Kind::Move) {
         let backends = connect(&environment).await?;

@@ -128,7 +128,7 @@ pub async fn run_console(
     dir: &Path,
     script: impl AsyncFnOnce(&mut ConsoleDriver),
 ) -> Model {
-    run_console_sized(DEFAULT_SIZE, connect, dir, script).await
+    Box::pin(run_console_sized(DEFAULT_SIZE, connect, dir, script)).await
 }
 
 /// Like `run_console`, on a screen of `size` columns and rows.

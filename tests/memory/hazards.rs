@@ -21,6 +21,9 @@ use pitstop::sim::store::resources::{
 use serde_json::{Value, json};
 use std::time::Duration;
 
+/// Breaks something in the simulated cluster.
+type Damage = fn(&TestEnv);
+
 /// Starts a cluster with two workers, in which all `workloads` run on `worker-1`.
 async fn cluster_as(user: Option<&str>, workloads: &str) -> TestEnv {
     let nodes = "[size]\ncontrol_planes = 1\nworkers = 2\n[[node]]\nname = 'worker-2'\ncordoned = true\n\
@@ -157,7 +160,7 @@ async fn refuses_pod_whose_claim_is_being_deleted() {
 
 #[tokio::test(start_paused = true)]
 async fn stops_if_the_replacement_would_not_start() {
-    let cases: [(fn(&TestEnv), &str); 6] = [
+    let cases: [(Damage, &str); 6] = [
         (enforce_restricted, "violates PodSecurity \"restricted:latest\""),
         (|env| need_secret(env, false), "Secret password does not exist"),
         (|env| deny_new_pods(env, "the image is not signed"), "denied by webhook rules.example"),
@@ -194,7 +197,7 @@ async fn stops_if_the_replacement_would_not_start() {
 
 #[tokio::test(start_paused = true)]
 async fn checks_again_before_the_eviction() {
-    let cases: [(fn(&TestEnv), &str); 2] =
+    let cases: [(Damage, &str); 2] =
         [(delete_claim, "destroy the data"), (enforce_restricted, "PodSecurity")];
     for (damage, expected) in cases {
         let env = ledger_as(None).await;

@@ -65,7 +65,7 @@ fn is_cordoned(env: &TestEnv, name: &str) -> bool {
 
 fn add_condition(env: &TestEnv, condition: Value) {
     edit_node(env, NODE, |node| {
-        node["status"]["conditions"].as_array_mut().expect("conditions").push(condition)
+        node["status"]["conditions"].as_array_mut().expect("conditions").push(condition);
     });
 }
 

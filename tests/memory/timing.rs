@@ -234,7 +234,6 @@ async fn assert_estimate(env: &TestEnv, request: Request) {
     let timed = run(env, request, Caller::Unattended, None).await;
     assert_eq!(timed.view.state, RunState::Done, "{name}");
     let (estimate, total) = (timed.estimate.expect("an estimate"), timed.total);
-    println!("{name}: estimated {estimate:?}, took {total:?}");
     assert!(estimate.abs_diff(total) <= total / 5, "{name}: estimated {estimate:?}, took {total:?}");
 }
 

@@ -15,7 +15,7 @@ fn plan_prints_preview_before_verdict_on_large_cluster() {
     let served = ServedCluster::start("big:workers=20,pods=1600");
     let text = stdout(&served, &["plan", "drain", "worker-2"]);
     let (preview, _) = text.split_once("\n\nresult: ").unwrap_or_else(|| panic!("{text}"));
-    assert!(preview.starts_with("preview: no verdict yet") && preview.contains("\nworker-2 has "), "{text}");
+    assert!(preview.starts_with("preview: no result yet") && preview.contains("\nworker-2 has "), "{text}");
     assert!(preview.contains("\n  PDB load-"), "{text}");
     let json = stdout(&served, &["plan", "drain", "worker-2", "-o", "json"]);
     assert_eq!(serde_json::from_str::<Value>(&json).expect("one document")["kind"], "drain");

@@ -65,7 +65,7 @@ fn reports_waiting_reason() {
 #[test]
 fn detects_cordon_tolerations() {
     let mut pod = typical_pod();
-    let rules = parse_row(pod.clone()).rules.expect("an ephemeral volume");
+    let rules = parse_row(pod.clone()).rules.clone().expect("an ephemeral volume");
     assert!(!parse_row(pod.clone()).tolerates_cordon && rules.tolerations.is_empty());
     assert_eq!(rules.ephemeral, ["scratch"]);
     pod["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
@@ -93,7 +93,7 @@ fn computes_requests_like_scheduler() {
         json!([{"containerPort": 80, "hostPort": 8080}, {"containerPort": 1}]);
     let pod = parse_row(pod);
     assert_eq!((pod.requests.cpu_milli, pod.requests.memory), (2010, 3 << 20));
-    assert_eq!(pod.rules.map(|rules| rules.ports.clone()), Some(vec!["8080/TCP".to_owned()]));
+    assert_eq!(pod.rules.as_ref().map(|rules| rules.ports.clone()), Some(vec!["8080/TCP".to_owned()]));
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn counts_sidecar_ports_resizes_and_pod_level_huge_pages() {
         (row.requests.cpu_milli, row.requests.memory, row.requests.other("hugepages-2Mi")),
         (8000, 2, 4)
     );
-    assert_eq!(row.rules.expect("a port").ports, ["81/TCP"]);
+    assert_eq!(row.rules.as_ref().expect("a port").ports, ["81/TCP"]);
     pod["status"]["conditions"] = json!([{"type": "PodResizePending", "reason": "Infeasible"}]);
     assert_eq!(parse_row(pod).requests.cpu_milli, 1000);
 }

@@ -47,7 +47,7 @@ async fn fetch(cluster: &Cluster, nodes: &[NodeName]) -> Option<String> {
     }
     let budgets = fetch_budgets(cluster, &pods).await?;
     let mut lines =
-        wrap_labeled("preview: ", "no verdict yet; still reading the rest of the cluster", width());
+        wrap_labeled("preview: ", "no result yet; still reading the rest of the cluster", width());
     lines.extend(nodes.iter().zip(&pods).flat_map(|(node, pods)| format_node(node, pods, &budgets)));
     Some(lines.join("\n") + "\n")
 }

@@ -4,6 +4,9 @@ use super::*;
 use pitstop::domain::gate::Verdict;
 use pitstop::sim::store::resources::{DAEMON_SETS, PODS};
 
+/// Breaks something in the simulated cluster.
+type Damage = fn(&TestEnv);
+
 const WORKERS: [&str; 2] = [NODE, "worker-2"];
 
 fn set_gpus(env: &TestEnv, count: &str) {
@@ -102,7 +105,7 @@ async fn new_conditions_taints_and_failing_agents_keep_the_node_cordoned() {
         let crash = |pod: &mut Value| pod["metadata"]["annotations"]["sim.pitstop.dev/crash"] = json!("true");
         env.sim.store().modify(&PODS, "edge", &agent_name(env), crash).expect("the pod");
     };
-    let cases: [(fn(&TestEnv), &str); 3] = [
+    let cases: [(Damage, &str); 3] = [
         (read_only, "worker-1 reports ReadonlyFilesystem=True, which was not reported"),
         (tainted, "worker-1 has the new taint readiness.k8s.io/storage:NoSchedule"),
         (crashing, "edge/gateway-"),

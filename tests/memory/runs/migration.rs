@@ -150,7 +150,7 @@ async fn new_cluster_is_probed_before_and_after_the_switch() {
         match outcome {
             Outcome::Failed(failure) => results.push(format!("{step} failed: {}", failure.to_line())),
             Outcome::Done(text) | Outcome::Warned(text) if step == 3 || step == 5 => {
-                results.push(format!("{step} {text}"))
+                results.push(format!("{step} {text}"));
             }
             _ => {}
         }

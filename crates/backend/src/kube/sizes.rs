@@ -51,7 +51,7 @@ fn total_size(app: Application, objects: &[SizeWire]) -> AppSize {
 
 /// Returns the name of the Deployment or Rollout that a ReplicaSet is a revision of, as its pods imply it.
 fn revision_of(set: &SizeWire) -> Option<&str> {
-    let hash = TEMPLATE_HASH_LABELS.iter().find_map(|key| set.spec.template.metadata.labels.get(*key))?;
+    let hash = TEMPLATE_HASH_LABELS.iter().find_map(|key| set.spec.template.metadata.labels.get(key))?;
     set.metadata.name.as_str().strip_suffix(hash)?.strip_suffix('-')
 }
 

@@ -455,7 +455,7 @@ pub fn with_option_toggled(
         Toggle::Force => drain.force ^= true,
         Toggle::DisableEviction => drain.disable_eviction ^= true,
         Toggle::WaitForPods => {
-            drain.wait = drain.wait.is_none().then(pitstop_domain::pod_wait::PodWait::auto)
+            drain.wait = drain.wait.is_none().then(pitstop_domain::pod_wait::PodWait::auto);
         }
     }
     let previous = &confirm.request;

@@ -13,7 +13,7 @@ use pitstop_domain::detail::{ObjectDetail, ObjectRef};
 use pitstop_domain::placement::ResourceAmounts;
 use pitstop_domain::usage::{NodeUsage, UsageReading};
 use pitstop_domain::{
-    Delta, Failure, FailureKind, Gate, GateId, Generation, NodeRow, Observation, Offender, PodRow, Verdict,
+    Delta, Failure, FailureKind, Gate, GateId, Generation, NodeRow, Observation, Offender, Verdict,
 };
 use std::time::Duration;
 

@@ -106,6 +106,7 @@ pub(super) fn healthy_input() -> GateInput {
         node: Some("cp-2".into()),
         is_control_plane: true,
         sibling_nodes: BTreeSet::new(),
+        claims: None,
         run_nodes: BTreeSet::new(),
         settings: settings_with_backup_age(),
         cluster: ClusterState::from_rows(nodes, pods, []),

@@ -66,7 +66,7 @@ pub(super) async fn recheck_if_stale(ctx: &StepContext) -> Result<(), Failure> {
 struct Scope {
     checks: Vec<HealthCheck>,
     targets: Vec<Target>,
-    /// Says that the node is already down or drained, in which case it may itself be why a check fails.
+    /// Describes how the node is already down or drained, which may itself cause a check to fail.
     disruption: Option<String>,
 }
 

@@ -156,10 +156,8 @@ async fn try_exclude(ctx: &StepContext, targets: &[NodeName]) -> Result<(), Fail
         };
         ctx.retry("labeling the node", label).await?;
         let uncordon = cmd!("pitstop uncordon {}", node);
-        ctx.note(format!(
-            "excluded {node} from load balancers; {uncordon} or the end of its maintenance reverts that"
-        ))
-        .await;
+        ctx.note(format!("excluded {node} from load balancers until this run or {uncordon} uncordons it"))
+            .await;
     }
     Ok(())
 }

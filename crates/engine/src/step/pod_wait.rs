@@ -125,7 +125,7 @@ async fn handle_timeout(
         abbreviate(running.iter().map(|pod| &pod.key), MAX_NAMED_PODS)
     );
     if !ctx.is_finding_accepted(&GateId::PodsRunning, &message).await {
-        let hint = "resume the run to wait again, add --accept pods-running=\"REASON\" to evict them, or abort it to uncordon";
+        let hint = "resume the run to wait again, or abort it to uncordon; to evict the pods, add --accept pods-running=\"REASON\"";
         let cause = format!("no pod was evicted from {}", join(nodes, ", "));
         return Err(Failure::new(FailureKind::Denied, message).with_cause(cause).with_hint(hint));
     }

@@ -15,7 +15,7 @@ const DETACH_TIMEOUT: Duration = Duration::from_mins(6);
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(3);
 const MAX_NAMED_VOLUMES: usize = 3;
 
-/// Describes an attachment and, if it fails to detach, the reason and the way out.
+/// Describes an attachment and, if it fails to detach, the cause and the fix.
 pub(super) fn describe(attachment: &Attachment) -> String {
     let Attachment { name, node, volume, detach_error } = attachment;
     let Some(error) = detach_error else { return format!("{volume} is still attached to {node}") };

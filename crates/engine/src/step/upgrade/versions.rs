@@ -211,7 +211,7 @@ async fn check_hosts(
     allows_v1: bool,
 ) -> Result<Gate, Error> {
     let Some(hosts) = &backends.hosts else {
-        let evidence = "an upgrade needs SSH, which is disabled; enable it or use --via pod";
+        let evidence = "an upgrade needs host access, but SSH is disabled; enable it or use --via pod";
         return Ok(GateId::UpgradeHosts.gate(Verdict::Unknown, evidence, now()));
     };
     let rows =
