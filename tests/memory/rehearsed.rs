@@ -63,7 +63,10 @@ async fn run_for_real(env: &TestEnv, flags: &RunFlags) -> (Duration, RunState, V
 /// Returns the node and PDB of each block that lasted at least 10s, which is longer than normal queueing.
 fn long_blocks(blocks: &[RehearsedBlock]) -> Vec<(String, String)> {
     let long = blocks.iter().filter(|block| block.lasted >= Duration::from_secs(10));
-    long.map(|block| (block.node.to_string(), block.budget.to_string())).collect()
+    let mut found: Vec<_> = long.map(|block| (block.node.to_string(), block.budget.to_string())).collect();
+    // Blocks that end at the same time are recorded in any order.
+    found.sort();
+    found
 }
 
 fn is_near(predicted: Duration, actual: Duration) -> bool {
