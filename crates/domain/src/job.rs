@@ -5,7 +5,7 @@
 //! that.
 
 use crate::Text;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// The exit codes of a container that is stopped: 143 after SIGTERM, or 137 if it is killed after its grace period.
 const STOP_CODES: [i32; 2] = [143, 137];
@@ -65,8 +65,25 @@ pub struct JobRow {
     /// `status.failed`, plus the failed pods that the controller has yet to add to it.
     pub failed: u32,
     /// The rules of `spec.podFailurePolicy`, in order.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty", alias = "on_eviction", deserialize_with = "stored_rules")]
     pub rules: Vec<FailureRule>,
+}
+
+/// Reads a Job's rules. Recordings up to 0.3.0 hold only the action for an evicted pod.
+fn stored_rules<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<FailureRule>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Stored {
+        Rules(Vec<FailureRule>),
+        OnEviction(String),
+    }
+    let action = match Stored::deserialize(deserializer)? {
+        Stored::Rules(rules) => return Ok(rules),
+        Stored::OnEviction(action) if action == "ignored" => FailureAction::Ignore,
+        Stored::OnEviction(action) if action == "fails" => FailureAction::FailJob,
+        Stored::OnEviction(_) => return Ok(Vec::new()),
+    };
+    Ok(vec![FailureRule { action, on: FailureMatch::Disruption }])
 }
 
 impl_row!(JobRow, uid, Text);
@@ -123,6 +140,12 @@ mod tests {
     use super::FailureAction::{Count, FailIndex, FailJob, Ignore};
     use super::FailureMatch::{Disruption, ExitCodeIn, ExitCodeNotIn};
     use super::*;
+
+    #[test]
+    fn reads_the_eviction_action_of_an_older_recording() {
+        let job: JobRow = serde_json::from_str(r#"{"on_eviction":"fails"}"#).unwrap();
+        assert_eq!(job.rules, [FailureRule { action: FailJob, on: Disruption }]);
+    }
 
     const EVICTION: JobDisruption = JobDisruption { stopped: 1, index_failures: 1, by_eviction: true };
 
