@@ -35,12 +35,17 @@ pub(super) async fn settle(ctx: &StepContext) -> StepResult {
     debug_assert_eq!(ctx.step.kind, StepKind::Settle);
     let grace = FINAL_CHECK_GRACE + wait_settle_period(ctx).await;
     let (started, mut details) = (Instant::now(), DetailCache::default());
-    let (input, gates) = loop {
+    let (input, gates, components) = loop {
         let checkpoint = Box::new(ctx.checkpoint());
         let purpose = CheckPurpose::Settle { checkpoint, concurrent: concurrent_nodes(ctx) };
         let (input, gates) = evaluate_checks(ctx, purpose, &mut details).await?;
-        if failed_gates(&gates).is_empty() || started.elapsed() >= grace {
-            break (input, gates);
+        let is_last = started.elapsed() >= grace;
+        if failed_gates(&gates).is_empty() || is_last {
+            // A DaemonSet that is being updated, such as kube-proxy during an upgrade, is briefly short of a pod.
+            let components = recount_components(ctx).await;
+            if components.is_ok() || is_last {
+                break (input, gates, components);
+            }
         }
         ctx.sleep_poll_interval().await;
     };
@@ -48,7 +53,7 @@ pub(super) async fn settle(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     let schedulable = input.target().map_or("in an unknown state".to_owned(), NodeRow::describe_scheduling);
     let mut problems = describe_gates(failing.iter().copied());
-    match recount_components(ctx).await {
+    match components {
         Ok(components) if failing.is_empty() => {
             let passed = summarize_passed(&gates, "");
             return Ok(Outcome::Done(format!("{passed}; {components}; {node} is {schedulable}")));
