@@ -84,7 +84,14 @@ impl StatusPublisher {
         let message = format!("{text} ({})", describe_run(ctx));
         let event = NodeEvent { reason, message, is_warning: reason == FAILED };
         let (ctx, name) = (ctx.clone(), node.clone());
-        let request = async move { ctx.cluster().create_node_event(&name, &event, ctx.permit()).await };
+        let request = async move {
+            // Only the process that holds the lock may publish the status.
+            let has_lock = ctx.ensure_lock().await.is_ok();
+            if !has_lock || ctx.shared.renewer().is_some_and(|renewer| renewer.new_owner().is_some()) {
+                return Ok(());
+            }
+            ctx.cluster().create_node_event(&name, &event, ctx.permit()).await
+        };
         self.enqueue(node, Channel::Events, request.boxed());
     }
 
