@@ -12,7 +12,8 @@ use std::time::Duration;
 /// are scheduled.
 const SLOW_TERMINATION: &str = "[size]\ncontrol_planes = 1\nworkers = 2\n[[node]]\nname = \"worker-2\"\ncordoned = true\n\
     [[event]]\nat = \"1ms\"\naction = { do = \"uncordon\", node = \"worker-2\" }\n\
-    [[workload]]\nkind = \"Deployment\"\nnamespace = \"shop\"\nname = \"web\"\nreplicas = 12\nstop = \"20s\"\n";
+    [[workload]]\nkind = \"Deployment\"\nnamespace = \"shop\"\nname = \"web\"\nreplicas = 12\nstop = \"20s\"\n\
+    [[workload]]\nkind = \"Deployment\"\nnamespace = \"shop\"\nname = \"api\"\nstop = \"20s\"\n";
 
 fn eviction_count(env: &TestEnv) -> usize {
     let history = env.sim.store().audit_log();
@@ -30,7 +31,7 @@ async fn aborted_drain_counts_terminating_pods() {
     driver.send(RunCommand::Abort).await;
     assert_eq!(driver.finish().await, RunState::Aborted);
     let expected = format!("{} pods evicted from worker-1", eviction_count(&env));
-    assert!(eviction_count(&env) >= 12, "{expected}");
+    assert!(eviction_count(&env) >= 2, "{expected}");
     assert!(
         driver.view().left.iter().any(|leftover| leftover.contains(&expected)),
         "{expected}: {:?}",

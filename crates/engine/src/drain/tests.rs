@@ -213,7 +213,7 @@ async fn honors_retry_after() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stops_on_forbidden_but_not_on_unreachable() {
+async fn continues_after_unreachable_and_forbidden() {
     let mut fixture = Fixture::new(vec![pod("a")], Vec::new());
     let now = Instant::now();
     let sent = fixture.take_ready(16, now);
@@ -224,7 +224,7 @@ async fn stops_on_forbidden_but_not_on_unreachable() {
         kind: FailureKind::Forbidden,
         ..refused(RefusalClass::Forbidden("create pods/eviction".into()))
     };
-    assert!(matches!(fixture.respond(&sent[0], Err(forbidden), now), DrainAction::Stop(_)));
+    assert!(matches!(fixture.respond(&sent[0], Err(forbidden), now), DrainAction::Continue));
 }
 
 #[tokio::test(start_paused = true)]

@@ -100,32 +100,19 @@ pub(super) fn healthy_input() -> GateInput {
         rows.iter().map(|row| pod(&format!("kube-apiserver-{}", row.name), row.name.as_str(), true));
     let pods = api_servers.chain([pod("proxy-1", "worker-1", false)]);
     let nodes = rows.iter().cloned().chain([ready_node("worker-1", "worker")]);
+    let purpose = CheckPurpose::Before { run: None, is_locked: false, lock: LockChoice::Take, outage: false };
     GateInput {
-        purpose: CheckPurpose::Before { run: None, is_locked: false, lock: LockChoice::Take, outage: false },
         at: NOW,
         node: Some("cp-2".into()),
-        is_control_plane: true,
-        sibling_nodes: BTreeSet::new(),
-        claims: None,
-        run_nodes: BTreeSet::new(),
-        settings: settings_with_backup_age(),
-        cluster: ClusterState::from_rows(nodes, pods, []),
-        clock: NOW,
         endpoints: Ok(ADDRESSES.map(|address| (address.to_owned(), Ok(Duration::from_millis(3)))).to_vec()),
         service_addresses: Ok(ADDRESSES.map(str::to_owned).to_vec()),
         leaders: Ok(["kube-controller-manager", "kube-scheduler"].map(|name| leader(name, NOW)).to_vec()),
         daemons: Ok(Vec::new()),
         dns: Ok(Some((2, 2))),
-        actors: Vec::new(),
-        sizes: Vec::new(),
         flaps: Some(Ok(BTreeMap::new())),
         backups: Ok(vec![nightly_backup(Some(NOW))]),
         etcd: Some(Samples { first: Ok(etcd_view(4)), second: Ok(etcd_view(4)) }),
-        other_store: None,
-        transferred_terms: Vec::new(),
-        etcdctl: None,
         quorum_read: Some(Ok(Duration::from_millis(1))),
-        hash: None,
         host: Some(Ok(HostFacts {
             at: NOW,
             boot_id: "boot-1".into(),
@@ -135,8 +122,8 @@ pub(super) fn healthy_input() -> GateInput {
             os: String::new(),
         })),
         readiness: Some(Ok(HostReadiness { at: NOW, privilege: Privilege::Root, findings: Vec::new() })),
-        loss: None,
         permissions: vec![PermissionCheck { permission: "patch nodes".into(), result: Ok(None) }],
+        ..GateInput::new(purpose, &settings_with_backup_age(), ClusterState::from_rows(nodes, pods, []), NOW)
     }
 }
 

@@ -82,6 +82,7 @@ fn managed_control_plane_checks_are_not_applicable() {
         "control-planes",
         "static-pods",
         "network",
+        "claims",
         "etcd-quorum",
         "etcd-healthy",
     ];
