@@ -174,7 +174,8 @@ async fn resumes_reboot_elsewhere_from_every_step_and_fences_original_process() 
         let mut env = TestEnv::new("default");
         env.backends.settings.timing.settle = Duration::from_secs(15);
         env.backends.settings.timing.settle_control_plane = Duration::from_secs(15);
-        let network = Network::default();
+        let mut network = Network::default();
+        network.latency = Some(Duration::from_millis(1));
         let mut ann = env.backends.clone();
         ann.cluster = network.cluster(&env.sim);
         let mut first = start_run(&ann, &Request::new(Kind::Reboot, vec![node.into()])).await;

@@ -205,7 +205,7 @@ async fn finding_accepted_on_resume_holds_for_the_rest_of_the_run() {
 #[tokio::test(start_paused = true)]
 async fn resumed_roll_repeats_the_last_check() {
     let mut stage = TestEnv::new("[size]\ncontrol_planes = 1\nworkers = 4\n");
-    stage.backends.settings.timing.settle = Duration::from_secs(15);
+    stage.backends.settings.timing.settle = Duration::from_secs(45);
     let bystander = stage.sim.machine("worker-4").expect("a machine");
     let fail_after_uncordon = |change: &RunChange| {
         if let RunChange::Child { child, .. } = change

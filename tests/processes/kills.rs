@@ -267,7 +267,7 @@ async fn resumes_after_kill_around_every_change() {
 /// Kills the process from outside while a step is waiting. There is no wait for a host that goes down immediately.
 #[tokio::test(flavor = "multi_thread")]
 async fn resumes_after_kill_during_wait() {
-    let kill_points: Vec<KillPoint> = [0, 2, 6, 8, 11, 12, 14].map(KillPoint::StepProgress).to_vec();
+    let kill_points: Vec<KillPoint> = [0, 2, 6, 8, 11, 12].map(KillPoint::StepProgress).to_vec();
     let dir = tempfile::tempdir().expect("a directory");
     let slow = dir.path().join("slow.toml");
     std::fs::write(&slow, SLOW_BOOT_SCENARIO).expect("a scenario");

@@ -5,6 +5,7 @@ use kube::client::Body;
 use pitstop::backend::kube::Cluster;
 use pitstop::sim;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::sync::watch;
 use tower::ServiceExt;
 
@@ -15,6 +16,8 @@ pub struct Network {
     pub forbidden_path: Option<&'static str>,
     /// Suspends the network after a successful write to a path that contains this string.
     pub suspend_after_write: Option<&'static str>,
+    /// Delays each request, so that a test sees a step start before the step can send anything.
+    pub latency: Option<Duration>,
     writes: Arc<Mutex<Vec<String>>>,
 }
 
@@ -24,6 +27,7 @@ impl Default for Network {
             is_up: watch::Sender::new(true),
             forbidden_path: None,
             suspend_after_write: None,
+            latency: None,
             writes: Arc::default(),
         }
     }
@@ -45,6 +49,9 @@ impl Network {
         endpoint: sim::api::Endpoint,
         request: Request<Body>,
     ) -> std::io::Result<axum::response::Response> {
+        if let Some(latency) = self.latency {
+            tokio::time::sleep(latency).await;
+        }
         let _ = self.is_up.subscribe().wait_for(|is_up| *is_up).await;
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
         if self.forbidden_path.is_some_and(|part| path.contains(part)) {
