@@ -261,10 +261,12 @@ impl ObserverState {
             if let Delta::Reset(rows) = &mut delta {
                 batch.clear();
                 // Send a long list in chunks, so that the receiver can keep drawing.
-                while rows.len() > POD_CHUNK_SIZE {
-                    let rest = rows.split_off(POD_CHUNK_SIZE);
-                    self.send(Observation::PodsArriving(std::mem::replace(rows, rest))).await;
+                let mut rest = std::mem::take(rows).into_iter();
+                while rest.len() > POD_CHUNK_SIZE {
+                    let chunk = rest.by_ref().take(POD_CHUNK_SIZE).collect();
+                    self.send(Observation::PodsArriving(chunk)).await;
                 }
+                rows.extend(rest);
             }
             batch.push(delta);
         }
