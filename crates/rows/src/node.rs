@@ -119,7 +119,7 @@ impl Wire for NodeWire {
         let milli_pods = status.allocatable.get("pods").and_then(parse_milli);
         let mut marks = maintenance_markers(&metadata, &spec);
         let is_foreign_cordon = spec.unschedulable && cordon.as_ref().is_none_or(|note| note.run.is_none());
-        // The kubelet's last report stands in for the current time.
+        // Use the time of the kubelet's last report as the current time.
         let clock = ready.and_then(|condition| condition.last_heartbeat_time).filter(|_| !is_foreign_cordon);
         let conditions = extra_conditions(&status.conditions, clock, &mut marks);
         Some(NodeRow {

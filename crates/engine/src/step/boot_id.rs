@@ -16,7 +16,7 @@ pub(super) async fn fetch_boot_id(ctx: &StepContext, row: &NodeRow) -> Result<St
     }
 }
 
-/// Fetches the boot ID of a host that was asked to reboot from boot `before`.
+/// Fetches the boot ID of a host after a reboot request, which was sent during boot `before`.
 ///
 /// An attempt that began while the host was down can hang until its timeout. It is replaced by a new connection as soon as
 /// the kubelet reports another boot. Unlike a short timeout, this still allows a slow login.
