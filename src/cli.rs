@@ -19,6 +19,7 @@ pub mod manual;
 mod parse;
 mod patch;
 mod roll;
+mod runner;
 mod runs;
 mod start;
 
@@ -27,6 +28,7 @@ pub use drain::{DrainFlags, DryRun};
 pub use parse::{format_usage_error, requests_json};
 pub use patch::PatchFlags;
 pub use roll::{Intervals, RollFlags, UpgradeFlags};
+pub use runner::RunnerCommand;
 pub use runs::{EarlierRunArgs, Runs};
 pub use start::{
     Action, CordonArgs, DrainArgs, ExecutionFlags, KindFlags, PlanArgs, PodFlags, RebootArgs, RehearseArgs,
@@ -184,6 +186,12 @@ pub enum CliCommand {
         #[command(subcommand)]
         command: Runs,
     },
+    /// Start or resume a run inside a Kubernetes Job
+    Runner {
+        /// The run to start or resume
+        #[command(subcommand)]
+        command: RunnerCommand,
+    },
     /// Take and verify an etcd snapshot
     Snapshot {
         /// Control-plane hosts to use if the API server is down [default: the last known ones]
@@ -321,6 +329,7 @@ impl CliCommand {
                     | Runs::Resume { run: EarlierRunArgs { output, .. }, .. }
                     | Runs::Abort(EarlierRunArgs { output, .. }),
             } => *output,
+            Self::Runner { .. } => Output::Json,
             _ => Output::Text,
         };
         output == Output::Json

@@ -137,6 +137,7 @@ impl Environment {
             service: ServiceOptions::default(),
             components: self.config.components(context),
             confirm: self.config.confirm,
+            runner: None,
         };
         (settings, notes)
     }
@@ -225,6 +226,7 @@ fn assemble_backends(
         service,
         components: environment.config.components(&context),
         confirm: environment.config.confirm,
+        runner: None,
         context,
     };
     let probes =

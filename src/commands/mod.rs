@@ -6,6 +6,7 @@ pub mod explain;
 pub mod headless;
 mod past_runs;
 pub mod rehearse;
+pub mod runner;
 pub mod sim;
 mod start;
 
@@ -147,6 +148,7 @@ async fn run_command(global: &GlobalFlags, command: CliCommand) -> Result<Exit, 
             watch::watch(&connect(&environment).await?, watch_args, baseline, output.into()).await
         }
         CliCommand::Runs { command } => Box::pin(past_runs::run_subcommand(global, command)).await,
+        CliCommand::Runner { command } => Box::pin(runner::run(global, command)).await,
         // The other commands are handled without a runtime or have been rewritten to `run`.
         _ => Ok(Exit::Done),
     }

@@ -145,6 +145,7 @@ fn build_backends(sim: &Arc<sim::Cluster>, dir: &Path, user: Option<&str>) -> Ba
         service: pitstop::engine::service::ServiceOptions::default(),
         components: Vec::new(),
         confirm: pitstop::domain::config::ConfirmMode::default(),
+        runner: None,
     };
     Backends {
         cluster: Cluster::from_client_factory(connect, "sim"),

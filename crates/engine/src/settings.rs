@@ -2,6 +2,7 @@
 
 use crate::Reservations;
 use crate::probe::ProbeRunner;
+use crate::runner::RunnerIdentity;
 use crate::service::ServiceOptions;
 use pitstop_backend::store::{Recipient, Upload};
 use pitstop_backend::{Cluster, Etcd, Hosts};
@@ -41,6 +42,8 @@ pub struct Settings {
     pub service: ServiceOptions,
     pub components: Vec<ComponentSpec>,
     pub confirm: ConfirmMode,
+    /// The pod in which this process runs. `None` outside a Job.
+    pub runner: Option<RunnerIdentity>,
 }
 
 /// Upload, retention and encryption settings for snapshots and archives.

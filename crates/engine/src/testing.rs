@@ -32,6 +32,7 @@ pub(crate) fn settings() -> Settings {
         service: crate::service::ServiceOptions::default(),
         components: Vec::new(),
         confirm: pitstop_domain::config::ConfirmMode::default(),
+        runner: None,
     }
 }
 

@@ -12,7 +12,7 @@ mod hosts;
 pub mod info;
 mod interrupted;
 mod no_drain;
-mod notifications;
+pub(super) mod notifications;
 pub mod plan;
 mod preview;
 mod probe_output;
@@ -22,7 +22,7 @@ pub mod restore;
 mod roll;
 pub mod run;
 pub mod runs;
-mod signals;
+pub(super) mod signals;
 pub mod status;
 mod summary;
 pub mod takeover;
@@ -52,6 +52,8 @@ pub enum Exit {
     Findings,
     Stopped,
     Interrupted,
+    /// A runner left the run to the next pod of its Job.
+    HandedOver,
 }
 
 impl Exit {
@@ -62,6 +64,7 @@ impl Exit {
             Self::Error => 1,
             Self::Findings => 2,
             Self::Stopped => 3,
+            Self::HandedOver => 75,
             Self::Interrupted => 130,
         }
     }

@@ -13,7 +13,7 @@ use tokio::task::{AbortHandle, JoinSet};
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends notifications and updates the terminal title for one run.
-pub(super) struct RunNotifier {
+pub(crate) struct RunNotifier {
     notifier: Notifier,
     context: String,
     is_terminal: bool,
@@ -24,7 +24,7 @@ pub(super) struct RunNotifier {
 }
 
 impl RunNotifier {
-    pub(super) fn new(notifier: Notifier, context: String) -> Self {
+    pub(crate) fn new(notifier: Notifier, context: String) -> Self {
         let is_terminal = std::io::stderr().is_terminal();
         Self {
             notifier,
@@ -37,7 +37,7 @@ impl RunNotifier {
     }
 
     /// Handles a run event. `run` must already reflect `change`.
-    pub(super) fn handle_change(&mut self, run: &RunView, change: &RunChange) {
+    pub(crate) fn handle_change(&mut self, run: &RunView, change: &RunChange) {
         if matches!(
             change,
             RunChange::State { .. } | RunChange::StepStarted { .. } | RunChange::Finished { .. }
@@ -71,7 +71,7 @@ impl RunNotifier {
     }
 
     /// Cancels the delayed notification and waits up to `FLUSH_TIMEOUT` for the others.
-    pub(super) async fn finish(mut self) {
+    pub(crate) async fn finish(mut self) {
         if let Some(delayed) = self.delayed.take() {
             delayed.abort();
         }

@@ -4,7 +4,7 @@ use crate::domain::{Failure, FailureKind};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Listeners for SIGINT, SIGTERM and SIGHUP. They are registered once so that no signal is lost between polls.
-pub(super) struct Signals {
+pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
     /// The SIGHUP listener, or `None` if the process was started to outlive its terminal.
@@ -12,7 +12,7 @@ pub(super) struct Signals {
 }
 
 impl Signals {
-    pub(super) fn new() -> Result<Self, Failure> {
+    pub(crate) fn new() -> Result<Self, Failure> {
         let listen = |kind| {
             signal(kind).map_err(|error| {
                 Failure::new(FailureKind::Local, format!("could not install signal handlers: {error}"))
@@ -26,7 +26,7 @@ impl Signals {
     }
 
     /// Waits for the next signal.
-    pub(super) async fn next(&mut self) {
+    pub(crate) async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}

@@ -57,8 +57,20 @@ pub struct Run {
 }
 
 /// Spawns a run. It continues even if its events are not received, until it finishes, is aborted or is cancelled.
-pub fn start(backends: Backends, mut plan: Plan, permit: Permit, op: OpId, is_automatic: bool) -> Run {
+pub fn start(backends: Backends, plan: Plan, permit: Permit, op: OpId, is_automatic: bool) -> Run {
     let id = run_id(&plan);
+    start_with_id(backends, plan, permit, op, id, is_automatic)
+}
+
+/// Like [`start`], for a run whose ID was chosen in advance.
+pub fn start_with_id(
+    backends: Backends,
+    mut plan: Plan,
+    permit: Permit,
+    op: OpId,
+    id: RunId,
+    is_automatic: bool,
+) -> Run {
     simulations::annotate_plan(&backends.settings.state_dir, &backends.settings.context, &mut plan);
     spawn_run(backends, plan, permit, op, id, is_automatic, None)
 }

@@ -1,0 +1,24 @@
+//! Support for runs that a Kubernetes Job drives. The *runner* is the pod of that Job in which pitstop runs.
+
+use pitstop_domain::NodeName;
+use std::path::PathBuf;
+
+/// Identifies the pod in which this process runs, and its Job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RunnerIdentity {
+    pub pod: String,
+    pub namespace: String,
+    /// The node that the pod runs on.
+    pub node: NodeName,
+    /// The name of the Job.
+    pub job: String,
+    /// A directory on a persistent volume, which outlives the pod.
+    pub snapshot_volume: Option<PathBuf>,
+}
+
+impl RunnerIdentity {
+    /// Returns the name under which every pod of the Job holds the lock and cordons nodes.
+    pub fn holder(&self) -> String {
+        format!("job/{}/{}", self.namespace, self.job)
+    }
+}

@@ -1,0 +1,48 @@
+//! Reads what the Job passes to its runner in environment variables.
+
+use crate::domain::{Failure, FailureKind, RunId};
+use crate::engine::RunnerIdentity;
+
+/// The Job that a runner belongs to.
+#[derive(Debug, Clone)]
+pub struct Job {
+    pub identity: RunnerIdentity,
+    pub uid: String,
+    /// The ID that `--detach` chose for the run. `None` in a scheduled Job.
+    pub run: Option<RunId>,
+    /// Who started a detached run.
+    pub requested_by: Option<String>,
+    /// What that user confirmed, as JSON.
+    pub confirmed: Option<String>,
+}
+
+impl Job {
+    /// Reads the variables through `lookup`. An empty value counts as unset.
+    pub fn from_variables(lookup: &dyn Fn(&str) -> Option<String>) -> Result<Self, Failure> {
+        let optional = |name: &str| lookup(name).filter(|value| !value.is_empty());
+        let required = |name: &str| {
+            optional(name).ok_or_else(|| {
+                Failure::new(FailureKind::Local, format!("{name} is not set; runner works only inside a Job"))
+                    .with_hint("install the chart, then start a run with --detach")
+            })
+        };
+        Ok(Self {
+            identity: RunnerIdentity {
+                pod: required("PITSTOP_POD_NAME")?,
+                namespace: required("PITSTOP_POD_NAMESPACE")?,
+                node: required("PITSTOP_NODE_NAME")?.as_str().into(),
+                job: required("PITSTOP_JOB_NAME")?,
+                snapshot_volume: optional("PITSTOP_SNAPSHOT_VOLUME").map(Into::into),
+            },
+            uid: required("PITSTOP_JOB_UID")?,
+            run: optional("PITSTOP_RUN_ID").map(RunId),
+            requested_by: optional("PITSTOP_REQUESTED_BY"),
+            confirmed: optional("PITSTOP_CONFIRMED"),
+        })
+    }
+
+    /// Returns whether a CronJob created this Job, as opposed to `--detach`.
+    pub fn is_scheduled(&self) -> bool {
+        self.run.is_none()
+    }
+}
