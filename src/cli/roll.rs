@@ -56,6 +56,9 @@ pub struct RollFlags {
     /// Select every node in the cluster
     #[arg(long, conflicts_with_all = ["nodes", "selector"])]
     pub all: bool,
+    /// Update only the selected nodes that need a reboot, longest-waiting first
+    #[arg(long)]
+    pub if_needed: bool,
 }
 
 impl Default for RollFlags {
@@ -69,6 +72,7 @@ impl Default for RollFlags {
             canary_pause: defaults.canary_pause,
             keep_going: false,
             all: false,
+            if_needed: false,
         }
     }
 }
@@ -105,6 +109,7 @@ impl RollFlags {
             canary: !self.no_canary,
             canary_pause: self.canary_pause,
             keep_going: self.keep_going,
+            if_needed: self.if_needed,
         }
     }
 }

@@ -146,6 +146,9 @@ pub struct RollOptions {
     #[serde(rename = "canary_pause_seconds", with = "super::time::seconds")]
     pub canary_pause: Duration,
     pub keep_going: bool,
+    /// Whether only the nodes that need a reboot are serviced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub if_needed: bool,
 }
 
 impl Default for RollOptions {
@@ -158,6 +161,7 @@ impl Default for RollOptions {
             canary: true,
             canary_pause: Duration::from_mins(1),
             keep_going: false,
+            if_needed: false,
         }
     }
 }
