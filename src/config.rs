@@ -14,7 +14,9 @@ mod service;
 mod ssh;
 mod unmatched;
 
-pub use file::{ClusterConfig, Config, EtcdConfig, KeyPreset, SnapshotConfig, Span, ThemeName, TimingConfig};
+pub use file::{
+    ClusterConfig, Config, EtcdConfig, KeyPreset, RunnerConfig, SnapshotConfig, Span, ThemeName, TimingConfig,
+};
 pub use notify::{NotifyConfig, WindowConfig};
 pub use paths::{config_path, holder_identity, resolve_path, state_dir};
 pub use probe::{ComponentConfig, ProbeConfig};

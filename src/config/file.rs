@@ -38,6 +38,8 @@ pub struct Config {
     pub no_mouse: bool,
     /// Notification settings.
     pub notify: NotifyConfig,
+    /// Settings that apply only inside a Job.
+    pub runner: RunnerConfig,
     /// Probes that run throughout a run, in addition to those in the context's table.
     pub probe: Vec<ProbeConfig>,
     /// Components added to the built-in checklist, in addition to those in the context's table.
@@ -49,6 +51,20 @@ pub struct Config {
     /// The path of the file that was loaded, if any.
     #[serde(skip)]
     pub path: Option<PathBuf>,
+}
+
+/// The `[runner]` table.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct RunnerConfig {
+    /// How long a run that has stopped waits for a command.
+    pub wait: Span,
+}
+
+impl Default for RunnerConfig {
+    fn default() -> Self {
+        Self { wait: Span(Duration::from_hours(1)) }
+    }
 }
 
 impl Config {

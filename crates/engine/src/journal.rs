@@ -63,6 +63,9 @@ pub struct JournalHeader {
     pub command_flags: String,
     /// The user who started the process, as `user@host`.
     pub holder: String,
+    /// The UID of the Job that the process belonged to, if it was a runner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<String>,
     /// How the run was confirmed: `key`, `typed` or `flag`.
     pub confirmed: String,
     pub program: String,

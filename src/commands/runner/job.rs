@@ -7,7 +7,6 @@ use crate::engine::RunnerIdentity;
 #[derive(Debug, Clone)]
 pub struct Job {
     pub identity: RunnerIdentity,
-    pub uid: String,
     /// The ID that `--detach` chose for the run. `None` in a scheduled Job.
     pub run: Option<RunId>,
     /// Who started a detached run.
@@ -32,9 +31,9 @@ impl Job {
                 namespace: required("PITSTOP_POD_NAMESPACE")?,
                 node: required("PITSTOP_NODE_NAME")?.as_str().into(),
                 job: required("PITSTOP_JOB_NAME")?,
+                job_uid: required("PITSTOP_JOB_UID")?,
                 snapshot_volume: optional("PITSTOP_SNAPSHOT_VOLUME").map(Into::into),
             },
-            uid: required("PITSTOP_JOB_UID")?,
             run: optional("PITSTOP_RUN_ID").map(RunId),
             requested_by: optional("PITSTOP_REQUESTED_BY"),
             confirmed: optional("PITSTOP_CONFIRMED"),

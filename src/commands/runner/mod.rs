@@ -16,6 +16,7 @@ use crate::cli::{ExecutionFlags, GlobalFlags, Intervals, RunArgs, RunnerCommand}
 use crate::domain::{Failure, FailureKind, Policy, RunEvent};
 use crate::engine::Backends;
 use crate::setup::Environment;
+use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Everything that one pod of a Job works with.
@@ -25,6 +26,8 @@ pub struct Runner {
     pub policy: Policy,
     pub flags: RunFlags,
     pub notifier: Notifier,
+    /// How long a run that has stopped waits for a command.
+    pub wait: Duration,
     /// Cancelled when the pod is asked to terminate.
     pub terminate: CancellationToken,
 }
@@ -83,6 +86,7 @@ impl Runner {
             policy: environment.policy(backends.cluster.context()),
             flags: RunFlags { target, accept, intervals, roll, drain },
             notifier: environment.notifier(true)?,
+            wait: environment.config.runner.wait.0,
             job,
             backends,
             terminate,

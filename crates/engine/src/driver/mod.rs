@@ -140,6 +140,7 @@ fn journal_header(run: &RunId, plan: &Plan, backends: &Backends, permit: &Permit
         cluster: backends.cluster.identity(),
         command_flags: backends.cluster.command_target().flags(),
         holder: settings.holder.clone(),
+        job: settings.runner.as_ref().map(|runner| runner.job_uid.clone()),
         confirmed: permit.confirmation().name().to_owned(),
         program: env!("CARGO_PKG_VERSION").to_owned(),
         pid: std::process::id(),

@@ -16,6 +16,7 @@ fn header(run: &str) -> JournalHeader {
         cluster: String::new(),
         command_flags: String::new(),
         holder: "ann@desk".into(),
+        job: None,
         confirmed: "typed".into(),
         program: "0".into(),
         pid: 1,

@@ -19,6 +19,7 @@ fn header(at: i64) -> JournalHeader {
         cluster: String::new(),
         command_flags: String::new(),
         holder: "ann@desk".into(),
+        job: None,
         confirmed: "typed".into(),
         program: "0".into(),
         pid: 7,

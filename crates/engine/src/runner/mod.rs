@@ -12,6 +12,8 @@ pub struct RunnerIdentity {
     pub node: NodeName,
     /// The name of the Job.
     pub job: String,
+    /// Distinguishes the Job from an earlier one with the same name.
+    pub job_uid: String,
     /// A directory on a persistent volume, which outlives the pod.
     pub snapshot_volume: Option<PathBuf>,
 }
