@@ -7,6 +7,7 @@ use std::path::Path;
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 use tracing_appender::rolling::{RollingFileAppender, Rotation};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::MakeWriter;
 
 const MAX_LOG_FILES: usize = 14;
 
@@ -42,6 +43,20 @@ pub fn init(directory: &Path, level: &str) -> Result<Option<LogFile>, Failure> {
     }
     tracing::info!(version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "starting");
     Ok(Some(LogFile { _guard: guard }))
+}
+
+/// Initializes logging to `writer` instead of a file, which would be lost with a pod. The writer adds the time and level.
+pub fn init_with_writer<W>(writer: W, level: &str) -> Result<(), Failure>
+where
+    W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
+{
+    let format = tracing_subscriber::fmt().without_time().with_level(false).with_target(false);
+    let subscriber =
+        format.with_env_filter(parse_filter(level)?).with_writer(writer).with_ansi(false).finish();
+    // A second call in the same process keeps the first subscriber.
+    drop(tracing::subscriber::set_global_default(subscriber));
+    tracing::info!(version = env!("CARGO_PKG_VERSION"), "starting");
+    Ok(())
 }
 
 /// Restricts the logs to their owner, because they name pods, hosts and people.

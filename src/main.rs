@@ -2,6 +2,7 @@
 
 use pitstop::cli::{Cli, CliCommand, complete, format_usage_error, requests_json};
 use pitstop::commands::headless::{Exit, print_error, print_error_json, print_notice};
+use pitstop::commands::runner::observe;
 use pitstop::commands::{self, ProcessSession};
 use pitstop::domain::{Failure, FailureKind};
 use std::ffi::OsString;
@@ -19,8 +20,12 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {
             let message = format_usage_error(&error, &args);
-            if requests_json(&args) {
-                print_error_json(&Failure::new(FailureKind::Local, message.trim_start_matches("error: ")));
+            let failure = Failure::new(FailureKind::Local, message.trim_start_matches("error: "));
+            if std::env::var_os("PITSTOP_JOB_NAME").is_some() && args.iter().any(|arg| arg == "runner") {
+                observe::use_json_log();
+                observe::report_failure(&failure);
+            } else if requests_json(&args) {
+                print_error_json(&failure);
             } else {
                 print_notice(&message);
             }
@@ -36,10 +41,16 @@ fn main() -> ExitCode {
         }
     };
     let is_json = cli.command.as_ref().is_some_and(CliCommand::is_json);
+    let is_runner = matches!(cli.command, Some(CliCommand::Runner { .. }));
+    if is_runner {
+        observe::use_json_log();
+    }
     let exit = ProcessSession::start(&cli).and_then(|session| commands::dispatch(cli, &session));
     let exit = exit.unwrap_or_else(|failure| {
         tracing::error!("{failure}");
-        if is_json {
+        if is_runner {
+            observe::report_failure(&failure);
+        } else if is_json {
             print_error_json(&failure);
         } else {
             print_error(&failure);

@@ -22,7 +22,7 @@ use crate::cli::{
 use crate::commands::compare::Side;
 use crate::commands::headless::run::{self, RunOptions};
 use crate::commands::headless::status::Painter;
-use crate::commands::headless::{Exit, Format, check, info, print_line, print_notice, watch};
+use crate::commands::headless::{Exit, Format, check, info, json_log, print_line, print_notice, watch};
 use crate::config;
 use crate::console::model::Theme;
 use crate::domain::text::sanitize;
@@ -59,7 +59,13 @@ impl Drop for ProcessSession {
 impl ProcessSession {
     /// Opens the log file and starts the runtime.
     pub fn start(cli: &Cli) -> Result<Self, Failure> {
-        let log = logging::init(&config::state_dir(), &cli.global.log_level)?;
+        let level = &cli.global.log_level;
+        let log = if json_log::is_enabled() {
+            logging::init_with_writer(json_log::TraceWriter(tracing::Level::INFO), level)?;
+            None
+        } else {
+            logging::init(&config::state_dir(), level)?
+        };
         observe_logins(headless::status::show_login);
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()

@@ -44,7 +44,7 @@ pub struct NotifyConfig {
 impl Default for NotifyConfig {
     fn default() -> Self {
         Self {
-            on: vec![Cause::NeedsYou, Cause::Failed, Cause::Ended],
+            on: vec![Cause::Started, Cause::NeedsYou, Cause::Failed, Cause::Ended],
             after: super::Span(Duration::from_secs(30)),
             bell: true,
             title: true,

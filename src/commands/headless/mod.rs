@@ -11,6 +11,7 @@ pub mod handover;
 mod hosts;
 pub mod info;
 mod interrupted;
+pub mod json_log;
 mod no_drain;
 pub(super) mod notifications;
 pub mod plan;
@@ -27,13 +28,14 @@ pub mod status;
 mod summary;
 pub mod takeover;
 pub mod text;
-mod timeline;
+pub(super) mod timeline;
 pub mod watch;
 
 use crate::domain::text::is_unprintable;
 use crate::domain::{Failure, FailureKind};
 use std::io::{ErrorKind, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
+use tracing::Level;
 
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,7 +90,7 @@ static STDOUT_CLOSED: AtomicBool = AtomicBool::new(false);
 /// A broken pipe, as caused by `| head`, is not an error: the output is dropped and the command exits normally.
 /// Long-running commands should poll `is_stdout_closed`.
 pub fn print_line(text: &str) -> Result<(), Failure> {
-    write_line(&printable(text))
+    write_line(&json_log::line(Level::INFO, printable(text)))
 }
 
 /// Removes the characters that could control a terminal, but keeps line breaks and tabs. Text from journals of older
@@ -127,19 +129,30 @@ pub fn print_json(value: &impl serde::Serialize) -> Result<(), Failure> {
 
 /// Writes a line to stderr.
 pub fn print_notice(text: &str) {
+    write_stderr(&json_log::line(Level::INFO, printable(text)));
+}
+
+fn write_stderr(line: &str) {
     status::clear();
     // A failure to write to stderr cannot be reported.
-    drop(writeln!(std::io::stderr().lock(), "{}", printable(text)));
+    drop(std::io::stderr().lock().write_all(format!("{line}\n").as_bytes()));
 }
 
 /// Writes a failure to stderr as a JSON object.
 pub fn print_error_json(failure: &Failure) {
-    let text = serde_json::json!({ "error": failure }).to_string();
-    print_notice(&text);
+    let object = if json_log::is_enabled() {
+        serde_json::json!({"event": "error", "at": crate::backend::clock::now(), "error": failure})
+    } else {
+        serde_json::json!({ "error": failure })
+    };
+    write_stderr(&printable(&object.to_string()));
 }
 
 /// Writes a failure to stderr with its message, causes and hint.
 pub fn print_error(failure: &Failure) {
+    if json_log::is_enabled() {
+        return print_error_json(failure);
+    }
     status::clear();
     let mut out = std::io::stderr().lock();
     // A failure to write to stderr cannot be reported.

@@ -41,17 +41,20 @@ impl RunNotifier {
         if matches!(
             change,
             RunChange::State { .. } | RunChange::StepStarted { .. } | RunChange::Finished { .. }
-        ) && let Some(delayed) = self.delayed.take()
-        {
-            delayed.abort();
+        ) {
+            self.cancel_delayed();
         }
         self.set_title(&format!("{} - {} - pitstop", headline(run), self.context));
-        let Some(notice) =
-            for_change(run, &self.context, change).filter(|notice| self.notifier.is_enabled_for(notice))
-        else {
-            return;
-        };
+        let Some(notice) = for_change(run, &self.context, change) else { return };
         let delay = if is_urgent(&notice, run) { Duration::ZERO } else { self.notifier.after };
+        self.send(notice, delay);
+    }
+
+    /// Sends `notice` after `delay`, if its cause is enabled.
+    pub(crate) fn send(&mut self, notice: Notice, delay: Duration) {
+        if !self.notifier.is_enabled_for(&notice) {
+            return;
+        }
         let (notifier, is_terminal) = (self.notifier.clone(), self.is_terminal);
         let is_delayed = !delay.is_zero();
         let task = self.deliveries.spawn(async move {
@@ -60,6 +63,13 @@ impl RunNotifier {
         });
         if is_delayed {
             self.delayed = Some(task);
+        }
+    }
+
+    /// Cancels the most recent delayed notification, unless it has been sent.
+    pub(crate) fn cancel_delayed(&mut self) {
+        if let Some(delayed) = self.delayed.take() {
+            delayed.abort();
         }
     }
 
@@ -72,9 +82,7 @@ impl RunNotifier {
 
     /// Cancels the delayed notification and waits up to `FLUSH_TIMEOUT` for the others.
     pub(crate) async fn finish(mut self) {
-        if let Some(delayed) = self.delayed.take() {
-            delayed.abort();
-        }
+        self.cancel_delayed();
         let join_all = async { while self.deliveries.join_next().await.is_some() {} };
         if tokio::time::timeout(FLUSH_TIMEOUT, join_all).await.is_err() {
             tracing::warn!("run ended before a notification was sent");
@@ -88,7 +96,9 @@ async fn deliver(notifier: &Notifier, is_terminal: bool, notice: &Notice) {
     }
     if let Err(failure) = notifier.post(notice).await {
         tracing::warn!("could not send notification: {failure}");
-        super::print_notice(&format!("could not send notification: {failure}"));
+        if !super::json_log::is_enabled() {
+            super::print_notice(&format!("could not send notification: {failure}"));
+        }
     }
 }
 

@@ -32,7 +32,7 @@ pub struct TimelineFormatter {
 
 impl TimelineFormatter {
     /// Returns `true` if `event` should be written as JSON. Probe readings are written only every ten seconds.
-    pub(super) fn should_emit_json(&mut self, event: &RunEvent) -> bool {
+    pub(crate) fn should_emit_json(&mut self, event: &RunEvent) -> bool {
         match &event.change {
             RunChange::Probed { .. } => self.probes.is_due(event.at),
             // Used only to build the run's views.

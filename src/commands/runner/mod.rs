@@ -5,6 +5,7 @@
 mod begin;
 mod follow;
 mod job;
+pub mod observe;
 
 pub use job::Job;
 
@@ -54,11 +55,13 @@ impl From<Failure> for Ending {
 
 /// Implements `pitstop runner`.
 pub(super) async fn run(global: &GlobalFlags, command: RunnerCommand) -> Result<Exit, Failure> {
-    let ending = match Box::pin(Runner::connect(global, command)).await {
-        Ok(runner) => Box::pin(runner.execute(&mut |_| {})).await,
+    let runner = Box::pin(Runner::connect(global, command)).await;
+    let mut observer = observe::Observer::start(runner.as_ref().ok(), global);
+    let ending = match runner {
+        Ok(runner) => Box::pin(runner.execute(&mut |event| observer.event(event))).await,
         Err(failure) => failure.into(),
     };
-    super::headless::print_notice(&ending.summary);
+    observer.finish(&ending).await;
     Ok(ending.exit)
 }
 
