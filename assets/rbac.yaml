@@ -1,9 +1,13 @@
+# Generated from packaging/chart by packaging/generate.
+#
 # The RBAC permissions that pitstop needs.
 #
 #   pitstop-viewer       read-only: the console, check and watch. plan prints the plan, but exits 2 because the run would be refused.
-#   pitstop-operator     adds cordon, uncordon, drain, reboot, upgrade, replace, the maintenance lock and the remedies for a blocking PDB.
+#   pitstop-operator     adds cordon, uncordon, drain, reboot, upgrade, replace, the maintenance lock, the remedies for a blocking PDB
+#                        and control of a detached run.
 #   pitstop-inspector    optional: checks that a replacement pod would be admitted, and that its Secrets and ConfigMaps exist.
 #   pitstop-host-access  optional: enables --via pod, and grants root access to every node.
+#   pitstop-detach       optional: enables --detach, and grants root access to every node.
 #
 # An operator needs the first two. Bind them to your engineers, for example:
 #
@@ -29,12 +33,9 @@ rules:
   - apiGroups: ["node.k8s.io"]
     resources: ["runtimeclasses"]
     verbs: ["get"]
-  # capture, rehearse, compare and the diagnosis of a blocking PDB
+  # the annotation that pauses rolls; also capture, rehearse, compare and the diagnosis of a blocking PDB
   - apiGroups: [""]
     resources: ["namespaces"]
-    verbs: ["list"]
-  - apiGroups: ["apiextensions.k8s.io"]
-    resources: ["customresourcedefinitions"]
     verbs: ["list"]
   - apiGroups: ["apps"]
     resources: ["daemonsets", "deployments", "replicasets", "statefulsets"]
@@ -59,10 +60,10 @@ rules:
   - apiGroups: ["coordination.k8s.io"]
     resources: ["leases"]
     verbs: ["get", "list", "watch"]
-  # runs started on other machines, which are stored in the namespace of the maintenance lock
+  # runs started on other machines and the live state of a detached run, which are stored in the namespace of the maintenance lock
   - apiGroups: [""]
     resources: ["configmaps"]
-    resourceNames: ["pitstop"]
+    resourceNames: ["pitstop", "pitstop-status"]
     verbs: ["get"]
   # kubeadm's settings, which an upgrade checks and a control-plane backup includes
   - apiGroups: [""]
@@ -82,6 +83,27 @@ rules:
   - apiGroups: [""]
     resources: ["pods/log"]
     verbs: ["get"]
+  - apiGroups: ["scheduling.k8s.io"]
+    resources: ["priorityclasses"]
+    verbs: ["get", "list", "watch"]
+  # identifies the pods that serve admission webhooks, which a drain evicts after the others
+  - apiGroups: ["admissionregistration.k8s.io"]
+    resources: ["validatingwebhookconfigurations", "mutatingwebhookconfigurations"]
+    verbs: ["get", "list"]
+  # detects other node maintenance tools, if they are installed
+  - apiGroups: ["upgrade.cattle.io"]
+    resources: ["plans"]
+    verbs: ["get", "list"]
+  - apiGroups: ["cluster.x-k8s.io"]
+    resources: ["machines"]
+    verbs: ["get", "list"]
+  - apiGroups: ["nodemaintenance.medik8s.io"]
+    resources: ["nodemaintenances"]
+    verbs: ["get", "list"]
+  # capture, rehearse, compare and the diagnosis of a blocking PDB
+  - apiGroups: ["apiextensions.k8s.io"]
+    resources: ["customresourcedefinitions"]
+    verbs: ["list"]
   # etcd.access = "port-forward"; disabled by default because it grants access to every port of every pod (a Role in
   # kube-system is enough)
   # - apiGroups: [""]
@@ -101,23 +123,6 @@ rules:
   - apiGroups: ["metrics.k8s.io"]
     resources: ["nodes"]
     verbs: ["list"]
-  - apiGroups: ["scheduling.k8s.io"]
-    resources: ["priorityclasses"]
-    verbs: ["get", "list", "watch"]
-  # identifies the pods that serve admission webhooks, which a drain evicts after the others
-  - apiGroups: ["admissionregistration.k8s.io"]
-    resources: ["validatingwebhookconfigurations", "mutatingwebhookconfigurations"]
-    verbs: ["get", "list"]
-  # detects other node maintenance tools, if they are installed
-  - apiGroups: ["upgrade.cattle.io"]
-    resources: ["plans"]
-    verbs: ["get", "list"]
-  - apiGroups: ["cluster.x-k8s.io"]
-    resources: ["machines"]
-    verbs: ["get", "list"]
-  - apiGroups: ["nodemaintenance.medik8s.io"]
-    resources: ["nodemaintenances"]
-    verbs: ["get", "list"]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -176,6 +181,31 @@ rules:
     resources: ["secrets", "configmaps"]
     verbs: ["get"]
 ---
+# Starting a run with --detach. Whoever can create a Job in the runner's namespace has the runner's permissions, including
+# root access to every node, so bind this role separately and only in that namespace:
+#
+#   kubectl -n pitstop create rolebinding pitstop-detachers --clusterrole=pitstop-detach --group=oncall
+#
+# Attaching to a run needs only pitstop-viewer, and controlling it needs pitstop-operator.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: pitstop-detach
+rules:
+  # the Job's template, the Job, and the reason if its pod does not start
+  - apiGroups: ["batch"]
+    resources: ["cronjobs"]
+    verbs: ["get", "list"]
+  - apiGroups: ["batch"]
+    resources: ["jobs"]
+    verbs: ["create", "get", "delete"]
+  - apiGroups: [""]
+    resources: ["pods", "events"]
+    verbs: ["list"]
+  - apiGroups: [""]
+    resources: ["pods/log"]
+    verbs: ["get"]
+---
 # The maintenance lock, and the copies of runs that let a colleague resume them. RBAC cannot restrict create by resource name,
 # so this Role allows creating any Lease or ConfigMap in the namespace.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -198,6 +228,11 @@ rules:
   - apiGroups: [""]
     resources: ["configmaps"]
     resourceNames: ["pitstop"]
+    verbs: ["get", "patch"]
+  # the live state of a detached run, and the commands that attached users send to it
+  - apiGroups: [""]
+    resources: ["configmaps"]
+    resourceNames: ["pitstop-status"]
     verbs: ["get", "patch"]
 ---
 # Host access through privileged pods (--via pod). This Role grants root access to every node, so bind it separately and only

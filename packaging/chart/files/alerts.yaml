@@ -1,0 +1,68 @@
+# Example alert rules for a release named pitstop in the namespace pitstop. The chart replaces both names.
+#
+# A runner can be scraped only while it lives, so the rules of the second group use kube-state-metrics.
+groups:
+  - name: pitstop-runs
+    rules:
+      - alert: PitstopDrainBlocked
+        expr: max by (run) (pitstop_run_blocked) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A drain is blocked
+          description: A pod cannot be evicted, and its node stays cordoned. Run pitstop runs attach {{ $labels.run }}
+      - alert: PitstopRunWaiting
+        expr: max by (run) (pitstop_run_waiting) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A run awaits a decision
+          description: A step failed or needs confirmation. Run pitstop runs attach {{ $labels.run }}
+      - alert: PitstopRunStalled
+        expr: |
+          time() - max by (run) (pitstop_run_last_progress_timestamp_seconds) > 3600
+          unless on (run) (pitstop_run_blocked + pitstop_run_waiting + pitstop_run_paused > 0)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A run is not progressing
+          description: No step has progressed for over an hour. Run pitstop runs attach {{ $labels.run }}
+  - name: pitstop-jobs
+    rules:
+      - alert: PitstopPodPending
+        expr: max by (namespace, pod) (kube_pod_status_phase{namespace="pitstop", pod=~"pitstop-.+", phase="Pending"}) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A runner or a host pod cannot start
+          description: A node may stay cordoned until it starts. Run kubectl -n {{ $labels.namespace }} describe pod {{ $labels.pod }}
+      - alert: PitstopJobFailed
+        expr: max by (namespace, job_name) (kube_job_failed{namespace="pitstop", job_name=~"pitstop-.+", condition="true"}) == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: A run failed or was refused
+          description: For the result, run kubectl -n {{ $labels.namespace }} logs job/{{ $labels.job_name }} --tail=1
+      - alert: PitstopScheduleFailing
+        expr: |
+          max by (namespace, cronjob) (kube_cronjob_status_last_schedule_time{namespace="pitstop", cronjob="pitstop"})
+          - max by (namespace, cronjob) (kube_cronjob_status_last_successful_time or kube_cronjob_created) > 2 * 86400
+          unless on (namespace, cronjob) (kube_cronjob_status_active > 0 or kube_cronjob_spec_suspend == 1)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Scheduled runs keep failing
+          description: No scheduled run has succeeded for over two days. Run kubectl -n {{ $labels.namespace }} get jobs
+      - alert: PitstopNodeInMaintenance
+        expr: max by (node) (kube_node_status_condition{condition="MaintenanceInProgress", status="true"}) == 1
+        for: 3h
+        labels:
+          severity: warning
+        annotations:
+          summary: A node has been in maintenance for three hours
+          description: A stopped run may have left {{ $labels.node }} cordoned. Run pitstop runs list

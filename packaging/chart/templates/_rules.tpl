@@ -1,0 +1,155 @@
+{{/* The rules that the runner's roles and the users' roles share. */}}
+
+{{- define "pitstop.rules.read" }}
+  - apiGroups: [""]
+    resources: ["nodes", "pods", "events", "services", "persistentvolumes", "persistentvolumeclaims"]
+    verbs: ["get", "list", "watch"]
+  # checks that the objects that a replacement pod references still exist
+  - apiGroups: [""]
+    resources: ["namespaces", "serviceaccounts", "replicationcontrollers"]
+    verbs: ["get"]
+  - apiGroups: ["node.k8s.io"]
+    resources: ["runtimeclasses"]
+    verbs: ["get"]
+  # the annotation that pauses rolls; also capture, rehearse, compare and the diagnosis of a blocking PDB
+  - apiGroups: [""]
+    resources: ["namespaces"]
+    verbs: ["list"]
+  - apiGroups: ["apps"]
+    resources: ["daemonsets", "deployments", "replicasets", "statefulsets"]
+    verbs: ["get", "list", "watch"]
+  - apiGroups: ["apps"]
+    resources: ["deployments/scale", "replicasets/scale", "statefulsets/scale"]
+    verbs: ["get"]
+  # the replica count of custom workloads; without it, a run expects as many pods as they had before
+  - apiGroups: ["*"]
+    resources: ["*/scale"]
+    verbs: ["get"]
+  - apiGroups: ["batch"]
+    resources: ["jobs", "cronjobs"]
+    verbs: ["get", "list", "watch"]
+  - apiGroups: ["policy"]
+    resources: ["poddisruptionbudgets"]
+    verbs: ["get", "list", "watch"]
+  - apiGroups: ["autoscaling"]
+    resources: ["horizontalpodautoscalers"]
+    verbs: ["get", "list", "watch"]
+  # kubelet heartbeats, control-plane leader election, the maintenance lock and the leases of other maintenance tools
+  - apiGroups: ["coordination.k8s.io"]
+    resources: ["leases"]
+    verbs: ["get", "list", "watch"]
+  # runs started on other machines and the live state of a detached run, which are stored in the namespace of the maintenance lock
+  - apiGroups: [""]
+    resources: ["configmaps"]
+    resourceNames: ["pitstop", "pitstop-status"]
+    verbs: ["get"]
+  # kubeadm's settings, which an upgrade checks and a control-plane backup includes
+  - apiGroups: [""]
+    resources: ["configmaps"]
+    resourceNames: ["kubeadm-config", "kubelet-config"]
+    verbs: ["get"]
+  # requests for APIs that an upgrade would remove; without this rule, the removed-apis check is skipped
+  - nonResourceURLs: ["/metrics"]
+    verbs: ["get"]
+  - apiGroups: ["discovery.k8s.io"]
+    resources: ["endpointslices"]
+    verbs: ["get", "list", "watch"]
+  - apiGroups: ["storage.k8s.io"]
+    resources: ["volumeattachments", "storageclasses", "csinodes"]
+    verbs: ["get", "list", "watch"]
+  # the last line of a failing pod's log; remove this rule if logs are confidential
+  - apiGroups: [""]
+    resources: ["pods/log"]
+    verbs: ["get"]
+  - apiGroups: ["scheduling.k8s.io"]
+    resources: ["priorityclasses"]
+    verbs: ["get", "list", "watch"]
+  # identifies the pods that serve admission webhooks, which a drain evicts after the others
+  - apiGroups: ["admissionregistration.k8s.io"]
+    resources: ["validatingwebhookconfigurations", "mutatingwebhookconfigurations"]
+    verbs: ["get", "list"]
+  # detects other node maintenance tools, if they are installed
+  - apiGroups: ["upgrade.cattle.io"]
+    resources: ["plans"]
+    verbs: ["get", "list"]
+  - apiGroups: ["cluster.x-k8s.io"]
+    resources: ["machines"]
+    verbs: ["get", "list"]
+  - apiGroups: ["nodemaintenance.medik8s.io"]
+    resources: ["nodemaintenances"]
+    verbs: ["get", "list"]
+{{- end }}
+
+{{- define "pitstop.rules.service" }}
+  # cordon and uncordon, with an annotation that records who, when and why
+  - apiGroups: [""]
+    resources: ["nodes"]
+    verbs: ["patch"]
+  # Events and the conditions MaintenanceInProgress and Drained on the node; runs work without these two rules
+  - apiGroups: [""]
+    resources: ["events"]
+    verbs: ["create"]
+  - apiGroups: [""]
+    resources: ["nodes/status"]
+    verbs: ["patch"]
+  # drain
+  - apiGroups: [""]
+    resources: ["pods/eviction"]
+    verbs: ["create"]
+{{- end }}
+
+{{- define "pitstop.rules.lock" }}
+  - apiGroups: ["coordination.k8s.io"]
+    resources: ["leases"]
+    verbs: ["create"]
+  - apiGroups: ["coordination.k8s.io"]
+    resources: ["leases"]
+    resourceNames: ["pitstop"]
+    verbs: ["get", "update", "patch"]
+  # without these two rules, a run can be resumed only on the machine where it was started
+  - apiGroups: [""]
+    resources: ["configmaps"]
+    verbs: ["create"]
+  - apiGroups: [""]
+    resources: ["configmaps"]
+    resourceNames: ["pitstop"]
+    verbs: ["get", "patch"]
+  # the live state of a detached run, and the commands that attached users send to it
+  - apiGroups: [""]
+    resources: ["configmaps"]
+    resourceNames: ["pitstop-status"]
+    verbs: ["get", "patch"]
+{{- end }}
+
+{{- define "pitstop.rules.hostPods" }}
+  - apiGroups: [""]
+    resources: ["pods"]
+    verbs: ["create", "get", "delete"]
+  # since Kubernetes 1.35, WebSocket connections require both verbs
+  - apiGroups: [""]
+    resources: ["pods/exec"]
+    verbs: ["get", "create"]
+{{- end }}
+
+{{- define "pitstop.rules.etcd" }}
+  # connections to etcd
+  - apiGroups: [""]
+    resources: ["pods/portforward"]
+    verbs: ["get", "create"]
+{{- end }}
+
+{{- define "pitstop.rules.detach" }}
+  # the Job's template, the Job, and the reason if its pod does not start
+  - apiGroups: ["batch"]
+    resources: ["cronjobs"]
+    verbs: ["get", "list"]
+  - apiGroups: ["batch"]
+    resources: ["jobs"]
+    verbs: ["create", "get", "delete"]
+  - apiGroups: [""]
+    resources: ["pods", "events"]
+    verbs: ["list"]
+  - apiGroups: [""]
+    resources: ["pods/log"]
+    verbs: ["get"]
+{{- end }}

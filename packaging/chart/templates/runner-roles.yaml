@@ -1,0 +1,47 @@
+{{- /* These names differ from those in assets/rbac.yaml, because Helm refuses to take over objects that kubectl created. */}}
+{{- if .Values.rbac.create }}
+{{- $rules := print (include "pitstop.rules.read" .) (include "pitstop.rules.service" .) }}
+{{- with .Values.rbac.extraRules }}{{ $rules = print $rules (toYaml . | nindent 2) }}{{ end }}
+{{- $roles := list
+  (dict "suffix" "runner" "rules" $rules)
+  (dict "suffix" "runner-lock" "namespace" (include "pitstop.lockNamespace" .) "rules" (include "pitstop.rules.lock" .))
+  (dict "suffix" "runner-etcd" "namespace" "kube-system" "rules" (include "pitstop.rules.etcd" .)) }}
+{{- with include "pitstop.hostNamespace" . }}
+{{- $rules := print (include "pitstop.rules.hostPods" $) (include "pitstop.rules.etcd" $) }}
+{{- $roles = append $roles (dict "suffix" "runner-hosts" "namespace" . "rules" $rules) }}
+{{- end }}
+{{- range $roles }}
+{{- $kind := ternary "ClusterRole" "Role" (empty .namespace) }}
+{{- $name := printf "%s-%s" (include "pitstop.fullname" $) .suffix }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ $kind }}
+metadata:
+  name: {{ $name }}
+  {{- with .namespace }}
+  namespace: {{ . }}
+  {{- end }}
+  labels:
+    {{- include "pitstop.labels" (list $) | nindent 4 }}
+rules:
+  {{- .rules }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ $kind }}Binding
+metadata:
+  name: {{ $name }}
+  {{- with .namespace }}
+  namespace: {{ . }}
+  {{- end }}
+  labels:
+    {{- include "pitstop.labels" (list $) | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: {{ $kind }}
+  name: {{ $name }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "pitstop.serviceAccountName" $ }}
+    namespace: {{ $.Release.Namespace }}
+{{- end }}
+{{- end }}
