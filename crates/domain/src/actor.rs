@@ -1,6 +1,7 @@
 //! Other tools and components that act on the cluster, as seen through their API objects.
 
-use crate::{NodeName, Stamp};
+use crate::placement::DaemonPlacement;
+use crate::{NodeName, PodRow, Stamp};
 use serde::{Deserialize, Serialize};
 
 /// An operation that another node maintenance tool has in progress.
@@ -33,6 +34,17 @@ pub struct DaemonRow {
     pub app: String,
     /// The number of nodes that should run a pod (`status.desiredNumberScheduled`).
     pub desired: Option<usize>,
+    #[serde(default)]
+    pub placement: DaemonPlacement,
+}
+
+impl DaemonRow {
+    /// Returns `true` if this DaemonSet controls `pod`.
+    pub fn owns(&self, pod: &PodRow) -> bool {
+        pod.is_daemon()
+            && pod.key.namespace == self.namespace
+            && pod.owner.as_ref().is_some_and(|owner| owner.name == self.name)
+    }
 }
 
 /// The leader election state of a component, read from its Lease.

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 /// The number of pods that a configured component should have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExpectedCount {
-    /// One pod per node.
+    /// One pod per node that has a machine and that the component's DaemonSet, if any, should run on.
     Nodes,
     /// One pod per control-plane node.
     ControlPlanes,
@@ -109,13 +109,28 @@ pub fn count_components(
     components.extend(specs.iter().map(|spec| {
         let ready = pods.iter().filter(|pod| pod.is_active() && pod.ready && matches_spec(spec, pod)).count();
         let expected = match spec.expected {
-            ExpectedCount::Nodes => nodes.len(),
+            ExpectedCount::Nodes => count_eligible_nodes(spec, nodes, pods, daemons),
             ExpectedCount::ControlPlanes => control_planes,
             ExpectedCount::Count(count) => count,
         };
         ExpectedComponent::new(spec.name.clone(), ready, expected)
     }));
     components
+}
+
+fn count_eligible_nodes(
+    spec: &ComponentSpec,
+    nodes: &Table<NodeRow>,
+    pods: &[&PodRow],
+    daemons: &[DaemonRow],
+) -> usize {
+    let own: Vec<&PodRow> = pods.iter().copied().filter(|pod| matches_spec(spec, pod)).collect();
+    let owners: Vec<&DaemonRow> =
+        daemons.iter().filter(|daemon| own.iter().any(|pod| daemon.owns(pod))).collect();
+    let is_eligible = |row: &&NodeRow| {
+        row.has_machine() && (owners.is_empty() || owners.iter().any(|daemon| daemon.placement.includes(row)))
+    };
+    nodes.values().filter(is_eligible).count()
 }
 
 fn matches_spec(spec: &ComponentSpec, pod: &PodRow) -> bool {
@@ -156,12 +171,7 @@ fn count_daemon_sets(pods: &[&PodRow], daemons: &[DaemonRow], nodes: usize) -> V
         .iter()
         .filter(|daemon| daemon.priority_class.starts_with("system-") || is_network_daemon(&daemon.name))
         .map(|daemon| {
-            let owned = |pod: &&PodRow| {
-                pod.is_daemon()
-                    && pod.is_active()
-                    && pod.key.namespace == daemon.namespace
-                    && pod.owner.as_ref().is_some_and(|owner| owner.name == daemon.name)
-            };
+            let owned = |pod: &&PodRow| pod.is_active() && daemon.owns(pod);
             let owned: Vec<&PodRow> = pods.iter().copied().filter(owned).collect();
             let (existing, ready) = (owned.len(), owned.iter().filter(|pod| pod.ready).count());
             // The status of a new DaemonSet briefly lags behind its pods.
@@ -287,6 +297,7 @@ mod tests {
             priority_class: String::new(),
             app: String::new(),
             desired: Some(desired),
+            placement: crate::placement::DaemonPlacement::default(),
         }
     }
 

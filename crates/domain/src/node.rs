@@ -3,6 +3,7 @@
 pub mod baseline;
 pub mod condition;
 pub mod load_balancer;
+pub mod platform;
 
 use self::condition::NodeCondition;
 use self::load_balancer::{EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};
@@ -121,9 +122,9 @@ impl NodeRow {
             .find_map(|(label, group_kind)| Some(format!("{group_kind} {}", self.labels.get(label)?)))
     }
 
-    /// Returns `true` if the node is labeled as running Windows.
+    /// Returns `true` if the node runs Windows.
     pub fn is_windows(&self) -> bool {
-        self.labels.get("kubernetes.io/os").is_some_and(|os| os == "windows")
+        self.platform() == Some(platform::Platform::Windows)
     }
 
     /// Returns `true` if the node has the control-plane role in any spelling.

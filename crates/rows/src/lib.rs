@@ -31,6 +31,7 @@ pub use node::{FIELD_MANAGER, NodeWire};
 pub use page::{PageMeta, ParsedPage};
 pub use pod::{PodWire, SharedPodWire};
 pub use quantity::parse_exact_milli;
+pub use rules::{AffinityWire, TolerationWire, daemon_placement};
 pub use usage::UsageWire;
 pub use volume::VolumeWire;
 

@@ -5,7 +5,7 @@ use super::{nullable, sanitize_labels, sanitize_owned};
 use crate::domain::Labels;
 use crate::domain::ids::Text;
 use crate::domain::placement::{
-    NodeTerm, PodTerm, SchedulingRules, Spread, Toleration, UnreachableToleration,
+    DaemonPlacement, NodeTerm, PodTerm, SchedulingRules, Spread, Toleration, UnreachableToleration,
 };
 use crate::domain::selector::Selector;
 use crate::domain::shared::Shared;
@@ -18,7 +18,7 @@ const DEFAULT_TOLERATION_KEYS: [&str; 2] = ["node.kubernetes.io/not-ready", "nod
 /// An entry of a pod's `spec.tolerations`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct TolerationWire {
+pub struct TolerationWire {
     key: Option<Text>,
     operator: Option<Text>,
     value: Option<Text>,
@@ -31,7 +31,7 @@ pub(super) struct TolerationWire {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[expect(clippy::struct_field_names, reason = "matches the Kubernetes field names")]
-pub(super) struct AffinityWire {
+pub struct AffinityWire {
     #[serde(deserialize_with = "nullable")]
     node_affinity: NodeAffinity,
     #[serde(deserialize_with = "nullable")]
@@ -124,6 +124,20 @@ pub(super) fn scheduling_rules(
         ..base
     };
     (!rules.is_empty()).then(|| rules.into())
+}
+
+/// Converts the fields of a DaemonSet's pod template that select its nodes.
+pub fn daemon_placement(
+    node_selector: Labels,
+    tolerations: Vec<TolerationWire>,
+    affinity: AffinityWire,
+) -> DaemonPlacement {
+    let rules = SchedulingRules {
+        tolerations: tolerations.into_iter().filter_map(TolerationWire::into_toleration).collect(),
+        node_terms: affinity.node_affinity.required.map(TermsWire::into_terms),
+        ..SchedulingRules::default()
+    };
+    DaemonPlacement { node_selector: sanitize_labels(node_selector), rules }
 }
 
 /// Returns how long the pod stays on an unreachable node, which is the shortest matching toleration. Returns `None` if

@@ -4,8 +4,8 @@
 //! `k8s-openapi` types are stricter and take much longer to compile; large lists use `pitstop_rows`. Strings are not sanitized.
 //! Nothing here implements `Debug`, because arguments and environment variables can contain secrets.
 
-use super::rows::{Meta, WireCondition, nullable, time};
-use pitstop_domain::Stamp;
+use super::rows::{AffinityWire, Meta, TolerationWire, WireCondition, nullable, time};
+use pitstop_domain::{Labels, Stamp};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
@@ -75,6 +75,12 @@ pub(super) struct PodSpec {
     pub host_network: bool,
     #[serde(deserialize_with = "nullable")]
     pub priority_class_name: String,
+    #[serde(deserialize_with = "nullable")]
+    pub node_selector: Labels,
+    #[serde(deserialize_with = "nullable")]
+    pub tolerations: Vec<TolerationWire>,
+    #[serde(deserialize_with = "nullable")]
+    pub affinity: AffinityWire,
     #[serde(deserialize_with = "nullable")]
     pub containers: Vec<ContainerWire>,
     #[serde(deserialize_with = "nullable")]

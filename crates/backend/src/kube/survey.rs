@@ -1,7 +1,7 @@
 //! Cluster-wide queries for the checks: the server's clock, leader elections, DNS, DaemonSets and flapping nodes.
 
 use super::request::{ApiRequest, path};
-use super::rows::{Annotations, EventWire, LeaseWire, sanitize_owned};
+use super::rows::{Annotations, EventWire, LeaseWire, daemon_placement, sanitize_owned};
 use super::shapes::{EndpointWire, Items, KubeObject, Slice, WorkloadObject};
 use super::transport::decode;
 use super::{Cluster, kured, lease};
@@ -179,6 +179,7 @@ impl DaemonWire {
             name: sanitize_owned(self.metadata.name),
             host_network: spec.host_network,
             priority_class: sanitize_owned(spec.priority_class_name),
+            placement: daemon_placement(spec.node_selector, spec.tolerations, spec.affinity),
         }
     }
 }

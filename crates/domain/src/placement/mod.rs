@@ -4,11 +4,13 @@
 //! they never keep a pod from running.
 
 mod anti_affinity;
+mod daemon;
 mod filters;
 mod model;
 
 use super::selector::{Requirement, Selector};
 use crate::{Labels, NodeName, NodeRow, PodRow, Text};
+pub use daemon::DaemonPlacement;
 pub use filters::{Load, Obstacle};
 pub use model::{PlacedPod, SchedulingModel};
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty, pods};
 use pitstop_domain::actor::DaemonRow;
-use pitstop_domain::{NodeName, NodeRow, Offender, PodRow, Pods, Shared, cmd};
+use pitstop_domain::{NodeRow, Offender, PodRow, Pods, Shared, cmd};
 
 /// Prefixes of the names or `k8s-app` labels of known CNI DaemonSets.
 const CNI_PREFIXES: [&str; 16] = [
@@ -46,6 +46,7 @@ fn cni_daemonsets(daemons: &[DaemonRow]) -> Vec<&DaemonRow> {
 }
 
 /// Checks that the CNI pods exist and are Ready on the target node, or on all nodes if there is no target.
+/// A pod is expected only where its DaemonSet should run.
 pub(super) fn check_network(input: &GateInput) -> RuleResult {
     let (daemons, pods, nodes) =
         (input.daemons.as_ref().map_err(Clone::clone)?, input.pods()?, input.nodes()?);
@@ -60,27 +61,22 @@ pub(super) fn check_network(input: &GateInput) -> RuleResult {
     };
     let is_checked = |row: &&NodeRow| input.node.as_ref().map_or(!is_excused(row), |node| *node == row.name);
     let mut offenders = Vec::new();
-    for row in nodes.values().filter(is_checked) {
-        // A DaemonSet is expected here if it has a pod here or on every other node.
-        offenders.extend(networks.iter().filter_map(|daemon| cni_offender(daemon, row, pods, nodes.len())));
+    for row in nodes.values().filter(is_checked).filter(|row| row.has_machine()) {
+        offenders.extend(networks.iter().filter_map(|daemon| cni_offender(daemon, row, pods)));
     }
     let names: Vec<String> = networks.iter().map(|one| format!("{}/{}", one.namespace, one.name)).collect();
     pass_if_empty(offenders, names.join(", "))
 }
 
-fn cni_offender(daemon: &DaemonRow, row: &NodeRow, pods: &Pods, nodes: usize) -> Option<Offender> {
-    let is_owned = |pod: &&Shared<PodRow>| {
-        pod.is_daemon()
-            && pod.key.namespace == daemon.namespace
-            && pod.owner.as_ref().is_some_and(|owner| owner.name == daemon.name)
-    };
-    let Some(pod) = pods.on_node(&row.name).iter().filter(is_owned).find(|pod| pod.deleting.is_none()) else {
-        let all = pods.in_namespace(&daemon.namespace.as_str().into()).filter(is_owned);
-        let other_nodes: std::collections::BTreeSet<&NodeName> =
-            all.filter_map(|pod| pod.node.as_ref()).collect();
-        let problem = format!("has a pod on every node except {}", row.name);
-        let offender = Offender::new("DaemonSet", &daemon.name, problem).in_namespace(&daemon.namespace);
-        return (other_nodes.len() + 1 >= nodes && nodes > 1).then(|| offender.on_node(Some(&row.name)));
+fn cni_offender(daemon: &DaemonRow, row: &NodeRow, pods: &Pods) -> Option<Offender> {
+    let is_current = |pod: &&Shared<PodRow>| daemon.owns(pod) && pod.deleting.is_none();
+    let Some(pod) = pods.on_node(&row.name).iter().find(is_current) else {
+        return daemon.placement.includes(row).then(|| {
+            Offender::new("DaemonSet", &daemon.name, format!("has no pod on {}", row.name))
+                .in_namespace(&daemon.namespace)
+                .on_node(Some(&row.name))
+                .hint(cmd!("kubectl -n {} describe daemonset {}", daemon.namespace, daemon.name))
+        });
     };
     (!pod.ready).then(|| pods::unhealthy_pod_offender(pod))
 }

@@ -35,7 +35,7 @@ pub fn node_regressions(
     let (pods, daemons) = (input.pods()?.on_node(node), input.daemons.as_ref().map_err(Clone::clone)?);
     for key @ (namespace, name) in &before.daemon_sets {
         let is_current = |pod: &&PodRow| pod.is_active() && daemon_set_of(pod).as_ref() == Some(key);
-        let exists = || daemons.iter().any(|daemon| daemon.namespace == *namespace && daemon.name == *name);
+        let daemon = daemons.iter().find(|daemon| daemon.namespace == *namespace && daemon.name == *name);
         // During a surge update, a DaemonSet has two pods on the node.
         offenders.extend(
             match pods.iter().map(|pod| &**pod).filter(is_current).max_by_key(|pod| pod.ready) {
@@ -46,7 +46,7 @@ pub fn node_regressions(
                     let offender = unhealthy_pod_offender(pod);
                     Some(Offender { what: format!("{} but was Ready before", offender.what), ..offender })
                 }
-                None => exists().then(|| {
+                None => daemon.is_some_and(|daemon| daemon.placement.includes(row)).then(|| {
                     Offender::new(
                         "DaemonSet",
                         name,

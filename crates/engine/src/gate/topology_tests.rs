@@ -182,6 +182,7 @@ fn network_check_ignores_node_that_was_already_down() {
         priority_class: String::new(),
         app: String::new(),
         desired: None,
+        placement: pitstop_domain::placement::DaemonPlacement::default(),
     };
     input.daemons = Ok(vec![daemon]);
     input.node = None;
