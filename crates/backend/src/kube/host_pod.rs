@@ -117,10 +117,6 @@ impl HostPodOptions {
         })
     }
 
-    fn create_request(&self, manifest: &Value) -> ApiRequest {
-        ApiRequest::post(CREATE, &self.namespace, core_path(&self.namespace, &["pods"]), manifest)
-    }
-
     /// Adds the fix to a refusal to create the pod.
     fn explain(&self, error: Error) -> Error {
         let namespace = &self.namespace;
@@ -130,6 +126,9 @@ impl HostPodOptions {
                 let label = "pod-security.kubernetes.io/enforce=privileged";
                 let command = cmd!("kubectl label namespace {} {} --overwrite", namespace, label);
                 error.hint(format!("{other} one that allows privileged pods, or run {command}"))
+            }
+            FailureKind::Refused if error.message.contains("exceeded quota") => {
+                error.hint(format!("raise the ResourceQuota, or {other} one with free quota"))
             }
             FailureKind::Refused => error.hint(format!(
                 "exempt host pods from this policy, or {other} one that allows privileged pods"
@@ -145,13 +144,33 @@ impl HostPodOptions {
     }
 }
 
+/// Sets the resources that `refusal` demands, as in `failed quota: NAME: must specify limits.cpu for: host`. Returns
+/// whether that changed the pod.
+///
+/// The pod has none otherwise, because a full node rejects any request, and limits also apply to the commands that it runs.
+fn add_required_resources(manifest: &mut Value, refusal: &str) -> bool {
+    let Some((_, required)) =
+        refusal.split_once("failed quota: ").and_then(|(_, rest)| rest.split_once("must specify "))
+    else {
+        return false;
+    };
+    let resources = &mut manifest["spec"]["containers"][0]["resources"];
+    let before = resources.clone();
+    for (name, request, limit) in [("cpu", "1m", "500m"), ("memory", "8Mi", "512Mi")] {
+        resources["requests"][name] = request.into();
+        if required.contains(&format!("limits.{name}")) {
+            resources["limits"][name] = limit.into();
+        }
+    }
+    *resources != before
+}
+
 impl Cluster {
     /// Checks with a dry run and access reviews that a host pod could be created and used on `node`. Changes nothing.
     pub async fn dry_run_host_pod(&self, options: &HostPodOptions, node: &NodeName) -> Result<()> {
         let name = format!("{HOST_POD_PREFIX}dry-run");
         let manifest = options.manifest(node, &name, "", Duration::from_hours(1));
-        let request = options.create_request(&manifest).query("dryRun", "All");
-        self.inner.execute(&request).await.map_err(|error| options.explain(error))?;
+        self.submit_host_pod(options, manifest, true).await?;
         let reviews = PERMISSIONS
             .map(|(verb, subresource)| self.review_access(verb, "", "pods", subresource, &options.namespace));
         // If a review itself fails, the run finds out when it starts the pod.
@@ -178,9 +197,26 @@ impl Cluster {
         let change = TemporaryChange::HostPod { node: node.clone(), namespace, name: name.to_owned() };
         permit.check(&Change::Borrow(change.clone()))?;
         self.delete_host_pod(&change, permit).await?;
-        let request = options.create_request(&options.manifest(node, name, run.as_str(), lifetime));
-        let created: Value = self.fetch(&request).await.map_err(|error| options.explain(error))?;
-        Ok(HostPodStatus::parse(&created))
+        let manifest = options.manifest(node, name, run.as_str(), lifetime);
+        Ok(HostPodStatus::parse(&self.submit_host_pod(options, manifest, false).await?))
+    }
+
+    /// Submits `manifest`, adding the resources that the namespace's quotas turn out to require.
+    async fn submit_host_pod(
+        &self,
+        options: &HostPodOptions,
+        mut manifest: Value,
+        is_dry_run: bool,
+    ) -> Result<Value> {
+        let namespace = &options.namespace;
+        loop {
+            let request = ApiRequest::post(CREATE, namespace, core_path(namespace, &["pods"]), &manifest);
+            let request = if is_dry_run { request.query("dryRun", "All") } else { request };
+            match self.fetch::<Value>(&request).await {
+                Err(error) if add_required_resources(&mut manifest, &error.message) => {}
+                result => return result.map_err(|error| options.explain(error)),
+            }
+        }
     }
 
     /// Fetches a host pod. Returns `None` if no pod has this name, or if that pod is not a host pod.

@@ -1,9 +1,9 @@
-//! The `ServiceAccount`, `RuntimeClass` and `PodSecurity` admission plugins, which apply to every new pod.
+//! The `ServiceAccount`, `RuntimeClass`, `PodSecurity` and `ResourceQuota` admission plugins, which apply to every new pod.
 
 use serde_json::Value;
 
 use crate::store::meta;
-use crate::store::resources::{NAMESPACES, PODS, RUNTIME_CLASSES, SERVICE_ACCOUNTS};
+use crate::store::resources::{NAMESPACES, PODS, RESOURCE_QUOTAS, RUNTIME_CLASSES, SERVICE_ACCOUNTS};
 use crate::{JsonExt, Status, Store};
 
 /// The annotation that exempts a namespace from Pod Security, because its pods were captured without their security
@@ -30,7 +30,31 @@ pub fn admit(store: &Store, pod: &Value) -> Result<(), Status> {
     } else {
         store.get(&NAMESPACES, "", namespace).and_then(|namespace| check_security(&namespace, spec))
     };
+    let denial = denial.or_else(|| {
+        store.list(&RESOURCE_QUOTAS, Some(namespace)).iter().find_map(|quota| check_quota(quota, spec))
+    });
     denial.map_or(Ok(()), |message| Err(Status::forbidden(&PODS, name, &message)))
+}
+
+/// Requires every container to specify the CPU and memory that an unscoped quota limits. Usage is not tracked.
+fn check_quota(quota: &Value, spec: &Value) -> Option<String> {
+    let is_scoped = !quota["spec"]["scopes"].items().is_empty() || quota["spec"]["scopeSelector"].is_object();
+    let hard = quota["spec"]["hard"].as_object().filter(|_| !is_scoped)?;
+    let names = ["cpu", "limits.cpu", "limits.memory", "memory", "requests.cpu", "requests.memory"];
+    let describe = |name: &str| {
+        let (field, resource) = name.split_once('.').unwrap_or(("requests", name));
+        // A request defaults to the limit.
+        let lacks = |container: &&Value| {
+            [field, "limits"].iter().all(|field| container["resources"][field][resource].is_null())
+        };
+        let lacking: Vec<&str> =
+            containers(spec).filter(lacks).map(|container| container["name"].text()).collect();
+        (!lacking.is_empty()).then(|| format!("{name} for: {}", lacking.join(",")))
+    };
+    let missing: Vec<String> =
+        names.into_iter().filter(|name| hard.contains_key(*name)).filter_map(describe).collect();
+    (!missing.is_empty())
+        .then(|| format!("failed quota: {}: must specify {}", meta::name(quota), missing.join("; ")))
 }
 
 fn check_security(namespace: &Value, spec: &Value) -> Option<String> {
