@@ -101,7 +101,7 @@ fn step_warnings(run: &RunView, is_drain_known: bool) -> Option<String> {
 
 fn success_message(model: &Model, run: &RunView) -> String {
     if run.state != RunState::Done {
-        return "no changes remain".to_owned();
+        return pitstop_domain::undo::describe_no_leftovers(run).to_owned();
     }
     let text = summarize_result(run, |node| model.known.cluster.nodes.get(node).map(|row| row.cordoned));
     let runs_elsewhere = run.kind == Kind::Drain && model.moved.contains_key(&run.op);

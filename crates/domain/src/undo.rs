@@ -102,6 +102,11 @@ impl NodeHistory<'_> {
     }
 }
 
+/// Returns whether a drain was cut off with no record of its progress, as in an outdated copy of the journal.
+fn has_unknown_evictions(view: &StepView) -> bool {
+    view.progress.is_none() && matches!(view.state, StepState::Pending | StepState::Running(_))
+}
+
 fn may_have_acted(view: &StepView) -> bool {
     view.attempts > 0 && !matches!(view.state, StepState::Ended(Outcome::Skipped(_), _))
 }
@@ -194,6 +199,7 @@ pub fn plan_undo(view: &RunView) -> UndoPlan {
         plan.remaining.extend(replacement::describe_with_remedy(&history, true));
     }
     plan.remaining.extend(patch_outcomes(view, RunState::Aborted));
+    plan.remaining.extend(manual_changes(view));
     plan.remaining.extend(descriptions(defrag::left(view)));
     plan
 }
@@ -282,6 +288,7 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
         Leftover::from_description(format!("the {name} has not run: {}", step.command))
     }));
     leftovers.extend(defrag::left(view));
+    leftovers.extend(manual_changes(view).filter(|_| end != RunState::Done).map(Leftover::from_description));
     for node in &view.nodes {
         let history = NodeHistory { view, node };
         let is_intended = end == RunState::Done && view.kind.rules().leaves_cordoned;
@@ -323,6 +330,27 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
     leftovers
 }
 
+/// Describes the steps of a migration that the user has performed, which pitstop cannot undo.
+fn manual_changes(view: &RunView) -> impl Iterator<Item = String> {
+    let done = view.steps.iter().filter(|view| view.step.kind == StepKind::ByHand && view.state.is_done());
+    done.map(|view| format!("done manually and not undone: {}", view.step.what))
+}
+
+/// Describes a run that stopped early and has no leftovers. Work that it has completed is still in effect.
+pub fn describe_no_leftovers(view: &RunView) -> &'static str {
+    let is_lasting = |step: &StepView| {
+        use StepKind::{Command, Defragment, Kubeadm, Kubelet, NodeRun, Reboot};
+        !step.is_undo
+            && step.state.is_done()
+            && matches!(step.step.kind, Reboot | NodeRun | Command | Kubeadm | Kubelet | Defragment)
+    };
+    if view.steps.iter().any(is_lasting) {
+        "nothing remains to undo; completed steps stay in effect"
+    } else {
+        "no changes remain"
+    }
+}
+
 fn irreversible_changes(history: &NodeHistory<'_>) -> Vec<String> {
     let mut descriptions = Vec::new();
     let is_shared_drain = history.steps(StepKind::Drain).any(|view| view.step.node.is_none());
@@ -332,6 +360,8 @@ fn irreversible_changes(history: &NodeHistory<'_>) -> Vec<String> {
     if moved > 0 {
         let (pods, stay) = if moved == 1 { ("pod", "does not") } else { ("pods", "do not") };
         descriptions.push(format!("{moved} {pods} evicted from {node} {stay} move back"));
+    } else if history.drains().any(has_unknown_evictions) {
+        descriptions.push(format!("any pods that were evicted from {node} do not move back"));
     }
     let deleted: BTreeSet<&PodKey> = history.drains().flat_map(|view| &view.deleted).collect();
     if !deleted.is_empty() {

@@ -140,6 +140,32 @@ async fn migrate(env: &TestEnv, mut on_end: impl FnMut(usize, Outcome)) -> Optio
 }
 
 #[tokio::test]
+async fn interrupted_migration_lists_the_manual_steps_that_were_done() {
+    let (env, _green) = blue_and_green();
+    let facts = PlanInput::fetch(&env.backends).await.expect("a cluster");
+    let request = Request { to: Some("green".into()), ..Request::new(Kind::Move, Vec::new()) };
+    let guard_input = GuardInput::from_cluster(&facts.cluster);
+    let permit = grant(&Policy::default(), &request, guard_input, Confirmation::Key).expect("a permit");
+    let mut run = start(env.backends.clone(), plan(&request, &facts), permit, OpId(1), false);
+    let (mut next, mut remaining) = (0, Vec::new());
+    while let Some(event) = run.events.recv().await {
+        match event.change {
+            RunChange::StepEnded { step, .. } => next = step + 1,
+            RunChange::State { state: RunState::Waiting, .. } if next > 4 => run.cancel.cancel(),
+            RunChange::State { state: RunState::Waiting, .. } => {
+                run.commands.send(RunCommand::Confirm(next)).await.expect("it listens");
+            }
+            RunChange::Finished { left, .. } => remaining = left,
+            _ => {}
+        }
+    }
+    assert!(
+        matches!(&remaining[..], [_, last] if last.ends_with("switch traffic to green")),
+        "{remaining:?}"
+    );
+}
+
+#[tokio::test]
 async fn new_cluster_is_probed_before_and_after_the_switch() {
     let (blue, green) = blue_and_green();
     set_failing(&green, 100);

@@ -10,7 +10,7 @@ use crate::roll::ExcludedNode;
 use crate::state_diff::StateDiff;
 use crate::text::{join, pluralize, prefixed};
 use crate::time::format_duration;
-use crate::undo::describe_deleted_pods;
+use crate::undo::{describe_deleted_pods, describe_no_leftovers};
 use crate::{
     ExpectedComponent, Gate, Kind, Level, NodeName, Plan, ProbeReading, ReportTrigger, RollAction, Step,
     StepKind, TemporaryChange, Verdict,
@@ -328,7 +328,7 @@ fn finished_entry(run: &RunView, state: RunState, leftovers: &[String]) -> LogEn
         leftovers.iter().map(|leftovers| format!("remaining: {leftovers}")).collect();
     match state {
         RunState::Done => lines.extend(uncordon_reminder(run)),
-        _ if lines.is_empty() => lines.push("no changes remain".to_owned()),
+        _ if lines.is_empty() => lines.push(describe_no_leftovers(run).to_owned()),
         _ => {}
     }
     let result = prefixed(": ", (state == RunState::Done).then(|| summarize_recorded_result(run)));

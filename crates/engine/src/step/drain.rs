@@ -42,6 +42,8 @@ pub(super) async fn drain(ctx: &StepContext) -> StepResult {
         return Ok(outcome);
     }
     super::load_balancer::before_drain(ctx).await?;
+    // Evictions are not copied one by one, so a user on another machine must at least see that they have started.
+    ctx.shared.sync_journal_copy(ctx.index, false).await;
     let outcome = match crate::drain::run(ctx).await? {
         Outcome::Warned(message) => ctx.finding_outcome(&GateId::PodsLeft, message).await,
         outcome => outcome,
