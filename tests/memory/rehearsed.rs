@@ -44,6 +44,13 @@ async fn rehearse(env: &TestEnv, flags: &RunFlags, times: usize) -> Rehearsal {
     rehearsal
 }
 
+#[tokio::test(start_paused = true)]
+async fn talos_node_is_rebooted_in_a_rehearsal() {
+    let env = TestEnv::new("[[node]]\nname = 'worker-1'\nos = 'Talos (v1.12.6)'\n");
+    let rehearsal = rehearse(&env, &run_flags(Action::Run(Kind::Reboot), &["worker-1".to_owned()]), 1).await;
+    assert!(rehearsal.play.is_smooth(), "{:?}", rehearsal.play);
+}
+
 /// Performs the real run and returns its duration, final state and PDB blocks.
 async fn run_for_real(env: &TestEnv, flags: &RunFlags) -> (Duration, RunState, Vec<RehearsedBlock>) {
     let request = flags.to_request(&env.backends, LockChoice::Take).await.expect("a request");

@@ -31,6 +31,7 @@ pub mod observed_state;
 pub mod outage;
 pub mod overrides;
 pub mod plan_input;
+pub mod platform;
 pub mod prepare;
 pub mod probe;
 pub mod remote_runs;

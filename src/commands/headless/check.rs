@@ -16,7 +16,7 @@ use crate::domain::{Failure, Gate, GateId, Pods, Stamp, Verdict};
 use crate::engine::gate::{evaluate_checks, host_access};
 use crate::engine::host_access::preview;
 use crate::engine::node_cache::diagnose_api_failure;
-use crate::engine::{Backends, DetailCache, GateInput, RebootMethod, check_version_skew, health};
+use crate::engine::{Backends, DetailCache, GateInput, RebootMethod, check_version_skew, health, platform};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ struct UnknownCheckJson<'a> {
 }
 
 /// Evaluates the cluster-wide checks for `pitstop check` and the console's `:check`. With `with_hosts`, also logs in to
-/// the host of every Ready Linux node.
+/// the host of every Ready node that has a shell.
 pub async fn evaluate(
     backends: &Backends,
     with_hosts: bool,
@@ -62,7 +62,7 @@ pub async fn evaluate(
     gates.extend(check_version_skew(backends).await);
     gates.extend(Box::pin(health::check_cluster(backends, &input.cluster)).await);
     if with_hosts || backends.host_pods().is_some() {
-        let rows = input.cluster.nodes.values().filter(|row| row.is_ready() && !row.is_windows());
+        let rows = input.cluster.nodes.values().filter(|row| row.is_ready());
         let patch = backends.settings.service.patch.as_ref().map_or(&[][..], |patch| &patch.argv);
         gates.push(host_access(backends, &input, rows.cloned().collect(), patch, Duration::MAX).await);
     }
@@ -79,6 +79,8 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
     let (input, gates) = evaluate(backends, with_hosts, None).await?;
     let (not_checked, omitted): (&[GateId], _) = if with_hosts || backends.host_pods().is_some() {
         (&[], "")
+    } else if input.cluster.nodes.values().all(|row| row.platform().is_some()) {
+        (&[GateId::HostAccess], "")
     } else if backends.hosts.is_none() && backends.settings.service.reboot_method == RebootMethod::Ssh {
         (&[GateId::HostAccess], "; SSH is disabled, so reboots need --via pod")
     } else {
@@ -129,6 +131,9 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
             explain_hint(gates.iter().filter(is_listed)).inspect(|hint| print_notice(hint));
         }
     }
+    for message in platform::describe_cluster(&input.cluster, &backends.settings.service) {
+        print_notice(&message);
+    }
     if let Some(message) = Box::pin(health::unverified_replication(backends, &input.cluster, &[])).await {
         print_notice(&message);
     }
@@ -162,7 +167,12 @@ fn format_unknown_checks(gates: &[Gate]) -> Vec<String> {
 fn explain_forbidden(evidence: &str) -> Option<String> {
     let (_, denial) = evidence.split_once(" cannot ")?;
     let resource = denial.split_once("resource \"")?.1.split('"').next()?;
-    Some(format!("no RBAC permission to read {resource}; bind the pitstop-viewer ClusterRole from rbac.yaml"))
+    let (verb, fix) = match resource {
+        "pods/portforward" | "pods/exec" => ("use", "bind the pitstop-host-access Role from rbac.yaml"),
+        "services/proxy" => ("use", "enable the rule for it in rbac.yaml"),
+        _ => ("read", "bind the pitstop-viewer ClusterRole from rbac.yaml"),
+    };
+    Some(format!("no RBAC permission to {verb} {resource}; {fix}"))
 }
 
 /// Formats the summary for a healthy cluster, such as `ok: lab: 13 of 15 checks pass; not applicable: workers (there is
@@ -225,6 +235,12 @@ mod tests {
                 "? no RBAC permission to read leases; bind the pitstop-viewer ClusterRole from rbac.yaml (could not check a, b)"
             ]
         );
+    }
+
+    #[test]
+    fn names_the_role_that_grants_port_forwarding() {
+        let denial = "User \"a\" cannot get resource \"pods/portforward\" in API group \"\"";
+        assert!(explain_forbidden(denial).is_some_and(|fix| fix.contains("pitstop-host-access")));
     }
 
     #[test]

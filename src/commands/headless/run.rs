@@ -128,6 +128,7 @@ async fn prepare_ssh(backends: &Backends, request: &Request, prompt: &mut LinePr
     // Do not wait for the host that is being replaced.
     let is_lost = |row: &NodeRow| request.kind == Kind::Replace && request.nodes.contains(&row.name);
     rows.retain(|row| !is_lost(row) && (request.nodes.contains(&row.name) || row.is_control_plane()));
+    rows.retain(|row| row.platform().is_none());
     super::hosts::authenticate_hosts(hosts, &rows, prompt).await
 }
 

@@ -4,11 +4,13 @@ use crate::backend::etcd::{Access, EtcdOptions};
 use crate::backend::host::SshOptions;
 use crate::backend::state_file::create_private_dir;
 use crate::backend::{Cluster, Dialer, Etcd, Hosts, Stream};
+use crate::domain::node::platform::Platform;
 use crate::domain::{Failure, FailureKind};
 use crate::engine::probe::ProbeRunner;
 use crate::engine::{Backends, Reservations, Settings};
 use crate::sim;
 use crate::sim::{Pace, Scenario};
+use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -52,7 +54,8 @@ fn startup_error(error: &dyn std::error::Error) -> Failure {
 impl RehearsalCluster {
     /// Starts the cluster on the current runtime. `dir` holds its files and is removed on drop, so it must not be
     /// shared.
-    pub(super) fn new(scenario: Scenario, settings: &Settings, dir: &Path) -> Result<Self, Failure> {
+    pub(super) fn new(mut scenario: Scenario, settings: &Settings, dir: &Path) -> Result<Self, Failure> {
+        use_ordinary_hosts(&mut scenario);
         let cluster =
             sim::Cluster::start(scenario, Pace::default()).map_err(|error| startup_error(&error))?;
         let cluster = Arc::new(cluster);
@@ -61,6 +64,21 @@ impl RehearsalCluster {
             connect_backends(&cluster, settings, &scratch).map_err(|error| startup_error(error.as_ref()))?;
         Ok(Self { cluster, backends, _scratch: scratch })
     }
+}
+
+/// Renames the operating systems that have no shell, because a simulation reboots every node over SSH.
+fn use_ordinary_hosts(scenario: &mut Scenario) {
+    const OS_IMAGE: &str = "/status/nodeInfo/osImage";
+    let lacks_shell = |object: &Value| {
+        let os = object.pointer(OS_IMAGE).and_then(Value::as_str);
+        os.and_then(Platform::from_os_image).is_some()
+    };
+    let Some(capture) = scenario.captured.as_mut().filter(|capture| capture.objects.iter().any(lacks_shell))
+    else {
+        return;
+    };
+    let nodes = Arc::make_mut(capture).objects.iter_mut().filter(|object| lacks_shell(object));
+    nodes.filter_map(|node| node.pointer_mut(OS_IMAGE)).for_each(|os| *os = "Linux".into());
 }
 
 fn connect_backends(

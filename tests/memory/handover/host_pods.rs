@@ -15,7 +15,7 @@ use pitstop::engine::host_access::HostAccess;
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::{Backends, Caller, CommandSpec, Prepared, prepare, spec};
 use pitstop::sim::api::faults::RequestFilter;
-use pitstop::sim::store::resources::{NAMESPACES, PODS};
+use pitstop::sim::store::resources::{NAMESPACES, PODS, RESOURCE_QUOTAS};
 use serde_json::json;
 use std::time::Duration;
 
@@ -144,6 +144,61 @@ async fn a_baseline_namespace_is_refused_with_the_reason_and_the_fix() {
         assert!(text.contains("violates PodSecurity") && text.contains("enforce=privileged"), "{text}");
     }
     assert!(cordon_count(&env) == 0 && view.left.is_empty(), "{:?}", view.left);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_pod_has_only_the_resources_that_quotas_require() {
+    let env = TestEnv::new("default").via_pod();
+    for (name, hard) in [("a", json!({"requests.cpu": "4"})), ("b", json!({"limits.memory": "8Gi"}))] {
+        let quota = json!({
+            "apiVersion": "v1", "kind": "ResourceQuota",
+            "metadata": {"name": name, "namespace": "kube-system"}, "spec": {"hard": hard},
+        });
+        env.sim.store().create(&RESOURCE_QUOTAS, quota).expect("a quota");
+    }
+    let snapshot = request(Kind::Snapshot, &[]);
+    assert_eq!(plan(&env.backends, &snapshot).await.refusals, []);
+    assert_done(&env, &run(&env, &snapshot).await);
+    let log = env.sim.store().audit_log();
+    let pod = log.iter().rfind(|entry| entry.path.ends_with("/pods") && entry.code == 201).expect("a pod");
+    let expected = json!({"requests": {"cpu": "1m", "memory": "8Mi"}, "limits": {"memory": "512Mi"}});
+    assert_eq!(pod.body["spec"]["containers"][0]["resources"], expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn hints_do_not_suggest_ssh() {
+    let env = TestEnv::new("ailing").via_pod();
+    let refusals = plan(&env.backends, &reboot("cp-1")).await.refusals;
+    let text: String = refusals.iter().map(pitstop::domain::Failure::to_line).collect();
+    assert!(text.contains("debug node/cp-2") && !text.contains("ssh cp-"), "{text}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_abort_elsewhere_does_not_deny_evictions_that_the_copy_missed() {
+    let env = TestEnv::new("default");
+    let mut run = start_run(&env.backends, &reboot("worker-1")).await;
+    let is_evicting = || {
+        env.sim
+            .store()
+            .audit_log()
+            .iter()
+            .any(|entry| entry.path.ends_with("/eviction") && !entry.query.contains("dryRun"))
+    };
+    while !is_evicting() {
+        run.next_event().await.expect("an event");
+    }
+    // From here on the copy is as stale as after a kill.
+    let verbs = ["create", "update", "patch"].map(str::to_owned).to_vec();
+    env.sim.faults().forbid(RequestFilter {
+        verbs,
+        resource: Some("configmaps".into()),
+        ..RequestFilter::default()
+    });
+    run.run.cancel.cancel();
+    let (view, _) = run.finish().await;
+    env.sim.faults().clear();
+    let view = continue_elsewhere(&env, view.id.as_str(), true).await;
+    assert!(view.left.iter().any(|text| text.contains("evicted from worker-1")), "{:?}", view.left);
 }
 
 #[tokio::test(start_paused = true)]

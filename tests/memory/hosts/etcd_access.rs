@@ -85,6 +85,7 @@ async fn names_missing_port_forward_permission() {
     let error = with_discovery(&fixture, etcd, &cluster).await.fetch_status().await.expect_err("forbidden");
     assert_eq!(error.kind, FailureKind::Forbidden, "{error}");
     assert!(error.to_string().contains("pods/portforward"), "{error}");
+    assert!(error.to_failure().to_line().contains("pitstop-host-access"), "{error}");
 }
 
 #[tokio::test]

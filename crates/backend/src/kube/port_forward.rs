@@ -53,7 +53,10 @@ impl Cluster {
                 let mut error =
                     api_error::from_response(&request, status.code, None, &body, &self.inner.identity);
                 if error.kind == FailureKind::Forbidden {
-                    error.hint = Some(format!("grant the RBAC permission {RBAC_RULE}"));
+                    error.hint = Some(format!(
+                        "bind the Role pitstop-host-access (rbac.yaml) in namespace {}, or grant {RBAC_RULE}",
+                        pod.namespace
+                    ));
                 }
                 error
             }

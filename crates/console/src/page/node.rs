@@ -47,6 +47,7 @@ pub(super) fn facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     facts.extend(describe::status_facts(model, &subject));
     facts.push(Fact::plain("kubelet", &*row.version));
     facts.push(Fact::plain("kernel", format!("{}, {}", row.kernel, row.os_image)));
+    facts.extend(row.platform().map(|platform| Fact::plain("platform", platform.limit())));
     facts.extend(row.address.iter().map(|address| Fact::plain("address", &**address)));
     facts.extend(row.created.map(|at| Fact::plain("created", format_ago(model, at))));
     facts.push(match boot_time(model, row) {

@@ -192,11 +192,11 @@ fn discover_from_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
     let hosts = |predicate: &dyn Fn(&NodeRow) -> bool| -> Vec<NodeName> {
         nodes.iter().filter(|row| predicate(row)).map(|row| row.name.clone()).collect()
     };
-    if any(&|row| row.os_image.starts_with("Talos")) {
+    if any(&|row| row.platform() == Some(crate::node::platform::Platform::Talos)) {
         return inaccessible(
             "Talos has no SSH and does not expose etcd certificates",
-            "use talosctl etcd status and talosctl etcd snapshot, or set etcd.ca, cert and key to your own \
-             certificates with access = \"direct\"",
+            "copy them with talosctl read, and set etcd.ca, cert and key with access = \"direct\" \
+             (docs/guides/talos.md); for a snapshot alone, use talosctl etcd snapshot",
         );
     }
     if has_label("microk8s.io/cluster") {

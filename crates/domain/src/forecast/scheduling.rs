@@ -3,9 +3,10 @@
 use super::Replacement;
 use super::health::{Health, predict_health};
 use super::simulation::DrainSimulation;
+use crate::node::platform::Platform;
 use crate::placement::Obstacle;
 use crate::text::{join, pluralize};
-use crate::{PodRow, Text};
+use crate::{NodeRow, PodRow, Text};
 use std::collections::{BTreeMap, HashMap};
 
 /// A replacement pod that has not been scheduled yet.
@@ -119,6 +120,15 @@ impl<'a> DrainSimulation<'a, '_> {
                 let why = "a StatefulSet pod with a lower ordinal is not Ready".to_owned();
                 return Err(Unscheduled::Retry(Some(why)));
             }
+        }
+        // Fargate starts a new node for each pod.
+        let origin = row.node.as_ref().and_then(|node| self.input.cluster.nodes.get(node));
+        if origin.and_then(NodeRow::platform) == Some(Platform::Fargate) {
+            self.replacement_outcomes.insert(pending.origin, Replacement::Elsewhere);
+            if pending.was_ready {
+                self.budgets.record_ready(row);
+            }
+            return Ok(());
         }
         let returns = row.tolerates_cordon && self.space.fits_any(row, &self.targets);
         let target = self.space.select_node(row, self.assumptions.spreads, &self.targets);

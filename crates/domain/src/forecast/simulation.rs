@@ -53,7 +53,7 @@ pub(super) struct DrainSimulation<'a, 's> {
     options: &'s DrainOptions,
     pub(super) assumptions: Assumption,
     pub(super) space: SchedulingModel<'a>,
-    budgets: BudgetModel<'a>,
+    pub(super) budgets: BudgetModel<'a>,
     ready: Vec<bool>,
     /// The reason why each stuck pod will not become Ready, by pod ID.
     stuck: BTreeMap<usize, String>,

@@ -3,10 +3,9 @@
 use super::{ACCEPT_OUTAGE_FLAG, GuardInput, OUTAGE_IMPACT, is_outage_unavoidable};
 use crate::etcd::RESTORE_HINT;
 use crate::text::pluralize;
-use crate::{EtcdView, Failure, FailureKind, MemberRow, NodeName, NodeRow};
+use crate::{EtcdView, Failure, FailureKind, MemberRow, NodeName};
 
-/// Denies a reboot of a Windows node, one that would break quorum, or one during an alarm or while another
-/// control-plane node is down.
+/// Denies a reboot that would break quorum, or one during an alarm or while another control-plane node is down.
 ///
 /// With `outage`, the user accepts a planned control-plane outage, but not a quorum loss due to unhealthy members. Only
 /// known state is considered. Unknown state is left to the run's checks, which treat it as not passed.
@@ -15,14 +14,6 @@ pub(crate) fn deny_unsafe_reboot(
     input: GuardInput<'_>,
     outage: bool,
 ) -> Result<(), Failure> {
-    if input.node(node).is_some_and(NodeRow::is_windows) {
-        let message = format!("cannot reboot {node}: Windows nodes are not supported");
-        return Err(Failure::new(FailureKind::Denied, message).with_hint(format!(
-            "run {}, reboot the node manually, then run {}",
-            crate::cmd!("pitstop drain {}", node),
-            crate::cmd!("pitstop uncordon {}", node)
-        )));
-    }
     deny_during_alarm(node, input)?;
     let is_accepted = |cluster: &&EtcdView| outage && cluster.quorum().is_some_and(is_outage_unavoidable);
     let clusters = input.etcd().into_iter().flat_map(EtcdView::clusters);
@@ -128,26 +119,26 @@ mod tests {
     use crate::plan::Kind;
 
     #[test]
-    fn windows_node_can_be_drained_but_not_rebooted() {
-        let labels = [("kubernetes.io/os", "windows")].into();
-        let row = NodeRow { name: "win-1".into(), labels, ..crate::node::sample() };
+    fn virtual_node_can_be_drained_but_not_rebooted() {
+        let labels = [("type", "virtual-kubelet")].into();
+        let row = NodeRow { name: "virtual-1".into(), labels, ..crate::node::sample() };
         let cluster = ClusterState::from_nodes([row]);
         let check = |kind| {
             required_level(
                 &Policy::default(),
-                &Request::new(kind, vec!["win-1".into()]),
+                &Request::new(kind, vec!["virtual-1".into()]),
                 GuardInput::from_cluster(&cluster),
             )
         };
         assert!(check(Kind::Drain).is_ok());
         let denied = check(Kind::Reboot).expect_err("unsupported");
-        assert!(denied.message.contains("Windows nodes are not supported"), "{denied}");
+        assert!(denied.message.contains("virtual nodes have no machine"), "{denied}");
     }
 
     #[test]
-    fn roll_is_allowed_if_it_skips_windows_node() {
-        let labels = [("kubernetes.io/os", "windows")].into();
-        let row = NodeRow { name: "win-1".into(), labels, ..crate::node::sample() };
+    fn roll_is_allowed_if_it_skips_virtual_node() {
+        let labels = [("type", "virtual-kubelet")].into();
+        let row = NodeRow { name: "virtual-1".into(), labels, ..crate::node::sample() };
         let roles = vec!["control-plane".to_owned()];
         let control_plane = NodeRow { name: "cp-1".into(), roles, ..crate::node::sample() };
         let cluster = ClusterState::from_nodes([row, control_plane, crate::node::sample()]);
@@ -155,7 +146,7 @@ mod tests {
         let roll = |nodes| Request { roll: Some(Box::default()), ..Request::new(Kind::Roll, nodes) };
         let check =
             |nodes| required_level(&Policy::default(), &roll(nodes), GuardInput::from_cluster(&cluster));
-        assert!(check(vec!["win-1".into(), other]).is_ok());
-        assert!(check(vec!["win-1".into()]).is_err(), "nothing would be left to do");
+        assert!(check(vec!["virtual-1".into(), other]).is_ok());
+        assert!(check(vec!["virtual-1".into()]).is_err(), "nothing would be left to do");
     }
 }

@@ -42,6 +42,7 @@ pub(super) const OFF: KindRules = KindRules {
 /// Applies the reboot rules to a working node. A node that is known to be down has nothing to lose, and is the intended
 /// target of a power cycle.
 fn deny_unsafe_power_cut(node: &NodeName, input: GuardInput<'_>) -> Result<(), Failure> {
+    super::reboot::deny_without_machine(node, input)?;
     let is_down = input.node(node).is_some_and(|row| !row.is_ready());
     let clusters = || input.etcd().into_iter().flat_map(EtcdView::clusters);
     let mut members = clusters().filter_map(|cluster| cluster.member_on(node));

@@ -7,7 +7,7 @@ use crate::Change::{
 use crate::access;
 use crate::guard::deny_unsafe_reboot;
 use crate::roll::{excluded_nodes, up_to_date};
-use crate::{Failure, GuardInput, PermitPurpose, Request};
+use crate::{Failure, FailureKind, GuardInput, NodeName, NodeRow, PermitPurpose, Request, RollAction};
 use std::collections::BTreeSet;
 
 /// The rules for `reboot`.
@@ -59,5 +59,19 @@ pub(super) fn deny_unsafe_reboots(
     }
     let mut nodes =
         request.nodes.iter().filter(|node| purpose.is_before_request() && !skipped.contains(*node));
-    nodes.try_for_each(|node| deny_unsafe_reboot(node, input, request.outage))
+    let only_drains = request.roll.as_ref().is_some_and(|roll| roll.action == RollAction::DrainOnly);
+    nodes.try_for_each(|node| {
+        if !only_drains {
+            deny_without_machine(node, input)?;
+        }
+        deny_unsafe_reboot(node, input, request.outage)
+    })
+}
+
+/// Denies servicing a Fargate or virtual node. What other platforms allow depends on the settings of the run.
+pub(super) fn deny_without_machine(node: &NodeName, input: GuardInput<'_>) -> Result<(), Failure> {
+    let platform = input.node(node).and_then(NodeRow::platform);
+    let Some(platform) = platform.filter(|platform| !platform.has_machine()) else { return Ok(()) };
+    Err(Failure::new(FailureKind::Denied, format!("cannot service {node}: {}", platform.limit()))
+        .with_hint(platform.alternative(node.as_str())))
 }

@@ -3,6 +3,7 @@
 //! A node that someone took out of service is excluded so that the roll does not return it to service.
 
 use super::RollAction;
+use crate::node::platform::Platform;
 use crate::{ClusterState, NodeName, NodeRow};
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,12 @@ impl ExcludedNode {
     pub fn describe(&self) -> String {
         format!("skipping {}: {}", self.node, self.why)
     }
+
+    /// Returns `true` if the node has no machine or its provider maintains it, so that no work is left undone.
+    pub fn is_by_platform(&self) -> bool {
+        let platforms = [Platform::Fargate, Platform::Virtual, Platform::Autopilot, Platform::EksAuto];
+        platforms.iter().any(|platform| platform.limit() == self.why)
+    }
 }
 
 /// Returns the workers that cannot be serviced or were already out of service.
@@ -25,17 +32,21 @@ impl ExcludedNode {
 /// If that would exclude every requested node, the selection is taken as intentional and only those that cannot be
 /// serviced are returned.
 pub fn excluded_nodes(action: &RollAction, nodes: &[NodeName], cluster: &ClusterState) -> Vec<ExcludedNode> {
-    if *action == RollAction::DrainOnly {
-        return Vec::new();
-    }
+    let only_drains = *action == RollAction::DrainOnly;
     let names = || nodes.iter().filter(|node| !cluster.hosts_control_plane_or_etcd(node));
     let workers = || names().filter_map(|node| cluster.nodes.get(node));
     let list = |reason: &dyn Fn(&NodeRow) -> Option<String>| -> Vec<ExcludedNode> {
         workers().filter_map(|row| Some(ExcludedNode { node: row.name.clone(), why: reason(row)? })).collect()
     };
-    let unserviceable =
-        |row: &NodeRow| unsupported_os_reason(row).or_else(|| machine_deployment_reason(action, row));
-    let all = list(&|row| unserviceable(row).or_else(|| out_of_service_reason(row)));
+    let unserviceable = |row: &NodeRow| {
+        no_machine_reason(row).filter(|_| !only_drains).or_else(|| machine_deployment_reason(action, row))
+    };
+    let all = list(&|row| {
+        if only_drains {
+            return no_machine_reason(row);
+        }
+        unserviceable(row).or_else(|| windows_reason(row)).or_else(|| out_of_service_reason(row))
+    });
     if all.len() < nodes.len() { all } else { list(&unserviceable) }
 }
 
@@ -55,8 +66,13 @@ fn machine_deployment_reason(action: &RollAction, row: &NodeRow) -> Option<Strin
     })
 }
 
-fn unsupported_os_reason(row: &NodeRow) -> Option<String> {
-    row.is_windows().then(|| "it runs Windows, which pitstop does not support".to_owned())
+fn no_machine_reason(row: &NodeRow) -> Option<String> {
+    row.platform().filter(|platform| !platform.has_machine()).map(Platform::limit)
+}
+
+/// A command that is configured for the Linux nodes rarely suits Windows, so those nodes must be selected separately.
+fn windows_reason(row: &NodeRow) -> Option<String> {
+    row.is_windows().then(|| "it runs Windows; select Windows nodes separately".to_owned())
 }
 
 fn out_of_service_reason(row: &NodeRow) -> Option<String> {

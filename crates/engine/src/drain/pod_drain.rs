@@ -17,6 +17,8 @@ pub(super) struct PodHost {
     /// When the kubelet stopped reporting, or `None` if it is reporting.
     pub(super) not_ready_since: Option<Stamp>,
     pub(super) is_not_ready: bool,
+    /// Whether the node is deleted along with its pod, as on Fargate.
+    pub(super) ends_with_pod: bool,
     /// When a complete list last showed the node's terminating pods. A silent watch is no evidence that they still exist.
     pub(super) listed_at: Stamp,
     /// The time of the last data from the API server, set while it is unreachable.

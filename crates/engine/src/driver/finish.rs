@@ -40,7 +40,10 @@ impl Driver {
         self.is_undoing = true;
         // Commands queued for the plan's steps do not apply to the undo steps.
         while self.commands.try_recv().is_ok() {}
-        let plan = plan_undo(&view);
+        let mut plan = plan_undo(&view);
+        for step in &mut plan.steps {
+            step.command = self.shared.backends.settings.service.hosts.adapt_hint(&step.command);
+        }
         let first = view.steps.len();
         let count = plan.steps.len();
         let current_step = view.current().unwrap_or(0);
@@ -126,8 +129,10 @@ impl Driver {
             checkpoint.archive.iter().zip(&plan.nodes).filter(|_| !is_upgrade).map(|(path, node)| {
                 let is_encrypted = path.extension().is_some_and(|end| end == "age");
                 let read_command = if is_encrypted { "age --decrypt -i KEY" } else { "cat" };
-                let extract = cmd!("{} | ssh {} sudo tar -C / -xf - {}", path.display(), node, ..files);
-                format!("to restore the original files of {node}, run {read_command} {extract}")
+                let extract = cmd!("ssh {} sudo tar -C / -xf - {}", node, ..files);
+                let extract = self.shared.backends.settings.service.hosts.adapt_hint(&extract);
+                let path = cmd!("{}", path.display());
+                format!("to restore the original files of {node}, run {read_command} {path} | {extract}")
             });
         for text in snapshots.chain(archive) {
             self.shared.events.note(step, text).await;

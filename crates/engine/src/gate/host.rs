@@ -118,6 +118,9 @@ pub(super) fn check_rebooted(input: &GateInput) -> RuleResult {
 /// Returns the result of a host check when SSH is not configured. The check does not apply if the node is rebooted by
 /// other means.
 fn without_ssh(input: &GateInput) -> RuleResult {
+    if let Some(platform) = input.target().and_then(NodeRow::platform) {
+        return not_applicable(platform.limit());
+    }
     match &input.settings.service.reboot_method {
         RebootMethod::Ssh if is_via_pod(input) => Err(unavailable("node not found")),
         RebootMethod::Ssh => Err(no_ssh()),

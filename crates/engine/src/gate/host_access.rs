@@ -7,8 +7,9 @@ use futures::StreamExt;
 use pitstop_backend::Hosts;
 use pitstop_backend::clock::now;
 use pitstop_domain::host::HostReadiness;
+use pitstop_domain::node::platform::Platform;
 use pitstop_domain::text::pluralize;
-use pitstop_domain::{Failure, Gate, GateId, HostFacts, NodeRow, Offender, Verdict};
+use pitstop_domain::{Failure, Gate, GateId, HostFacts, NodeRow, Offender, RollAction, Verdict};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -30,7 +31,23 @@ pub async fn host_access(
     patch: &[String],
     budget: Duration,
 ) -> Gate {
-    check_hosts(backends, cluster, nodes, patch, budget, None).await
+    let mut offenders: Vec<Offender> =
+        nodes.iter().filter_map(|row| platform_offender(backends, row)).collect();
+    let gate = check_hosts(backends, cluster, nodes, patch, budget, None).await;
+    if offenders.is_empty() {
+        return gate;
+    }
+    offenders.extend(gate.offenders);
+    GateId::HostAccess.failed(offenders, now())
+}
+
+/// Reports a node that a roll would include, but could not reboot with the current settings.
+fn platform_offender(backends: &Backends, row: &NodeRow) -> Option<Offender> {
+    row.platform().filter(|platform| matches!(platform, Platform::Talos | Platform::Bottlerocket))?;
+    let Failure { message, hint, .. } =
+        crate::platform::obstacle(row, &RollAction::Reboot, &backends.settings.service)?;
+    let offender = Offender::new("Host", row.name.as_str(), format!("({message})"));
+    Some(Offender { hint, ..offender.on_node(Some(&row.name)) })
 }
 
 /// Like [`host_access`], but a `run` briefly holds a host pod on each node if it needs one. Without a run, host pods are
@@ -38,11 +55,16 @@ pub async fn host_access(
 pub(crate) async fn check_hosts(
     backends: &Backends,
     cluster: &GateInput,
-    nodes: Vec<NodeRow>,
+    mut nodes: Vec<NodeRow>,
     patch: &[String],
     budget: Duration,
     run: Option<&StepContext>,
 ) -> Gate {
+    let platform = nodes.iter().find_map(NodeRow::platform);
+    nodes.retain(|row| row.platform().is_none());
+    if let Some(platform) = platform.filter(|_| nodes.is_empty()) {
+        return GateId::HostAccess.gate(Verdict::NotApplicable, platform.limit(), now());
+    }
     if backends.host_pods().is_some() && run.is_none() {
         return preview::check_host_access(backends, &nodes).await;
     }

@@ -342,6 +342,7 @@ impl GateInput {
             async { if skips_etcd { None } else { sample_etcd(backends, has_control_plane, worker).await } };
         // A run deletes its host pod once the node is back, and then relies on the kubelet's boot ID.
         let hosts = if to_reboot.is_some() { backends.hosts.as_ref() } else { backends.ssh_hosts() };
+        let hosts = hosts.filter(|_| target.as_ref().and_then(NodeRow::platform).is_none());
         let facts = async { Some(hosts?.fetch_facts(target.as_ref().filter(|_| !is_loss)?).await) };
         let (pods, (addresses, servers), lease, (), etcd, host, readiness, permissions, loss) = futures::join!(
             fetch_pods(backends, is_loss || matches!(purpose, CheckPurpose::Check), watched_pods).boxed(),
@@ -376,7 +377,8 @@ impl GateInput {
             input.quorum_read = Some(etcd.linearizable_read(node, via).boxed().await.map_err(Failure::from));
         }
         let location = client.and_then(Etcd::location);
-        input.etcdctl = location.and_then(|at| etcd_client_command(&at, &input.cluster.nodes, |_| true));
+        let etcdctl = location.and_then(|at| etcd_client_command(&at, &input.cluster.nodes, |_| true));
+        input.etcdctl = etcdctl.map(|command| backends.settings.service.hosts.adapt_hint(&command));
         input.other_store = client.and_then(Etcd::other_datastore).map(|(reason, _)| reason);
         Self { at: now(), node: node.cloned(), ..input }
     }
@@ -429,7 +431,7 @@ async fn fetch_host_readiness(
     backends: &Backends,
     target: Option<&NodeRow>,
 ) -> Option<Result<HostReadiness, Failure>> {
-    let (hosts, row) = (backends.hosts.as_ref()?, target?);
+    let (hosts, row) = (backends.hosts_of(target?)?, target?);
     let mut readiness = match hosts.check_readiness(row).boxed().await {
         Ok(readiness) => readiness,
         Err(error) => return Some(Err(error.into())),

@@ -48,7 +48,8 @@ pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offend
     if row.pressure.iter().any(|kind| kind == "Network") {
         return Some(offender_for("has no network (NetworkUnavailable)".to_owned()));
     }
-    if input.heartbeat_failure().is_some() {
+    // Not every virtual kubelet renews a lease. The node controller still marks a silent one as Unknown.
+    if input.heartbeat_failure().is_some() || !row.has_machine() {
         return None;
     }
     let Some(heartbeat) = row.heartbeat else {

@@ -108,7 +108,18 @@ pub(super) fn check_static_pods(input: &GateInput) -> RuleResult {
     for row in &control_planes {
         for name in node_counts.keys().filter(|name| !components(row).contains(*name)) {
             let offender = Offender::new("StaticPod", *name, format!("is missing on {}", row.name));
-            let hint = cmd!("ssh {} ls /etc/kubernetes/manifests", row.name);
+            let hint = if row.platform() == Some(pitstop_domain::node::platform::Platform::Talos) {
+                cmd!(
+                    "talosctl get staticpods --nodes {}",
+                    row.address.as_deref().unwrap_or(row.name.as_str())
+                )
+            } else {
+                input
+                    .settings
+                    .service
+                    .hosts
+                    .adapt_hint(&cmd!("ssh {} ls /etc/kubernetes/manifests", row.name))
+            };
             offenders.push(offender.with_owner(row.name.as_str()).on_node(Some(&row.name)).hint(hint));
         }
         offenders.extend(mirrors(row).filter_map(|pod| static_pod_offender(input, pod)));

@@ -3,10 +3,12 @@
 //! A host pod is a temporary change: it is journaled before it is created, and the run deletes its pods however it ends.
 //! A resumed run replaces the pods that it needs. To query a host outside the steps that service it, use [`with_host`].
 
+mod commands;
 mod pods;
 pub mod preview;
 mod steps;
 
+pub(crate) use commands::adapt_commands;
 pub use pods::with_host;
 pub(crate) use pods::{hold, release, release_all};
 pub(crate) use steps::{hold_if_ready, prepare_step, reach_etcd};
@@ -15,8 +17,7 @@ use crate::Backends;
 use pitstop_backend::Hosts;
 use pitstop_backend::host::{HostPods, Via};
 use pitstop_backend::kube::HostPodOptions;
-use pitstop_domain::secret::redact;
-use pitstop_domain::{Failure, NodeName, Plan, StepKind, cmd, shell};
+use pitstop_domain::{Failure, NodeName, NodeRow, Plan, StepKind};
 use serde::{Deserialize, Serialize};
 
 /// How runs reach hosts.
@@ -48,6 +49,16 @@ impl Backends {
     pub fn ssh_hosts(&self) -> Option<&Hosts> {
         self.hosts.as_ref().filter(|hosts| hosts.pods().is_none())
     }
+
+    /// Returns the host client, unless the node's platform offers no host to run commands on.
+    pub fn hosts_of(&self, row: &NodeRow) -> Option<&Hosts> {
+        self.hosts.as_ref().filter(|_| row.platform().is_none())
+    }
+
+    /// Like [`Self::hosts_of`], but only if the client uses SSH.
+    pub fn ssh_hosts_of(&self, row: &NodeRow) -> Option<&Hosts> {
+        self.ssh_hosts().filter(|_| row.platform().is_none())
+    }
 }
 
 fn read_only_failure(node: &NodeName) -> Failure {
@@ -58,23 +69,4 @@ fn read_only_failure(node: &NodeName) -> Failure {
 /// Returns whether a run with this plan reads or changes etcd.
 fn uses_etcd(plan: &Plan) -> bool {
     plan.applicable_steps().any(|step| matches!(step.kind, StepKind::Backup | StepKind::Components))
-}
-
-/// If hosts are reached through pods, replaces `ssh NODE` in the equivalent commands of a plan.
-pub(crate) fn adapt_commands(plan: &mut Plan, service: &crate::service::ServiceOptions) {
-    if service.hosts.via != Via::Pod {
-        return;
-    }
-    let exec = cmd!("kubectl -n {} exec HOST-POD -- nsenter -t 1 -m --", service.hosts.pod.namespace);
-    for step in &mut plan.steps {
-        let Some(node) = &step.node else { continue };
-        step.command = match &service.patch {
-            Some(patch) if step.kind == StepKind::Patch => {
-                format!("{exec} {}", redact(&shell::join(&patch.argv)))
-            }
-            _ => [" sudo -n ", " sudo ", " "].iter().fold(step.command.clone(), |command, sudo| {
-                command.replace(&(cmd!("ssh {}", node) + sudo), &format!("{exec} "))
-            }),
-        };
-    }
 }

@@ -45,12 +45,15 @@ fn pod_change(ctx: &StepContext, node: &NodeName) -> TemporaryChange {
 /// ```
 ///
 /// # Errors
-/// Fails without awaiting `work` if a pod is needed and the node is not Ready or the pod does not start.
+/// Fails without awaiting `work` if the platform has no shell, or if a pod is needed and the node is not Ready or the pod does not start.
 pub async fn with_host<T>(
     ctx: &StepContext,
     row: &NodeRow,
     work: impl Future<Output = T>,
 ) -> Result<T, Failure> {
+    if let Some(platform) = row.platform() {
+        bail!(Denied, "cannot run a command on {}: {}", row.name, platform.limit());
+    }
     let Some(pods) = ctx.backends().host_pods() else { return Ok(work.await) };
     if !row.is_ready() {
         bail!(Unreachable, "cannot start a host pod on {} because it is not Ready", row.name);

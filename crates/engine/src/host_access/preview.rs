@@ -5,16 +5,23 @@ use crate::Backends;
 use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
 use pitstop_domain::{
-    EtcdView, Failure, Gate, GateId, Kind, MemberRow, NodeName, NodeRow, Offender, Plan, RollAction, Verdict,
+    ClusterState, EtcdView, Failure, Gate, GateId, Kind, MemberRow, NodeName, NodeRow, Offender, Plan,
+    RollAction, Verdict,
 };
 
 /// The evidence of a check that only a run can evaluate.
 const DEFERRED: &str = "not checked until a run starts a host pod";
 
+fn has_shell(node: &NodeName, cluster: &ClusterState) -> bool {
+    cluster.nodes.get(node).and_then(NodeRow::platform).is_none()
+}
+
 /// Returns whether a run with this plan creates host pods.
-pub(crate) fn needs_pods(backends: &Backends, plan: &Plan) -> bool {
+fn needs_pods(backends: &Backends, plan: &Plan, cluster: &ClusterState) -> bool {
     let rules = plan.kind.rules();
-    let services_hosts = rules.reboots && plan.roll_action() != Some(&RollAction::DrainOnly);
+    let services_hosts = rules.reboots
+        && plan.roll_action() != Some(&RollAction::DrainOnly)
+        && plan.nodes.iter().any(|node| has_shell(node, cluster));
     let reads_hosts = backends.etcd.as_ref().is_some_and(Etcd::uses_host_credentials) && uses_etcd(plan);
     backends.host_pods().is_some() && (services_hosts || reads_hosts)
 }
@@ -25,11 +32,20 @@ pub(crate) async fn dry_run(backends: &Backends, node: &NodeName) -> Result<(), 
 }
 
 /// Checks that the plan's host pods would be admitted. Returns a warning that describes them, if it has any.
-pub(crate) async fn admit(backends: &Backends, plan: &Plan) -> Result<Option<String>, Failure> {
-    if !needs_pods(backends, plan) {
+pub(crate) async fn admit(
+    backends: &Backends,
+    plan: &Plan,
+    cluster: &ClusterState,
+) -> Result<Option<String>, Failure> {
+    if !needs_pods(backends, plan, cluster) {
         return Ok(None);
     }
-    let node = match plan.nodes.first().filter(|_| plan.kind != Kind::Replace) {
+    let node = match plan
+        .nodes
+        .iter()
+        .find(|node| has_shell(node, cluster))
+        .filter(|_| plan.kind != Kind::Replace)
+    {
         Some(node) => Some(node.clone()),
         None => {
             let rows = backends.cluster.list_node_objects().await.map_err(|error| {
@@ -37,7 +53,8 @@ pub(crate) async fn admit(backends: &Backends, plan: &Plan) -> Result<Option<Str
                     "a host pod needs the API server; use --via ssh, or set etcd.ca, etcd.cert and etcd.key",
                 )
             })?;
-            rows.into_iter().find(NodeRow::hosts_control_plane_or_etcd).map(|row| row.name)
+            let is_member = |row: &NodeRow| row.hosts_control_plane_or_etcd() && row.platform().is_none();
+            rows.into_iter().find(is_member).map(|row| row.name)
         }
     };
     let Some(node) = node else { return Ok(None) };

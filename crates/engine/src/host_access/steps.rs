@@ -60,10 +60,14 @@ async fn list_nodes(ctx: &StepContext) -> Result<Vec<NodeRow>, Failure> {
     ctx.retry("listing nodes", || ctx.cluster().list_node_objects()).await
 }
 
-/// Holds a pod on `node` if it is Ready. If it is not, or cannot be read, the checks that follow report that.
+fn can_hold(row: &NodeRow) -> bool {
+    row.is_ready() && row.platform().is_none()
+}
+
+/// Holds a pod on `node` if it is Ready and has a shell. If it is not, or cannot be read, the checks that follow report that.
 pub(crate) async fn hold_if_ready(ctx: &StepContext, node: &NodeName) -> Result<(), Failure> {
     if ctx.backends().host_pods().is_some()
-        && ctx.cluster().fetch_node_object(node).await.is_ok_and(|row| row.is_ready())
+        && ctx.cluster().fetch_node_object(node).await.is_ok_and(|row| can_hold(&row))
     {
         hold(ctx, node).await?;
     }
@@ -73,7 +77,7 @@ pub(crate) async fn hold_if_ready(ctx: &StepContext, node: &NodeName) -> Result<
 /// Holds a pod on each Ready node. A pod that does not start is only a warning, because the step decides whether it can
 /// do without that host.
 async fn hold_each(ctx: &StepContext, rows: Vec<NodeRow>) -> Result<(), Failure> {
-    let starts: Vec<_> = rows.iter().filter(|row| row.is_ready()).map(|row| hold(ctx, &row.name)).collect();
+    let starts: Vec<_> = rows.iter().filter(|row| can_hold(row)).map(|row| hold(ctx, &row.name)).collect();
     let mut starts = futures::stream::iter(starts).buffer_unordered(CONCURRENCY).boxed();
     let mut failures = Vec::new();
     while let Some(result) = starts.next().await {
@@ -105,7 +109,7 @@ pub(crate) async fn reach_etcd(ctx: &StepContext) -> Result<(), Failure> {
     locate_etcd(backends, &rows).boxed().await;
     let current = |members: Vec<NodeRow>| -> Vec<NodeRow> {
         let is_member = |row: &&NodeRow| members.iter().any(|member| member.name == row.name);
-        rows.iter().filter(is_member).filter(|row| row.is_ready()).cloned().collect()
+        rows.iter().filter(is_member).filter(|row| can_hold(row)).cloned().collect()
     };
     if !etcd.uses_host_credentials() {
         return Ok(());

@@ -37,7 +37,7 @@ pub fn plan(request: &Request, input: &PlanInput) -> Plan {
         step.command = expand_etcdctl(&step.command, etcdctl.as_deref());
     }
     let mut plan = crate::health::insert_steps(plan, input);
-    crate::host_access::adapt_commands(&mut plan, &input.settings.service);
+    crate::host_access::adapt_commands(&mut plan, input);
     if request.lock == LockChoice::Parent { plan } else { step::hooks::insert_hooks(plan, input) }
 }
 

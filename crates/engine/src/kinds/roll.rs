@@ -4,7 +4,7 @@ use super::PlanInput;
 use crate::prepare::checks::HOST_BUDGET;
 use crate::step;
 use pitstop_domain::rehearsal::inherit_results;
-use pitstop_domain::roll::{excluded_nodes, order, up_to_date};
+use pitstop_domain::roll::{order, up_to_date};
 use pitstop_domain::secret::redact;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
@@ -15,7 +15,7 @@ use pitstop_domain::{
 /// Builds the plan of a roll, ordering its nodes and excluding those that the action does not apply to.
 pub(super) fn plan(request: &Request, input: &PlanInput) -> Plan {
     let options = request.roll.as_deref().cloned().unwrap_or_default();
-    let excluded = excluded_nodes(&options.action, &request.nodes, &input.cluster);
+    let excluded = crate::platform::excluded_nodes(&options.action, &request.nodes, input);
     let mut nodes = request.nodes.clone();
     nodes.retain(|node| !excluded.iter().any(|entry| entry.node == *node));
     let roll_nodes = order(&options, &nodes, &input.cluster);

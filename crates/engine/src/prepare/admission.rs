@@ -2,7 +2,7 @@
 
 use super::{Caller, Prepared};
 use crate::service::missing_program_error;
-use crate::{Backends, PlanInput, step};
+use crate::{Backends, PlanInput, platform, step};
 use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
 use pitstop_domain::guard::required_level;
@@ -36,9 +36,13 @@ pub(super) async fn admit(
     refusals.extend(confirmation.as_ref().err().cloned());
     refusals.extend(request.to.as_deref().and_then(|to| check_destination(backends, to).err()));
     let plan = crate::plan(&request, &facts);
+    // The policy already denies a node that has no machine.
+    let unsupported = platform::ensure_supported(&plan, &facts.cluster, &backends.settings.service).err();
+    refusals.extend(unsupported.filter(|_| confirmation.is_ok()));
+    warnings.extend(platform::warnings(&plan, &facts.cluster, &backends.settings));
     refusals
         .extend(plan.applicable_steps().find_map(|step| check_setup(backends, &plan, step, &facts).err()));
-    match Box::pin(crate::host_access::preview::admit(backends, &plan)).await {
+    match Box::pin(crate::host_access::preview::admit(backends, &plan, &facts.cluster)).await {
         Ok(warning) => warnings.extend(warning),
         Err(failure) => refusals.push(failure),
     }

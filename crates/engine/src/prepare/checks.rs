@@ -48,6 +48,9 @@ impl StepChecks<'_> {
         let had_etcd = has_etcd_checks && self.step.node.as_ref() == Some(&node);
         let mut input =
             GateInput::fetch_with_role(self.backends, Some(&node), had_etcd, purpose).boxed().await;
+        if matches!(input.purpose, CheckPurpose::Before { .. }) {
+            crate::platform::ensure_supported(self.plan, &input.cluster, &self.backends.settings.service)?;
+        }
         input.sibling_nodes = self.siblings.clone();
         input.run_nodes = self.plan.nodes.iter().cloned().collect();
         if let (Some(hosts), Some(row), Some(Ok(readiness))) =

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// Fetches the node's current boot ID.
 pub(super) async fn fetch_boot_id(ctx: &StepContext, row: &NodeRow) -> Result<String, Error> {
-    match ctx.backends().ssh_hosts() {
+    match ctx.backends().ssh_hosts_of(row) {
         Some(hosts) => hosts.boot_id(row).await,
         None => ctx.cluster().fetch_node(&row.name).await.map(|row| row.boot_id),
     }
@@ -25,7 +25,7 @@ pub(super) async fn fetch_boot_id_after_request(
     row: &NodeRow,
     before: &str,
 ) -> Result<String, Error> {
-    let Some(hosts) = ctx.backends().ssh_hosts() else { return fetch_boot_id(ctx, row).await };
+    let Some(hosts) = ctx.backends().ssh_hosts_of(row) else { return fetch_boot_id(ctx, row).await };
     let is_new = |node: NodeRow| !node.boot_id.is_empty() && node.boot_id != before;
     let reported = async {
         loop {
@@ -45,8 +45,8 @@ pub(super) async fn fetch_boot_id_after_request(
 }
 
 /// Returns whether boot IDs come from the host over SSH.
-pub(super) fn has_ssh(ctx: &StepContext) -> bool {
-    ctx.backends().ssh_hosts().is_some()
+pub(super) fn has_ssh(ctx: &StepContext, row: &NodeRow) -> bool {
+    ctx.backends().ssh_hosts_of(row).is_some()
 }
 
 /// Tracks across polls whether the reported boot ID is current.
@@ -64,7 +64,7 @@ pub(super) struct BootEvidence {
 impl BootEvidence {
     /// Fetches the boot ID and records whether the response shows that it is current.
     pub(super) async fn poll_boot_id(&mut self, ctx: &StepContext, row: &NodeRow) -> Result<String, Error> {
-        let Some(hosts) = ctx.backends().ssh_hosts() else {
+        let Some(hosts) = ctx.backends().ssh_hosts_of(row) else {
             let node = ctx.cluster().fetch_node(&row.name).await?;
             let is_new = self.last_heartbeat.is_some() && node.heartbeat > self.last_heartbeat;
             if is_new && node.is_ready() {

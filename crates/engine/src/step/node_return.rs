@@ -5,6 +5,7 @@ use super::power;
 use super::reboot::last_known_node;
 use crate::{Checkpoint, StepContext, StepResult, Timing};
 use pitstop_backend::clock::now;
+use pitstop_domain::node::platform::Platform;
 use pitstop_domain::text::short_boot_id;
 use pitstop_domain::time::{format_duration, format_timer};
 use pitstop_domain::{
@@ -73,7 +74,7 @@ async fn wait_for_new_boot(
             }
             Ok(boot) if boot != before => return Ok(boot.clone()),
             Ok(_) => format!("{} has not rebooted yet, {elapsed}", row.name),
-            Err(error) if error.kind.is_transient() && has_ssh(ctx) => {
+            Err(error) if error.kind.is_transient() && has_ssh(ctx, row) => {
                 format!("waiting for SSH on {}, {elapsed}", row.name)
             }
             // sshd may refuse connections just after boot, and until then another machine may respond at one of the
@@ -122,23 +123,36 @@ async fn add_diagnostics(ctx: &StepContext, row: &NodeRow, failure: Failure) -> 
     hint += &format!(
         ". If it is permanently lost, abort and replace it with {replace} (:replace {node} in the console)"
     );
-    failure.with_cause(current).with_cause(power).with_hint(hint)
+    let repair = row.auto_repair().map(|repair| repair.description.to_owned());
+    failure.with_cause(current).with_cause(power).with_causes(repair).with_hint(hint)
 }
 
 /// Returns the host's unit states as a message suffix, or an empty string if they are unavailable.
 async fn describe_units(ctx: &StepContext, row: &NodeRow) -> String {
-    let Some(hosts) = &ctx.backends().hosts else { return String::new() };
+    let Some(hosts) = ctx.backends().hosts_of(row) else { return String::new() };
     let states = hosts.describe_unit_states(row).await;
     states.map(|states| format!("; on the host, {states}")).unwrap_or_default()
 }
 
 /// Adds the last lines of the kubelet log to `failure`, or the reason that they cannot be read.
 async fn add_kubelet_log(ctx: &StepContext, row: &NodeRow, failure: Failure) -> Failure {
-    let Some(hosts) = &ctx.backends().hosts else { return failure };
+    let Some(hosts) = ctx.backends().hosts_of(row) else { return failure };
     match hosts.kubelet_log(row).await {
         Ok(lines) if lines.is_empty() => failure.with_cause("the kubelet log is empty"),
         Ok(lines) => failure.with_causes(lines.iter().map(|line| format!("kubelet log: {line}"))),
         Err(error) => failure.with_cause(format!("could not read the kubelet log: {}", error.to_failure())),
+    }
+}
+
+/// Says how to read the kubelet log of a node that is not Ready, where no pod can start.
+fn kubelet_log_hint(ctx: &StepContext, row: &NodeRow) -> String {
+    if row.platform() == Some(Platform::Talos) {
+        let address = row.address.as_deref().unwrap_or(row.name.as_str());
+        format!("run {}", cmd!("talosctl logs kubelet --nodes {}", address))
+    } else if has_ssh(ctx, row) {
+        format!("run {}", cmd!("ssh {} sudo journalctl -u kubelet -n 50", row.name))
+    } else {
+        "read the kubelet log on the machine's console".to_owned()
     }
 }
 
@@ -172,9 +186,8 @@ async fn wait_for_ready(
             let node = &row.name;
             let failure =
                 failure!(Timeout, "{node} did not become Ready within {timeout} of its host responding");
-            let logs = cmd!("ssh {} sudo journalctl -u kubelet -n 50", row.name);
             let failure = add_kubelet_log(ctx, row, failure.with_cause(text)).await;
-            return Err(failure.with_hint(format!("run {logs}; the node stays cordoned")));
+            return Err(failure.with_hint(format!("{}; the node stays cordoned", kubelet_log_hint(ctx, row))));
         }
         ctx.progress(Progress { text, deadline: Some(deadline), ..Progress::default() });
         tokio::time::sleep(timing.poll).await;

@@ -127,7 +127,7 @@ async fn handle_reboot_response(
         Ok(RebootResponse::Requested { status: Some(_) }) => {
             Ok(Outcome::Done(format!("{} accepted the reboot request (boot ID {boot})", row.name)))
         }
-        Ok(RebootResponse::Requested { status: None }) if !has_ssh(ctx) => {
+        Ok(RebootResponse::Requested { status: None }) if !has_ssh(ctx, row) => {
             reboot_check::confirm_unanswered_request(ctx).await.map(Outcome::Done)
         }
         Ok(RebootResponse::Requested { status: None }) => Ok(Outcome::Done(format!(
@@ -202,7 +202,7 @@ pub(super) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
             }
             Ok(_) => report_pending_shutdown(ctx, &row, now().since(started)).await,
             // Without SSH, this error comes from the API server and does not show that the node is down.
-            Err(error) if error.kind.is_transient() && has_ssh(ctx) => {
+            Err(error) if error.kind.is_transient() && has_ssh(ctx, &row) => {
                 let (node, elapsed) = (&row.name, format_duration(now().since(started)));
                 return Ok(Outcome::Done(format!("{node} stopped responding after {elapsed}")));
             }
@@ -231,7 +231,7 @@ pub(super) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
 async fn report_pending_shutdown(ctx: &StepContext, row: &NodeRow, elapsed: Duration) {
     let name = &row.name;
     let is_manual = ctx.settings().service.reboot_method == RebootMethod::Manual;
-    let blocker = match ctx.backends().ssh_hosts() {
+    let blocker = match ctx.backends().ssh_hosts_of(row) {
         Some(hosts) if !is_manual => hosts.describe_shutdown_delay(row).await.ok().flatten(),
         _ => None,
     };
@@ -251,7 +251,7 @@ async fn report_pending_shutdown(ctx: &StepContext, row: &NodeRow, elapsed: Dura
 /// A reboot shorter than the kubelet's grace period is never observed this way. The step is then skipped, and the next
 /// one waits for the node's return.
 async fn detect_shutdown_via_api(ctx: &StepContext, row: &NodeRow, started: Stamp) -> Option<Outcome> {
-    if has_ssh(ctx) {
+    if has_ssh(ctx, row) {
         return None;
     }
     let (elapsed, timing) = (now().since(started), &ctx.settings().timing);

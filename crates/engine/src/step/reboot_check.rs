@@ -94,7 +94,7 @@ async fn observe_request(
     let row = last_known_node(ctx).await?;
     let timing = &ctx.settings().timing;
     // Allow time for the next kubelet heartbeat.
-    let earliest = if has_ssh(ctx) { now() } else { now().plus(timing.stale_after) };
+    let earliest = if has_ssh(ctx, &row) { now() } else { now().plus(timing.stale_after) };
     let deadline = requested.plus(timing.shutdown_timeout).max(earliest);
     let (mut missed, mut evidence) = (0, BootEvidence::default());
     loop {
@@ -104,7 +104,7 @@ async fn observe_request(
             Err(error) if error.kind == FailureKind::Identity => return Err(error.into()),
             // A single lost response does not indicate a reboot.
             Err(error) if error.kind.is_transient() && missed < 2 => missed += 1,
-            Err(error) if error.kind.is_transient() && has_ssh(ctx) => {
+            Err(error) if error.kind.is_transient() && has_ssh(ctx, &row) => {
                 let (node, boot) = (&row.name, short_boot_id(before));
                 return Ok(Some(format!(
                     "{node} is unreachable after an earlier reboot request (boot ID {boot})"

@@ -387,7 +387,7 @@ impl RunDriver {
 
     fn has_skipped_nodes(&self) -> bool {
         let roll = self.view.as_ref().and_then(|view| view.roll.as_ref());
-        roll.is_some_and(|roll| !roll.left_alone.is_empty())
+        roll.is_some_and(|roll| roll.left_alone.iter().any(|node| !node.is_by_platform()))
     }
 
     fn has_undo_failed(&self) -> bool {

@@ -124,10 +124,14 @@ impl Drain<'_> {
     /// Records a node's readiness. Fails if the node was deleted, replaced or uncordoned.
     pub(super) fn update_node(&mut self, index: usize, row: Option<NodeRow>) -> Result<(), Failure> {
         let name = &self.nodes[index];
+        let host = &mut self.drains[index].host;
         let Some(row) = row else {
+            if host.ends_with_pod {
+                return Ok(());
+            }
             bail!(NotFound, "node {name} was deleted");
         };
-        let host = &mut self.drains[index].host;
+        host.ends_with_pod = row.platform() == Some(pitstop_domain::node::platform::Platform::Fargate);
         host.is_not_ready = !row.is_ready();
         host.not_ready_since = row.ready_since.filter(|_| host.is_not_ready);
         let hint = "find out who uncordoned it, then abort, or cordon it and retry";

@@ -50,6 +50,12 @@ pub(super) async fn archive_hosts(
     let path_list = list_paths(&contents.paths);
     let mut stored = Vec::new();
     for node in &nodes {
+        if let Some(platform) =
+            ctx.cluster().fetch_node_object(node).await.ok().and_then(|row| row.platform())
+        {
+            summary.add(format!("the files of {node} are not archived: {}", platform.limit()));
+            continue;
+        }
         match archive_host(ctx, node, &contents).await {
             Ok(Some((message, path))) => {
                 summary.add(if nodes.len() == 1 { message } else { format!("{node}: {message}") });

@@ -38,7 +38,9 @@ pub(crate) fn plan(node: Option<&NodeName>, input: &PlanInput, with_files: bool)
     if let (true, Some(node)) = (with_files, node) {
         let files = control_plane_paths(input.distribution);
         let path_list = list_paths(files);
-        if input.has_ssh {
+        if let Some(platform) = input.cluster.nodes.get(node).and_then(NodeRow::platform) {
+            unchecked.push(format!("the machine configuration of {node}: {}", platform.limit()));
+        } else if input.has_ssh {
             what.push_str(&format!("; also archive {path_list} on {node}"));
             let archive = cmd!("ssh {} sudo tar -C / -cf - {} > {}/{}.tar", node, ..files, dir, node);
             command.push_str(&format!("; {archive}"));
@@ -55,7 +57,8 @@ pub(crate) fn plan(node: Option<&NodeName>, input: &PlanInput, with_files: bool)
 /// all.
 pub(crate) fn plan_for_roll(input: &PlanInput) -> Step {
     let step = plan(None, input, false);
-    if !input.has_ssh {
+    let has_shell = |row: &NodeRow| row.hosts_control_plane_or_etcd() && row.platform().is_none();
+    if !input.has_ssh || !input.cluster.nodes.values().any(has_shell) {
         return step;
     }
     let path_list = list_paths(control_plane_paths(input.distribution));

@@ -70,14 +70,20 @@ pub(super) async fn run_with_output(
                 removed?;
             }
             output.extend(lines);
-            return check_exit_status(row, task, status, output);
+            return check_exit_status(ctx, row, task, status, output);
         }
         ctx.sleep_poll_interval().await;
     }
 }
 
 /// Converts an unexpected exit status into a failure with the relevant output lines and a hint.
-fn check_exit_status(row: &NodeRow, task: &Task, status: i32, lines: &[String]) -> Result<(), Failure> {
+fn check_exit_status(
+    ctx: &StepContext,
+    row: &NodeRow,
+    task: &Task,
+    status: i32,
+    lines: &[String],
+) -> Result<(), Failure> {
     if status == 0 || task.extra_success_codes.contains(&status) {
         return Ok(());
     }
@@ -105,7 +111,7 @@ fn check_exit_status(row: &NodeRow, task: &Task, status: i32, lines: &[String]) 
         Some((_, state, hint)) => failure.with_cause(format!("{} {state}", row.name)).with_hint(hint),
         None => failure.with_cause(format!("the state of {} is unknown", row.name)).with_hint(format!(
             "inspect the host with {}, then retry",
-            cmd!("ssh {} sudo journalctl -e", row.name)
+            ctx.settings().service.hosts.adapt_hint(&cmd!("ssh {} sudo journalctl -e", row.name))
         )),
     })
 }
