@@ -33,6 +33,9 @@ pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, no
     if pod.is_host_pod() {
         return PodClass::Skip(vec!["pitstop's host pod".into()]);
     }
+    if pod.is_runner() {
+        return PodClass::Skip(vec!["pitstop's runner".into()]);
+    }
     match selector::parse(&options.pod_selector) {
         Err(error) => return PodClass::Refuse(vec![error]),
         Ok(selector) if !selector.matches(&pod.labels) => {

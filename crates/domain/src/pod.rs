@@ -243,9 +243,21 @@ impl PodRow {
         }
     }
 
-    /// Returns `true` unless the pod is finished, a DaemonSet pod, a mirror pod or a host pod.
+    /// Returns `true` unless the pod is finished, a DaemonSet pod, a mirror pod or one of pitstop's own.
     pub fn needs_eviction(&self) -> bool {
-        !self.is_finished() && !self.is_daemon() && !self.mirror && !self.is_host_pod()
+        !self.is_finished() && !self.is_daemon() && !self.mirror && !self.is_pitstop()
+    }
+
+    /// Returns `true` for a host pod or a runner. Drains and checks ignore both.
+    pub fn is_pitstop(&self) -> bool {
+        self.is_host_pod() || self.is_runner()
+    }
+
+    /// Returns `true` for a pod of a Job that drives a run. It leaves a node on its own before that node is drained.
+    pub fn is_runner(&self) -> bool {
+        self.owner_kind() == "Job"
+            && self.labels.get("app.kubernetes.io/name") == Some("pitstop")
+            && self.labels.get("app.kubernetes.io/component") == Some("runner")
     }
 
     /// Returns `true` for a pod through which pitstop reaches a host. Drains and checks ignore it.

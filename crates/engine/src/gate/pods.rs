@@ -20,12 +20,12 @@ pub(super) fn is_critical(pod: &PodRow) -> bool {
 
 /// Returns whether the pod is scheduled and should be running, but is not Ready.
 pub(super) fn is_unready(pod: &PodRow) -> bool {
-    pod.node.is_some() && !pod.ready && !pod.is_finished() && pod.deleting.is_none() && !pod.is_host_pod()
+    pod.node.is_some() && !pod.ready && !pod.is_finished() && pod.deleting.is_none() && !pod.is_pitstop()
 }
 
 /// Returns whether the pod should be running but has not been scheduled.
 pub(super) fn is_unscheduled(pod: &PodRow) -> bool {
-    pod.node.is_none() && pod.deleting.is_none() && !pod.is_finished()
+    pod.node.is_none() && pod.deleting.is_none() && !pod.is_finished() && !pod.is_runner()
 }
 
 /// Returns the pod's workload in the format stored in journals, such as `shop/Deployment frontend`.
@@ -204,7 +204,7 @@ pub(super) fn check_critical_pods(input: &GateInput) -> RuleResult {
         critical.iter().filter(|pod| !pod.mirror && pod.ready).filter_map(|pod| restart_offender(input, pod)),
     );
     let on_node =
-        input.node.iter().flat_map(|node| pods.on_node(node)).filter(|pod| !pod.mirror && !pod.is_host_pod());
+        input.node.iter().flat_map(|node| pods.on_node(node)).filter(|pod| !pod.mirror && !pod.is_pitstop());
     offenders.extend(on_node.filter_map(|pod| stale(input, pod)));
     let mut evidence = pluralize(critical.len(), "critical pod");
     if !include_unscheduled && unscheduled > 0 {

@@ -28,8 +28,8 @@ pub(super) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
     let cluster = ctx.cluster();
     super::node_check::recheck_node(ctx).await?;
     loop {
-        let mut pods = ctx.retry("listing the node's pods", || cluster.list_pods_on_node(node)).await?;
-        pods.retain(|pod| !pod.is_host_pod());
+        let pods = ctx.retry("listing the node's pods", || cluster.list_pods_on_node(node)).await?;
+        let (own, pods): (Vec<PodRow>, Vec<PodRow>) = pods.into_iter().partition(PodRow::is_pitstop);
         let attached = ctx
             .retry("listing volume attachments", || cluster.list_attachments(std::slice::from_ref(node)))
             .await?;
@@ -38,7 +38,7 @@ pub(super) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
         let skipped = ctx.checkpoint().excused;
         let (leftover, leaving): (Vec<PodRow>, Vec<PodRow>) =
             others.into_iter().partition(|pod| stay_reason(ctx, &skipped, pod).is_some());
-        let remaining: Vec<&PodRow> = staying.iter().chain(&leftover).collect();
+        let remaining: Vec<&PodRow> = staying.iter().chain(&leftover).chain(&own).collect();
         let attached = AttachedVolumes::new(ctx, attached, &remaining).await?;
         let volumes = &attached.pending;
         let is_accepted = ctx.shared.accepted.contains(&GateId::VolumesAttached, ctx.step.kind);
