@@ -4,7 +4,7 @@
 //! because each step reads the current state and changes only what is missing. After that, the steps before the reboot
 //! are not repeated, and the reboot is requested again only if the boot ID proves that it did not happen.
 
-use crate::{Kind, Outcome, RunState, RunView, SkipReason, StepKind, StepState, StepView};
+use crate::{Kind, Outcome, RunState, RunView, SkipReason, StepKind, StepState, StepView, TemporaryChange};
 
 /// The action to take for a step when its run is resumed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,6 +59,12 @@ fn step_action(view: &RunView, steps: &[&StepView], step: &StepView, request_sen
         StepKind::Lock => !is_complete(StepKind::Unlock),
         StepKind::Predict if view.kind == Kind::Roll => false,
         StepKind::Predict => !has_started(StepKind::Drain) && !request_sent,
+        // A Job removes the taints when its roll stops.
+        StepKind::Taint => {
+            let is_taint = |change: &TemporaryChange| matches!(change, TemporaryChange::NodesMarked { .. });
+            view.roll.as_ref().is_some_and(|roll| !roll.queue.is_empty())
+                && !view.temporary_changes.iter().any(is_taint)
+        }
         StepKind::Verify => !is_complete(StepKind::Uncordon),
         StepKind::Health if view.kind == Kind::Drain => !is_complete(StepKind::Drain),
         StepKind::Health if view.kind.rules().cuts_power => !is_complete(StepKind::Power),

@@ -60,6 +60,9 @@ pub struct Checkpoint {
     pub(super) has_cordoned: bool,
     #[serde(default)]
     pub(super) cordoned: BTreeSet<NodeName>,
+    /// The runner pod that handed the run over in order to leave the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vacated_by: Option<String>,
     pub rechecked: Option<Stamp>,
     /// The boot ID at the start of the run, or after the patch command finished. If it changes before the run requests
     /// a reboot, someone else rebooted the node.

@@ -55,6 +55,8 @@ pub struct RunContext {
     /// When the health checks passed, until the disruption that they guard has started.
     pub health_passed: Mutex<Option<Stamp>>,
     pub silencer: Silencer,
+    /// The last step whose intent a Job has stored in the cluster.
+    pub(crate) stored_step: Mutex<Option<usize>>,
     checkpoint: Mutex<Checkpoint>,
     renewer: Mutex<Option<Arc<LeaseRenewer>>>,
     copier: OnceLock<Arc<Copier>>,
@@ -87,6 +89,7 @@ impl RunContext {
             first_pass: Mutex::default(),
             health_passed: Mutex::default(),
             silencer: Silencer::default(),
+            stored_step: Mutex::default(),
             checkpoint: Mutex::default(),
             renewer: Mutex::default(),
             copier: OnceLock::new(),
@@ -114,6 +117,11 @@ impl RunContext {
     /// Returns the journal copier. The first call enables copying the journal to the cluster.
     pub fn copier(&self) -> Arc<Copier> {
         self.copier.get_or_init(|| Arc::new(Copier::new(&self.backends, &self.run, &self.permit))).clone()
+    }
+
+    /// Returns the journal copier if copying is enabled.
+    pub(crate) fn started_copier(&self) -> Option<&Arc<Copier>> {
+        self.copier.get()
     }
 
     /// If someone else has resumed or ended this run since its lock expired, returns a message naming them.

@@ -1,11 +1,11 @@
 //! Keeps a copy of a run's journal in the cluster, next to its lock, so that another user can resume the run.
 //!
-//! The copy is written after each step and before anything irreversible. A run never depends on it. If it cannot be
-//! written, the run continues and warns once that it can only be resumed on this machine.
+//! The copy is written after each step and before anything irreversible. If it cannot be written, the run continues and
+//! warns once that it can only be resumed on this machine. Only a run in a Job depends on the copy.
 
 use crate::Backends;
 use crate::journal::{self, JournalCopy, JournalPacker, directory};
-use crate::lock::LeaseRenewer;
+use crate::lock::{LeaseRenewer, taken_over_failure};
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::JournalCopies;
 use pitstop_backend::{Cluster, Error};
@@ -127,7 +127,8 @@ impl Copier {
         if state.is_disabled || renewer.is_some_and(|renewer| renewer.permanent_loss_reason().is_some()) {
             return None;
         }
-        let error = self.write(&mut state, renewer).await.err()?;
+        let error = self.write(&mut state, renewer).await.err();
+        let error = error.filter(|error| error.kind != FailureKind::Cancelled)?;
         tracing::warn!("could not copy the journal to the cluster: {error}");
         state.is_disabled = !error.kind.is_transient();
         let should_warn = is_required || state.is_disabled;
@@ -138,6 +139,11 @@ impl Copier {
                  cluster: {error}"
             )
         })
+    }
+
+    /// Uploads the journal if it has changed. Fails with `Cancelled` if another process has resumed the run.
+    pub(crate) async fn store(&self, renewer: Option<&LeaseRenewer>) -> Result<(), Error> {
+        Box::pin(self.write(&mut *self.state.lock().await, renewer)).await
     }
 
     async fn write(&self, state: &mut CopierState, renewer: Option<&LeaseRenewer>) -> Result<(), Error> {
@@ -156,8 +162,10 @@ impl Copier {
                 none => {
                     let cached = self.cluster.fetch_journal_copies().await?;
                     // The lock is no longer held, and someone else has resumed the run.
-                    if renewer.is_none() && self.describe_takeover().await.is_some() {
-                        return Ok(());
+                    if renewer.is_none()
+                        && let Some(message) = self.describe_takeover().await
+                    {
+                        return Err(taken_over_failure(&message).into());
                     }
                     state.expired = expired_entries(&cached, &self.name);
                     none.insert(cached)

@@ -444,6 +444,18 @@ mod tests {
     }
 
     #[test]
+    fn pod_fails_over_from_service_address_with_its_service_account() {
+        let mut config = Config::new("https://10.96.0.1".parse().unwrap());
+        config.auth_info.token_file = Some("/var/run/secrets/kubernetes.io/serviceaccount/token".into());
+        config.root_cert = Some(vec![b"cluster CA".to_vec()]);
+        assert!(supports_failover(&config));
+        let direct = alternate_route(&config, "192.0.2.2:6443", None).unwrap().config.unwrap();
+        assert_eq!(direct.tls_server_name.as_deref(), Some("kubernetes"));
+        assert_eq!(direct.auth_info.token_file, config.auth_info.token_file);
+        assert_eq!(direct.root_cert, config.root_cert);
+    }
+
+    #[test]
     fn no_failover_through_proxy() {
         for url in ["http://127.0.0.1:8001", "https://rancher.example.org/k8s/clusters/c-1"] {
             let routes = routes_to(url);

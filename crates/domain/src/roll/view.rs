@@ -174,6 +174,17 @@ impl RollView {
         }
     }
 
+    /// Makes the first queued worker the canary if the queue has put it ahead of the planned one.
+    fn reassign_overtaken_canary(&mut self) {
+        let queued = self.queue.iter().filter_map(|step| self.node_run(*step));
+        let mut later = queued.skip_while(|node_run| node_run.group != RollGroup::Workers);
+        if let Some(step) =
+            later.find(|node_run| node_run.group == RollGroup::Canary).map(|canary| canary.step)
+        {
+            self.reassign_canary(step);
+        }
+    }
+
     /// Prepares the view for a resumed run.
     ///
     /// Nodes that were dequeued but not completed return to the front of the queue in planned order. This includes
@@ -244,6 +255,9 @@ impl RollView {
             }
             RunChange::Queued { queue, postponed, .. } => {
                 self.queue.clone_from(queue);
+                if postponed.is_none() {
+                    self.reassign_overtaken_canary();
+                }
                 if let Some(node_run) = postponed.and_then(|step| self.node_run_mut(step)) {
                     node_run.postponed += 1;
                     // A node that had not started was only reordered.

@@ -4,7 +4,7 @@
 //! [`StepContext::begin_changes`] is the only function that journals an intent.
 
 use crate::journal::JournalLine;
-use crate::{Checkpoint, StepContext, lock};
+use crate::{Checkpoint, StepContext, lock, runner};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use pitstop_backend::Error;
@@ -114,10 +114,16 @@ impl StepContext {
                 JournalLine::Intent { at: now(), step: self.index, change: change.journal_key(), what };
             self.shared.events.record(&line, index + 1 == changes.len())?;
         }
-        if direction == Direction::Apply && changes.iter().any(Change::is_irreversible) {
-            self.shared.sync_journal_copy(self.index, true).await;
+        let is_in_job = self.settings().runner.is_some();
+        if direction == Direction::Apply && (is_in_job || changes.iter().any(Change::is_irreversible)) {
+            let stored = if is_in_job {
+                runner::store_intent(self, changes).await
+            } else {
+                self.shared.sync_journal_copy(self.index, true).await;
+                Ok(())
+            };
             // The upload takes time and may reveal that the run was resumed elsewhere.
-            let allowed = self.ensure_can_change(last).map_err(Error::from);
+            let allowed = stored.and_then(|()| self.ensure_can_change(last)).map_err(Error::from);
             if allowed.is_err() {
                 for change in changes {
                     self.record_result(change, &allowed);

@@ -118,7 +118,7 @@ impl Driver {
         self.set_state(RunState::Failed).await;
         loop {
             let command = match self.next_command().await {
-                Err(decision) => return decision,
+                Err(decision) => return self.decide_alone(decision, true),
                 Ok(command) => command,
             };
             match command {

@@ -187,7 +187,7 @@ impl Driver {
             _ => "interrupted",
         };
         let message = format!("{ending} at {step}");
-        let failure_note = (!leftovers.is_empty()).then_some(message.as_str());
+        let failure_note = self.must_keep_lock(&leftovers).then_some(message.as_str());
         match tokio::time::timeout(LOCK_RELEASE_TIMEOUT, renewer.release(failure_note)).await {
             Ok(Ok(())) if failure_note.is_none() => return leftovers,
             Ok(Ok(())) => {}

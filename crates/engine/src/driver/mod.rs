@@ -8,6 +8,7 @@ mod commands;
 mod finish;
 mod handover;
 mod imported;
+mod in_job;
 mod probes;
 mod run_probes;
 mod status;
@@ -19,6 +20,7 @@ pub use imported::verified_plan;
 pub(super) use probes::wait_for_alarm as probe_alarm;
 pub(super) use takeover::take_over_node_run;
 pub use takeover::{check_takeover, resume, undo_run};
+pub use window::is_held_by_window;
 
 use super::context::RunContext;
 use super::event_log::EventLog;
@@ -255,6 +257,7 @@ impl Driver {
         if self.is_handed_over(end) {
             self.complete_handover(step).await;
         }
+        self.untaint_if_parked(end).boxed().await;
         let leftovers = self.finalize_leftovers(end).await;
         let (leftovers, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
@@ -265,6 +268,7 @@ impl Driver {
         self.log_backup_locations(end).await;
         self.shared.events.emit(RunChange::Finished { state: end, left: leftovers, open }).await;
         self.shared.sync_journal_copy(step, false).await;
+        self.store_final_copy().await;
     }
 
     async fn fail_at_start(&mut self, failure: Failure) -> RunState {
@@ -340,7 +344,10 @@ impl Driver {
         match is_decided {
             _ if self.shared.hand_over.is_cancelled() => Decision::Interrupt,
             true => Decision::Proceed,
-            false => self.await_confirmation(index).await,
+            false => {
+                let decision = self.await_confirmation(index).await;
+                self.decide_alone(decision, false)
+            }
         }
     }
 
@@ -407,6 +414,10 @@ impl Driver {
             self.state = Some(next);
             let change = RunChange::State { state, automatic: self.is_automatic };
             self.shared.events.emit(change).await;
+            if self.is_in_job() && state != RunState::Running {
+                // A successor must know of a pause.
+                self.shared.sync_journal_copy(0, false).await;
+            }
         }
     }
 

@@ -3,11 +3,19 @@
 use super::Driver;
 use pitstop_backend::clock::now;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{RunChange, WindowState};
+use pitstop_domain::{RunChange, RunView, WindowState};
 use std::time::Duration;
 
 /// Divisor for the safety margin that is added to duration estimates.
 const MARGIN_DIVISOR: u32 = 4;
+
+const TOO_SHORT: &str = "would not finish within the maintenance window";
+
+/// Returns whether the maintenance window is the reason why the run of `view` has stopped.
+pub fn is_held_by_window(view: &RunView) -> bool {
+    let is_closed = |reason: &str| !view.window.is_open() && reason.ends_with(&view.window.describe());
+    view.held.as_deref().is_some_and(|reason| reason.contains(TOO_SHORT) || is_closed(reason))
+}
 
 impl Driver {
     /// Evaluates the window at the start of the run.
@@ -68,8 +76,7 @@ impl Driver {
         }
         let remaining = format_duration(closes.at.since(start));
         let reason = format!(
-            "{operation} would not finish within the maintenance window: it takes {estimate}, and the window closes \
-             at {} (in {remaining})",
+            "{operation} {TOO_SHORT}: it takes {estimate}, and the window closes at {} (in {remaining})",
             closes.clock
         );
         self.hold(index, reason).await;
@@ -79,7 +86,7 @@ impl Driver {
     /// Turns off automatic mode if the window prevents the step from starting, and returns whether it did.
     pub(crate) async fn hold_outside_window(&mut self, index: usize) -> bool {
         // An undo cannot wait for the next window.
-        if self.is_undoing || !self.is_unattended() {
+        if self.is_undoing || !self.is_unattended() || self.outlasts_window(index) {
             return false;
         }
         let Some(reason) = self.window_blocker(index).await else { return false };

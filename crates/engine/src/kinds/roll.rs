@@ -18,7 +18,8 @@ pub(super) fn plan(request: &Request, input: &PlanInput) -> Plan {
     let excluded = crate::platform::excluded_nodes(&options.action, &request.nodes, input);
     let mut nodes = request.nodes.clone();
     nodes.retain(|node| !excluded.iter().any(|entry| entry.node == *node));
-    let roll_nodes = order(&options, &nodes, &input.cluster);
+    let mut roll_nodes = order(&options, &nodes, &input.cluster);
+    crate::runner::order_own_node_last(&mut roll_nodes, &input.settings);
     let nodes: Vec<NodeName> = roll_nodes.iter().map(|roll_node| roll_node.node.clone()).collect();
     let roll = Roll { options, nodes: roll_nodes, left_alone: excluded, place: None };
     let plan = super::with_options(request, input, steps(request, input, &roll, &nodes));

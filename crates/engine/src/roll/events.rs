@@ -54,6 +54,9 @@ impl Driver {
     /// With `--yes`, a worker is postponed once if nothing irreversible has started. With `--keep-going`, a failed run
     /// is left as it is. In all other cases the roll stops for confirmation.
     async fn handle_stuck_node_run(&mut self, runs: &mut NodeRuns, step: usize) {
+        if self.is_winding_down(runs) {
+            return self.release_stuck_nodes(runs).await;
+        }
         let keep_going = self.continues_after_failure();
         let is_new_worker = self.shared.events.with_roll(|roll| {
             roll.node_run(step).map(|node| node.group != RollGroup::ControlPlane && node.postponed == 0)

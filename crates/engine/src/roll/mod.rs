@@ -8,6 +8,7 @@ mod commands;
 mod estimate;
 mod events;
 mod forecast;
+mod in_job;
 mod node_cost;
 mod node_run;
 mod postponed;
@@ -49,6 +50,7 @@ pub(super) enum RollOutcome {
 impl Driver {
     /// Drives the node runs until they have all ended or the roll stops.
     pub(super) async fn run_nodes(&mut self) -> RollOutcome {
+        self.requeue_own_worker().await;
         let mut runs = self.resume_node_runs().await;
 
         let mut wake = None;
@@ -78,11 +80,7 @@ impl Driver {
                         self.handle_roll_command(&mut runs, command).await;
                     } else {
                         runs.accepts_commands = false;
-                        // No more commands can arrive, so leave the waiting runs in their current state.
-                        for child in runs.active.values_mut().filter(|child| child.is_stuck()) {
-                            child.disposition = state::Disposition::Detach;
-                            child.commands = None;
-                        }
+                        self.release_stuck_nodes(&mut runs).await;
                     }
                 }
                 Some((step, message)) = runs.receiver.recv() => {
@@ -145,7 +143,7 @@ impl Driver {
         if self.first_queued().is_none() {
             return Some(RollOutcome::Finished(has_failures));
         }
-        if runs.is_handing_over {
+        if runs.is_handing_over || self.is_winding_down(runs) {
             return Some(RollOutcome::Interrupted);
         }
         let is_waiting = matches!(self.state, Some((RunState::Waiting | RunState::Paused, _)));

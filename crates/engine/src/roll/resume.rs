@@ -5,7 +5,7 @@ use crate::driver::take_over_node_run;
 use crate::{Driver, Record, Run, journal};
 use pitstop_domain::resume::is_upgrading;
 use pitstop_domain::{
-    Failure, NodeName, NodeRunView, Outcome, RunState, RunView, StepKind, StepState, StepView,
+    Change, Failure, NodeName, NodeRunView, Outcome, RunState, RunView, StepKind, StepState, StepView,
 };
 
 /// How the step for a node starts, given the journal of any earlier run.
@@ -35,6 +35,10 @@ fn has_undo_steps(view: &RunView) -> bool {
     view.steps.iter().any(|step| step.is_undo)
 }
 
+fn has_cordon(view: &RunView) -> bool {
+    view.single_node().is_some_and(|node| view.changes().contains(&Change::Cordon(node.clone())))
+}
+
 impl Driver {
     /// Loads the journal of the node run recorded for `step`. Returns `None` if there was no run or it did nothing.
     pub(super) fn load_node_record(&self, step: usize) -> Result<Option<Record>, Failure> {
@@ -57,6 +61,10 @@ impl Driver {
             RunState::Aborted => ResumePriority::Queued,
             _ if record.view.as_ref().is_some_and(has_undo_steps) => ResumePriority::Immediate,
             _ if is_request_sent || record.view.as_ref().is_some_and(is_upgrading) => {
+                ResumePriority::Committed
+            }
+            // A Job may stop before the queue reaches this node, and must not leave it cordoned.
+            _ if self.is_in_job() && record.view.as_ref().is_some_and(has_cordon) => {
                 ResumePriority::Committed
             }
             _ => ResumePriority::Queued,

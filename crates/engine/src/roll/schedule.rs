@@ -40,6 +40,7 @@ impl Driver {
         loop {
             if runs.is_aborting
                 || runs.is_handing_over
+                || self.is_winding_down(runs)
                 || (!runs.failed.is_empty() && !self.continues_after_failure())
             {
                 self.publish_wait_status(runs, String::new(), None, None).await;
@@ -212,6 +213,9 @@ impl Driver {
         // Nodes that an earlier process started come before untouched ones.
         if candidates.iter().any(|node_run| node_run.run.is_some()) {
             candidates.retain(|node_run| node_run.run.is_some());
+        }
+        if let Some(wait) = self.defer_own_node(&mut candidates, runs) {
+            return wait;
         }
         if group == RollGroup::ControlPlane {
             return self.select_control_plane(&candidates, &rows).await;

@@ -1,6 +1,14 @@
 //! Support for runs that a Kubernetes Job drives. The *runner* is the pod of that Job in which pitstop runs.
 
-use pitstop_domain::NodeName;
+mod journal_copy;
+mod own_node;
+pub mod scheduled;
+
+pub(crate) use journal_copy::store_intent;
+pub use own_node::has_vacated;
+pub(crate) use own_node::{depart, order_own_node_last, plan_departure};
+
+use pitstop_domain::{NodeName, RunView, StepKind};
 use std::path::PathBuf;
 
 /// Identifies the pod in which this process runs, and its Job.
@@ -23,4 +31,12 @@ impl RunnerIdentity {
     pub fn holder(&self) -> String {
         format!("job/{}/{}", self.namespace, self.job)
     }
+}
+
+/// Returns whether the run of a node has started a patch, an upgrade or a reboot, so that only completing it returns the node
+/// to service.
+pub(crate) fn is_committed(view: &RunView) -> bool {
+    view.steps
+        .iter()
+        .any(|step| step.request_sent || step.step.kind == StepKind::Kubeadm && step.attempts > 0)
 }

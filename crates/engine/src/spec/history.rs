@@ -5,7 +5,7 @@ use super::rebuild::{MAX_DURATION, planned_control_planes, rebuild, rebuild_step
 use crate::driver::run_id_prefix;
 use crate::{Backends, Record, journal};
 use pitstop_domain::{
-    Change, ClusterState, Failure, NodeName, Outcome, Plan, RollAction, RunChange, RunCommand, RunId,
+    Change, ClusterState, Failure, Kind, NodeName, Outcome, Plan, RollAction, RunChange, RunCommand, RunId,
     RunState, RunView, SkipReason, StepKind, StepState, TemporaryChange,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -79,7 +79,9 @@ fn check_journal(record: &Record) -> Result<(), String> {
     };
     let run = &record.header.run;
     // The user selects a run by its ID, so the ID must describe the run.
-    let is_same_run = run.as_str().starts_with(&run_id_prefix(plan))
+    // The ID of a roll may have been chosen before its order.
+    let prefix = if plan.kind == Kind::Roll { format!("{}-", plan.kind) } else { run_id_prefix(plan) };
+    let is_same_run = run.as_str().starts_with(&prefix)
         && record.events.iter().all(|event| event.run == *run)
         && std::iter::once(&record.header).chain(&record.later_headers).all(|header| {
             (&header.run, header.kind, &header.nodes, &header.parent)

@@ -1,6 +1,6 @@
 //! Cordons a node, and uncordons it again if this run was the one that cordoned it.
 
-use crate::{StepContext, StepResult};
+use crate::{StepContext, StepResult, runner};
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_domain::node::CordonNote;
@@ -74,8 +74,12 @@ pub(super) fn describe_cordon_owner(row: &NodeRow) -> String {
 
 /// Cordons the node and, if the run stops its pods, excludes it from load balancers.
 pub(super) async fn cordon(ctx: &StepContext) -> StepResult {
+    let departure = Box::pin(runner::plan_departure(ctx)).await?;
     let outcome = ensure_cordoned(ctx).await?;
     super::load_balancer::after_cordon(ctx).await?;
+    if let Some(departure) = departure {
+        runner::depart(ctx, departure).await?;
+    }
     Ok(match outcome {
         Outcome::Done(message) if ctx.changes().contains(&Change::Exclude(ctx.node()?.clone())) => {
             Outcome::Done(message.replacen(';', ", and is excluded from load balancers;", 1))

@@ -129,7 +129,9 @@ async fn try_acquire(ctx: &StepContext, mut claim: LeaseClaim) -> Result<HeldLea
         // The lease is known to be idle if it was already observed, or if it was taken under this journal, which only
         // one process can hold. Until a run has recorded its lock, no other process can own the run.
         let locked = ctx.checkpoint().locked;
-        let is_idle = is_of_run && (locked.is_none() || lease.since == locked)
+        // Neither holds in a Job, whose pods share one journal.
+        let is_own_journal = is_of_run && ctx.settings().runner.is_none();
+        let is_idle = is_own_journal && (locked.is_none() || lease.since == locked)
             || ctx.shared.idle_lock.as_ref().is_some_and(|observed| lease.is_unchanged_since(observed));
         claim.observed = match lease.failure_note {
             None if !is_idle => confirm_abandoned(ctx, &lease).await?.map(Box::new),

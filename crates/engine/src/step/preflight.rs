@@ -36,6 +36,7 @@ pub(super) async fn run_preflight(ctx: &StepContext) -> StepResult {
     let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
     let guard_output = super::command::run_guard(ctx.backends(), &ctx.shared.plan, address).await?;
     if ctx.checkpoint().node_uid.is_none() && ctx.shared.plan.parent.is_none() {
+        Box::pin(crate::runner::plan_departure(ctx)).await?;
         report_existing_problems(ctx, &input).await;
     }
     save_baseline(ctx, &input)?;

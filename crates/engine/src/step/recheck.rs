@@ -80,7 +80,7 @@ fn is_fresh(checked_at: Option<Stamp>, now: Stamp) -> bool {
 }
 
 /// Reruns the checks if their results have expired, for example while the user was deciding whether to reboot.
-pub(super) async fn recheck_if_stale(ctx: &StepContext) -> Result<(), Failure> {
+pub(crate) async fn recheck_if_stale(ctx: &StepContext) -> Result<(), Failure> {
     let (checked_at, now) = (ctx.checkpoint().rechecked, now());
     if is_fresh(checked_at, now) {
         return Ok(());

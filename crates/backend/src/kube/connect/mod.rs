@@ -148,9 +148,11 @@ fn load_in_cluster(options: &KubeOptions) -> Result<(Config, ClientIdentity)> {
     let mut config = Config::incluster()
         .map_err(|error| Error::local(OP, "", "could not load the pod's service account").because(error))?;
     apply_impersonation(&mut config.auth_info, options);
+    // A pod has no kubeconfig, but the configuration and the notifications need a name for the cluster.
+    let name = std::env::var("PITSTOP_CLUSTER_NAME").ok().filter(|name| !name.is_empty());
     let identity = ClientIdentity {
         user: "service account".into(),
-        context: "in-cluster".into(),
+        context: name.unwrap_or_else(|| "in-cluster".into()),
         credentials: "token",
         impersonating: options.as_user.clone(),
     };
