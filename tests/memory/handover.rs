@@ -5,7 +5,7 @@ mod fleet;
 mod health;
 mod host_pods;
 mod liveness;
-mod network;
+pub mod network;
 mod patch;
 mod requested;
 mod spec;

@@ -34,6 +34,7 @@ mod rolling_update;
 #[path = "../support/rows.rs"]
 mod rows;
 mod run_screen;
+mod runner;
 mod runs;
 mod scenarios;
 mod screens;

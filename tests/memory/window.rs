@@ -15,7 +15,7 @@ use std::time::Duration;
 const HOUR: Duration = Duration::from_hours(1);
 
 /// Sleeps until a full minute is exactly `remaining` ahead, and returns that minute.
-async fn align_to_minute(remaining: Duration) -> Stamp {
+pub async fn align_to_minute(remaining: Duration) -> Stamp {
     let remaining_ms = i64::try_from(remaining.as_millis()).expect("a span of a test");
     let delay_ms = (-(now().0 + remaining_ms)).rem_euclid(60_000);
     tokio::time::sleep(Duration::from_millis(delay_ms.unsigned_abs())).await;
@@ -29,7 +29,7 @@ fn format_time(at: Stamp) -> String {
     format!("{:02}:{:02}", minutes / 60, minutes % 60)
 }
 
-fn daily_window(from: Stamp, to: Stamp) -> Windows {
+pub fn daily_window(from: Stamp, to: Stamp) -> Windows {
     Windows(vec![Window::new(&[], &format_time(from), &format_time(to), "UTC").expect("a window")])
 }
 

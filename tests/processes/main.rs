@@ -16,6 +16,7 @@ mod preflight;
 mod pty;
 mod released;
 mod roll_kills;
+mod runner;
 #[path = "../support/served.rs"]
 mod served;
 #[path = "../support/steps.rs"]

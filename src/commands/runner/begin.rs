@@ -1,29 +1,235 @@
 //! Decides whether a pod starts a run, resumes one or has nothing to do.
 
+use super::ending::has_abort;
 use super::{Ending, Runner};
+use crate::cli::RunTarget;
+use crate::commands::headless::{Exit, print_notice};
+use crate::commands::{RunFlags, detach};
 use crate::domain::guard::grant_for;
-use crate::domain::{Confirmation, LockChoice, OpId, PermitPurpose};
-use crate::engine::{Caller, Run, prepare, start, start_with_id};
+use crate::domain::{
+    Confirmation, Failure, FailureKind, GuardInput, LeaseRow, LockChoice, NodeRow, OpId, PermitPurpose,
+    Request, RunState,
+};
+use crate::engine::prepare::lock_holder;
+use crate::engine::{
+    Caller, PlanInput, Record, Run, journal, prepare, remote_runs, resume, start, start_with_id, undo_run,
+};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// What a pod does after reading the lock and the in-cluster journals.
+pub(super) enum Beginning {
+    Follow(Run),
+    End(Ending),
+    /// Look again, because an earlier pod of this Job is still driving the run.
+    Wait,
+}
+
+impl Beginning {
+    /// Ends the pod successfully without a run.
+    pub(super) fn skip(reason: impl Into<String>) -> Self {
+        Self::End(Ending::new(Exit::Done, reason))
+    }
+}
 
 impl Runner {
-    /// Returns the run to follow, or how the pod ends without one.
+    /// Returns the run to follow, or how the pod ends without one. Waits out an API outage, which the run may have caused.
     pub(super) async fn begin(&self) -> Result<Run, Ending> {
-        self.start_run().await
+        let patience = self.backends.settings.timing.boot_timeout;
+        let mut deadline = Instant::now() + patience;
+        loop {
+            match Box::pin(self.try_begin()).await {
+                Ok(Beginning::Follow(run)) => return Ok(run),
+                Ok(Beginning::End(ending)) => return Err(ending),
+                Ok(Beginning::Wait) => deadline = Instant::now() + patience,
+                Err(failure) if failure.kind.is_transient() && Instant::now() < deadline => {
+                    print_notice(&format!("{failure}; retrying"));
+                }
+                Err(failure) => return Err(failure.into()),
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
     }
 
-    async fn start_run(&self) -> Result<Run, Ending> {
-        let Self { backends, policy, .. } = self;
-        let request = self.flags.to_request(backends, LockChoice::Take).await?;
-        let prepared = prepare(backends, policy, &request, &Caller::Unattended).await?;
-        if let Some(refusal) = prepared.refusals.first() {
-            return Err(refusal.clone().into());
+    async fn try_begin(&self) -> Result<Beginning, Failure> {
+        let (cluster, settings) = (&self.backends.cluster, &self.backends.settings);
+        // The Service address may lead to an API server that is rebooting. This enables failover to the others.
+        let _ = cluster.discover_endpoints().await;
+        let lock = cluster.fetch_lease(&settings.lease_namespace).await?;
+        let lock = lock.filter(|lock| lock.holder == settings.holder);
+        let records: Vec<Record> =
+            remote_runs::list_runs(&self.backends).await?.into_iter().flatten().collect();
+        if let Some(own) = records.iter().find(|record| self.is_own_run(record)) {
+            return Box::pin(self.rejoin(own)).await;
         }
-        let flag = Confirmation::Flag { context: Some(policy.context.clone()) };
-        let permit =
-            grant_for(PermitPurpose::Begin, policy, &prepared.request, prepared.guard_input(), flag)?;
-        Ok(match self.job.run.clone() {
+        let is_stored =
+            |lock: &LeaseRow| records.iter().any(|record| lock.run.as_ref() == Some(&record.header.run));
+        if let Some(run) = lock.filter(|lock| !is_stored(lock)).and_then(|lock| lock.run) {
+            // Starting over could reboot nodes a second time.
+            let message = format!("this Job started run {run}, but its journal is missing from the cluster");
+            let (check, unlock) = (crate::cmd!("pitstop check"), crate::cmd!("pitstop runs unlock"));
+            return Err(Failure::new(FailureKind::Denied, message)
+                .with_hint(format!("find what it left changed with {check}, then run {unlock}")));
+        }
+        if self.job.is_scheduled() {
+            return Box::pin(self.begin_scheduled(&records)).await;
+        }
+        Box::pin(self.start_run(LockChoice::Take)).await
+    }
+
+    /// Returns whether a pod of this Job has driven the run.
+    fn is_own_run(&self, record: &Record) -> bool {
+        let mut headers = std::iter::once(&record.header).chain(&record.later_headers);
+        self.job.run.as_ref() == Some(&record.header.run)
+            || headers.any(|header| header.job.as_ref() == Some(&self.job.identity.job_uid))
+            || self.holds_lock(record)
+    }
+
+    /// A pod that takes over a run acquires the lock before it updates the copy.
+    fn holds_lock(&self, record: &Record) -> bool {
+        record.lock.as_ref().is_some_and(|lock| lock.holder == self.backends.settings.holder)
+    }
+
+    /// Returns how the pod ends if its Job's run has ended or belongs to someone else now.
+    fn find_ending(&self, record: &Record) -> Option<Ending> {
+        let last = record.last_header();
+        if last.job.as_ref() != Some(&self.job.identity.job_uid) && !self.holds_lock(record) {
+            let (run, state) = (&last.run, record.state().label());
+            return Some(Ending::new(
+                Exit::Done,
+                format!("run {run} was taken over by {} (now {state})", last.holder),
+            ));
+        }
+        let view = record.view.as_ref().filter(|view| view.ended.is_some())?;
+        matches!(view.state, RunState::Done | RunState::Aborted).then(|| Ending::of_finished_run(view))
+    }
+
+    /// Continues the run of an earlier pod of this Job, once that pod can no longer change anything.
+    async fn rejoin(&self, record: &Record) -> Result<Beginning, Failure> {
+        if let Some(ending) = self.find_ending(record) {
+            return Ok(Beginning::End(ending));
+        }
+        let Some(record) = self.claim(record).await? else { return Ok(Beginning::Wait) };
+        if let Some(ending) = self.find_ending(&record) {
+            return Ok(Beginning::End(ending));
+        }
+        let resumed = match self.find_mismatch(&record).await? {
+            None => self.resume_run(&record).await,
+            Some(difference) => {
+                let message =
+                    format!("the in-cluster journal does not match this Job's arguments: {difference}");
+                Err(Failure::new(FailureKind::Denied, message))
+            }
+        };
+        resumed.map_err(|failure| {
+            let id = &record.header.run;
+            let (resume, abort) =
+                (crate::cmd!("pitstop runs resume {}", id), crate::cmd!("pitstop runs abort {}", id));
+            let leftovers =
+                record.describe_leftovers().into_iter().map(|left| format!("not reverted: {left}"));
+            failure.with_causes(leftovers).with_hint(format!("resume with {resume}, or undo with {abort}"))
+        })
+    }
+
+    /// Returns the latest journal of a run whose lock is released, marked or no longer renewed. Returns `None` if it is renewed.
+    pub(super) async fn claim(&self, record: &Record) -> Result<Option<Record>, Failure> {
+        let id = record.header.run.as_str();
+        let local = journal::find(&self.backends.settings.state_dir, Some(id));
+        match remote_runs::prepare_takeover(&self.backends, id, local, |text| print_notice(&text)).await {
+            Err(failure) if failure.kind == FailureKind::Denied => Ok(None),
+            record => record.map(Some),
+        }
+    }
+
+    /// Describes how the run differs from what this Job's arguments request. Anyone who can edit the ConfigMap can forge a
+    /// journal, so it must not add nodes or options. Commands and destinations are compared when the run is resumed.
+    pub(super) async fn find_mismatch(&self, record: &Record) -> Result<Option<String>, Failure> {
+        let (stored, backends) = (record.request(), &self.backends);
+        let Some(first) = stored.nodes.first() else { return Ok(Some("it has no nodes".to_owned())) };
+        let target =
+            RunTarget { nodes: vec![first.to_string()], selector: None, ..self.flags.target.clone() };
+        let mut flags = RunFlags { target, ..self.flags.clone() };
+        flags.roll.all = false;
+        let wanted = flags.to_request(backends, LockChoice::Take).await?;
+        // Compare the stored form, in which durations are rounded.
+        let options = |request: &Request| serde_json::json!([request.kind, request.drain, request.roll]);
+        let mut accepted = record.plan().into_iter().flat_map(|plan| plan.accept.keys());
+        if options(&stored) != options(&wanted)
+            || stored.outage && !wanted.outage
+            || !matches!(stored.lock, LockChoice::Take | LockChoice::Adopt)
+            || accepted.any(|name| !wanted.accept.contains_key(name))
+        {
+            return Ok(Some("its options differ".to_owned()));
+        }
+        let selected = match self.flags.to_request(backends, LockChoice::Take).await {
+            Err(failure) if failure.kind == FailureKind::NotFound => Vec::new(),
+            request => request?.nodes,
+        };
+        // Servicing a node may remove the label that selected it.
+        let Some(view) = &record.view else { return Ok(Some("it has no plan".to_owned())) };
+        let runs = view.run_ids();
+        let is_started = |row: &NodeRow| {
+            let mut node_runs = view.roll.iter().flat_map(|roll| &roll.node_runs);
+            let is_done =
+                |step: usize| view.steps.get(step).is_some_and(|step| step.state.is_done_or_skipped());
+            node_runs.any(|node_run| node_run.node == row.name && is_done(node_run.step))
+                || row
+                    .cordon
+                    .as_ref()
+                    .and_then(|note| note.run.as_ref())
+                    .is_some_and(|run| runs.contains(run))
+        };
+        let rows = backends.cluster.list_node_objects().await?;
+        let mut unselected =
+            rows.iter().filter(|row| stored.nodes.contains(&row.name) && !selected.contains(&row.name));
+        Ok(unselected.find(|row| !is_started(row)).map(|row| format!("{} is not selected", row.name)))
+    }
+
+    /// Resumes a claimed run, or completes its undo if someone has aborted it.
+    pub(super) async fn resume_run(&self, record: &Record) -> Result<Beginning, Failure> {
+        let Self { backends, policy, .. } = self;
+        let request = record.request();
+        if has_abort(record) {
+            let permit =
+                grant_for(PermitPurpose::Undo, policy, &request, GuardInput::default(), self.confirmation())?;
+            return undo_run(backends.clone(), record, permit, OpId(1), true).map(Beginning::Follow);
+        }
+        let input = PlanInput::fetch(backends).await?;
+        let lock = lock_holder(backends, &request, Some(&record.header.run)).await;
+        if let Some(holder) = lock.as_ref().filter(|_| self.job.is_scheduled()) {
+            return Ok(Beginning::skip(format!("the maintenance lock is held by {holder}")));
+        }
+        let purpose = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
+        let guard_input = GuardInput { cluster: Some(&input.cluster), lock: lock.as_deref() };
+        // The cluster may still be recovering from whatever ended the previous pod, so a denial is retried.
+        let permit = grant_for(purpose, policy, &request, guard_input, self.confirmation())
+            .map_err(|failure| Failure { kind: FailureKind::Conflict, ..failure })?;
+        resume(backends.clone(), record, permit, OpId(1), true).map(Beginning::Follow)
+    }
+
+    /// Starts a new run.
+    pub(super) async fn start_run(&self, lock: LockChoice) -> Result<Beginning, Failure> {
+        let Self { backends, policy, .. } = self;
+        let request = self.flags.to_request(backends, lock).await?;
+        let prepared = Box::pin(prepare(backends, policy, &request, &Caller::Unattended)).await?;
+        if let Some(confirmed) = &self.job.confirmed {
+            Box::pin(detach::verify(confirmed, &prepared, backends)).await?;
+        }
+        if let Some(refusal) = prepared.refusals.first() {
+            return Err(refusal.clone());
+        }
+        let (request, guard_input) = (&prepared.request, prepared.guard_input());
+        let permit = grant_for(PermitPurpose::Begin, policy, request, guard_input, self.confirmation())?;
+        Ok(Beginning::Follow(match self.job.run.clone() {
             Some(id) => start_with_id(backends.clone(), prepared.plan, permit, OpId(1), id, true),
             None => start(backends.clone(), prepared.plan, permit, OpId(1), true),
-        })
+        }))
+    }
+
+    /// A Job is bound to its cluster, so it counts as naming a protected context.
+    fn confirmation(&self) -> Confirmation {
+        Confirmation::Flag { context: Some(self.policy.context.clone()) }
     }
 }

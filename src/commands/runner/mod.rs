@@ -3,17 +3,22 @@
 //! Every pod of a Job has the same arguments and an empty disk, so the in-cluster journal decides what a pod does.
 
 mod begin;
+mod ending;
 mod follow;
 mod job;
 pub mod observe;
+mod scheduled;
+mod stop;
 
+pub use ending::Ending;
 pub use job::Job;
 
 use super::headless::Exit;
 use super::headless::signals::Signals;
 use super::{RunFlags, connect};
 use crate::backend::notifier::Notifier;
-use crate::cli::{ExecutionFlags, GlobalFlags, Intervals, RunArgs, RunnerCommand};
+use crate::cli::{DryRun, ExecutionFlags, GlobalFlags, Intervals, RunArgs, RunnerCommand};
+use crate::config::Config;
 use crate::domain::{Failure, FailureKind, Policy, RunEvent};
 use crate::engine::Backends;
 use crate::setup::Environment;
@@ -31,26 +36,6 @@ pub struct Runner {
     pub wait: Duration,
     /// Cancelled when the pod is asked to terminate.
     pub terminate: CancellationToken,
-}
-
-/// How a runner ends.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ending {
-    pub exit: Exit,
-    /// The result and, if a person has to act, the next command.
-    pub summary: String,
-}
-
-impl Ending {
-    fn new(exit: Exit, summary: impl Into<String>) -> Self {
-        Self { exit, summary: summary.into() }
-    }
-}
-
-impl From<Failure> for Ending {
-    fn from(failure: Failure) -> Self {
-        Self::new(Exit::from_failure(failure.kind), failure.to_line())
-    }
 }
 
 /// Implements `pitstop runner`.
@@ -76,13 +61,21 @@ impl Runner {
         });
         let job = Job::from_variables(&|name| std::env::var(name).ok())?;
         let unsupported = || Failure::new(FailureKind::Unexpected, "this command cannot run in a Job");
-        let RunArgs { target, how, .. } = command.into_run_args().ok_or_else(unsupported)?;
+        let RunArgs { target, start, how, .. } = command.into_run_args().ok_or_else(unsupported)?;
+        if start.unlocked || start.dry_run != DryRun::None {
+            return Err(Failure::new(
+                FailureKind::Denied,
+                "--unlocked and --dry-run cannot be used in a Job",
+            )
+            .with_hint("remove the flag from the Job's arguments"));
+        }
         let ExecutionFlags { accept, intervals, roll, upgrade, patch, drain } = how;
         let roll = roll.with_upgrade(target.kind, upgrade)?;
         // A roll's intervals apply between nodes. Each node run uses the configured settle times.
         let node_intervals = if target.kind.is_roll() { Intervals::default() } else { intervals };
         let environment = Environment { intervals: node_intervals, patch, ..Environment::new(global)? };
         let mut backends = connect(&environment).await?;
+        ensure_table_applies(&environment.config, backends.cluster.context())?;
         backends.settings.holder = job.identity.holder();
         backends.settings.runner = Some(job.identity.clone());
         Ok(Self {
@@ -98,10 +91,43 @@ impl Runner {
 
     /// Starts or resumes the Job's run and follows it until this pod has nothing left to do. Passes each event to `observe`.
     pub async fn execute(&self, observe: &mut (dyn FnMut(&RunEvent) + Send)) -> Ending {
-        let run = match Box::pin(self.begin()).await {
-            Ok(run) => run,
-            Err(ending) => return ending,
+        let run = match self.terminate.run_until_cancelled(Box::pin(self.begin())).await {
+            Some(Ok(run)) => run,
+            Some(Err(ending)) => return ending,
+            None => {
+                return Ending::new(
+                    Exit::HandedOver,
+                    "terminated before starting; the Job's next pod takes over",
+                );
+            }
         };
         Box::pin(self.follow(run, observe)).await
+    }
+}
+
+/// Fails if the configuration has cluster tables and none applies. The run would silently lack their windows and checks.
+fn ensure_table_applies(config: &Config, context: &str) -> Result<(), Failure> {
+    if config.cluster.is_empty() || config.table_name(context).is_some() {
+        return Ok(());
+    }
+    Err(Failure::new(
+        FailureKind::Denied,
+        format!("no [cluster.NAME] table applies to the cluster {context}"),
+    )
+    .with_hint("set the chart's clusterName to the name of a table, or use [cluster.\"*\"]"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn configuration_for_another_cluster_is_refused() {
+        let applies = |text: &str| {
+            let config = crate::config::parse(text, "config.toml".as_ref()).unwrap();
+            ensure_table_applies(&config, "in-cluster").is_ok()
+        };
+        assert!(applies("") && applies("[cluster.in-cluster]") && applies("[cluster.prod]\n[cluster.\"*\"]"));
+        assert!(!applies("[cluster.prod]"));
     }
 }

@@ -1,0 +1,102 @@
+//! The exit code and the summary with which a runner ends.
+
+use super::stop::describe_failure;
+use crate::commands::headless::Exit;
+use crate::domain::run::summarize_recorded_result;
+use crate::domain::{Failure, Outcome, RunChange, RunCommand, RunState, RunView, StepKind, StepState};
+use crate::engine::Record;
+use std::fmt::Write as _;
+
+/// How a runner ends.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ending {
+    pub exit: Exit,
+    /// The result and, if a person has to act, the next command.
+    pub summary: String,
+}
+
+impl Ending {
+    pub(super) fn new(exit: Exit, summary: impl Into<String>) -> Self {
+        Self { exit, summary: summary.into() }
+    }
+
+    /// Reports a run that is complete or was aborted on request.
+    pub(super) fn of_finished_run(view: &RunView) -> Self {
+        let (problem, result) = if view.state == RunState::Done {
+            (open_warning(view), format!(": {}", summarize_recorded_result(view)))
+        } else {
+            let mut undo = view.steps.iter().filter(|step| step.is_undo);
+            let has_failed = undo.any(|step| matches!(step.state, StepState::Ended(Outcome::Failed(_), _)));
+            (describe_failure(view).filter(|_| has_failed), String::new())
+        };
+        let exit = if problem.is_some() { Exit::Findings } else { Exit::Done };
+        let mut ending = Self::new(exit, format!("run {} {}{result}", view.id, view.state.verb_phrase()));
+        let skipped = view.roll.iter().flat_map(|roll| &roll.left_alone);
+        ending.add_lines(problem);
+        ending.add_leftovers(view);
+        ending.add_lines(skipped.map(|excluded| format!("{} was skipped: {}", excluded.node, excluded.why)));
+        ending
+    }
+
+    /// Reports a run that stopped early for `reason`.
+    pub(super) fn of_stopped_run(exit: Exit, view: &RunView, reason: &str) -> Self {
+        let id = &view.id;
+        let mut ending = Self::new(exit, format!("run {id} stopped: {reason}"));
+        let has_started = view.roll.iter().flat_map(|roll| &roll.node_runs).any(|node| node.began.is_some());
+        ending.add_lines(view.roll.as_ref().filter(|_| has_started).map(|roll| roll.progress_summary(view)));
+        if view.state != RunState::Aborted && (has_started || !view.left.is_empty()) {
+            let (resume, abort) =
+                (crate::cmd!("pitstop runs resume {}", id), crate::cmd!("pitstop runs abort {}", id));
+            ending.add_lines([format!("resume with {resume}, or undo with {abort}")]);
+        }
+        ending.add_leftovers(view);
+        ending
+    }
+
+    fn add_leftovers(&mut self, view: &RunView) {
+        self.add_lines(view.left.iter().map(|left| format!("not reverted: {left}")));
+    }
+
+    fn add_lines(&mut self, lines: impl IntoIterator<Item = String>) {
+        for line in lines {
+            let _ = write!(self.summary, "\n{line}");
+        }
+    }
+}
+
+impl From<Failure> for Ending {
+    fn from(failure: Failure) -> Self {
+        Self::new(Exit::from_failure(failure.kind), failure.to_line())
+    }
+}
+
+/// Returns a warning of a completed run that did not stop it, so that no one has decided on it.
+fn open_warning(view: &RunView) -> Option<String> {
+    let is_unchecked = |index: usize| {
+        view.roll.as_ref().is_some_and(|roll| {
+            let last = roll.node_runs.iter().max_by_key(|node_run| node_run.ended);
+            roll.options.keep_going || last.is_some_and(|node_run| node_run.step == index)
+        })
+    };
+    view.steps.iter().enumerate().find_map(|(index, step)| {
+        let StepState::Ended(Outcome::Warned(message), _) = &step.state else { return None };
+        let is_open = match step.step.kind {
+            StepKind::NodeRun => is_unchecked(index),
+            kind => matches!(kind, StepKind::Settle | StepKind::WorkloadRecovery | StepKind::Components),
+        };
+        let subject = step.step.node.as_ref().map_or(step.step.kind.label(), |node| node.as_str());
+        is_open.then(|| format!("{subject} finished with a warning: {message}"))
+    })
+}
+
+/// Returns whether someone has aborted the run, even if its undo has not begun.
+pub(super) fn has_abort(record: &Record) -> bool {
+    record.events.iter().any(|event| {
+        matches!(
+            event.change,
+            RunChange::Decided { command: RunCommand::Abort, .. }
+                | RunChange::Resumed { aborts: true, .. }
+                | RunChange::Undoing { .. }
+        )
+    })
+}
