@@ -53,6 +53,9 @@ pub struct RollFlags {
     /// Continue with the remaining nodes after a failure
     #[arg(long)]
     pub keep_going: bool,
+    /// Wait for approval before each control-plane node, even with --yes
+    #[arg(long)]
+    pub approve_control_plane: bool,
     /// Select every node in the cluster
     #[arg(long, conflicts_with_all = ["nodes", "selector"])]
     pub all: bool,
@@ -71,6 +74,7 @@ impl Default for RollFlags {
             no_canary: false,
             canary_pause: defaults.canary_pause,
             keep_going: false,
+            approve_control_plane: false,
             all: false,
             if_needed: false,
         }
@@ -109,6 +113,7 @@ impl RollFlags {
             canary: !self.no_canary,
             canary_pause: self.canary_pause,
             keep_going: self.keep_going,
+            approve_control_plane: self.approve_control_plane,
             if_needed: self.if_needed,
         }
     }

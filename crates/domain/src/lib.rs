@@ -106,7 +106,7 @@ pub use power::NextBoot;
 pub use probe::{ProbeReading, ProbeSpec, ProbeTarget, ReportTrigger};
 pub use rehearsal::Rehearsal;
 pub use remedy::{Analysis, Remedy, Resolution, Waiting};
-pub use roll::{NodeRunView, Roll, RollAction, RollGroup, RollNode, RollOptions, RollView};
+pub use roll::{Brake, NodeRunView, Roll, RollAction, RollGroup, RollNode, RollOptions, RollView};
 pub use rolling_update::{NodeTracker, RollEnd, RollPace, RollStage, RollingUpdate};
 pub use run::{
     Outcome, Progress, RunChange, RunCommand, RunEvent, RunState, RunView, SkipReason, StepState, StepView,

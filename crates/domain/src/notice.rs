@@ -5,7 +5,7 @@
 use super::run::summarize_recorded_result;
 use super::secret::redact;
 use super::text::{abbreviate, prefixed, sanitize};
-use crate::{RunChange, RunState, RunView, StepState};
+use crate::{Brake, RunChange, RunState, RunView, StepState};
 use serde::{Deserialize, Serialize};
 
 /// The reason for a notification.
@@ -66,6 +66,8 @@ fn is_ended(run: &RunView) -> bool {
 /// Single actions notify only on failure.
 pub fn for_change(run: &RunView, context: &str, change: &RunChange) -> Option<Notice> {
     let cause = match change {
+        RunChange::Paced { brake: Some(_), .. } => Cause::NeedsYou,
+        RunChange::State { state: RunState::Waiting, .. } if run.brake() == Some(Brake::Approval) => return None,
         RunChange::State { state: RunState::Waiting, .. } => Cause::NeedsYou,
         RunChange::State { state: RunState::Paused, .. } if run.held.is_some() => Cause::NeedsYou,
         RunChange::State { state: RunState::Failed, .. }
@@ -87,6 +89,7 @@ fn details(run: &RunView, change: &RunChange) -> Option<String> {
             Some("all temporary changes were reverted".to_owned())
         }
         RunChange::Finished { left, .. } => Some(format!("not reverted: {}", left.join("; "))),
+        RunChange::Paced { text, .. } => Some(text.clone()),
         _ if run.held.is_some() => run.held.clone(),
         _ => match &run.steps.get(run.current()?)?.state {
             StepState::Ended(super::run::Outcome::Failed(failure), _) => Some(failure.to_line()),
@@ -98,7 +101,7 @@ fn details(run: &RunView, change: &RunChange) -> Option<String> {
 /// Returns `true` if the notification should be sent immediately. A step confirmation is not urgent, since the user is
 /// probably present.
 pub fn is_urgent(notice: &Notice, run: &RunView) -> bool {
-    notice.cause != Cause::NeedsYou || run.held.is_some()
+    notice.cause != Cause::NeedsYou || run.held.is_some() || run.brake().is_some()
 }
 
 /// Returns the escape sequences that show a desktop notification and optionally ring the bell.

@@ -16,7 +16,7 @@ pub use result::{summarize_recorded_result, summarize_result, uncordon_reminder}
 pub(crate) use view::sample;
 pub use view::{RunView, StepState, StepView};
 
-use super::roll::PauseRole;
+use super::roll::{Brake, PauseRole};
 use super::state_diff::StateDiff;
 use crate::{
     BudgetKey, Change, ExpectedComponent, Failure, Gate, GateId, NodeName, OpId, Plan, PodKey, ProbeReading,
@@ -371,6 +371,8 @@ pub enum RunChange {
         until: Option<Stamp>,
         /// The step index of the node that a confirmation starts.
         next: Option<usize>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        brake: Option<Brake>,
     },
     /// The latest probe readings, emitted about once per second. Not stored in the journal.
     Probed {

@@ -11,6 +11,7 @@ use super::transport::retry_on_conflict;
 use super::{Cluster, HeldLease, LeaseClaim, LeaseError};
 use crate::clock;
 use crate::{Error, Result};
+use pitstop_domain::roll::brakes::PAUSE_ANNOTATION;
 use pitstop_domain::{Change, Failure, FailureKind, LeaseRow, Permit, RunId, Stamp};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -29,7 +30,7 @@ pub(super) fn leases_path(namespace: &str) -> String {
     path(&["apis", "coordination.k8s.io", "v1", "namespaces", namespace, "leases"])
 }
 
-fn lease_path(namespace: &str) -> String {
+pub(super) fn lease_path(namespace: &str) -> String {
     format!("{}/{LEASE_NAME}", leases_path(namespace))
 }
 
@@ -63,6 +64,10 @@ impl Cluster {
         let request = if let Some(wire) = found {
             let mut body = lease_body(claim, since, wire.spec.lease_transitions + 1);
             body["metadata"]["resourceVersion"] = wire.metadata.resource_version.as_str().into();
+            // A pause outlasts the runs that hold the lock. An approval does not.
+            if let Some(reason) = wire.metadata.annotations.get(PAUSE_ANNOTATION) {
+                body["metadata"]["annotations"][PAUSE_ANNOTATION] = reason.as_str().into();
+            }
             ApiRequest::put(op, "", lease_path(&claim.namespace), &body)
         } else {
             ApiRequest::post(op, "", leases_path(&claim.namespace), &lease_body(claim, since, 0))
@@ -218,7 +223,7 @@ impl Cluster {
         Ok(self.fetch_lease_object(namespace).await?.and_then(|wire| wire.lock()))
     }
 
-    async fn fetch_lease_object(&self, namespace: &str) -> Result<Option<LeaseWire>> {
+    pub(super) async fn fetch_lease_object(&self, namespace: &str) -> Result<Option<LeaseWire>> {
         self.get_opt("read the maintenance lock", "", lease_path(namespace)).await
     }
 }

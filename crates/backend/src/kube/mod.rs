@@ -21,6 +21,7 @@ mod admission;
 mod api_error;
 mod backups;
 mod body;
+mod brakes;
 mod cache;
 mod connect;
 mod control_plane;

@@ -330,6 +330,9 @@ fn roll_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Option<Banne
             let reason = run.held.clone().unwrap_or_else(|| roll.paced.clone());
             Some(make_banner(format!("{done} of {total} nodes done   {reason}")).urgent())
         }
+        (RunState::Running, _) if roll.brake.is_some() => {
+            Some(make_banner(format!("{done} of {total} nodes done   {}", roll.paced)).urgent())
+        }
         (RunState::Running, _) if node_run.is_some() || roll.running(run).next().is_some() => {
             let activity = super::roll::current_activity(run, roll, model.now, ROLL_STATUS_WIDTH);
             Some(Banner {

@@ -14,7 +14,14 @@ pub struct ExcludedNode {
     pub why: String,
 }
 
+const LABELED: &str = "it has the label pitstop.dev/exclude";
+
 impl ExcludedNode {
+    /// Returns whether someone excluded the node on purpose, with the exclude label.
+    pub fn is_labeled(&self) -> bool {
+        self.why == LABELED
+    }
+
     /// Formats the exclusion for the run log.
     pub fn describe(&self) -> String {
         format!("skipping {}: {}", self.node, self.why)
@@ -27,11 +34,19 @@ impl ExcludedNode {
     }
 }
 
+/// Returns the nodes that have the exclude label, followed by the other workers that a roll leaves alone.
+pub fn excluded_nodes(action: &RollAction, nodes: &[NodeName], cluster: &ClusterState) -> Vec<ExcludedNode> {
+    let is_labeled = |node: &NodeName| cluster.nodes.get(node).is_some_and(NodeRow::is_excluded);
+    let (labeled, others): (Vec<NodeName>, Vec<NodeName>) = nodes.iter().cloned().partition(is_labeled);
+    let labeled = labeled.into_iter().map(|node| ExcludedNode { node, why: LABELED.to_owned() });
+    labeled.chain(excluded_workers(action, &others, nodes.len(), cluster)).collect()
+}
+
 /// Returns the workers that cannot be serviced or were already out of service.
 ///
-/// If that would exclude every requested node, the selection is taken as intentional and only those that cannot be
+/// If that would exclude all `requested` nodes, the selection is taken as intentional and only those that cannot be
 /// serviced are returned.
-pub fn excluded_nodes(action: &RollAction, nodes: &[NodeName], cluster: &ClusterState) -> Vec<ExcludedNode> {
+fn excluded_workers(action: &RollAction, nodes: &[NodeName], requested: usize, cluster: &ClusterState) -> Vec<ExcludedNode> {
     let only_drains = *action == RollAction::DrainOnly;
     let names = || nodes.iter().filter(|node| !cluster.hosts_control_plane_or_etcd(node));
     let workers = || names().filter_map(|node| cluster.nodes.get(node));
@@ -47,7 +62,7 @@ pub fn excluded_nodes(action: &RollAction, nodes: &[NodeName], cluster: &Cluster
         }
         unserviceable(row).or_else(|| windows_reason(row)).or_else(|| out_of_service_reason(row))
     });
-    if all.len() < nodes.len() { all } else { list(&unserviceable) }
+    if all.len() < requested { all } else { list(&unserviceable) }
 }
 
 /// Excludes KubeOne workers from in-place upgrades, because the next machine would have the old version again.

@@ -4,11 +4,13 @@
 //! follows, then the remaining workers, spread across zones. A node counts as unavailable from the start of its run
 //! until the end of the pause that follows it.
 
+pub mod brakes;
 mod excluded;
 mod quota;
 mod skipped;
 mod view;
 
+pub use brakes::Brake;
 pub use excluded::{ExcludedNode, excluded_nodes, manual_cordon_reason};
 pub use quota::{QuotaDecision, Unavailable, next_worker, unavailable_workers};
 pub use skipped::{order, up_to_date};
@@ -146,6 +148,9 @@ pub struct RollOptions {
     #[serde(rename = "canary_pause_seconds", with = "super::time::seconds")]
     pub canary_pause: Duration,
     pub keep_going: bool,
+    /// Whether each control-plane node waits for approval, even in automatic mode.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub approve_control_plane: bool,
     /// Whether only the nodes that need a reboot are serviced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub if_needed: bool,
@@ -161,6 +166,7 @@ impl Default for RollOptions {
             canary: true,
             canary_pause: Duration::from_mins(1),
             keep_going: false,
+            approve_control_plane: false,
             if_needed: false,
         }
     }

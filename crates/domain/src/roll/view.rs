@@ -1,6 +1,6 @@
 //! The state of a roll, built from its events: which nodes are done, running, queued or stuck.
 
-use super::{ExcludedNode, PauseRole, RollGroup, RollOptions};
+use super::{Brake, ExcludedNode, PauseRole, RollGroup, RollOptions};
 use crate::change::PatchState;
 use crate::text::join;
 use crate::{
@@ -74,6 +74,9 @@ pub struct RollView {
     pub until: Option<Stamp>,
     /// The step index of the node that a confirmation starts.
     pub next: Option<usize>,
+    /// The brake that the roll is waiting on. Only a person may release it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub brake: Option<Brake>,
 }
 
 impl RollView {
@@ -99,6 +102,7 @@ impl RollView {
             paced: String::new(),
             until: None,
             next: None,
+            brake: None,
         })
     }
 
@@ -199,7 +203,7 @@ impl RollView {
         queue.append(&mut self.queue);
         self.queue = queue;
         self.paced.clear();
-        (self.until, self.next) = (None, None);
+        (self.until, self.next, self.brake) = (None, None, None);
     }
 
     fn apply_command(&mut self, step: usize, command: &RunCommand) {
@@ -233,6 +237,7 @@ impl RollView {
                     node_run.ended = None;
                 }
                 self.queue.retain(|queued| queued != step);
+                self.brake = None;
             }
             RunChange::StepEnded { step, outcome, .. } => self.end_step(*step, outcome, event.at),
             RunChange::Decided { step, command, .. } => self.apply_command(*step, command),
@@ -269,10 +274,11 @@ impl RollView {
                     }
                 }
             }
-            RunChange::Paced { text, until, next } => {
+            RunChange::Paced { text, until, next, brake } => {
                 self.paced.clone_from(text);
                 self.until = *until;
                 self.next = *next;
+                self.brake = *brake;
             }
             _ => {}
         }

@@ -103,6 +103,11 @@ pub struct RunView {
 }
 
 impl RunView {
+    /// Returns the brake that a roll is waiting on. `--yes` must not answer for it.
+    pub fn brake(&self) -> Option<crate::Brake> {
+        self.roll.as_ref()?.brake
+    }
+
     /// Returns the run's node if it has exactly one.
     pub fn single_node(&self) -> Option<&NodeName> {
         if let [node] = &self.nodes[..] { Some(node) } else { None }

@@ -74,6 +74,9 @@ fn node_run_step(roll: &Roll, index: usize, total: usize, input: &PlanInput) -> 
     let (roll_node, options) = (&roll.nodes[index], &roll.options);
     let node = &roll_node.node;
     let scheduling = match roll_node.group {
+        RollGroup::ControlPlane if options.approve_control_plane => {
+            "(control plane, one at a time, after approval)".to_owned()
+        }
         RollGroup::ControlPlane => "(control plane, one at a time)".to_owned(),
         RollGroup::Canary => "(canary, on its own)".to_owned(),
         RollGroup::Workers => {

@@ -40,6 +40,10 @@ pub(super) async fn admit(
     let unsupported = platform::ensure_supported(&plan, &facts.cluster, &backends.settings.service).err();
     refusals.extend(unsupported.filter(|_| confirmation.is_ok()));
     warnings.extend(platform::warnings(&plan, &facts.cluster, &backends.settings));
+    match Box::pin(crate::brakes::admit(backends, &plan, &facts, caller)).await {
+        Ok(warning) => warnings.extend(warning),
+        Err(failure) => refusals.push(failure),
+    }
     refusals
         .extend(plan.applicable_steps().find_map(|step| check_setup(backends, &plan, step, &facts).err()));
     match Box::pin(crate::host_access::preview::admit(backends, &plan, &facts.cluster)).await {

@@ -36,7 +36,7 @@ pub enum Caller {
 }
 
 impl Caller {
-    fn has_operator(&self) -> bool {
+    pub(crate) fn has_operator(&self) -> bool {
         matches!(self, Self::Prompt | Self::Console(_))
     }
 }

@@ -79,7 +79,8 @@ impl Driver {
             self.shared.events.warn(index, reason).await;
             return;
         }
-        // Switching to automatic mode counts as confirming the canary.
+        // Switching to automatic mode counts as confirming the canary, or as approving the one node that waits.
+        runs.brakes.approve(next_step);
         runs.is_past_canary |= next_step.is_some();
         self.enable_automatic(index).await;
         for child in runs.active.values_mut().filter(|child| child.state() != RunState::Failed) {

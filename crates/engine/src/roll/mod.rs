@@ -4,6 +4,7 @@
 //! node runs, handles their events and forwards commands to them. Cluster health is checked before each node starts,
 //! and again by the checks of the node's own run.
 
+mod brakes;
 mod commands;
 mod estimate;
 mod events;
@@ -28,7 +29,7 @@ use super::driver::probe_alarm;
 use crate::Driver;
 use pitstop_backend::clock::now;
 use pitstop_domain::{
-    NodeRunView, RollAction, RollGroup, RunChange, RunState, RunView, Stamp, StepKind, StepState,
+    Brake, NodeRunView, RollAction, RollGroup, RunChange, RunState, RunView, Stamp, StepKind, StepState,
 };
 use resume::ResumePriority;
 use state::NodeRuns;
@@ -191,13 +192,17 @@ impl Driver {
         until: Option<Stamp>,
         next: Option<usize>,
     ) {
-        let status = (text, until, next);
+        self.publish_status(runs, (text, until, next), None).await;
+    }
+
+    /// Like [`Self::publish_wait_status`], and names the brake that causes the wait.
+    async fn publish_status(&mut self, runs: &mut NodeRuns, status: (String, Option<Stamp>, Option<usize>), brake: Option<Brake>) {
         if runs.wait_status.as_ref() == Some(&status) {
             return;
         }
         let (text, until, next) = status.clone();
         runs.wait_status = Some(status);
-        self.shared.events.emit(RunChange::Paced { text, until, next }).await;
+        self.shared.events.emit(RunChange::Paced { text, until, next, brake }).await;
     }
 
     /// Cancels the active node runs and waits for them to exit.

@@ -1,5 +1,6 @@
 //! Decides which node starts next, or why none can, from the current state of the cluster.
 
+use super::brakes::filter_excluded;
 use super::estimate::{estimate_by_role, estimate_next_run};
 use super::recheck::ResumeCheck;
 use super::state::{Canary, NodeRuns, active_pauses, finished_canary};
@@ -28,6 +29,8 @@ pub(super) enum NextNode {
     Wait(String, Option<Stamp>, bool),
     /// The user must check the canary before this step starts.
     ConfirmCanary(String, usize),
+    /// Skip this step, because its node has the exclude label.
+    Exclude(usize, NodeName),
     /// The queue is empty.
     None,
 }
@@ -51,6 +54,9 @@ impl Driver {
                 self.publish_wait_status(runs, text, None, None).await;
                 return None;
             }
+            if let ControlFlow::Break(wake) = Box::pin(self.wait_while_paused(runs, None)).await {
+                return wake;
+            }
             if let ControlFlow::Break(wake) = Box::pin(self.recheck_warnings(runs)).await {
                 return wake;
             }
@@ -68,28 +74,43 @@ impl Driver {
                         return wake;
                     }
                 }
+                NextNode::Exclude(step, node) => self.skip_excluded(step, &node).await,
                 NextNode::Start(step) => {
-                    runs.idle_since = None;
-                    if runs.confirmed.take_if(|confirmed| *confirmed == step).is_none() {
-                        if let Some(reason) = self.slowdown_reason(step) {
-                            let text = format!("{reason}. No other node starts until this clears");
-                            self.publish_wait_status(runs, text, None, None).await;
-                            return Some(now().plus(Duration::from_secs(1)));
-                        }
-                        // As in any run, a closing maintenance window or failing probes end automatic mode.
-                        let is_held = self.hold_outside_window(step).await
-                            || self.hold_node_if_window_too_short(runs, step).await
-                            || self.hold_for_probes(step).await;
-                        if is_held || !self.is_automatic {
-                            let text = self.next_node_prompt(step);
-                            self.publish_wait_status(runs, text, None, Some(step)).await;
-                            return None;
-                        }
+                    if let ControlFlow::Break(wake) = Box::pin(self.wait_before_start(runs, step)).await {
+                        return wake;
                     }
+                    runs.brakes.end_request();
                     self.start_node_run(runs, step).await;
                 }
             }
         }
+    }
+
+    /// Decides whether the selected node starts now. `Break` means that it does not, and holds the time to check again.
+    async fn wait_before_start(&mut self, runs: &mut NodeRuns, step: usize) -> ControlFlow<Option<Stamp>> {
+        self.wait_while_paused(runs, Some(step)).await?;
+        runs.idle_since = None;
+        if runs.confirmed.take_if(|confirmed| *confirmed == step).is_some() {
+            return ControlFlow::Continue(());
+        }
+        if let Some(reason) = self.slowdown_reason(step) {
+            let text = format!("{reason}. No other node starts until this clears");
+            self.publish_wait_status(runs, text, None, None).await;
+            return ControlFlow::Break(Some(now().plus(Duration::from_secs(1))));
+        }
+        // As in any run, a closing maintenance window or failing probes end automatic mode.
+        let is_held = self.hold_outside_window(step).await
+            || self.hold_node_if_window_too_short(runs, step).await
+            || self.hold_for_probes(step).await;
+        if !is_held {
+            self.wait_for_approval(runs, step).await?;
+        }
+        if is_held || !self.is_automatic {
+            let text = self.next_node_prompt(step);
+            self.publish_wait_status(runs, text, None, Some(step)).await;
+            return ControlFlow::Break(None);
+        }
+        ControlFlow::Continue(())
     }
 
     /// Holds the roll if the node run would not finish within the maintenance window. Returns whether it did so.
@@ -117,7 +138,7 @@ impl Driver {
     /// Publishes why no node can start and returns when to check again.
     ///
     /// Requires confirmation once an external cause has outlasted the readiness timeout while no run is active.
-    async fn wait_for_next_node(
+    pub(super) async fn wait_for_next_node(
         &mut self,
         runs: &mut NodeRuns,
         text: String,
@@ -206,6 +227,9 @@ impl Driver {
         rows.set_api_servers(cluster.discover_endpoints().await.unwrap_or_default());
         let mut candidates: Vec<&NodeRunView> =
             waiting.into_iter().filter(|node_run| node_run.group == group).collect();
+        if let Some(next) = filter_excluded(roll, &mut candidates, &rows) {
+            return next;
+        }
         let postponed_wait = self.filter_postponed(runs, &mut candidates, now).await;
         if let (true, Some(wait)) = (candidates.is_empty(), postponed_wait) {
             return wait;

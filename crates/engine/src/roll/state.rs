@@ -1,5 +1,6 @@
 //! The in-memory state of a roll: its active node runs, the pauses between them and the canary.
 
+use super::brakes::BrakeState;
 use super::estimate::RoleEstimates;
 use super::postponed::PostponedNodes;
 use super::recheck::ResumeCheck;
@@ -171,6 +172,7 @@ pub(super) struct NodeRuns {
     /// When the roll began waiting on an external cause with no active run.
     pub idle_since: Option<Instant>,
     pub postponed: PostponedNodes,
+    pub brakes: BrakeState,
     pub recheck: ResumeCheck,
     /// When to next check whether a postponed node can be drained.
     pub recheck_at: Option<Stamp>,
@@ -197,6 +199,7 @@ impl NodeRuns {
             needs_scheduling: true,
             idle_since: None,
             postponed: PostponedNodes::default(),
+            brakes: BrakeState::default(),
             recheck: ResumeCheck::NotNeeded,
             recheck_at: None,
             estimates: None,

@@ -253,12 +253,14 @@ impl RunDriver {
         let is_closing_step =
             self.step(index).is_some_and(|step| matches!(step.kind, StepKind::Settle | StepKind::Unlock));
         let is_held = self.hold_reason.is_some() && !(is_closing_step && self.is_in_window());
+        let is_braked = self.view.as_ref().and_then(RunView::brake).is_some();
         match (state, &mut self.prompt) {
             (RunState::Waiting | RunState::Paused, None) if is_held => Ok(Some(Reply::Unattended)),
             // The closing steps always run, because they release the lock.
             (RunState::Waiting | RunState::Paused, None) if self.warning.is_some() && !is_closing_step => {
                 Ok(Some(Reply::Unattended))
             }
+            (RunState::Waiting | RunState::Paused, None) if is_braked => Ok(None),
             (RunState::Waiting | RunState::Paused, None) => {
                 Ok(Some(Reply::Command(RunCommand::Confirm(index))))
             }
@@ -387,7 +389,7 @@ impl RunDriver {
 
     fn has_skipped_nodes(&self) -> bool {
         let roll = self.view.as_ref().and_then(|view| view.roll.as_ref());
-        roll.is_some_and(|roll| roll.left_alone.iter().any(|node| !node.is_by_platform()))
+        roll.is_some_and(|roll| roll.left_alone.iter().any(|node| !node.is_by_platform() && !node.is_labeled()))
     }
 
     fn has_undo_failed(&self) -> bool {

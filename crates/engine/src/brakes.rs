@@ -1,0 +1,65 @@
+//! Applies the pause annotation and the exclude label to a run that has not started.
+
+use crate::{Backends, Caller, PlanInput};
+use pitstop_domain::roll::brakes::{EXCLUDE_LABEL, Pause, include_command, skew_reason};
+use pitstop_domain::text::abbreviate;
+use pitstop_domain::{Failure, FailureKind, Kind, LockChoice, NodeName, NodeRow, Plan, Roll, RollGroup};
+
+/// Returns the pause annotation if it is set.
+pub async fn find_pause(backends: &Backends) -> Result<Option<Pause>, Failure> {
+    Ok(Box::pin(backends.cluster.fetch_pause(&backends.settings.lease_namespace)).await?)
+}
+
+/// Describes a pause annotation that could not be read.
+pub(crate) fn describe_unreadable(failure: &Failure) -> String {
+    format!("could not check whether rolls are paused: {}", failure.message)
+}
+
+/// Fails if a brake keeps `plan` from starting. Otherwise returns what the user should read before confirming.
+pub(crate) async fn admit(
+    backends: &Backends,
+    plan: &Plan,
+    facts: &PlanInput,
+    caller: &Caller,
+) -> Result<Option<String>, Failure> {
+    let Some(roll) = plan.roll.as_deref().filter(|_| plan.kind == Kind::Roll) else {
+        // Whoever reboots one node by name has decided about that node.
+        let mut rows = plan.nodes.iter().filter_map(|node| facts.cluster.nodes.get(node));
+        let labeled = rows.find(|row| plan.kind == Kind::Reboot && row.is_excluded());
+        return Ok(labeled
+            .map(|row| format!("{} has the label {EXCLUDE_LABEL}, which excludes it only from rolls", row.name)));
+    };
+    check_exclusions(roll, facts)?;
+    let has_control_plane = roll.nodes.iter().any(|entry| entry.group == RollGroup::ControlPlane);
+    let needs_lease = roll.options.approve_control_plane && has_control_plane && !caller.has_operator();
+    if needs_lease && plan.lock == LockChoice::Without {
+        let failure = failure!(Denied, "--approve-control-plane receives approvals through the maintenance lock");
+        return Err(failure.with_hint("omit --unlocked, or omit --yes and confirm each node"));
+    }
+    match find_pause(backends).await {
+        Ok(None) => Ok(None),
+        Ok(Some(pause)) => Err(Failure::new(FailureKind::Denied, pause.summary()).with_hint(pause.hint())),
+        // The roll reads the annotation again before each node.
+        Err(failure) => Ok(Some(describe_unreadable(&failure))),
+    }
+}
+
+/// Fails if the label leaves no node, or would make an upgrade put a kubelet ahead of an API server.
+fn check_exclusions(roll: &Roll, facts: &PlanInput) -> Result<(), Failure> {
+    let labeled = roll.left_alone.iter().filter(|entry| entry.is_labeled());
+    let rows: Vec<&NodeRow> = labeled.filter_map(|entry| facts.cluster.nodes.get(&entry.node)).collect();
+    let refusal = |message: String, node: &NodeName| {
+        Err(Failure::new(FailureKind::Denied, message)
+            .with_hint(format!("to include it, run {}", include_command(node))))
+    };
+    if let Some(first) = rows.first().filter(|_| roll.nodes.is_empty()) {
+        let names: Vec<NodeName> = rows.iter().map(|row| row.name.clone()).collect();
+        let message = format!("no nodes are left, because the label {EXCLUDE_LABEL} excludes {}", abbreviate(&names, 5));
+        return refusal(message, &first.name);
+    }
+    let has_workers = roll.nodes.iter().any(|entry| entry.group != RollGroup::ControlPlane);
+    let mut control_planes =
+        rows.iter().filter(|row| has_workers && facts.cluster.hosts_control_plane_or_etcd(&row.name));
+    let blocker = control_planes.find_map(|row| Some((skew_reason(&roll.options.action, row)?, &row.name)));
+    blocker.map_or(Ok(()), |(reason, node)| refusal(reason, node))
+}

@@ -1,0 +1,183 @@
+//! Holds back the next node of a roll while rolls are paused, the node is excluded or it awaits approval.
+//!
+//! No brake applies to a node that is under way, because that would leave it out of service.
+
+use super::schedule::NextNode;
+use super::state::NodeRuns;
+use crate::Driver;
+use crate::brakes::{describe_unreadable, find_pause};
+use pitstop_backend::clock::now;
+use pitstop_domain::roll::brakes::{
+    APPROVE_ANNOTATION, Brake, EXCLUDE_LABEL, approve_command, include_command, skew_reason,
+};
+use pitstop_domain::{
+    ClusterState, FailureKind, NodeName, NodeRunView, Outcome, RollGroup, RollView, RunChange, RunCommand, Stamp,
+    StepKind, StepView,
+};
+use std::ops::ControlFlow;
+
+/// How many polling intervals lie between two readings of an annotation.
+const POLL_FACTOR: u32 = 5;
+
+/// `Break` means that the node must not start now, and holds the time of the next reading.
+type BrakeResult = ControlFlow<Option<Stamp>>;
+
+/// What a roll remembers about its brakes.
+#[derive(Debug, Default)]
+pub(super) struct BrakeState {
+    /// The step whose approval has been requested.
+    requested: Option<usize>,
+    /// The step that the user approved by switching to automatic mode.
+    approved: Option<usize>,
+    has_reported_denial: bool,
+}
+
+impl BrakeState {
+    /// Approves `step` if its approval has been requested.
+    pub(super) fn approve(&mut self, step: Option<usize>) {
+        self.approved = step.filter(|_| step == self.requested);
+    }
+
+    /// Ends the request, so that neither it nor its answer applies to a later node or attempt.
+    pub(super) fn end_request(&mut self) {
+        (self.requested, self.approved) = (None, None);
+    }
+}
+
+/// Returns whether an earlier process has begun to take the node out of service.
+fn is_under_way(node_run: &NodeRunView) -> bool {
+    let has_begun = |step: &StepView| step.step.kind == StepKind::Cordon && step.attempts > 0;
+    node_run.child.as_ref().is_some_and(|run| run.steps.iter().any(has_begun))
+}
+
+/// Removes the nodes with the exclude label from `candidates`. Once no others are left, returns what to do about the first.
+///
+/// Deciding that late lets a user take the label back.
+pub(super) fn filter_excluded(
+    roll: &RollView,
+    candidates: &mut Vec<&NodeRunView>,
+    cluster: &ClusterState,
+) -> Option<NextNode> {
+    let is_excluded = |node_run: &NodeRunView| {
+        !is_under_way(node_run) && cluster.nodes.get(&node_run.node).is_some_and(|row| row.is_excluded())
+    };
+    let first = candidates.iter().copied().find(|node_run| is_excluded(node_run))?;
+    candidates.retain(|node_run| !is_excluded(node_run));
+    if !candidates.is_empty() {
+        return None;
+    }
+    let has_workers = roll.node_runs.iter().any(|node_run| node_run.group != RollGroup::ControlPlane);
+    let row = cluster.nodes.get(&first.node).filter(|_| has_workers && first.group == RollGroup::ControlPlane);
+    Some(match row.and_then(|row| skew_reason(&roll.options.action, row)) {
+        Some(reason) => {
+            NextNode::Wait(format!("{reason}; to include it, run {}", include_command(&first.node)), None, true)
+        }
+        None => NextNode::Exclude(first.step, first.node.clone()),
+    })
+}
+
+impl Driver {
+    fn next_reading(&self) -> Stamp {
+        now().plus(self.shared.backends.settings.timing.poll * POLL_FACTOR)
+    }
+
+    /// Waits while rolls are paused. `next` is the step that is about to start, or `None` before one is selected.
+    ///
+    /// An idle roll reads the annotation before anything else, so that whatever people do during the pause cannot fail it.
+    pub(super) async fn wait_while_paused(&mut self, runs: &mut NodeRuns, next: Option<usize>) -> BrakeResult {
+        let applies = self.shared.events.with_roll(|roll| {
+            let is_open = |step: &usize| roll.node_run(*step).is_some_and(is_under_way);
+            Some(match next {
+                Some(step) => !is_open(&step),
+                None => runs.active.is_empty() && !roll.queue.is_empty() && !roll.queue.iter().any(is_open),
+            })
+        });
+        if applies != Some(true) {
+            return ControlFlow::Continue(());
+        }
+        let pause = match find_pause(&self.shared.backends).await {
+            Ok(None) => return ControlFlow::Continue(()),
+            Ok(Some(pause)) => pause,
+            Err(failure) if failure.kind == FailureKind::Forbidden => {
+                if !std::mem::replace(&mut runs.brakes.has_reported_denial, true) {
+                    self.shared.events.warn(self.first_queued().unwrap_or(0), describe_unreadable(&failure)).await;
+                }
+                return ControlFlow::Continue(());
+            }
+            Err(failure) => {
+                let text = describe_unreadable(&failure);
+                return ControlFlow::Break(self.wait_for_next_node(runs, text, None, true).await);
+            }
+        };
+        // A confirmation from before the pause says nothing about the cluster after it.
+        (runs.confirmed, runs.idle_since) = (None, None);
+        runs.brakes.end_request();
+        if runs.active.is_empty() {
+            self.publish_status(runs, (pause.describe(), None, None), Some(Brake::Paused)).await;
+        } else {
+            let text = format!("{}; finishing the nodes in progress", pause.summary());
+            self.publish_wait_status(runs, text, None, None).await;
+        }
+        ControlFlow::Break(Some(self.next_reading()))
+    }
+
+    /// Ends the step of a node that has received the exclude label since the roll was planned.
+    pub(super) async fn skip_excluded(&mut self, step: usize, node: &NodeName) {
+        let events = &self.shared.events;
+        events.warn(step, format!("skipping {node}: it has the label {EXCLUDE_LABEL}")).await;
+        let by = format!("label {EXCLUDE_LABEL}");
+        events.emit(RunChange::Decided { step, command: RunCommand::Skip, by }).await;
+        self.skip_step(step, Outcome::skipped_by_user()).await;
+    }
+
+    /// Waits until the node of `step` is approved, if it needs to be. A confirmation approves it without this function.
+    pub(super) async fn wait_for_approval(&mut self, runs: &mut NodeRuns, step: usize) -> BrakeResult {
+        let node = self.shared.events.with_roll(|roll| {
+            let node_run = roll.node_run(step).filter(|node_run| !is_under_way(node_run))?;
+            let is_needed = roll.options.approve_control_plane && node_run.group == RollGroup::ControlPlane;
+            is_needed.then(|| node_run.node.clone())
+        });
+        let Some(node) = node.filter(|_| runs.brakes.approved != Some(step)) else {
+            return ControlFlow::Continue(());
+        };
+        runs.confirmed = None;
+        let was_requested = runs.brakes.requested.replace(step) == Some(step);
+        let mut text = format!("control-plane node {node} awaits approval");
+        // A terminal that prompts does not follow the run meanwhile, and a stop for another reason needs its own decision.
+        let is_stopped =
+            self.is_paused || self.shared.events.with_view(|view| view.held.is_some()).unwrap_or_default();
+        let reads_lease = self.shared.is_confirmed_by_flag() && self.shared.renewer().is_some() && !is_stopped;
+        if reads_lease {
+            if self.take_approval(step, &node, was_requested).await {
+                runs.confirmed = (!self.is_automatic).then_some(step);
+                runs.brakes.approved = Some(step);
+                // Start over, so that the node is selected from a cluster that was read after the approval.
+                return ControlFlow::Break(Some(now()));
+            }
+            let namespace = &self.shared.backends.settings.lease_namespace;
+            text = format!("{text}; to approve it, run {}", approve_command(namespace, &node));
+        }
+        self.publish_status(runs, (text, None, Some(step)), Some(Brake::Approval)).await;
+        ControlFlow::Break(reads_lease.then(|| self.next_reading()))
+    }
+
+    /// Removes an approval from the Lease, and returns whether it answers the request for `node`.
+    async fn take_approval(&self, step: usize, node: &NodeName, was_requested: bool) -> bool {
+        let (backends, events) = (&self.shared.backends, &self.shared.events);
+        let taken = backends.cluster.take_approval(&backends.settings.lease_namespace, &self.shared.permit);
+        match Box::pin(taken).await {
+            Ok(Some(named)) if named == *node && was_requested => {
+                let by = format!("annotation {APPROVE_ANNOTATION}");
+                events.note(step, format!("{node} was approved with the {by}")).await;
+                events.emit(RunChange::Decided { step, command: RunCommand::Confirm(step), by }).await;
+                return true;
+            }
+            Ok(Some(named)) => {
+                events.warn(step, format!("ignoring an approval of {named} that had not been requested")).await;
+            }
+            Ok(None) => {}
+            Err(error) => tracing::warn!("could not read the approval: {error}"),
+        }
+        false
+    }
+}
