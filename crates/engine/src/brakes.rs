@@ -26,14 +26,16 @@ pub(crate) async fn admit(
         // Whoever reboots one node by name has decided about that node.
         let mut rows = plan.nodes.iter().filter_map(|node| facts.cluster.nodes.get(node));
         let labeled = rows.find(|row| plan.kind == Kind::Reboot && row.is_excluded());
-        return Ok(labeled
-            .map(|row| format!("{} has the label {EXCLUDE_LABEL}, which excludes it only from rolls", row.name)));
+        return Ok(labeled.map(|row| {
+            format!("{} has the label {EXCLUDE_LABEL}, which excludes it only from rolls", row.name)
+        }));
     };
     check_exclusions(roll, facts)?;
     let has_control_plane = roll.nodes.iter().any(|entry| entry.group == RollGroup::ControlPlane);
     let needs_lease = roll.options.approve_control_plane && has_control_plane && !caller.has_operator();
     if needs_lease && plan.lock == LockChoice::Without {
-        let failure = failure!(Denied, "--approve-control-plane receives approvals through the maintenance lock");
+        let failure =
+            failure!(Denied, "--approve-control-plane receives approvals through the maintenance lock");
         return Err(failure.with_hint("omit --unlocked, or omit --yes and confirm each node"));
     }
     match find_pause(backends).await {
@@ -54,7 +56,10 @@ fn check_exclusions(roll: &Roll, facts: &PlanInput) -> Result<(), Failure> {
     };
     if let Some(first) = rows.first().filter(|_| roll.nodes.is_empty()) {
         let names: Vec<NodeName> = rows.iter().map(|row| row.name.clone()).collect();
-        let message = format!("no nodes are left, because the label {EXCLUDE_LABEL} excludes {}", abbreviate(&names, 5));
+        let message = format!(
+            "no nodes are left, because the label {EXCLUDE_LABEL} excludes {}",
+            abbreviate(&names, 5)
+        );
         return refusal(message, &first.name);
     }
     let has_workers = roll.nodes.iter().any(|entry| entry.group != RollGroup::ControlPlane);

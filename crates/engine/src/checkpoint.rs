@@ -37,6 +37,14 @@ pub struct LostNode {
     pub is_made: bool,
 }
 
+/// Where a Job has put a backup, because the disk of its pod does not last. `file` is the name of the main snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RemoteBackup {
+    Store { destination: String, file: String },
+    Host { node: NodeName, directory: String, file: String },
+}
+
 /// The state that later steps, or a resumed run, need from earlier steps.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
@@ -129,6 +137,8 @@ pub struct Checkpoint {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", rename = "snapshots_beside")]
     pub other_snapshots: BTreeMap<String, PathBuf>,
     pub archive: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remote_backup: Option<RemoteBackup>,
     /// Temporary changes that still have to be reverted, in the order they were made.
     #[serde(default, rename = "debts")]
     pub pending_reverts: Vec<TemporaryChange>,

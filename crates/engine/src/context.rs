@@ -7,7 +7,7 @@ pub use change::{BeforeSend, Direction};
 use super::copier::Copier;
 use super::event_log::EventLog;
 use super::health::Silencer;
-use super::journal::JournalLine;
+use super::journal::{JournalLine, LARGE_RUN};
 use super::lock::LeaseRenewer;
 use super::overrides::Overrides;
 use super::roll_context::{RollContext, RollState};
@@ -139,6 +139,11 @@ impl RunContext {
         }
     }
 
+    /// Returns whether this is a node run of a roll whose in-cluster copy is costly to write.
+    pub(crate) fn has_large_copy(&self) -> bool {
+        self.plan.parent.is_some() && self.copier.get().is_some_and(|copier| copier.is_large())
+    }
+
     /// Returns whether the run was confirmed with `--yes`.
     pub fn is_confirmed_by_flag(&self) -> bool {
         matches!(self.permit.confirmation(), pitstop_domain::Confirmation::Flag { .. })
@@ -175,9 +180,15 @@ impl RunContext {
         let changes = self.events.with_view(RunView::changes).unwrap_or_default();
         let checkpoint = {
             let mut checkpoint = self.checkpoint.lock();
+            let recorded = checkpoint.found.as_ref().filter(|found| found.nodes.len() > LARGE_RUN);
+            let recorded_at = recorded.map(|found| found.at);
             change(&mut checkpoint);
             checkpoint.sync_cordons(&changes);
-            checkpoint.clone()
+            // The initial state of a large run is journaled only once.
+            let omitted = checkpoint.found.take_if(|found| Some(found.at) == recorded_at);
+            let line = checkpoint.clone();
+            checkpoint.found = checkpoint.found.take().or(omitted);
+            line
         };
         self.events.record(&JournalLine::Checkpoint { at: now(), checkpoint: Box::new(checkpoint) }, true)
     }

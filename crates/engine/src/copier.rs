@@ -9,10 +9,11 @@ use crate::lock::{LeaseRenewer, taken_over_failure};
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::JournalCopies;
 use pitstop_backend::{Cluster, Error};
-use pitstop_domain::{Failure, FailureKind, Permit, RunId};
+use pitstop_domain::{Failure, FailureKind, Permit, RunId, RunState};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
 
@@ -22,6 +23,9 @@ const FORMAT_VERSION: u32 = 1;
 const MAX_BYTES: usize = 1_000_000;
 /// The share of `MAX_BYTES` reserved for copies of finished runs.
 const OTHER_RUNS_MAX_BYTES: usize = 300_000;
+/// The size from which a copy counts as large. Each write stores the whole ConfigMap in etcd again, so a run with a large
+/// copy writes less often, and leaves only this much room to runs that are complete or aborted.
+const LARGE_BYTES: usize = 32_000;
 /// How long a copy is kept after the run's last activity.
 const RETENTION: Duration = Duration::from_hours(7 * 24);
 
@@ -33,6 +37,7 @@ pub struct Copier {
     /// Path of the local journal.
     path: PathBuf,
     state: Mutex<CopierState>,
+    is_large: AtomicBool,
 }
 
 #[derive(Default)]
@@ -42,6 +47,8 @@ struct CopierState {
     cached: Option<JournalCopies>,
     /// Entries to delete with the next write.
     expired: BTreeMap<String, Option<Vec<u8>>>,
+    /// The size of the other entries that stay.
+    other_bytes: usize,
     written: Vec<u8>,
     has_warned: bool,
     /// Set after a permanent error. No further writes are attempted in this run.
@@ -71,27 +78,37 @@ pub(super) fn decode_copy(name: &str, bytes: &[u8], context: &str) -> Result<Arc
 
 /// Returns deletions for entries that are expired or corrupt, and for the oldest ones if other runs exceed their share
 /// of the space.
-fn expired_entries(copies: &JournalCopies, own_name: &str) -> BTreeMap<String, Option<Vec<u8>>> {
+fn expired_entries(
+    copies: &JournalCopies,
+    own_name: &str,
+    is_large: bool,
+) -> BTreeMap<String, Option<Vec<u8>>> {
     let mut others: Vec<_> = copies
         .entries
         .iter()
         .filter(|(name, _)| *name != own_name)
         .map(|(name, bytes)| {
             let record = decode_copy(name, bytes, "").and_then(|copy| copy.record());
+            let is_over = record
+                .as_ref()
+                .is_ok_and(|record| matches!(record.state(), RunState::Done | RunState::Aborted));
             let last_active = record.map(|record| record.last_activity());
             // Treat a copy written by a newer version as recent, since it cannot be decoded.
             let last_active =
                 last_active.or_else(|failure| (failure.kind == FailureKind::Local).then(now).ok_or(()));
-            (last_active.ok(), name, bytes.len())
+            (last_active.ok(), name, bytes.len(), is_over)
         })
         .collect();
     others.sort_by(|a, b| b.cmp(a));
     let mut total_bytes = 0;
-    others.retain(|(last_active, _, length)| {
-        total_bytes += length;
-        last_active.is_none_or(|at| now().since(at) > RETENTION) || total_bytes > OTHER_RUNS_MAX_BYTES
+    others.retain(|(last_active, _, length, is_over)| {
+        let share = if is_large && *is_over { LARGE_BYTES } else { OTHER_RUNS_MAX_BYTES };
+        let is_expired =
+            last_active.is_none_or(|at| now().since(at) > RETENTION) || total_bytes + length > share;
+        total_bytes += if is_expired { 0 } else { *length };
+        is_expired
     });
-    others.into_iter().map(|(_, name, _)| (name.clone(), None)).collect()
+    others.into_iter().map(|(_, name, ..)| (name.clone(), None)).collect()
 }
 
 impl Copier {
@@ -103,7 +120,13 @@ impl Copier {
             name: entry_name(run),
             path: directory(&backends.settings.state_dir).join(format!("{run}.jsonl")),
             state: Mutex::new(CopierState { packer, ..CopierState::default() }),
+            is_large: AtomicBool::new(false),
         }
+    }
+
+    /// Returns whether the latest copy was large.
+    pub(crate) fn is_large(&self) -> bool {
+        self.is_large.load(Ordering::Relaxed)
     }
 
     /// If the cluster's copy shows that someone else resumed the run, returns a message naming them.
@@ -147,7 +170,8 @@ impl Copier {
     }
 
     async fn write(&self, state: &mut CopierState, renewer: Option<&LeaseRenewer>) -> Result<(), Error> {
-        let bytes = state.packer.pack(MAX_BYTES - OTHER_RUNS_MAX_BYTES)?;
+        let bytes = state.packer.pack(MAX_BYTES.saturating_sub(state.other_bytes))?;
+        self.is_large.store(bytes.len() > LARGE_BYTES, Ordering::Relaxed);
         if bytes == state.written {
             return Ok(());
         }
@@ -167,7 +191,10 @@ impl Copier {
                     {
                         return Err(taken_over_failure(&message).into());
                     }
-                    state.expired = expired_entries(&cached, &self.name);
+                    state.expired = expired_entries(&cached, &self.name, self.is_large());
+                    let stays = |name: &String| *name != self.name && !state.expired.contains_key(name);
+                    let others = cached.entries.iter().filter(|(name, _)| stays(name));
+                    state.other_bytes = others.map(|(_, bytes)| bytes.len()).sum();
                     none.insert(cached)
                 }
             };

@@ -22,6 +22,10 @@ const STATUS_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most nodes whose pods are inspected while all pods are listed, because each needs a request.
 const MAX_EARLY_NODES: usize = 5;
 
+/// The most nodes that are simulated together, which bounds the memory for a large roll. Each batch of waves starts from
+/// the current placement, and every node is forecast again before its drain.
+const MAX_BATCH_NODES: usize = 500;
+
 /// The pods that were inspected, and the result.
 type EarlyInspection = (Vec<PodRow>, Inspection);
 
@@ -41,6 +45,11 @@ impl DrainForecast {
     /// Returns the combined verdict of all nodes.
     pub fn verdict(&self) -> DrainVerdict {
         DrainVerdict::combine(self.nodes.iter().map(|node| &node.verdict))
+    }
+
+    /// Iterates over the forecasts of all pods.
+    pub fn pods(&self) -> impl Iterator<Item = &Forecast> {
+        self.nodes.iter().flat_map(|node| &node.pods)
     }
 
     /// Returns whether any finding would stop an unattended run.
@@ -146,7 +155,10 @@ pub(crate) async fn forecast_inspecting(
         inspection,
         now: now(),
     };
-    let nodes = pitstop_domain::forecast::forecast_in_waves(&input, waves, options);
+    let widest = waves.iter().map(Vec::len).max().unwrap_or(1).max(1);
+    let batch_size = if targets.len() > MAX_BATCH_NODES { MAX_BATCH_NODES / widest } else { waves.len() };
+    let simulate = |batch| pitstop_domain::forecast::forecast_in_waves(&input, batch, options);
+    let nodes = waves.chunks(batch_size.max(1)).flat_map(simulate).collect();
     let inspection = input.inspection;
     Ok(DrainForecast { nodes, notes, stuck_attachments, cluster: Box::new(state), inspection })
 }
@@ -164,7 +176,10 @@ pub(crate) async fn inspect(
 
 fn pods_to_inspect(pods: &Pods, nodes: &[NodeName], options: &DrainOptions) -> Vec<PodRow> {
     let at = now();
-    (nodes.iter().flat_map(|node| pods.on_node(node)))
+    // Only a limited number of workloads is inspected, so the pods of later nodes matter only for their volumes.
+    let (first, later) = nodes.split_at(nodes.len().min(MAX_BATCH_NODES));
+    let with_claims = later.iter().flat_map(|node| pods.on_node(node)).filter(|pod| !pod.claims.is_empty());
+    (first.iter().flat_map(|node| pods.on_node(node)).chain(with_claims))
         .filter(|pod| {
             (!options.expects_completion(pod) || !pod.claims.is_empty())
                 && needs_inspection(pod, &classify(pod, options, true, at))
@@ -307,7 +322,7 @@ pub fn describe_pod(pod: &Forecast) -> String {
 }
 
 /// Summarizes a node's pods by predicted outcome, such as `4 pods: 3 can go now, 1 blocked`.
-pub fn summarize_pods(pods: &[Forecast]) -> String {
+pub fn summarize_pods<'a>(pods: impl IntoIterator<Item = &'a Forecast>) -> String {
     let mut counts =
         ["evictable", "waiting", "blocked", "unknown", "staying", "finishing first"].map(|label| (0, label));
     for pod in pods {
@@ -323,6 +338,6 @@ pub fn summarize_pods(pods: &[Forecast]) -> String {
     }
     let present = counts.iter().filter(|(count, _)| *count > 0);
     let labels: Vec<String> = present.map(|(count, label)| format!("{count} {label}")).collect();
-    let total = pitstop_domain::text::pluralize(pods.len(), "pod");
+    let total = pitstop_domain::text::pluralize(counts.iter().map(|(count, _)| count).sum::<usize>(), "pod");
     if labels.is_empty() { total } else { format!("{total}: {}", labels.join(", ")) }
 }

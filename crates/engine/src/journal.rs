@@ -13,18 +13,20 @@ mod copy;
 mod crash;
 mod legacy;
 mod node_runs;
+mod packer;
 mod record;
 #[cfg(test)]
 mod tests;
 
-pub use copy::{JournalCopy, JournalPacker};
+pub use copy::JournalCopy;
 pub use node_runs::{read_node_run, read_node_runs};
+pub use packer::JournalPacker;
 pub use record::{AnnouncedChange, Record, find, list, list_all, read};
 
 use crate::{Checkpoint, RunSpec};
 use parking_lot::Mutex;
 use pitstop_backend::state_file::create_private_dir;
-use pitstop_domain::{Change, Failure, Kind, NodeName, RunChange, RunEvent, RunId, Stamp};
+use pitstop_domain::{Change, Failure, Kind, NodeName, RunChange, RunEvent, RunId, Stamp, TemporaryChange};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;
@@ -202,6 +204,13 @@ impl<D: Disk> LineWriter<D> {
     }
 }
 
+/// The number of nodes beyond which a journal does not repeat what it has recorded about all of them.
+pub(crate) const LARGE_RUN: usize = 50;
+
+fn is_long_list(change: &TemporaryChange) -> bool {
+    matches!(change, TemporaryChange::NodesMarked { nodes } if nodes.len() > LARGE_RUN)
+}
+
 /// Returns the directory that holds the journals.
 pub fn directory(state_dir: &Path) -> PathBuf {
     state_dir.join("runs")
@@ -301,6 +310,8 @@ impl Journal {
             | RunChange::Recorded { patch: None, .. }
             | RunChange::Paced { .. }
             | RunChange::Child { .. } => return Ok(()),
+            // The checkpoint has the same list, which shrinks by one with each node of a roll.
+            RunChange::TemporaryChanges { ref changes } if changes.iter().any(is_long_list) => return Ok(()),
             RunChange::NodeRunStarted { .. }
             | RunChange::Queued { .. }
             | RunChange::StepEnded { .. }

@@ -10,7 +10,7 @@ use pitstop_domain::checklist::ComponentSpec;
 use pitstop_domain::config::ConfirmMode;
 use pitstop_domain::window::Windows;
 use pitstop_domain::{Plan, StepKind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The clients and settings that a run uses.
@@ -44,6 +44,16 @@ pub struct Settings {
     pub confirm: ConfirmMode,
     /// The pod in which this process runs. `None` outside a Job.
     pub runner: Option<RunnerIdentity>,
+}
+
+impl Settings {
+    /// Returns the directory that backups are written to, which in a Job is its volume if it has one.
+    pub fn backup_dir(&self) -> &Path {
+        self.runner
+            .as_ref()
+            .and_then(|runner| runner.snapshot_volume.as_deref())
+            .unwrap_or(&self.snapshot_dir)
+    }
 }
 
 /// Upload, retention and encryption settings for snapshots and archives.

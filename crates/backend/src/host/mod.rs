@@ -38,6 +38,7 @@ mod software;
 mod ssh;
 mod ssh_config;
 mod ssh_exec;
+mod storage;
 mod tar;
 mod tokens;
 mod transport;
@@ -52,6 +53,7 @@ pub use privilege::SudoVerdict;
 pub use reboot::RebootResponse;
 pub use ssh_config::OpenSsh;
 pub(crate) use ssh_config::is_host_name;
+pub use storage::BACKUP_DIRECTORY;
 pub use transport::{Hosts, Via};
 pub use unit::{Unit, unit_name};
 

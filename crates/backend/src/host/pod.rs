@@ -4,7 +4,7 @@
 //! A failure before the announcement therefore means that nothing ran, and commands stay out of the API server's audit
 //! log, where their arguments could reveal secrets.
 
-use super::transport::{CommandEnd, HostTransport, OutputChunk, RunningCommand, Started};
+use super::transport::{CommandEnd, HostTransport, OutputChunk, RunningCommand, Started, StartedWithInput};
 use super::{HostTarget, route, split_address};
 use crate::kube::{ExecFrame, ExecStream};
 use crate::{Cluster, Error, Result, Stream};
@@ -163,6 +163,19 @@ impl HostTransport for HostPods {
             // of it may still have arrived, so `next` reports a lost connection.
             shell.write(format!("{{ {line}\n}} </dev/null; exit\n").as_bytes()).await;
             Ok(Box::new(PodCommand { shell, end: CommandEnd::default() }) as Box<dyn RunningCommand>)
+        })
+    }
+
+    fn start_with_input<'a>(
+        &'a self,
+        target: &'a HostTarget,
+        line: String,
+    ) -> BoxFuture<'a, StartedWithInput> {
+        Box::pin(async move {
+            let mut shell = self.open_shell(&target.node, &self.pod_on(&target.node)?).await?;
+            shell.write(format!("{{ {line}\n}}; exit\n").as_bytes()).await;
+            let input = shell.take_input();
+            Ok((Box::new(PodCommand { shell, end: CommandEnd::default() }) as Box<dyn RunningCommand>, input))
         })
     }
 

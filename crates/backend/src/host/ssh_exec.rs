@@ -3,7 +3,9 @@
 use super::exec::{COMMAND_TIMEOUT, collect};
 use super::session::{HostSession, map_ssh_error};
 use super::ssh::SshClient;
-use super::transport::{CommandEnd, HostTransport, OutputChunk, RunningCommand, Started};
+use super::transport::{
+    CommandEnd, HostTransport, Input, OutputChunk, RunningCommand, Started, StartedWithInput,
+};
 use super::{HostTarget, quote};
 use crate::{Error, Result, Stream};
 use futures::future::BoxFuture;
@@ -11,6 +13,7 @@ use pitstop_domain::{FailureKind, LoginFailure, NodeRow};
 use russh::client::Msg;
 use russh::{Channel, ChannelMsg};
 use std::sync::Arc;
+use tokio::io::AsyncWriteExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
@@ -128,6 +131,27 @@ impl HostTransport for SshClient {
         Box::pin(async move {
             let session = self.connect(target, &target.address()).await?;
             SshCommand::start(session, target, line).await
+        })
+    }
+
+    fn start_with_input<'a>(
+        &'a self,
+        target: &'a HostTarget,
+        line: String,
+    ) -> BoxFuture<'a, StartedWithInput> {
+        Box::pin(async move {
+            let session = self.connect(target, &target.address()).await?;
+            let (channel, permit) = session.open_command_channel(target).await?;
+            let sent = channel.exec(true, line).await;
+            sent.map_err(|error| map_ssh_error("run a command on", target, &error))?;
+            let writer = Box::pin(channel.make_writer());
+            let input: Input =
+                Box::pin(futures::sink::unfold(writer, |mut writer, data: Vec<u8>| async move {
+                    let written = writer.write_all(&data).await;
+                    written.map(|()| writer).map_err(drop)
+                }));
+            let command = SshCommand { channel, _guard: (session, permit), end: CommandEnd::default() };
+            Ok((Box::new(command) as Box<dyn RunningCommand>, input))
         })
     }
 

@@ -5,11 +5,13 @@ use super::ssh::SshClient;
 use super::{HostTarget, SshOptions};
 use crate::{Cluster, Dialer, Error, Result, Stream};
 use bytes::Bytes;
+use futures::Sink;
 use futures::future::BoxFuture;
 use pitstop_domain::{NodeName, NodeRow, SshPrompt, UnknownHost};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::Path;
+use std::pin::Pin;
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
@@ -51,6 +53,12 @@ pub(super) trait RunningCommand: Send {
 /// The result of starting a command.
 pub(super) type Started = Result<Box<dyn RunningCommand>>;
 
+/// The standard input of a command. It cannot be closed.
+pub(super) type Input = Pin<Box<dyn Sink<Vec<u8>, Error = ()> + Send>>;
+
+/// The result of starting a command that reads input.
+pub(super) type StartedWithInput = Result<(Box<dyn RunningCommand>, Input)>;
+
 /// A way to run commands on hosts and to connect to their ports.
 pub(super) trait HostTransport: Sync {
     /// Returns where the node's host is reached.
@@ -70,6 +78,13 @@ pub(super) trait HostTransport: Sync {
     fn start_transfer<'a>(&'a self, target: &'a HostTarget, line: String) -> BoxFuture<'a, Started> {
         self.start(target, line, Box::pin(async { Ok(()) }))
     }
+
+    /// Starts a command line with a large input. Send none before the command has produced output.
+    fn start_with_input<'a>(
+        &'a self,
+        target: &'a HostTarget,
+        line: String,
+    ) -> BoxFuture<'a, StartedWithInput>;
 
     /// Opens a stream to `address` as seen from the node's host.
     fn tunnel<'a>(&'a self, node: &'a NodeRow, address: &'a str) -> BoxFuture<'a, Result<Stream>>;

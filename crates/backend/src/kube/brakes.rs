@@ -25,10 +25,14 @@ impl Cluster {
         );
         let pause = |annotations: &Annotations, is_on_lease| {
             let reason = annotations.get(PAUSE_ANNOTATION).filter(|value| is_engaged(value))?;
-            Some(Pause { namespace: namespace.to_owned(), is_on_lease, reason: sanitize_owned(reason.clone()) })
+            Some(Pause {
+                namespace: namespace.to_owned(),
+                is_on_lease,
+                reason: sanitize_owned(reason.clone()),
+            })
         };
-        let on_namespace =
-            namespaces.map(|found| found.iter().find_map(|object| pause(&object.metadata.annotations, false)));
+        let on_namespace = namespaces
+            .map(|found| found.iter().find_map(|object| pause(&object.metadata.annotations, false)));
         let on_lease = lease.map(|found| found.and_then(|wire| pause(&wire.metadata.annotations, true)));
         match (on_namespace, on_lease) {
             (Ok(Some(pause)), _) | (_, Ok(Some(pause))) => Ok(Some(pause)),

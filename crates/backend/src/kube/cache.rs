@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, WeakShared};
 use parking_lot::Mutex;
 use pitstop_domain::{BudgetRow, NodeName, NodeRow, PodRow, Pods, Shared, Table, WebhookBackends};
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -75,6 +75,8 @@ pub(super) struct ListCache {
     pub namespaces: Cached<BTreeSet<String>>,
     /// The pods that the console watches. New lists share their unchanged rows with these.
     pub watched_pods: Cached<Table<PodRow>>,
+    /// The latest full list and when it was requested. Set only if lists are shared.
+    pub shared_pods: OnceLock<tokio::sync::Mutex<Option<(Instant, Pods)>>>,
     pub budgets: Cached<Snapshot<BudgetRow>>,
     /// The node that was just patched, and its resource version. An older one may have changed again.
     pub node: Cached<(NodeRow, String)>,
@@ -96,6 +98,7 @@ impl Default for ListCache {
             has_paginated: CancellationToken::new(),
             namespaces: Cached::new(NAMESPACES_TTL),
             watched_pods: Cached::new(NAMESPACES_TTL),
+            shared_pods: OnceLock::new(),
             budgets: Cached::new(LIST_TTL),
             node: Cached::new(PATCHED_NODE_TTL),
             nodes: Cached::new(NODE_LIST_TTL),

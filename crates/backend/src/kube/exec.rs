@@ -40,6 +40,13 @@ impl ExecStream {
         let _ = self.input.send([&[STDIN][..], data].concat()).await;
     }
 
+    /// Separates the command's standard input, so that it can be written while the output is read.
+    pub(crate) fn take_input(&mut self) -> Pin<Box<dyn Sink<Vec<u8>, Error = ()> + Send>> {
+        let closed = futures::sink::drain::<Vec<u8>>().sink_map_err(drop);
+        let input = std::mem::replace(&mut self.input, Box::pin(closed));
+        Box::pin(input.with(|data: Vec<u8>| ready(Ok::<_, ()>([&[STDIN][..], &data[..]].concat()))))
+    }
+
     /// Returns the next message, or `None` if the connection is closed.
     pub(crate) async fn next(&mut self) -> Option<ExecFrame> {
         self.output.next().await

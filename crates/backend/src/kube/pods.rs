@@ -40,7 +40,30 @@ impl Cluster {
         *self.inner.cache.prefetch.lock() = Some(AbortOnDropHandle::new(task));
     }
 
+    /// Makes the process hold all pods only once, however many tasks list them: lists run one at a time, callers that
+    /// wait share the next one, and each list reuses the unchanged rows of the previous one.
+    pub fn share_pod_lists(&self) {
+        self.inner.cache.shared_pods.get_or_init(Default::default);
+    }
+
     async fn fetch_all_pods(self) -> Result<Pods> {
+        let Some(latest) = self.inner.cache.shared_pods.get() else { return self.download_all_pods().await };
+        let requested = Instant::now();
+        let mut latest = latest.lock().await;
+        match latest.take() {
+            Some((started, pods)) if started > requested => {
+                return Ok(latest.insert((started, pods)).1.clone());
+            }
+            Some((_, pods)) => self.set_watched_pods(pods.rows()),
+            None => {}
+        }
+        let started = Instant::now();
+        let pods = self.download_all_pods().await?;
+        self.set_watched_pods(pods.rows());
+        Ok(latest.insert((started, pods)).1.clone())
+    }
+
+    async fn download_all_pods(&self) -> Result<Pods> {
         let started = Instant::now();
         let (pods, version) = self.inner.list_into::<SharedPodWire, Pods>(&pods_scope()).await?;
         self.inner.cache.store_pods(started, pods.rows(), version);

@@ -27,16 +27,18 @@ pub fn is_on_machine(dir: &Path, machine_boot_id: &str) -> bool {
     !machine_boot_id.is_empty() && boot_id().as_deref() == Some(machine_boot_id) && !is_remote(dir)
 }
 
+/// Returns whether `dir`, which need not exist yet, is on a network file system.
 #[cfg(target_os = "linux")]
-fn is_remote(dir: &Path) -> bool {
+pub fn is_remote(dir: &Path) -> bool {
     let existing = dir.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
     let Ok(stats) = rustix::fs::statfs(existing) else { return false };
     let kind = stats.f_type & 0xFFFF_FFFF;
     NETWORK_FILE_SYSTEMS.iter().any(|(magic, _)| *magic == kind)
 }
 
+/// Returns `false`, because network file systems are detected only on Linux.
 #[cfg(not(target_os = "linux"))]
-fn is_remote(_: &Path) -> bool {
+pub fn is_remote(_: &Path) -> bool {
     false
 }
 

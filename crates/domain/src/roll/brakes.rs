@@ -42,9 +42,13 @@ impl Pause {
     /// Describes where the annotation is and what it says.
     pub fn summary(&self) -> String {
         let namespace = &self.namespace;
-        let object =
-            if self.is_on_lease { format!("Lease {namespace}/pitstop") } else { format!("namespace {namespace}") };
-        let reason = (!matches!(self.reason.as_str(), "" | "true")).then(|| format!("({:.200})", self.reason));
+        let object = if self.is_on_lease {
+            format!("Lease {namespace}/pitstop")
+        } else {
+            format!("namespace {namespace}")
+        };
+        let reason =
+            (!matches!(self.reason.as_str(), "" | "true")).then(|| format!("({:.200})", self.reason));
         format!("rolls are paused by {PAUSE_ANNOTATION} on {object}{}", prefixed(" ", reason))
     }
 
@@ -67,7 +71,11 @@ impl Pause {
 
 /// Returns the command that approves `node`.
 pub fn approve_command(namespace: &str, node: &NodeName) -> String {
-    cmd!("kubectl -n {} annotate lease pitstop {} --overwrite", namespace, format!("{APPROVE_ANNOTATION}={node}"))
+    cmd!(
+        "kubectl -n {} annotate lease pitstop {} --overwrite",
+        namespace,
+        format!("{APPROVE_ANNOTATION}={node}")
+    )
 }
 
 /// Returns the command that removes the exclude label from `node`.

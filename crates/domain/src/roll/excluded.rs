@@ -46,7 +46,12 @@ pub fn excluded_nodes(action: &RollAction, nodes: &[NodeName], cluster: &Cluster
 ///
 /// If that would exclude all `requested` nodes, the selection is taken as intentional and only those that cannot be
 /// serviced are returned.
-fn excluded_workers(action: &RollAction, nodes: &[NodeName], requested: usize, cluster: &ClusterState) -> Vec<ExcludedNode> {
+fn excluded_workers(
+    action: &RollAction,
+    nodes: &[NodeName],
+    requested: usize,
+    cluster: &ClusterState,
+) -> Vec<ExcludedNode> {
     let only_drains = *action == RollAction::DrainOnly;
     let names = || nodes.iter().filter(|node| !cluster.hosts_control_plane_or_etcd(node));
     let workers = || names().filter_map(|node| cluster.nodes.get(node));

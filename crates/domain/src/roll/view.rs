@@ -108,11 +108,15 @@ impl RollView {
 
     /// Returns the node run at the given step index.
     pub fn node_run(&self, step: usize) -> Option<&NodeRunView> {
-        self.node_runs.iter().find(|node_run| node_run.step == step)
+        self.node_runs.get(self.position(step)?)
     }
 
     fn node_run_mut(&mut self, step: usize) -> Option<&mut NodeRunView> {
-        self.node_runs.iter_mut().find(|node_run| node_run.step == step)
+        self.position(step).and_then(|position| self.node_runs.get_mut(position))
+    }
+
+    fn position(&self, step: usize) -> Option<usize> {
+        self.node_runs.binary_search_by_key(&step, |node_run| node_run.step).ok()
     }
 
     /// Returns the node runs that are in progress.

@@ -133,7 +133,9 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
         }
         RunChange::NodeRunStarted { step, run } => LogEntry::for_step(*step, format!("run {run} started")),
         RunChange::Queued { why: reason, .. } if !reason.is_empty() => LogEntry::warn(reason),
-        RunChange::Paced { text, brake, .. } if !text.is_empty() => LogEntry::info(text).warn_if(brake.is_some()),
+        RunChange::Paced { text, brake, .. } if !text.is_empty() => {
+            LogEntry::info(text).warn_if(brake.is_some())
+        }
         RunChange::Counted { step, components } => checklist_entry(*step, components),
         RunChange::Undoing { steps } if steps.is_empty() => LogEntry::warn("aborted; nothing to undo"),
         RunChange::Undoing { steps } => LogEntry::warn(format!(

@@ -51,7 +51,11 @@ impl Driver {
         }
         let change = RunChange::StepEnded { step: index, outcome: outcome.clone(), took_ms };
         self.shared.events.emit(change).await;
-        self.shared.sync_journal_copy(index, false).await;
+        // A resume repeats a step that only reads or waits, so its success can go with the next write.
+        let is_repeatable = !ctx.step.kind.is_mutating() && ctx.step.kind != StepKind::Verify;
+        if !(is_repeatable && matches!(outcome, Outcome::Done(_)) && self.shared.has_large_copy()) {
+            self.shared.sync_journal_copy(index, false).await;
+        }
         stop.unwrap_or(Attempt::Ended(outcome))
     }
 

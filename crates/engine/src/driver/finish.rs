@@ -134,7 +134,8 @@ impl Driver {
                 let path = cmd!("{}", path.display());
                 format!("to restore the original files of {node}, run {read_command} {path} | {extract}")
             });
-        for text in snapshots.chain(archive) {
+        let remote = checkpoint.remote_backup.as_ref().map(crate::checkpoint::RemoteBackup::describe);
+        for text in snapshots.chain(archive).chain(remote) {
             self.shared.events.note(step, text).await;
         }
     }

@@ -353,6 +353,7 @@ fn apply_line(record: &mut Record, line: JournalLine) {
         }
         JournalLine::Checkpoint { mut checkpoint, .. } => {
             pitstop_domain::apps::merge_baseline(&mut checkpoint.apps, &record.checkpoint.apps);
+            checkpoint.found = checkpoint.found.take().or(record.checkpoint.found.take());
             let moved = std::mem::take(&mut record.checkpoint.moved);
             record.checkpoint = Checkpoint { moved, ..*checkpoint };
         }

@@ -161,7 +161,7 @@ fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput)
                 .with_hint("use --via pod, or set etcd.ca, etcd.cert and etcd.key in the configuration"));
         }
         (StepKind::Backup, node, _) => {
-            return step::backup::check_destination(&backends.settings, node.as_ref(), &facts.cluster);
+            return step::backup::check_destination(backends, plan, node.as_ref(), &facts.cluster);
         }
         (StepKind::Power, Some(node), _) => return step::power::check_setup(service, node),
         (StepKind::Patch, ..) | (StepKind::NodeRun, _, Some(RollAction::Reboot))

@@ -14,8 +14,8 @@ use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_domain::forecast::{Hazard, describe_unstartable, findings};
 use pitstop_domain::{
-    Failure, FailureKind, Forecast, Gate, GateId, Kind, NodeName, Plan, RollAction, RunId, Severity, Step,
-    StepKind, Verdict,
+    Failure, FailureKind, Gate, GateId, Kind, NodeName, Plan, RollAction, RunId, Severity, Step, StepKind,
+    Verdict,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -316,8 +316,7 @@ async fn predict(
 /// Applies the rules of the forecast step: pods that need another flag refuse the run, and other findings stop `--yes`.
 fn record_findings(prepared: &mut Prepared, forecast: &DrainForecast, accepted: &Overrides) {
     prepared.request.blocked = forecast.has_findings();
-    let pods: Vec<Forecast> = forecast.nodes.iter().flat_map(|node| node.pods.clone()).collect();
-    if let Err(failure) = predict::ensure_pods_movable(&pods) {
+    if let Err(failure) = predict::ensure_pods_movable(forecast.pods()) {
         prepared.pod_refusal = Some(prepared.refusals.len());
         prepared.refusals.push(failure);
     }

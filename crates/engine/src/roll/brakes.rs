@@ -11,8 +11,8 @@ use pitstop_domain::roll::brakes::{
     APPROVE_ANNOTATION, Brake, EXCLUDE_LABEL, approve_command, include_command, skew_reason,
 };
 use pitstop_domain::{
-    ClusterState, FailureKind, NodeName, NodeRunView, Outcome, RollGroup, RollView, RunChange, RunCommand, Stamp,
-    StepKind, StepView,
+    ClusterState, FailureKind, NodeName, NodeRunView, Outcome, RollGroup, RollView, RunChange, RunCommand,
+    Stamp, StepKind, StepView,
 };
 use std::ops::ControlFlow;
 
@@ -67,11 +67,14 @@ pub(super) fn filter_excluded(
         return None;
     }
     let has_workers = roll.node_runs.iter().any(|node_run| node_run.group != RollGroup::ControlPlane);
-    let row = cluster.nodes.get(&first.node).filter(|_| has_workers && first.group == RollGroup::ControlPlane);
+    let row =
+        cluster.nodes.get(&first.node).filter(|_| has_workers && first.group == RollGroup::ControlPlane);
     Some(match row.and_then(|row| skew_reason(&roll.options.action, row)) {
-        Some(reason) => {
-            NextNode::Wait(format!("{reason}; to include it, run {}", include_command(&first.node)), None, true)
-        }
+        Some(reason) => NextNode::Wait(
+            format!("{reason}; to include it, run {}", include_command(&first.node)),
+            None,
+            true,
+        ),
         None => NextNode::Exclude(first.step, first.node.clone()),
     })
 }
@@ -84,7 +87,11 @@ impl Driver {
     /// Waits while rolls are paused. `next` is the step that is about to start, or `None` before one is selected.
     ///
     /// An idle roll reads the annotation before anything else, so that whatever people do during the pause cannot fail it.
-    pub(super) async fn wait_while_paused(&mut self, runs: &mut NodeRuns, next: Option<usize>) -> BrakeResult {
+    pub(super) async fn wait_while_paused(
+        &mut self,
+        runs: &mut NodeRuns,
+        next: Option<usize>,
+    ) -> BrakeResult {
         let applies = self.shared.events.with_roll(|roll| {
             let is_open = |step: &usize| roll.node_run(*step).is_some_and(is_under_way);
             Some(match next {
@@ -100,7 +107,10 @@ impl Driver {
             Ok(Some(pause)) => pause,
             Err(failure) if failure.kind == FailureKind::Forbidden => {
                 if !std::mem::replace(&mut runs.brakes.has_reported_denial, true) {
-                    self.shared.events.warn(self.first_queued().unwrap_or(0), describe_unreadable(&failure)).await;
+                    self.shared
+                        .events
+                        .warn(self.first_queued().unwrap_or(0), describe_unreadable(&failure))
+                        .await;
                 }
                 return ControlFlow::Continue(());
             }
@@ -146,7 +156,8 @@ impl Driver {
         // A terminal that prompts does not follow the run meanwhile, and a stop for another reason needs its own decision.
         let is_stopped =
             self.is_paused || self.shared.events.with_view(|view| view.held.is_some()).unwrap_or_default();
-        let reads_lease = self.shared.is_confirmed_by_flag() && self.shared.renewer().is_some() && !is_stopped;
+        let reads_lease =
+            self.shared.is_confirmed_by_flag() && self.shared.renewer().is_some() && !is_stopped;
         if reads_lease {
             if self.take_approval(step, &node, was_requested).await {
                 runs.confirmed = (!self.is_automatic).then_some(step);
@@ -173,7 +184,9 @@ impl Driver {
                 return true;
             }
             Ok(Some(named)) => {
-                events.warn(step, format!("ignoring an approval of {named} that had not been requested")).await;
+                events
+                    .warn(step, format!("ignoring an approval of {named} that had not been requested"))
+                    .await;
             }
             Ok(None) => {}
             Err(error) => tracing::warn!("could not read the approval: {error}"),

@@ -15,6 +15,8 @@ use std::collections::BTreeSet;
 
 /// Maximum number of blocked pods or nodes to list.
 const MAX_LISTED: usize = 12;
+/// Maximum number of pods whose forecast a roll journals. Each node run journals its own.
+const MAX_RECORDED: usize = 200;
 
 /// The predicted drains and duration of a roll.
 #[derive(Debug, Clone)]
@@ -103,10 +105,10 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     for text in &forecast.notes {
         ctx.warn(text.clone()).await;
     }
-    let all: Vec<Forecast> = forecast.nodes.iter().flat_map(|node| node.pods.clone()).collect();
-    emit_forecast(ctx, all.iter().filter(|pod| is_notable(pod))).await;
-    ensure_pods_movable(&all)?;
-    Ok(evaluate_forecast(ctx, &all, &forecast, &estimate).await)
+    let notable: Vec<&Forecast> = forecast.pods().filter(|pod| is_notable(pod)).take(MAX_RECORDED).collect();
+    emit_forecast(ctx, notable.into_iter()).await;
+    ensure_pods_movable(forecast.pods())?;
+    Ok(evaluate_forecast(ctx, &forecast, &estimate).await)
 }
 
 /// Returns whether a pod needs its own line because it neither simply moves nor stays.
@@ -115,15 +117,10 @@ fn is_notable(pod: &Forecast) -> bool {
 }
 
 /// Logs the blocked pods and returns the step outcome, which is a warning unless every finding is accepted.
-async fn evaluate_forecast(
-    ctx: &StepContext,
-    all: &[Forecast],
-    forecast: &DrainForecast,
-    estimate: &RollEstimate,
-) -> Outcome {
+async fn evaluate_forecast(ctx: &StepContext, forecast: &DrainForecast, estimate: &RollEstimate) -> Outcome {
     let blocked: BTreeSet<&NodeName> =
         forecast.nodes.iter().filter(|node| node.verdict.is_blocked()).map(|node| &node.node).collect();
-    let mut parts = vec![summarize_pods(all), estimate.summary.clone()];
+    let mut parts = vec![summarize_pods(forecast.pods()), estimate.summary.clone()];
     parts.extend(estimate.window.clone());
     let mut items = Vec::new();
     for node in forecast.nodes.iter().filter(|node| blocked.contains(&node.node)) {
@@ -134,7 +131,11 @@ async fn evaluate_forecast(
     for text in items.iter().take(MAX_LISTED) {
         ctx.warn(text.clone()).await;
     }
-    ctx.progress(Progress { text: summarize_pods(all), items: items.clone(), ..Progress::default() });
+    ctx.progress(Progress {
+        text: summarize_pods(forecast.pods()),
+        items: items.clone(),
+        ..Progress::default()
+    });
     if !blocked.is_empty() {
         let names: Vec<&str> = blocked.iter().take(MAX_LISTED).map(|node| node.as_str()).collect();
         let more = blocked.len().saturating_sub(names.len());

@@ -51,6 +51,10 @@ pub(super) enum RollOutcome {
 impl Driver {
     /// Drives the node runs until they have all ended or the roll stops.
     pub(super) async fn run_nodes(&mut self) -> RollOutcome {
+        if self.shared.backends.settings.runner.is_some() {
+            // Concurrent node runs would each list all pods, and a Job has a memory limit.
+            self.shared.backends.cluster.share_pod_lists();
+        }
         self.requeue_own_worker().await;
         let mut runs = self.resume_node_runs().await;
 
@@ -196,7 +200,12 @@ impl Driver {
     }
 
     /// Like [`Self::publish_wait_status`], and names the brake that causes the wait.
-    async fn publish_status(&mut self, runs: &mut NodeRuns, status: (String, Option<Stamp>, Option<usize>), brake: Option<Brake>) {
+    async fn publish_status(
+        &mut self,
+        runs: &mut NodeRuns,
+        status: (String, Option<Stamp>, Option<usize>),
+        brake: Option<Brake>,
+    ) {
         if runs.wait_status.as_ref() == Some(&status) {
             return;
         }

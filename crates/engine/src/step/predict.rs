@@ -158,9 +158,9 @@ pub(crate) async fn findings_outcome(
 }
 
 /// Fails if any pod cannot be moved with the current drain options.
-pub(crate) fn ensure_pods_movable(pods: &[Forecast]) -> Result<(), Failure> {
+pub(crate) fn ensure_pods_movable<'a>(pods: impl IntoIterator<Item = &'a Forecast>) -> Result<(), Failure> {
     let refused: Vec<&Forecast> =
-        pods.iter().filter(|pod| matches!(pod.class, PodClass::Refuse(_))).collect();
+        pods.into_iter().filter(|pod| matches!(pod.class, PodClass::Refuse(_))).collect();
     if refused.is_empty() {
         return Ok(());
     }

@@ -12,7 +12,7 @@ use super::Api;
 use super::forward::{frame, reach_kubelet};
 use super::request::{Call, Target};
 use super::upgrade::{Socket, Upgrade};
-use crate::host::Output;
+use crate::host::{Output, storage};
 use crate::{Host, JsonExt, Status};
 
 const STDIN: u8 = 0;
@@ -100,6 +100,9 @@ async fn run_on_host(socket: &mut Socket, host: &Host, mut argv: Vec<String>) ->
             input.extend_from_slice(data);
         }
         let text = String::from_utf8_lossy(&input).into_owned();
+        if let Some(group) = text.strip_prefix("{ ").and_then(|text| text.strip_suffix("}; exit\n")) {
+            return run_with_input(socket, host, group).await;
+        }
         if let Some(group) =
             text.strip_prefix("{ ").and_then(|text| text.strip_suffix("} </dev/null; exit\n"))
         {
@@ -110,6 +113,18 @@ async fn run_on_host(socket: &mut Socket, host: &Host, mut argv: Vec<String>) ->
             return Some(host.run_as_root(&["sh".to_owned(), "-c".to_owned(), group.to_owned()]).await);
         }
     }
+}
+
+/// Runs a command line that reads the rest of the input.
+async fn run_with_input(socket: &mut Socket, host: &Host, line: &str) -> Option<Output> {
+    let (length, mut input) = (storage::expected_input(line)?, Vec::new());
+    socket.send(Message::Binary(frame(STDOUT, storage::PROMPT))).await.ok()?;
+    while input.len() < length {
+        if let [STDIN, data @ ..] = &socket.next().await?.ok()?.into_data()[..] {
+            input.extend_from_slice(data);
+        }
+    }
+    Some(host.run_with_input(line, true, input).await)
 }
 
 async fn send_output(socket: &mut Socket, output: &Output) -> Option<()> {

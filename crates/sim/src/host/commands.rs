@@ -5,7 +5,7 @@ use tokio::time::Duration;
 use super::archive::{self, Entry};
 use super::filter;
 use super::shell::{self, Connector, SimpleCommand};
-use super::{Host, etcd_disk, etcd_health, kubeadm, packages, sudo, systemd, units};
+use super::{Host, etcd_disk, etcd_health, kubeadm, packages, storage, sudo, systemd, units};
 use crate::credentials::SSH_USER;
 
 /// The `pgrep` line of a process that idles until shutdown on every Ubuntu host. Its name resembles that of a running
@@ -73,12 +73,17 @@ impl Host {
 
     /// Runs a command line as root or as the SSH user.
     pub(super) async fn run_as(&self, line: &str, is_root: bool) -> Output {
+        self.run_with_input(line, is_root, Vec::new()).await
+    }
+
+    /// Runs a command line whose first command reads `input`.
+    pub(crate) async fn run_with_input(&self, line: &str, is_root: bool, input: Vec<u8>) -> Output {
         let commands = match shell::parse(line) {
             Ok(commands) => commands,
             Err(error) => return Output::failure(2, format!("sh: 1: Syntax error: {}", error.0)),
         };
         let mut combined = Output::default();
-        let mut piped = Vec::new();
+        let mut piped = input;
         for (index, command) in commands.iter().enumerate() {
             let is_skipped = match command.connector {
                 Connector::And => combined.status != 0,
@@ -88,8 +93,8 @@ impl Host {
             if is_skipped {
                 continue;
             }
-            let stdin =
-                if command.connector == Connector::Pipe { std::mem::take(&mut piped) } else { Vec::new() };
+            let reads = index == 0 || command.connector == Connector::Pipe;
+            let stdin = if reads { std::mem::take(&mut piped) } else { Vec::new() };
             let mut output =
                 Box::pin(self.execute(&as_strs(&command.argv), &Caller { is_root, stdin })).await;
             apply_redirections(command, &mut output);
@@ -127,12 +132,15 @@ impl Host {
             "uptime" => self.uptime_command(arguments),
             "df" => self.df(arguments),
             "du" => self.du(arguments),
+            "install" | "find" | "mv" | "rm" if storage::is_addressed(arguments) => {
+                self.storage_command(name, arguments, caller)
+            }
             "find" if arguments.contains(&"db.tmp*") => etcd_disk::temp_files(self, caller),
             "ls" if arguments.first() == Some(&"-d") => self.ls_directory(arguments),
             "ls" if arguments.last() == Some(&"/lib/modules") => Output::line(self.kernel()),
             "tar" => self.tar(arguments, caller),
             "curl" => etcd_health::curl(self, arguments).await,
-            "sudo" => sudo::sudo(self, arguments).await,
+            "sudo" => sudo::sudo(self, arguments, &caller.stdin).await,
             "systemctl" => systemd::systemctl(self, arguments, caller),
             "systemd-inhibit" => systemd::inhibit(self, arguments),
             "reboot" => systemd::reboot(self, caller),
@@ -204,6 +212,7 @@ impl Host {
             ["-c", _, "pitstop-start", directory, _, command, launcher @ ..] => {
                 self.start_patch(directory, command, !launcher.is_empty(), caller.is_root)
             }
+            ["-c", _, storage::RECEIVER, rest @ ..] => self.storage_command(storage::RECEIVER, rest, caller),
             ["-c", _, "pitstop-status", directory, offset] => self.patch_status(directory, offset),
             ["-ec", _, "pitstop-preview", .., version] => kubeadm::preview_images(self, version),
             ["-c", line, ..] if line.contains("madison kubeadm") => packages::list_available_versions(line),
@@ -336,6 +345,9 @@ impl Host {
         let path = arguments.iter().rfind(|argument| !argument.starts_with('-')).copied().unwrap_or("/");
         let (device, total, used, mount) = match path {
             path if path.starts_with("/boot") => ("/dev/sda2", total, used, "/boot"),
+            path if path.starts_with('/') && self.faults().root_full => {
+                ("/dev/sda3", 81_106_868, 80_900_000, "/")
+            }
             path if path.starts_with('/') => ("/dev/sda3", 81_106_868, 23_447_120, "/"),
             path => return Output::failure(1, format!("df: {path}: No such file or directory")),
         };

@@ -12,6 +12,7 @@ mod packages;
 mod patch;
 mod server;
 mod shell;
+pub(crate) mod storage;
 mod sudo;
 mod systemd;
 #[cfg(test)]
@@ -106,6 +107,10 @@ pub struct HostFaults {
     pub slow_login: u64,
     /// `/boot` is full.
     pub boot_full: bool,
+    /// The root file system is almost full.
+    pub root_full: bool,
+    /// Files that commands write differ from their input.
+    pub corrupts_writes: bool,
     /// The host accepts connections but never responds.
     pub hang: bool,
     /// The fault that fails an upgrade: `image-pull`, `pod-hash`, `disk-full`, `package-lock` or `no-version`.
@@ -154,6 +159,7 @@ struct Inner {
     stop: CancellationToken,
     infra: Option<Infrastructure>,
     software: Software,
+    storage: storage::Storage,
     /// Whether the shutdown is waiting for a service to stop.
     stop_job_running: AtomicBool,
 }
@@ -186,6 +192,7 @@ impl Host {
             machine: parts.machine,
             pace,
             software: Software::new(&parts.facts.version),
+            storage: storage::Storage::default(),
             infra: parts.infra,
             facts: parts.facts,
             faults: parts.faults,

@@ -12,7 +12,7 @@ use russh::{Channel, ChannelId, ChannelOpenFailure, MethodKind, MethodSet, SshId
 use tokio_util::sync::CancellationToken;
 
 use super::commands::Output;
-use super::{Host, SESSION_CLOSE_DELAY};
+use super::{Host, SESSION_CLOSE_DELAY, storage};
 use crate::credentials::SSH_USER;
 use crate::spawn_until;
 use crate::wire::{ResettableStream, Socket, connection_refused, run_connection};
@@ -61,7 +61,7 @@ impl Host {
             let _held = stream;
             return std::future::pending().await;
         }
-        let handler = SessionHandler { host: self.clone(), disconnect: disconnect.clone() };
+        let handler = SessionHandler { host: self.clone(), disconnect: disconnect.clone(), upload: None };
         let config = std::sync::Arc::clone(&self.inner.ssh);
         if let Ok(session) = russh::server::run_stream(config, stream, handler).await {
             // Ignore the error that an abrupt client disconnect causes.
@@ -85,9 +85,29 @@ type SshResult<T> = Result<T, russh::Error>;
 struct SessionHandler {
     host: Host,
     disconnect: CancellationToken,
+    /// The command that is waiting for its input.
+    upload: Option<Upload>,
+}
+
+struct Upload {
+    line: String,
+    length: usize,
+    input: Vec<u8>,
 }
 
 impl SessionHandler {
+    fn spawn_command(&self, line: String, input: Vec<u8>, channel: ChannelId, session: &Session) {
+        let (host, disconnect, handle) = (self.host.clone(), self.disconnect.clone(), session.handle());
+        spawn_until(&self.disconnect, async move {
+            let output = host.run_with_input(&line, false, input).await;
+            if output.drops_connection {
+                disconnect.cancel();
+            } else {
+                send_output(&handle, channel, output).await;
+            }
+        });
+    }
+
     fn authenticate(&self, user: &str, key: &russh::keys::PublicKey) -> Auth {
         let is_operator = user == SSH_USER && key.key_data() == self.host.inner.operator.key_data();
         if is_operator && !self.host.machine().power().borrow().stopping {
@@ -161,15 +181,21 @@ impl Handler for SessionHandler {
     ) -> SshResult<()> {
         session.channel_success(channel)?;
         let line = String::from_utf8_lossy(data).into_owned();
-        let (host, disconnect, handle) = (self.host.clone(), self.disconnect.clone(), session.handle());
-        spawn_until(&self.disconnect, async move {
-            let output = host.run(&line).await;
-            if output.drops_connection {
-                disconnect.cancel();
-            } else {
-                send_output(&handle, channel, output).await;
-            }
-        });
+        let Some(length) = storage::expected_input(&line) else {
+            self.spawn_command(line, Vec::new(), channel, session);
+            return Ok(());
+        };
+        self.upload = Some(Upload { line, length, input: Vec::new() });
+        session.data(channel, Bytes::from_static(storage::PROMPT))
+    }
+
+    async fn data(&mut self, channel: ChannelId, data: &[u8], session: &mut Session) -> SshResult<()> {
+        if let Some(upload) = &mut self.upload {
+            upload.input.extend_from_slice(data);
+        }
+        if let Some(upload) = self.upload.take_if(|upload| upload.input.len() >= upload.length) {
+            self.spawn_command(upload.line, upload.input, channel, session);
+        }
         Ok(())
     }
 

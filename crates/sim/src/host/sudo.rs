@@ -8,7 +8,7 @@ use crate::credentials::SSH_USER;
 const REBOOT_COMMAND: [&str; 2] = ["/usr/bin/systemctl", "reboot"];
 
 /// Runs `sudo` with `arguments`.
-pub async fn sudo(host: &Host, arguments: &[&str]) -> Output {
+pub async fn sudo(host: &Host, arguments: &[&str], stdin: &[u8]) -> Output {
     let sudo = host.faults().sudo;
     let options = arguments.iter().take_while(|argument| argument.starts_with('-')).count();
     let (options, command) = arguments.split_at(options);
@@ -27,7 +27,7 @@ pub async fn sudo(host: &Host, arguments: &[&str]) -> Output {
     if command.is_empty() || !is_passwordless(sudo, command) {
         return Output::failure(1, "sudo: a password is required");
     }
-    Box::pin(host.execute(command, &Caller { is_root: true, ..Caller::default() })).await
+    Box::pin(host.execute(command, &Caller { is_root: true, stdin: stdin.to_vec() })).await
 }
 
 /// Returns `true` if `command` may run without a password.

@@ -389,7 +389,9 @@ impl RunDriver {
 
     fn has_skipped_nodes(&self) -> bool {
         let roll = self.view.as_ref().and_then(|view| view.roll.as_ref());
-        roll.is_some_and(|roll| roll.left_alone.iter().any(|node| !node.is_by_platform() && !node.is_labeled()))
+        roll.is_some_and(|roll| {
+            roll.left_alone.iter().any(|node| !node.is_by_platform() && !node.is_labeled())
+        })
     }
 
     fn has_undo_failed(&self) -> bool {

@@ -23,7 +23,7 @@ pub(super) async fn upload_file(ctx: &StepContext, upload: &Upload, file: &Path)
 /// Removes the backups beyond the retention count and returns a summary if any were removed. Errors are only logged.
 pub(super) async fn prune(ctx: &StepContext, cluster_id: &str, verified: &Path) -> Option<String> {
     let settings = ctx.settings();
-    let (dir, keep) = (settings.snapshot_dir.clone(), settings.backup.keep);
+    let (dir, keep) = (settings.backup_dir().to_owned(), settings.backup.keep);
     let (node, cluster, verified) = (ctx.step.node.clone(), cluster_id.to_owned(), verified.to_owned());
     let listing = tokio::task::spawn_blocking(move || {
         let mut surplus = retention::surplus_snapshots(&dir, &cluster, keep, Some(&verified))?;

@@ -102,7 +102,7 @@ async fn archive_host(
 ) -> Result<Option<(String, PathBuf)>, Failure> {
     let Some(hosts) = &ctx.backends().hosts else { return Ok(None) };
     let row = ctx.fetch_node(node).await?;
-    let dir = &ctx.settings().snapshot_dir;
+    let dir = ctx.settings().backup_dir();
     let reporter = StreamProgress::new(ctx, "archiving host files: ");
     let progress = |done: u64| reporter.update(done, None);
     let request = hosts.archive(&row, contents, dir, progress, &ctx.cancel, ctx.permit()).boxed();
@@ -137,7 +137,7 @@ async fn store_kubeadm_config(
     summary: &mut BackupReport,
 ) -> Result<PathBuf, Failure> {
     let name = KUBEADM_CONFIG.1;
-    let dir = &ctx.settings().snapshot_dir;
+    let dir = ctx.settings().backup_dir();
     let storing = object::store(dir, node, KUBEADM_CONFIG, text, ctx.permit());
     let file = ctx.apply_change(&Change::File(format!("save ConfigMap {name}")), storing).await?;
     summary.add(format!("ConfigMap {name}: {}", file.path.display()));

@@ -3,11 +3,14 @@
 
 mod copies;
 mod files;
+mod job;
 mod progress;
+
+pub(super) use job::refresh_snapshot;
 
 use crate::node_cache::{self, NodeListing};
 use crate::text::join;
-use crate::{PlanInput, Settings, StepContext, StepResult};
+use crate::{Backends, PlanInput, Settings, StepContext, StepResult};
 use futures::FutureExt;
 use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
@@ -17,7 +20,8 @@ use pitstop_domain::etcd::scheduled::newest;
 use pitstop_domain::text::{format_bytes, pluralize};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
-    Change, ClusterState, Failure, FailureKind, GateId, Kind, NodeName, NodeRow, Outcome, Step, StepKind, cmd,
+    Change, ClusterState, Failure, FailureKind, GateId, Kind, NodeName, NodeRow, Outcome, Plan, Step,
+    StepKind, cmd,
 };
 use progress::StreamProgress;
 use rustix::fs::Access;
@@ -25,9 +29,11 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+const TIMEOUT: Duration = Duration::from_mins(30);
+
 /// Plans the backup step. With `with_files`, it also archives the control-plane files of `node`.
 pub(crate) fn plan(node: Option<&NodeName>, input: &PlanInput, with_files: bool) -> Step {
-    let dir = input.settings.snapshot_dir.display();
+    let dir = input.settings.backup_dir().display();
     let source_note = node.map_or_else(String::new, |node| format!(" from a member not on {node}"));
     let mut what = format!("take an etcd snapshot{source_note}, verify it, and store it in {dir}");
     // Use a directory that the member's pod shares with its host.
@@ -49,8 +55,7 @@ pub(crate) fn plan(node: Option<&NodeName>, input: &PlanInput, with_files: bool)
             unchecked.push(format!("{path_list} on {node} ({what}): not backed up without SSH"));
         }
     }
-    let timeout = Duration::from_mins(30);
-    Step { node: node.cloned(), timeout, unchecked, ..Step::new(StepKind::Backup, what, command) }
+    Step { node: node.cloned(), timeout: TIMEOUT, unchecked, ..Step::new(StepKind::Backup, what, command) }
 }
 
 /// Plans the backup before a roll. It archives every control-plane node in the roll, since a problem may affect them
@@ -96,12 +101,14 @@ pub(super) async fn run_backup(ctx: &StepContext) -> StepResult {
         ctx.warn(doubt.clone()).await;
     }
     let on_node = check_storage_node(ctx.settings(), ctx.step.node.as_ref(), nodes.iter())?;
-    let (mut stored, mut clusters) = (Vec::new(), Vec::new());
+    job::check_destination(ctx.backends(), &ctx.shared.plan, ctx.step.node.as_ref(), nodes.iter())?;
+    let (mut stored, mut clusters, mut taken) = (Vec::new(), Vec::new(), None);
     if let Some((reason, hint)) = ctx.backends().etcd.as_ref().and_then(Etcd::other_datastore) {
         summary.add(format!("{reason}: {hint}"));
     } else {
         let rows = if doubt.is_none() { &*nodes } else { &[] };
         let file = snapshot_main_cluster(ctx, rows, &mut summary).await?;
+        taken = Some(file.meta.taken);
         clusters.push(file.meta.cluster_id.clone());
         stored.push(file.path);
     }
@@ -112,7 +119,8 @@ pub(super) async fn run_backup(ctx: &StepContext) -> StepResult {
     }
     stored.extend(files::archive_hosts(ctx, &mut summary).await?);
     let files = encrypt_all(ctx, stored, &mut summary).await?;
-    upload_all(ctx, &files, on_node.is_some(), &mut summary).await?;
+    upload_all(ctx, &files, on_node.is_some() || job::is_ephemeral(ctx.settings()), &mut summary).await?;
+    job::keep(ctx, &files, taken, &nodes, &mut summary).boxed().await?;
     if let Some(node) = on_node.filter(|_| ctx.settings().backup.upload.is_none()) {
         summary.warn(format!("the backup is stored on {node} itself; copy it elsewhere"));
     }
@@ -156,6 +164,10 @@ fn check_storage_node<'a>(
     target: Option<&NodeName>,
     rows: impl Iterator<Item = &'a NodeRow>,
 ) -> Result<Option<String>, Failure> {
+    // A Job has its own rules: its pod's disk never counts, and its volume always does.
+    if settings.runner.is_some() {
+        return Ok(None);
+    }
     let is_local = |row: &&NodeRow| locality::is_on_machine(&settings.snapshot_dir, &row.boot_id);
     let rows = rows.filter(|row| target.is_none_or(|node| row.name == *node));
     let Some(row) = rows.filter(is_local).min_by_key(|row| !row.is_control_plane()) else { return Ok(None) };
@@ -173,12 +185,14 @@ fn check_storage_node<'a>(
 
 /// Verifies that the snapshot directory is writable, or can be created, and is not on the `target` node.
 pub(crate) fn check_destination(
-    settings: &Settings,
+    backends: &Backends,
+    plan: &Plan,
     target: Option<&NodeName>,
     cluster: &ClusterState,
 ) -> Result<(), Failure> {
-    check_storage_node(settings, target, cluster.nodes.values())?;
-    let dir = &settings.snapshot_dir;
+    check_storage_node(&backends.settings, target, cluster.nodes.values())?;
+    job::check_destination(backends, plan, target, cluster.nodes.values())?;
+    let dir = backends.settings.backup_dir();
     let is_writable = |path: &Path| path.is_dir() && rustix::fs::access(path, Access::WRITE_OK).is_ok();
     let existing = dir.ancestors().find(|path| path.exists());
     let Some(path) = existing.filter(|path| !is_writable(path)) else { return Ok(()) };
@@ -208,7 +222,7 @@ pub(super) fn ensure_snapshot_recent(ctx: &StepContext) -> Result<(), Failure> {
     if age <= MAX_SNAPSHOT_AGE {
         return Ok(());
     }
-    let newest = store::list(&ctx.settings().snapshot_dir).ok().and_then(|list| {
+    let newest = store::list(ctx.settings().backup_dir()).ok().and_then(|list| {
         list.into_iter().find_map(|item| match item {
             SnapshotEntry::Snapshot(file) if file.meta.has_quorum => Some(file.meta.taken),
             _ => None,
@@ -247,7 +261,10 @@ async fn snapshot_main_cluster(
         crate::locate_etcd(ctx.backends(), rows).await;
     }
     let file = take_snapshot(ctx, etcd, "store an etcd snapshot", summary).await?;
-    let (path, taken) = (Some(file.path.clone()), Some(file.meta.taken));
+    // In a pod, the snapshot counts only once it has been copied elsewhere.
+    let earlier = ctx.checkpoint().snapshot_taken;
+    let taken = if job::is_ephemeral(ctx.settings()) { earlier } else { Some(file.meta.taken) };
+    let path = Some(file.path.clone());
     ctx.save(|checkpoint| (checkpoint.snapshot, checkpoint.snapshot_taken) = (path, taken))?;
     Ok(file)
 }
@@ -275,7 +292,7 @@ async fn take_snapshot(
     summary: &mut BackupReport,
 ) -> Result<SnapshotFile, Failure> {
     let change = Change::File(description.to_owned());
-    let dir = &ctx.settings().snapshot_dir;
+    let dir = ctx.settings().backup_dir();
     let file = ctx
         .retry("taking an etcd snapshot", || {
             let reporter = StreamProgress::new(ctx, String::new());
