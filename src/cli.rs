@@ -13,6 +13,7 @@ use std::time::Duration;
 
 mod accept;
 pub mod complete;
+mod detach;
 mod drain;
 mod help;
 pub mod manual;
@@ -24,6 +25,7 @@ mod runs;
 mod start;
 
 pub use accept::AcceptFlags;
+pub use detach::DetachFlags;
 pub use drain::{DrainFlags, DryRun};
 pub use parse::{format_usage_error, requests_json};
 pub use patch::PatchFlags;

@@ -42,8 +42,13 @@ impl Cli {
             return Err(command.error(ErrorKind::UnknownArgument, text));
         }
         let mut matches = command.try_get_matches_from_mut(normalize_args(args, &command))?;
+        let job_args = super::detach::job_args(&command, &matches);
         let cli = Self::from_arg_matches_mut(&mut matches)?;
-        Ok(Self { command: cli.command.map(super::CliCommand::expand_shorthand), ..cli })
+        let mut command = cli.command.map(super::CliCommand::expand_shorthand);
+        if let Some(super::CliCommand::Run(args)) = &mut command {
+            args.detach.job_args = job_args;
+        }
+        Ok(Self { command, ..cli })
     }
 }
 

@@ -4,8 +4,8 @@
 //! Each shorthand accepts only the flags that apply to it and expands to the equivalent `run`.
 
 use super::{
-    AcceptFlags, CliCommand, DrainFlags, DryRun, Intervals, Output, PatchFlags, RollFlags, UpgradeFlags,
-    complete,
+    AcceptFlags, CliCommand, DetachFlags, DrainFlags, DryRun, Intervals, Output, PatchFlags, RollFlags,
+    UpgradeFlags, complete,
 };
 use crate::domain::kinds::Kind;
 use crate::domain::{Failure, FailureKind, NextBoot, Remedy};
@@ -207,6 +207,8 @@ pub struct RunArgs {
     pub remedy: Option<Remedy>,
     #[command(flatten)]
     pub pods: PodFlags,
+    #[command(flatten)]
+    pub detach: DetachFlags,
 }
 
 /// Arguments of `pitstop rehearse`.
@@ -280,6 +282,8 @@ pub struct RebootArgs {
     pub patch: PatchFlags,
     #[command(flatten)]
     pub drain: DrainFlags,
+    #[command(flatten)]
+    pub detach: DetachFlags,
 }
 
 /// Arguments of `pitstop roll`.
@@ -300,6 +304,8 @@ pub struct RollArgs {
     pub patch: PatchFlags,
     #[command(flatten)]
     pub drain: DrainFlags,
+    #[command(flatten)]
+    pub detach: DetachFlags,
 }
 
 /// Arguments of `pitstop upgrade`.
@@ -320,6 +326,8 @@ pub struct UpgradeArgs {
     pub roll: RollFlags,
     #[command(flatten)]
     pub drain: DrainFlags,
+    #[command(flatten)]
+    pub detach: DetachFlags,
 }
 
 /// Arguments of `pitstop replace`.
@@ -342,6 +350,7 @@ impl RunArgs {
             own: KindFlags::default(),
             remedy: None,
             pods: PodFlags::default(),
+            detach: DetachFlags::default(),
         }
     }
 }
@@ -358,19 +367,19 @@ impl CliCommand {
                 let how = ExecutionFlags { accept, drain, ..ExecutionFlags::default() };
                 RunArgs { how, ..RunArgs::new(Action::Run(Kind::Drain), nodes, start) }
             }
-            Self::Reboot(RebootArgs { nodes, start, accept, intervals, patch, drain }) => {
+            Self::Reboot(RebootArgs { nodes, start, accept, intervals, patch, drain, detach }) => {
                 let how = ExecutionFlags { accept, intervals, patch, drain, ..ExecutionFlags::default() };
-                RunArgs { how, ..RunArgs::new(Action::Run(Kind::Reboot), nodes, start) }
+                RunArgs { how, detach, ..RunArgs::new(Action::Run(Kind::Reboot), nodes, start) }
             }
-            Self::Roll(RollArgs { nodes, start, accept, intervals, roll, patch, drain }) => {
+            Self::Roll(RollArgs { nodes, start, accept, intervals, roll, patch, drain, detach }) => {
                 let how =
                     ExecutionFlags { accept, intervals, roll, patch, drain, ..ExecutionFlags::default() };
-                RunArgs { how, ..RunArgs::new(Action::Run(Kind::Roll), nodes, start) }
+                RunArgs { how, detach, ..RunArgs::new(Action::Run(Kind::Roll), nodes, start) }
             }
-            Self::Upgrade(UpgradeArgs { nodes, upgrade, start, accept, intervals, roll, drain }) => {
+            Self::Upgrade(UpgradeArgs { nodes, upgrade, start, accept, intervals, roll, drain, detach }) => {
                 let how =
                     ExecutionFlags { accept, intervals, roll, upgrade, drain, ..ExecutionFlags::default() };
-                RunArgs { how, ..RunArgs::new(Action::Upgrade, nodes, start) }
+                RunArgs { how, detach, ..RunArgs::new(Action::Upgrade, nodes, start) }
             }
             Self::Replace(ReplaceArgs { nodes, start, intervals }) => {
                 let how = ExecutionFlags { intervals, ..ExecutionFlags::default() };

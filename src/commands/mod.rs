@@ -2,6 +2,7 @@
 
 pub mod capture;
 pub mod compare;
+pub mod detach;
 pub mod explain;
 pub mod headless;
 mod past_runs;

@@ -1,6 +1,6 @@
 //! Implements `pitstop plan KIND` and `pitstop run KIND` by turning their flags into a request.
 
-use super::{connect, run_options};
+use super::{connect, detach, run_options};
 use crate::backend::clock::now;
 use crate::cli::{
     AcceptFlags, Action, DrainFlags, DryRun, ExecutionFlags, GlobalFlags, Intervals, KindFlags, PlanArgs,
@@ -70,7 +70,10 @@ pub(super) async fn plan(global: &GlobalFlags, args: PlanArgs) -> Result<Exit, F
 
 /// Implements `pitstop run`.
 pub(super) async fn run(global: &GlobalFlags, args: RunArgs) -> Result<Exit, Failure> {
-    let RunArgs { target, start, how, own: kind_flags, remedy, pods } = args;
+    if args.detach.detach {
+        detach::validate(global, &args)?;
+    }
+    let RunArgs { target, start, how, own: kind_flags, remedy, pods, detach: detach_flags } = args;
     let ExecutionFlags { accept, intervals, roll, upgrade, patch, drain } = how;
     if target.kind == Action::Upgrade && upgrade.to.is_none() {
         let offers = fetch_available_upgrades(&connect(&Environment::new(global)?).await?).await?;
@@ -110,6 +113,10 @@ pub(super) async fn run(global: &GlobalFlags, args: RunArgs) -> Result<Exit, Fai
     let backends = connect(&environment).await?;
     let policy = environment.policy(backends.cluster.context());
     let args = RunFlags { target, accept, intervals, roll, drain };
+    if detach_flags.detach {
+        let request = args.to_remote_request(&backends, lock).await?;
+        return Box::pin(detach::run(backends, &policy, &request, &detach_flags, &options)).await;
+    }
     let request = kind_flags.apply_next_boot(args.to_request(&backends, lock).await?)?;
     if request.nodes.is_empty() && request.kind.rules().nodes != NodeScope::None {
         return Ok(no_resources_found());
@@ -162,9 +169,16 @@ pub struct RunFlags {
 impl RunFlags {
     /// Validates the flags and builds the request, listing the cluster's nodes to resolve `--all` or a selector.
     pub async fn to_request(&self, backends: &Backends, lock: LockChoice) -> Result<Request, Failure> {
+        let request = self.to_remote_request(backends, lock).await?;
+        check_roll_command(&request, backends)?;
+        Ok(request)
+    }
+
+    /// Like [`Self::to_request`], for a run that needs none of this machine's commands.
+    pub async fn to_remote_request(&self, backends: &Backends, lock: LockChoice) -> Result<Request, Failure> {
         let target = expand_all(backends, self.target.clone(), &self.roll).await?;
         let request = base_request(backends, &target, &self.drain, lock).await?;
-        let request = apply_roll_flags(request, &self.roll, self.intervals, backends)?;
+        let request = apply_roll_flags(request, &self.roll, self.intervals);
         let accept = self.accept.accept.iter().cloned().collect();
         Ok(Request { outage: self.accept.accept_outage, accept, ..request })
     }
@@ -183,16 +197,16 @@ async fn expand_all(backends: &Backends, target: RunTarget, roll: &RollFlags) ->
     Ok(RunTarget { nodes: rows.into_iter().map(|row| row.name.0.into()).collect(), ..target })
 }
 
-fn apply_roll_flags(
-    request: Request,
-    flags: &RollFlags,
-    intervals: Intervals,
-    backends: &Backends,
-) -> Result<Request, Failure> {
+fn apply_roll_flags(request: Request, flags: &RollFlags, intervals: Intervals) -> Request {
     if request.kind != Kind::Roll {
-        return Ok(request);
+        return request;
     }
-    if let RollAction::Command(name) = &flags.action {
+    Request { roll: Some(Box::new(flags.options(intervals))), ..request }
+}
+
+/// Fails if the action of a roll is a command that cannot run on this machine.
+fn check_roll_command(request: &Request, backends: &Backends) -> Result<(), Failure> {
+    if let Some(RollAction::Command(name)) = request.roll.as_ref().map(|roll| &roll.action) {
         let command = backends.settings.service.commands.get(name);
         let reason = match command {
             None => Some(format!("command {name} is not configured")),
@@ -204,7 +218,7 @@ fn apply_roll_flags(
             )));
         }
     }
-    Ok(Request { roll: Some(Box::new(flags.options(intervals))), ..request })
+    Ok(())
 }
 
 /// Builds a request of `kind` for the named nodes.

@@ -11,6 +11,7 @@ mod compared;
 mod console;
 mod contract;
 mod defrag;
+mod detach;
 mod driver;
 mod evidence;
 mod faults;

@@ -5,6 +5,7 @@
 //! repeated time, the earlier is used so that the window does not close late.
 
 use crate::Stamp;
+use crate::text::join;
 use jiff::civil::{Date, Time, Weekday};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan, Zoned};
@@ -154,6 +155,15 @@ impl Window {
         ClockMoment { at: Stamp(moment.timestamp().as_millisecond()), clock }
     }
 }
+
+impl_display!(
+    Window,
+    |window| "{} {}-{} {}",
+    join(WEEKDAYS.iter().filter(|(_, day)| window.days.contains(day)).map(|(name, _)| name), ","),
+    window.from.strftime("%H:%M"),
+    window.to.strftime("%H:%M"),
+    window.zone_name
+);
 
 fn parse_time(text: &str) -> Result<Time, String> {
     Time::strptime("%H:%M", text.trim())

@@ -57,7 +57,7 @@ mod text;
 pub use checkpoint::Checkpoint;
 pub use context::{StepContext, StepResult};
 pub(crate) use driver::Driver;
-pub use driver::{Run, check_takeover, resume, start, start_with_id, undo_run, verified_plan};
+pub use driver::{Run, check_takeover, resume, run_id, start, start_with_id, undo_run, verified_plan};
 pub use forecast::DrainForecast;
 pub use gate::{CheckPurpose, DetailCache, GateInput};
 pub use journal::Record;

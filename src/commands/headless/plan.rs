@@ -56,7 +56,20 @@ pub async fn plan(
         backends.cluster.prefetch_pods();
     }
     let preparing = Box::pin(prepare(backends, policy, request, &Caller::Plan));
-    let mut prepared = preview::while_waiting(&backends.cluster, request, format, preparing).await?;
+    let prepared = preview::while_waiting(&backends.cluster, request, format, preparing).await?;
+    Box::pin(print_prepared(backends, policy, prepared, Vec::new(), format, is_verbose)).await
+}
+
+/// Like [`plan`], for a run that is already prepared, with additional `rows` in the summary.
+pub(crate) async fn print_prepared(
+    backends: &Backends,
+    policy: &Policy,
+    mut prepared: Prepared,
+    rows: Vec<(&'static str, String)>,
+    format: Format,
+    is_verbose: bool,
+) -> Result<Exit, Failure> {
+    let request = &prepared.request.clone();
     annotate_plan(&backends.settings.state_dir, &backends.settings.context, &mut prepared.plan);
     let result = prepared.readiness();
     let components = match count_components(backends, request, prepared.forecast.as_ref()).await {
@@ -84,6 +97,9 @@ pub async fn plan(
             details.extend(no_drain::describe_impact(backends, request).await?);
             let mut overview = Summary::of_run(backends, &prepared);
             overview.add("Components", components.map(|list| summary(&list)));
+            for (label, text) in rows {
+                overview.add(label, [text]);
+            }
             print_plan_text(&prepared, &overview, details, is_verbose)?;
         }
     }

@@ -18,7 +18,7 @@ use crate::domain::{
     ConfirmLevel, Confirmation, Failure, FailureKind, GuardInput, Kind, NodeRow, OpId, Permit, PermitPurpose,
     Policy, Request,
 };
-use crate::engine::{Backends, Caller, Run};
+use crate::engine::{Backends, Caller, Prepared, Run};
 use crate::engine::{node_cache, prepare, start};
 use driver::{Reply, RunDriver};
 use std::time::Duration;
@@ -100,6 +100,31 @@ pub(super) async fn run_with_rows(
     drop(prepared);
     let run = start(backends, plan, permit, OpId(1), is_automatic);
     follow(run, options, policy.context.clone(), prompt).await
+}
+
+/// Prints the summary of a run that a Job will execute, with additional `rows`, and obtains the permit for it.
+pub(crate) async fn confirm_detached(
+    backends: &Backends,
+    policy: &Policy,
+    prepared: &Prepared,
+    rows: Vec<(&'static str, String)>,
+    options: &RunOptions,
+) -> Result<Permit, Failure> {
+    if let Some(refusal) = prepared.refusals.first() {
+        return Err(refusal.clone());
+    }
+    let mut summary = Summary::of_run(backends, prepared).with_details(backends, prepared);
+    // The Job's configuration decides where the snapshot is stored.
+    summary.remove("Backup");
+    for (label, text) in rows {
+        summary.add(label, [text]);
+    }
+    if options.shows_summary() || prepared.plan.outage {
+        summary.print();
+    }
+    let (request, guard_input) = (&prepared.request, prepared.guard_input());
+    let confirmation = ConfirmationInput { permit_for: PermitPurpose::Begin, policy, request, guard_input };
+    confirm(confirmation, options, &mut LinePrompt::new()).await
 }
 
 /// Releases a stale maintenance lock (`pitstop runs unlock`).

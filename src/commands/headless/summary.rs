@@ -124,6 +124,11 @@ impl Summary {
         self.rows.extend(texts.into_iter().map(|text| (label, text)));
     }
 
+    /// Removes the rows with this label.
+    pub(super) fn remove(&mut self, label: &str) {
+        self.rows.retain(|(own, _)| *own != label);
+    }
+
     /// Formats the summary for the given line width.
     pub(super) fn lines(&self, width: usize) -> Vec<String> {
         let mut lines = wrap_labeled("", &self.title, width);

@@ -109,7 +109,7 @@ fn spawn_run(
 }
 
 /// Generates a run ID of the form `KIND-NODE-YYYYMMDDTHHMMSS-xxxx`.
-pub(super) fn run_id(plan: &Plan) -> RunId {
+pub fn run_id(plan: &Plan) -> RunId {
     let time = jiff::Timestamp::from_millisecond(now().0)
         .map_or_else(|_| "0".to_owned(), |at| at.strftime("%Y%m%dT%H%M%S").to_string());
     RunId(format!("{}{time}-{:04x}", run_id_prefix(plan), rand::random::<u16>()))

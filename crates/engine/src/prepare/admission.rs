@@ -21,8 +21,9 @@ pub(super) async fn admit(
     caller: &Caller,
 ) -> Prepared {
     let (mut refusals, mut warnings, mut lock) = (Vec::new(), Vec::new(), None);
-    if matches!(caller, Caller::Plan | Caller::Unattended) {
-        refusals.extend(check_window(backends, request.kind).err());
+    let is_detached = matches!(caller, Caller::Detached);
+    if !caller.has_operator() {
+        refusals.extend(check_window(backends, request.kind, is_detached).err());
     }
     if request.kind.rules().needs_api {
         match check_permissions(backends, &mut request, caller).await {
@@ -44,8 +45,11 @@ pub(super) async fn admit(
         Ok(warning) => warnings.extend(warning),
         Err(failure) => refusals.push(failure),
     }
-    refusals
-        .extend(plan.applicable_steps().find_map(|step| check_setup(backends, &plan, step, &facts).err()));
+    if !is_detached {
+        refusals.extend(
+            plan.applicable_steps().find_map(|step| check_setup(backends, &plan, step, &facts).err()),
+        );
+    }
     match Box::pin(crate::host_access::preview::admit(backends, &plan, &facts.cluster)).await {
         Ok(warning) => warnings.extend(warning),
         Err(failure) => refusals.push(failure),
@@ -85,7 +89,7 @@ fn check_destination(backends: &Backends, to: &str) -> Result<(), Failure> {
 }
 
 /// An unattended run starts only within a maintenance window.
-fn check_window(backends: &Backends, kind: Kind) -> Result<(), Failure> {
+fn check_window(backends: &Backends, kind: Kind, is_detached: bool) -> Result<(), Failure> {
     let opening = backends.settings.timing.windows.state_at(now());
     if !kind.rules().respects_windows || opening.is_open() {
         return Ok(());
@@ -97,7 +101,8 @@ fn check_window(backends: &Backends, kind: Kind) -> Result<(), Failure> {
         _ => String::new(),
     };
     let failure = failure!(Denied, "{kind} is not allowed: {}", opening.describe());
-    Err(failure.with_hint(format!("{opens}to run now, omit --yes and confirm each step manually")))
+    let flags = if is_detached { "--detach and --yes," } else { "--yes" };
+    Err(failure.with_hint(format!("{opens}to run now, omit {flags} and confirm each step manually")))
 }
 
 /// Reviews the RBAC permissions of the run. If the reviews fail, the run's `permissions` check reports that.
@@ -108,6 +113,10 @@ async fn check_permissions(
     request: &mut Request,
     caller: &Caller,
 ) -> Result<Option<String>, Failure> {
+    // The Job's service account needs the permissions, not this user.
+    if matches!(caller, Caller::Detached) {
+        return Ok(None);
+    }
     let mut needed = access::required(request.kind, request.lock);
     if request.kind == Kind::Drain && !matches!(caller, Caller::Plan) {
         // the drain exercises these before its first change, so a review would only add requests

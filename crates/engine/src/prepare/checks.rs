@@ -164,11 +164,12 @@ pub(super) async fn evaluate(
     let predicted = async { if is_live { Ok((None, None)) } else { predict(backends, &plan).await } };
     let nodes = prepared.facts.cluster.nodes.clone();
     let nodes: Vec<_> = nodes.values().collect();
-    let (checked, predicted, (load_balancers, warnings)) = futures::join!(
-        run_checks(backends, prepared, &accepted).boxed(),
-        predicted.boxed(),
-        load_balancer::preview(backends, &plan, &nodes).boxed()
-    );
+    let checked = match caller {
+        Caller::Detached => super::detached::run_checks(backends, prepared, &accepted).boxed(),
+        _ => run_checks(backends, prepared, &accepted).boxed(),
+    };
+    let (checked, predicted, (load_balancers, warnings)) =
+        futures::join!(checked, predicted.boxed(), load_balancer::preview(backends, &plan, &nodes).boxed());
     prepared.load_balancers = load_balancers;
     prepared.warnings.extend(warnings);
     if is_live && plan.kind.rules().drains && !plan.drain.skip {
@@ -253,7 +254,7 @@ async fn run_checks(
     Ok(())
 }
 
-fn record_checks(prepared: &mut Prepared, gates: Vec<Gate>) {
+pub(super) fn record_checks(prepared: &mut Prepared, gates: Vec<Gate>) {
     // An earlier refusal may already list the missing permissions.
     let is_listed = prepared.refusals.iter().any(|refusal| refusal.kind == FailureKind::Forbidden);
     let (listed, others): (Vec<Gate>, Vec<Gate>) =

@@ -8,8 +8,10 @@
 
 mod admission;
 pub(super) mod checks;
+mod detached;
 
 pub use admission::lock_holder;
+pub use detached::{LEFT_TO_JOB, find_later_obstacles};
 
 use super::roll::{RollEstimate, estimate_plan};
 use super::step::upgrade::UpgradePlan;
@@ -31,6 +33,9 @@ pub enum Caller {
     Unattended,
     /// A run that is about to prompt on a terminal.
     Prompt,
+    /// A run that a Job will execute: evaluates what the API server shows, but nothing that depends on this machine's
+    /// permissions, programs or access to hosts.
+    Detached,
     /// The console's dialog, with the watched cluster state. The dialog keeps its own live forecast, except for a roll.
     Console(Box<ClusterState>),
 }
@@ -121,6 +126,7 @@ pub async fn prepare(
         _ if !rules.needs_api => PlanInput::new(backends, ClusterState::default()),
         // a cordon needs etcd's location only to choose its prompt
         Caller::Unattended if rules.only_schedulability => PlanInput::fetch_nodes(backends).await?,
+        Caller::Detached => PlanInput { has_ssh: true, has_etcd: true, ..PlanInput::fetch(backends).await? },
         _ => PlanInput::fetch(backends).await?,
     };
     let unknown = request.nodes.iter().find(|node| !facts.cluster.nodes.contains_key(*node));

@@ -3,6 +3,7 @@
 //! The run's values win, as for the patch command. Checks that exist only locally stay in effect, so that editing a copy
 //! cannot remove them.
 
+use super::Safeguard;
 use super::slot::{SpecArgs, SpecSlot, SpecValue};
 use crate::CommandSpec;
 use crate::health::{Bounds, HealthCheck, HealthOptions, disrupts_nodes};
@@ -110,6 +111,19 @@ impl HealthSpec {
     /// Describes each value that needs approval on another machine.
     pub(super) fn items(&self) -> Vec<String> {
         self.merge(&mut HealthOptions::default(), true).required.into_iter().map(|(item, _)| item).collect()
+    }
+
+    /// Lists the checks, the blocking alerts and the silencing.
+    pub(super) fn safeguards(&self) -> Vec<Safeguard> {
+        let key = "[cluster.CONTEXT.monitoring]";
+        let check = |check: &StoredCheck| {
+            let name = format!("health check {}", check.name);
+            let value = check.item().strip_prefix(&name).unwrap_or_default().trim().to_owned();
+            Safeguard::new(name, "[[health_check]]", value)
+        };
+        let alerts = alerts_item(&self.monitoring).map(|item| Safeguard::new("alert check", key, item));
+        let silence = self.monitoring.silence.then(|| Safeguard::new("silencing of alerts", key, "true"));
+        self.checks.iter().map(check).chain(alerts).chain(silence).collect()
     }
 
     /// Sets the values for rebuilding a plan. They must not be executed.

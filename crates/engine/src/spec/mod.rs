@@ -10,12 +10,14 @@ mod history;
 mod legacy;
 mod rebuild;
 mod restore;
+mod safeguards;
 mod slot;
 
 pub use history::check_against_cluster;
 pub(super) use rebuild::rebuild_steps;
 pub(super) use restore::{RestoredSettings, restore};
 pub use restore::{approval_required, review};
+pub use safeguards::Safeguard;
 
 use crate::host_access::HostAccess;
 use crate::{Backends, RebootMethod, Record, Settings};

@@ -172,6 +172,10 @@ fn start_pod(context: &mut Context, key: &Key, pod: &Object, state: &mut PodStat
     if !is_due(context, key, &mut state.start_at, after) {
         return;
     }
+    if pods::is_unpullable(pod) {
+        context.modify(&PODS, key, pods::set_pull_failed);
+        return;
+    }
     state.is_interrupted = false;
     context.modify(&PODS, key, |pod| run_containers(context, pod));
     for container in items(pod, "/spec/containers") {

@@ -10,7 +10,7 @@ use crate::store::resources::{PRIORITY_CLASSES, Resource};
 use crate::{JsonExt, Span};
 
 /// The prefix of the annotations that control a pod's simulated behavior: `start`, `ready`, `stop` and `runs`
-/// (durations), `crash` (`true`) and `restarts` (the initial count).
+/// (durations), `crash` and `unpullable` (`true`), and `restarts` (the initial count).
 pub const BEHAVIOUR: &str = "sim.pitstop.dev/";
 
 /// The annotation that requests a move by the pod's operator. Its value is one of the strategies in `api::webhook`.
@@ -157,6 +157,17 @@ pub fn set_interrupted(pod: &mut Value, now: &str) {
         "exitCode": 255, "reason": "Unknown", "startedAt": text(pod, "/status/startTime"), "finishedAt": now } });
     set_waiting(pod, count, &terminated, &json!({ "reason": "ContainerCreating" }));
     set_ready(pod, false, now);
+}
+
+/// Returns whether the pod is annotated to fail its image pull.
+pub fn is_unpullable(pod: &Value) -> bool {
+    annotation(pod, &format!("{BEHAVIOUR}unpullable")) == "true"
+}
+
+/// Puts the containers in `ImagePullBackOff`.
+pub fn set_pull_failed(pod: &mut Value) {
+    let message = format!("Back-off pulling image {:?}", text(pod, "/spec/containers/0/image"));
+    set_waiting(pod, 0, &json!({}), &json!({ "reason": "ImagePullBackOff", "message": message }));
 }
 
 /// Puts the containers in `CrashLoopBackOff` with a restart count of `count`.

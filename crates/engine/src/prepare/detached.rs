@@ -1,0 +1,103 @@
+//! Splits the checks of a detached run between the machine that confirms it and the Job that executes it.
+
+use super::Prepared;
+use super::checks::{StepChecks, before_change, record_checks};
+use crate::overrides::Overrides;
+use crate::service::missing_program_error;
+use crate::step::upgrade::check_upgrade;
+use crate::{Backends, DetailCache, health};
+use pitstop_backend::clock::now;
+use pitstop_domain::{Failure, FailureKind, Gate, GateId, Plan, Request, RollAction, StepKind, Verdict};
+use std::collections::BTreeSet;
+
+/// The evidence of a check that only the Job can evaluate.
+pub const LEFT_TO_JOB: &str = "left to the Job";
+
+/// The checks whose result depends on the permissions, programs or credentials of whoever evaluates them.
+const ACCESS_GATES: [GateId; 9] = [
+    GateId::Permissions,
+    GateId::HostIdentity,
+    GateId::HostReady,
+    GateId::HostAccess,
+    GateId::UpgradeHosts,
+    GateId::EtcdQuorum,
+    GateId::EtcdHealthy,
+    GateId::EtcdRead,
+    GateId::EtcdUpgrade,
+];
+
+/// Evaluates the checks that need only the API server, and marks the others as left to the Job.
+pub(super) async fn run_checks(
+    backends: &Backends,
+    prepared: &mut Prepared,
+    accepted: &Overrides,
+) -> Result<(), Failure> {
+    let plan = &prepared.plan.clone();
+    let left = |name: &GateId| name.gate(Verdict::NotApplicable, LEFT_TO_JOB, now());
+    let defer = |gate: Gate| {
+        let is_left = ACCESS_GATES.contains(&gate.name) || gate.verdict == Verdict::Unknown;
+        if is_left { left(&gate.name) } else { gate }
+    };
+    for step in plan.applicable_steps() {
+        match (step.kind, plan.roll_action()) {
+            (StepKind::Preflight, _) => {
+                let siblings = BTreeSet::new();
+                let checks = StepChecks { backends, plan, step, accepted, siblings, is_patched: false };
+                let (_, mut gates) =
+                    checks.read(before_change(plan, None, false), &mut DetailCache::default()).await?;
+                gates.extend(step.gates.iter().filter(|name| **name == GateId::HostAccess).map(left));
+                record_checks(prepared, gates.into_iter().map(defer).collect());
+            }
+            (StepKind::Health, _) => prepared.checks.extend(step.gates.iter().map(left)),
+            (StepKind::Versions, Some(RollAction::Upgrade(target))) => {
+                let mut upgrade = check_upgrade(backends, plan, target.to).await?;
+                upgrade.gates =
+                    upgrade.gates.into_iter().map(|gate| defer(accepted.apply(gate, step.kind))).collect();
+                record_checks(prepared, upgrade.gates.clone());
+                prepared.warnings.extend(upgrade.warnings.clone());
+                prepared.upgrade = Some(upgrade);
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+impl Prepared {
+    /// Returns the plan that services every selected node, even if the run will select only some of them.
+    pub fn full_plan(&self) -> Plan {
+        let mut request: Request = self.request.clone();
+        match request.roll.as_mut().filter(|roll| roll.if_needed) {
+            Some(roll) => roll.if_needed = false,
+            None => return self.plan.clone(),
+        }
+        crate::plan(&request, &self.facts)
+    }
+}
+
+/// Returns what would stop `prepared` on this machine, and would be noticed only after its preflight.
+///
+/// This includes health checks that do not pass, for which the run would wait before it takes the lock.
+pub async fn find_later_obstacles(backends: &Backends, prepared: &Prepared) -> Vec<Failure> {
+    let (plan, service) = (prepared.full_plan(), &backends.settings.service);
+    let mut obstacles = Vec::new();
+    if let Some(RollAction::Command(name)) = plan.roll_action() {
+        let missing = service.checks.get(name).and_then(|argv| missing_program_error(argv));
+        obstacles.extend(missing.map(|why| Failure::new(FailureKind::Local, why)));
+    }
+    if plan.applicable_steps().any(|step| step.kind == StepKind::Health) {
+        let accepted = Overrides::from_reasons(&plan.accept);
+        obstacles
+            .extend(Box::pin(health::preview(backends, &plan, &prepared.facts.cluster, &accepted)).await.1);
+    }
+    for probe in backends.probes.specs() {
+        let pitstop_domain::ProbeTarget::Service { namespace, .. } = &probe.target else { continue };
+        if let Ok(Some(denial)) =
+            backends.cluster.review_access("get", "", "services", "proxy", namespace).await
+        {
+            let failure = failure!(Forbidden, "probe {} cannot run: {denial}", probe.name);
+            obstacles.push(failure.with_hint("add the rule to the chart's rbac.extraRules"));
+        }
+    }
+    obstacles
+}

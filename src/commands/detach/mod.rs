@@ -1,0 +1,183 @@
+//! Implements `--detach`, which confirms a run on this machine and hands it to a Job.
+//!
+//! This machine evaluates only what the API server shows. The Job has its own image, permissions and configuration, so it
+//! verifies the rest itself with [`verify`] and its preflight, while the command waits.
+
+mod args;
+mod confirmed;
+mod image;
+mod launch;
+mod startup;
+mod template;
+
+pub use args::validate;
+pub use confirmed::verify;
+pub use launch::Launched;
+
+use super::headless::run::{RunOptions, confirm_detached};
+use super::headless::signals::Signals;
+use super::headless::{Exit, Format, plan, print_json, print_line, print_notice};
+use crate::backend::kube::JobKey;
+use crate::cli::DetachFlags;
+use crate::cmd;
+use crate::domain::text::join;
+use crate::domain::{Failure, FailureKind, Permit, Policy, Request, RunId};
+use crate::engine::prepare::LEFT_TO_JOB;
+use crate::engine::{Backends, Caller, Prepared, prepare, run_id};
+use confirmed::Confirmed;
+use launch::Launch;
+use serde_json::{Value, json};
+use template::Template;
+use tokio_util::sync::CancellationToken;
+
+/// A run that is ready to be confirmed and handed to a Job.
+pub struct Detachment {
+    pub prepared: Prepared,
+    pub run: RunId,
+    backends: Backends,
+    flags: DetachFlags,
+    template: Template,
+}
+
+impl Detachment {
+    /// Plans the run and its Job without changing anything. Reasons against either are in `prepared.refusals`.
+    pub async fn prepare(
+        mut backends: Backends,
+        policy: &Policy,
+        request: &Request,
+        flags: &DetachFlags,
+    ) -> Result<Self, Failure> {
+        (backends.hosts, backends.etcd) = (None, None);
+        backends.settings.snapshot_dir = "JOB-STORAGE".into();
+        let template = Template::find(&backends.cluster, flags.cronjob.as_ref()).await?;
+        let prepared = Box::pin(prepare(&backends, policy, request, &Caller::Detached)).await?;
+        let mut this =
+            Self { run: run_id(&prepared.plan), prepared, backends, flags: flags.clone(), template };
+        let (cluster, job) = (&this.backends.cluster, this.job(&this.confirmed()));
+        let (admitted, image, journal) = futures::join!(
+            this.template.admit(cluster, &job),
+            image::check(cluster, &this.template, &this.prepared.facts.cluster),
+            // The journal shows whether the run has started.
+            cluster.fetch_journal_copies()
+        );
+        this.prepared.refusals.extend(admitted.err().into_iter().chain(journal.err().map(Failure::from)));
+        match image {
+            Ok(warning) => this.prepared.warnings.extend(warning),
+            Err(failure) => this.prepared.refusals.push(failure),
+        }
+        Ok(this)
+    }
+
+    /// Returns the key of the Job.
+    pub fn job_key(&self) -> JobKey {
+        self.template.job_key(&self.run)
+    }
+
+    fn confirmed(&self) -> Confirmed {
+        Confirmed::new(&self.backends, &self.prepared, self.flags.timeout())
+    }
+
+    fn job(&self, confirmed: &Confirmed) -> Value {
+        let confirmed = json!(confirmed).to_string();
+        let variables = [
+            ("PITSTOP_RUN_ID", self.run.as_str()),
+            ("PITSTOP_REQUESTED_BY", self.backends.settings.holder.as_str()),
+            ("PITSTOP_CONFIRMED", confirmed.as_str()),
+        ];
+        self.template.job(&self.run, &self.flags.job_args, &variables)
+    }
+
+    /// Returns the rows that a summary has only for a detached run.
+    fn summary_rows(&self) -> Vec<(&'static str, String)> {
+        let Self { template, prepared, .. } = self;
+        let left =
+            prepared.checks.iter().filter(|gate| gate.evidence == LEFT_TO_JOB).map(|gate| gate.name.as_str());
+        let left = join(left.chain(["configuration", "snapshot storage"]), ", ");
+        let mut rows = vec![
+            ("Job", format!("from CronJob {} ({}), with its configuration", template.key, template.image())),
+            ("Job", format!("checks before it changes a node: {left}")),
+        ];
+        if !prepared.stops.is_empty() {
+            rows.push(("Warning", "the run will stop at these findings and wait for a command".to_owned()));
+        }
+        rows
+    }
+
+    /// Creates the Job and waits until it has started the run. Otherwise, or after `interrupt`, deletes it again.
+    pub async fn launch(&self, permit: &Permit, interrupt: &CancellationToken) -> Result<Launched, Failure> {
+        let launch = Launch { backends: &self.backends, key: self.job_key(), run: &self.run, permit };
+        Box::pin(launch.start(&self.job(&self.confirmed()), self.flags.timeout(), interrupt)).await
+    }
+
+    fn print(&self, launched: &Launched, format: Format) -> Result<(), Failure> {
+        let (run, job, attach) = (&self.run, self.job_key(), cmd!("pitstop runs attach {}", self.run));
+        if let Launched::Started(record) = launched {
+            let additions = record.header.spec.iter().flat_map(|spec| self.confirmed().additions(spec));
+            additions.for_each(|setting| print_notice(&format!("the Job's configuration adds {setting}")));
+        }
+        match (launched, format) {
+            (Launched::Started(_), Format::Json) => {
+                print_json(&json!({"result": "started", "run": run, "job": job, "attach": attach}))
+            }
+            (Launched::Started(_), Format::Text) => {
+                print_line(&format!("run {run} started in Job {job}\nto follow it: {attach}"))
+            }
+            (Launched::Idle(message), Format::Json) => {
+                print_json(&json!({"result": "nothing_to_do", "run": null, "message": message}))
+            }
+            (Launched::Idle(message), Format::Text) => print_line(&format!("no run was started: {message}")),
+        }
+    }
+}
+
+/// Confirms `request`, hands it to a Job and prints the run's ID.
+pub(super) async fn run(
+    backends: Backends,
+    policy: &Policy,
+    request: &Request,
+    flags: &DetachFlags,
+    options: &RunOptions,
+) -> Result<Exit, Failure> {
+    let detachment = Box::pin(Detachment::prepare(backends, policy, request, flags)).await?;
+    let rows = detachment.summary_rows();
+    if options.is_dry_run {
+        let Detachment { backends, prepared, .. } = detachment;
+        return Box::pin(plan::print_prepared(
+            &backends,
+            policy,
+            prepared,
+            rows,
+            options.format,
+            options.is_verbose,
+        ))
+        .await;
+    }
+    let permit = confirm_detached(&detachment.backends, policy, &detachment.prepared, rows, options).await?;
+    let (mut signals, interrupt) = (Signals::new()?, CancellationToken::new());
+    let on_signals = async {
+        signals.next().await;
+        print_notice(
+            "interrupted; deleting the Job unless its run has begun (interrupt again to quit immediately)",
+        );
+        interrupt.cancel();
+        signals.next().await;
+        let JobKey { namespace, name } = detachment.job_key();
+        Failure::new(FailureKind::Cancelled, format!("the Job may still start run {}", detachment.run))
+            .with_hint(format!("to cancel it, run {}", cmd!("kubectl -n {} delete job {}", namespace, name)))
+    };
+    let result = tokio::select! {
+        result = detachment.launch(&permit, &interrupt) => result,
+        failure = on_signals => Err(failure),
+    };
+    match result {
+        Ok(launched) => detachment.print(&launched, options.format).map(|()| Exit::Done),
+        Err(failure) if interrupt.is_cancelled() => {
+            match options.format {
+                Format::Json => super::headless::print_error_json(&failure),
+                Format::Text => super::headless::print_error(&failure),
+            }
+            Ok(Exit::Interrupted)
+        }
+        Err(failure) => Err(failure),
+    }
+}
