@@ -1,7 +1,7 @@
 # Downloads the binaries: Kubernetes and CoreDNS from conda-forge, etcd from Debian 14 (upgrading to 3.6 requires 3.5.26 or later).
 host_packages() {
   local p missing=()
-  for p in debootstrap iproute2 gcc libc6-dev gpg openssl openssh-client curl; do
+  for p in debootstrap iproute2 gcc libc6-dev gpg openssl openssh-client curl tmux; do
     dpkg -s "$p" >/dev/null 2>&1 || missing+=("$p")
   done
   [ ${#missing[@]} = 0 ] || apt-get install -y --no-install-recommends "${missing[@]}" >/dev/null
