@@ -115,6 +115,7 @@ impl RollFlags {
             keep_going: self.keep_going,
             approve_control_plane: self.approve_control_plane,
             if_needed: self.if_needed,
+            is_selected: false,
         }
     }
 }

@@ -167,6 +167,12 @@ async fn rehearse(global: &GlobalFlags, args: RehearseArgs) -> Result<Exit, Fail
     let ExecutionFlags { accept, intervals, roll, upgrade, patch, drain } = how;
     let roll = roll.with_upgrade(target.kind, upgrade)?;
     rehearse::simulated_kind(target.kind)?;
+    if roll.if_needed {
+        let failure = Failure::new(FailureKind::Local, "--if-needed cannot be simulated");
+        return Err(
+            failure.with_hint("name the nodes instead; a capture does not record which need a reboot")
+        );
+    }
     let node_intervals = if target.kind.is_roll() { Intervals::default() } else { intervals };
     let environment = Environment { intervals: node_intervals, patch, ..Environment::new(global)? };
     let scenario_name = scenario;

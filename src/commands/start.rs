@@ -178,6 +178,14 @@ impl RunFlags {
     pub async fn to_remote_request(&self, backends: &Backends, lock: LockChoice) -> Result<Request, Failure> {
         let target = expand_all(backends, self.target.clone(), &self.roll).await?;
         let request = base_request(backends, &target, &self.drain, lock).await?;
+        let may_reboot = matches!(self.roll.action, RollAction::Reboot | RollAction::Command(_));
+        if self.roll.if_needed && !(request.kind == Kind::Roll && may_reboot) {
+            return Err(Failure::new(
+                FailureKind::Local,
+                "--if-needed is only valid for a roll that reboots",
+            )
+            .with_hint(crate::cmd!("pitstop roll NODE... --if-needed")));
+        }
         let request = apply_roll_flags(request, &self.roll, self.intervals);
         let accept = self.accept.accept.iter().cloned().collect();
         Ok(Request { outage: self.accept.accept_outage, accept, ..request })

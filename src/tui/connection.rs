@@ -74,7 +74,14 @@ impl ClusterConnection {
         tokio::spawn(cancel.child_token().run_until_cancelled_owned(alerts_task));
         let probes = if let Some(hosts) = backends.ssh_hosts() {
             let (probe_tx, probe_rx) = mpsc::channel(PROBE_QUEUE_CAPACITY);
-            probe::spawn(hosts.clone(), generation, probe_rx, tx.clone(), cancel.child_token());
+            probe::spawn(
+                backends.cluster.clone(),
+                hosts.clone(),
+                generation,
+                probe_rx,
+                tx.clone(),
+                cancel.child_token(),
+            );
             let prompts_task = super::hosts::forward_prompts(hosts.watch_prompts(), generation, tx.clone());
             let token = cancel.child_token();
             tokio::spawn(async move {
@@ -83,7 +90,7 @@ impl ClusterConnection {
             Some(probe_tx)
         } else {
             let reason = if backends.hosts.is_some() {
-                "not used; runs create host pods"
+                crate::domain::host::SSH_REPLACED_BY_PODS
             } else {
                 "disabled in the configuration"
             };
@@ -132,8 +139,9 @@ impl ClusterConnection {
 
     /// Checks in the background which of the nodes need a reboot. Does nothing without SSH.
     pub(super) fn query_reboot_need(&self, rows: Vec<NodeRow>, tx: &mpsc::Sender<Msg>) {
-        if let Some(hosts) = &self.backends.hosts {
+        if let Some(hosts) = self.backends.ssh_hosts() {
             super::hosts::spawn_reboot_need_query(
+                self.backends.cluster.clone(),
                 hosts.clone(),
                 self.generation,
                 rows,

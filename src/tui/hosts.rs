@@ -1,11 +1,11 @@
 //! Background tasks for host effects: unlocking SSH keys, trusting host keys, and querying power state and pending
 //! reboots.
 
-use crate::backend::{Bmc, Hosts};
+use crate::backend::{Bmc, Cluster, Hosts};
 use crate::console::Msg;
-use crate::domain::host::{RebootNeed, RebootRequirement};
 use crate::domain::power::PowerReading;
 use crate::domain::{Failure, FailureKind, Generation, NodeName, NodeRow, SshPrompt, UnknownHost};
+use crate::engine::needed::query_host;
 use futures::{StreamExt, stream};
 use std::path::PathBuf;
 use tokio::sync::{mpsc, watch};
@@ -58,6 +58,7 @@ pub(super) fn spawn_power_query(
 
 /// Checks which hosts need a reboot, a few at a time, and sends each result as it arrives.
 pub(super) fn spawn_reboot_need_query(
+    cluster: Cluster,
     hosts: Hosts,
     generation: Generation,
     rows: Vec<NodeRow>,
@@ -66,13 +67,9 @@ pub(super) fn spawn_reboot_need_query(
 ) {
     let query = async move {
         let results = stream::iter(rows).map(|row| {
-            let hosts = hosts.clone();
+            let (cluster, hosts) = (cluster.clone(), hosts.clone());
             async move {
-                let need = hosts.check_reboot_required(&row).await.unwrap_or_else(|error| RebootNeed {
-                    at: crate::backend::clock::now(),
-                    need: RebootRequirement::Unknown(error.to_failure().to_line()),
-                });
-                hosts.mark_displayed(&row.name);
+                let need = query_host(&cluster, &hosts, &row).await;
                 (row.name, need)
             }
         });

@@ -7,7 +7,7 @@
 //! skipped, which avoids a flood of failed logins.
 
 use crate::backend::clock::now;
-use crate::backend::{Error, Hosts};
+use crate::backend::{Cluster, Error, Hosts};
 use crate::console::Msg;
 use crate::domain::{Generation, HostFacts, Liveness, NodeName, NodeRow, Source, Stamp};
 use std::collections::{BTreeMap, VecDeque};
@@ -28,6 +28,7 @@ type ProbeResult = (NodeRow, u8, Result<HostFacts, Error>);
 
 /// Schedules and retries host probes.
 pub(super) struct Prober {
+    cluster: Cluster,
     hosts: Hosts,
     generation: Generation,
     tx: mpsc::Sender<Msg>,
@@ -44,6 +45,7 @@ pub(super) struct Prober {
 
 /// Spawns a task that probes the nodes received on `requests` until it is canceled.
 pub(super) fn spawn(
+    cluster: Cluster,
     hosts: Hosts,
     generation: Generation,
     requests: mpsc::Receiver<NodeRow>,
@@ -51,6 +53,7 @@ pub(super) fn spawn(
     cancel: CancellationToken,
 ) {
     let prober = Prober {
+        cluster,
         hosts,
         generation,
         tx,
@@ -148,6 +151,7 @@ impl Prober {
                 if attempts < MAX_ATTEMPTS && self.hosts.auto_check_reboot() {
                     let (hosts, tx) = (self.hosts.clone(), self.tx.clone());
                     super::hosts::spawn_reboot_need_query(
+                        self.cluster.clone(),
                         hosts,
                         self.generation,
                         vec![row.clone()],

@@ -3,6 +3,7 @@
 
 mod browse;
 mod handover;
+mod needs;
 mod remedies;
 mod ssh;
 

@@ -4,6 +4,7 @@
 mod fleet;
 mod health;
 mod host_pods;
+mod if_needed;
 mod liveness;
 pub mod network;
 mod patch;

@@ -133,6 +133,7 @@ impl Audit {
             // Remedies are run separately. A migration only runs `check` and `compare`, whose requests the tests of the
             // viewer role cover.
             Kind::Resolve | Kind::Move => return,
+            Kind::Query => ("minimal", vec![on(kind, &["worker-1"])]),
         };
         let env = self.env(scenario);
         if kind == Kind::Unlock {

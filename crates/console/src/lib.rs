@@ -23,6 +23,7 @@ pub mod list;
 pub mod model;
 pub mod mouse;
 pub mod msg;
+pub mod needs;
 pub mod outcome;
 pub mod page;
 pub mod palette;

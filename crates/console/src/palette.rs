@@ -102,6 +102,7 @@ const COMMANDS: &[PaletteCommand] = &[
     ),
     entry("answer", T::Nothing, Some(C::Answer), "open the SSH passphrase or host key prompt"),
     entry("needs-reboot", T::Node, Some(C::Needs), "check whether hosts need a reboot"),
+    entry("roll-needed", T::Nothing, Some(C::RollNeeded), "reboot the nodes that need it"),
     entry("extend", T::Nothing, Some(C::Extend), "extend the running step's timeout by 5m"),
     entry("shell", T::Node, Some(C::Shell), "open a node shell (SSH or kubectl debug)"),
     entry("power", T::Node, Some(C::Power), "query a machine's BMC for its power state"),

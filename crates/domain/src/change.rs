@@ -28,6 +28,8 @@ pub enum Change {
     Include(NodeName),
     /// Updates the conditions that show the node's maintenance, or records an Event about it.
     Publish(NodeName),
+    /// Sets or removes the annotation which records that a reboot did not clear the node's need for one.
+    Annotate(NodeName),
     Mark(NodeName),
     Unmark(NodeName),
     Evict {
@@ -142,6 +144,7 @@ impl Change {
             Self::Exclude(node) => format!("exclude {node} from load balancers"),
             Self::Include(node) => format!("return {node} to load balancers"),
             Self::Publish(node) => format!("update the maintenance conditions of {node}"),
+            Self::Annotate(node) => format!("record whether {node} still needs a reboot"),
             Self::Mark(node) => format!("mark {node}"),
             Self::Unmark(node) => format!("unmark {node}"),
             Self::Evict { pod, .. } => format!("evict {pod} ({})", pod.uid),
@@ -183,6 +186,7 @@ impl Change {
             | Self::Uncordon(_)
             | Self::Include(_)
             | Self::Publish(_)
+            | Self::Annotate(_)
             | Self::Unmark(_)
             | Self::ReturnLock
             | Self::Return(_)
@@ -237,6 +241,7 @@ impl Change {
             | Self::Exclude(node)
             | Self::Include(node)
             | Self::Publish(node)
+            | Self::Annotate(node)
             | Self::Mark(node)
             | Self::Unmark(node)
             | Self::MoveLeader(node)

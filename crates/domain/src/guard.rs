@@ -307,6 +307,9 @@ fn base_level(request: &Request, input: GuardInput<'_>) -> ConfirmLevel {
             return ConfirmLevel::TypeName(name);
         }
     }
+    if request.kind == Kind::Query {
+        return ConfirmLevel::Key;
+    }
     let rules = request.kind.rules();
     let Some(first) = request.nodes.first() else {
         let name = || ConfirmLevel::TypeName(rules.name.to_owned());

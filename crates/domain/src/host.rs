@@ -2,12 +2,15 @@
 
 use crate::{NodeName, Stamp};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The label of a host pod, the privileged pod through which a run reaches a host without SSH.
 pub const HOST_POD_LABEL: &str = "pitstop.dev/host-pod";
 /// The start of every host pod's name.
 pub const HOST_POD_PREFIX: &str = "pitstop-host-";
+/// Why the console has no SSH connection if hosts are reached through pods.
+pub const SSH_REPLACED_BY_PODS: &str = "not used; runs create host pods";
 
 /// Extends the hint of an SSH failure with the alternative to SSH.
 pub fn suggest_host_pod(hint: Option<&str>) -> String {
@@ -152,4 +155,61 @@ pub enum RebootRequirement {
 pub struct RebootNeed {
     pub at: Stamp,
     pub need: RebootRequirement,
+    /// The node's boot ID at the time of the check. Empty if it is unknown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub boot_id: String,
+    /// Since when the host has needed a reboot, by its own clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Stamp>,
+    /// The marker files, packages and kernel behind the need. A new entry is a new reason to reboot.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub evidence: BTreeSet<String>,
+    /// Whether the need outlasted the last reboot, and has no new reason since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_persistent: bool,
+}
+
+/// The value of the annotation that records a need which outlasted a reboot.
+#[derive(Serialize, Deserialize)]
+struct PersistentNeed {
+    #[serde(rename = "bootID")]
+    boot_id: String,
+    reasons: BTreeSet<String>,
+}
+
+impl RebootNeed {
+    /// Creates a result without details.
+    pub fn new(at: Stamp, need: RebootRequirement) -> Self {
+        let (boot_id, evidence) = Default::default();
+        Self { at, need, boot_id, since: None, evidence, is_persistent: false }
+    }
+
+    /// Returns whether the host needs a reboot that is expected to help.
+    pub fn is_due(&self) -> bool {
+        matches!(self.need, RebootRequirement::Needed(_)) && !self.is_persistent
+    }
+
+    /// Returns the annotation value that records this need as persistent, or `None` if there is no need.
+    pub fn to_annotation(&self) -> Option<String> {
+        let record = PersistentNeed { boot_id: self.boot_id.clone(), reasons: self.evidence.clone() };
+        serde_json::to_string(&record).ok().filter(|_| matches!(self.need, RebootRequirement::Needed(_)))
+    }
+
+    /// Returns whether `annotation` was written during the same boot and lists every current reason.
+    pub fn is_recorded_in(&self, annotation: &str) -> bool {
+        serde_json::from_str::<PersistentNeed>(annotation)
+            .is_ok_and(|record| record.boot_id == self.boot_id && self.evidence.is_subset(&record.reasons))
+    }
+
+    /// Describes the result for `node`.
+    pub fn describe(&self, node: &NodeName) -> String {
+        match &self.need {
+            RebootRequirement::Needed(reasons) if self.is_persistent => {
+                format!("{node} still needs a reboot after its last one: {}", reasons.join("; "))
+            }
+            RebootRequirement::Needed(reasons) => format!("{node} needs a reboot: {}", reasons.join("; ")),
+            RebootRequirement::NotNeeded => format!("{node} needs no reboot"),
+            RebootRequirement::Unknown(reason) => format!("unknown whether {node} needs a reboot: {reason}"),
+        }
+    }
 }

@@ -24,6 +24,8 @@ pub mod annotation {
     pub const REASON: &str = "pitstop.dev/reason";
     /// The node's previous state, `schedulable` or `cordoned`.
     pub const PRIOR: &str = "pitstop.dev/prior";
+    /// The reasons for a reboot that remained after the node rebooted, as JSON.
+    pub const REBOOT_INEFFECTIVE: &str = "pitstop.dev/reboot-ineffective";
     /// Annotations that make autoscalers ignore a node. Without them, a drained node could be deleted before it
     /// returns.
     pub const AUTOSCALER_GUARDS: [&str; 2] =

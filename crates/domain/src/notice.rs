@@ -74,6 +74,8 @@ pub fn for_change(run: &RunView, context: &str, change: &RunChange) -> Option<No
         RunChange::State { state: RunState::Paused, .. } if run.held.is_some() => Cause::NeedsYou,
         RunChange::State { state: RunState::Failed, .. }
         | RunChange::Finished { state: RunState::Failed | RunState::Interrupted, .. } => Cause::Failed,
+        // There was nothing to do.
+        RunChange::Finished { state: RunState::Done, .. } if run.is_query() => return None,
         RunChange::Finished { .. } if run.kind.rules().respects_windows => Cause::Ended,
         _ => return None,
     };

@@ -89,6 +89,12 @@ pub enum StepKind {
     Inspect,
     /// Reports the results of the run's probes.
     Measure,
+    /// Checks which hosts need a reboot.
+    Query,
+    /// Plans the roll of the nodes that need a reboot.
+    Select,
+    /// Checks whether a node still needs a reboot after it has returned.
+    QueryAfter,
 }
 
 impl StepKind {
@@ -225,6 +231,9 @@ impl StepKind {
             Self::ByHand => "by hand",
             Self::Inspect => "inspect",
             Self::Measure => "measure",
+            Self::Query => "query hosts",
+            Self::Select => "select nodes",
+            Self::QueryAfter => "query host again",
         }
     }
 
@@ -386,6 +395,16 @@ impl Plan {
     /// Returns what a roll, or one of its node runs, does to each node. Returns `None` for other plans.
     pub fn roll_action(&self) -> Option<&crate::RollAction> {
         self.roll.as_ref().map(|roll| &roll.options.action)
+    }
+
+    /// Returns whether the plan only checks which hosts need a reboot, as the first phase of `--if-needed` does.
+    pub fn is_query(&self) -> bool {
+        self.steps.iter().any(|step| step.kind == StepKind::Query)
+    }
+
+    /// Returns whether this plan is replaced by a roll of the nodes that turn out to need a reboot.
+    pub fn awaits_selection(&self) -> bool {
+        self.kind == Kind::Roll && self.is_query()
     }
 
     /// Returns the steps that apply to this run.

@@ -35,6 +35,10 @@ pub fn resume_blocker(view: &RunView) -> Option<String> {
 /// may have begun.
 pub fn resume_actions(view: &RunView, request_sent: bool) -> Vec<OnResume> {
     let steps: Vec<&StepView> = view.steps.iter().filter(|step| !step.is_undo).collect();
+    // The results of a query are outdated by now, and nothing has acted on them.
+    if view.is_query() {
+        return vec![OnResume::Run; steps.len()];
+    }
     steps.iter().map(|step| step_action(view, &steps, step, request_sent)).collect()
 }
 

@@ -246,6 +246,7 @@ pub enum RunCommand {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum RunChange {
+    /// The first event. A roll with `--if-needed` emits it again once it has selected its nodes.
     Planned {
         plan: Plan,
     },
@@ -387,6 +388,12 @@ pub enum RunChange {
         step: usize,
         /// One entry per component. After the maintenance, each includes its count from before.
         components: Vec<ExpectedComponent>,
+    },
+    /// A host was checked for a pending reboot.
+    Queried {
+        step: usize,
+        node: NodeName,
+        need: crate::host::RebootNeed,
     },
     /// Undo has started. `steps` are appended to the plan.
     Undoing {

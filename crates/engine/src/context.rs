@@ -57,6 +57,7 @@ pub struct RunContext {
     pub silencer: Silencer,
     /// The last step whose intent a Job has stored in the cluster.
     pub(crate) stored_step: Mutex<Option<usize>>,
+    pub(crate) selection: Mutex<crate::needed::SelectionState>,
     checkpoint: Mutex<Checkpoint>,
     renewer: Mutex<Option<Arc<LeaseRenewer>>>,
     copier: OnceLock<Arc<Copier>>,
@@ -90,6 +91,7 @@ impl RunContext {
             health_passed: Mutex::default(),
             silencer: Silencer::default(),
             stored_step: Mutex::default(),
+            selection: Mutex::default(),
             checkpoint: Mutex::default(),
             renewer: Mutex::default(),
             copier: OnceLock::new(),
@@ -142,6 +144,13 @@ impl RunContext {
     /// Returns whether this is a node run of a roll whose in-cluster copy is costly to write.
     pub(crate) fn has_large_copy(&self) -> bool {
         self.plan.parent.is_some() && self.copier.get().is_some_and(|copier| copier.is_large())
+    }
+
+    /// Deletes the cluster's copy of the journal, and stops writing it.
+    pub(crate) async fn discard_journal_copy(&self) {
+        if let Some(copier) = self.copier.get() {
+            copier.discard().boxed().await;
+        }
     }
 
     /// Returns whether the run was confirmed with `--yes`.

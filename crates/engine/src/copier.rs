@@ -53,6 +53,8 @@ struct CopierState {
     has_warned: bool,
     /// Set after a permanent error. No further writes are attempted in this run.
     is_disabled: bool,
+    /// Set once the copy has been deleted on purpose.
+    is_discarded: bool,
 }
 
 /// Returns the ConfigMap key for a run's copy. Keys are limited to 253 characters, so a long run ID is cut to its end,
@@ -141,11 +143,31 @@ impl Copier {
             .then(|| format!("{} resumed run {} (now {state})", header.holder, header.run))
     }
 
+    /// Deletes the copy and stops writing it. If that fails, the copy is kept up to date instead.
+    pub(crate) async fn discard(&self) {
+        let mut state = self.state.lock().await;
+        let delete = async {
+            let copies = self.cluster.fetch_journal_copies().await?;
+            if copies.entries.contains_key(&self.name) {
+                let entries = BTreeMap::from([(self.name.clone(), None)]);
+                self.cluster.write_journal_copies(copies.version.as_deref(), &entries, &self.permit).await?;
+            }
+            Ok::<(), Error>(())
+        };
+        match delete.await {
+            Ok(()) => state.is_discarded = true,
+            Err(error) => tracing::warn!("could not delete the journal's copy in the cluster: {error}"),
+        }
+    }
+
     /// Uploads the journal if it has changed.
     ///
     /// Returns a warning for the first failure only. A transient failure is reported only if `is_required` is set.
     pub async fn copy(&self, renewer: Option<&LeaseRenewer>, is_required: bool) -> Option<String> {
         let mut state = self.state.lock().await;
+        if state.is_discarded {
+            return None;
+        }
         // Whoever holds the lock also owns the copy.
         if state.is_disabled || renewer.is_some_and(|renewer| renewer.permanent_loss_reason().is_some()) {
             return None;

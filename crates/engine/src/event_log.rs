@@ -76,6 +76,11 @@ impl EventLog {
         self.op
     }
 
+    /// Returns the channel to the listener.
+    pub(crate) fn sender(&self) -> mpsc::Sender<RunEvent> {
+        self.events.clone()
+    }
+
     /// Calls `f` with the current view. Returns `None` if the run has not been planned yet.
     pub fn with_view<T>(&self, f: impl FnOnce(&RunView) -> T) -> Option<T> {
         self.view.lock().as_ref().map(f)

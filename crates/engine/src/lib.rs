@@ -27,6 +27,7 @@ pub mod kinds;
 pub mod leftovers;
 pub mod locate;
 pub mod lock;
+pub mod needed;
 pub mod node_cache;
 pub mod observed_state;
 pub mod outage;

@@ -84,6 +84,7 @@ struct Inner {
     pace: Pace,
     power: watch::Sender<Power>,
     outcome: Mutex<RebootOutcome>,
+    on_boot: Mutex<Option<Box<dyn Fn() + Send>>>,
     stop: CancellationToken,
 }
 
@@ -100,7 +101,15 @@ impl Machine {
             generation: 1,
         };
         let outcome = Mutex::new(spec.reboot);
-        let inner = Inner { spec, seed, pace, power: watch::Sender::new(power), outcome, stop };
+        let inner = Inner {
+            spec,
+            seed,
+            pace,
+            power: watch::Sender::new(power),
+            outcome,
+            on_boot: Mutex::default(),
+            stop,
+        };
         Self { inner: Arc::new(inner) }
     }
 
@@ -149,6 +158,11 @@ impl Machine {
     /// Sets how the machine reacts to future reboot requests.
     pub fn set_reboot_outcome(&self, outcome: RebootOutcome) {
         *self.inner.outcome.lock() = outcome;
+    }
+
+    /// Sets a function to call whenever a new kernel has started.
+    pub fn on_boot(&self, hook: impl Fn() + Send + 'static) {
+        *self.inner.on_boot.lock() = Some(Box::new(hook));
     }
 
     /// Starts a graceful reboot and returns immediately. Does nothing while the machine is off or shutting down.
@@ -214,7 +228,7 @@ impl Machine {
 
     /// Turns the machine on. If `off_since` is given, does nothing if the machine was power-cycled after that time.
     fn boot(&self, off_since: Option<Instant>, new_kernel: bool) {
-        self.inner.power.send_if_modified(|power| {
+        let has_booted = self.inner.power.send_if_modified(|power| {
             if power.on || off_since.is_some_and(|since| since != power.since) {
                 return false;
             }
@@ -224,6 +238,9 @@ impl Machine {
             *power = Power { on: true, stopping: false, boot_id, since, boots, generation: power.generation };
             true
         });
+        if let Some(hook) = self.inner.on_boot.lock().as_ref().filter(|_| has_booted && new_kernel) {
+            hook();
+        }
     }
 }
 

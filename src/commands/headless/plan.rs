@@ -11,7 +11,7 @@ use crate::domain::{
     ConfirmLevel, ExpectedComponent, Failure, Gate, GateId, Kind, NodeName, Plan, Policy, Request, Verdict,
 };
 use crate::engine::checklist;
-use crate::engine::prepare;
+use crate::engine::needed::prepare_selected;
 use crate::engine::prepare::Readiness;
 use crate::engine::roll::RollEstimate;
 use crate::engine::simulations::annotate_plan;
@@ -37,6 +37,9 @@ struct PlanJson<'a> {
     /// The version changes and checks of an upgrade. Omitted for other kinds.
     #[serde(skip_serializing_if = "Option::is_none")]
     upgrade: Option<&'a UpgradePlan>,
+    /// With `--if-needed`, describes which nodes need a reboot, or when that is determined.
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    selection: &'a [String],
     /// The current component counts, or null if the run does not check components.
     components: Option<&'a [ExpectedComponent]>,
     confirm: Option<&'a ConfirmLevel>,
@@ -55,7 +58,7 @@ pub async fn plan(
     if request.kind.rules().drains && !request.drain.skip {
         backends.cluster.prefetch_pods();
     }
-    let preparing = Box::pin(prepare(backends, policy, request, &Caller::Plan));
+    let preparing = Box::pin(prepare_selected(backends, policy, request, &Caller::Plan));
     let prepared = preview::while_waiting(&backends.cluster, request, format, preparing).await?;
     Box::pin(print_prepared(backends, policy, prepared, Vec::new(), format, is_verbose)).await
 }
@@ -83,6 +86,7 @@ pub(crate) async fn print_prepared(
             reasons: prepared.refusals.iter().chain(&prepared.stops).collect(),
             gates: &prepared.checks,
             upgrade: prepared.upgrade.as_ref(),
+            selection: &prepared.selection,
             kind: request.kind,
             nodes: &request.nodes,
             forecast: prepared.forecast.as_ref().map(ForecastJson::new),
@@ -92,6 +96,9 @@ pub(crate) async fn print_prepared(
             denied: prepared.refusals.first(),
             plan: &prepared.plan,
         })?,
+        Format::Text if prepared.has_nothing_to_do() => {
+            print_line(&format!("result: nothing to do\n  {}", prepared.selection.join("\n  ")))?;
+        }
         Format::Text => {
             let mut details = details(backends, &prepared, is_verbose);
             details.extend(no_drain::describe_impact(backends, request).await?);

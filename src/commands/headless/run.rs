@@ -18,8 +18,9 @@ use crate::domain::{
     ConfirmLevel, Confirmation, Failure, FailureKind, GuardInput, Kind, NodeRow, OpId, Permit, PermitPurpose,
     Policy, Request,
 };
+use crate::engine::needed::prepare_selected;
 use crate::engine::{Backends, Caller, Prepared, Run};
-use crate::engine::{node_cache, prepare, start};
+use crate::engine::{node_cache, start};
 use driver::{Reply, RunDriver};
 use std::time::Duration;
 use tokio::time::MissedTickBehavior;
@@ -75,7 +76,13 @@ pub(super) async fn run_with_rows(
     }
     let caller =
         if options.is_confirmed || !prompt::is_interactive() { Caller::Unattended } else { Caller::Prompt };
-    let prepared = prepare(&backends, policy, &request, &caller).await?;
+    let prepared = Box::pin(prepare_selected(&backends, policy, &request, &caller)).await?;
+    if policy.read_only || prepared.has_nothing_to_do() {
+        prepared.selection.iter().for_each(|line| super::print_notice(line));
+    }
+    if prepared.has_nothing_to_do() {
+        return Ok(Exit::Done);
+    }
     if let Some(refusal) = prepared.refusals.first() {
         let hint = explain_hint(&prepared.checks).filter(|_| options.format == Format::Text);
         let Some(hint) = hint else { return Err(refusal.clone()) };

@@ -40,6 +40,7 @@ impl Summary {
             if matches!(&plan.nodes[..], [node] if is_control_plane(node)) { " (control plane)" } else { "" };
         let mut summary =
             Self::new(format!("{}{role} in {}", describe_plan(plan), backends.settings.context));
+        summary.add("Nodes", prepared.selection.clone());
         summary.add("Checks", count_checks(prepared));
         for gate in &prepared.checks {
             if let Verdict::Accepted(reason) = &gate.verdict {
@@ -66,6 +67,7 @@ impl Summary {
             summary.add("Window", estimate.window.clone());
         } else if (rules.drains || rules.confirms_each_step)
             && plan.kind != Kind::Move
+            && !plan.is_query()
             && prepared.refusals.is_empty()
         {
             summary.add(
@@ -165,6 +167,8 @@ fn describe_plan(plan: &Plan) -> String {
     let (action, nodes) = (plan.kind.rules().prompt, name_nodes(&plan.nodes));
     match (&plan.resolve, plan.roll.as_ref().map(|roll| &roll.options.action)) {
         (Some(resolution), _) => format!("Resolve PDB {} with {}", resolution.budget, resolution.remedy),
+        _ if plan.awaits_selection() => format!("Roll {nodes} (if a reboot is needed)"),
+        _ if plan.kind == Kind::Roll && nodes.is_empty() => "Roll no nodes".to_owned(),
         (_, Some(RollAction::Upgrade(upgrade))) => format!("Upgrade {nodes} to {}", upgrade.to),
         (_, Some(RollAction::Reboot)) => format!("Roll {nodes} (reboot)"),
         (_, Some(RollAction::DrainOnly)) => format!("Roll {nodes} (drain only)"),

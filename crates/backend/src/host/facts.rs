@@ -58,7 +58,7 @@ impl Hosts {
 }
 
 /// Parses the first field of `/proc/uptime`, in fractional seconds.
-fn parse_uptime(text: &str) -> Option<Duration> {
+pub(super) fn parse_uptime(text: &str) -> Option<Duration> {
     let seconds: f64 = text.split_whitespace().next()?.parse().ok()?;
     Duration::try_from_secs_f64(seconds).ok()
 }

@@ -1,63 +1,126 @@
 //! Detects whether a host needs a reboot, from distribution marker files and from an installed kernel that is newer
 //! than the running one. The check is read-only and runs on demand.
 //!
-//! Sources: kured's default sentinel (`/var/run/reboot-required`) and needs-restarting(1), which is a standalone
-//! program in dnf-utils and a subcommand in dnf5. An unknown subcommand also exits 1, so the output is parsed instead
-//! of the exit status.
+//! Sources: kured's default sentinel (`/var/run/reboot-required`), Amazon Linux's smart-restart, and needs-restarting(1),
+//! which is a standalone program in dnf-utils and a subcommand in dnf5. An unknown subcommand also exits 1, so the output
+//! is parsed instead of the exit status.
 
-use super::{CommandOutput, Hosts};
+use super::{CommandOutput, HostTarget, Hosts};
 use crate::Result;
 use crate::clock;
-use pitstop_domain::NodeRow;
 use pitstop_domain::host::{RebootNeed, RebootRequirement};
 use pitstop_domain::text::{pluralize, sanitize};
+use pitstop_domain::{NodeRow, Stamp};
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
+
+const DEBIAN_MARKER: &str = "/run/reboot-required";
+const OSTREE_MARKER: &str = "/run/ostree/staged-deployment";
+const MARKERS: [&str; 4] =
+    [DEBIAN_MARKER, "/run/reboot-needed", OSTREE_MARKER, "/run/smart-restart/reboot-hint-marker"];
+/// Prints the birth time, modification time and name of each file that exists.
+const STAT: [&str; 3] = ["stat", "-c", "%W %Y %n"];
+/// The evidence is stored in an annotation, whose size is limited.
+const MAX_PACKAGES: usize = 100;
+
+/// One line of the output of [`STAT`].
+struct FileTimes<'a> {
+    path: &'a str,
+    modified: i64,
+    /// When the file first appeared, as far as is known. Every package update rewrites a marker.
+    since: Stamp,
+}
+
+fn parse_file_times(line: &str) -> Option<FileTimes<'_>> {
+    let mut fields = line.trim().splitn(3, ' ');
+    // Without support for birth times, the first field is 0 or not a number.
+    let born = fields.next()?.parse::<i64>().ok().filter(|born| *born > 0);
+    let modified: i64 = fields.next()?.parse().ok()?;
+    let since = Stamp(born.map_or(modified, |born| born.min(modified)).saturating_mul(1000));
+    Some(FileTimes { path: fields.next()?, modified, since })
+}
 
 impl Hosts {
     /// Checks whether the host needs a reboot. An inconclusive check is reported as unknown, never as not needed.
     pub async fn check_reboot_required(&self, node: &NodeRow) -> Result<RebootNeed> {
         let target = self.target(node);
         let run = |argv: &'static [&'static str]| self.run_on(&target, argv);
-        let (marker, packages, suse, ostree, restarting, dnf, running, on_disk) = tokio::join!(
-            run(&["test", "-e", "/run/reboot-required"]),
+        let stat = [&STAT[..], &MARKERS[..]].concat();
+        let (stat, packages, restarting, dnf, running, on_disk) = tokio::join!(
+            self.run_on(&target, &stat),
             run(&["cat", "/run/reboot-required.pkgs"]),
-            run(&["test", "-e", "/run/reboot-needed"]),
-            run(&["test", "-e", "/run/ostree/staged-deployment"]),
             self.run_in_c_locale(&target, &["needs-restarting", "-r"]),
             self.run_in_c_locale(&target, &["dnf", "needs-restarting", "-r"]),
             run(&["uname", "-r"]),
             run(&["ls", "-1", "/lib/modules"]),
         );
-        let (marker, packages, suse) = (marker?.completed()?, packages?, suse?.completed()?);
-        let ostree = ostree?.completed()?;
-        let libraries = parse_needs_restarting(&restarting?.completed()?, &dnf?.completed()?);
+        let (stat, packages) = (stat?.completed()?, packages?.completed()?);
+        let (restarting, dnf) = (restarting?.completed()?, dnf?.completed()?);
         let (running, on_disk) = (running?, on_disk?);
-        let mut reasons = Vec::new();
-        if marker.status == Some(0) {
-            let packages = packages.stdout.lines().map(str::trim).filter(|line| !line.is_empty()).count();
-            let suffix =
-                if packages > 0 { format!(" ({})", pluralize(packages, "package")) } else { String::new() };
-            reasons.push(format!("/run/reboot-required exists{suffix}"));
+        let (mut reasons, mut evidence, mut times) = (Vec::new(), BTreeSet::new(), Vec::new());
+        let mut packages: Vec<&str> = packages.stdout.split_whitespace().collect();
+        let files = stat.stdout.lines().filter_map(parse_file_times);
+        for file in files.filter(|file| MARKERS.contains(&file.path)) {
+            reasons.push(describe_marker(file.path, packages.len()));
+            evidence.insert(format!("{} modified at {}", file.path, file.modified));
+            times.push(file.since);
         }
-        if suse.status == Some(0) {
-            reasons.push("/run/reboot-needed exists".to_owned());
-        }
-        if ostree.status == Some(0) {
-            reasons.push("an OS update is staged for the next boot".to_owned());
-        }
+        let libraries = parse_needs_restarting(&restarting, &dnf);
         if libraries == Ok(true) {
             reasons.push("reported by needs-restarting".to_owned());
+            evidence.insert("needs-restarting".to_owned());
+            let lines = restarting.stdout.lines().chain(dnf.stdout.lines());
+            packages.extend(lines.filter_map(|line| line.trim().strip_prefix("* ")));
         }
-        let kernel = find_newer_kernel(&running, &on_disk);
-        if let Ok(Some(reason)) = &kernel {
-            reasons.push(reason.clone());
+        // A host that has no kernel of its own, such as a container, cannot boot a newer one.
+        let has_no_kernel = on_disk.status == Some(0) && on_disk.stdout.trim().is_empty();
+        let kernel = if has_no_kernel { Ok(None) } else { find_newer_kernel(&running, &on_disk) };
+        if let Ok(Some(newest)) = &kernel {
+            reasons.push(format!(
+                "kernel {newest} is installed, {} is running",
+                sanitize(running.stdout.trim())
+            ));
+            evidence.insert(format!("kernel {newest}"));
+            times.extend(self.read_install_time(&target, newest).await);
         }
-        let need = match kernel.and(libraries) {
-            _ if !reasons.is_empty() => RebootRequirement::Needed(reasons),
-            Ok(_) => RebootRequirement::NotNeeded,
-            Err(error) => RebootRequirement::Unknown(error),
+        let markers = match stat.status {
+            Some(0 | 1) => Ok(()),
+            _ => Err(format!("could not read the marker files: {}", sanitize(&stat.failure_reason()))),
         };
-        Ok(RebootNeed { at: clock::now(), need })
+        let result =
+            |need| RebootNeed { boot_id: node.boot_id.clone(), ..RebootNeed::new(clock::now(), need) };
+        if reasons.is_empty() {
+            let error = markers.and(kernel).and(libraries).err();
+            return Ok(result(error.map_or(RebootRequirement::NotNeeded, RebootRequirement::Unknown)));
+        }
+        evidence
+            .extend(packages.iter().take(MAX_PACKAGES).map(|name| format!("package {:.80}", sanitize(name))));
+        let since = match times.into_iter().min() {
+            Some(since) => Some(since),
+            None => self.read_boot_time(&target).await,
+        };
+        Ok(RebootNeed { since, evidence, ..result(RebootRequirement::Needed(reasons)) })
+    }
+
+    async fn read_install_time(&self, target: &HostTarget, kernel: &str) -> Option<Stamp> {
+        let path = format!("/lib/modules/{kernel}");
+        let line = self.read_stdout(target, &[&STAT[..], &[path.as_str()]].concat()).await.ok()?;
+        Some(parse_file_times(&line)?.since)
+    }
+
+    /// Returns the boot time, which is the earliest time at which a need without a date can have arisen.
+    async fn read_boot_time(&self, target: &HostTarget) -> Option<Stamp> {
+        let text = self.read_stdout(target, &["cat", "/proc/uptime"]).await.ok()?;
+        let uptime = i64::try_from(super::facts::parse_uptime(&text)?.as_millis()).ok()?;
+        Some(Stamp(clock::now().0.saturating_sub(uptime)))
+    }
+}
+
+fn describe_marker(path: &str, packages: usize) -> String {
+    match path {
+        DEBIAN_MARKER if packages > 0 => format!("{path} exists ({})", pluralize(packages, "package")),
+        OSTREE_MARKER => "an OS update is staged for the next boot".to_owned(),
+        _ => format!("{path} exists"),
     }
 }
 
@@ -76,7 +139,7 @@ fn parse_needs_restarting(restarting: &CommandOutput, dnf: &CommandOutput) -> Re
     }
 }
 
-/// Describes the newest installed kernel if it is newer than the running one. Fails if either is unknown.
+/// Returns the newest installed kernel if it is newer than the running one. Fails if either is unknown.
 fn find_newer_kernel(running: &CommandOutput, on_disk: &CommandOutput) -> Result<Option<String>, String> {
     let running = sanitize(running.stdout.trim());
     if running.is_empty() {
@@ -91,9 +154,7 @@ fn find_newer_kernel(running: &CommandOutput, on_disk: &CommandOutput) -> Result
     match same_flavor.max_by(|a, b| compare_releases(a, b)) {
         // The host is a container, or its kernel was installed from elsewhere.
         None => Err(format!("no installed kernel has the same flavor as {running}")),
-        Some(newest) if compare_releases(&newest, &running) == Ordering::Greater => {
-            Ok(Some(format!("kernel {newest} is installed, {running} is running")))
-        }
+        Some(newest) if compare_releases(&newest, &running) == Ordering::Greater => Ok(Some(newest)),
         Some(_) => Ok(None),
     }
 }
@@ -122,11 +183,19 @@ mod tests {
     }
 
     #[test]
+    fn a_marker_dates_from_the_earlier_of_its_birth_and_modification() {
+        for (line, since) in [("5 9 /run/x", 5), ("9 5 /run/x", 5), ("0 9 /run/x", 9), ("W 9 /run/x", 9)] {
+            assert_eq!(parse_file_times(line).map(|file| file.since), Some(Stamp(since * 1000)), "{line}");
+        }
+        assert!(parse_file_times("Welcome to the host").is_none());
+    }
+
+    #[test]
     fn compares_kernels_numerically_within_flavor() {
         let newer = |running: &str, disk: &str| find_newer_kernel(&success(running), &success(disk));
         assert_eq!(
             newer("6.1.0-9-amd64\n", "6.1.0-9-amd64\n6.1.0-10-amd64\n"),
-            Ok(Some("kernel 6.1.0-10-amd64 is installed, 6.1.0-9-amd64 is running".to_owned()))
+            Ok(Some("6.1.0-10-amd64".to_owned()))
         );
         assert_eq!(newer("6.1.0-10-amd64", "6.1.0-9-amd64\n6.1.0-10-amd64\n6.9.0-1-cloud-amd64\n"), Ok(None));
         assert!(newer("6.1.0-10-amd64", "").is_err());

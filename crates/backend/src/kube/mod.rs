@@ -53,6 +53,7 @@ mod owners;
 mod pods;
 mod port_forward;
 mod probe;
+mod reboot_need;
 pub mod refusal;
 mod removal;
 mod request;

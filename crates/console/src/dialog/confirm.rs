@@ -191,7 +191,8 @@ const FACT_BUILDERS: [(Kind, KindFacts); 12] = [
 fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     let mut facts: Vec<Fact> = Vec::new();
     // A roll lists its nodes by group instead.
-    let listed = if request.kind == Kind::Roll { &[][..] } else { request.nodes.as_slice() };
+    let listed =
+        if matches!(request.kind, Kind::Roll | Kind::Query) { &[][..] } else { request.nodes.as_slice() };
     for (index, node) in listed.iter().enumerate() {
         facts.push(Fact::plain(if index == 0 { "node" } else { "" }, summarize_node(model, node)));
     }
@@ -209,7 +210,9 @@ fn facts(model: &Model, request: &Request) -> Vec<Fact> {
         let text = format!("the maintenance lock {state}: {}", lock.describe(model.now));
         facts.push(Fact::with_tone(FactTone::Attention, "lock", text));
     }
-    facts.push(Fact::with_tone(FactTone::Dim, "command", equivalent_command(request)));
+    if request.kind != Kind::Query {
+        facts.push(Fact::with_tone(FactTone::Dim, "command", equivalent_command(request)));
+    }
     facts
 }
 

@@ -117,6 +117,9 @@ pub(super) fn equivalent_command(request: &Request) -> String {
         request.roll.as_ref().map(|roll| &roll.action).filter(|action| **action != RollAction::Reboot);
     match action {
         Some(action) => crate::cmd!("pitstop run roll {} --action {}", ..nodes, action),
+        None if request.roll.as_ref().is_some_and(|roll| roll.if_needed) => {
+            crate::cmd!("pitstop run roll {} --if-needed", ..nodes)
+        }
         None => crate::cmd!("pitstop run roll {}", ..nodes),
     }
 }

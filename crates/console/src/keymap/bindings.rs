@@ -122,6 +122,13 @@ const COMMON: &[Binding] = &[
         "reboot",
         "reboot the selected node, or the marked nodes in sequence",
     ),
+    bind(
+        &[Key::char('W')],
+        C::RollNeeded,
+        NODES,
+        "roll needed",
+        "reboot the nodes that need it, as found by b",
+    ),
     bind(&[Key::char('t')], C::Timeline, ROLLING_UPDATE, "timeline", "show the rolling update's timeline"),
     bind(
         &[Key::new(Code::Enter)],

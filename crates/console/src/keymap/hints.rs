@@ -5,8 +5,9 @@ use crate::blocks::pdb_to_open;
 use crate::dialog::dead_node;
 use crate::dialog::entry::{acceptable_checks, has_pending_wait};
 use crate::phase::{SourceState, source_state};
-use crate::{Model, Pane};
-use pitstop_domain::{RunState, RunView, Source, Stamp, StepKind, WindowState, access};
+use crate::{Model, Pane, needs};
+use pitstop_domain::host::RebootNeed;
+use pitstop_domain::{Kind, NodeRow, RunState, RunView, Source, Stamp, StepKind, WindowState, access};
 
 /// A key and its description, as shown in the footer or the help.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +27,8 @@ pub fn footer_hints(model: &Model) -> Vec<Hint> {
     bindings(model.setup.preset)
         .filter(|binding| !binding.label.is_empty() && binding.scope.applies_to(model.focus))
         .filter(|binding| {
-            let is_optional = binding.scope == KeyScope::OpenRun || binding.command == Command::Block;
+            let is_optional = binding.scope == KeyScope::OpenRun
+                || matches!(binding.command, Command::Block | Command::RollNeeded);
             !is_optional || rejection_reason(model, binding.command).is_none()
         })
         .filter_map(|binding| Some((binding, usable_keys(model, binding).next()?)))
@@ -115,9 +117,15 @@ pub fn rejection_reason(model: &Model, command: Command) -> Option<String> {
         C::Moved if model.open.is_none_or(|op| !model.moved.contains_key(&op)) => {
             Some("no drain is open".to_owned())
         }
+        C::Needs if needs::uses_host_pods(model) => rejection_reason(model, C::Run(Kind::Query)),
         C::Needs if source_state(model, Source::Ssh) == SourceState::Absent => {
-            Some("checking for pending reboots requires SSH, which is disabled".to_owned())
+            Some("checking for pending reboots requires SSH, or --via pod".to_owned())
         }
+        C::RollNeeded => rejection_reason(model, C::Run(Kind::Roll)).or_else(|| {
+            let is_due = |row: &NodeRow| needs::current(model, row).is_some_and(RebootNeed::is_due);
+            let mut checked = model.known.needs.keys().filter_map(|node| model.known.cluster.nodes.get(node));
+            (!checked.any(is_due)).then(|| "no node is known to need a reboot; press b to check".to_owned())
+        }),
         C::Block if pdb_to_open(model).is_none() && dead_node::to_resolve(model).is_none() => {
             Some("no blocked evictions; press 3 to list PDBs".to_owned())
         }

@@ -179,6 +179,8 @@ pub enum Command {
     Answer,
     /// Checks which hosts need a reboot.
     Needs,
+    /// Rolls the nodes that need a reboot.
+    RollNeeded,
     /// Extends the running step's timeout.
     Extend,
     Shell,
@@ -219,7 +221,7 @@ impl Command {
 
     /// Returns whether the command starts or controls a run.
     pub fn is_mutating(self) -> bool {
-        self.is_run_command() || matches!(self, Self::Run(_))
+        self.is_run_command() || matches!(self, Self::Run(_) | Self::RollNeeded)
     }
 }
 

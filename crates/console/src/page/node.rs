@@ -181,13 +181,18 @@ fn power_fact(model: &Model, row: &NodeRow) -> Option<Fact> {
 }
 
 fn reboot_needed_fact(model: &Model, row: &NodeRow) -> Fact {
-    let Some(check) = model.known.needs.get(&row.name) else {
+    let Some(check) = crate::needs::current(model, row) else {
         return Fact::with_tone(FactTone::Dim, "needs reboot", "unknown; press b to check");
     };
     let at = format_ago(model, check.at);
     match &check.need {
         RebootRequirement::Needed(reasons) => {
-            Fact::with_tone(FactTone::Attention, "needs reboot", format!("yes, {at}: {}", reasons.join("; ")))
+            let answer = if check.is_persistent { "yes, despite its last reboot" } else { "yes" };
+            Fact::with_tone(
+                FactTone::Attention,
+                "needs reboot",
+                format!("{answer}, {at}: {}", reasons.join("; ")),
+            )
         }
         RebootRequirement::NotNeeded => Fact::plain("needs reboot", format!("no, {at}")),
         RebootRequirement::Unknown(reason) => {

@@ -256,7 +256,7 @@ fn reboot_needed_cell(model: &Model, row: &NodeRow) -> Cell {
     if observed.pending_reboot_checks.contains(&row.name) {
         return text_cell(Tone::Unknown, "checking");
     }
-    let Some(check) = observed.needs.get(&row.name) else {
+    let Some(check) = crate::needs::current(model, row) else {
         let was_requested = !observed.needs.is_empty() || !observed.pending_reboot_checks.is_empty();
         return if was_requested { text_cell(Tone::Unknown, glyphs.unknown) } else { Cell::new() };
     };
@@ -264,6 +264,9 @@ fn reboot_needed_cell(model: &Model, row: &NodeRow) -> Cell {
     let age_suffix =
         if age >= REBOOT_CHECK_STALE_AFTER { format!(" {}", format_duration(age)) } else { String::new() };
     match &check.need {
+        RebootRequirement::Needed(_) if check.is_persistent => {
+            text_cell(Tone::Warn, format!("{} persists{age_suffix}", glyphs.warn))
+        }
         RebootRequirement::Needed(_) => text_cell(Tone::Warn, format!("{} needed{age_suffix}", glyphs.warn)),
         RebootRequirement::NotNeeded => text_cell(Tone::Text, format!("no{age_suffix}")),
         RebootRequirement::Unknown(_) => {

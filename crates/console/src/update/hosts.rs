@@ -6,7 +6,6 @@ use crate::dialog::host::{MAX_MASK_LEN, build};
 use crate::model::UnreachableHost;
 use crate::panes;
 use crate::{Code, Dialog, Effect, Key, Model};
-use pitstop_domain::host::{RebootNeed, RebootRequirement};
 use pitstop_domain::power::PowerReading;
 use pitstop_domain::{ConfirmLevel, Failure, HostFacts, Level, NodeName, RunCommand, SshPrompt};
 use std::time::Duration;
@@ -43,38 +42,6 @@ pub(super) fn handle_unreachable(model: &mut Model, node: NodeName, failure: Fai
     }
     model.known.unreachable.insert(node, UnreachableHost { since, report: failure });
     Vec::new()
-}
-
-/// Stores whether a host needs a reboot, and logs the reasons if it does.
-pub(super) fn handle_reboot_need(model: &mut Model, node: NodeName, need: RebootNeed) -> Vec<Effect> {
-    model.known.pending_reboot_checks.remove(&node);
-    if let RebootRequirement::Needed(reasons) = &need.need {
-        feeds::push_log(
-            model,
-            Level::Info,
-            Some(node.clone()),
-            format!("{node} needs a reboot: {}", reasons.join("; ")),
-        );
-    }
-    model.known.needs.insert(node, need);
-    Vec::new()
-}
-
-/// Checks whether hosts need a reboot: the given node, else the marked nodes, else all listed nodes.
-pub(super) fn query_reboot_need(model: &mut Model, target: Option<NodeName>) -> Vec<Effect> {
-    let marked = &model.lists.nodes.marked;
-    let nodes: Vec<NodeName> = match target {
-        Some(node) => vec![node],
-        None if marked.is_empty() => panes::node_keys(model),
-        None => marked.iter().cloned().collect(),
-    };
-    flash(
-        model,
-        Level::Info,
-        format!("checking {} for pending reboots", pitstop_domain::text::pluralize(nodes.len(), "host")),
-    );
-    model.known.pending_reboot_checks.extend(nodes.iter().cloned());
-    vec![Effect::CheckRebootNeeded(nodes)]
 }
 
 /// Extends the timeout of the open run's current step.

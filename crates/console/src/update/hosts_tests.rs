@@ -97,7 +97,7 @@ fn reboot_need_is_queried_on_demand_and_may_be_unknown() {
     let [Effect::CheckRebootNeeded(nodes)] = &effects[..] else { panic!("{effects:?}") };
     assert_eq!(nodes.len(), 1, "the marked one");
     let (generation, at) = (model.known.generation, model.now);
-    let need = RebootNeed { at, need: RebootRequirement::Unknown("no response".into()) };
+    let need = RebootNeed::new(at, RebootRequirement::Unknown("no response".into()));
     update(&mut model, Msg::Need(generation, nodes[0].clone(), need));
     assert!(model.known.pending_reboot_checks.is_empty());
     let facts = crate::page::facts(&model, &crate::dialog::Subject::Node(nodes[0].clone()));

@@ -83,7 +83,9 @@ fn handle_other_pane_key(model: &mut Model, key: Key) -> Vec<Effect> {
     }
     let (object, pane) = match command {
         C::Timeline => ("the rolling update", 6),
-        _ if targets_node || matches!(command, C::Mark | C::Needs | C::Power | C::Shell) => ("a node", 1),
+        _ if targets_node || matches!(command, C::Mark | C::Needs | C::RollNeeded | C::Power | C::Shell) => {
+            ("a node", 1)
+        }
         _ => ("a list", 1),
     };
     flash(model, Level::Warn, format!("{key} applies to {object}; press {pane} first"));
@@ -186,7 +188,8 @@ pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
         C::Shell => return hosts::open_shell(model, target),
         C::Power => return hosts::query_power(model, target),
         C::Answer => hosts::open_prompt(model),
-        C::Needs => return hosts::query_reboot_need(model, target),
+        C::Needs => return super::needs::query(model, target),
+        C::RollNeeded => super::needs::open_roll_confirm(model),
         C::Reconnect => {
             flash(model, Level::Info, "reloading kubeconfig");
             return vec![Effect::Reconnect];

@@ -11,6 +11,7 @@ mod hosts;
 mod keys;
 mod lists;
 mod mouse;
+mod needs;
 mod notices;
 mod pages;
 mod palette;
@@ -220,7 +221,7 @@ fn handle_host_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
             when_current(model, generation, |model| hosts::handle_unreachable(model, node, report))
         }
         Msg::Need(generation, node, need) => {
-            when_current(model, generation, |model| hosts::handle_reboot_need(model, node, need))
+            when_current(model, generation, |model| needs::handle_result(model, node, need))
         }
         Msg::Questions(generation, prompts) => {
             when_current(model, generation, |model| hosts::handle_prompts(model, prompts))

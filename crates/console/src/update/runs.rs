@@ -52,6 +52,7 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
         reopen_blocked_run(model, event);
         announce_handover(model, event);
     }
+    super::needs::handle_run_event(model, event);
     run_log::log_event(model, event);
     notices::handle_event(model, event)
 }

@@ -2,10 +2,23 @@
 //! node is down.
 
 use super::reboot::recovery_hint;
-use super::{GuardInput, Permit, deny_unsafe_reboot};
+use super::{GuardInput, Permit, PermitPurpose, Request, deny_unsafe_reboot};
 use crate::{Failure, FailureKind, Kind, NodeName};
 
 impl Permit {
+    /// Limits a rolling update's permit to the nodes of `request`. Fails if it does not cover them, or if they cannot be
+    /// rebooted safely.
+    pub fn for_selection(&self, request: &Request, input: GuardInput<'_>) -> Result<Self, Failure> {
+        if request.kind != self.kind || !request.nodes.iter().all(|node| self.nodes.contains(node)) {
+            return Err(Failure::new(
+                FailureKind::Denied,
+                "the confirmation does not cover the selected nodes",
+            ));
+        }
+        (self.kind.rules().denies)(request, input, PermitPurpose::Begin)?;
+        Ok(Self { nodes: request.nodes.clone(), ..self.clone() })
+    }
+
     /// Derives the permit for one node run from a rolling update's permit. Fails if the node is not part of it or
     /// `kind` does not drain.
     pub fn for_node_run(&self, kind: Kind, node: &NodeName) -> Result<Self, Failure> {

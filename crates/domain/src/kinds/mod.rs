@@ -7,6 +7,7 @@ mod defrag;
 mod drain;
 mod move_cluster;
 mod power;
+mod query;
 mod reboot;
 mod replace;
 mod resolve;
@@ -52,6 +53,7 @@ kinds! {
     Defrag: defrag::RULES,
     Unlock: unlock::RULES,
     Move: move_cluster::RULES,
+    Query: query::RULES,
 }
 
 /// The properties of one kind of run. The defaults describe a single action that touches no node.

@@ -2,7 +2,8 @@
 
 use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope, NodesOutcome};
 use crate::Change::{
-    Around, Command, Cordon, Delete, Evict, Exclude, File, Include, MoveLeader, Patch, Reboot, Uncordon,
+    Annotate, Around, Command, Cordon, Delete, Evict, Exclude, File, Include, MoveLeader, Patch, Reboot,
+    Uncordon,
 };
 use crate::access;
 use crate::guard::deny_unsafe_reboot;
@@ -29,6 +30,7 @@ pub(super) static RULES: KindRules = KindRules {
                 change,
                 Patch { .. } | Command { .. } | MoveLeader(_) | Reboot(_) | Around(_) | File(_)
             )
+            || matches!(change, Annotate(_))
     },
     denies: deny_unsafe_reboots,
     lock: LockUse::Takes,
@@ -49,6 +51,10 @@ pub(super) fn deny_unsafe_reboots(
     input: GuardInput<'_>,
     purpose: PermitPurpose,
 ) -> Result<(), Failure> {
+    // The nodes that turn out to need a reboot are checked by `Permit::for_selection`.
+    if request.roll.as_ref().is_some_and(|roll| roll.awaits_selection()) {
+        return Ok(());
+    }
     let mut skipped = BTreeSet::new();
     if let Some((roll, cluster)) = request.roll.as_ref().zip(input.listed_cluster()) {
         skipped = up_to_date(&roll.action, &request.nodes, cluster);

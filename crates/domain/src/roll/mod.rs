@@ -6,12 +6,14 @@
 
 pub mod brakes;
 mod excluded;
+mod needed;
 mod quota;
 mod skipped;
 mod view;
 
 pub use brakes::Brake;
 pub use excluded::{ExcludedNode, excluded_nodes, manual_cordon_reason};
+pub use needed::Selection;
 pub use quota::{QuotaDecision, Unavailable, next_worker, unavailable_workers};
 pub use skipped::{order, up_to_date};
 pub use view::{NodeRunView, RollView};
@@ -154,6 +156,9 @@ pub struct RollOptions {
     /// Whether only the nodes that need a reboot are serviced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub if_needed: bool,
+    /// With `if_needed`, whether the roll's nodes are already those that need a reboot, longest-waiting first.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not", rename = "selected")]
+    pub is_selected: bool,
 }
 
 impl Default for RollOptions {
@@ -168,6 +173,7 @@ impl Default for RollOptions {
             keep_going: false,
             approve_control_plane: false,
             if_needed: false,
+            is_selected: false,
         }
     }
 }

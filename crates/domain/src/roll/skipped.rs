@@ -20,6 +20,9 @@ pub fn up_to_date(action: &RollAction, nodes: &[NodeName], cluster: &ClusterStat
 
 /// Orders the nodes of a roll like [`order_nodes`], with up-to-date workers last so that none of them becomes the canary.
 pub fn order(options: &RollOptions, nodes: &[NodeName], cluster: &ClusterState) -> Vec<RollNode> {
+    if options.is_selected {
+        return super::needed::order_by_waiting(nodes, cluster, options.canary);
+    }
     let current = up_to_date(&options.action, nodes, cluster);
     let is_skipped = |node: &NodeName| current.contains(node) && !cluster.hosts_control_plane_or_etcd(node);
     let (skipped, pending): (Vec<NodeName>, Vec<NodeName>) = nodes.iter().cloned().partition(is_skipped);

@@ -32,6 +32,9 @@ pub struct NodeRunView {
     /// The state of the node's patch command, kept after `child` is dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub patch: Option<PatchState>,
+    /// Whether the node still needed a reboot after its run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub still_needs_reboot: bool,
 }
 
 impl NodeRunView {
@@ -82,7 +85,7 @@ pub struct RollView {
 impl RollView {
     /// Creates the initial view, or returns `None` if `plan` is not a roll.
     pub fn from_plan(plan: &Plan) -> Option<Self> {
-        let roll = plan.roll.as_ref().filter(|_| plan.kind == Kind::Roll)?;
+        let roll = plan.roll.as_ref().filter(|_| plan.kind == Kind::Roll && !plan.is_query())?;
         let steps = plan.steps.iter().enumerate().filter(|(_, step)| step.kind == StepKind::NodeRun);
         let node_runs: Vec<NodeRunView> = steps
             .zip(&roll.nodes)
@@ -260,6 +263,8 @@ impl RollView {
                     },
                     _ => node_run.child = RunView::from_first_event(child).map(Box::new),
                 }
+                node_run.still_needs_reboot |=
+                    matches!(&child.change, RunChange::Queried { need, .. } if need.is_persistent);
                 node_run.patch = node_run.child.as_deref().and_then(RunView::patch_state);
             }
             RunChange::Queued { queue, postponed, .. } => {

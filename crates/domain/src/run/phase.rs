@@ -110,7 +110,8 @@ fn placement(kind: StepKind) -> Placement {
             return Placement::After;
         }
         S::WorkloadRecovery | S::Untaint | S::After | S::Unlock | S::Restore => return Placement::After,
-        S::Preflight | S::Versions | S::Diagnose | S::Inspect => RunPhase::Checks,
+        S::Select | S::QueryAfter => return Placement::After,
+        S::Preflight | S::Versions | S::Diagnose | S::Inspect | S::Query => RunPhase::Checks,
         S::Backup => RunPhase::Snapshot,
         S::Fetch => RunPhase::Download,
         S::Cordon => RunPhase::Cordon,
@@ -334,6 +335,9 @@ pub fn describe_activity(step: &Step) -> String {
         S::ByHand => "Waiting for a manual step",
         S::Inspect => "Running a check",
         S::Measure => "Evaluating the probes",
+        S::Query => "Checking which hosts need a reboot",
+        S::Select => "Selecting the nodes to reboot",
+        S::QueryAfter => "Checking whether {} still needs a reboot",
     };
     template.replace("{}", step.node.as_ref().map_or("the nodes", NodeName::as_str))
 }

@@ -2,7 +2,7 @@
 
 use super::{Outcome, RunView, StepState, StepView};
 use crate::kinds::{Kind, NodesOutcome};
-use crate::text::pluralize;
+use crate::text::{abbreviate, pluralize, prefixed};
 use crate::{NodeName, RollAction, StepKind};
 
 /// Summarizes a completed run. `is_cordoned` returns a node's current cordon state, or `None` if it is unknown.
@@ -13,6 +13,11 @@ pub fn summarize_result(run: &RunView, is_cordoned: impl Fn(&NodeName) -> Option
     {
         return message.clone();
     }
+    if let Some(query) = run.steps.iter().find(|view| view.step.kind == StepKind::Query)
+        && let StepState::Ended(Outcome::Done(message), _) = &query.state
+    {
+        return message.clone();
+    }
     let suffix = match run.roll.as_ref().map(|roll| &roll.options.action) {
         Some(RollAction::Upgrade(upgrade)) => format!(" with {}", upgrade.to),
         _ => String::new(),
@@ -20,11 +25,17 @@ pub fn summarize_result(run: &RunView, is_cordoned: impl Fn(&NodeName) -> Option
     let kind = if is_drain(run) { Kind::Drain } else { run.kind };
     let nodes = serviced_nodes(run);
     let cordoned: Vec<Option<bool>> = nodes.iter().map(is_cordoned).collect();
-    let message = format_result(kind, &nodes, &cordoned, &suffix);
+    let message = format_result(kind, &nodes, &cordoned, &suffix) + &describe_persistent_needs(run);
     match run.nodes.len() - nodes.len() {
         0 => message,
         skipped => format!("{message}; {} skipped", pluralize(skipped, "node")),
     }
+}
+
+fn describe_persistent_needs(run: &RunView) -> String {
+    let node_runs = run.roll.iter().flat_map(|roll| &roll.node_runs);
+    let nodes = abbreviate(node_runs.filter(|entry| entry.still_needs_reboot).map(|entry| &entry.node), 5);
+    prefixed("; a reboot is still needed on ", Some(nodes).filter(|nodes| !nodes.is_empty()))
 }
 
 fn serviced_nodes(run: &RunView) -> Vec<NodeName> {

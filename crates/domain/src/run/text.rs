@@ -5,6 +5,7 @@ use super::{
 };
 use crate::checklist::{regressions, summary};
 use crate::gate::GateGroup;
+use crate::host::{RebootNeed, RebootRequirement};
 use crate::probe::compare;
 use crate::roll::ExcludedNode;
 use crate::state_diff::StateDiff;
@@ -137,6 +138,7 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
             LogEntry::info(text).warn_if(brake.is_some())
         }
         RunChange::Counted { step, components } => checklist_entry(*step, components),
+        RunChange::Queried { step, node, need } => need_entry(*step, node, need),
         RunChange::Undoing { steps } if steps.is_empty() => LogEntry::warn("aborted; nothing to undo"),
         RunChange::Undoing { steps } => LogEntry::warn(format!(
             "aborted; undoing: {}",
@@ -189,6 +191,16 @@ fn state_entry(run: &RunView, state: RunState) -> Option<LogEntry> {
         RunState::Paused => Some(LogEntry::new(Level::Info, step, "paused before this step")),
         RunState::Failed => Some(LogEntry::new(Level::Error, step, "awaiting your decision")),
         RunState::Running | RunState::Interrupted | RunState::Done | RunState::Aborted => None,
+    }
+}
+
+/// The step's outcome summarizes the hosts that are not rebooted for a known reason.
+fn need_entry(step: usize, node: &NodeName, need: &RebootNeed) -> LogEntry {
+    let entry = LogEntry::for_step(step, need.describe(node));
+    match need.need {
+        RebootRequirement::Unknown(_) => entry.warn_if(true),
+        _ if need.is_due() => entry,
+        _ => entry.into_detail(),
     }
 }
 

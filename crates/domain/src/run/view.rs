@@ -150,6 +150,11 @@ impl RunView {
         })
     }
 
+    /// Returns whether the run only checks which hosts need a reboot, or has yet to finish doing so.
+    pub fn is_query(&self) -> bool {
+        self.steps.iter().any(|view| view.step.kind == StepKind::Query)
+    }
+
     /// Returns the changes that the run has made and not undone.
     pub fn changes(&self) -> RecordedChanges {
         self.recorded.clone().unwrap_or_else(|| RecordedChanges::from_steps(&self.steps))
@@ -262,8 +267,14 @@ impl RunView {
             roll.apply(event);
         }
         match &event.change {
+            RunChange::Planned { .. } if self.is_query() => {
+                if let Some(selected) = Self::from_first_event(event) {
+                    *self = Self { started: self.started, ..selected };
+                }
+            }
             RunChange::Planned { .. }
             | RunChange::Noted { .. }
+            | RunChange::Queried { .. }
             | RunChange::Forecast { .. }
             | RunChange::NodeRunStarted { .. }
             | RunChange::Child { .. }

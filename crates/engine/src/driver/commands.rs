@@ -114,6 +114,10 @@ impl Driver {
 
     /// Turns off automatic mode and waits for the user to retry, skip or abort a failed step.
     pub(super) async fn await_failure_decision(&mut self, index: usize) -> Decision {
+        // No node has been changed, so an unattended run has nothing to wait for.
+        if self.shared.plan.is_query() && self.shared.is_confirmed_by_flag() {
+            return Decision::Disconnected;
+        }
         self.is_automatic = false;
         self.set_state(RunState::Failed).await;
         loop {

@@ -90,7 +90,7 @@ impl Driver {
 
     /// Saves the state of the nodes before the run to the checkpoint. Failures are only logged.
     pub(super) async fn capture_initial_state(&self) {
-        if !self.shared.plan.kind.rules().changes_cluster {
+        if !self.shared.plan.kind.rules().changes_cluster || self.shared.plan.is_query() {
             return;
         }
         let Some(found) = unless_cancelled(&self.cancel, self.capture_state()).await else { return };
@@ -150,7 +150,7 @@ impl Driver {
             RunState::Done => plan.kind.rules().confirms_each_step || !temporary_changes.is_empty(),
             _ => false,
         };
-        if !should_compare {
+        if !should_compare || plan.is_query() {
             return;
         }
         let final_state = self.capture_state().await.ok().and_then(Result::ok);

@@ -11,6 +11,7 @@ mod imported;
 mod in_job;
 mod probes;
 mod run_probes;
+mod selection;
 mod status;
 mod stop_reason;
 mod takeover;
@@ -42,6 +43,7 @@ use pitstop_domain::{
 };
 use run_probes::RunProbes;
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -118,6 +120,10 @@ pub fn run_id(plan: &Plan) -> RunId {
 /// Returns the `KIND-NODE-` part of the ID of a run with this plan.
 pub(super) fn run_id_prefix(plan: &Plan) -> String {
     let object = match (&plan.resolve, plan.nodes.first()) {
+        // The first node changes once the nodes are selected.
+        _ if plan.kind == Kind::Roll && plan.roll.as_ref().is_some_and(|roll| roll.options.if_needed) => {
+            "if-needed".to_owned().into()
+        }
         (Some(resolution), _) => resolution.budget.name.clone(),
         (None, Some(node)) => node.0.clone(),
         (None, None) if plan.kind == Kind::Move => "cluster".to_owned().into(),
@@ -243,7 +249,13 @@ impl Driver {
         }
     }
 
-    async fn finish(mut self, end: RunState) {
+    async fn finish(self, end: RunState) {
+        if let ControlFlow::Continue((driver, end)) = self.continue_with_selection(end).await {
+            driver.conclude(end).boxed().await;
+        }
+    }
+
+    async fn conclude(mut self, end: RunState) {
         let step = self.shared.events.view().and_then(|view| view.current()).unwrap_or(0);
         if let Some(message) = self.shared.find_new_owner().await {
             // The leftover changes now belong to whoever resumed the run.

@@ -20,7 +20,7 @@ impl Driver {
     /// Starts the probes and measures any baseline that is not yet known. A probe that is already failing turns off
     /// automatic mode from the start.
     pub(super) async fn start_probes(&mut self, baselines: &Baselines) {
-        if self.shared.plan.kind == Kind::Unlock {
+        if self.shared.plan.kind == Kind::Unlock || self.shared.plan.is_query() {
             return;
         }
         self.warn_about_missing_probes(baselines).await;

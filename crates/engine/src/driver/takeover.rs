@@ -230,7 +230,7 @@ impl Driver {
 
     async fn verify_node_uids(&self) -> Result<(), Failure> {
         // In a roll, each node run verifies its own node.
-        if self.shared.plan.kind.rules().may_replace_nodes {
+        if self.shared.plan.kind.rules().may_replace_nodes || self.shared.plan.is_query() {
             return Ok(());
         }
         let checkpoint = self.shared.checkpoint();

@@ -17,7 +17,7 @@ pub(crate) fn disrupts_nodes(plan: &Plan) -> bool {
 pub(crate) fn insert_steps(mut plan: Plan, input: &PlanInput) -> Plan {
     let options = &input.settings.service.health;
     hooks::insert_hooks(&mut plan, input);
-    let is_needed = disrupts_nodes(&plan) && options.timeouts().next().is_some();
+    let is_needed = disrupts_nodes(&plan) && !plan.is_query() && options.timeouts().next().is_some();
     let Some(first) = plan.nodes.first().filter(|_| is_needed) else { return plan };
     let check = |kind, node: Option<&NodeName>| plan_checks(kind, node, options);
     let steps = &mut plan.steps;

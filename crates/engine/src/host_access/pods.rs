@@ -180,6 +180,24 @@ pub(crate) async fn release_all(ctx: &StepContext, limit: Duration) {
     let _ = timeout(limit, futures::future::join_all(releases)).await;
 }
 
+/// Deletes the host pods of the run whose lock this run took over, which is no longer expected to do so itself.
+pub(crate) async fn release_inherited(ctx: &StepContext, limit: Duration) {
+    let Some(previous) = ctx.checkpoint().took_over else { return };
+    let namespace = &ctx.settings().service.hosts.pod.namespace;
+    let pods = ctx.cluster().list_pods_in_namespace(namespace).await.unwrap_or_default();
+    let names: Vec<&str> =
+        pods.iter().filter(|pod| pod.is_host_pod()).map(|pod| pod.key.name.as_str()).collect();
+    for node in &ctx.shared.plan.nodes {
+        let name = pod_name(&previous, node);
+        if names.contains(&name.as_str()) {
+            let change = TemporaryChange::HostPod { node: node.clone(), namespace: namespace.clone(), name };
+            if !matches!(timeout(limit, release(ctx, &change).boxed()).await, Ok(Ok(()))) {
+                ctx.warn(change.describe_with_command()).await;
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

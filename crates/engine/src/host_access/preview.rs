@@ -23,7 +23,7 @@ fn needs_pods(backends: &Backends, plan: &Plan, cluster: &ClusterState) -> bool 
         && plan.roll_action() != Some(&RollAction::DrainOnly)
         && plan.nodes.iter().any(|node| has_shell(node, cluster));
     let reads_hosts = backends.etcd.as_ref().is_some_and(Etcd::uses_host_credentials) && uses_etcd(plan);
-    backends.host_pods().is_some() && (services_hosts || reads_hosts)
+    backends.host_pods().is_some() && (services_hosts || reads_hosts || plan.is_query())
 }
 
 /// Fails if the API server would refuse a host pod on `node`, or the user could not use it.

@@ -185,6 +185,11 @@ impl Record {
         })
     }
 
+    /// Returns whether this is the first phase of a roll with `--if-needed`, whose journal the second phase replaces.
+    pub fn awaits_selection(&self) -> bool {
+        self.plan().is_some_and(Plan::awaits_selection)
+    }
+
     /// Returns the time of the last event, or of the header if there is none.
     pub fn last_activity(&self) -> Stamp {
         self.events.last().map_or(self.header.at, |event| event.at)
@@ -192,7 +197,8 @@ impl Record {
 
     /// Returns whether this record includes a takeover that happened after `other` ended.
     pub fn is_ahead_of(&self, other: &Self) -> bool {
-        let age = |record: &Self| (record.later_headers.len(), record.last_header().at);
+        let age =
+            |record: &Self| (!record.awaits_selection(), record.later_headers.len(), record.last_header().at);
         age(self) > age(other)
     }
 

@@ -58,6 +58,7 @@ fn base_plan(request: &Request, input: &PlanInput) -> Plan {
             request.resolve.iter().flat_map(|resolution| resolve::steps(resolution, &request.drain)).collect()
         }
         Kind::Move => step::migration::plan(&input.settings, request),
+        Kind::Query => vec![crate::needed::plan_query(&request.nodes)],
         Kind::Roll => return roll::plan(request, input),
     };
     Plan {

@@ -70,6 +70,7 @@ pub(super) async fn admit(
         estimate: None,
         upgrade: None,
         guard_output: None,
+        selection: Vec::new(),
     }
 }
 
@@ -171,6 +172,10 @@ fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput)
         }
         (StepKind::Backup, node, _) => {
             return step::backup::check_destination(backends, plan, node.as_ref(), &facts.cluster);
+        }
+        (StepKind::Query, ..) if backends.hosts.is_none() => {
+            let failure = failure!(Denied, "cannot check which hosts need a reboot: SSH is disabled");
+            return Err(failure.with_hint("use --via pod, or enable [cluster.CONTEXT.ssh]"));
         }
         (StepKind::Power, Some(node), _) => return step::power::check_setup(service, node),
         (StepKind::Patch, ..) | (StepKind::NodeRun, _, Some(RollAction::Reboot))

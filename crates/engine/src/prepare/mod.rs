@@ -91,6 +91,8 @@ pub struct Prepared {
     pub upgrade: Option<UpgradePlan>,
     /// The output of the `before` program of a roll's command.
     pub guard_output: Option<String>,
+    /// For a roll with `--if-needed`, describes which nodes need a reboot, or when that is determined.
+    pub selection: Vec<String>,
 }
 
 impl Prepared {
@@ -135,7 +137,11 @@ pub async fn prepare(
         return Err(unknown_node(node, &facts.cluster.nodes));
     }
     let mut prepared = admission::admit(backends, policy, request.clone(), facts, caller).boxed().await;
-    if !matches!(caller, Caller::Unattended) {
+    let is_query = prepared.plan.is_query();
+    prepared
+        .selection
+        .extend(prepared.plan.awaits_selection().then(|| crate::needed::UNDETERMINED.to_owned()));
+    if !matches!(caller, Caller::Unattended) && !is_query {
         checks::evaluate(backends, &mut prepared, caller).boxed().await?;
     }
     if health::disrupts_nodes(&prepared.plan) {
@@ -149,6 +155,7 @@ pub async fn prepare(
         prepared.confirmation = required_level(policy, &prepared.request, prepared.guard_input()).ok();
     }
     if let (Some(roll), None, true) = (&prepared.plan.roll, &prepared.estimate, prepared.refusals.is_empty())
+        && !is_query
     {
         prepared.estimate = Some(estimate_plan(backends, &prepared.plan, roll).boxed().await?);
     }

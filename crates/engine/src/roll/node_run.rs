@@ -82,6 +82,9 @@ impl Driver {
         }
         let not_needed = match &input {
             Ok(input) if !input.cluster.nodes.contains_key(&node) => Some(format!("{node} no longer exists")),
+            Ok(input) if self.has_rebooted_since_selection(&node, input) => {
+                Some(format!("{node} has rebooted since it was selected"))
+            }
             Ok(input) => {
                 self.already_upgraded_to(&node, input).await.map(|to| format!("{node} already runs {to}"))
             }
@@ -101,6 +104,19 @@ impl Driver {
             self.fail_node_run(runs, step, failure, elapsed).await;
         }
         self.publish_active_nodes(runs);
+    }
+
+    /// Returns whether someone else has done the reboot for which a roll with `--if-needed` selected `node`.
+    fn has_rebooted_since_selection(&self, node: &NodeName, input: &PlanInput) -> bool {
+        if !self.shared.plan.roll.as_ref().is_some_and(|roll| roll.options.if_needed) {
+            return false;
+        }
+        let found = self.shared.checkpoint().found.and_then(|mut found| found.nodes.remove(node));
+        let Some((before, now)) = found.zip(input.cluster.nodes.get(node)) else { return false };
+        !now.cordoned
+            && !before.boot_id.is_empty()
+            && !now.boot_id.is_empty()
+            && before.boot_id != now.boot_id
     }
 
     /// Returns the target version if `node` is already upgraded and can be skipped.

@@ -19,7 +19,7 @@ impl Driver {
     pub(crate) async fn report_remaining_nodes(&self, final_state: RunState) {
         let plan = &self.shared.plan;
         let Some(roll) = plan.roll.as_deref().filter(|_| plan.kind == Kind::Roll) else { return };
-        if final_state == RunState::Aborted || self.cancel.is_cancelled() {
+        if final_state == RunState::Aborted || self.cancel.is_cancelled() || plan.is_query() {
             return;
         }
         let messages = tokio::time::timeout(READ_TIMEOUT, self.describe_remaining_nodes(roll));

@@ -77,6 +77,9 @@ fn check_journal(record: &Record) -> Result<(), String> {
     let Some(RunChange::Planned { plan }) = record.events.first().map(|event| &event.change) else {
         return Err("it does not start with a plan".to_owned());
     };
+    if record.events.iter().skip(1).any(|event| matches!(event.change, RunChange::Planned { .. })) {
+        return Err("it has more than one plan".to_owned());
+    }
     let run = &record.header.run;
     // The user selects a run by its ID, so the ID must describe the run.
     // The ID of a roll may have been chosen before its order.

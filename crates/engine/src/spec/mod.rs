@@ -157,7 +157,7 @@ pub fn patch_matches(backends: &Backends, record: &Record) -> bool {
 }
 
 /// Recovers the request from a plan. The reasons for accepted checks are omitted because they are free text.
-fn request_of(plan: &Plan) -> Request {
+pub(crate) fn request_of(plan: &Plan) -> Request {
     Request {
         drain: plan.drain.clone(),
         lock: plan.lock,
@@ -175,6 +175,10 @@ fn request_of(plan: &Plan) -> Request {
 /// Returns the given step kinds of `plan`, plus the configurable steps that its node runs contain if a node run is among them.
 fn with_node_steps(plan: &Plan, kinds: impl Iterator<Item = StepKind>) -> BTreeSet<StepKind> {
     let mut kinds: BTreeSet<StepKind> = kinds.collect();
+    // The roll of the selected nodes inherits the settings of the run that selects them.
+    if kinds.contains(&StepKind::Select) {
+        kinds.extend([StepKind::Before, StepKind::Backup, StepKind::NodeRun, StepKind::After]);
+    }
     let Some(roll) = plan.roll.as_ref().filter(|_| kinds.contains(&StepKind::NodeRun)) else { return kinds };
     if roll.options.action != RollAction::DrainOnly {
         kinds.extend([StepKind::BeforeNode, StepKind::AfterNode]);

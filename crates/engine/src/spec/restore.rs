@@ -102,7 +102,13 @@ fn trusted_earlier(record: &Record, backends: &Backends) -> Result<BTreeSet<Stri
     let directory = journal::directory(&backends.settings.state_dir);
     let read_local = |_| journal::read_node_run(&directory, &record.header.run).ok().flatten();
     let replaced = record.copy.as_ref().and_then(read_local);
-    if replaced.as_ref().is_some_and(|local| local.header.nodes != record.header.nodes) {
+    let is_selection_of = |local: &Record| {
+        local.awaits_selection() && record.header.nodes.iter().all(|node| local.header.nodes.contains(node))
+    };
+    if replaced
+        .as_ref()
+        .is_some_and(|local| local.header.nodes != record.header.nodes && !is_selection_of(local))
+    {
         return Err(invalid_copy(record, "its nodes differ from this machine's journal of the run"));
     }
     let local = replaced.as_ref().unwrap_or(record);

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 /// Inserts the configured hooks after the lock step and before the unlock step. Node runs within a roll get no hooks.
 pub(crate) fn insert_hooks(mut plan: Plan, input: &PlanInput) -> Plan {
-    let needs_hooks = plan.kind.rules().reboots && !plan.nodes.is_empty();
+    let needs_hooks = plan.kind.rules().reboots && !plan.nodes.is_empty() && !plan.is_query();
     let position_of = |plan: &Plan, kind| plan.steps.iter().position(|step| step.kind == kind);
     for (kind, anchor, offset) in
         [(StepKind::Before, StepKind::Lock, 1), (StepKind::After, StepKind::Unlock, 0)]

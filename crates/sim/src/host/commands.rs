@@ -137,7 +137,8 @@ impl Host {
             }
             "find" if arguments.contains(&"db.tmp*") => etcd_disk::temp_files(self, caller),
             "ls" if arguments.first() == Some(&"-d") => self.ls_directory(arguments),
-            "ls" if arguments.last() == Some(&"/lib/modules") => Output::line(self.kernel()),
+            "ls" if arguments.last() == Some(&"/lib/modules") => self.list_kernels(),
+            "stat" if arguments.starts_with(&["-c", "%W %Y %n"]) => self.stat_times(&arguments[2..]),
             "tar" => self.tar(arguments, caller),
             "curl" => etcd_health::curl(self, arguments).await,
             "sudo" => sudo::sudo(self, arguments, &caller.stdin).await,
@@ -232,7 +233,7 @@ impl Host {
     }
 
     /// Returns the generated content of a system file, or `None` if `path` is not one.
-    fn system_file(&self, path: &str) -> Option<String> {
+    pub(super) fn system_file(&self, path: &str) -> Option<String> {
         let faults = self.faults();
         let machine = self.machine();
         let seconds = self.uptime().as_secs_f64();
@@ -253,6 +254,7 @@ impl Host {
             "/run/reboot-required.pkgs" | "/var/run/reboot-required.pkgs" if faults.reboot_required => {
                 "linux-image-generic\n".to_owned()
             }
+            super::pending_reboot::HINT_MARKER if faults.reboot_hint => String::new(),
             _ => return None,
         };
         Some(text)

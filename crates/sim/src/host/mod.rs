@@ -10,6 +10,7 @@ mod filter;
 mod kubeadm;
 mod packages;
 mod patch;
+mod pending_reboot;
 mod server;
 mod shell;
 pub(crate) mod storage;
@@ -91,8 +92,14 @@ pub struct HostFaults {
     pub kexec_loaded: bool,
     /// `/run/nextroot` exists, so a reboot would be a soft reboot.
     pub nextroot: bool,
-    /// `/run/reboot-required` exists.
+    /// `/run/reboot-required` exists until the next boot.
     pub reboot_required: bool,
+    /// Amazon Linux's `/run/smart-restart/reboot-hint-marker` exists until the next boot.
+    pub reboot_hint: bool,
+    /// The contents of `/lib/modules`, if they are not just the running kernel. A boot does not change the kernel.
+    pub installed_kernels: Option<Vec<String>>,
+    /// How many seconds ago the marker files were written and the kernels installed.
+    pub pending_for: u64,
     /// An unattended upgrade is running.
     pub upgrading: bool,
     /// The name of a package that dpkg reports as half-configured.
@@ -162,6 +169,8 @@ struct Inner {
     storage: storage::Storage,
     /// Whether the shutdown is waiting for a service to stop.
     stop_job_running: AtomicBool,
+    /// When the host was created, in seconds since the Unix epoch.
+    created: i64,
 }
 
 /// The inputs for creating a `Host`.
@@ -188,6 +197,12 @@ impl Host {
         stop: CancellationToken,
     ) -> Result<Self, Error> {
         let ssh = server::config(credentials.host_key(parts.machine.name())?);
+        let faults = parts.faults.clone();
+        // `/run` is a tmpfs.
+        parts.machine.on_boot(move || {
+            let mut faults = faults.lock();
+            (faults.reboot_required, faults.reboot_hint) = (false, false);
+        });
         let inner = Inner {
             machine: parts.machine,
             pace,
@@ -203,6 +218,7 @@ impl Host {
             operator: credentials.operator_key()?.public_key().clone(),
             stop,
             stop_job_running: AtomicBool::new(false),
+            created: jiff::Timestamp::now().as_second(),
         };
         Ok(Self { inner: Arc::new(inner) })
     }

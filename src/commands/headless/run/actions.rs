@@ -32,6 +32,7 @@ const MAX_NAMED_PODS: usize = 3;
 pub(super) struct ActionFormatter {
     /// Whether running actions are visible elsewhere, so that their start needs no line.
     has_live_progress: bool,
+    has_printed_id: bool,
     /// The informational messages of the current step.
     notes: Vec<String>,
     /// The warnings that the current step has printed.
@@ -55,6 +56,12 @@ impl ActionFormatter {
     pub(super) fn format_event(&mut self, run: &RunView, event: &RunEvent) -> Vec<Line> {
         match &event.change {
             RunChange::Child { step, child } => self.format_node_event(run, *step, child),
+            // A roll with `--if-needed` is planned twice.
+            RunChange::Planned { .. } | RunChange::Resumed { .. }
+                if std::mem::replace(&mut self.has_printed_id, true) =>
+            {
+                Vec::new()
+            }
             RunChange::Planned { .. } | RunChange::Resumed { .. } => {
                 vec![Line::new(Mark::Info, "Run ID", run.id.as_str())]
             }
@@ -97,6 +104,7 @@ impl ActionFormatter {
                 let is_essential = matches!(
                     change,
                     RunChange::TemporaryChanges { .. }
+                        | RunChange::Queried { .. }
                         | RunChange::Measured { moment: ReportTrigger::End, .. }
                 );
                 let is_shown =
