@@ -1,5 +1,6 @@
 //! Tests for `pitstop runner`: how the pods of a Job start, hand over and resume a run.
 
+mod if_needed;
 mod job;
 mod own_node;
 mod scheduled;

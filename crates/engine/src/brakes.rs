@@ -54,7 +54,7 @@ fn check_exclusions(roll: &Roll, facts: &PlanInput) -> Result<(), Failure> {
         Err(Failure::new(FailureKind::Denied, message)
             .with_hint(format!("to include it, run {}", include_command(node))))
     };
-    if let Some(first) = rows.first().filter(|_| roll.nodes.is_empty()) {
+    if let Some(first) = rows.first().filter(|_| roll.nodes.is_empty() && !roll.options.awaits_selection()) {
         let names: Vec<NodeName> = rows.iter().map(|row| row.name.clone()).collect();
         let message = format!(
             "no nodes are left, because the label {EXCLUDE_LABEL} excludes {}",

@@ -165,9 +165,6 @@ impl Copier {
     /// Returns a warning for the first failure only. A transient failure is reported only if `is_required` is set.
     pub async fn copy(&self, renewer: Option<&LeaseRenewer>, is_required: bool) -> Option<String> {
         let mut state = self.state.lock().await;
-        if state.is_discarded {
-            return None;
-        }
         // Whoever holds the lock also owns the copy.
         if state.is_disabled || renewer.is_some_and(|renewer| renewer.permanent_loss_reason().is_some()) {
             return None;
@@ -192,6 +189,9 @@ impl Copier {
     }
 
     async fn write(&self, state: &mut CopierState, renewer: Option<&LeaseRenewer>) -> Result<(), Error> {
+        if state.is_discarded {
+            return Ok(());
+        }
         let bytes = state.packer.pack(MAX_BYTES.saturating_sub(state.other_bytes))?;
         self.is_large.store(bytes.len() > LARGE_BYTES, Ordering::Relaxed);
         if bytes == state.written {

@@ -152,7 +152,10 @@ impl Runner {
             RunTarget { nodes: vec![first.to_string()], selector: None, ..self.flags.target.clone() };
         let mut flags = RunFlags { target, ..self.flags.clone() };
         flags.roll.all = false;
-        let wanted = flags.to_request(backends, LockChoice::Take).await?;
+        let mut wanted = flags.to_request(backends, LockChoice::Take).await?;
+        if let (Some(wanted), Some(stored)) = (&mut wanted.roll, &stored.roll) {
+            wanted.is_selected = wanted.if_needed && stored.is_selected;
+        }
         // Compare the stored form, in which durations are rounded.
         let options = |request: &Request| serde_json::json!([request.kind, request.drain, request.roll]);
         let mut accepted = record.plan().into_iter().flat_map(|plan| plan.accept.keys());

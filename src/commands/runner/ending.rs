@@ -2,6 +2,7 @@
 
 use super::stop::describe_failure;
 use crate::commands::headless::Exit;
+use crate::domain::roll::ExcludedNode;
 use crate::domain::run::summarize_recorded_result;
 use crate::domain::{Failure, Outcome, RunChange, RunCommand, RunState, RunView, StepKind, StepState};
 use crate::engine::Record;
@@ -29,9 +30,10 @@ impl Ending {
             let has_failed = undo.any(|step| matches!(step.state, StepState::Ended(Outcome::Failed(_), _)));
             (describe_failure(view).filter(|_| has_failed), String::new())
         };
-        let exit = if problem.is_some() { Exit::Findings } else { Exit::Done };
-        let mut ending = Self::new(exit, format!("run {} {}{result}", view.id, view.state.verb_phrase()));
         let skipped = view.roll.iter().flat_map(|roll| &roll.left_alone);
+        let has_unknown = view.state == RunState::Done && skipped.clone().any(ExcludedNode::is_unknown);
+        let exit = if problem.is_some() || has_unknown { Exit::Findings } else { Exit::Done };
+        let mut ending = Self::new(exit, format!("run {} {}{result}", view.id, view.state.verb_phrase()));
         ending.add_lines(problem);
         ending.add_leftovers(view);
         ending.add_lines(skipped.map(|excluded| format!("{} was skipped: {}", excluded.node, excluded.why)));

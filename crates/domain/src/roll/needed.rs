@@ -6,6 +6,14 @@ use crate::text::{abbreviate, natural_cmp, pluralize};
 use crate::{ClusterState, EtcdView, Failure, FailureKind, NodeName, Request};
 
 const MAX_LISTED_NODES: usize = 8;
+const UNKNOWN: &str = "unknown whether it needs a reboot";
+
+impl ExcludedNode {
+    /// Returns whether the node is skipped because its need for a reboot could not be determined.
+    pub fn is_unknown(&self) -> bool {
+        self.why.starts_with(UNKNOWN)
+    }
+}
 
 impl RollOptions {
     /// Returns whether the roll has yet to determine which of its nodes need a reboot.
@@ -44,7 +52,7 @@ impl Selection {
                 RebootRequirement::Needed(_) => selection.needed.push(node.clone()),
                 RebootRequirement::NotNeeded => {}
                 RebootRequirement::Unknown(reason) => {
-                    let why = format!("unknown whether it needs a reboot: {reason}");
+                    let why = format!("{UNKNOWN}: {reason}");
                     selection.unknown.push(ExcludedNode { node: node.clone(), why });
                 }
             }

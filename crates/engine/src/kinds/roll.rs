@@ -2,7 +2,7 @@
 
 use super::PlanInput;
 use crate::prepare::checks::HOST_BUDGET;
-use crate::step;
+use crate::{needed, step};
 use pitstop_backend::host::Via;
 use pitstop_domain::rehearsal::inherit_results;
 use pitstop_domain::roll::{order, up_to_date};
@@ -28,22 +28,20 @@ pub(super) fn plan(request: &Request, input: &PlanInput) -> Plan {
 }
 
 fn steps(request: &Request, input: &PlanInput, roll: &Roll, nodes: &[NodeName]) -> Vec<Step> {
-    let Some(first) = nodes.first() else { return Vec::new() };
     let settings = &input.settings;
     let lock = if request.lock == LockChoice::Without { LockChoice::Without } else { LockChoice::Take };
     let lock_step = |step: Step| Step { node: None, ..super::if_locking(lock, step) };
     if roll.options.awaits_selection() {
-        let query = crate::needed::plan_query(nodes);
-        let what =
-            "plan the roll of the nodes that need a reboot, longest-waiting first, and continue with it";
-        let select = Step::new(StepKind::Select, what, cmd!("pitstop roll NODE..."));
-        if settings.service.hosts.via == Via::Ssh {
-            return vec![query, select];
-        }
+        let mut steps = vec![needed::plan_query(nodes)];
         // The lock comes with the in-cluster journal, through which another machine finds the pods.
-        let release = lock_step(step::lock::plan_release(first, settings));
-        return vec![lock_step(step::lock::plan(first, settings)), query, release, select];
+        if let Some(first) = nodes.first().filter(|_| settings.service.hosts.via == Via::Pod) {
+            steps.insert(0, lock_step(step::lock::plan(first, settings)));
+            steps.push(lock_step(step::lock::plan_release(first, settings)));
+        }
+        steps.push(needed::plan_select());
+        return steps;
     }
+    let Some(first) = nodes.first() else { return Vec::new() };
     let preflight =
         step::preflight::plan(first, input.cluster.hosts_control_plane_or_etcd(first), &settings.timing);
     let mut preflight = Step { timeout: preflight.timeout + HOST_BUDGET * 2, ..preflight };
@@ -171,7 +169,7 @@ pub(crate) fn plan_node_run(parent: &Plan, roll: &RunId, node: &NodeName, input:
     }
     let settle = plan.steps.iter().position(|step| step.kind == StepKind::Settle);
     if let Some(settle) = settle.filter(|_| options.if_needed) {
-        plan.steps.insert(settle, crate::needed::plan_query_after(node));
+        plan.steps.insert(settle, needed::plan_query_after(node));
     }
     inherit_results(parent, node, &mut plan);
     Plan {

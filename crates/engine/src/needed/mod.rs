@@ -8,7 +8,7 @@ mod after;
 mod steps;
 
 pub(crate) use after::{plan_query_after, query_after};
-pub(crate) use steps::{SelectionState, plan_query, query, select};
+pub(crate) use steps::{SelectionState, plan_query, plan_select, query, select};
 
 use crate::{Backends, Caller, Prepared, prepare};
 use futures::{FutureExt as _, StreamExt as _};
@@ -28,6 +28,9 @@ pub const UNDETERMINED: &str = "the nodes that need a reboot are determined when
 /// Checks whether a reachable host needs a reboot, and whether its last one already failed to help. Any error makes the
 /// result unknown.
 pub async fn query_host(cluster: &Cluster, hosts: &Hosts, row: &NodeRow) -> RebootNeed {
+    if let Some(platform) = row.platform() {
+        return RebootNeed::new(now(), RebootRequirement::Unknown(platform.limit()));
+    }
     let query = async {
         let mut need = hosts.check_reboot_required(row).await?;
         if need.is_due() {

@@ -6,7 +6,7 @@ use crate::{Caller, StepContext, StepResult, prepare};
 use futures::{FutureExt as _, StreamExt as _};
 use pitstop_domain::host::RebootNeed;
 use pitstop_domain::roll::Selection;
-use pitstop_domain::text::pluralize;
+use pitstop_domain::text::{abbreviate, pluralize, prefixed};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
     NodeName, NodeRow, Outcome, Permit, Plan, Policy, Progress, RunChange, Step, StepKind, TemporaryChange,
@@ -18,6 +18,7 @@ use std::time::Duration;
 /// How long one host may take, including the start of its pod.
 pub(super) const HOST_TIMEOUT: Duration = Duration::from_mins(5);
 const RELEASE_TIMEOUT: Duration = Duration::from_mins(1);
+const MAX_LISTED_NODES: usize = 5;
 
 /// What the first phase of a roll has found so far. It is not journaled, because a resume repeats the whole phase.
 #[derive(Default)]
@@ -36,6 +37,12 @@ pub(crate) fn plan_query(nodes: &[NodeName]) -> Step {
         what,
         cmd!("cat /run/reboot-required; uname -r; ls /lib/modules  # on each host"),
     )
+}
+
+/// Plans the step that prepares the second phase.
+pub(crate) fn plan_select() -> Step {
+    let what = "plan the roll of the nodes that need a reboot, longest-waiting first, and continue with it";
+    Step::new(StepKind::Select, what, cmd!("pitstop roll NODE..."))
 }
 
 /// Queries one host, through a pod if necessary.
@@ -80,7 +87,9 @@ pub(crate) async fn query(ctx: &StepContext) -> StepResult {
             .with_hint("retry, or abort the run"));
     }
     let selection = Selection::new(&results);
-    let summary = selection.summary();
+    let excluded = ctx.shared.plan.roll.iter().flat_map(|roll| &roll.left_alone).map(|entry| &entry.node);
+    let excluded = Some(abbreviate(excluded, MAX_LISTED_NODES)).filter(|nodes| !nodes.is_empty());
+    let summary = selection.summary() + &prefixed("; did not check ", excluded);
     ctx.shared.selection.lock().selection = selection;
     Ok(Outcome::Done(summary))
 }

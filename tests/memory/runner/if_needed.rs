@@ -1,0 +1,36 @@
+//! The default Job of the CronJob, which reboots only the nodes that need it.
+
+use super::job::TestJob;
+use super::{CLUSTER, WORKERS, assert_cluster_is_free, is_reboot_accepted, reboots, stored_runs};
+use crate::test_env::TestEnv;
+use pitstop::commands::headless::Exit;
+use pitstop::domain::{RunChange, RunEvent};
+
+const NIGHTLY: &str = "roll --all --if-needed";
+
+#[tokio::test(start_paused = true)]
+async fn a_night_with_nothing_to_do_leaves_no_pod_and_no_journal() {
+    let env = TestEnv::new(CLUSTER).via_pod();
+    let summary = TestJob::scheduled(&env, "monday", NIGHTLY).expect_on("cp-1", Exit::Done).await;
+    assert!(summary.contains("no node needs a reboot"), "{summary}");
+    assert!(env.host_pods().is_empty() && stored_runs(&env).await.is_empty());
+    assert_cluster_is_free(&env).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_continues_from_the_query_and_from_a_reboot() {
+    let is_querying: fn(&RunEvent) -> bool = |event| matches!(&event.change, RunChange::Noted { text, .. } if text.starts_with("started host pod"));
+    for is_fatal in [is_querying, is_reboot_accepted] {
+        let env = TestEnv::new(CLUSTER).via_pod();
+        for node in ["worker-1", "worker-3"] {
+            env.sim.host(node).expect("a host").update_faults(|host| host.reboot_required = true);
+        }
+        let mut job = TestJob::scheduled(&env, "monday", NIGHTLY);
+        let first = job.pod_on("cp-1").await;
+        first.kill_at(is_fatal).await;
+        job.expect_on("cp-2", Exit::Done).await;
+        assert_eq!(reboots(&env, WORKERS), [1, 0, 1]);
+        assert!(env.host_pods().is_empty());
+        assert_cluster_is_free(&env).await;
+    }
+}
