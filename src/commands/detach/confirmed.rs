@@ -150,7 +150,8 @@ fn parse(text: &str) -> Result<Confirmed, Failure> {
 /// Verifies inside the Job that `prepared` is the run that the user confirmed, and that the Job has what it needs. Changes
 /// nothing. Access to hosts and etcd is verified by the run's preflight.
 ///
-/// The failure has one cause for each problem, including the refusals of `prepared`.
+/// The failure's message, which becomes the pod's termination message, has one line for each problem, including the
+/// refusals of `prepared`.
 pub async fn verify(confirmed: &str, prepared: &Prepared, backends: &Backends) -> Result<(), Failure> {
     let (confirmed, plan) = (parse(confirmed)?, prepared.full_plan());
     let allows_fewer = prepared.request.roll.as_ref().is_some_and(|roll| roll.if_needed);
@@ -158,10 +159,6 @@ pub async fn verify(confirmed: &str, prepared: &Prepared, backends: &Backends) -
     problems.extend(confirmed.compare_settings(&plan, backends));
     problems.extend(prepared.refusals.iter().cloned());
     problems.extend(Box::pin(find_later_obstacles(backends, prepared)).await);
-    match problems.as_slice() {
-        [] => Ok(()),
-        [problem] => Err(Failure { kind: FailureKind::Denied, ..problem.clone() }),
-        _ => Err(denied(format!("the Job found {}", pluralize(problems.len(), "problem")))
-            .with_causes(problems.iter().map(|problem| sanitize(&problem.to_line())))),
-    }
+    let lines = problems.iter().map(|problem| sanitize(&problem.to_line()));
+    if problems.is_empty() { Ok(()) } else { Err(denied(join(lines, "\n"))) }
 }

@@ -60,7 +60,7 @@ pub(super) async fn check(
     let copies: Vec<&NodeImage> =
         nodes.iter().filter_map(|(_, images)| images.iter().find(is_match)).collect();
     // An image that was pulled also has a digest in its repository.
-    let repository = short_name(image.rsplit_once(':').map_or(&image, |(repository, _)| repository));
+    let repository = short_name(image.rsplit_once(':').map_or(image.as_str(), |(repository, _)| repository));
     let is_pulled = |name: &String| {
         image.contains('@') || short_name(name).split_once('@').is_some_and(|(name, _)| name == repository)
     };

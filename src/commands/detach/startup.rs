@@ -11,6 +11,8 @@ use serde_json::Value;
 /// The steps that verify the Job's access to the cluster, the hosts and the snapshot storage.
 const STARTUP_STEPS: [StepKind; 5] =
     [StepKind::Preflight, StepKind::Health, StepKind::Versions, StepKind::Lock, StepKind::Backup];
+const REFUSAL_HINT: &str =
+    "the Job uses the chart's image, permissions and configuration; see docs/guides/unattended.md";
 const IMAGE_ERRORS: [&str; 5] =
     ["ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName", "ImageInspectError"];
 const CONTAINER_ERRORS: [&str; 4] =
@@ -108,25 +110,23 @@ fn read_exit(pod: &Value) -> Option<Startup> {
         return None;
     }
     let message = ended["message"].as_str().or(status["message"].as_str()).unwrap_or_default();
+    let lines = message.lines().map(|line| sanitize(line.trim().trim_start_matches("error: ")));
+    // The last line refers to the run's journal, which a run that did not start may not have.
     let lines: Vec<String> =
-        message.lines().map(|line| sanitize(line.trim())).filter(|line| !line.is_empty()).collect();
+        lines.filter(|line| !line.is_empty() && !line.starts_with("For details")).collect();
     if is_code(Exit::Done) {
         return Some(Startup::Idle(lines.join("; ")));
     }
     let kind = if is_code(Exit::Findings) { FailureKind::Denied } else { FailureKind::Unexpected };
     let reason = text(if code.is_some() { &ended["reason"] } else { &status["reason"] });
     let mut failure = match code {
-        Some(_) if kind == FailureKind::Denied => Failure::new(kind, "the Job refused the run"),
+        Some(_) if kind == FailureKind::Denied => {
+            Failure::new(kind, "the Job refused the run").with_hint(REFUSAL_HINT)
+        }
         Some(code) => Failure::new(kind, format!("the runner exited {code} ({reason})")),
         None => Failure::new(kind, format!("the runner's pod failed ({reason})")),
     };
-    for line in lines {
-        match line.split_once(": ") {
-            Some(("hint", hint)) => failure.hint = Some(hint.to_owned()),
-            Some(("error" | "cause", cause)) => failure.causes.push(cause.to_owned()),
-            _ => failure.causes.push(line),
-        }
-    }
+    failure.causes = lines;
     if reason == "OOMKilled" {
         failure = failure.with_hint("raise the memory limit in the chart's resources");
     }
