@@ -2,7 +2,9 @@
 
 mod if_needed;
 mod job;
+mod observed;
 mod own_node;
+mod roles;
 mod scheduled;
 
 use crate::test_env::TestEnv;

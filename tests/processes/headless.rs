@@ -262,7 +262,7 @@ fn informational_commands_work_without_cluster() {
 }
 
 /// Starts a webhook server and returns its URL and a channel that receives each request body.
-fn start_webhook_server() -> (String, std::sync::mpsc::Receiver<String>) {
+pub fn start_webhook_server() -> (String, std::sync::mpsc::Receiver<String>) {
     use std::io::{Read, Write};
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://{}/hooks/topsecret", listener.local_addr().expect("its address"));

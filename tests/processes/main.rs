@@ -17,6 +17,7 @@ mod pty;
 mod released;
 mod roll_kills;
 mod runner;
+mod runner_outputs;
 #[path = "../support/served.rs"]
 mod served;
 #[path = "../support/steps.rs"]

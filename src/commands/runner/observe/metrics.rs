@@ -1,6 +1,6 @@
 //! Formats the state of a run in the Prometheus text format.
 
-use super::tracker::{Stop, Tracker, active_runs};
+use super::tracker::{Obstacle, Tracker, active_runs};
 use crate::domain::roll::NodeRunView;
 use crate::domain::text::join;
 use crate::domain::{NodeName, Outcome, RunState, RunView, StepState};
@@ -28,11 +28,16 @@ pub fn render_metrics(tracker: &Tracker) -> String {
     let steps = steps.iter().map(|(node, step)| (vec![id, ("node", *node), ("step", step.as_str())], 1));
     text += &gauge("run_current_step", "The current step on each node that is being serviced.", steps);
 
-    let is_stop = |stops: &[Stop]| i64::from(tracker.attention().is_some_and(|at| stops.contains(&at.stop)));
+    let is_stop =
+        |stops: &[Obstacle]| i64::from(tracker.attention().is_some_and(|at| stops.contains(&at.obstacle)));
     for (name, help, value) in [
-        ("run_blocked", "Whether a pod blocks a drain.", is_stop(&[Stop::Blocked])),
-        ("run_waiting", "Whether the run awaits a decision.", is_stop(&[Stop::Waiting, Stop::Failed])),
-        ("run_paused", "Whether the run is paused.", is_stop(&[Stop::Paused])),
+        ("run_blocked", "Whether a pod blocks a drain.", is_stop(&[Obstacle::Blocked])),
+        (
+            "run_waiting",
+            "Whether the run awaits a decision.",
+            is_stop(&[Obstacle::Waiting, Obstacle::Failed]),
+        ),
+        ("run_paused", "Whether the run is paused.", is_stop(&[Obstacle::Paused])),
         ("run_start_timestamp_seconds", "When the run started.", run.started.0 / 1000),
         (
             "run_last_progress_timestamp_seconds",
@@ -109,10 +114,10 @@ fn current_steps(run: &RunView) -> Vec<(&str, String)> {
         .collect()
 }
 
-/// Returns `None` after a warning or a skip, because neither shows whether the node still needs a reboot.
+/// Returns `None` after a warning or a skip, unless it is known that the node still needs a reboot.
 fn is_reboot_required(run: &RunView, node_run: &NodeRunView) -> Option<bool> {
     match &run.steps.get(node_run.step)?.state {
-        _ if node_run.left_out => Some(true),
+        _ if node_run.left_out || node_run.still_needs_reboot => Some(true),
         StepState::Ended(Outcome::Done(_), _) => Some(false),
         StepState::Ended(Outcome::Warned(_) | Outcome::Skipped(_), _) => None,
         _ => Some(true),

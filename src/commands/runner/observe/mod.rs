@@ -9,7 +9,7 @@ mod termination;
 mod tracker;
 
 pub use metrics::render_metrics;
-pub use tracker::{Attention, Stop, Tracker};
+pub use tracker::{Attention, Obstacle, Tracker};
 
 use super::{Ending, Runner};
 use crate::backend::clock::now;

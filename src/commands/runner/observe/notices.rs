@@ -1,7 +1,7 @@
 //! Decides which webhook notifications a runner sends, and when.
 
 use super::attach_hint;
-use super::tracker::{Stop, Tracker, active_runs};
+use super::tracker::{Obstacle, Tracker, active_runs};
 use crate::backend::notifier::Notifier;
 use crate::commands::headless::Exit;
 use crate::commands::headless::notifications::RunNotifier;
@@ -20,7 +20,7 @@ pub(super) struct Notices {
     sender: RunNotifier,
     context: String,
     /// The current stop, whose notification has been sent or is due.
-    stop: Option<(Stop, (RunId, Option<usize>))>,
+    stop: Option<(Obstacle, (RunId, Option<usize>))>,
 }
 
 impl Notices {
@@ -41,7 +41,7 @@ impl Notices {
             let text = format!("{operation} {verb} on {nodes}. {}", attach_hint(&run.id));
             self.send(Cause::Started, &text, Duration::ZERO);
         }
-        let stop = tracker.attention().map(|attention| (attention.stop, attention.step.clone()));
+        let stop = tracker.attention().map(|attention| (attention.obstacle, attention.step.clone()));
         if stop == self.stop {
             return;
         }
@@ -50,7 +50,7 @@ impl Notices {
         let Some(attention) = tracker.attention() else { return };
         let stopped = active_runs(run).into_iter().find(|active| active.id == attention.step.0);
         let (subject, reason) = (headline(stopped.unwrap_or(run)), prefixed(": ", attention.reason.as_ref()));
-        let cause = if attention.stop == Stop::Failed { Cause::Failed } else { Cause::NeedsYou };
+        let cause = if attention.obstacle == Obstacle::Failed { Cause::Failed } else { Cause::NeedsYou };
         self.send(cause, &format!("{subject}{reason}. {}", attach_hint(&run.id)), GRACE);
     }
 

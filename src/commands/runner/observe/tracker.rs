@@ -1,5 +1,6 @@
 //! Derives from a run's events where it stands, when it last progressed and whether it needs attention.
 
+use crate::domain::roll::Brake;
 use crate::domain::run::{EvictionStatus, PodProgress};
 use crate::domain::text::prefixed;
 use crate::domain::{Outcome, PodKey, RunChange, RunEvent, RunId, RunState, RunView, Stamp, StepState};
@@ -10,7 +11,7 @@ const PATIENCE: Duration = Duration::from_mins(5);
 
 /// The reason why a run does not advance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stop {
+pub enum Obstacle {
     /// A pod cannot be evicted or does not terminate.
     Blocked,
     /// The run awaits a confirmation.
@@ -23,7 +24,7 @@ pub enum Stop {
 /// A stop that a person may have to resolve.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attention {
-    pub stop: Stop,
+    pub obstacle: Obstacle,
     /// The run that stopped, which in a roll can be a node run, and its step.
     pub step: (RunId, Option<usize>),
     pub reason: Option<String>,
@@ -105,11 +106,13 @@ fn is_step_boundary(event: &RunEvent) -> bool {
 /// Returns the decision that the run, or one of its node runs, is waiting for.
 fn find_decision(run: &RunView) -> Option<Attention> {
     let (target, step) = run.decision_target();
-    let stop = match target.state {
-        RunState::Failed => Stop::Failed,
-        RunState::Waiting => Stop::Waiting,
-        RunState::Paused if target.held.is_some() => Stop::Waiting,
-        RunState::Paused => Stop::Paused,
+    let is_braked = run.roll.as_ref().is_some_and(|roll| roll.brake == Some(Brake::Paused));
+    let obstacle = match target.state {
+        RunState::Failed => Obstacle::Failed,
+        _ if is_braked => Obstacle::Paused,
+        RunState::Waiting => Obstacle::Waiting,
+        RunState::Paused if target.held.is_some() && run.paused_by.is_none() => Obstacle::Waiting,
+        RunState::Paused => Obstacle::Paused,
         _ => return None,
     };
     let paced = target.roll.as_ref().map(|roll| roll.paced.clone()).filter(|text| !text.is_empty());
@@ -117,7 +120,7 @@ fn find_decision(run: &RunView) -> Option<Attention> {
         Some(StepState::Ended(Outcome::Failed(failure), _)) => Some(failure.to_line()),
         _ => target.held.clone().or(paced),
     };
-    Some(Attention { stop, step: (target.id.clone(), step), reason, pod: None })
+    Some(Attention { obstacle, step: (target.id.clone(), step), reason, pod: None })
 }
 
 /// Returns the pod that blocks a drain. `previous` stays blocked while its eviction is being retried.
@@ -134,7 +137,7 @@ fn find_block(run: &RunView, previous: Option<&PodKey>, is_stalled: bool) -> Opt
         let PodProgress { pod, budget, reason, .. } =
             step.progress.as_ref()?.pods.iter().find(is_blocking)?;
         Some(Attention {
-            stop: Stop::Blocked,
+            obstacle: Obstacle::Blocked,
             step: (run.id.clone(), Some(index)),
             reason: Some(format!("{pod} is blocked{}: {reason}", prefixed(" by PDB ", budget.as_ref()))),
             pod: Some(pod.clone()),

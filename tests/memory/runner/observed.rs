@@ -1,0 +1,101 @@
+//! What a runner's metrics show during a run.
+
+use super::job::TestJob;
+use super::{CLUSTER, change_of, is_reboot_accepted};
+use crate::test_env::TestEnv;
+use pitstop::commands::headless::Exit;
+use pitstop::commands::runner::observe::{Obstacle, Tracker, render_metrics};
+use pitstop::domain::{RunChange, RunEvent};
+use pitstop::sim::store::resources::{NAMESPACES, POD_DISRUPTION_BUDGETS};
+use serde_json::json;
+
+/// Runs a detached Job. Returns its exit status, and each distinct result of `sample` in order.
+async fn observe<T: PartialEq + Send>(
+    env: &TestEnv,
+    args: &'static str,
+    mut sample: impl FnMut(&Tracker, &RunEvent) -> Option<T> + Send,
+) -> (Exit, Vec<T>) {
+    let (mut tracker, mut samples) = (Tracker::default(), Vec::new());
+    let pod = TestJob::detached(env, "roll-1", args).pod_on("cp-1").await;
+    let run = pod.run(|event| {
+        tracker.apply(event);
+        samples.extend(sample(&tracker, event));
+    });
+    let exit = run.await.exit;
+    samples.dedup();
+    (exit, samples)
+}
+
+fn assert_samples(metrics: &str, expected: &[&str]) {
+    for sample in expected {
+        assert!(metrics.lines().any(|line| line == format!("pitstop_{sample}")), "{sample}\n{metrics}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn metrics_follow_the_nodes_that_need_a_reboot() {
+    let env = TestEnv::new(CLUSTER);
+    env.sim.set_host_state("worker-1", true, None);
+    env.sim.set_host_state("worker-3", true, None);
+    let (exit, metrics) = observe(&env, "roll --all --if-needed", |tracker, event| {
+        assert_eq!(tracker.attention(), None);
+        is_reboot_accepted(event).then(|| {
+            assert_eq!(tracker.last_progress(), event.at);
+            render_metrics(tracker)
+        })
+    })
+    .await;
+    assert_eq!((exit, metrics.len()), (Exit::Done, 2));
+    assert_samples(
+        &metrics[1],
+        &[
+            r#"run_nodes{run="roll-1",state="done"} 1"#,
+            r#"run_nodes{run="roll-1",state="running"} 1"#,
+            r#"run_nodes{run="roll-1",state="pending"} 0"#,
+            r#"run_current_step{run="roll-1",node="worker-3",step="down"} 1"#,
+            r#"run_blocked{run="roll-1"} 0"#,
+            r#"node_reboot_required{node="worker-1"} 0"#,
+            r#"node_reboot_required{node="worker-3"} 1"#,
+        ],
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn drain_that_becomes_blocked_is_one_stop_despite_retries() {
+    let env = TestEnv::new(CLUSTER);
+    let (exit, stops) = observe(&env, "roll worker-1 --timeout 5m", |tracker, event| {
+        if matches!(change_of(event), RunChange::Forecast { .. }) {
+            let block = |budget: &mut serde_json::Value| budget["spec"]["maxUnavailable"] = 0.into();
+            env.sim.store().modify(&POD_DISRUPTION_BUDGETS, "default", "web", block).expect("the PDB");
+        }
+        let attention = tracker.attention();
+        if let Some(attention) = attention.filter(|attention| attention.obstacle == Obstacle::Blocked) {
+            assert!(
+                attention.reason.as_ref().unwrap().contains("blocked by PDB default/web"),
+                "{attention:?}"
+            );
+            assert_samples(&render_metrics(tracker), &[r#"run_blocked{run="roll-1"} 1"#]);
+        }
+        Some(attention.map(|attention| attention.obstacle))
+    })
+    .await;
+    assert_eq!(exit, Exit::Findings);
+    let count = |obstacle| stops.iter().filter(|stop| **stop == Some(obstacle)).count();
+    assert!(count(Obstacle::Blocked) == 1 && count(Obstacle::Failed) > 0, "{stops:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn pause_annotation_is_shown_as_paused() {
+    let env = TestEnv::new(CLUSTER);
+    let (_, metrics) = observe(&env, "roll worker-1 worker-2", |tracker, event| {
+        if is_reboot_accepted(event) {
+            let pause = |namespace: &mut serde_json::Value| {
+                namespace["metadata"]["annotations"] = json!({"pitstop.dev/paused": "incident"});
+            };
+            env.sim.store().modify(&NAMESPACES, "", "kube-system", pause).expect("the namespace");
+        }
+        tracker.attention().map(|_| render_metrics(tracker))
+    })
+    .await;
+    assert_samples(&metrics[0], &[r#"run_paused{run="roll-1"} 1"#, r#"run_waiting{run="roll-1"} 0"#]);
+}
