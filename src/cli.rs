@@ -167,6 +167,9 @@ pub enum CliCommand {
     Defrag(CordonArgs),
     /// Follow a rolling update by any tool until it ends
     Watch {
+        /// Watch only the nodes with these labels, such as one node pool
+        #[arg(short = 'l', long, value_name = "SELECTOR")]
+        selector: Option<String>,
         /// Target kubelet version [default: detected from the nodes]
         #[arg(long, value_name = "VERSION")]
         to_version: Option<String>,

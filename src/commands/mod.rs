@@ -145,14 +145,15 @@ async fn run_command(global: &GlobalFlags, command: CliCommand) -> Result<Exit, 
         CliCommand::Compare { with, file, output } => compare(global, &with, file.as_deref(), output).await,
         CliCommand::Run(args) => Box::pin(start::run(global, args)).await,
         CliCommand::Snapshot { nodes, to, output } => Box::pin(snapshot(global, &nodes, to, output)).await,
-        CliCommand::Watch { to_version, since, baseline, output } => {
+        CliCommand::Watch { selector, to_version, since, baseline, output } => {
+            let selection = watch::NodeSelection::parse(selector)?;
             let environment = Environment::new(global)?;
             let since = since.map(|since| match since {
                 StartTime::At(at) => at,
                 StartTime::Ago(duration) => clock::ago(duration),
             });
             let watch_args = crate::domain::rolling_update::WatchArgs { to_version, since };
-            watch::watch(&connect(&environment).await?, watch_args, baseline, output.into()).await
+            watch::watch(&connect(&environment).await?, watch_args, selection, baseline, output.into()).await
         }
         CliCommand::Runs { command } => Box::pin(past_runs::run_subcommand(global, command)).await,
         CliCommand::Runner { command } => Box::pin(runner::run(global, command)).await,

@@ -226,8 +226,8 @@ where
     fn dispatch(&mut self, msg: Msg) {
         let _target = self.executor.command_target().enter();
         let is_node_update = matches!(&msg, Msg::Seen(_, seen @ Observation::Nodes(_)) if !self.model.known.cluster.is_heartbeat(seen));
-        let frame_interval =
-            if matches!(msg, Msg::Seen(..)) { OBSERVATION_FRAME_INTERVAL } else { FRAME_INTERVAL };
+        let is_observation = matches!(msg, Msg::Seen(..));
+        let frame_interval = if is_observation { OBSERVATION_FRAME_INTERVAL } else { FRAME_INTERVAL };
         // Timestamp node changes when they are observed rather than at the last tick.
         let tick = (is_node_update && self.model.watch.rolling_update.last_observed().is_some())
             .then(|| Msg::Tick(now()));
@@ -260,7 +260,10 @@ where
             }
         }
         self.trace_new_lines();
-        self.update_title();
+        // The title summarizes all nodes, so after an observation it waits for the next tick.
+        if !is_observation {
+            self.update_title();
+        }
         let due = self.last_frame + frame_interval;
         self.next_frame = Some(self.next_frame.map_or(due, |other| other.min(due)));
         if let Some(node) = shell_node {

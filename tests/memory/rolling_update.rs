@@ -1,8 +1,8 @@
 //! Tests for observing rolling updates that other tools drive on the simulated cluster, and for how the console shows
 //! them.
 
-use crate::driver;
 use crate::test_env::TestEnv;
+use crate::{driver, screens};
 use futures::FutureExt;
 use pitstop::backend::clock::now;
 use pitstop::backend::kube::observe;
@@ -213,4 +213,38 @@ fn timeline_survives_console_restart() {
             rolling_update.timeline.iter().filter(|entry| entry.event == TimelineEvent::Began).count();
         assert_eq!(start_events, 1);
     });
+}
+
+#[test]
+fn tracks_cluster_api_surge_to_completion() {
+    let scenario = "[size]\ncontrol_planes = 1\nworkers = 3\n[[actor]]\nkind = \"cluster-api\"\n\
+                    nodes = [\"worker-1\", \"worker-2\", \"worker-3\"]\nversion = \"v1.35.1\"\n";
+    let rolling_update = driver::block_on_paused(track_update(scenario, HOUR, |_, _| {}, has_ended));
+    assert_eq!(end_reason(&rolling_update), Some(RollEnd::Complete), "{}", rolling_update.describe_outcome());
+    assert_eq!(rolling_update.describe_counts(), "workers 3/3");
+}
+
+#[test]
+fn update_of_one_pool_completes_without_the_other() {
+    let node = |(number, pool): (usize, &str)| {
+        format!(
+            "[[node]]\nname = \"worker-{number}\"\nlabels = {{ \"cloud.google.com/gke-nodepool\" = \"{pool}\" }}\n"
+        )
+    };
+    let nodes: String = (1..).zip(["web", "web", "batch", "batch"]).map(node).collect();
+    let scenario = format!(
+        "[size]\ncontrol_planes = 1\nworkers = 4\n{nodes}[[actor]]\nkind = \"hand\"\n\
+         nodes = [\"worker-1\", \"worker-2\"]\nwork = \"upgrade\"\nversion = \"v1.35.1\"\n"
+    );
+    let rolling_update = driver::block_on_paused(track_update(&scenario, HOUR / 6, |_, _| {}, has_ended));
+    let outcome = rolling_update.describe_outcome();
+    assert!(outcome.starts_with("complete: 2 of 2 nodes"), "{outcome}");
+    assert!(outcome.ends_with("skipped 2 nodes in pool batch"), "{outcome}");
+}
+
+#[test]
+fn console_shows_cordons_as_cordons() {
+    let screen = screens::frame_text(&screens::render_frame(&screens::rolling_update::cordoned(), 80, 24));
+    assert!(screen.contains("individual nodes only") && screen.contains("cp-2 cordoned"), "{screen}");
+    assert!(!screen.contains("rolling") && !screen.contains("stuck") && !screen.contains("next"), "{screen}");
 }

@@ -25,3 +25,4 @@ mod steps;
 #[path = "../support/terminal.rs"]
 mod terminal;
 mod upgrade_kills;
+mod watch;

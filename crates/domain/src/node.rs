@@ -4,6 +4,8 @@ pub mod baseline;
 pub mod condition;
 pub mod load_balancer;
 pub mod platform;
+||||||| parent of 2979e8ed (Follow the rolling updates of managed clusters)
+pub mod pool;
 
 use self::condition::NodeCondition;
 use self::load_balancer::{EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};

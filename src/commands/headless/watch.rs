@@ -5,7 +5,7 @@
 //! - A timeline event, named as in `Event`, with `text` and, if it concerns one, `node`.
 //! - `status`: the fields of `RollingStatus`, whenever they change.
 //! - `probes`: `probes` and a `moment` of `baseline`, `now` (every ten seconds and on a changed verdict) or `end`.
-//! - `waiting`, with `text`: no roll has started yet.
+//! - `waiting`, with `text`: no roll has started yet. The text lists the nodes that are cordoned or being drained.
 //! - `unreachable` and `reachable`, with `text`: the API server stopped or resumed responding.
 //! - `workload`, with `text`: the progress of a rollout in `kube-system`.
 //! - `suggestion`, with `text`: a longer pause between nodes may help.
@@ -13,6 +13,9 @@
 //! - `account`: the last line, with the fields of `RollingReport`. Node durations are in seconds.
 
 mod probes;
+mod selection;
+
+pub use selection::NodeSelection;
 
 use super::signals::Signals;
 use super::text::format_time;
@@ -54,6 +57,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 pub async fn watch(
     backends: &Backends,
     args: WatchArgs,
+    selection: Option<NodeSelection>,
     baseline: Option<PathBuf>,
     format: Format,
 ) -> Result<Exit, Failure> {
@@ -65,14 +69,19 @@ pub async fn watch(
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let probes = Probes::start(&backends.probes, baseline)?;
-    let mut watcher = Watcher::new(backends, args, probes, format);
+    let mut watcher = Watcher::new(backends, args, selection, probes, format);
     loop {
         let changed = tokio::select! {
             () = signals.next() => {
                 watcher.save(true);
                 return Ok(Exit::Interrupted);
             }
-            Some(observation) = observations.recv() => watcher.apply(observation)?,
+            Some(observation) = observations.recv() => {
+                if watcher.rolling_update.would_miss_change(&watcher.cluster, &observation) {
+                    watcher.rolling_update.observe(now(), &watcher.cluster);
+                }
+                watcher.apply(observation)?
+            }
             Some(detected) = actors.recv() => {
                 watcher.cluster.actors = detected;
                 true
@@ -114,6 +123,7 @@ fn spawn_actor_poller(cluster: Cluster, cancel: &CancellationToken) -> mpsc::Rec
 struct Watcher {
     cluster: ClusterState,
     rolling_update: RollingUpdate,
+    selection: Option<NodeSelection>,
     rollouts: Rollouts,
     format: Format,
     /// Saves the timeline. This is `None` if the watch has non-default arguments.
@@ -148,13 +158,22 @@ struct TextJson<'a> {
 }
 
 impl Watcher {
-    fn new(backends: &Backends, args: WatchArgs, probes: Option<Probes>, format: Format) -> Self {
+    fn new(
+        backends: &Backends,
+        args: WatchArgs,
+        selection: Option<NodeSelection>,
+        probes: Option<Probes>,
+        format: Format,
+    ) -> Self {
         let (state_dir, context) = (backends.settings.state_dir.clone(), backends.settings.context.clone());
-        let has_default_args = args == WatchArgs::default();
+        let has_default_args = !args.is_explicit() && selection.is_none();
+        let mut rolling_update = RollingUpdate::new(args);
+        rolling_update.selector = selection.as_ref().map(|selection| selection.selector.clone());
         let saved = if has_default_args { rolling_updates::load(&state_dir, &context, now()) } else { None };
         Self {
             cluster: ClusterState::default(),
-            rolling_update: RollingUpdate::new(args),
+            rolling_update,
+            selection,
             rollouts: Rollouts::default(),
             format,
             writer: has_default_args.then(|| rolling_updates::UpdateWriter::new(state_dir, context)),
@@ -190,7 +209,8 @@ impl Watcher {
         }
         let is_workload_change = matches!(observation, Observation::Pods(_) | Observation::Budgets(_));
         self.rollouts.observe(&observation);
-        let changed = self.cluster.observe(observation);
+        let is_deferred = self.rolling_update.can_defer(&self.cluster, &observation);
+        let changed = self.cluster.observe(observation) && !is_deferred;
         Ok(changed && (!is_workload_change || !self.rolling_update.active_nodes().is_empty()))
     }
 
@@ -198,6 +218,9 @@ impl Watcher {
     fn refresh(&mut self) -> Result<Option<Exit>, Failure> {
         if !self.cluster.was_listed(TableKind::Nodes) {
             return Ok(None);
+        }
+        if let (Some(selection), None) = (&self.selection, self.rolling_update.last_observed()) {
+            selection.require_match(&self.cluster.nodes)?;
         }
         if let Some(saved) = self.saved_update.take()
             && saved.is_same_cluster(&self.cluster.nodes)
@@ -259,7 +282,7 @@ impl Watcher {
             return Ok(None);
         }
         let (done, total) = self.rolling_update.progress();
-        if self.rolling_update.args != WatchArgs::default() && done == total && total > 0 {
+        if self.rolling_update.args.is_explicit() && done == total && total > 0 {
             let message = format!("nothing to watch: {}", self.rolling_update.describe_idle());
             self.emit_at(at, "waiting", &message)?;
             return Ok(Some(Exit::Done));
@@ -356,18 +379,23 @@ impl Watcher {
         self.emit_at(at, "suggestion", &longer.describe())
     }
 
-    /// Describes each system component that lacks pods.
+    /// Describes each system component that lacks pods. With a selector, pods that are missing only on other nodes do
+    /// not count.
     fn incomplete_components(&self) -> Vec<String> {
         let is_system_pod = |pod: &&PodRow| {
             pod.priority_class.starts_with("system-") || pod.key.namespace.as_str() == "kube-system"
         };
-        let pods: Vec<&PodRow> = self.cluster.pods().rows().values().filter(is_system_pod).collect();
-        let components = checklist::count_components(&self.components, &self.cluster.nodes, &pods, &[]);
-        components
-            .iter()
-            .filter(|component| !component.is_complete())
-            .map(ExpectedComponent::describe)
-            .collect()
+        let mut pods: Vec<&PodRow> = self.cluster.pods().rows().values().filter(is_system_pod).collect();
+        let mut components = checklist::count_components(&self.components, &self.cluster.nodes, &pods, &[]);
+        components.retain(|component| !component.is_complete());
+        if self.selection.is_some() {
+            let mut nodes = self.cluster.nodes.clone();
+            nodes.retain(|row| self.rolling_update.selects(row) || row.is_control_plane());
+            pods.retain(|pod| pod.node.as_ref().is_none_or(|node| nodes.contains_key(node)));
+            let selected = checklist::count_components(&self.components, &nodes, &pods, &[]);
+            components.retain(|all| selected.iter().any(|part| part.name == all.name && !part.is_complete()));
+        }
+        components.iter().map(ExpectedComponent::describe).collect()
     }
 
     fn emit_report(&self, at: Stamp, report: &RollingReport, incomplete: &[String]) -> Result<(), Failure> {
@@ -436,7 +464,7 @@ fn status_key(status: &RollingStatus, format: Format) -> String {
             let block = node.block.as_ref().map(|block| &block.budget);
             key.push_str(&format!(" {} {} {:?} {block:?}", node.node, node.phase, node.pods));
         }
-        key.push_str(&format!(" {:?} {:?}", status.aim, status.driver));
+        key.push_str(&format!(" {:?} {:?} {:?}", status.aim, status.driver, status.surge));
         key.push_str(&format!(" {:?}", status.pods.as_ref().map(|pods| (pods.pending, pods.failed))));
     }
     key

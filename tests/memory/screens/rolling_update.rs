@@ -188,6 +188,16 @@ pub fn stopped() -> Model {
     builder.finish()
 }
 
+/// Returns a cluster whose control-plane nodes were cordoned ten minutes ago, and not drained.
+pub fn cordoned() -> Model {
+    let mut builder = UpdateBuilder::new();
+    builder.advance(1800);
+    for name in ["cp-1", "cp-2", "cp-3"] {
+        builder.cordon(name);
+    }
+    builder.finish()
+}
+
 /// Returns a cluster with no update in progress.
 pub fn idle() -> Model {
     UpdateBuilder::new().finish()

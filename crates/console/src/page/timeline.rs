@@ -6,7 +6,7 @@ use pitstop_domain::rolling_update::TimelineEvent;
 /// Returns the timeline's events, newest first.
 pub(super) fn facts(model: &Model) -> Vec<Fact> {
     let timeline = &model.watch.rolling_update.timeline;
-    let lines = timeline.iter().rev().map(|line| {
+    let lines = model.watch.rolling_update.visible_timeline().rev().map(|line| {
         let tone = match line.event {
             TimelineEvent::Failed => FactTone::Bad,
             TimelineEvent::Blocked

@@ -6,6 +6,7 @@ use crate::phase::{NodePhase, boot_time, node_phase, overdue_heartbeat_age};
 use crate::usage::{self, Share};
 use crate::{Cell, Model, StatusBadge, Tone};
 use pitstop_domain::host::RebootRequirement;
+use pitstop_domain::node::pool::POOL_LABELS;
 use pitstop_domain::time::{format_age, format_duration, format_timer};
 use pitstop_domain::{MemberRow, NodeName, NodeRow, Source, Stamp, TableKind};
 use std::time::Duration;
@@ -16,22 +17,6 @@ type NodeColumn = Column<NodeRow>;
 
 /// The labels that hold a node's zone, in order of preference.
 const ZONE_LABELS: &[&str] = &["topology.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/zone"];
-
-/// The labels that hold the name of a node's pool, in order of preference.
-const POOL_LABELS: &[&str] = &[
-    "karpenter.sh/nodepool",
-    "karpenter.sh/provisioner-name",
-    "eks.amazonaws.com/nodegroup",
-    "alpha.eksctl.io/nodegroup-name",
-    "cloud.google.com/gke-nodepool",
-    "kubernetes.azure.com/agentpool",
-    "agentpool",
-    "doks.digitalocean.com/node-pool",
-    "kops.k8s.io/instancegroup",
-    "cluster.x-k8s.io/deployment-name",
-    "cluster.x-k8s.io/pool-name",
-    "node.cluster.x-k8s.io/pool",
-];
 
 /// Returns the columns of the node table. The CPU and memory titles show whether the figures are usage or requests.
 pub fn node_columns(model: &Model) -> &'static [NodeColumn] {

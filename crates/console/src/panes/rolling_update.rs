@@ -48,11 +48,11 @@ pub const COLUMNS: &[TrackColumn] = &[
 ];
 
 /// Returns a key that sorts failed nodes first, then nodes in progress (earliest first), waiting nodes, finished nodes
-/// (latest first) and extra nodes.
+/// (latest first) and idle surge nodes.
 fn urgency(track: &NodeTracker) -> i64 {
     const GROUP: i64 = 1 << 50;
     let group = match track.phase {
-        _ if track.is_extra => 4,
+        NodePhase::Waiting | NodePhase::Done if track.is_extra => 4,
         NodePhase::Failed => 0,
         phase if phase.is_active() => 1,
         NodePhase::Waiting => 2,
@@ -71,6 +71,7 @@ fn urgency(track: &NodeTracker) -> i64 {
 fn phase_badge(model: &Model, track: &NodeTracker) -> StatusBadge {
     let glyphs = model.glyphs();
     let (glyph, tone) = match track.phase {
+        NodePhase::Done if track.is_extra => (glyphs.pending, Tone::Muted),
         NodePhase::Waiting => (glyphs.pending, Tone::Muted),
         NodePhase::Cordoned => (glyphs.cordoned, Tone::Warn),
         NodePhase::Draining => (glyphs.draining, Tone::Busy),
@@ -82,7 +83,7 @@ fn phase_badge(model: &Model, track: &NodeTracker) -> StatusBadge {
     };
     let label = match track.phase {
         NodePhase::Draining => format!("draining {}/{}", track.load.evicted(), track.load.total),
-        _ if track.is_extra => format!("{}, extra", track.phase),
+        NodePhase::Waiting | NodePhase::Done if track.is_extra => "surge".to_owned(),
         phase => phase.to_string(),
     };
     StatusBadge::new(glyph, label, tone)

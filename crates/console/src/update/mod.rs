@@ -117,8 +117,9 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
 }
 
 fn handle_observation(model: &mut Model, observation: Observation) -> Vec<Effect> {
+    let mut effects = rolling_updates::refresh_before(model, &observation);
     let needs_refresh = rolling_updates::needs_immediate_refresh(model, &observation);
-    let mut effects = feeds::apply_observation(model, observation);
+    effects.extend(feeds::apply_observation(model, observation));
     if needs_refresh {
         effects.extend(rolling_updates::refresh(model));
     }

@@ -18,10 +18,20 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 /// How often to re-evaluate a cluster in which nothing changes.
 const IDLE_REFRESH_INTERVAL: Duration = Duration::from_mins(2);
 
-/// Returns `true` if the observation must be evaluated right away. Pod and PDB changes can wait for the next tick
-/// unless a node is being updated.
+/// The minimum time between evaluations of a large cluster.
+const BATCH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Evaluates the deferred changes if applying the observation would erase one of them.
+pub(super) fn refresh_before(model: &mut Model, observation: &Observation) -> Vec<Effect> {
+    let is_needed = model.watch.rolling_update.would_miss_change(&model.known.cluster, observation);
+    if is_needed { refresh(model) } else { Vec::new() }
+}
+
+/// Returns `true` if the observation must be evaluated right away. Changes of a large cluster wait for the next tick,
+/// and so do pod and PDB changes unless a node is being updated.
 pub(super) fn needs_immediate_refresh(model: &Model, observation: &Observation) -> bool {
     match observation {
+        _ if model.watch.rolling_update.can_defer(&model.known.cluster, observation) => false,
         Observation::Nodes(_) | Observation::Lock(_) => !model.known.cluster.is_heartbeat(observation),
         Observation::Pods(_) | Observation::Budgets(_) => {
             let rolling_update = &model.watch.rolling_update;
@@ -41,12 +51,17 @@ pub(super) fn needs_refresh_on_tick(model: &Model, observation: &Observation) ->
     }
 }
 
-/// Refreshes the rolling update, unless it is idle, nothing has changed and the last refresh was recent.
+/// Refreshes the rolling update, unless the last refresh was recent and the cluster is either idle or large.
 pub(super) fn refresh_if_due(model: &mut Model) -> Vec<Effect> {
     let watch = &model.watch;
     let is_idle =
         watch.rolling_update.stage == RollStage::Idle && !watch.is_news && model.known.cluster.is_live();
-    if is_idle && model.now.since(watch.looked) < IDLE_REFRESH_INTERVAL { Vec::new() } else { refresh(model) }
+    let interval = match (is_idle, watch.rolling_update.is_batched(&model.known.cluster)) {
+        (true, _) => IDLE_REFRESH_INTERVAL,
+        (false, true) => BATCH_INTERVAL,
+        (false, false) => Duration::ZERO,
+    };
+    if model.now.since(watch.looked) < interval { Vec::new() } else { refresh(model) }
 }
 
 /// Updates the rolling update from the cached cluster state, then logs and announces any changes.

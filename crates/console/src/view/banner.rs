@@ -152,6 +152,7 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
     let message = model.watch.banner(model.now).filter(|_| !is_open);
     let hints = [(Command::Focus(Pane::RollingUpdate), "open"), (Command::Back, "hide")];
     if (is_open || message.is_some())
+        && !roll.has_only_cordons()
         && let RollPace::Stuck(stall) = roll.pace(model.now)
     {
         let detail = if is_open {

@@ -104,7 +104,9 @@ fn summary<'a>(style: &FrameStyle, model: &Model, with_pods: bool, max_width: us
     // A tool that only services single nodes has no overall progress to show.
     if !rolling_update.is_roll() {
         let mut lines = vec![Line::from(vec![label("now"), style.span(Tone::Text, current_activity(model))])];
-        if let RollPace::Stuck(stall) = rolling_update.pace(now) {
+        if let RollPace::Stuck(stall) = rolling_update.pace(now)
+            && !rolling_update.has_only_cordons()
+        {
             lines.push(Line::from(vec![label("stuck"), style.span(Tone::Bad, stall_summary(model, &stall))]));
         }
         return lines;
@@ -229,8 +231,9 @@ fn draw_timeline(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect
     let title =
         [style.span(Tone::Strong, " Timeline "), style.span(Tone::Muted, format!("since {began}{dropped} "))];
     style.draw_line(buf, head, Line::from_iter(title));
-    let skip = timeline.iter().len().saturating_sub(usize::from(body.height));
-    for (row, line) in rows(body).zip(timeline.iter().skip(skip)) {
+    let latest: Vec<&TimelineEntry> =
+        model.watch.rolling_update.visible_timeline().rev().take(usize::from(body.height)).collect();
+    for (row, line) in rows(body).zip(latest.into_iter().rev()) {
         style.draw_line(buf, row, timeline_line(style, line));
     }
 }

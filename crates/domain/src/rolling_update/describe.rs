@@ -2,10 +2,13 @@
 
 use super::observe::FORGET_AFTER;
 use super::phase::NodePhase;
-use super::{NodeTracker, RoleCount, RollEnd, RollPace, RollStage, RollingUpdate, UpdateTarget};
+use super::{
+    BlockingBudget, NodeTracker, RoleCount, RollEnd, RollPace, RollStage, RollingUpdate, UpdateTarget,
+};
 use crate::text::{abbreviate, join, pluralize, prefixed};
 use crate::time::format_duration;
-use crate::{Readiness, Stamp};
+use crate::{NodeName, Readiness, Stamp};
+use std::collections::BTreeMap;
 
 /// Formats the time of day in UTC, such as `14:32`.
 pub fn format_hour_minute(at: Stamp) -> String {
@@ -98,7 +101,8 @@ impl RollingUpdate {
             0 => String::new(),
             number => format!("; {} failed: {}", pluralize(number, "node"), abbreviate(names, 3)),
         };
-        let progress = format!("{done} of {} in {span}", pluralize(total, "node"));
+        let skipped = prefixed("; skipped ", self.describe_skipped());
+        let progress = format!("{done} of {} in {span}{skipped}", pluralize(total, "node"));
         match how {
             RollEnd::Complete => format!("complete: {progress}"),
             RollEnd::Failed => format!("finished with failures: {progress}{failed}"),
@@ -110,7 +114,7 @@ impl RollingUpdate {
         }
     }
 
-    /// Describes the node versions while no update is running.
+    /// Describes the node versions, cordons and drains while no update is running.
     pub fn describe_idle(&self) -> String {
         // Without an update, every node counts, whichever role rebooted first.
         let mut members: Vec<&NodeTracker> = self.tracks.values().filter(|track| !track.is_gone).collect();
@@ -123,22 +127,47 @@ impl RollingUpdate {
                 None => versions.push((&track.now.version, 1)),
             }
         }
+        let activity = self.describe_individual_nodes();
         match versions.as_slice() {
             [] => "no nodes found yet".to_owned(),
             [(version, _)] => {
                 let crashes = self.describe_crashes().map(|text| format!("; {text}")).unwrap_or_default();
-                format!("no rolling update: {nodes}, all at {version}{crashes}")
+                format!("no rolling update: {nodes}, all at {version}{crashes}{activity}")
             }
             mixed => {
                 let mixed = mixed.iter().map(|(version, number)| format!("{number} at {version}"));
-                format!("mixed versions ({}); no update in progress", join(mixed, ", "))
+                format!("mixed versions ({}); no update in progress{activity}", join(mixed, ", "))
             }
         }
+    }
+
+    /// Formats a suffix that lists the nodes in progress, such as `; cp-1, cp-2 cordoned`.
+    fn describe_individual_nodes(&self) -> String {
+        let mut by_state: BTreeMap<String, Vec<&NodeName>> = BTreeMap::new();
+        for track in self.counted_nodes().filter(|track| track.phase.is_unfinished()) {
+            let state = match track.phase {
+                _ if track.is_gone => "removed".to_owned(),
+                _ if track.is_only_cordoned() => "cordoned".to_owned(),
+                NodePhase::Draining => {
+                    let by = prefixed(" by ", track.marks.tool());
+                    let block = track.load.blocking().filter(|_| track.is_block_reported);
+                    format!("being drained{by}{}", prefixed(", ", block.map(BlockingBudget::describe)))
+                }
+                phase => phase.to_string(),
+            };
+            by_state.entry(state).or_default().push(&track.name);
+        }
+        by_state.into_iter().map(|(state, names)| format!("; {} {state}", abbreviate(names, 5))).collect()
     }
 
     /// Describes what a node is waiting for or, once it is done, what changed. May be empty.
     pub fn status_detail(&self, track: &NodeTracker, now: Stamp) -> String {
         match track.phase {
+            _ if track.is_retired => "removed without a replacement".to_owned(),
+            NodePhase::Waiting | NodePhase::Done if track.is_extra => {
+                let suffix = if track.readiness == Readiness::Ready { "" } else { ", not Ready" };
+                format!("new{suffix}; has not replaced a node")
+            }
             NodePhase::Waiting => describe_waiting(track),
             NodePhase::Cordoned | NodePhase::Draining => describe_drain(track, now),
             NodePhase::Down | NodePhase::Failed => self.describe_down(track, now),
@@ -249,6 +278,9 @@ fn describe_drain(track: &NodeTracker, now: Stamp) -> String {
         return format!("{} terminating{grace}", pods(load.leaving));
     }
     match (track.phase, load.left) {
+        (NodePhase::Draining, 0) if track.is_disrupted || track.is_extra => {
+            "drained, waiting for removal".to_owned()
+        }
         (NodePhase::Draining, 0) => "drained, waiting for restart".to_owned(),
         (_, 0) => "no pods to evict".to_owned(),
         (_, remaining) => format!("{} to evict", pods(remaining)),

@@ -63,15 +63,23 @@ pub struct DrainProgress {
     /// The pod that is furthest past its grace period, and when that period ended.
     pub lingering: Option<(PodKey, Stamp)>,
     pub block: Option<BlockingBudget>,
-    /// Whether `block` is permanent and has stopped the drain before, so that evicting other pods cannot lift it.
+    /// Whether `block` stops the drain even if other pods can still be evicted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_held: bool,
+    /// The number of pods on the node that have run to completion. They were not evicted.
+    #[serde(default)]
+    completed: u64,
 }
 
 impl DrainProgress {
     /// Returns the number of pods that have left the node.
     pub fn evicted(&self) -> u64 {
         self.total.saturating_sub(self.left)
+    }
+
+    /// Returns whether pods are leaving the node as they do in a drain, rather than in the rollout of one application.
+    pub(super) fn is_mostly_evicted(&self) -> bool {
+        self.is_known && self.evicted() + self.leaving > 0 && self.free * 2 <= self.total
     }
 
     /// Returns the blocking PDB if the counts are current, and no other pod can be evicted or the block is permanent.
@@ -88,7 +96,10 @@ impl DrainProgress {
     /// Recomputes the progress from `cluster`, carrying over the total and the start of an ongoing block.
     #[must_use]
     pub fn refreshed(&self, node: &NodeName, now: Stamp, cluster: &ClusterState) -> Self {
-        let mut progress = Self { is_known: true, total: self.total, ..Self::default() };
+        let is_completed = |pod: &PodRow| pod.is_finished() && pod.deleting.is_none();
+        let completed = cluster.pods().on_node(node).iter().filter(|pod| is_completed(pod)).count() as u64;
+        let total = self.total.saturating_sub(completed.saturating_sub(self.completed));
+        let mut progress = Self { is_known: true, total, completed, ..Self::default() };
         let mut blocked: Vec<(&PodRow, &BudgetRow, Option<&BudgetRow>)> = Vec::new();
         for pod in cluster.pods().on_node(node).iter().filter(|pod| pod.needs_eviction()) {
             progress.left += 1;

@@ -2,7 +2,7 @@
 
 use super::RollingUpdate;
 use super::timeline::{Entries, TimelineEntry, TimelineEvent};
-use crate::{ClusterState, Stamp};
+use crate::{Actor, ClusterState, NodeName, Stamp};
 use std::collections::BTreeSet;
 
 impl RollingUpdate {
@@ -13,16 +13,22 @@ impl RollingUpdate {
             cluster.lock.as_ref().filter(|lease| !lease.is_stale(now) && lease.failure_note.is_none());
         let is_roll_id = |run: &str| run.starts_with("roll-");
         let run = lease.and_then(|lease| lease.run.as_ref()).filter(|run| is_roll_id(run.as_str()));
+        // With a selector, ignore the work on other nodes.
+        let is_watched = |node: &NodeName| self.selector.is_none() || self.tracks.contains_key(node);
+        let actors: Vec<&Actor> =
+            cluster.actors.iter().filter(|actor| actor.node.as_ref().is_none_or(is_watched)).collect();
+        let run = run
+            .filter(|_| self.selector.is_none() || self.tracks.values().any(|track| track.marks.is_listed));
         // A lease that cannot be read may still be held.
         self.is_led = run.is_some() || (self.is_led && !self.is_live);
         let is_rolling_tool =
             |tool: &str| matches!(tool, "kured" | "system-upgrade-controller" | "Cluster API");
-        self.has_actor = self.is_led || cluster.actors.iter().any(|actor| is_rolling_tool(&actor.tool));
+        self.has_actor = self.is_led || actors.iter().any(|actor| is_rolling_tool(&actor.tool));
         let mut names: BTreeSet<String> = BTreeSet::new();
         if let (Some(lease), Some(_)) = (lease, run) {
             names.insert(format!("pitstop ({})", lease.holder));
         }
-        names.extend(cluster.actors.iter().map(|actor| actor.tool.clone()));
+        names.extend(actors.iter().map(|actor| actor.tool.clone()));
         let tracks = || self.tracks.values();
         let tools = tracks().filter_map(|track| track.marks.tool());
         names.extend(tools.filter(|tool| *tool != "pitstop" || run.is_none()).map(str::to_owned));

@@ -104,7 +104,17 @@ impl RollingUpdate {
             return Err("no rolling update in progress".to_owned());
         }
         let measured = self.samples.len();
-        if measured < MIN_SAMPLES {
+        let busy: Vec<&NodeTracker> = self.active_nodes();
+        if busy.is_empty()
+            && !self.counted_nodes().any(|track| is_pending(track) || track.phase == NodePhase::Failed)
+            && let Some(reason) = self.describe_final_wait()
+        {
+            return Err(reason);
+        }
+        // If all nodes were cordoned at once, the samples include the time spent waiting for earlier nodes.
+        let earlier = self.samples.iter().rev().nth(1).map(|sample| sample.entered.plus(sample.took));
+        let has_queue = busy.iter().any(|track| track.is_only_cordoned() && track.entered < earlier);
+        if measured < MIN_SAMPLES || has_queue {
             return self.estimate_from_timestamps(now).ok_or_else(|| match measured {
                 0 => "no estimate yet: no nodes measured".to_owned(),
                 _ => format!("no estimate yet: {} measured", pluralize(measured, "node")),
@@ -112,7 +122,6 @@ impl RollingUpdate {
         }
         let (mut likely, mut late) = (Duration::ZERO, Duration::ZERO);
         let mut uses_fallback = false;
-        let busy: Vec<&NodeTracker> = self.active_nodes();
         let time_remaining = |track: &&NodeTracker, total: Duration| {
             let spent =
                 track.update_duration(now).unwrap_or_default().saturating_sub(track.blocked_duration(now));

@@ -25,6 +25,13 @@ pub enum IdentityChange {
     Boot,
 }
 
+impl IdentityChange {
+    /// Returns whether the node runs other software, rather than being merely rebooted or replaced.
+    pub(super) fn is_software(self) -> bool {
+        matches!(self, Self::Version | Self::Image | Self::Kernel)
+    }
+}
+
 impl NodeIdentity {
     /// Reads the identity of a node.
     pub fn from_row(row: &NodeRow) -> Self {
@@ -35,6 +42,17 @@ impl NodeIdentity {
             kernel: row.kernel.clone(),
             os_image: row.os_image.clone(),
         }
+    }
+
+    /// Returns whether this is the identity of `row`.
+    pub(super) fn matches(&self, row: &NodeRow) -> bool {
+        (&self.uid, &self.boot_id, &self.version, &self.kernel, &self.os_image)
+            == (&row.uid, &row.boot_id, &row.version, &row.kernel, &row.os_image)
+    }
+
+    /// Returns whether the kubelet version, the OS image and the kernel are the same, as far as they are known.
+    pub(super) fn has_same_software(&self, other: &Self) -> bool {
+        !self.changes(other).iter().any(|change| change.is_software())
     }
 
     /// Returns the properties that differ in `later`, ignoring unknown values.

@@ -4,6 +4,9 @@ use crate::change::SCHEDULED_TAINT;
 use crate::mark::{Meaning, NodeMark};
 use serde::{Deserialize, Serialize};
 
+/// The taint with which EKS keeps new pods off the outdated nodes of a node group.
+const EKS_OUTDATED_TAINT: &str = "eks.amazonaws.com/nodegroup=unschedulable:";
+
 /// The update markers on one node, grouped by meaning.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateMarkers {
@@ -17,6 +20,12 @@ pub struct UpdateMarkers {
     pub is_listed: bool,
     /// Whether the node is being removed permanently by a scale-down.
     pub is_surplus: bool,
+    /// Whether Karpenter has tainted the node, which it drains without a cordon.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_disrupted: bool,
+    /// Whether a tool's taint takes the place of a cordon.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub blocks_scheduling: bool,
     /// The tool that set the markers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tool: Option<String>,
@@ -31,9 +40,15 @@ impl UpdateMarkers {
         let to_come = first(&[Meaning::ToCome, Meaning::Wanted]).or(own_mark.as_ref());
         let (at_work, failed) = (first(&[Meaning::AtWork]), first(&[Meaning::Failed]));
         let tool = |mark: &NodeMark| if mark.tool.is_empty() { &mark.what } else { &mark.tool }.clone();
+        let is_disrupted =
+            marks.iter().any(|mark| mark.tool == "Karpenter" && mark.meaning == Meaning::AtWork);
+        let is_outdated = taints.iter().any(|taint| taint.starts_with(EKS_OUTDATED_TAINT));
+        let if_outdated = |text: &str| is_outdated.then(|| text.to_owned());
         Self {
-            tool: at_work.or(to_come).or(failed).map(tool),
-            to_come: to_come.map(ToString::to_string),
+            tool: at_work.or(to_come).or(failed).map(tool).or_else(|| if_outdated("EKS")),
+            to_come: to_come.map(ToString::to_string).or_else(|| if_outdated("EKS: scheduled for update")),
+            is_disrupted,
+            blocks_scheduling: is_disrupted || is_outdated,
             at_work: at_work.map(ToString::to_string),
             failed: failed.map(ToString::to_string),
             is_listed,

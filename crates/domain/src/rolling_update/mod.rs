@@ -4,18 +4,20 @@
 //! the machine-config operator, kured or pitstop. `RollingUpdate::observe` compares each cluster state with the
 //! previous one. It performs no I/O and reads no clock, so a second console on the same cluster shows the same result.
 //!
-//! Tracking starts when a node is cordoned, returns with a new boot ID, kubelet version, kernel, OS image or UID, or is
-//! marked for an update. The activity counts as a rolling update (`RollingUpdate::is_roll`) once a second node is
-//! involved, an update tool's markers or objects are present, versions are mixed while a node is being updated, or the
-//! user specified a target. Nodes that were already cordoned or not Ready are handled separately.
+//! Tracking starts when a node is cordoned or tainted for a drain, returns with a new boot ID, kubelet version, kernel,
+//! OS image or UID, or is marked for an update. The activity counts as a rolling update (`RollingUpdate::is_roll`) once
+//! one node was serviced and a second is involved or versions are mixed, an update tool's markers or objects are
+//! present, or the user specified a target. Nodes that were already cordoned or not Ready are handled separately.
 //!
 //! The update ends when no node is in progress or pending. If the pending nodes are unknown, as when only some nodes
 //! are rebooted, it ends after a period of inactivity.
 
+mod batching;
 mod describe;
 mod drain;
 mod driver;
 mod estimate;
+mod evidence;
 mod gaps;
 mod identity;
 mod markers;
@@ -23,7 +25,10 @@ mod observe;
 mod pace;
 mod phase;
 mod pod_counts;
+mod replacement;
 mod report;
+mod scope;
+mod surge;
 mod target;
 mod timeline;
 mod tracker;
@@ -42,6 +47,7 @@ pub use timeline::{Timeline, TimelineEntry, TimelineEvent};
 pub use tracker::NodeTracker;
 
 use super::text::natural_cmp;
+use crate::selector::Selector;
 use crate::{ClusterState, NodeName, NodeRow, Stamp, Table};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -92,6 +98,9 @@ pub(crate) struct ObserveContext<'a> {
 pub struct RollingUpdate {
     #[serde(rename = "wish")]
     pub args: WatchArgs,
+    /// The nodes to watch, if not all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selector: Option<Selector>,
     pub stage: RollStage,
     pub aim: UpdateTarget,
     /// The tool or user that drives the update, if known.
@@ -126,6 +135,9 @@ pub struct RollingUpdate {
     /// Whether the driver marked its nodes, in which case other nodes do not count.
     is_listed: bool,
     was_mixed: bool,
+    /// Whether a node was cordoned while its pool had a surge node with another version.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_surge_evidence: bool,
     /// The stall that was last reported in the timeline.
     #[serde(rename = "told")]
     reported_stall: Option<pace::StallKey>,
@@ -138,35 +150,16 @@ impl RollingUpdate {
         Self { args, ..Self::default() }
     }
 
-    /// Returns the nodes that are part of the update, sorted by role and name. Excludes surge nodes and, if the driver
-    /// marked its nodes, all others.
+    /// Returns the nodes that are part of the update, sorted by role and name. Excludes surge nodes, skipped roles and
+    /// pools and, if the driver marked its nodes, all others.
     pub fn members(&self) -> Vec<&NodeTracker> {
-        let mut all: Vec<&NodeTracker> = self.counted_nodes().collect();
-        all.sort_by(|a, b| a.role.cmp(&b.role).then_with(|| natural_cmp(a.name.as_str(), b.name.as_str())));
-        all
+        sort_by_role_and_name(self.counted_nodes())
     }
 
     /// Returns the nodes that are part of the update, in no particular order.
     pub fn counted_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
-        let is_included =
-            |track: &NodeTracker| track.was_listed || track.updates > 0 || track.phase.is_unfinished();
-        let first = self.first_role();
-        let is_counted = move |track: &&NodeTracker| !track.is_extra && track.role >= first;
-        self.tracks.values().filter(is_counted).filter(move |track| !self.is_listed || is_included(track))
-    }
-
-    /// Returns the first role that the update includes.
-    ///
-    /// Tools process roles in order, so an earlier role whose nodes are all still waiting was skipped. kured is an
-    /// exception because it reboots any node that needs it.
-    fn first_role(&self) -> Role {
-        let is_involved = |track: &&NodeTracker| {
-            track.phase != NodePhase::Waiting || track.updates > 0 || track.marks.to_come.is_some()
-        };
-        let includes_all_roles = self.args != WatchArgs::default() || self.is_driven_by("kured");
-        let involved = self.tracks.values().filter(|track| !track.is_extra).filter(is_involved);
-        let first = involved.map(|track| track.role).min();
-        first.filter(|_| !includes_all_roles).unwrap_or(Role::ControlPlane)
+        let included = self.tracks.values().filter(|track| !track.is_extra && !track.is_skipped);
+        included.filter(|track| !self.is_listed || track.was_listed || track.is_touched())
     }
 
     fn is_driven_by(&self, tool: &str) -> bool {
@@ -178,33 +171,27 @@ impl RollingUpdate {
         self.tracks.values().filter(|track| track.is_extra)
     }
 
+    /// Returns the surge nodes that are being drained for their removal.
+    fn leaving_surge_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
+        let is_leaving =
+            |track: &&NodeTracker| track.phase.is_active() && track.had_cordon && !track.is_disrupted;
+        self.surge_nodes().filter(is_leaving)
+    }
+
     /// Returns the tracked state of `node`.
     pub fn track(&self, node: &NodeName) -> Option<&NodeTracker> {
         self.tracks.get(node)
     }
 
-    /// Returns whether the activity amounts to a rolling update rather than maintenance of a single node.
-    pub fn is_roll(&self) -> bool {
-        if self.stage == RollStage::Idle {
-            return false;
-        }
-        let members = || self.counted_nodes();
-        // Single-node pitstop runs and crashes do not count, however many there are.
-        let updated = self.touched_nodes().filter(|track| !track.is_single && !track.has_crashed()).count();
-        let is_explicit = self.args != WatchArgs::default();
-        let is_marked = members().any(|track| track.marks.to_come.is_some());
-        updated > 1 || is_explicit || is_marked || self.has_actor || (self.was_mixed && updated > 0)
-    }
-
     /// Returns the nodes that have been updated or are being updated.
     pub fn touched_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
-        self.counted_nodes().filter(|track| track.updates > 0 || track.phase.is_unfinished())
+        self.counted_nodes().filter(|track| track.is_touched())
     }
 
     /// Returns whether the evidence is weak: fewer than three nodes were updated, none is in progress, and nothing
     /// indicates that more follow.
     pub fn is_tentative(&self) -> bool {
-        let is_explicit = self.args != WatchArgs::default() || self.has_actor || self.knows_pending_nodes();
+        let is_explicit = self.args.is_explicit() || self.has_actor || self.knows_pending_nodes();
         !is_explicit && self.active_nodes().is_empty() && self.touched_nodes().count() < 3
     }
 
@@ -223,12 +210,14 @@ impl RollingUpdate {
 
     /// Returns the completed and total node counts for each role that has nodes.
     pub fn counts(&self) -> Vec<RoleCount> {
-        let count_role = |role: Role| {
-            let all = || self.counted_nodes().filter(|track| track.role == role);
-            let done = all().filter(|track| track.phase == NodePhase::Done).count();
-            RoleCount { role, done, total: all().count() }
-        };
-        Role::ALL.into_iter().map(count_role).filter(|count| count.total > 0).collect()
+        let mut counts = Role::ALL.map(|role| RoleCount { role, done: 0, total: 0 });
+        for track in self.counted_nodes() {
+            if let Some(count) = counts.iter_mut().find(|count| count.role == track.role) {
+                count.done += usize::from(track.phase == NodePhase::Done);
+                count.total += 1;
+            }
+        }
+        counts.into_iter().filter(|count| count.total > 0).collect()
     }
 
     /// Returns the numbers of completed and total nodes.
@@ -238,13 +227,16 @@ impl RollingUpdate {
 
     /// Returns the nodes in `phase`, sorted by role and name.
     pub fn in_phase(&self, phase: NodePhase) -> Vec<&NodeTracker> {
-        self.members().into_iter().filter(|track| track.phase == phase).collect()
+        sort_by_role_and_name(self.counted_nodes().filter(|track| track.phase == phase))
     }
 
-    /// Returns the nodes being updated, longest-running first.
+    /// Returns the nodes being updated and the surge nodes being drained, longest-running first.
     pub fn active_nodes(&self) -> Vec<&NodeTracker> {
-        let mut all: Vec<&NodeTracker> =
-            self.counted_nodes().filter(|track| track.phase.is_active()).collect();
+        let mut all: Vec<&NodeTracker> = self
+            .counted_nodes()
+            .filter(|track| track.phase.is_active())
+            .chain(self.leaving_surge_nodes())
+            .collect();
         all.sort_by_key(|track| track.entered);
         all
     }
@@ -264,6 +256,12 @@ impl RollingUpdate {
         let mut known = nodes.values().filter_map(|row| Some((row, self.tracks.get(&row.name)?)));
         known.any(|(row, track)| track.now.uid == row.uid && track.created == row.created)
     }
+}
+
+fn sort_by_role_and_name<'a>(tracks: impl Iterator<Item = &'a NodeTracker>) -> Vec<&'a NodeTracker> {
+    let mut all: Vec<&NodeTracker> = tracks.collect();
+    all.sort_by(|a, b| a.role.cmp(&b.role).then_with(|| natural_cmp(a.name.as_str(), b.name.as_str())));
+    all
 }
 
 #[cfg(test)]

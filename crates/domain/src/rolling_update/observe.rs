@@ -7,7 +7,7 @@ use super::tracker::NodeTracker;
 use super::{ObserveContext, PodCounts, RollEnd, RollStage, RollingUpdate, UpdateTarget};
 use crate::text::pluralize;
 use crate::time::format_duration;
-use crate::{ClusterState, NodeName, NodeRow, PodRow, Readiness, Stamp};
+use crate::{ClusterState, NodeName, PodRow, Readiness, Stamp};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -60,21 +60,25 @@ impl RollingUpdate {
         for track in self.tracks.values_mut() {
             track.observe(&ctx, &mut entries);
         }
+        self.promote_surge_nodes(now);
         self.update_driver(now, cluster, &mut entries);
         self.is_listed = self.tracks.values().any(|track| track.was_listed);
         let has_activity = self.has_update_activity(&before);
         if !self.is_rolling() && has_activity {
             let began = entries.iter().map(|entry| entry.at).min().unwrap_or(now);
-            self.begin(began.min(now), is_first, &before);
+            self.begin(began.min(now), is_first, &before, &entries);
         }
+        self.note_surge_evidence();
         self.record_samples(now, &before);
         self.evaluate_nodes(now, &mut entries);
+        self.update_scope();
         if self.stage == RollStage::Idle {
             self.refresh_baseline();
         } else {
             entries.drain(..).for_each(|entry| self.timeline.push(entry));
             self.report_stalls(now);
             self.end_if_finished(now);
+            self.forget_if_idle(now, cluster);
         }
         self.count_pods(now, cluster);
     }
@@ -84,7 +88,7 @@ impl RollingUpdate {
     pub fn restore(&mut self, saved: Self) {
         let args = std::mem::take(&mut self.args);
         *self = saved;
-        if args != super::WatchArgs::default() {
+        if args.is_explicit() {
             self.args = args;
         }
     }
@@ -110,19 +114,27 @@ impl RollingUpdate {
     /// Records the first observation as the baseline, except for node updates that are already in progress.
     fn initialize(&mut self, now: Stamp, cluster: &ClusterState) {
         for row in cluster.nodes.values() {
-            self.tracks.insert(row.name.clone(), NodeTracker::new(row, now));
+            if self.selects(row) {
+                self.tracks.insert(row.name.clone(), NodeTracker::new(row, now));
+            }
         }
         let is_mixed = self.has_mixed_versions();
-        let is_evident = is_mixed || self.tracks.values().any(|track| track.marks.to_come.is_some());
+        let is_marked = self.tracks.values().any(|track| track.marks.to_come.is_some());
+        // Pools can differ in version for a long time, so only a difference within a pool explains its old cordons.
+        let pooled = cluster.nodes.values().filter_map(|row| Some((row.pool()?, row.version.as_str())));
+        let versions: BTreeSet<(&str, &str)> = pooled.collect();
+        let is_pool_mixed = |pool: &str| versions.iter().filter(|(other, _)| *other == pool).count() > 1;
         let args = self.args.since;
         for row in cluster.nodes.values() {
             let Some(track) = self.tracks.get_mut(&row.name) else { continue };
+            let is_evident = is_marked || (row.cordoned && row.pool().map_or(is_mixed, is_pool_mixed));
             track.classify_initial_state(row, now, is_evident);
             let stamps = [row.created, row.ready_since].into_iter().flatten();
             let latest = stamps.max().filter(|_| row.is_ready());
             track.done_at = latest;
             track.was_updated = args.is_some_and(|since| latest.is_some_and(|at| at >= since));
         }
+        self.presume_surge_nodes(now, cluster);
     }
 
     /// Returns whether the nodes run different kubelet versions.
@@ -136,102 +148,31 @@ impl RollingUpdate {
         updating.map(|track| track.name.clone()).collect()
     }
 
-    fn down_timeout(&self) -> Duration {
+    pub(super) fn down_timeout(&self) -> Duration {
         match self.phase_duration(NodePhase::Down) {
             Some((_, p90)) => (p90 * 5).max(Duration::from_mins(1)),
             None => DEFAULT_DOWN_TIMEOUT,
         }
     }
 
-    /// Handles removed and added nodes. A replacement takes over the update of the node that it replaces.
-    fn sync_nodes(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
-        let is_gone = |track: &&NodeTracker| !track.is_gone && !cluster.nodes.contains_key(&track.name);
-        let removed: Vec<NodeName> =
-            self.tracks.values().filter(is_gone).map(|track| track.name.clone()).collect();
-        for name in removed {
-            self.handle_removed(&name, now, entries);
-        }
-        for row in cluster.nodes.values() {
-            if !self.tracks.contains_key(&row.name) {
-                self.handle_added(row, now, entries);
-            }
-        }
-        for track in self.tracks.values_mut().filter(|track| track.is_gone) {
-            // A node with the same name may have been created again.
-            track.is_gone = !cluster.nodes.contains_key(&track.name);
-        }
-        // A surge node may replace a node that was removed after it joined.
-        let unmatched: Vec<NodeName> = self.surge_nodes().map(|track| track.name.clone()).collect();
-        for row in unmatched.iter().filter_map(|name| cluster.nodes.get(name)) {
-            self.match_replacement(row, now, false, entries);
-        }
-    }
-
-    fn handle_removed(&mut self, name: &NodeName, now: Stamp, entries: &mut Entries) {
-        let is_rolling = self.is_rolling();
-        let Some(track) = self.tracks.get_mut(name) else { return };
-        let is_part_of_update =
-            track.phase.is_unfinished() || (is_rolling && !track.marks.is_surplus && !track.was_ill);
-        if is_part_of_update && !track.is_extra {
-            track.is_gone = true;
-            return;
-        }
-        let suffix = if track.marks.is_surplus { " by cluster-autoscaler" } else { "" };
-        let text = format!("{name} was removed{suffix}");
-        entries.push(track.timeline_entry(now, TimelineEvent::Removed, text));
-        self.tracks.remove(name);
-    }
-
-    fn handle_added(&mut self, row: &NodeRow, now: Stamp, entries: &mut Entries) {
-        let mut track = NodeTracker::new(row, now);
-        track.is_extra = self.is_rolling();
-        track.was_ill = !row.is_ready();
-        track.was_cordoned = row.cordoned;
-        let joined = track.timeline_entry(now, TimelineEvent::Added, format!("{} joined", row.name));
-        self.tracks.insert(row.name.clone(), track);
-        if !self.match_replacement(row, now, true, entries) {
-            entries.push(joined);
-        }
-    }
-
-    /// Matches `row` with a removed node of the same role, preferring the same zone and then the earliest removal.
-    /// Returns whether it found one.
-    ///
-    /// A node that joined earlier only replaces one from another zone after a delay, because it may be the replacement
-    /// for a node that was removed before the watch started.
-    fn match_replacement(&mut self, row: &NodeRow, now: Stamp, is_new: bool, entries: &mut Entries) -> bool {
-        let Some(new) = self.tracks.get(&row.name) else { return false };
-        let (role, zone) = (new.role, new.zone.clone());
-        let fits = |track: &&NodeTracker| {
-            let is_other_zone = zone.is_some() && track.zone.is_some() && track.zone != zone;
-            is_new || !is_other_zone || track.time_in_phase(now) > MAX_OBSERVATION_GAP
-        };
-        let gone = self.tracks.values().filter(|track| track.is_gone && track.role == role).filter(fits);
-        let Some(old) = gone.min_by_key(|track| (track.zone != zone, track.since)) else { return false };
-        let old = old.name.clone();
-        let Some(mut track) = self.tracks.remove(&old) else { return false };
-        track.adopt_replacement(row);
-        track.zone = zone;
-        entries.push(track.timeline_entry(now, TimelineEvent::Added, format!("{} replaced {old}", row.name)));
-        self.tracks.insert(row.name.clone(), track);
-        true
-    }
-
-    /// Returns whether there is evidence that a rolling update is starting.
+    /// Returns whether there is activity that may turn out to be a rolling update.
     fn has_update_activity(&self, before: &BTreeSet<NodeName>) -> bool {
         let began = |track: &NodeTracker| {
             let is_updating = track.phase.is_unfinished() || (track.just_ended && !track.has_crashed());
-            is_updating && !before.contains(&track.name)
+            is_updating && !track.is_extra && !before.contains(&track.name)
         };
         let has_ended = matches!(self.stage, RollStage::Ended { .. });
         let is_marked = !has_ended && self.tracks.values().any(|track| track.marks.to_come.is_some());
-        let is_pending =
-            |track: &NodeTracker| !UpdateTarget::infer(&self.args, self.tracks.values(), false).is_met(track);
-        let is_explicit = self.stage == RollStage::Idle && self.args != super::WatchArgs::default();
-        self.tracks.values().any(began) || is_marked || (is_explicit && self.tracks.values().any(is_pending))
+        let has_pending_nodes = || {
+            let target = UpdateTarget::infer(&self.args, self.tracks.values(), false);
+            self.tracks.values().any(|track| !target.is_met(track))
+        };
+        let is_explicit = self.stage == RollStage::Idle && self.args.is_explicit();
+        self.tracks.values().any(began) || is_marked || (is_explicit && has_pending_nodes())
     }
 
-    fn begin(&mut self, began: Stamp, is_first: bool, before: &BTreeSet<NodeName>) {
+    /// Starts tracking an update. `entries` are those of the current observation, which are not in the timeline yet.
+    fn begin(&mut self, began: Stamp, is_first: bool, before: &BTreeSet<NodeName>, entries: &Entries) {
         if let RollStage::Ended { began, how: RollEnd::Stopped, .. } = self.stage {
             self.stage = RollStage::Rolling { began };
             return;
@@ -243,10 +184,16 @@ impl RollingUpdate {
         self.timeline = super::Timeline::default();
         self.aim = UpdateTarget::Unknown;
         (self.samples, self.intervals, self.together) = (Vec::new(), Vec::new(), Vec::new());
-        self.reported_stall = None;
+        (self.reported_stall, self.has_surge_evidence) = (None, false);
+        self.tracks.retain(|_, track| !track.is_retired);
         for track in self.tracks.values_mut() {
             let is_new = track.just_ended || (track.phase.is_unfinished() && !before.contains(&track.name));
             track.was_listed = track.marks.is_listed;
+            (track.has_evidence, track.was_stuck) = (false, false);
+            track.note_evidence();
+            if !track.is_extra && !track.just_ended {
+                (track.replaces, track.arrival) = (None, None);
+            }
             if is_new {
                 track.start = track.baseline.clone();
                 track.updates = 0;
@@ -254,14 +201,13 @@ impl RollingUpdate {
                 track.start = track.now.clone();
                 (track.updates, track.flaps, track.took) = (0, 0, None);
                 track.changed.clear();
-                track.replaces = None;
-                track.is_extra = false;
                 track.was_ill = track.readiness != Readiness::Ready;
             }
         }
+        self.update_scope();
         let nodes = pluralize(self.progress().1, "node");
         let is_updating = self.tracks.values().any(|track| track.phase.is_unfinished());
-        let is_explicit = self.args != super::WatchArgs::default();
+        let is_explicit = self.args.is_explicit();
         let text = match (is_first, is_updating) {
             (true, false) if is_explicit => format!(
                 "watching {nodes}, no update in progress; manually replace any that do not match the target"
@@ -270,6 +216,10 @@ impl RollingUpdate {
             (false, _) => format!("rolling update started: {nodes}"),
         };
         self.timeline.push(TimelineEntry::new(began, TimelineEvent::Began, text));
+        let surges = self.tracks.values().filter(|track| track.is_extra).map(NodeTracker::joined_entry);
+        for entry in surges.filter(|entry| !entries.contains(entry)) {
+            self.timeline.push(entry);
+        }
     }
 
     fn record_samples(&mut self, now: Stamp, before: &BTreeSet<NodeName>) {
@@ -286,8 +236,10 @@ impl RollingUpdate {
             }
         }
         self.together.extend(started.iter().map(|(role, _)| (*role, busy)));
+        let is_roll = self.tracks.values().any(|track| track.just_ended) && self.is_roll();
         for track in self.tracks.values_mut().filter(|track| track.just_ended) {
-            let is_empty = track.load.is_known && track.load.left == 0;
+            // Outside a rolling update, nothing suggests that an empty node was serviced while it was cordoned.
+            let is_empty = (is_roll || track.was_listed) && track.load.is_known && track.load.left == 0;
             let is_updating = !track.changed.is_empty() || is_empty || track.has_drained;
             track.updates += u32::from(is_updating);
             track.done_at = Some(if track.since.0 == 0 { now } else { track.since });
@@ -308,7 +260,9 @@ impl RollingUpdate {
     /// Infers the target again and marks each idle node as done or waiting.
     fn evaluate_nodes(&mut self, now: Stamp, entries: &mut Entries) {
         let is_rolling = self.is_rolling();
-        let members = self.tracks.values().filter(|track| !track.is_extra);
+        // A surge node shows the new version, but what happens to it is not part of the update.
+        let members =
+            self.tracks.values().filter(|track| !(track.is_extra && (track.updates > 0 || track.just_ended)));
         let target = UpdateTarget::infer(&self.args, members, is_rolling);
         if target != self.aim && is_rolling && target != UpdateTarget::Unknown {
             let text = format!("roll target: {}", target.describe());
@@ -343,7 +297,7 @@ impl RollingUpdate {
                 track.phase = phase;
                 track.since = track.done_at.filter(|_| has_ended).unwrap_or(now);
             }
-            if track.readiness == Readiness::Ready {
+            if track.readiness == Readiness::Ready && track.baseline != track.now {
                 track.baseline = track.now.clone();
             }
         }
@@ -354,14 +308,13 @@ impl RollingUpdate {
             if track.readiness == Readiness::Ready && track.start != track.now {
                 track.start = track.now.clone();
             }
-            track.is_extra = false;
         }
     }
 
     fn end_if_finished(&mut self, now: Stamp) {
         let members = || self.counted_nodes();
         let count_of = |phase: NodePhase| members().filter(|track| track.phase == phase).count();
-        let is_busy = members().any(|track| track.phase.is_active());
+        let is_busy = !self.active_nodes().is_empty();
         let failed = count_of(NodePhase::Failed);
         let waiting = members().filter(|track| track.phase == NodePhase::Waiting && !track.was_ill).count();
         if let RollStage::Ended { began, at, how: outcome } = self.stage {
@@ -372,18 +325,13 @@ impl RollingUpdate {
             return;
         }
         let RollStage::Rolling { began } = self.stage else { return };
-        if is_busy || self.is_led || !self.is_live {
+        if is_busy || self.is_led || !self.is_live || !self.is_roll() {
             return;
         }
-        let idle = self.sight.observed_time(self.last_change().max(began), now);
-        if !self.is_roll() {
-            if idle > FORGET_AFTER {
-                *self = Self { args: self.args.clone(), ..Self::default() };
-            }
-            return;
-        }
+        let idle = self.idle_time(began, now);
         let has_updates = members().any(|track| track.updates > 0 || track.was_updated) || failed > 0;
         let outcome = match (waiting, failed) {
+            (0, 0) if self.is_in_final_wait(now) => return,
             (0, 0) if has_updates => RollEnd::Complete,
             (0, _) if has_updates => RollEnd::Failed,
             _ if has_updates && idle > self.idle_timeout(failed > 0) => RollEnd::Stopped,
@@ -395,8 +343,29 @@ impl RollingUpdate {
         self.timeline.push(TimelineEntry::new(now, TimelineEvent::Ended, text));
     }
 
-    fn last_change(&self) -> Stamp {
-        self.tracks.values().map(|track| track.moved.max(track.since)).max().unwrap_or_default()
+    /// Discards activity that never became a rolling update. The remaining cordons then predate the next update, which
+    /// does not wait for them to be lifted.
+    fn forget_if_idle(&mut self, now: Stamp, cluster: &ClusterState) {
+        let RollStage::Rolling { began } = self.stage else { return };
+        if !self.is_live || self.idle_time(began, now) <= FORGET_AFTER || self.is_roll() {
+            return;
+        }
+        if self.active_nodes().iter().all(|track| track.is_only_cordoned()) {
+            let (args, selector) = (self.args.clone(), self.selector.take());
+            *self =
+                Self { args, selector, seen: self.seen, live: self.live, is_live: true, ..Self::default() };
+            self.initialize(now, cluster);
+            for track in self.tracks.values_mut() {
+                (track.was_cordoned, track.midway) = (track.is_unschedulable, false);
+            }
+        }
+    }
+
+    /// Returns how long nothing has happened to the nodes of the update.
+    fn idle_time(&self, began: Stamp, now: Stamp) -> Duration {
+        let included = self.tracks.values().filter(|track| !track.is_skipped);
+        let last_change = included.map(|track| track.moved.max(track.since)).max().unwrap_or_default();
+        self.sight.observed_time(last_change.max(began), now)
     }
 
     fn idle_timeout(&self, has_failed: bool) -> Duration {

@@ -112,17 +112,20 @@ impl RollingUpdate {
         if !self.is_rolling() || !self.is_live {
             return Vec::new();
         }
+        let unfinished = self.counted_nodes().filter(|track| track.phase.is_unfinished());
+        let tracks: Vec<&NodeTracker> = unfinished.chain(self.leaving_surge_nodes()).collect();
+        // Some tools cordon all nodes at once, so a cordon is overdue only if the whole update stands still.
+        let is_queued = |track: &&NodeTracker| track.is_only_cordoned() || track.phase == NodePhase::Failed;
+        let is_at_rest = !tracks.is_empty() && tracks.iter().all(is_queued) && self.is_roll();
+        let at_rest_since = self.counted_nodes().map(|track| track.moved).max().filter(|_| is_at_rest);
         let mut all: Vec<Stall> =
-            self.counted_nodes().filter_map(|track| self.node_stall(track, now)).collect();
+            tracks.iter().filter_map(|track| self.node_stall(track, at_rest_since, now)).collect();
         all.extend(self.idle_stall(now));
         all.sort_by_key(|stall| (stall.never.is_none(), stall.budget.is_none(), stall.since));
         all
     }
 
-    fn node_stall(&self, track: &NodeTracker, now: Stamp) -> Option<Stall> {
-        if !track.phase.is_unfinished() {
-            return None;
-        }
+    fn node_stall(&self, track: &NodeTracker, at_rest_since: Option<Stamp>, now: Stamp) -> Option<Stall> {
         let name = &track.name;
         let stall = |since, why| Stall { since, node: Some(name.clone()), budget: None, why, never: None };
         if track.phase == NodePhase::Failed {
@@ -150,7 +153,11 @@ impl RollingUpdate {
         if let Some(lapsed) = track.lapsed.filter(|_| track.lapses >= FLAP_THRESHOLD) {
             return Some(stall(lapsed, format!("{name} is flapping: {}", describe_flapping(track))));
         }
-        let since = if may_drain { track.moved } else { track.since };
+        let since = match (track.is_only_cordoned(), may_drain) {
+            (true, _) => at_rest_since?.max(track.moved),
+            (false, true) => track.moved,
+            (false, false) => track.since,
+        };
         if self.sight.observed_time(since, now) <= self.stall_timeout(track.phase) {
             return None;
         }
@@ -212,7 +219,13 @@ impl RollingUpdate {
             track.is_block_reported = true;
             self.timeline.push(entry);
         }
-        let stall = self.stalls(now).into_iter().next();
+        let stalls = self.stalls(now);
+        for name in stalls.iter().filter_map(|stall| stall.node.as_ref()) {
+            if let Some(track) = self.tracks.get_mut(name) {
+                track.was_stuck |= track.is_disrupted && track.phase == NodePhase::Draining;
+            }
+        }
+        let stall = stalls.into_iter().next();
         let key = stall.as_ref().map(Stall::key);
         if key == self.reported_stall {
             return;

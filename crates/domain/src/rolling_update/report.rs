@@ -61,6 +61,9 @@ pub struct RollingStatus {
     /// The nodes that have not been updated yet.
     pub next: Vec<NodeName>,
     pub failed: Vec<NodeReport>,
+    /// The nodes that have joined and not replaced a node yet.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub surge: Vec<NodeName>,
     pub pace: RollPace,
     /// Unready system-critical pods on nodes that are not being updated. They may delay the next node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -90,6 +93,9 @@ pub struct RollingReport {
     /// The median and 90th percentile of the interval between node updates, in seconds.
     pub interval: Option<(Secs, Secs)>,
     pub nodes: Vec<NodeReport>,
+    /// The workers that the update passed by.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<NodeName>,
     pub pods_before: Option<PodCounts>,
     pub pods: Option<PodCounts>,
 }
@@ -136,6 +142,7 @@ impl RollingUpdate {
             now: reports(self.active_nodes()),
             next: self.in_phase(NodePhase::Waiting).into_iter().map(|track| track.name.clone()).collect(),
             failed: reports(self.in_phase(NodePhase::Failed)),
+            surge: self.surge_nodes().map(|track| track.name.clone()).collect(),
             pace: self.pace(now),
             unwell: self.unwell.clone(),
             estimate: estimate.ok(),
@@ -161,6 +168,7 @@ impl RollingUpdate {
             turn: self.update_duration().map(secs),
             interval: self.interval(None).map(secs),
             nodes: self.members().into_iter().map(|track| self.node_report(track, at)).collect(),
+            skipped: self.skipped_nodes().map(|track| track.name.clone()).collect(),
             pods_before: self.before.clone(),
             pods: self.pods.clone(),
         })

@@ -17,6 +17,13 @@ pub struct WatchArgs {
     pub since: Option<Stamp>,
 }
 
+impl WatchArgs {
+    /// Returns whether the user stated that an update is in progress.
+    pub fn is_explicit(&self) -> bool {
+        self.to_version.is_some() || self.since.is_some()
+    }
+}
+
 /// The state that every node should reach.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "kind", content = "to")]
@@ -113,6 +120,9 @@ impl UpdateTarget {
 
     /// Returns whether the node has reached the target.
     pub(super) fn is_met(&self, track: &NodeTracker) -> bool {
+        if track.is_retired {
+            return true;
+        }
         // kured removes its annotation shortly after the node is done.
         let was_serviced = track.updates > 0 && track.had_cordon && !track.changed.is_empty();
         if track.marks.to_come.is_some() && !was_serviced {

@@ -6,6 +6,7 @@ use super::drain::DrainProgress;
 use super::identity::{IdentityChange, NodeIdentity};
 use super::markers::UpdateMarkers;
 use super::phase::{NodePhase, Role};
+use super::surge::Arrival;
 use super::timeline::{Entries, TimelineEntry, TimelineEvent};
 use crate::roll::ZONE_LABEL;
 use crate::text::{pluralize, prefixed};
@@ -89,6 +90,30 @@ pub struct NodeTracker {
     pub lapses: u32,
     /// When the node first lost readiness after returning.
     pub(super) lapsed: Option<Stamp>,
+    /// The node pool. A replacement counts toward the pool of the node that it replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
+    /// When the node joined, if it is or was a surge node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) arrival: Option<Arrival>,
+    /// Whether the update has passed by the node's role or pool.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_skipped: bool,
+    /// Whether the node is cordoned or has a taint that takes the place of a cordon.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_unschedulable: bool,
+    /// Whether something other than a cordon shows that the node is being updated.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_evidence: bool,
+    /// Whether Karpenter started the node's current or last update.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_disrupted: bool,
+    /// Whether Karpenter's drain got stuck, which is worth following even for a single node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) was_stuck: bool,
+    /// Whether an autoscaler removed the node during the update without replacing it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_retired: bool,
 }
 
 impl NodeTracker {
@@ -103,11 +128,35 @@ impl NodeTracker {
     /// Copies the properties that come directly from the Node object.
     fn read_row(&mut self, row: &NodeRow) {
         self.role = Role::of(row);
-        self.zone = row.labels.get(ZONE_LABEL).map(str::to_owned);
+        let zone = row.labels.get(ZONE_LABEL);
+        if zone != self.zone.as_deref() {
+            self.zone = zone.map(str::to_owned);
+        }
+        // A recreated Node object may get its labels late, so a missing label changes nothing.
+        let pool = row.pool().filter(|pool| self.replaces.is_none() && Some(*pool) != self.pool.as_deref());
+        if let Some(pool) = pool {
+            self.pool = Some(pool.to_owned());
+        }
         self.created = row.created;
-        self.now = NodeIdentity::from_row(row);
+        if !self.now.matches(row) {
+            self.now = NodeIdentity::from_row(row);
+        }
         self.marks = UpdateMarkers::classify(&row.foreign_locks, &row.taints);
+        self.is_unschedulable = row.cordoned || self.marks.blocks_scheduling;
         self.readiness = row.readiness;
+    }
+
+    /// Returns whether the state of `row` has been observed.
+    pub(super) fn reflects(&self, row: &NodeRow) -> bool {
+        let marks = UpdateMarkers::classify(&row.foreign_locks, &row.taints);
+        (row.cordoned || marks.blocks_scheduling, row.readiness) == (self.is_unschedulable, self.readiness)
+            && marks == self.marks
+            && self.now.matches(row)
+    }
+
+    /// Returns whether the node has been updated or is being updated.
+    pub(super) fn is_touched(&self) -> bool {
+        self.updates > 0 || self.phase.is_unfinished()
     }
 
     /// Determines at the first observation whether the node's cordon or unreadiness predates the rolling update.
@@ -118,19 +167,9 @@ impl NodeTracker {
             note.and_then(|note| note.since).is_some_and(|since| now.since(since) < STALE_CORDON_AGE)
                 || is_pitstop_cordon;
         let is_updating = is_recent || self.marks.at_work.is_some() || is_evident;
-        self.was_cordoned = row.cordoned && !is_updating;
-        self.midway = row.cordoned && is_updating;
+        self.was_cordoned = self.is_unschedulable && !is_updating;
+        self.midway = self.is_unschedulable && is_updating;
         self.was_ill = !row.is_ready() && !self.midway;
-    }
-
-    /// Continues tracking under the name of the replacement node.
-    pub(super) fn adopt_replacement(&mut self, row: &NodeRow) {
-        if self.name != row.name {
-            self.replaces = self.replaces.take().or_else(|| Some(self.name.clone()));
-            self.name = row.name.clone();
-        }
-        self.is_gone = false;
-        self.is_extra = false;
     }
 
     /// Returns how long the node has been in its current phase.
@@ -154,15 +193,18 @@ impl NodeTracker {
 
     /// Updates the state from the node's row, unless its Node object was deleted, and advances its phase.
     pub(super) fn observe(&mut self, ctx: &ObserveContext<'_>, entries: &mut Entries) {
+        if self.is_retired {
+            return;
+        }
         let ObserveContext { cluster, last, now, .. } = *ctx;
         let row = cluster.nodes.get(&self.name);
         if let Some(row) = row {
             self.read_row(row);
             self.was_listed |= self.marks.is_listed;
-            self.was_cordoned &= row.cordoned;
+            self.was_cordoned &= row.cordoned && !self.marks.blocks_scheduling;
             self.was_ill &= !row.is_ready();
             self.holder = row.cordon.as_ref().map(|note| note.holder.clone());
-            self.update_drain(row, now, cluster, entries);
+            self.update_drain(now, cluster, entries);
         }
         let next = self.next_phase(row, now, ctx);
         // Prefer the object's own timestamp if it is later than the previous observation.
@@ -175,18 +217,21 @@ impl NodeTracker {
         }
         let run = row.and_then(|row| row.cordon.as_ref()?.run.as_ref());
         self.is_single |= self.phase.is_unfinished() && run.is_some() && !self.was_listed;
+        self.note_evidence();
     }
 
-    fn update_drain(&mut self, row: &NodeRow, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
-        let is_idle = !self.phase.is_unfinished() && (!row.cordoned || self.was_cordoned);
-        if !cluster.has_pods_and_budgets() || (is_idle && !row.cordoned) {
+    fn update_drain(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
+        let is_idle = !self.phase.is_unfinished() && (!self.is_unschedulable || self.was_cordoned);
+        if !cluster.has_pods_and_budgets() || (is_idle && !self.is_unschedulable) {
             let load = std::mem::take(&mut self.load);
             self.load = if is_idle { DrainProgress::default() } else { load.into_unknown() };
             return;
         }
         let before = (self.load.left, self.load.leaving);
         let previous_block = self.load.blocking().map(|block| (block.since, block.describe()));
-        let progress = std::mem::take(&mut self.load).refreshed(&self.name, now, cluster);
+        let mut progress = std::mem::take(&mut self.load).refreshed(&self.name, now, cluster);
+        // Karpenter evicts critical pods only after all others have left.
+        progress.is_held |= self.marks.is_disrupted && progress.block.is_some();
         if before != (progress.left, progress.leaving) {
             self.moved = now;
         }
@@ -224,8 +269,12 @@ impl NodeTracker {
             if timed_out || self.phase == P::Failed { P::Failed } else { phase }
         };
         let Some(row) = row else { return or_failed(P::Down) };
+        // A scale-down is no update, even if the autoscaler cordons the node.
+        if self.marks.is_surplus && !is_updating {
+            return self.phase;
+        }
         let has_changed = self.baseline.differs_from(&self.now);
-        let is_cordoned = row.cordoned && !self.was_cordoned;
+        let is_cordoned = self.is_unschedulable && !self.was_cordoned;
         if self.marks.failed.is_some() && (is_updating || is_cordoned) {
             return P::Failed;
         }
@@ -253,7 +302,7 @@ impl NodeTracker {
             _ if has_changed && self.phase.is_unfinished() => P::Ready,
             // A restart of the API server or kubelet makes the node briefly unreachable. It has not been serviced yet.
             P::Down | P::Draining => P::Draining,
-            _ if is_evicting => P::Draining,
+            _ if is_evicting || self.marks.is_disrupted => P::Draining,
             _ => P::Cordoned,
         }
     }
@@ -309,6 +358,7 @@ impl NodeTracker {
         self.has_drained = false;
         self.is_block_reported = false;
         self.is_single = false;
+        self.is_disrupted = false;
         (self.lapses, self.lapsed) = (0, None);
         self.load.total = self.load.left;
     }
@@ -366,6 +416,10 @@ impl NodeTracker {
             _ => "pod count unknown".to_owned(),
         };
         match self.phase {
+            NodePhase::Cordoned if self.marks.blocks_scheduling && self.holder.is_none() => {
+                let by = prefixed(" by ", self.marks.tool());
+                (TimelineEvent::Cordoned, format!("{name} tainted{by}; {pods}"))
+            }
             NodePhase::Cordoned => {
                 let by = self.holder.as_ref().map(|holder| format!(" by {holder}")).unwrap_or_default();
                 (TimelineEvent::Cordoned, format!("{name} cordoned{by}; {pods}"))
