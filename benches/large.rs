@@ -5,6 +5,7 @@
 //! cargo bench --bench large                                  # 5,000 nodes, 150,000 pods
 //! cargo bench --bench large -- console                       # only the console, with its targets
 //! cargo bench --bench large -- link loopback                 # only over 50 Mbit/s, and without a limit
+//! cargo bench --bench large -- runner                        # only a roll in a Job
 //! cargo bench --bench large -- big:workers=1000,pods=30000
 //! ```
 //!
@@ -16,13 +17,23 @@
 
 #![expect(clippy::expect_used, reason = "a benchmark fails by panicking")]
 
+#[path = "../tests/support/large_roll.rs"]
+mod large_roll;
 #[path = "large/link.rs"]
 mod link;
+#[path = "large/runner.rs"]
+mod runner;
 #[path = "large/slow_link.rs"]
 mod slow_link;
 #[expect(dead_code, reason = "some helpers are only used by the tests")]
 #[path = "../tests/support/terminal.rs"]
 mod terminal;
+#[expect(dead_code, reason = "most of it is only used by the tests")]
+#[path = "../tests/support/test_case.rs"]
+mod test_case;
+#[expect(dead_code, clippy::panic, reason = "most of it is only used by the tests")]
+#[path = "../tests/support/test_env.rs"]
+mod test_env;
 
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use std::io::{BufRead, BufReader, Read as _, Write as _};
@@ -33,7 +44,7 @@ use terminal::Terminal;
 use tokio::time::Instant;
 
 const DEFAULT_SCENARIO: &str = "big:workers=5000,pods=150000,zones=3";
-const SECTIONS: [&str; 3] = ["console", "link", "loopback"];
+const SECTIONS: [&str; 4] = ["console", "link", "loopback", "runner"];
 /// The node whose drain is planned.
 const NODE: &str = "worker-2";
 const KEY_TARGET: Duration = Duration::from_millis(16);
@@ -301,6 +312,10 @@ fn main() {
     }
     if is_selected("loopback") {
         bench_loopback(home.path(), &runtime);
+    }
+    // This section changes the cluster, so it comes last.
+    if is_selected("runner") {
+        runner::bench(home.path());
     }
 }
 

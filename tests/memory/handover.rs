@@ -5,6 +5,7 @@ mod fleet;
 mod health;
 mod host_pods;
 mod if_needed;
+mod large;
 mod liveness;
 pub mod network;
 mod patch;

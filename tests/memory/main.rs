@@ -19,6 +19,8 @@ mod first_screen;
 mod handover;
 mod hazards;
 mod hosts;
+#[path = "../support/large_roll.rs"]
+mod large_roll;
 mod node_state;
 mod overdue_lock;
 mod owners;

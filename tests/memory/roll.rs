@@ -1,5 +1,6 @@
 //! Tests for rolls: node order, concurrency limits, failure handling and undo.
 
+mod brakes;
 mod interrupted;
 mod node_runs;
 mod upgrade;

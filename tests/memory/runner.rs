@@ -6,6 +6,7 @@ mod observed;
 mod own_node;
 mod roles;
 mod scheduled;
+mod snapshots;
 
 use crate::test_env::TestEnv;
 use job::{TestJob, WAIT};

@@ -91,6 +91,8 @@ impl Runner {
 
     /// Starts or resumes the Job's run and follows it until this pod has nothing left to do. Passes each event to `observe`.
     pub async fn execute(&self, observe: &mut (dyn FnMut(&RunEvent) + Send)) -> Ending {
+        // Concurrent node runs would each hold all pods, and a Job has a memory limit.
+        self.backends.cluster.share_pod_lists();
         let run = match self.terminate.run_until_cancelled(Box::pin(self.begin())).await {
             Some(Ok(run)) => run,
             Some(Err(ending)) => return ending,

@@ -51,10 +51,6 @@ pub(super) enum RollOutcome {
 impl Driver {
     /// Drives the node runs until they have all ended or the roll stops.
     pub(super) async fn run_nodes(&mut self) -> RollOutcome {
-        if self.shared.backends.settings.runner.is_some() {
-            // Concurrent node runs would each list all pods, and a Job has a memory limit.
-            self.shared.backends.cluster.share_pod_lists();
-        }
         self.requeue_own_worker().await;
         let mut runs = self.resume_node_runs().await;
 

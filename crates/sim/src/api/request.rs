@@ -254,6 +254,10 @@ impl Call {
 
     /// Returns the body for the audit log, or null if it cannot be parsed.
     pub(super) fn audit_body(&self) -> Value {
+        // The log would otherwise keep every version of a large journal copy.
+        if self.body.len() > 64 << 10 {
+            return Value::Null;
+        }
         let parsed =
             if self.content_type() == PROTOBUF { self.json().ok() } else { parse_json(&self.body).ok() };
         parsed.unwrap_or_default()

@@ -22,6 +22,6 @@ pub struct AuditEntry {
     pub code: u16,
     /// The error message, or empty on success.
     pub message: String,
-    /// The request body, or null if it was empty or not JSON.
+    /// The request body, or null if it was empty, large or not JSON.
     pub body: Value,
 }
