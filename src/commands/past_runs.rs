@@ -2,7 +2,7 @@
 
 use super::run_options;
 use crate::cli::{EarlierRunArgs, GlobalFlags, PatchFlags, Runs};
-use crate::commands::headless::{Exit, handover, print_notice, run, runs, takeover};
+use crate::commands::headless::{Exit, approval, handover, print_notice, run, runs, takeover};
 use crate::config;
 use crate::domain::{Failure, FailureKind, LeftoverChange, RunState};
 use crate::engine::journal;
@@ -154,6 +154,14 @@ async fn take_over(
     crate::setup::set_command_target(&run_global);
     let environment = Environment { patch, ..Environment::new(&run_global)? };
     let backends = build_backends(&environment).await?;
+    let policy = environment.policy(backends.cluster.context());
+    let options = run_options(global, &environment, args.yes, false, args.output)?;
+    let may_be_waiting = !aborts && record.as_ref().ok().is_none_or(|record| record.is_alive);
+    if may_be_waiting
+        && let Some(exit) = Box::pin(approval::approve(&backends, &policy, &args.id, &options)).await?
+    {
+        return Ok(exit);
+    }
     let mut record =
         match remote_runs::prepare_takeover(&backends, &args.id, record, |text| print_notice(&text)).await {
             Err(failure) if failure.kind == FailureKind::NotFound => {
@@ -168,8 +176,6 @@ async fn take_over(
         return Err(Failure::new(FailureKind::Denied, message)
             .with_hint("omit the flag to use the original command, or abort the run and start a new one"));
     }
-    let policy = environment.policy(backends.cluster.context());
-    let options = run_options(global, &environment, args.yes, false, args.output)?;
     if aborts {
         takeover::abort(backends, &policy, &mut record, &options).await
     } else {

@@ -1,13 +1,59 @@
-//! Applies the pause annotation and the exclude label to a run that has not started.
+//! Applies the pause annotation and the exclude label to a run that has not started, and approves a node from outside a run.
 
 use crate::{Backends, Caller, PlanInput};
 use pitstop_domain::roll::brakes::{EXCLUDE_LABEL, Pause, include_command, skew_reason};
 use pitstop_domain::text::abbreviate;
 use pitstop_domain::{Failure, FailureKind, Kind, LockChoice, NodeName, NodeRow, Plan, Roll, RollGroup};
+use pitstop_domain::{LeaseRow, Permit, RunId};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The start of the step that the lock shows while a roll reads approvals from it. The node's name follows.
+pub(crate) const AWAITING_APPROVAL: &str = "awaiting approval of ";
+/// How long a waiting roll may take to act on an approval.
+const APPROVAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the pause annotation if it is set.
 pub async fn find_pause(backends: &Backends) -> Result<Option<Pause>, Failure> {
     Ok(Box::pin(backends.cluster.fetch_pause(&backends.settings.lease_namespace)).await?)
+}
+
+fn awaited_approval(lock: LeaseRow) -> Option<(RunId, NodeName)> {
+    let node =
+        lock.step.as_deref().filter(|_| lock.failure_note.is_none())?.strip_prefix(AWAITING_APPROVAL)?;
+    Some((lock.run.clone()?, node.into()))
+}
+
+/// Returns the run whose ID starts with `id` and the node that it wants approved, if the lock shows such a wait.
+pub async fn find_awaited_approval(backends: &Backends, id: &str) -> Option<(RunId, NodeName)> {
+    let lock = backends.cluster.fetch_lease(&backends.settings.lease_namespace).await.ok()??;
+    awaited_approval(lock).filter(|(run, _)| run.as_str().starts_with(id))
+}
+
+/// Approves `node` through the lock, and returns whether `run` has stopped waiting for it.
+pub async fn approve(
+    backends: &Backends,
+    run: &RunId,
+    node: &NodeName,
+    permit: &Permit,
+) -> Result<bool, Failure> {
+    let (cluster, settings) = (&backends.cluster, &backends.settings);
+    let is_waiting = || async {
+        let awaited = cluster.fetch_lease(&settings.lease_namespace).await?.and_then(awaited_approval);
+        Ok::<_, Failure>(awaited.is_some_and(|(own_run, own_node)| own_run == *run && own_node == *node))
+    };
+    if !is_waiting().await? {
+        bail!(Denied, "run {run} no longer awaits approval of {node}");
+    }
+    cluster.give_approval(&settings.lease_namespace, node, permit).await?;
+    let deadline = Instant::now() + APPROVAL_TIMEOUT;
+    while is_waiting().await? {
+        if Instant::now() >= deadline {
+            return Ok(false);
+        }
+        sleep(settings.timing.poll).await;
+    }
+    Ok(true)
 }
 
 /// Describes a pause annotation that could not be read.
@@ -37,6 +83,10 @@ pub(crate) async fn admit(
         let failure =
             failure!(Denied, "--approve-control-plane receives approvals through the maintenance lock");
         return Err(failure.with_hint("omit --unlocked, or omit --yes and confirm each node"));
+    }
+    // An unattended roll with `--if-needed` has begun by now, and stops before its first node.
+    if roll.options.is_selected && matches!(caller, Caller::Unattended) {
+        return Ok(None);
     }
     match find_pause(backends).await {
         Ok(None) => Ok(None),

@@ -5,6 +5,7 @@
 //!
 //! Errors go to stderr, as text or, with `-o json`, as `{"error": {"kind", "message", "causes", "hint"}}`.
 
+pub mod approval;
 pub mod check;
 mod forecast;
 pub mod handover;

@@ -221,6 +221,11 @@ impl Runner {
             Box::pin(detach::verify(confirmed, &prepared, backends)).await?;
         }
         if let Some(refusal) = prepared.refusals.first() {
+            if self.job.is_scheduled()
+                && prepared.plan.roll.as_ref().is_some_and(|roll| roll.is_all_excluded())
+            {
+                return Ok(Beginning::skip(format!("nothing started: {}", refusal.message)));
+            }
             return Err(refusal.clone());
         }
         let (request, guard_input) = (&prepared.request, prepared.guard_input());

@@ -41,6 +41,15 @@ impl Cluster {
         }
     }
 
+    /// Sets the annotation that approves `node` on the maintenance Lease.
+    pub async fn give_approval(&self, namespace: &str, node: &NodeName, permit: &Permit) -> Result<()> {
+        permit.check(&Change::TakeLock)?;
+        let body = json!({"metadata": {"annotations": {APPROVE_ANNOTATION: node}}});
+        let request =
+            ApiRequest::merge_patch("approve a node via Lease", LEASE_NAME, lease_path(namespace), &body);
+        self.inner.execute(&request).await.map(drop)
+    }
+
     /// Removes the approval from the maintenance Lease and returns the node that it named. Each approval is returned once.
     ///
     /// The annotation belongs to the maintenance lock and requires the same permit.

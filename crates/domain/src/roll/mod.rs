@@ -264,6 +264,11 @@ impl RollPosition {
 }
 
 impl Roll {
+    /// Returns whether the exclude label has left the roll without nodes.
+    pub fn is_all_excluded(&self) -> bool {
+        self.nodes.is_empty() && self.left_alone.iter().any(ExcludedNode::is_labeled)
+    }
+
     /// Returns the position of `node`, or `None` if it is not part of the roll.
     pub fn position_of(&self, node: &NodeName) -> Option<RollPosition> {
         let index = self.nodes.iter().position(|entry| entry.node == *node)?;

@@ -5,7 +5,7 @@
 use super::schedule::NextNode;
 use super::state::NodeRuns;
 use crate::Driver;
-use crate::brakes::{describe_unreadable, find_pause};
+use crate::brakes::{AWAITING_APPROVAL, describe_unreadable, find_pause};
 use pitstop_backend::clock::now;
 use pitstop_domain::roll::brakes::{
     APPROVE_ANNOTATION, Brake, EXCLUDE_LABEL, approve_command, include_command, skew_reason,
@@ -33,11 +33,6 @@ pub(super) struct BrakeState {
 }
 
 impl BrakeState {
-    /// Approves `step` if its approval has been requested.
-    pub(super) fn approve(&mut self, step: Option<usize>) {
-        self.approved = step.filter(|_| step == self.requested);
-    }
-
     /// Ends the request, so that neither it nor its answer applies to a later node or attempt.
     pub(super) fn end_request(&mut self) {
         (self.requested, self.approved) = (None, None);
@@ -80,6 +75,12 @@ pub(super) fn filter_excluded(
 }
 
 impl Driver {
+    fn show_on_lock(&self, step: &str) {
+        if let Some(renewer) = self.shared.renewer() {
+            renewer.set_step(step);
+        }
+    }
+
     fn next_reading(&self) -> Stamp {
         now().plus(self.shared.backends.settings.timing.poll * POLL_FACTOR)
     }
@@ -123,6 +124,7 @@ impl Driver {
         (runs.confirmed, runs.idle_since) = (None, None);
         runs.brakes.end_request();
         if runs.active.is_empty() {
+            self.show_on_lock("paused");
             self.publish_status(runs, (pause.describe(), None, None), Some(Brake::Paused)).await;
         } else {
             let text = format!("{}; finishing the nodes in progress", pause.summary());
@@ -138,6 +140,13 @@ impl Driver {
         let by = format!("label {EXCLUDE_LABEL}");
         events.emit(RunChange::Decided { step, command: RunCommand::Skip, by }).await;
         self.skip_step(step, Outcome::skipped_by_user()).await;
+    }
+
+    /// Approves the node whose approval the roll is showing, if there is one.
+    pub(super) fn approve_waiting_node(&self, runs: &mut NodeRuns) {
+        if self.shared.events.with_roll(|roll| roll.brake) == Some(Brake::Approval) {
+            runs.brakes.approved = runs.brakes.requested;
+        }
     }
 
     /// Waits until the node of `step` is approved, if it needs to be. A confirmation approves it without this function.
@@ -159,9 +168,11 @@ impl Driver {
         let reads_lease =
             self.shared.is_confirmed_by_flag() && self.shared.renewer().is_some() && !is_stopped;
         if reads_lease {
+            self.show_on_lock(&format!("{AWAITING_APPROVAL}{node}"));
             if self.take_approval(step, &node, was_requested).await {
                 runs.confirmed = (!self.is_automatic).then_some(step);
                 runs.brakes.approved = Some(step);
+                self.show_on_lock(StepKind::NodeRun.name());
                 // Start over, so that the node is selected from a cluster that was read after the approval.
                 return ControlFlow::Break(Some(now()));
             }

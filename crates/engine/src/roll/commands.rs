@@ -80,7 +80,7 @@ impl Driver {
             return;
         }
         // Switching to automatic mode counts as confirming the canary, or as approving the one node that waits.
-        runs.brakes.approve(next_step);
+        self.approve_waiting_node(runs);
         runs.is_past_canary |= next_step.is_some();
         self.enable_automatic(index).await;
         for child in runs.active.values_mut().filter(|child| child.state() != RunState::Failed) {
