@@ -31,7 +31,7 @@ pub use parse::{format_usage_error, requests_json};
 pub use patch::PatchFlags;
 pub use roll::{Intervals, RollFlags, UpgradeFlags};
 pub use runner::RunnerCommand;
-pub use runs::{EarlierRunArgs, Runs};
+pub use runs::{DecisionArgs, EarlierRunArgs, Runs};
 pub use start::{
     Action, CordonArgs, DrainArgs, ExecutionFlags, KindFlags, PlanArgs, PodFlags, RebootArgs, RehearseArgs,
     ReplaceArgs, RollArgs, RunArgs, RunTarget, StartFlags, UpgradeArgs,
@@ -331,6 +331,11 @@ impl CliCommand {
                     | Runs::Report { output, .. }
                     | Runs::Unlock { output, .. }
                     | Runs::Handover { output, .. }
+                    | Runs::Attach { output, .. }
+                    | Runs::Pause { output, .. }
+                    | Runs::Confirm(DecisionArgs { output, .. })
+                    | Runs::Retry(DecisionArgs { output, .. })
+                    | Runs::Skip(DecisionArgs { output, .. })
                     | Runs::Resume { run: EarlierRunArgs { output, .. }, .. }
                     | Runs::Abort(EarlierRunArgs { output, .. }),
             } => *output,

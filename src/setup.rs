@@ -231,7 +231,8 @@ fn assemble_backends(
     };
     let probes =
         ProbeRunner::new(probes, &cluster, &Dialer::tcp())?.with_connector(connector(&environment.kube));
-    let mut backends = Backends { cluster, etcd, hosts, reserved: Reservations::default(), probes, settings };
+    let (reserved, remote) = (Reservations::default(), crate::engine::attach::RemoteControl::default());
+    let mut backends = Backends { cluster, etcd, hosts, reserved, probes, remote, settings };
     backends.apply_host_access();
     Ok(backends)
 }

@@ -41,7 +41,34 @@ pub enum Runs {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Resume an interrupted run without repeating reboots or evictions
+    /// Follow and control a detached run, in the console or as lines; quitting only detaches
+    Attach {
+        /// Run ID or a prefix of it [default: the run in progress, or the last detached run]
+        #[arg(add = complete::runs(), value_parser = NonEmptyStringValueParser::new())]
+        id: Option<String>,
+        /// Print lines and exit with the run's result, even on a terminal
+        #[arg(long)]
+        plain: bool,
+        /// Output format; json prints one event per line
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Output,
+    },
+    /// Pause a detached roll after its current node
+    Pause {
+        /// Run ID or a prefix of it
+        #[arg(add = complete::runs(), value_parser = NonEmptyStringValueParser::new())]
+        id: String,
+        /// Output format
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Output,
+    },
+    /// Confirm the step that a detached run is waiting at, despite any warning
+    Confirm(DecisionArgs),
+    /// Retry the failed step of a detached run
+    Retry(DecisionArgs),
+    /// Skip the step or node at which a detached run has stopped
+    Skip(DecisionArgs),
+    /// Resume an interrupted run without repeating reboots or evictions, or continue a detached run in its Job
     Resume {
         #[command(flatten)]
         run: EarlierRunArgs,
@@ -63,6 +90,20 @@ pub enum Runs {
     },
     /// Undo a run's remaining changes
     Abort(EarlierRunArgs),
+}
+
+/// Arguments of the commands that decide about the current step of a detached run.
+#[derive(Debug, Clone, Args)]
+pub struct DecisionArgs {
+    /// Run ID or a prefix of it
+    #[arg(add = complete::runs(), value_parser = NonEmptyStringValueParser::new())]
+    pub id: String,
+    /// Send the command without prompting; a protected context also requires --context
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    pub output: Output,
 }
 
 /// Arguments of `pitstop runs resume` and `pitstop runs abort`.

@@ -3,6 +3,7 @@
 pub mod capture;
 pub mod compare;
 pub mod detach;
+mod detached_runs;
 pub mod explain;
 pub mod headless;
 mod past_runs;

@@ -1,13 +1,13 @@
 //! Implements `pitstop runs`, which lists, shows, resumes and undoes earlier runs.
 
-use super::run_options;
-use crate::cli::{EarlierRunArgs, GlobalFlags, PatchFlags, Runs};
-use crate::commands::headless::{Exit, approval, handover, print_notice, run, runs, takeover};
+use super::{detached_runs, run_options};
+use crate::cli::{DecisionArgs, EarlierRunArgs, GlobalFlags, PatchFlags, Runs};
+use crate::commands::headless::{Exit, approval, control, handover, print_notice, run, runs, takeover};
 use crate::config;
-use crate::domain::{Failure, FailureKind, LeftoverChange, RunState};
+use crate::domain::{Failure, FailureKind, LeftoverChange, RunCommand, RunState};
 use crate::engine::journal;
 use crate::engine::{Backends, Record};
-use crate::engine::{change_status, remote_runs, spec};
+use crate::engine::{attach, change_status, remote_runs, spec};
 use crate::setup::{Environment, build_backends};
 use futures::future::BoxFuture;
 use std::time::Duration;
@@ -28,6 +28,21 @@ pub(super) async fn run_subcommand(global: &GlobalFlags, command: Runs) -> Resul
         Runs::Abort(args) => {
             Box::pin(take_over(global, &args, PatchFlags::default(), true, Vec::new())).await
         }
+        Runs::Attach { id, plain, output } => {
+            Box::pin(detached_runs::attach(global, id.as_deref(), plain, output)).await
+        }
+        Runs::Pause { id, output } => {
+            let args = DecisionArgs { id, yes: true, output };
+            Box::pin(detached_runs::decide(global, &args, |_| RunCommand::Pause)).await
+        }
+        Runs::Confirm(args) => {
+            Box::pin(detached_runs::decide(global, &args, |view| {
+                RunCommand::Confirm(view.current().unwrap_or(0))
+            }))
+            .await
+        }
+        Runs::Retry(args) => Box::pin(detached_runs::decide(global, &args, |_| RunCommand::Retry)).await,
+        Runs::Skip(args) => Box::pin(detached_runs::decide(global, &args, |_| RunCommand::Skip)).await,
         Runs::Handover { id, output } => {
             let record = find_run(global, Some(&id)).await?;
             let context = Some(record.header.context.clone());
@@ -156,6 +171,14 @@ async fn take_over(
     let backends = build_backends(&environment).await?;
     let policy = environment.policy(backends.cluster.context());
     let options = run_options(global, &environment, args.yes, false, args.output)?;
+    if let Some(view) = Box::pin(attach::reach(&backends, &args.id, |text| print_notice(&text))).await {
+        let command = if aborts {
+            RunCommand::Abort
+        } else {
+            RunCommand::Resume { accept: accept.into_iter().collect() }
+        };
+        return Box::pin(control::send(&backends, &policy, &view, command, &options)).await;
+    }
     let may_be_waiting = !aborts && record.as_ref().ok().is_none_or(|record| record.is_alive);
     if may_be_waiting
         && let Some(exit) = Box::pin(approval::approve(&backends, &policy, &args.id, &options)).await?

@@ -1,5 +1,6 @@
 //! Executes the effects returned by `update`: connecting, starting runs, forwarding commands and shutting down.
 
+mod attached;
 mod takeover;
 
 use super::connection::ClusterConnection;
@@ -69,6 +70,8 @@ pub(super) struct Executor {
     /// Tasks that read or write journals, so that a slow disk does not block the UI.
     journal_tasks: JoinSet<TaskResult>,
     runs: BTreeMap<OpId, ActiveRun>,
+    /// The tasks that follow runs of other processes.
+    attached: Vec<AbortOnDropHandle<()>>,
     shutdown_deadline: Option<Instant>,
     timeline_store: TimelineStore,
     pod_reader: PodReader,
@@ -90,6 +93,7 @@ impl Executor {
             connecting: None,
             journal_tasks: JoinSet::new(),
             runs: BTreeMap::new(),
+            attached: Vec::new(),
             shutdown_deadline: None,
             timeline_store: TimelineStore::new(options.state_dir.clone()),
             pod_reader: PodReader::default(),
@@ -214,6 +218,7 @@ impl Executor {
                 self.take_over(op, run, permit, aborts, approval)
             }
             Effect::Command { op, command } => self.send_command(op, command),
+            Effect::Attach { .. } | Effect::Send { .. } => self.execute_remote(effect),
             Effect::Follow(run) => {
                 self.follow(run, model);
                 None
@@ -354,15 +359,13 @@ impl Executor {
     /// Diagnoses a blocking PDB in the background and sends the result as a message.
     fn diagnose(&self, budget: BudgetKey) {
         let Some(connection) = &self.connection else { return };
-        let (cluster, tx, generation) =
-            (connection.backends.cluster.clone(), self.tx.clone(), self.generation);
+        let (backends, tx, generation) = (connection.backends.clone(), self.tx.clone(), self.generation);
         tokio::spawn(async move {
-            let diagnosis = catch_panic(cluster.command_target().scope(engine::resolve::diagnose_budget(
-                &cluster,
-                &budget,
-                &[],
-            )))
-            .await;
+            let work = async {
+                let pods = engine::attach::pods_awaiting_drain(&backends, &budget).await;
+                engine::resolve::diagnose_budget(&backends.cluster, &budget, &pods).await
+            };
+            let diagnosis = catch_panic(backends.cluster.command_target().scope(work)).await;
             let _ = tx.send(Msg::Diagnosed(generation, budget, Box::new(diagnosis))).await;
         });
     }

@@ -8,7 +8,7 @@ use crate::config::{KeyPreset, ThemeName};
 use crate::console::UnfinishedRun;
 use crate::console::keymap;
 use crate::console::model::{Appearance, Setup, Theme};
-use crate::domain::{DrainOptions, Failure};
+use crate::domain::{DrainOptions, Failure, RunId};
 use crate::engine::journal::list;
 use crate::engine::{Backends, Record, Reservations};
 use crate::setup::{Environment, build_backends};
@@ -21,6 +21,24 @@ pub async fn run_console(
     environment: Environment,
     global: &GlobalFlags,
     demo: Option<String>,
+) -> Result<Exit, Failure> {
+    launch(environment, global, demo, None).await
+}
+
+/// Runs the console with `run` open, which another process drives.
+pub async fn attach_console(
+    environment: Environment,
+    global: &GlobalFlags,
+    run: RunId,
+) -> Result<Exit, Failure> {
+    Box::pin(launch(environment, global, None, Some(run))).await
+}
+
+async fn launch(
+    environment: Environment,
+    global: &GlobalFlags,
+    demo: Option<String>,
+    attach: Option<RunId>,
 ) -> Result<Exit, Failure> {
     let env = |name: &str| std::env::var(name).ok();
     let setup = Setup {
@@ -46,6 +64,7 @@ pub async fn run_console(
             None => kubeconfig_names(&environment.kube).map(|names| names.contexts).unwrap_or_default(),
         },
         demo,
+        attach,
     };
     // The demo never posts to the webhook.
     let notifier = environment.notifier(setup.demo.is_none())?;

@@ -105,6 +105,14 @@ fn exit_summary(model: &Model) -> Vec<String> {
     for run in stopped {
         let away = model.background_runs.iter().find(|away| away.run.id == run.id);
         let _target = away.map(|away| CommandTarget::current().for_context(&away.context).enter());
+        if run.contact.is_some() && run.ended.is_none() {
+            lines.push(format!(
+                "Detached from {}; the run was not stopped",
+                crate::console::view::run_title(run)
+            ));
+            lines.push(format!("  attach:  {}", crate::cmd!("pitstop runs attach {}", run.id)));
+            continue;
+        }
         let step = run.current().and_then(|step| run.steps.get(step));
         let at_step = step.map(|view| format!(" at {}", view.step.kind.label())).unwrap_or_default();
         lines.push(format!("{} was interrupted{at_step}", crate::console::view::run_title(run)));

@@ -152,6 +152,7 @@ fn build_backends(sim: &Arc<sim::Cluster>, dir: &Path, user: Option<&str>) -> Ba
         etcd: Some(Etcd::new(etcd, dialer, Some(hosts.clone()))),
         hosts: Some(hosts),
         reserved: Reservations::default(),
+        remote: pitstop::engine::attach::RemoteControl::default(),
         probes: pitstop::engine::probe::ProbeRunner::default(),
         settings,
     }

@@ -69,9 +69,11 @@ fn pdbs_blocking_run(model: &Model) -> Vec<BudgetKey> {
     covering.into_values().filter(is_blocking).map(|budget| budget.key.clone()).collect()
 }
 
-/// Returns the nodes that `run` is working on. For a roll, these are only the nodes that have started.
+/// Returns the nodes that `run` is working on. For a roll, these are only the nodes that have started. A detached
+/// roll can also be unblocked at the nodes that it has postponed.
 fn nodes_in_progress(run: &pitstop_domain::RunView) -> Vec<&NodeName> {
     match &run.roll {
+        Some(_) if run.contact.is_some() => run.nodes_awaiting_drain(),
         Some(roll) => roll.running(run).map(|node_run| &node_run.node).collect(),
         None => run.nodes.iter().collect(),
     }

@@ -23,7 +23,7 @@ use pitstop_domain::rollout::Rollouts;
 use pitstop_domain::usage::UsageReading;
 use pitstop_domain::{
     Analysis, BudgetKey, ClusterState, DrainOptions, Failure, Generation, HostFacts, Level, Liveness,
-    LockChoice, LogLine, NodeName, Notice, OpId, PodKey, Policy, Rehearsal, Request, RunView, Source,
+    LockChoice, LogLine, NodeName, Notice, OpId, PodKey, Policy, Rehearsal, Request, RunId, RunView, Source,
     SshPrompt, Stamp,
 };
 use serde::{Deserialize, Serialize};
@@ -287,6 +287,9 @@ pub struct Setup {
     pub contexts: Vec<String>,
     /// The header text for a simulated cluster, such as `demo: default, speed 10`.
     pub demo: Option<String>,
+    /// The run that `pitstop runs attach` named, until it is shown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attach: Option<RunId>,
 }
 
 /// The arguments of a simulation and its result, which is `None` while it runs.
@@ -317,6 +320,12 @@ pub struct Model {
     /// Runs in other contexts.
     #[serde(default, rename = "away")]
     pub background_runs: Vec<BackgroundRun>,
+    /// The runs of other processes that this console follows. Each appears in `runs` once its view has arrived.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub attached: BTreeMap<RunId, OpId>,
+    /// The detached run for which the user has typed the name of a protected context, and that name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub named_context: Option<(OpId, String)>,
     /// Runs that were requested but have not reported their plan yet.
     pub starting: BTreeMap<OpId, Request>,
     /// The run that the run pane shows and that the run keys (`N A P T K X`) control.
@@ -393,6 +402,8 @@ impl Model {
             dialogs: Vec::new(),
             runs: Vec::new(),
             background_runs: Vec::new(),
+            attached: BTreeMap::new(),
+            named_context: None,
             starting: BTreeMap::new(),
             open: None,
             is_calling: false,
@@ -451,11 +462,16 @@ impl Model {
         self.runs.iter().filter(|run| !run.state.is_terminal())
     }
 
-    /// Returns whether any run is starting or active, in any context.
+    /// Iterates over the unfinished runs that this process drives.
+    pub fn own_live_runs(&self) -> impl Iterator<Item = &RunView> {
+        self.live_runs().filter(|run| run.contact.is_none())
+    }
+
+    /// Returns whether any run of this process is starting or active, in any context.
     pub fn has_active_runs(&self) -> bool {
-        self.live_runs().next().is_some()
+        self.own_live_runs().next().is_some()
             || !self.starting.is_empty()
-            || self.background_runs.iter().any(BackgroundRun::is_live)
+            || self.background_runs.iter().any(|away| away.is_live() && away.run.contact.is_none())
     }
 
     /// Returns the active run that involves `node`, if any.

@@ -12,6 +12,7 @@ use pitstop_domain::finding::Finding;
 use pitstop_domain::host::RebootNeed;
 use pitstop_domain::power::PowerReading;
 use pitstop_domain::review::TakeoverReviews;
+use pitstop_domain::run::RunPosition;
 use pitstop_domain::usage::UsageReading;
 use pitstop_domain::{
     Actor, Analysis, BudgetKey, EtcdView, Failure, Generation, HostFacts, LeftoverChange, LeftoverState,
@@ -124,6 +125,8 @@ pub enum Msg {
     Run(RunEvent),
     /// A run failed to start, or its task ended without a final event.
     RunLost(OpId, Failure),
+    /// A detached run has accepted this command, or it was not applied.
+    Answered(OpId, Result<RunCommand, Failure>),
     /// Runs that previous processes left unfinished.
     #[serde(rename = "orphans")]
     Unfinished(Vec<UnfinishedRun>),
@@ -180,6 +183,19 @@ pub enum Effect {
     Command {
         op: OpId,
         command: RunCommand,
+    },
+    /// Follows a run that another process drives. Its events arrive under `op`.
+    Attach {
+        op: OpId,
+        run: RunId,
+    },
+    /// Sends a command to a detached run, for the step at `position`.
+    Send {
+        op: OpId,
+        run: RunId,
+        position: RunPosition,
+        command: RunCommand,
+        permit: Permit,
     },
     /// Reads the steps of a run that another console or machine is executing.
     Follow(RunId),

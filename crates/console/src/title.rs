@@ -24,6 +24,9 @@ pub fn window_title(model: &Model) -> String {
             .headline(model.now)
             .map_or(suffix.clone(), |status| format!("{status} - {suffix}"));
     };
+    if let Some(contact) = run.degraded_contact().filter(|contact| contact.is_stale()) {
+        return format!("? {}: {} - {suffix}", run.operation_name(), contact.label());
+    }
     let marker = match run.state {
         RunState::Failed => "! ",
         RunState::Waiting | RunState::Paused => "? ",

@@ -4,6 +4,7 @@
 //! the policy again when granting one, so no code path can skip confirmation.
 
 mod batch;
+mod control;
 mod node_run;
 mod outage;
 mod reboot;
@@ -11,6 +12,7 @@ mod request;
 mod unlocked;
 
 pub use batch::{grant_batch, required_batch_level};
+pub use control::{grant_control, required_control_level};
 pub use node_run::check_node_run;
 pub use outage::{ACCEPT_OUTAGE_FLAG, OUTAGE_IMPACT, causes_outage, is_outage_unavoidable};
 pub(crate) use reboot::{deny_if_other_control_plane_down, deny_unsafe_reboot};

@@ -4,6 +4,7 @@ mod estimate;
 mod monitoring;
 pub mod phase;
 pub mod prompt;
+mod remote;
 mod result;
 pub mod text;
 mod view;
@@ -11,6 +12,7 @@ mod view;
 pub use estimate::{Estimate, RunEstimate, TypicalDurations};
 pub use monitoring::Monitoring;
 pub use phase::{PhaseState, PhaseView, RunPhase};
+pub use remote::{Contact, RunPosition, job_of_holder};
 pub use result::{summarize_recorded_result, summarize_result, uncordon_reminder};
 #[cfg(test)]
 pub(crate) use view::sample;
@@ -23,6 +25,7 @@ use crate::{
     ReportTrigger, RunId, Stamp, Step, TemporaryChange, Waiting, WindowState,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 enum_table! {
@@ -205,6 +208,19 @@ pub enum RunCommand {
     Automatic,
     /// Pauses after the current step and returns to step-by-step mode.
     Pause,
+    /// Pauses a roll once its current nodes are done.
+    PauseAfterNode,
+    /// Checks again what stopped the run, or retries it, and continues automatically.
+    Resume {
+        /// The findings to accept for the rest of the run, as name and reason.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        accept: BTreeMap<String, String>,
+    },
+    /// Cordons and drains a node although a PDB blocks it, because a remedy is being applied.
+    Unblock {
+        node: NodeName,
+        reason: String,
+    },
     Retry,
     Skip,
     Abort,
@@ -326,6 +342,14 @@ pub enum RunChange {
         /// The state so far, for subscribers that missed the earlier events. The journal does not need it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         view: Option<Box<RunView>>,
+    },
+    /// The current view of a run that another process drives. It replaces any earlier one, and is never journaled.
+    Attached {
+        view: Box<RunView>,
+    },
+    /// The contact with the process that drives the run has changed. Never journaled.
+    Contact {
+        contact: Contact,
     },
     /// The final state was compared with the state before the run.
     Compared {

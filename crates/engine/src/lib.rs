@@ -7,6 +7,7 @@
 #[macro_use]
 mod macros;
 
+pub mod attach;
 pub mod brakes;
 mod cancel;
 pub mod change_status;

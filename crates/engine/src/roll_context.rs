@@ -102,6 +102,11 @@ impl RollState {
         *self.accepted.lock() = checkpoint.accepted_on_resume;
     }
 
+    /// Replaces the findings that the next node runs inherit as accepted.
+    pub(crate) fn set_accepted(&self, accepted: BTreeMap<String, String>) {
+        *self.accepted.lock() = accepted;
+    }
+
     /// The findings accepted when the roll was resumed, as name and reason.
     pub(crate) fn accepted(&self) -> BTreeMap<String, String> {
         self.accepted.lock().clone()

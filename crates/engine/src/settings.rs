@@ -1,6 +1,7 @@
 //! The backends and settings that the engine runs with.
 
 use crate::Reservations;
+use crate::attach::RemoteControl;
 use crate::probe::ProbeRunner;
 use crate::runner::RunnerIdentity;
 use crate::service::ServiceOptions;
@@ -24,6 +25,7 @@ pub struct Backends {
     /// PDB reservations, shared by all drains and remedies in this process.
     pub reserved: Reservations,
     pub probes: ProbeRunner,
+    pub remote: RemoteControl,
     pub settings: Settings,
 }
 

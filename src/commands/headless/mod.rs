@@ -7,6 +7,7 @@
 
 pub mod approval;
 pub mod check;
+pub mod control;
 mod forecast;
 pub mod handover;
 mod hosts;

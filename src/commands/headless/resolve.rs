@@ -45,6 +45,16 @@ impl ResolveArgs {
         Ok(BudgetKey { namespace: namespace.into(), name: name.into() })
     }
 
+    /// Returns the pods to move: those given with `--pod`, or else those that a detached run is waiting to drain.
+    async fn targets(&self, backends: &Backends, budget: &BudgetKey) -> Result<Vec<String>, Failure> {
+        let named = self.pod_names(budget)?;
+        Ok(if named.is_empty() {
+            crate::engine::attach::pods_awaiting_drain(backends, budget).await
+        } else {
+            named
+        })
+    }
+
     /// Returns the names of the `--pod` arguments, which must be in the namespace of `budget`.
     fn pod_names(&self, budget: &BudgetKey) -> Result<Vec<String>, Failure> {
         let name = |text: &String| match parse_namespaced_name(text) {
@@ -132,7 +142,8 @@ async fn explain(
 ) -> Result<Exit, Failure> {
     let budget = args.budget()?;
     let result = refusals.map(|list| if list.is_empty() { Readiness::Ready } else { Readiness::Refused });
-    let mut analysis = preview_diagnosis(&backends.cluster, &budget, &args.pod_names(&budget)?).await?;
+    let mut analysis =
+        preview_diagnosis(&backends.cluster, &budget, &args.targets(backends, &budget).await?).await?;
     let input = PlanInput::fetch(backends).await?;
     restrict_skips(&mut analysis, &input.cluster, &backends.settings);
     let lock = crate::engine::prepare::lock_holder(
@@ -282,7 +293,8 @@ pub async fn run(
                 crate::cmd!("pitstop plan resolve NAMESPACE/NAME")
             )));
     };
-    let mut analysis = diagnose_budget(&backends.cluster, &budget, &args.pod_names(&budget)?).await?;
+    let mut analysis =
+        diagnose_budget(&backends.cluster, &budget, &args.targets(&backends, &budget).await?).await?;
     if matches!(remedy, Remedy::SkipPod | Remedy::SkipNode) {
         restrict_skips(&mut analysis, &PlanInput::fetch(&backends).await?.cluster, &backends.settings);
     }

@@ -1,6 +1,7 @@
 //! `pitstop run` and `pitstop snapshot`: confirms a run, starts it and prints its events.
 
 mod actions;
+pub mod attached;
 mod driver;
 mod output;
 mod progress;

@@ -127,6 +127,7 @@ fn connect_backends(
         etcd: Some(Etcd::new(etcd, dialer, Some(hosts.clone()))),
         hosts: Some(hosts),
         reserved: Reservations::default(),
+        remote: crate::engine::attach::RemoteControl::default(),
         probes: ProbeRunner::default(),
         settings,
     })

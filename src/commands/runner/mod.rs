@@ -20,7 +20,7 @@ use crate::backend::notifier::Notifier;
 use crate::cli::{DryRun, ExecutionFlags, GlobalFlags, Intervals, RunArgs, RunnerCommand};
 use crate::config::Config;
 use crate::domain::{Failure, FailureKind, Policy, RunEvent};
-use crate::engine::Backends;
+use crate::engine::{Backends, attach};
 use crate::setup::Environment;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -103,7 +103,7 @@ impl Runner {
                 );
             }
         };
-        Box::pin(self.follow(run, observe)).await
+        Box::pin(self.follow(attach::publish(&self.backends, run), observe)).await
     }
 }
 

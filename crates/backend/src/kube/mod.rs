@@ -57,6 +57,7 @@ mod reboot_need;
 pub mod refusal;
 mod removal;
 mod request;
+mod run_status;
 mod service;
 mod shapes;
 mod sizes;
@@ -88,6 +89,7 @@ pub use observe::observe;
 pub use owners::BudgetDetail;
 pub use pitstop_rows::Attachment;
 pub use refusal::RefusalClass;
+pub use run_status::StatusObject;
 pub use survey::{NotReadyCount, ReadyEndpoint};
 pub use temporary::{AutoscalerMinimum, ScaleObject};
 

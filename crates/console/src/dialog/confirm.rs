@@ -11,7 +11,7 @@ use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
     DrainOptions, Failure, FailureKind, GuardInput, LockChoice, LockUse, NodeName, NodeRow, Request,
-    Resolution, RunState, Source,
+    Resolution, RunState, RunView, Source,
 };
 
 /// Builds the request for a run of `kind` on `nodes` from the current cluster state.
@@ -64,7 +64,10 @@ pub fn guard_input<'m>(model: &'m Model, lock: Option<&'m str>) -> GuardInput<'m
 /// Describes another holder's active or abandoned maintenance lock, if it prevents a run from starting.
 pub fn foreign_lock(model: &Model, choice: LockChoice) -> Option<String> {
     let lock = model.known.cluster.lock.as_ref()?;
-    let is_ours = lock.run.as_ref().is_some_and(|id| model.runs.iter().any(|run| run.id == *id));
+    // A detached run shares its lock with this console's remedies for as long as it takes commands.
+    let shares_lock =
+        |run: &&RunView| run.contact.is_none() || run.ended.is_none() && run.degraded_contact().is_none();
+    let is_ours = model.runs.iter().filter(shares_lock).any(|run| lock.run.as_ref() == Some(&run.id));
     if is_ours { None } else { lock.conflict(&model.setup.holder, choice, model.now) }
 }
 

@@ -3,8 +3,9 @@
 use super::{Fact, FactTone, Prompt};
 use crate::Model;
 use pitstop_domain::roll::PauseRole;
+use pitstop_domain::run::RunPosition;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Gate, GateId, OpId, RunView, StepKind, StepState, Verdict};
+use pitstop_domain::{Gate, GateId, OpId, RunCommand, RunView, StepKind, StepState, Verdict};
 use serde::{Deserialize, Serialize};
 
 /// The value that a text input dialog collects.
@@ -15,6 +16,8 @@ pub enum InputPurpose {
     Settle,
     /// The reason for accepting a check. Holds the checks that can be accepted and the index of the selected one.
     Accept { gates: Vec<GateId>, at: usize },
+    /// The name of a protected context, before this command is sent to a detached run.
+    Context { position: RunPosition, command: RunCommand },
 }
 
 /// A dialog that prompts for text.

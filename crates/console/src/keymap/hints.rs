@@ -7,6 +7,7 @@ use crate::dialog::entry::{acceptable_checks, has_pending_wait};
 use crate::phase::{SourceState, source_state};
 use crate::{Model, Pane, needs};
 use pitstop_domain::host::RebootNeed;
+use pitstop_domain::run::Contact;
 use pitstop_domain::{Kind, NodeRow, RunState, RunView, Source, Stamp, StepKind, WindowState, access};
 
 /// A key and its description, as shown in the footer or the help.
@@ -111,7 +112,9 @@ pub fn rejection_reason(model: &Model, command: Command) -> Option<String> {
             Some("not connected; could not read the kubeconfig".to_owned())
         }
         C::Run(kind) => access::denial_reason(&model.known.access, kind),
-        C::Reconnect if model.live_runs().next().is_some() => Some("an operation is in progress".to_owned()),
+        C::Reconnect if model.own_live_runs().next().is_some() => {
+            Some("an operation is in progress".to_owned())
+        }
         C::Answer if model.known.questions.is_empty() => Some("no pending SSH prompts".to_owned()),
         C::Unfinished if model.known.unfinished.is_empty() => Some("no interrupted runs".to_owned()),
         C::Moved if model.open.is_none_or(|op| !model.moved.contains_key(&op)) => {
@@ -156,13 +159,25 @@ fn run_rejection_reason(model: &Model, command: Command) -> Option<String> {
     }
     let step = run.current().and_then(|index| run.steps.get(index));
     let reject = |reason: &str| Some(reason.to_owned());
+    match (&run.contact, command) {
+        (None, _) => {}
+        _ if model.setup.policy.read_only => return reject("this console is read-only"),
+        (_, Command::HandOver) => return reject("the run is detached; anyone can attach to it"),
+        (_, Command::Pause) if run.paused_by.is_some() => return reject("already paused"),
+        // The next runner takes a pause.
+        (Some(Contact::Live | Contact::HandingOver), Command::Pause) if !run.is_aborting() => return None,
+        (Some(Contact::Live), _) => {}
+        (Some(contact), _) => return Some(format!("cannot send commands: {}", contact.label())),
+    }
     match command {
         _ if run.is_handing_over() => reject("the run is being handed over"),
         Command::Abort | Command::HandOver if run.is_aborting() => reject("the run is aborting"),
         Command::Confirm if !matches!(run.state, S::Waiting | S::Paused) => {
             reject("no step is awaiting confirmation")
         }
-        Command::Automatic if run.automatic => reject("already running automatically"),
+        Command::Automatic if run.automatic && run.paused_by.is_none() => {
+            reject("already running automatically")
+        }
         // Undo steps do not wait for the maintenance window.
         Command::Automatic
             if is_window_closed(run, model.now) && !run.steps.iter().any(|view| view.is_undo) =>

@@ -1,6 +1,6 @@
 //! Applies updates from the API server, etcd and other data sources to the model, and logs notable changes.
 
-use super::{background_runs, rolling_updates};
+use super::{background_runs, detached, rolling_updates};
 use crate::model::{ClusterData, Lists};
 use crate::rolling_update::RollWatch;
 use crate::{Effect, Model, Pane, UnfinishedRun};
@@ -86,6 +86,9 @@ pub(super) fn apply_observation(model: &mut Model, observation: Observation) -> 
             }
             let acquired = lock.as_ref().and_then(|lock| lock.since);
             model.known.cluster.observe(Observation::Lock(lock));
+            if let Some(run) = detached::run_with_lock(model) {
+                return detached::attach(model, run).into_iter().collect();
+            }
             // A run of this console may have been resumed elsewhere since it ended.
             let has_moved = |own: &RunView| own.ended.is_some() && own.ended < acquired;
             let is_foreign = |run: &RunId| model.runs.iter().all(|own| own.id != *run || has_moved(own));

@@ -5,6 +5,7 @@
 mod actions;
 mod background_runs;
 mod dead_nodes;
+mod detached;
 mod dialogs;
 mod feeds;
 mod hosts;
@@ -37,7 +38,8 @@ const FLASH_DURATION: Duration = Duration::from_secs(8);
 pub fn update(model: &mut Model, msg: Msg) -> Vec<Effect> {
     let changes = lists::RowChanges::of(model, &msg);
     let affects_prompt = matches!(msg, Msg::Key(..) | Msg::Tick(_) | Msg::Run(_));
-    let mut effects = dispatch(model, msg);
+    let effects = dispatch(model, msg).into_iter();
+    let mut effects: Vec<Effect> = effects.filter_map(|effect| detached::route(model, effect)).collect();
     changes.invalidate(&mut model.lists);
     if affects_prompt {
         step_dialogs::refresh(model);
@@ -55,7 +57,9 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
         Msg::Tick(at) => tick(model, at),
         Msg::Joined(generation, context) => {
             model.preflight = None;
-            feeds::handle_connected(model, generation, context)
+            let mut effects = feeds::handle_connected(model, generation, context);
+            effects.extend(model.setup.attach.clone().and_then(|run| detached::attach(model, run)));
+            effects
         }
         Msg::Seen(generation, observation) => {
             when_current(model, generation, |model| handle_observation(model, observation))
@@ -86,6 +90,7 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
         Msg::Trusted(name, outcome) => hosts::handle_trust_result(model, &name, outcome),
         Msg::Run(event) => runs::handle_event(model, &event),
         Msg::RunLost(op, report) => runs::handle_lost(model, op, &report),
+        Msg::Answered(op, answer) => detached::handle_answer(model, op, answer),
         Msg::Unfinished(unfinished) => feeds::add_unfinished_runs(model, unfinished),
         Msg::Stands(run, leftovers) => feeds::apply_leftovers(model, &run, leftovers),
         Msg::Theirs(generation, run) => when_current(model, generation, |model| {

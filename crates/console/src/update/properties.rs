@@ -113,6 +113,8 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
         | Effect::Switch(_)
         | Effect::Notify(_)
         | Effect::Follow(_)
+        | Effect::Attach { .. }
+        | Effect::Send { .. }
         | Effect::KeepRollingUpdate
         | Effect::RecallRollingUpdate(_)
         | Effect::Probe(_)

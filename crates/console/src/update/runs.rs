@@ -1,6 +1,6 @@
 //! Applies run events to the model and handles the commands for the open run.
 
-use super::{background_runs, flash, notices, run_log};
+use super::{background_runs, detached, flash, notices, run_log};
 use crate::blocks;
 use crate::dialog::{Message, StepDialog, step};
 use crate::evicted::EvictedPods;
@@ -26,8 +26,13 @@ fn is_unblocked_by(run: &RunView, remedy_run: &RunView) -> bool {
 pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
     // The event may open a dialog, whose arming delay must not start at the previous tick.
     super::advance_clock(model, event.at);
+    let is_last = matches!(event.change, RunChange::Finished { .. });
+    let takeover = is_last.then(|| detached::forget(model, event.op)).flatten();
     if let Some(effects) = background_runs::handle_event(model, event) {
         return effects;
+    }
+    if detached::show(model, event) {
+        return Vec::new();
     }
     if let Some(run) = RunView::from_first_event(event) {
         model.starting.remove(&event.op);
@@ -54,13 +59,17 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
     }
     super::needs::handle_run_event(model, event);
     run_log::log_event(model, event);
-    notices::handle_event(model, event)
+    notices::handle_event(model, event).into_iter().chain(takeover).collect()
 }
 
 /// Shows how a colleague resumes a run that has just been handed over.
 fn announce_handover(model: &mut Model, event: &RunEvent) {
     let is_last = matches!(event.change, RunChange::Finished { .. });
-    let Some(run) = model.run(event.op).filter(|run| is_last && run.is_handed_over()) else { return };
+    let Some(run) =
+        model.run(event.op).filter(|run| is_last && run.is_handed_over() && run.contact.is_none())
+    else {
+        return;
+    };
     let mut lines = vec![
         "To resume it from any machine, run:".to_owned(),
         crate::handover::resume_command(run),
@@ -140,6 +149,7 @@ fn reopen_blocked_run(model: &mut Model, event: &RunEvent) {
 
 /// Handles a run that failed to start or ended without a final event.
 pub(super) fn handle_lost(model: &mut Model, op: OpId, failure: &Failure) -> Vec<Effect> {
+    detached::forget(model, op);
     let was_starting = model.starting.remove(&op).is_some();
     let Model { runs, background_runs, .. } = model;
     let context = background_runs

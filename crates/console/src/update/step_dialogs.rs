@@ -85,5 +85,6 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
 
 /// Returns whether `command` closes the dialog for the next step and then takes effect.
 fn leaves_dialog(command: Command) -> bool {
-    command.is_run_command() || matches!(command, Command::Palette | Command::Help | Command::Focus(_))
+    command.is_run_command()
+        || matches!(command, Command::Block | Command::Palette | Command::Help | Command::Focus(_))
 }

@@ -29,6 +29,9 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
             model.dialogs.pop();
         }
         Code::Enter if key.repeat => {}
+        Code::Enter if matches!(entry.purpose, InputPurpose::Context { .. }) => {
+            return super::detached::submit_context(model);
+        }
         Code::Enter => return submit(model),
         Code::Down | Code::Tab => select_gate(&mut entry.purpose, 1),
         Code::Up | Code::BackTab => select_gate(&mut entry.purpose, -1),
@@ -56,6 +59,7 @@ fn parse_command(entry: &InputDialog) -> Result<RunCommand, String> {
             Ok(_) => Err("must be at most 24h".to_owned()),
             Err(message) => Err(message),
         },
+        InputPurpose::Context { command, .. } => Ok(command.clone()),
         InputPurpose::Accept { .. } if text.is_empty() => Err("Type a reason, or Esc to cancel".to_owned()),
         InputPurpose::Accept { gates, at } => {
             let gate = gates.get(*at).cloned().ok_or_else(|| "no check selected".to_owned())?;

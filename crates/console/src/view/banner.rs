@@ -184,6 +184,11 @@ fn run_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: bool) 
     let badge = labels::run_state_badge(style, run.state);
     let make_banner =
         |text: String| Banner::new(badge.tone, format!("{} {text}", badge.glyph), run_key_hints(model, run));
+    if let Some(contact) = run.degraded_contact().filter(|contact| contact.is_stale()) {
+        let text =
+            format!("{} {}: {}", style.glyphs.unknown, run.operation_name(), contact.describe(model.now));
+        return Some(Banner::new(Tone::Warn, text, Vec::new()));
+    }
     if let Some(text) = describe_stop(run).filter(|_| run.state == RunState::Running) {
         return Some(Banner::new(Tone::Warn, format!("{} {subject}: {text}", badge.glyph), Vec::new()));
     }
@@ -334,6 +339,9 @@ fn roll_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Option<Banne
         (RunState::Running, _) if roll.brake.is_some() => {
             Some(make_banner(format!("{done} of {total} nodes done   {}", roll.paced)).urgent())
         }
+        (RunState::Paused, None) if run.paused_by.is_some() => {
+            Some(make_banner(format!("{done} of {total} nodes done   {}", roll.paced)))
+        }
         (RunState::Running, _) if node_run.is_some() || roll.running(run).next().is_some() => {
             let activity = super::roll::current_activity(run, roll, model.now, ROLL_STATUS_WIDTH);
             Some(Banner {
@@ -383,12 +391,15 @@ fn run_key_hints(model: &Model, run: &RunView) -> Vec<String> {
     if model.open != Some(run.op) {
         return key_hints(model, &[(Command::NextRun, "open")]);
     }
-    keymap::bindings(model.setup.preset)
+    let is_blocked =
+        run.contact.is_some() && run.state != RunState::Paused && !model.blocking_pdbs.is_empty();
+    let resolve = key_hints(model, &[(Command::Block, "resolve")]).into_iter().filter(|_| is_blocked);
+    let others = keymap::bindings(model.setup.preset)
         .filter(|binding| binding.command.is_run_command() && !binding.label.is_empty())
         .filter(|binding| {
             keymap::rejection_reason(model, binding.command).is_none()
                 && !matches!(binding.command, Command::Pause | Command::Abort)
         })
-        .filter_map(|binding| Some(format!("{} {}", binding.keys.first()?, binding.label)))
-        .collect()
+        .filter_map(|binding| Some(format!("{} {}", binding.keys.first()?, binding.label)));
+    resolve.chain(others).collect()
 }

@@ -76,6 +76,9 @@ pub fn run_state_badge(style: &FrameStyle, state: RunState) -> StatusBadge {
 
 /// Returns the badge for a run, marking runs that are blocked or finished with problems.
 pub fn run_badge(style: &FrameStyle, model: &Model, view: &RunView) -> StatusBadge {
+    if let Some(contact) = view.degraded_contact().filter(|contact| contact.is_stale()) {
+        return StatusBadge::new(style.glyphs.unknown, contact.label(), Tone::Unknown);
+    }
     match view.state {
         RunState::Running if model.held.contains_key(&view.op) => {
             StatusBadge::new(style.glyphs.waiting, "blocked", Tone::Warn)

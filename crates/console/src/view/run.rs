@@ -3,12 +3,12 @@
 use super::action::Action;
 use super::pane::{self, Title};
 use super::style::FrameStyle;
-use super::text::{capitalize, line_width, saturating_u16, width};
+use super::text::{capitalize, line_width, saturating_u16, width, wrap};
 use super::theme::Tone;
 use super::{labels, probes, roll, steps};
 use crate::Model;
 use crate::layout::{PaneArea, first_row, inset, split_bottom, split_top};
-use pitstop_domain::run::{PhaseState, PhaseView, RunPhase};
+use pitstop_domain::run::{Contact, PhaseState, PhaseView, RunPhase};
 use pitstop_domain::time::{format_duration, format_timer};
 use pitstop_domain::{RunState, RunView, StepKind, WindowState};
 use ratatui::buffer::Buffer;
@@ -31,6 +31,20 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
         return;
     };
     let body = inset(pane::draw_title(style, model, buf, area, title(style, model, run)), 1);
+    let Some(contact) = run.degraded_contact().filter(|contact| contact.is_stale()) else {
+        return draw_body(style, model, buf, area, body, run);
+    };
+    let notes =
+        std::iter::once("Last known state; it may have changed".to_owned()).chain(contact.hints(&run.id));
+    let notes = notes.flat_map(|text| wrap(&capitalize(&text), body.width.into()));
+    let lines: Vec<Line<'_>> = notes.map(|text| style.line(Tone::Unknown, text)).collect();
+    let (top, body) = split_top(body, saturating_u16(lines.len()));
+    style.draw_lines(buf, top, lines);
+    draw_body(style, model, buf, area, body, run);
+    pane::dim(style, buf, body);
+}
+
+fn draw_body(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea, body: Rect, run: &RunView) {
     let (max_width, is_spacious) = (usize::from(body.width), body.height >= SPACIOUS_HEIGHT);
     let probes = if run.state.is_terminal() { &[] } else { run.watched.probes.as_slice() };
     let (body, strip) = split_bottom(body, probes::height(probes, usize::from(body.height)));
@@ -101,8 +115,11 @@ fn draw_step(
 
 fn title<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Title<'a> {
     let mut badge = labels::run_badge(style, model, run);
-    if run.automatic && run.state == RunState::Running && !model.held.contains_key(&run.op) {
+    let contact = run.contact.as_ref().filter(|_| run.ended.is_none());
+    let is_stale = contact.is_some_and(Contact::is_stale);
+    if run.automatic && run.state == RunState::Running && !model.held.contains_key(&run.op) && !is_stale {
         badge.label = match &run.window {
+            _ if run.paused_by.is_some() => "pausing".to_owned(),
             WindowState::Open(closes) => {
                 format!("automatic, window closes in {}", format_duration(closes.at.since(model.now)))
             }
@@ -111,13 +128,14 @@ fn title<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Title<'a> {
     }
     let remedy =
         run.resolve.iter().map(|it| style.span(Tone::Text, format!("{} for {}", it.remedy, it.budget)));
+    let contact = contact.filter(|_| !is_stale).map(|contact| style.span(Tone::Text, contact.label()));
     let elapsed = format_timer(run.ended.unwrap_or(model.now).since(run.started));
     let mut right = vec![style.span(Tone::Text, elapsed)];
     let active_runs = model.live_runs().count();
     right.extend((active_runs > 1).then(|| style.span(Tone::Muted, format!("{active_runs} active runs"))));
     Title {
         name: Some(capitalize(&labels::run_title(run))),
-        after: std::iter::once(style.badge_span(&badge)).chain(remedy).collect(),
+        after: std::iter::once(style.badge_span(&badge)).chain(remedy).chain(contact).collect(),
         right,
     }
 }

@@ -121,7 +121,15 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
         RunChange::Decided { step, command, by } => {
             let entry =
                 LogEntry::for_step(*step, format!("{by} {}", describe_command(command))).warn_if(true);
-            if is_implied_by_later_events(command) { entry.into_detail() } else { entry }
+            // The decisions about a detached run may be those of other users.
+            if is_implied_by_later_events(command) && run.contact.is_none() {
+                entry.into_detail()
+            } else {
+                entry
+            }
+        }
+        RunChange::Contact { contact } => {
+            LogEntry::warn(contact.describe(event.at)).with_lines(contact.hints(id))
         }
         RunChange::TemporaryChanges { changes } => temporary_changes_entry(changes),
         RunChange::Resumed { by, aborts: false, .. } => LogEntry::warn(format!("run {id} resumed by {by}")),
@@ -259,6 +267,9 @@ pub fn describe_command(command: &RunCommand) -> String {
         RunCommand::Named { name, .. } => format!("confirmed by typing {name}"),
         RunCommand::Automatic => "enabled automatic mode".to_owned(),
         RunCommand::Pause => "paused".to_owned(),
+        RunCommand::PauseAfterNode => "paused the roll after the current node".to_owned(),
+        RunCommand::Resume { .. } => "resumed".to_owned(),
+        RunCommand::Unblock { node, reason } => format!("unblocked {node} with {reason}"),
         RunCommand::Retry => "retried".to_owned(),
         RunCommand::Skip => "skipped".to_owned(),
         RunCommand::Abort => "aborted".to_owned(),

@@ -1,6 +1,8 @@
 //! The state of a run, built by applying its events in order.
 
-use super::{Monitoring, Outcome, Progress, RunChange, RunCommand, RunEvent, RunState};
+use super::{
+    Contact, Monitoring, Outcome, Progress, RunChange, RunCommand, RunEvent, RunState, job_of_holder,
+};
 use crate::change::{PatchHistory, PatchState, RecordedChanges};
 use crate::state_diff::StateDiff;
 use crate::{
@@ -100,6 +102,12 @@ pub struct RunView {
     pub watched: Monitoring,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     stop: Option<StopRequest>,
+    /// Who paused the run. The pause outlasts a change of runner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused_by: Option<String>,
+    /// The contact with the process that drives the run, or `None` if this process does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub contact: Option<Contact>,
 }
 
 impl RunView {
@@ -113,12 +121,15 @@ impl RunView {
         if let [node] = &self.nodes[..] { Some(node) } else { None }
     }
 
-    /// Creates a view from a `Planned` event or from a `Resumed` event that carries a view. Returns `None` for any
-    /// other event.
+    /// Creates a view from a `Planned` event or from an `Attached` or `Resumed` event that carries a view. Returns
+    /// `None` for any other event.
     pub fn from_first_event(event: &RunEvent) -> Option<Self> {
-        if let RunChange::Resumed { view: Some(view), .. } = &event.change {
+        if let RunChange::Attached { view } = &event.change {
+            return Some(Self { op: event.op, ..(**view).clone() });
+        }
+        if let RunChange::Resumed { view: Some(view), by, .. } = &event.change {
             let mut view = Self { op: event.op, ..(**view).clone() };
-            view.reopen();
+            view.reopen(by);
             return Some(view);
         }
         let RunChange::Planned { plan } = &event.change else { return None };
@@ -144,6 +155,8 @@ impl RunView {
             resolve: plan.resolve.clone(),
             watched: Monitoring::default(),
             stop: None,
+            paused_by: None,
+            contact: None,
             drain: plan.drain.clone(),
             parent: plan.parent.clone(),
             roll: RollView::from_plan(plan).map(Box::new),
@@ -202,7 +215,9 @@ impl RunView {
 
     /// Resets the steps that were running when the previous process ended. Unfinished undo steps are marked as skipped
     /// because they will be planned again.
-    fn reopen(&mut self) {
+    fn reopen(&mut self, by: &str) {
+        // A person who resumes the run ends its pause, but the next pod of a Job does not.
+        self.paused_by.take_if(|_| job_of_holder(by).is_none());
         self.state = RunState::Running;
         self.automatic = false;
         self.ended = None;
@@ -245,7 +260,8 @@ impl RunView {
         self.steps.iter().any(|view| view.is_undo)
     }
 
-    fn apply_command(&mut self, command: &RunCommand) {
+    fn apply_command(&mut self, command: &RunCommand, by: &str) {
+        self.track_pause(command, by);
         match command {
             RunCommand::Abort => self.stop = Some(StopRequest::Abort),
             RunCommand::HandOver => self.stop = Some(StopRequest::HandOver),
@@ -284,8 +300,10 @@ impl RunView {
             RunChange::Queued { postponed: Some(step), .. } => {
                 self.update_step(*step, |view| view.state = StepState::Pending);
             }
-            RunChange::Decided { command, .. } => self.apply_command(command),
-            RunChange::Resumed { .. } => self.reopen(),
+            RunChange::Decided { command, by, .. } => self.apply_command(command, by),
+            RunChange::Resumed { by, .. } => self.reopen(by),
+            RunChange::Attached { view } => *self = Self { op: event.op, ..(**view).clone() },
+            RunChange::Contact { contact } => self.contact = Some(contact.clone()),
             RunChange::Compared { differences } => self.compared.clone_from(differences),
             RunChange::Held { why: reason, .. } => {
                 self.held = Some(reason.clone());

@@ -12,6 +12,8 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Decision {
     Proceed,
+    /// Repeat the checks that stopped the run, then continue.
+    Recheck,
     Skip,
     Abort,
     /// The command channel was closed, so the run ends as it is.
@@ -42,10 +44,10 @@ impl Driver {
     }
 
     /// Returns whether checks and bookkeeping wait for confirmation too. With `--yes` they do, because the command
-    /// confirms each step itself and reports that in its JSON events.
+    /// confirms each step itself and reports that in its JSON events. In a Job they never do.
     fn prompts_at_every_step(&self) -> bool {
-        self.shared.backends.settings.confirm == ConfirmMode::Steps
-            || matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. })
+        let is_by_flag = matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. });
+        !self.is_in_job() && (self.shared.backends.settings.confirm == ConfirmMode::Steps || is_by_flag)
     }
 
     /// Applies pending commands, then waits for confirmation of step `index` if it needs one.
@@ -62,9 +64,8 @@ impl Driver {
                 }
                 RunCommand::Pause => self.pause(index).await,
                 RunCommand::Automatic => self.enable_automatic(index).await,
-                RunCommand::Settle(duration) => self.set_settle_time(index, duration).await,
-                RunCommand::HandOver => self.shared.hand_over.cancel(),
-                _ => {}
+                RunCommand::Skip | RunCommand::Accept { .. } => {}
+                other => self.handle_side_command(index, other).await,
             }
         }
         let is_held = self.hold_outside_window(index).await || self.hold_for_probes(index).await;
@@ -84,6 +85,7 @@ impl Driver {
             };
             match command {
                 RunCommand::Confirm(step) | RunCommand::Named { step, .. } if step == index => {
+                    self.is_automatic |= self.is_in_job();
                     self.is_paused = false;
                     self.has_warning = false;
                     self.alarm = None;
@@ -97,7 +99,14 @@ impl Driver {
                         return Decision::Proceed;
                     }
                 }
+                RunCommand::Resume { .. } | RunCommand::Unblock { .. } => {
+                    if self.resume_stopped(index, command).await {
+                        return Decision::Recheck;
+                    }
+                }
                 RunCommand::Skip if self.may_skip(index) => {
+                    // Skipping a step does not pass the warning that stopped the run.
+                    self.is_automatic |= self.is_in_job() && !self.has_warning;
                     return self.record_decision(index, command, Decision::Skip).await;
                 }
                 RunCommand::Abort if !self.is_undoing => {
@@ -126,8 +135,17 @@ impl Driver {
                 Ok(command) => command,
             };
             match command {
-                RunCommand::Retry => return self.record_decision(index, command, Decision::Proceed).await,
+                RunCommand::Retry => {
+                    self.is_automatic = self.is_in_job();
+                    return self.record_decision(index, command, Decision::Proceed).await;
+                }
+                RunCommand::Resume { .. } | RunCommand::Unblock { .. } => {
+                    if self.resume_stopped(index, command).await {
+                        return Decision::Proceed;
+                    }
+                }
                 RunCommand::Skip if self.may_skip(index) => {
+                    self.is_automatic = self.is_in_job();
                     return self.record_decision(index, command, Decision::Skip).await;
                 }
                 RunCommand::Abort => return self.record_decision(index, command, Decision::Abort).await,
@@ -148,6 +166,10 @@ impl Driver {
             }
             RunCommand::Settle(duration) => self.set_settle_time(index, duration).await,
             RunCommand::HandOver => self.shared.hand_over.cancel(),
+            RunCommand::PauseAfterNode => self.record_decision(index, RunCommand::PauseAfterNode, ()).await,
+            command @ (RunCommand::Resume { .. } | RunCommand::Unblock { .. }) => {
+                self.resume_running(index, command).await;
+            }
             _ => {}
         }
     }
@@ -197,8 +219,12 @@ impl Driver {
 
     /// Records `command` as a decision and returns `decision`.
     pub(crate) async fn record_decision<T>(&self, step: usize, command: RunCommand, decision: T) -> T {
-        let by = self.shared.backends.settings.holder.clone();
-        self.shared.events.emit(RunChange::Decided { step, command, by }).await;
+        // A handover does not arrive as a remote command, so one that is still open is not its cause.
+        if command == RunCommand::HandOver {
+            self.commands.refuse("the run is changing its runner");
+        }
+        self.shared.events.emit(RunChange::Decided { step, command, by: self.commands.author() }).await;
+        self.commands.accept(step);
         decision
     }
 
@@ -237,7 +263,8 @@ impl Driver {
     }
 
     /// Rejects a command with a warning and re-emits the current state, so that the front end prompts again.
-    async fn reject(&mut self, index: usize, text: String) {
+    pub(crate) async fn reject(&mut self, index: usize, text: String) {
+        self.commands.refuse(&text);
         self.shared.events.emit(RunChange::Noted { step: index, text, warn: true }).await;
         if let Some((state, _)) = self.state.take() {
             self.set_state(state).await;

@@ -57,7 +57,7 @@ impl Driver {
                 return RunState::Interrupted;
             }
             match self.await_confirmation(index).await {
-                Decision::Proceed | Decision::Abort => {}
+                Decision::Proceed | Decision::Recheck | Decision::Abort => {}
                 Decision::Skip => {
                     self.skip_step(index, Outcome::skipped_by_user()).await;
                     continue;

@@ -15,6 +15,7 @@ mod selection;
 mod status;
 mod stop_reason;
 mod takeover;
+mod unattended;
 mod window;
 
 pub use imported::verified_plan;
@@ -31,6 +32,7 @@ use super::probe::Baselines;
 use super::roll::RollOutcome;
 use super::roll_context::RollContext;
 use super::simulations;
+use crate::attach::Inbox;
 use crate::{Backends, RunSpec};
 use attempt::Attempt;
 use commands::Decision;
@@ -206,7 +208,7 @@ impl RunStart {
 /// The state machine that executes one run.
 pub(super) struct Driver {
     pub(super) shared: Arc<RunContext>,
-    pub(super) commands: mpsc::Receiver<RunCommand>,
+    pub(super) commands: Inbox,
     pub(super) is_automatic: bool,
     pub(super) is_paused: bool,
     /// Whether an abort is in progress, in which case further aborts are ignored.
@@ -232,8 +234,8 @@ impl Driver {
     fn new(shared: Arc<RunContext>, command_rx: mpsc::Receiver<RunCommand>, is_automatic: bool) -> Self {
         let cancel = shared.stop.clone();
         Self {
+            commands: Inbox::new(shared.clone(), command_rx),
             shared,
-            commands: command_rx,
             is_automatic,
             is_paused: false,
             is_undoing: false,
@@ -321,6 +323,10 @@ impl Driver {
             let decision = self.decide(index, std::mem::take(&mut is_decided)).await;
             match decision {
                 Decision::Proceed => {}
+                Decision::Recheck => {
+                    index = self.rewind(index);
+                    continue;
+                }
                 Decision::Skip => {
                     self.skip_step(index, Outcome::skipped_by_user()).await;
                     index += 1;
@@ -333,7 +339,7 @@ impl Driver {
                 Attempt::Interrupted => return RunState::Interrupted,
                 Attempt::Aborted | Attempt::Ended(Outcome::Aborted) => return self.abort().boxed().await,
                 Attempt::Ended(Outcome::Failed(_)) => match self.await_failure_decision(index).await {
-                    Decision::Proceed => is_decided = true,
+                    Decision::Proceed | Decision::Recheck => is_decided = true,
                     Decision::Skip => {
                         self.skip_step(index, Outcome::skipped_by_user()).await;
                         index += 1;

@@ -8,7 +8,7 @@ use pitstop_domain::{Outcome, RunCommand, RunView, StepKind, StepState};
 ///
 /// A check of what the run did to the cluster always runs again. Another repeatable step runs again only if the run stopped
 /// right after it, because later steps have changed what it saw.
-fn warned_steps(view: &RunView) -> Vec<usize> {
+pub(super) fn warned_steps(view: &RunView) -> Vec<usize> {
     let last_started = view.steps.iter().rposition(|step| step.attempts > 0);
     let must_repeat = |index: usize, kind: StepKind| match kind {
         StepKind::Back | StepKind::Settle | StepKind::WorkloadRecovery | StepKind::Components => true,

@@ -152,6 +152,8 @@ fn take_over(
     restore_decisions(&shared, &record, &view);
     let mut driver = Driver::new(Arc::new(shared), command_rx, is_automatic);
     driver.resume_actions = resume_actions;
+    // A roll keeps its pause in its view.
+    driver.is_paused = driver.is_in_job() && !aborts && view.roll.is_none() && view.paused_by.is_some();
     let resumed = RunChange::Resumed { by, confirmed, aborts, view: Some(Box::new(view)) };
     let work = driver.shared.backends.cluster.command_target().scope(async move {
         driver.shared.events.emit(resumed).await;

@@ -154,7 +154,14 @@ pub async fn lock_holder(backends: &Backends, request: &Request, own: Option<&Ru
     // a power cycle recovers the node for which our own run is waiting
     let is_recovery =
         request.kind.rules().cuts_power && row.is_held_for(&settings.holder, request.nodes.first());
-    if is_own || is_recovery { None } else { row.conflict(&settings.holder, request.lock, now()) }
+    // a detached run cannot apply a remedy itself, so it shares its lock with one, as a run in a console does
+    let is_remedy = request.resolve.is_some()
+        && matches!(Box::pin(crate::attach::live_view(backends)).await, Ok(Some(_)));
+    if is_own || is_recovery || is_remedy {
+        None
+    } else {
+        row.conflict(&settings.holder, request.lock, now())
+    }
 }
 
 /// Verifies that this machine has what `step` needs, so that the run does not find out after the drain.

@@ -215,7 +215,7 @@ fn status_hint(resolution: &Resolution) -> String {
 pub(super) async fn skip_pod(ctx: &StepContext) -> StepResult {
     let mut skipped = Vec::new();
     for target in &planned_resolution(ctx)?.targets {
-        if ctx.backends().reserved.request_skip(&target.pod, SKIP_ACK_TIMEOUT).await {
+        if crate::attach::request_skip(ctx, &target.pod, SKIP_ACK_TIMEOUT).await? {
             skipped.push(format!("{} remains on {}", target.pod, target.node));
         }
     }

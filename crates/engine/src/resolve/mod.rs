@@ -168,6 +168,7 @@ pub(super) async fn run_remedy(ctx: &StepContext) -> StepResult {
     // Revert the changes of an earlier attempt first. Each change records the original value, so a second one stacked
     // on top could not be reverted.
     temporary::revert_all(ctx, Ok(Outcome::Done(String::new()))).await?;
+    crate::attach::announce_remedy(ctx).boxed().await?;
     // Reserve the PDB so that no drain in this process uses the disruption that the remedy frees up.
     let changes_budget = matches!(resolution.remedy, Remedy::Relax | Remedy::AllowUnhealthy);
     let _hold =
@@ -269,6 +270,7 @@ pub(super) async fn check_before_deletions(ctx: &StepContext) -> Result<Option<O
     }
     deny_data_risk(&facts, resolution.remedy)?;
     eviction::ensure_health_unchanged(resolution, facts.healthy())?;
+    crate::attach::announce_remedy(ctx).boxed().await?;
     Ok(None)
 }
 

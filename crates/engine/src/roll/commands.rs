@@ -11,6 +11,11 @@ impl Driver {
         self.state = None;
         let stuck = runs.first_stuck().map(|(step, _)| step);
         let focus = stuck.or_else(|| runs.active.keys().next().copied());
+        let decides_node = match command {
+            RunCommand::Confirm(_) | RunCommand::Skip => true,
+            RunCommand::Retry | RunCommand::Postpone(_) | RunCommand::Unblock { .. } => stuck.is_some(),
+            _ => false,
+        };
         match command {
             RunCommand::Confirm(step) => self.confirm_node(runs, step).await,
             RunCommand::Automatic => self.enable_automatic_roll(runs).await,
@@ -20,6 +25,12 @@ impl Driver {
                     child.send_command(RunCommand::Pause).await;
                 }
             }
+            RunCommand::PauseAfterNode => {
+                let index = focus.or(self.first_queued()).unwrap_or(0);
+                self.record_decision(index, RunCommand::PauseAfterNode, ()).await;
+            }
+            command @ RunCommand::Resume { .. } => Box::pin(self.resume_roll(runs, focus, command)).await,
+            RunCommand::Unblock { node, reason } => self.unblock_node(runs, node, reason).await,
             RunCommand::Retry => {
                 if let Some(step) = stuck {
                     self.forward_command(runs, step, RunCommand::Retry).await;
@@ -47,6 +58,9 @@ impl Driver {
             RunCommand::ForNode { step, command } => self.forward_command(runs, step, *command).await,
             RunCommand::Accept { step, gate, reason } => self.accept_gate(step, gate, reason).await,
             RunCommand::Settle(_) | RunCommand::Extend { .. } | RunCommand::Named { .. } => {}
+        }
+        if decides_node {
+            Box::pin(self.continue_unattended(runs)).await;
         }
     }
 
@@ -76,7 +90,7 @@ impl Driver {
         let index =
             runs.first_stuck().map(|(step, _)| step).or(next_step).or(self.first_node_step()).unwrap_or(0);
         if let Some(reason) = self.automatic_mode_blocker(index).await {
-            self.shared.events.warn(index, reason).await;
+            self.reject(index, reason).await;
             return;
         }
         // Switching to automatic mode counts as confirming the canary, or as approving the one node that waits.
@@ -121,7 +135,7 @@ impl Driver {
         if let Some(child) = runs.active.get_mut(&step) {
             if child.has_sent_request() {
                 let text = format!("{name} cannot be postponed: its patch or reboot has started");
-                self.shared.events.warn(step, text).await;
+                self.reject(step, text).await;
                 return;
             }
             self.record_decision(step, RunCommand::Postpone(step), ()).await;

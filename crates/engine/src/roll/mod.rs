@@ -18,6 +18,7 @@ mod remaining;
 mod resume;
 mod schedule;
 mod state;
+mod unattended;
 mod undo;
 
 pub use estimate::{RollEstimate, estimate_roll};

@@ -161,6 +161,9 @@ impl Driver {
             // The run has just started, so its command channel has capacity.
             let _ = run.commands.send(RunCommand::Pause).await;
         }
+        if let Some(command) = runs.unblocked.remove(&step) {
+            let _ = run.commands.send(command).await;
+        }
         runs.attach(step, node, run, Disposition::Complete);
         Ok(())
     }

@@ -56,8 +56,9 @@ impl Driver {
         let due_at =
             |node_run: &NodeRunView| node_run.put_off.map(|due| due.plus(delay)).filter(|due| *due > now);
         let confirmed = runs.confirmed;
+        let unblocked: Vec<usize> = runs.unblocked.keys().copied().chain(confirmed).collect();
         let is_deferred =
-            |node_run: &&NodeRunView| due_at(node_run).is_some() && confirmed != Some(node_run.step);
+            |node_run: &&NodeRunView| due_at(node_run).is_some() && !unblocked.contains(&node_run.step);
         let deferred: Vec<&NodeRunView> =
             waiting.iter().copied().filter(|node_run| is_deferred(node_run)).collect();
         if deferred.is_empty() {

@@ -49,6 +49,9 @@ impl Driver {
                 self.publish_wait_status(runs, String::new(), None, None).await;
                 return None;
             }
+            if runs.first_stuck().is_none() && self.hold_for_pause(runs).await {
+                return None;
+            }
             if let Some((_, child)) = runs.first_stuck() {
                 let text = format!("{} failed. The remaining nodes await your decision", child.node);
                 self.publish_wait_status(runs, text, None, None).await;

@@ -172,6 +172,8 @@ pub(super) struct NodeRuns {
     /// When the roll began waiting on an external cause with no active run.
     pub idle_since: Option<Instant>,
     pub postponed: PostponedNodes,
+    /// The `Unblock` command for the next run of each node that a remedy is being applied to.
+    pub unblocked: BTreeMap<usize, RunCommand>,
     pub brakes: BrakeState,
     pub recheck: ResumeCheck,
     /// When to next check whether a postponed node can be drained.
@@ -199,6 +201,7 @@ impl NodeRuns {
             needs_scheduling: true,
             idle_since: None,
             postponed: PostponedNodes::default(),
+            unblocked: BTreeMap::new(),
             brakes: BrakeState::default(),
             recheck: ResumeCheck::NotNeeded,
             recheck_at: None,

@@ -193,7 +193,7 @@ pub fn draw_quit(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect
         .iter()
         .filter(|background| background.is_live())
         .map(|background| &background.run);
-    for run in model.live_runs().chain(background) {
+    for run in model.live_runs().chain(background).filter(|run| run.contact.is_none()) {
         let state = labels::run_state_badge(style, run.state);
         let text = format!("{} {}, step {}", state.glyph, state.label, labels::step_counter(run));
         facts.push(Fact::plain(&labels::run_title(run), text));

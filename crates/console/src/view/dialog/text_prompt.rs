@@ -18,6 +18,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, ent
     let mut bottom = notice_lines(style, entry.notice.as_deref(), max_width);
     let (label, action) = match &entry.purpose {
         InputPurpose::Settle => ("Wait time: ", "set"),
+        InputPurpose::Context { .. } => ("Context: ", "send"),
         InputPurpose::Accept { gates, at: selected } => {
             for (index, gate) in gates.iter().enumerate() {
                 let cursor = if index == *selected { style.glyphs.selected } else { " " };

@@ -1,0 +1,139 @@
+//! Merges a driver's local commands with those from other machines, and answers the latter.
+
+use super::command::Answer;
+use crate::context::RunContext;
+use parking_lot::Mutex;
+use pitstop_backend::clock::now;
+use pitstop_domain::run::RunPosition;
+use pitstop_domain::{Permit, RunCommand, RunId, RunState, RunView, Stamp};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::mpsc::error::TryRecvError;
+use tokio::sync::{mpsc, oneshot};
+
+pub(super) const EXPIRED: &str = "it has expired";
+const NOT_APPLICABLE: &str = "it does not apply to the current step";
+
+/// A command from another machine on its way to the driver.
+pub(super) struct Delivery {
+    pub(super) command: RunCommand,
+    pub(super) position: RunPosition,
+    pub(super) by: String,
+    pub(super) expires: Stamp,
+    pub(super) answer: oneshot::Sender<Answer>,
+}
+
+/// The driver of a run, as its publisher sees it.
+#[derive(Clone)]
+pub(super) struct Endpoint {
+    pub(super) deliveries: mpsc::Sender<Delivery>,
+    pub(super) permit: Permit,
+}
+
+/// The runs of this process that take commands from other machines. Clones share the same state.
+#[derive(Clone, Default)]
+pub struct RemoteControl(Arc<Mutex<BTreeMap<RunId, Endpoint>>>);
+
+impl RemoteControl {
+    pub(super) fn endpoint(&self, run: &RunId) -> Option<Endpoint> {
+        self.0.lock().get(run).cloned()
+    }
+}
+
+/// The commands for one driver.
+///
+/// A remote command counts as accepted once the driver records a decision for it, and as refused if the driver asks
+/// for the next command without one.
+pub(crate) struct Inbox {
+    shared: Arc<RunContext>,
+    local: mpsc::Receiver<RunCommand>,
+    remote: mpsc::Receiver<Delivery>,
+    /// The author of the remote command that the driver is handling, and where the answer goes.
+    current: Mutex<Option<(String, oneshot::Sender<Answer>)>>,
+}
+
+impl Inbox {
+    /// Creates the inbox. Only a top-level run in a Job takes remote commands.
+    pub(crate) fn new(shared: Arc<RunContext>, local: mpsc::Receiver<RunCommand>) -> Self {
+        let (deliveries, remote) = mpsc::channel(1);
+        if shared.backends.settings.runner.is_some() && shared.plan.parent.is_none() {
+            let endpoint = Endpoint { deliveries, permit: shared.permit.clone() };
+            shared.backends.remote.0.lock().insert(shared.run.clone(), endpoint);
+        }
+        Self { shared, local, remote, current: Mutex::default() }
+    }
+
+    /// Receives the next command, or `None` once the local channel is closed. This method is cancel safe.
+    pub(crate) async fn recv(&mut self) -> Option<RunCommand> {
+        self.refuse(NOT_APPLICABLE);
+        loop {
+            let delivery = tokio::select! {
+                biased;
+                command = self.local.recv() => return command,
+                Some(delivery) = self.remote.recv() => delivery,
+            };
+            if let Some(command) = self.admit(delivery) {
+                return Some(command);
+            }
+        }
+    }
+
+    /// Receives the next command without waiting.
+    pub(crate) fn try_recv(&mut self) -> Result<RunCommand, TryRecvError> {
+        self.refuse(NOT_APPLICABLE);
+        let error = match self.local.try_recv() {
+            Ok(command) => return Ok(command),
+            Err(error) => error,
+        };
+        self.remote.try_recv().ok().and_then(|delivery| self.admit(delivery)).ok_or(error)
+    }
+
+    /// Checks a remote command against the run's current state, and returns what the driver has to do for it.
+    fn admit(&self, delivery: Delivery) -> Option<RunCommand> {
+        let Delivery { command, position, by, expires, answer } = delivery;
+        *self.current.lock() = Some((by, answer));
+        let checked =
+            self.shared.events.with_view(|view| match view.remote_refusal(&command, &position) {
+                _ if now() > expires => Err(EXPIRED.to_owned()),
+                Some(reason) => Err(reason),
+                None => Ok(for_unattended_run(view, command)),
+            })?;
+        checked.inspect_err(|reason| self.refuse(reason)).ok()
+    }
+
+    /// Returns the author of the remote command that is being handled, or else this process's own identity.
+    pub(crate) fn author(&self) -> String {
+        let current = self.current.lock();
+        current.as_ref().map_or(&self.shared.backends.settings.holder, |(by, _)| by).clone()
+    }
+
+    /// Refuses the remote command that is being handled, if any.
+    pub(crate) fn refuse(&self, reason: &str) {
+        if let Some((_, answer)) = self.current.lock().take() {
+            drop(answer.send(Answer::Refused(reason.to_owned())));
+        }
+    }
+
+    /// Accepts the remote command that is being handled, if any, after copying its decision to the cluster so that a
+    /// successor finds it.
+    pub(crate) fn accept(&self, step: usize) {
+        let Some((_, answer)) = self.current.lock().take() else { return };
+        let shared = self.shared.clone();
+        // The running step may be using the copier, and is not polled while the driver handles a command.
+        tokio::spawn(async move {
+            shared.sync_journal_copy(step, false).await;
+            drop(answer.send(Answer::Accepted));
+        });
+    }
+}
+
+/// Adapts a command to a roll that nobody may be watching: a pause never leaves a node out of service.
+fn for_unattended_run(view: &RunView, command: RunCommand) -> RunCommand {
+    match command {
+        RunCommand::Pause if view.roll.is_some() => RunCommand::PauseAfterNode,
+        RunCommand::Confirm(_) if view.roll.is_some() && view.state == RunState::Paused => {
+            RunCommand::Resume { accept: BTreeMap::new() }
+        }
+        command => command,
+    }
+}

@@ -1,0 +1,160 @@
+//! The published form of a run: its current view, and the latest events that led to it.
+
+use flate2::Compression;
+use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
+use pitstop_backend::clock::now;
+use pitstop_backend::kube::StatusObject;
+use pitstop_domain::secret::redact;
+use pitstop_domain::text::sanitize;
+use pitstop_domain::{GateId, RunChange, RunEvent, RunId, RunView, Stamp};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::VecDeque;
+use std::io::{Read, Write};
+use std::mem::{Discriminant, discriminant};
+use std::time::Duration;
+
+/// The entry with the ID of the run.
+pub(super) const RUN_KEY: &str = "run";
+/// The entry with the state of the run, for kubectl.
+pub(super) const STATE_KEY: &str = "state";
+/// The entry that identifies the publishing process.
+pub(super) const SESSION_KEY: &str = "session";
+
+/// A client that misses more events than are retained starts over from the view.
+const MAX_EVENTS: usize = 400;
+const EVENT_RETENTION: Duration = Duration::from_mins(1);
+/// Several times the size of a roll of 5,000 nodes.
+const MAX_UNPACKED_BYTES: u64 = 24 << 20;
+/// The limit for durations from outside, which keeps their sums from overflowing.
+const MAX_SECONDS: u64 = 1 << 31;
+
+/// What a runner publishes.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Status {
+    pub(super) holder: String,
+    /// When this was written, by the runner's clock.
+    pub(super) at: Stamp,
+    /// The longest time until the next write.
+    pub(super) period: Duration,
+    /// The sequence number from which no event is missing, except those that a later one supersedes.
+    pub(super) first: u64,
+    /// The sequence number of the next event.
+    pub(super) next: u64,
+    pub(super) events: VecDeque<(u64, RunEvent)>,
+    /// The view after all of the events.
+    pub(super) view: RunView,
+}
+
+/// Identifies the events of which only the latest matters.
+type Topic<'e> = (&'e RunId, Discriminant<RunChange>, usize, Option<&'e GateId>);
+
+fn topic(event: &RunEvent) -> Option<Topic<'_>> {
+    let (step, gate) = match &event.change {
+        RunChange::Child { child, .. } => return topic(child),
+        RunChange::Progressed { step, .. } => (*step, None),
+        RunChange::GateRead { step, gate } => (*step, Some(&gate.name)),
+        RunChange::Probed { .. } | RunChange::Paced { .. } | RunChange::TemporaryChanges { .. } => (0, None),
+        _ => return None,
+    };
+    Some((&event.run, discriminant(&event.change), step, gate))
+}
+
+/// Returns whether an event only reports progress.
+pub(super) fn is_progress(event: &RunEvent) -> bool {
+    topic(event).is_some()
+}
+
+/// Returns whether an event is only of use to the run's report.
+fn is_for_report(event: &RunEvent) -> bool {
+    match &event.change {
+        RunChange::Child { child, .. } => is_for_report(child),
+        change => matches!(change, RunChange::Forecast { .. }),
+    }
+}
+
+impl Status {
+    /// Creates the status of a run that has just been planned or resumed. `first` must exceed every earlier number.
+    pub(super) fn new(holder: String, view: RunView, first: u64) -> Self {
+        Self { holder, at: now(), period: Duration::ZERO, first, next: first, events: VecDeque::new(), view }
+    }
+
+    /// Applies `event` to the view and retains it.
+    pub(super) fn record(&mut self, event: &RunEvent) {
+        self.view.apply(event);
+        if is_for_report(event) {
+            return;
+        }
+        if let Some(current) = topic(event) {
+            self.events.retain(|(_, earlier)| topic(earlier) != Some(current));
+        }
+        self.events.push_back((self.next, event.clone()));
+        self.next += 1;
+        self.drop_old_events();
+    }
+
+    fn drop_old_events(&mut self) {
+        let now = now();
+        while let Some((number, event)) = self.events.front()
+            && (self.events.len() > MAX_EVENTS || now.since(event.at) > EVENT_RETENTION.max(self.period * 2))
+        {
+            self.first = number + 1;
+            self.events.pop_front();
+        }
+    }
+
+    /// Compresses the status, without anything that looks like a secret.
+    pub(super) fn encode(&mut self, period: Duration) -> std::io::Result<Vec<u8>> {
+        (self.at, self.period) = (now(), period);
+        self.drop_old_events();
+        let mut value = serde_json::to_value(&*self)?;
+        visit_leaves(&mut value, "", &|key, leaf| {
+            let is_name = matches!(
+                key,
+                "name" | "namespace" | "node" | "nodes" | "id" | "run" | "child_run" | "parent"
+            );
+            if let (Value::String(text), false) = (leaf, is_name) {
+                *text = redact(text);
+            }
+        });
+        let mut out = GzEncoder::new(Vec::new(), Compression::default());
+        out.write_all(&serde_json::to_vec(&value)?)?;
+        out.finish()
+    }
+
+    /// Decodes the status of `run`. Returns `None` if the object is about another run or is not valid.
+    pub(super) fn decode(object: &StatusObject, run: &RunId) -> Option<Self> {
+        object.entries.get(RUN_KEY).filter(|id| *id == run.as_str())?;
+        let mut text = Vec::new();
+        GzDecoder::new(object.view.as_slice()).take(MAX_UNPACKED_BYTES).read_to_end(&mut text).ok()?;
+        parse_untrusted::<Self>(&text).filter(|status| status.view.id == *run && status.view.is_consistent())
+    }
+}
+
+/// Parses JSON that anyone with access to the ConfigMap may have written. Sanitizes its text and bounds its durations.
+pub(super) fn parse_untrusted<T: DeserializeOwned>(text: &[u8]) -> Option<T> {
+    let mut value: Value = serde_json::from_slice(text).ok()?;
+    visit_leaves(&mut value, "", &|key, leaf| {
+        let is_duration = key == "secs" || key.ends_with("_seconds") || key.ends_with("_ms");
+        if let Value::String(text) = leaf {
+            *text = sanitize(text);
+        } else if is_duration && leaf.as_u64().is_some_and(|number| number > MAX_SECONDS) {
+            *leaf = MAX_SECONDS.into();
+        }
+    });
+    serde_json::from_value(value).ok()
+}
+
+/// Calls `visit` with each scalar in `value` and the key under which it is stored. Removes fields with an unprintable key.
+fn visit_leaves(value: &mut Value, key: &str, visit: &impl Fn(&str, &mut Value)) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| visit_leaves(item, key, visit)),
+        Value::Object(fields) => {
+            fields.retain(|key, _| !key.contains(pitstop_domain::text::is_unprintable));
+            fields.iter_mut().for_each(|(key, field)| visit_leaves(field, key, visit));
+        }
+        leaf => visit(key, leaf),
+    }
+}

@@ -1,0 +1,130 @@
+//! Sends commands to a detached run: `pitstop runs pause`, `resume`, `retry`, `skip`, `confirm` and `abort`.
+
+use super::prompt::{self, LinePrompt};
+use super::run::{RunOptions, attached};
+use super::summary::{Summary, name_nodes};
+use super::{Exit, Format, print_json, print_line};
+use crate::domain::guard::{grant_control, required_control_level};
+use crate::domain::run::prompt::ActionPrompt;
+use crate::domain::run::text::step_name;
+use crate::domain::undo::plan_undo;
+use crate::domain::{
+    ConfirmLevel, Confirmation, Failure, FailureKind, Permit, Policy, RunCommand, RunState, RunView,
+};
+use crate::engine::{Backends, attach};
+
+/// Confirms `command`, sends it for the step that `view` shows, and reports the run's answer.
+///
+/// An abort is followed until its changes are undone. The other commands return as soon as they are accepted.
+pub async fn send(
+    backends: &Backends,
+    policy: &Policy,
+    view: &RunView,
+    command: RunCommand,
+    options: &RunOptions,
+) -> Result<Exit, Failure> {
+    let (id, position) = (&view.id, view.position());
+    let level = required_control_level(policy, &command)?;
+    if let Some(reason) = view.remote_refusal(&command, &position) {
+        return Err(Failure::new(FailureKind::Denied, format!("run {id} cannot take the command: {reason}"))
+            .with_cause(attached::describe_state(view)));
+    }
+    let effect = describe_effect(view, &command);
+    if options.shows_summary() && command != RunCommand::Pause {
+        summarize(view, &command, &effect, &policy.context).print();
+    }
+    let permit = confirm(policy, &command, &level, options).await?;
+    attach::send(backends, id, position.clone(), command.clone(), &permit).await?;
+    match options.format {
+        Format::Json if command == RunCommand::Abort => {}
+        Format::Json => {
+            print_json(&serde_json::json!({"run": id, "accepted": command, "position": position}))?
+        }
+        Format::Text => print_line(&format!("accepted: {effect}"))?,
+    }
+    if command != RunCommand::Abort {
+        let (purpose, next) = match command {
+            RunCommand::Pause => ("continue", crate::cmd!("pitstop runs resume {}", id)),
+            _ => ("follow it", crate::cmd!("pitstop runs attach {}", id)),
+        };
+        super::print_notice(&format!("to {purpose}, run {next}"));
+        return Ok(Exit::Done);
+    }
+    Ok(match attached::follow(backends, id, options).await? {
+        None => Exit::Interrupted,
+        Some(view) => match attached::exit_status(&view) {
+            Exit::Stopped if view.state == RunState::Aborted => Exit::Done,
+            exit => exit,
+        },
+    })
+}
+
+fn describe_effect(view: &RunView, command: &RunCommand) -> String {
+    let action = ActionPrompt::new(view).map_or_else(|| "the step".to_owned(), |prompt| prompt.action);
+    let step = view.current().and_then(|index| view.steps.get(index));
+    match command {
+        RunCommand::Pause if view.roll.is_some() => "the roll pauses after the current node".to_owned(),
+        RunCommand::Pause => "the run pauses after the current step".to_owned(),
+        RunCommand::Retry => format!("the run retries \"{action}\" and continues"),
+        RunCommand::Skip => {
+            format!(
+                "the run skips {} and continues",
+                step.map_or("the step".to_owned(), |it| step_name(&it.step))
+            )
+        }
+        RunCommand::Confirm(_) => format!("the run continues with \"{action}\""),
+        RunCommand::Abort => "the run stops and undoes its changes".to_owned(),
+        _ if view.paused_by.is_some() || view.state == RunState::Running => "the run continues".to_owned(),
+        _ => "the run checks again what stopped it, and continues if that has cleared".to_owned(),
+    }
+}
+
+fn summarize(view: &RunView, command: &RunCommand, effect: &str, context: &str) -> Summary {
+    let mut summary = Summary::new(format!(
+        "Detached {} of {} in {context}",
+        view.operation_name(),
+        name_nodes(&view.nodes)
+    ));
+    summary.add("State", [attached::describe_state(view)]);
+    summary.add("Effect", [effect.to_owned()]);
+    match command {
+        RunCommand::Abort => {
+            let plan = plan_undo(view);
+            summary.add("Undo", plan.steps.into_iter().map(|step| step.what));
+            summary.add("Remains", plan.remaining);
+        }
+        RunCommand::Resume { accept } => {
+            summary.add("Accepted", accept.iter().map(|(name, reason)| format!("{name} ({reason})")));
+        }
+        _ => {}
+    }
+    summary
+}
+
+async fn confirm(
+    policy: &Policy,
+    command: &RunCommand,
+    level: &ConfirmLevel,
+    options: &RunOptions,
+) -> Result<Permit, Failure> {
+    if options.is_confirmed {
+        return grant_control(policy, command, Confirmation::Flag { context: options.context.clone() });
+    }
+    if !prompt::is_interactive() {
+        return Err(Failure::new(FailureKind::Local, "the command requires confirmation")
+            .with_hint("cannot prompt without a terminal; use --yes"));
+    }
+    let (question, expected) = match level {
+        ConfirmLevel::TypeContext(name) => {
+            (format!("Type the context name ({name}) to continue:"), name.as_str())
+        }
+        _ => ("Type y to continue:".to_owned(), "y"),
+    };
+    prompt::discard_pending_input();
+    match LinePrompt::new().read_line(&question).await? {
+        Some(response) if response == expected => {
+            grant_control(policy, command, Confirmation::Typed(response))
+        }
+        _ => Err(Failure::new(FailureKind::Cancelled, "the command was not confirmed")),
+    }
+}
