@@ -4,7 +4,6 @@ pub mod baseline;
 pub mod condition;
 pub mod load_balancer;
 pub mod platform;
-||||||| parent of 2979e8ed (Follow the rolling updates of managed clusters)
 pub mod pool;
 
 use self::condition::NodeCondition;
