@@ -37,9 +37,9 @@ pub(super) async fn admit(
     refusals.extend(confirmation.as_ref().err().cloned());
     refusals.extend(request.to.as_deref().and_then(|to| check_destination(backends, to).err()));
     let plan = crate::plan(&request, &facts);
-    // The policy already denies a node that has no machine.
+    // The policy already denies a node that has no machine. A Job has its own reboot method.
     let unsupported = platform::ensure_supported(&plan, &facts.cluster, &backends.settings.service).err();
-    refusals.extend(unsupported.filter(|_| confirmation.is_ok()));
+    refusals.extend(unsupported.filter(|_| confirmation.is_ok() && !is_detached));
     warnings.extend(platform::warnings(&plan, &facts.cluster, &backends.settings));
     match Box::pin(crate::brakes::admit(backends, &plan, &facts, caller)).await {
         Ok(warning) => warnings.extend(warning),
