@@ -5,7 +5,7 @@ use super::schedule::NextNode;
 use super::state::{Disposition, NodeRuns};
 use crate::Driver;
 use crate::runner::is_committed;
-use pitstop_domain::{NodeRunView, RollGroup, RollView, RunChange, RunCommand, RunState};
+use pitstop_domain::{NodeRunView, RollGroup, RollView, RunChange, RunCommand, RunState, RunView};
 
 impl Driver {
     fn is_own_node(&self, node_run: &NodeRunView) -> bool {
@@ -58,9 +58,10 @@ impl Driver {
                 child.undo(Disposition::Postpone(child.stop_reason())).await;
                 continue;
             }
-            let has_finding = child.view.as_ref().is_some_and(|view| view.failed_checks().is_some());
-            if self.is_in_job() && child.state() == RunState::Paused && !has_finding {
-                child.send_command(RunCommand::Automatic).await;
+            let is_only_paused = |view: &&RunView| view.state == RunState::Paused && view.held.is_none();
+            let paused_at = child.view.as_ref().filter(is_only_paused).and_then(RunView::current);
+            if let Some(index) = paused_at.filter(|_| self.is_in_job()) {
+                child.send_command(RunCommand::Confirm(index)).await;
             }
             child.disposition = Disposition::Detach;
             child.commands = None;
