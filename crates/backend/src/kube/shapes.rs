@@ -4,7 +4,7 @@
 //! `k8s-openapi` types are stricter and take much longer to compile; large lists use `pitstop_rows`. Strings are not sanitized.
 //! Nothing here implements `Debug`, because arguments and environment variables can contain secrets.
 
-use super::rows::{AffinityWire, Meta, TolerationWire, WireCondition, nullable, time};
+use super::rows::{AffinityWire, Meta, PageMeta, TolerationWire, WireCondition, nullable, time};
 use pitstop_domain::{Labels, Stamp};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -14,6 +14,8 @@ use std::collections::BTreeMap;
 #[derive(Deserialize)]
 #[serde(bound = "T: Deserialize<'de>")]
 pub(super) struct Items<T> {
+    #[serde(default, deserialize_with = "nullable")]
+    pub(super) metadata: PageMeta,
     #[serde(default = "Vec::new", deserialize_with = "nullable")]
     pub(super) items: Vec<T>,
 }

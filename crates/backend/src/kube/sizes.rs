@@ -10,7 +10,6 @@ use pitstop_domain::pod::TEMPLATE_HASH_LABELS;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
-use std::collections::BTreeMap;
 
 type SizeWire = KubeObject<WorkloadSpec, ObjectStatus>;
 
@@ -55,6 +54,20 @@ fn revision_of(set: &SizeWire) -> Option<&str> {
     set.metadata.name.as_str().strip_suffix(hash)?.strip_suffix('-')
 }
 
+/// Returns the size of a listed object of `kind`, or `None` for a revision of a Deployment.
+fn listed_size(kind: &str, object: SizeWire) -> Option<AppSize> {
+    let rollout = revision_of(&object).filter(|_| kind == "ReplicaSet");
+    if rollout.is_some() && object.spec.template.metadata.labels.contains_key("pod-template-hash") {
+        return None;
+    }
+    let app = Application {
+        namespace: sanitize_owned(object.metadata.namespace.clone()),
+        kind: rollout.map_or(kind, |_| "Rollout").into(),
+        name: sanitize_owned(rollout.unwrap_or(object.metadata.name.as_str())),
+    };
+    Some(total_size(app, &[object]))
+}
+
 impl Cluster {
     /// Lists the desired replicas and any `ReplicaFailure` of each Deployment, StatefulSet, Rollout and standalone ReplicaSet,
     /// in one namespace or in all.
@@ -63,7 +76,7 @@ impl Cluster {
             let scope = namespace.map(|namespace| path(&["namespaces", namespace])).unwrap_or_default();
             let url = format!("/apis/apps/v1{scope}/{}s", kind.to_lowercase());
             let request = ApiRequest::list("list workloads", url).query_if_set("labelSelector", selector);
-            async move { self.fetch_items::<SizeWire>(&request).await.map(|objects| (kind, objects)) }
+            async move { self.fetch_reduced(&request, |object| listed_size(kind, object)).await }
         };
         // Most ReplicaSets are revisions of Deployments, which are not needed.
         let (deployments, stateful_sets, replica_sets) = futures::join!(
@@ -71,23 +84,19 @@ impl Cluster {
             list("StatefulSet", ""),
             list("ReplicaSet", "!pod-template-hash")
         );
-        let mut apps: BTreeMap<Application, Vec<SizeWire>> = BTreeMap::new();
-        for (kind, objects) in [deployments?, stateful_sets?].into_iter().chain(replica_sets.ok()) {
-            for object in objects {
-                let rollout = revision_of(&object).filter(|_| kind == "ReplicaSet");
-                if rollout.is_some() && object.spec.template.metadata.labels.contains_key("pod-template-hash")
-                {
-                    continue;
-                }
-                let app = Application {
-                    namespace: sanitize_owned(object.metadata.namespace.clone()),
-                    kind: rollout.map_or(kind, |_| "Rollout").into(),
-                    name: sanitize_owned(rollout.unwrap_or(object.metadata.name.as_str())),
-                };
-                apps.entry(app).or_default().push(object);
+        let mut sizes: Vec<AppSize> =
+            [deployments?, stateful_sets?].into_iter().chain(replica_sets.ok()).flatten().collect();
+        sizes.sort_by(|first, second| first.app.cmp(&second.app));
+        // A Rollout has one ReplicaSet per revision.
+        sizes.dedup_by(|revision, total| {
+            let is_same = revision.app == total.app;
+            if is_same {
+                total.desired += revision.desired;
+                total.failure = total.failure.take().or(revision.failure.take());
             }
-        }
-        Ok(apps.into_iter().map(|(app, objects)| total_size(app, &objects)).collect())
+            is_same
+        });
+        Ok(sizes)
     }
 
     /// Fetches the desired size of any application. It is zero if the application no longer exists, and `None` if its kind

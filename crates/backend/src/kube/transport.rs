@@ -4,6 +4,7 @@
 //! repeated if it is read-only, if the server throttled it, or by the `hedge` module.
 
 use super::endpoints::Route;
+use super::list::PAGE_SIZE;
 use super::request::ApiRequest;
 use super::shapes::Items;
 use super::{Cluster, ClusterInner, api_error};
@@ -47,6 +48,25 @@ impl Cluster {
     /// Executes an unpaginated list request and returns its items.
     pub(super) async fn fetch_items<T: DeserializeOwned>(&self, request: &ApiRequest) -> Result<Vec<T>> {
         Ok(self.fetch::<Items<T>>(request).await?.items)
+    }
+
+    /// Lists objects page by page, and keeps only what `reduce` returns for each.
+    pub(super) async fn fetch_reduced<T: DeserializeOwned, R>(
+        &self,
+        request: &ApiRequest,
+        reduce: impl Fn(T) -> Option<R>,
+    ) -> Result<Vec<R>> {
+        let (mut rows, mut token) = (Vec::new(), String::new());
+        loop {
+            let request =
+                request.clone().query("limit", &PAGE_SIZE.to_string()).query_if_set("continue", &token);
+            let page: Items<T> = self.fetch(&request).await?;
+            rows.extend(page.items.into_iter().filter_map(&reduce));
+            token = page.metadata.r#continue;
+            if token.is_empty() {
+                return Ok(rows);
+            }
+        }
     }
 
     /// Fetches the object at `url`.
