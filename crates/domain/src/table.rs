@@ -131,6 +131,7 @@ impl<R: Row> Table<R> {
         self.key_set = KeySetId::new();
         if leaf.len() > LEAF_CAPACITY {
             let upper = leaf.split_off(LEAF_CAPACITY / 2);
+            leaf.shrink_to_fit();
             self.leaves.insert(leaf_index + 1, Shared::from(upper));
         }
         None

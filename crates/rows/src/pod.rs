@@ -199,6 +199,11 @@ impl Wire for PodWire {
         let is_node_agent =
             metadata.owner_references.iter().any(|owner| matches!(owner.kind.as_str(), "DaemonSet" | "Node"));
         let base_rules = spec.rules(is_node_agent);
+        // The node affinity of a DaemonSet pod only names its node. Without it, the replicas share one spec.
+        let is_bound = spec.node_name.as_ref().is_some_and(|node| !node.is_empty());
+        if is_bound && metadata.owner_references.iter().any(|owner| owner.kind == "DaemonSet") {
+            spec.affinity.clear_node_affinity();
+        }
         let (tolerations, spread) = (spec.tolerations, spec.topology_spread_constraints);
         let rules = scheduling_rules(tolerations, spec.affinity, spread, base_rules, &metadata.labels);
         let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");

@@ -40,6 +40,12 @@ pub struct AffinityWire {
     pod_anti_affinity: PodAffinity,
 }
 
+impl AffinityWire {
+    pub(super) fn clear_node_affinity(&mut self) {
+        self.node_affinity.required = None;
+    }
+}
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct NodeAffinity {

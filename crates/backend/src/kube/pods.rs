@@ -1,6 +1,7 @@
 //! Lists pods across the cluster, or only in the relevant namespaces if that takes fewer requests.
 
 use super::list::{PAGE_SIZE, page_task_error};
+use super::namespace_pods_scope;
 use super::rows::SharedPodWire;
 use super::{Cluster, pods_scope};
 use crate::Result;
@@ -109,9 +110,11 @@ impl Cluster {
             cache.namespaces.set(Instant::now(), Some(namespaces_of(all.rows())));
             return Ok(all);
         };
-        let list = |namespace: String| async move { self.list_pods_in_namespace(&namespace).await };
+        let list = |namespace: String| async move {
+            self.inner.list::<SharedPodWire>(&namespace_pods_scope(&namespace)).await.map(|(rows, _)| rows)
+        };
         let lists = namespaces.into_iter().map(list);
-        let lists: Vec<Vec<PodRow>> =
+        let lists: Vec<Vec<_>> =
             futures::stream::iter(lists).buffer_unordered(MAX_CONCURRENT_LISTS).try_collect().await?;
         Ok(lists.into_iter().flatten().collect())
     }

@@ -143,6 +143,12 @@ impl Pods {
                 remove_from_index(&mut self.by_node, &old.node, row.key());
             }
         }
+        // Store each node's name once.
+        if Shared::is_unique(&row)
+            && let Some(group) = self.by_node.get(&row.node)
+        {
+            row.node.clone_from(&group.key);
+        }
         add_to_index(&mut self.by_node, &row.node, &row);
         self.update_derived(old.as_deref(), Some(&row));
         let is_relabelled = old.is_some_and(|old| old.labels != row.labels);
