@@ -24,26 +24,29 @@ pub fn build_request(model: &Model, kind: Kind, nodes: Vec<NodeName>, drain: Dra
         (false, true) => model.lock_choice,
         (false, false) => LockChoice::Take,
     };
-    let blocked = rules.drains && kind != Kind::Roll && summarize_drain(model, &nodes, &drain).is_blocked();
     let roll = (kind == Kind::Roll).then(Box::default);
     // The dialog describes the outage and requires typing the context name.
     let outage = rules.reboots && nodes.iter().any(|node| causes_outage(node, &model.known.cluster));
-    Request { drain, blocked, lock, outage, roll, ..Request::new(kind, nodes) }
+    Request { drain, lock, outage, roll, ..Request::new(kind, nodes) }
 }
 
-/// Builds the dialog for `request`. Fails if permissions, the policy or another active run prevent it.
-pub fn build(model: &Model, request: Request) -> Result<ConfirmDialog, Failure> {
+/// Builds the dialog for `request`, which it marks as blocked if the drain forecast finds an obstacle.
+///
+/// Fails if permissions, the policy or another active run prevent it.
+pub fn build(model: &Model, mut request: Request) -> Result<ConfirmDialog, Failure> {
     deny_conflicting_run(model, &request)?;
     if let Some(failure) = access::denial_failure(&model.known.access, request.kind) {
         return Err(failure);
     }
+    let tally = summarize_drain(model, listed_nodes(&request), &request.drain);
+    request.blocked |= request.kind.rules().drains && tally.is_blocked();
     let lock = foreign_lock(model, request.lock);
     let level = required_level(&model.setup.policy, &request, guard_input(model, lock.as_deref()))?;
     Ok(ConfirmDialog {
         level,
         title: title(&request),
-        facts: facts(model, &request),
-        choices: choices(model, &request),
+        facts: facts(model, &request, &tally),
+        choices: choices(&request, &tally),
         at: None,
         targets: capture_targets(model, &request.nodes),
         notice: None,
@@ -191,17 +194,18 @@ const FACT_BUILDERS: [(Kind, KindFacts); 12] = [
     (Kind::Resolve, |model, request, _, facts| facts.extend(super::resolve::facts(model, request))),
 ];
 
-fn facts(model: &Model, request: &Request) -> Vec<Fact> {
+/// Returns the nodes that the dialog lists one by one. A roll lists its nodes by group instead.
+fn listed_nodes(request: &Request) -> &[NodeName] {
+    if matches!(request.kind, Kind::Roll | Kind::Query) { &[] } else { &request.nodes }
+}
+
+fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Fact> {
     let mut facts: Vec<Fact> = Vec::new();
-    // A roll lists its nodes by group instead.
-    let listed =
-        if matches!(request.kind, Kind::Roll | Kind::Query) { &[][..] } else { request.nodes.as_slice() };
-    for (index, node) in listed.iter().enumerate() {
+    for (index, node) in listed_nodes(request).iter().enumerate() {
         facts.push(Fact::plain(if index == 0 { "node" } else { "" }, summarize_node(model, node)));
     }
-    let tally = summarize_drain(model, listed, &request.drain);
     match FACT_BUILDERS.iter().find(|(kind, _)| *kind == request.kind) {
-        Some((_, add_facts)) => add_facts(model, request, &tally, &mut facts),
+        Some((_, add_facts)) => add_facts(model, request, tally, &mut facts),
         None => facts.push(impact_fact(request)),
     }
     facts.extend(stale_data_fact(model).filter(|_| request.kind.rules().changes_cluster));
@@ -421,12 +425,11 @@ fn equivalent_command(request: &Request) -> String {
     command
 }
 
-fn choices(model: &Model, request: &Request) -> Vec<Choice> {
+fn choices(request: &Request, tally: &DrainSummary) -> Vec<Choice> {
     if !request.kind.rules().drains || request.roll.is_some() {
         return Vec::new();
     }
     let drain = &request.drain;
-    let tally = summarize_drain(model, &request.nodes, drain);
     [
         (Toggle::IgnoreDaemonsets, "--ignore-daemonsets", drain.ignore_daemonsets),
         (Toggle::DeleteEmptydirData, "--delete-emptydir-data", drain.delete_emptydir_data),

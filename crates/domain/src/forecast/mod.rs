@@ -14,6 +14,7 @@ mod simulation;
 mod verdict;
 mod warnings;
 
+use crate::placement::SchedulingModel;
 use crate::{
     BudgetKey, ClusterState, DrainOptions, NodeName, PodClass, PodKey, PodRow, Stamp, TableKind,
     WebhookBackends,
@@ -24,7 +25,7 @@ pub(crate) use health::CONTAINER_ERRORS;
 pub use health::{Health, predict_health};
 pub use replicas::{is_protected, replicated_app};
 use serde::{Deserialize, Serialize};
-use simulation::{Assumption, SimulatedDrain, simulate};
+use simulation::{Assumption, SimulatedDrain, leaving_pods, simulate};
 use std::collections::BTreeSet;
 pub use verdict::{DrainBlock, DrainVerdict};
 
@@ -166,10 +167,11 @@ pub fn forecast_in_waves(
 ) -> Vec<NodeForecast> {
     let nodes = waves.concat();
     let mut simulations: Vec<Vec<SimulatedDrain>> = Vec::new();
+    let space = SchedulingModel::for_pods(input.cluster, leaving_pods(input.cluster, waves));
     // The pessimistic case with a typical scheduler comes first. The optimistic case differs only if something was
     // uncertain.
     for spreads in [true, false] {
-        let run = |recovers| simulate(input, waves, options, Assumption { recovers, spreads });
+        let run = |recovers| simulate(input, space.clone(), waves, options, Assumption { recovers, spreads });
         let (drains, is_uncertain) = run(false);
         simulations.push(drains);
         simulations.extend(is_uncertain.then(|| run(true).0));

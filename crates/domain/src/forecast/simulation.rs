@@ -82,14 +82,13 @@ pub(super) struct DrainSimulation<'a, 's> {
 /// from the resulting placement. Also returns whether the result depended on the recovery assumption.
 pub(super) fn simulate<'a>(
     input: &ForecastInput<'a>,
+    space: SchedulingModel<'a>,
     waves: &[Vec<NodeName>],
     options: &DrainOptions,
     assumptions: Assumption,
 ) -> (Vec<SimulatedDrain<'a>>, bool) {
     let cluster = input.cluster;
-    let leaving = || waves.iter().flatten().flat_map(|node| cluster.pods().on_node(node)).map(|pod| &**pod);
-    let space = SchedulingModel::for_pods(cluster, leaving());
-    let budgets = BudgetModel::new(cluster, leaving(), assumptions);
+    let budgets = BudgetModel::new(cluster, leaving_pods(cluster, waves), assumptions);
     let mut simulation = DrainSimulation {
         ready: Vec::new(),
         missing: count_missing_pods(cluster, &budgets),
@@ -127,6 +126,14 @@ pub(super) fn simulate<'a>(
     }
     let is_uncertain = simulation.is_uncertain || simulation.budgets.is_uncertain;
     (drains, is_uncertain)
+}
+
+/// Returns the pods on the nodes of all waves.
+pub(super) fn leaving_pods<'a>(
+    cluster: &'a ClusterState,
+    waves: &[Vec<NodeName>],
+) -> impl Iterator<Item = &'a PodRow> {
+    waves.iter().flatten().flat_map(|node| cluster.pods().on_node(node)).map(|pod| &**pod)
 }
 
 /// A pod on the node being drained.

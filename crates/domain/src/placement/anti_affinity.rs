@@ -7,7 +7,7 @@ use crate::{PodRow, Text};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The pods of one namespace that share the same anti-affinity terms.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct TermGroup<'a> {
     namespace: &'a Text,
     terms: &'a [PodTerm],
@@ -16,7 +16,7 @@ struct TermGroup<'a> {
 }
 
 /// All term groups, indexed by the namespaces that their terms apply to.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct AntiAffinityIndex<'a> {
     groups: Vec<TermGroup<'a>>,
     /// Group indexes by namespace and the address of the shared rules.

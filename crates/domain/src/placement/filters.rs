@@ -80,7 +80,7 @@ impl Load {
 }
 
 /// A node with its simulated cordon state and resource usage.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct NodeCapacity<'a> {
     pub row: &'a NodeRow,
     pub is_cordoned: bool,

@@ -20,10 +20,11 @@ pub struct PlacedPod<'a> {
 }
 
 /// All nodes, and the pods that affect the scheduling of a given set of pods.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct SchedulingModel<'a> {
     /// The nodes, sorted by name.
     nodes: Vec<NodeCapacity<'a>>,
+    node_indexes: HashMap<&'a NodeName, usize>,
     /// The tracked pods by ID, with `None` for removed ones.
     pods: Vec<Option<PlacedPod<'a>>>,
     by_node: HashMap<usize, Vec<usize>>,
@@ -42,7 +43,8 @@ impl<'a> SchedulingModel<'a> {
     /// Builds a model of `cluster` that tracks everything needed to schedule `pods`.
     pub fn for_pods(cluster: &'a ClusterState, pods: impl IntoIterator<Item = &'a PodRow>) -> Self {
         let nodes = cluster.nodes.values().map(|row| NodeCapacity::new(row, cluster.pods().load(&row.name)));
-        let mut model = Self { nodes: nodes.collect(), ..Self::default() };
+        let node_indexes = cluster.nodes.keys().zip(0..).collect();
+        let mut model = Self { nodes: nodes.collect(), node_indexes, ..Self::default() };
         for volume in cluster.volumes.values() {
             if let Some((namespace, claim)) = &volume.claim {
                 model.volumes.entry((namespace, claim)).or_default().push(volume);
@@ -115,7 +117,7 @@ impl<'a> SchedulingModel<'a> {
 
     /// Returns the index of `node`, if it exists.
     pub fn node_index(&self, node: &NodeName) -> Option<usize> {
-        self.nodes.binary_search_by(|entry| entry.row.name.cmp(node)).ok()
+        self.node_indexes.get(node).copied()
     }
 
     /// Returns the node at an index.
