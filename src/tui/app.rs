@@ -1,7 +1,7 @@
 //! The console's event loop.
 //!
-//! It handles terminal input first, then task results, then timers. It redraws only after a change, and at most 60
-//! times per second.
+//! It handles terminal input first, then task results, then timers. It redraws only after a change, at once after
+//! a key press and otherwise at most 60 times per second.
 
 mod subprocess;
 
@@ -59,6 +59,7 @@ struct App<'t, B: Backend, O> {
     /// When the next frame is due, or `None` if nothing has changed since the last one.
     next_frame: Option<Instant>,
     last_frame: Instant,
+    last_key: Instant,
     next_tick: Instant,
     /// The position in the model's log up to which lines have been passed to `tracing`.
     traced_lines: u64,
@@ -101,6 +102,7 @@ where
         control,
         next_frame: Some(Instant::now()),
         last_frame: Instant::now(),
+        last_key: Instant::now(),
         next_tick,
         traced_lines: 0,
         terminal_error: None,
@@ -184,6 +186,11 @@ where
         match self.secret.handle_key(&self.model, key) {
             Some(msg) => self.dispatch(msg),
             None => self.dispatch(Msg::Key(key, now())),
+        }
+        // Only a burst of keys waits for the next frame.
+        let pressed = Instant::now();
+        if pressed >= std::mem::replace(&mut self.last_key, pressed) + FRAME_INTERVAL {
+            self.next_frame = Some(pressed);
         }
     }
 
