@@ -7,7 +7,7 @@ use crate::console::fetch::{Content, FetchRequest};
 use crate::console::phase::{SourceState, source_state};
 use crate::console::{Model, Msg};
 use crate::domain::usage::{POLL_INTERVAL, UsageReading};
-use crate::domain::{Failure, FailureKind, Generation, Pods, Source, TableKind};
+use crate::domain::{ClusterState, Failure, FailureKind, Generation, Source};
 use crate::engine::report::{RunReport, render_markdown};
 use crate::engine::{Backends, journal};
 use std::time::Duration;
@@ -20,7 +20,7 @@ const ABSENT_POLL_INTERVAL: Duration = Duration::from_mins(5);
 pub(super) async fn load(
     backends: Backends,
     request: FetchRequest,
-    watched_pods: Option<Pods>,
+    watched: Option<ClusterState>,
 ) -> Result<Content, Failure> {
     let (cluster, settings) = (&backends.cluster, backends.settings.clone());
     let target = cluster.command_target();
@@ -30,8 +30,7 @@ pub(super) async fn load(
         }
         FetchRequest::Yaml(object) => return Ok(Content::Text(cluster.fetch_object_yaml(&object).await?)),
         FetchRequest::Checks { hosts } => {
-            let (input, gates) =
-                target.scope(Box::pin(check::evaluate(&backends, hosts, watched_pods))).await?;
+            let (input, gates) = target.scope(Box::pin(check::evaluate(&backends, hosts, watched))).await?;
             return Ok(Content::Checks(gates, input.clock));
         }
         FetchRequest::History => tokio::task::spawn_blocking(move || {
@@ -48,11 +47,11 @@ pub(super) async fn load(
     })?
 }
 
-/// Returns the console's pods if their watch is live. In a large cluster, listing them again would double its memory.
-pub(super) fn watched_pods(model: &Model) -> Option<Pods> {
+/// Returns the console's state if its pods and PDBs are current. In a large cluster, listing them again would double its memory.
+pub(super) fn watched_state(model: &Model) -> Option<ClusterState> {
     let cluster = &model.known.cluster;
     let is_live = matches!(source_state(model, Source::Api), SourceState::Live(_));
-    (is_live && cluster.is_available(TableKind::Pods)).then(|| cluster.pods().clone())
+    (is_live && cluster.has_pods_and_budgets()).then(|| cluster.clone())
 }
 
 /// Polls the usage of the nodes. A failure is not logged, because many clusters have no metrics API.

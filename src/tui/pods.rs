@@ -37,7 +37,7 @@ impl PodReader {
                     super::fetch::load(
                         connection.backends.clone(),
                         request.clone(),
-                        super::fetch::watched_pods(model),
+                        super::fetch::watched_state(model),
                     )
                 });
                 self.page = Some(AbortOnDropHandle::new(tokio::spawn(async move {

@@ -12,7 +12,7 @@ use super::{Exit, Format, print_json, print_line, print_notice};
 use crate::domain::finding::{Finding, collect_findings};
 use crate::domain::gate::explain_hint;
 use crate::domain::text::pluralize;
-use crate::domain::{Failure, Gate, GateId, Pods, Stamp, Verdict};
+use crate::domain::{ClusterState, Failure, Gate, GateId, Stamp, Verdict};
 use crate::engine::gate::{evaluate_checks, host_access};
 use crate::engine::host_access::preview;
 use crate::engine::node_cache::diagnose_api_failure;
@@ -48,13 +48,13 @@ struct UnknownCheckJson<'a> {
 pub async fn evaluate(
     backends: &Backends,
     with_hosts: bool,
-    watched_pods: Option<Pods>,
+    watched: Option<ClusterState>,
 ) -> Result<(GateInput, Vec<Gate>), Failure> {
     // No check can run without the API server, so report one error instead of a list of unknowns.
     if let Err(error) = backends.cluster.version().await {
         return Err(diagnose_api_failure(backends, error.into()).await);
     }
-    let input = GateInput::fetch_for_check(backends, watched_pods).await;
+    let input = GateInput::fetch_for_check(backends, watched).await;
     if let Err(failure) = input.nodes() {
         return Err(diagnose_api_failure(backends, failure).await);
     }

@@ -73,6 +73,14 @@ impl ClusterState {
         self.mark_listed(TableKind::Pods);
     }
 
+    /// Replaces the pods and PDBs with those of `other`, without copying their rows or indexes.
+    pub fn share_pods_and_budgets(&mut self, other: &Self) {
+        (self.pods, self.budgets) = (other.pods.clone(), other.budgets.clone());
+        self.infer_control_plane_roles();
+        self.mark_listed(TableKind::Pods);
+        self.mark_listed(TableKind::Budgets);
+    }
+
     /// Stores the result of listing a table: passes the rows to `store` on success, or records the failure.
     pub fn store_result<T>(
         &mut self,

@@ -18,6 +18,7 @@ impl GateInput {
     /// Fetches the cluster-wide sources that the purpose needs concurrently, and stores each result or failure.
     pub(super) async fn fetch_control_plane(&mut self, cluster: &Cluster) {
         let is_whole = matches!(self.purpose, CheckPurpose::Check | CheckPurpose::Between { .. });
+        let wants_budgets = is_whole && !self.cluster.was_listed(TableKind::Budgets);
         let is_after_reboot = self.checkpoint().is_some();
         let wants_sizes = matches!(self.purpose, CheckPurpose::Check);
         let clock = self.clock;
@@ -37,7 +38,7 @@ impl GateInput {
                 futures::join!(cluster.detect_other_tools(clock).boxed(), cluster.list_etcd_backups().boxed())
             },
             async {
-                let budgets = if is_whole { Some(cluster.list_budgets().boxed().await) } else { None };
+                let budgets = if wants_budgets { Some(cluster.list_budgets().boxed().await) } else { None };
                 let sizes = if wants_sizes { cluster.list_app_sizes(None).boxed().await.ok() } else { None };
                 (budgets, sizes.unwrap_or_default())
             },

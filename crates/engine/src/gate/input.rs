@@ -7,6 +7,7 @@ use super::loss::LossEvidence;
 use crate::plan_input::etcd_client_command;
 use crate::{Backends, Checkpoint, Settings, system_pods};
 use futures::FutureExt;
+use futures::future::OptionFuture;
 use pitstop_backend::clock::now;
 use pitstop_backend::etcd::ReadVia;
 use pitstop_backend::kube::ServerReadiness;
@@ -310,9 +311,9 @@ impl GateInput {
         Self::gather(backends, node, was_control_plane, purpose, None).boxed().await
     }
 
-    /// Fetches the input for the cluster-wide checks. If a live watch supplies `pods`, they are not listed again.
-    pub async fn fetch_for_check(backends: &Backends, pods: Option<Pods>) -> Self {
-        Self::gather(backends, None, false, CheckPurpose::Check, pods).boxed().await
+    /// Fetches the input for the cluster-wide checks. The pods and PDBs of a `watched` state are not listed again.
+    pub async fn fetch_for_check(backends: &Backends, watched: Option<ClusterState>) -> Self {
+        Self::gather(backends, None, false, CheckPurpose::Check, watched).boxed().await
     }
 
     async fn gather(
@@ -320,10 +321,13 @@ impl GateInput {
         node: Option<&NodeName>,
         was_control_plane: bool,
         purpose: CheckPurpose,
-        watched_pods: Option<Pods>,
+        watched: Option<ClusterState>,
     ) -> Self {
         let cluster = &backends.cluster;
-        let state = fetch_nodes(backends).boxed().await;
+        let mut state = fetch_nodes(backends).boxed().await;
+        if let Some(watched) = &watched {
+            state.share_pods_and_budgets(watched);
+        }
         let target = node.and_then(|node| state.nodes.get(node)).cloned();
         let has_control_plane =
             !state.was_listed(TableKind::Nodes) || state.nodes.values().any(NodeRow::is_control_plane);
@@ -344,8 +348,10 @@ impl GateInput {
         let hosts = if to_reboot.is_some() { backends.hosts.as_ref() } else { backends.ssh_hosts() };
         let hosts = hosts.filter(|_| target.as_ref().and_then(NodeRow::platform).is_none());
         let facts = async { Some(hosts?.fetch_facts(target.as_ref().filter(|_| !is_loss)?).await) };
+        let needs_all_pods = is_loss || matches!(purpose, CheckPurpose::Check);
+        let pods = OptionFuture::from(watched.is_none().then(|| fetch_pods(backends, needs_all_pods)));
         let (pods, (addresses, servers), lease, (), etcd, host, readiness, permissions, loss) = futures::join!(
-            fetch_pods(backends, is_loss || matches!(purpose, CheckPurpose::Check), watched_pods).boxed(),
+            pods.boxed(),
             cluster.probe_api_servers().boxed(),
             cluster.fetch_lease(&backends.settings.lease_namespace).boxed(),
             input.fetch_control_plane(cluster).boxed(),
@@ -360,7 +366,9 @@ impl GateInput {
         let endpoint = |(address, result): ServerReadiness| (address, result.map_err(Failure::from));
         input.endpoints = servers.map(|all| all.into_iter().map(endpoint).collect()).map_err(Failure::from);
         input.service_addresses = addresses.map_err(Failure::from);
-        input.cluster.store_result(TableKind::Pods, pods, ClusterState::set_pods);
+        if let Some(pods) = pods {
+            input.cluster.store_result(TableKind::Pods, pods, ClusterState::set_pods);
+        }
         input.cluster.store_result(TableKind::Lock, lease, |state, lock| state.lock = lock);
         // The pods can show that a node without a role label is not a worker.
         if skips_etcd && node.is_some_and(|node| input.cluster.hosts_control_plane_or_etcd(node)) {
@@ -397,12 +405,8 @@ async fn fetch_nodes(backends: &Backends) -> ClusterState {
     state
 }
 
-async fn fetch_pods(backends: &Backends, all_pods: bool, watched: Option<Pods>) -> Result<Pods, Error> {
-    match watched {
-        Some(pods) => Ok(pods),
-        None if all_pods => backends.cluster.list_pods().await,
-        None => system_pods::fetch(backends).await,
-    }
+async fn fetch_pods(backends: &Backends, all_pods: bool) -> Result<Pods, Error> {
+    if all_pods { backends.cluster.list_pods().await } else { system_pods::fetch(backends).await }
 }
 
 /// Returns the member to use for the quorum read, or `None` if `purpose` needs no such read.
