@@ -53,7 +53,7 @@ pub enum Runs {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Pause a detached roll after its current node
+    /// Pause a roll after its current node, whether a Job or another terminal drives it
     Pause {
         /// Run ID or a prefix of it
         #[arg(add = complete::runs(), value_parser = NonEmptyStringValueParser::new())]

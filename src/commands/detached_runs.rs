@@ -3,9 +3,9 @@
 use super::{connect, run_options};
 use crate::cli::{DecisionArgs, GlobalFlags, Output};
 use crate::commands::headless::run::attached;
-use crate::commands::headless::{Exit, control, print_notice};
+use crate::commands::headless::{Exit, control, pause, print_notice};
 use crate::domain::run::job_of_holder;
-use crate::domain::{Failure, FailureKind, RunCommand, RunView};
+use crate::domain::{Failure, FailureKind, RunCommand};
 use crate::engine::{Backends, attach};
 use crate::setup::Environment;
 use crate::tui::launch::attach_console;
@@ -34,20 +34,30 @@ pub(super) async fn attach(
     Ok(view.as_ref().map_or(Exit::Interrupted, attached::exit_status))
 }
 
-/// Sends the command that `choose` returns for the run's current view.
+/// Sends `command` for the step that the run is at.
 pub(super) async fn decide(
     global: &GlobalFlags,
     args: &DecisionArgs,
-    choose: fn(&RunView) -> RunCommand,
+    command: RunCommand,
 ) -> Result<Exit, Failure> {
     let environment = Environment::new(global)?;
     let backends = connect(&environment).await?;
-    let Some(view) = attach::reach(&backends, &args.id, |text| print_notice(&text)).await else {
-        return Err(explain_unreachable(&backends, &args.id).await?);
-    };
     let policy = environment.policy(backends.cluster.context());
     let options = run_options(global, &environment, args.yes, false, args.output)?;
-    control::send(&backends, &policy, &view, choose(&view), &options).await
+    if let Some(view) = attach::reach(&backends, &args.id, |text| print_notice(&text)).await {
+        // A confirmation names the step that is waiting.
+        let command = match command {
+            RunCommand::Confirm(_) => RunCommand::Confirm(view.current().unwrap_or(0)),
+            command => command,
+        };
+        return control::send(&backends, &policy, &view, command, &options).await;
+    }
+    if command == RunCommand::Pause
+        && let Some(exit) = pause::pause(&backends, &policy, &args.id, &options).await?
+    {
+        return Ok(exit);
+    }
+    Err(explain_unreachable(&backends, &args.id).await?)
 }
 
 /// Explains why a run that exists takes no commands.

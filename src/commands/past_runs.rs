@@ -2,7 +2,9 @@
 
 use super::{detached_runs, run_options};
 use crate::cli::{DecisionArgs, EarlierRunArgs, GlobalFlags, PatchFlags, Runs};
-use crate::commands::headless::{Exit, approval, control, handover, print_notice, run, runs, takeover};
+use crate::commands::headless::{
+    Exit, approval, control, handover, pause, print_notice, run, runs, takeover,
+};
 use crate::config;
 use crate::domain::{Failure, FailureKind, LeftoverChange, RunCommand, RunState};
 use crate::engine::journal;
@@ -33,16 +35,11 @@ pub(super) async fn run_subcommand(global: &GlobalFlags, command: Runs) -> Resul
         }
         Runs::Pause { id, output } => {
             let args = DecisionArgs { id, yes: true, output };
-            Box::pin(detached_runs::decide(global, &args, |_| RunCommand::Pause)).await
+            Box::pin(detached_runs::decide(global, &args, RunCommand::Pause)).await
         }
-        Runs::Confirm(args) => {
-            Box::pin(detached_runs::decide(global, &args, |view| {
-                RunCommand::Confirm(view.current().unwrap_or(0))
-            }))
-            .await
-        }
-        Runs::Retry(args) => Box::pin(detached_runs::decide(global, &args, |_| RunCommand::Retry)).await,
-        Runs::Skip(args) => Box::pin(detached_runs::decide(global, &args, |_| RunCommand::Skip)).await,
+        Runs::Confirm(args) => Box::pin(detached_runs::decide(global, &args, RunCommand::Confirm(0))).await,
+        Runs::Retry(args) => Box::pin(detached_runs::decide(global, &args, RunCommand::Retry)).await,
+        Runs::Skip(args) => Box::pin(detached_runs::decide(global, &args, RunCommand::Skip)).await,
         Runs::Handover { id, output } => {
             let record = find_run(global, Some(&id)).await?;
             let context = Some(record.header.context.clone());
@@ -180,6 +177,11 @@ async fn take_over(
         return Box::pin(control::send(&backends, &policy, &view, command, &options)).await;
     }
     let may_be_waiting = !aborts && record.as_ref().ok().is_none_or(|record| record.is_alive);
+    if may_be_waiting
+        && let Some(exit) = Box::pin(pause::unpause(&backends, &policy, &args.id, &options)).await?
+    {
+        return Ok(exit);
+    }
     if may_be_waiting
         && let Some(exit) = Box::pin(approval::approve(&backends, &policy, &args.id, &options)).await?
     {

@@ -257,7 +257,7 @@ where
                     Effect::Unlock(path) => self.executor.unlock(path.clone(), self.secret.take()),
                     Effect::Record => self.save_recording(),
                     Effect::Notify(notice) => self.notify(notice.clone()),
-                    Effect::CopyReport(run) => self.executor.render_report(run),
+                    Effect::CopyReport(run) => self.executor.render_report(run, &self.model),
                     Effect::Shell(node) => shell_node = Some(node.clone()),
                     Effect::Rehearse(args) => self.spawn_rehearsal(args.clone()),
                     _ => {}

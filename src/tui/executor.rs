@@ -371,16 +371,21 @@ impl Executor {
     }
 
     /// Renders a run's report from its journal in the background. The result arrives as `TaskResult::ReportRendered`.
-    pub(super) fn render_report(&mut self, run: &RunId) {
-        let state_dir =
-            self.connection.as_ref().map(|connection| connection.backends.settings.state_dir.clone());
+    pub(super) fn render_report(&mut self, run: &RunId, model: &Model) {
+        let is_detached = model.runs.iter().any(|view| view.id == *run && view.contact.is_some());
+        let backends = self.connection.as_ref().map(|connection| connection.backends.clone());
         let (run, target) = (run.clone(), self.command_target());
         self.journal_tasks.spawn(async move {
             let id = run.clone();
+            // A detached run has no journal on this machine.
+            let copy = match &backends {
+                Some(backends) if is_detached => engine::remote_runs::find(backends, id.as_str()).await,
+                _ => Ok(None),
+            };
             let work = move || {
                 let _target = target.enter();
-                let state_dir = state_dir.ok_or_else(not_connected)?;
-                let record = journal::find(&state_dir, Some(id.as_str()))?;
+                let state_dir = backends.ok_or_else(not_connected)?.settings.state_dir;
+                let record = copy?.map_or_else(|| journal::find(&state_dir, Some(id.as_str())), Ok)?;
                 Ok(render_markdown(&RunReport::new(&record)))
             };
             TaskResult::ReportRendered(run, run_blocking(work).await)

@@ -24,7 +24,7 @@ pub async fn send(
     options: &RunOptions,
 ) -> Result<Exit, Failure> {
     let (id, position) = (&view.id, view.position());
-    let level = required_control_level(policy, &command)?;
+    required_control_level(policy, &command)?;
     if let Some(reason) = view.remote_refusal(&command, &position) {
         return Err(Failure::new(FailureKind::Denied, format!("run {id} cannot take the command: {reason}"))
             .with_cause(attached::describe_state(view)));
@@ -33,7 +33,7 @@ pub async fn send(
     if options.shows_summary() && command != RunCommand::Pause {
         summarize(view, &command, &effect, &policy.context).print();
     }
-    let permit = confirm(policy, &command, &level, options).await?;
+    let permit = confirm(policy, &command, options).await?;
     attach::send(backends, id, position.clone(), command.clone(), &permit).await?;
     match options.format {
         Format::Json if command == RunCommand::Abort => {}
@@ -101,12 +101,13 @@ fn summarize(view: &RunView, command: &RunCommand, effect: &str, context: &str) 
     summary
 }
 
-async fn confirm(
+/// Obtains the permit to send `command`, either from `--yes` or by prompting the user.
+pub(super) async fn confirm(
     policy: &Policy,
     command: &RunCommand,
-    level: &ConfirmLevel,
     options: &RunOptions,
 ) -> Result<Permit, Failure> {
+    let level = required_control_level(policy, command)?;
     if options.is_confirmed {
         return grant_control(policy, command, Confirmation::Flag { context: options.context.clone() });
     }
@@ -114,7 +115,7 @@ async fn confirm(
         return Err(Failure::new(FailureKind::Local, "the command requires confirmation")
             .with_hint("cannot prompt without a terminal; use --yes"));
     }
-    let (question, expected) = match level {
+    let (question, expected) = match &level {
         ConfirmLevel::TypeContext(name) => {
             (format!("Type the context name ({name}) to continue:"), name.as_str())
         }

@@ -16,6 +16,7 @@ mod interrupted;
 pub mod json_log;
 mod no_drain;
 pub(super) mod notifications;
+pub mod pause;
 pub mod plan;
 mod preview;
 mod probe_output;

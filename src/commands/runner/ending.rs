@@ -22,7 +22,7 @@ impl Ending {
     }
 
     /// Reports a run that is complete or was aborted on request.
-    pub(super) fn of_finished_run(view: &RunView) -> Self {
+    pub(crate) fn of_finished_run(view: &RunView) -> Self {
         let (problem, result) = if view.state == RunState::Done {
             (open_warning(view), format!(": {}", summarize_recorded_result(view)))
         } else {

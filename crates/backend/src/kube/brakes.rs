@@ -3,16 +3,57 @@
 use super::Cluster;
 use super::lease::{LEASE_NAME, lease_path};
 use super::request::{ApiRequest, path};
-use super::rows::{Annotations, sanitize_owned};
+use super::rows::{Annotations, LeaseWire, sanitize_owned};
 use super::shapes::KubeObject;
 use super::transport::retry_on_conflict;
-use crate::Result;
-use pitstop_domain::roll::brakes::{APPROVE_ANNOTATION, PAUSE_ANNOTATION, Pause, is_engaged};
-use pitstop_domain::{Change, NodeName, Permit};
+use crate::{Error, Result};
+use pitstop_domain::roll::brakes::{
+    APPROVE_ANNOTATION, PAUSE_ANNOTATION, Pause, RUN_PAUSE_ANNOTATION, is_engaged,
+};
+use pitstop_domain::{Change, FailureKind, NodeName, Permit, RunId};
 use serde::de::IgnoredAny;
 use serde_json::json;
 
+/// Returns the pause of the roll that holds the Lease.
+fn run_pause(namespace: &str, wire: &LeaseWire) -> Option<Pause> {
+    let by = wire.metadata.annotations.get(RUN_PAUSE_ANNOTATION)?;
+    let run = wire.lock().filter(|lock| lock.failure_note.is_none())?.run?;
+    Some(Pause {
+        namespace: namespace.to_owned(),
+        is_on_lease: true,
+        reason: sanitize_owned(by.clone()),
+        run: Some(run),
+    })
+}
+
 impl Cluster {
+    /// Fetches the pause that applies only to the roll that holds the maintenance Lease.
+    pub async fn fetch_run_pause(&self) -> Result<Option<Pause>> {
+        let namespace = self.maintenance_namespace();
+        Ok(self.fetch_lease_object(namespace).await?.and_then(|wire| run_pause(namespace, &wire)))
+    }
+
+    /// Records that the user `by` paused `run`, or removes the pause if `by` is `None`. Fails unless `run` holds the Lease.
+    pub async fn set_run_pause(&self, run: &RunId, by: Option<&str>, permit: &Permit) -> Result<()> {
+        permit.check(&Change::TakeLock)?;
+        let (op, namespace) = ("annotate Lease", self.maintenance_namespace());
+        retry_on_conflict(|| async {
+            let found = self.fetch_lease_object(namespace).await?;
+            let wire = found.filter(|wire| wire.lock().is_some_and(|lock| lock.run.as_ref() == Some(run)));
+            let wire =
+                wire.ok_or_else(|| Error::new(FailureKind::Denied, op, LEASE_NAME, "the run has ended"))?;
+            let body = json!({"metadata": {
+                "uid": wire.metadata.uid, "resourceVersion": wire.metadata.resource_version,
+                "annotations": {RUN_PAUSE_ANNOTATION: by},
+            }});
+            self.inner
+                .execute(&ApiRequest::merge_patch(op, LEASE_NAME, lease_path(namespace), &body))
+                .await
+                .map(drop)
+        })
+        .await
+    }
+
     /// Fetches the pause annotation of `namespace` or of the maintenance Lease in it. Fails only if neither is known to be
     /// set and one could not be read.
     pub async fn fetch_pause(&self, namespace: &str) -> Result<Option<Pause>> {
@@ -29,11 +70,16 @@ impl Cluster {
                 namespace: namespace.to_owned(),
                 is_on_lease,
                 reason: sanitize_owned(reason.clone()),
+                run: None,
             })
         };
         let on_namespace = namespaces
             .map(|found| found.iter().find_map(|object| pause(&object.metadata.annotations, false)));
-        let on_lease = lease.map(|found| found.and_then(|wire| pause(&wire.metadata.annotations, true)));
+        let on_lease = lease.map(|found| {
+            found.and_then(|wire| {
+                pause(&wire.metadata.annotations, true).or_else(|| run_pause(namespace, &wire))
+            })
+        });
         match (on_namespace, on_lease) {
             (Ok(Some(pause)), _) | (_, Ok(Some(pause))) => Ok(Some(pause)),
             (Err(error), _) | (_, Err(error)) if error.kind.is_transient() => Err(error),

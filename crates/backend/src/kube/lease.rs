@@ -11,7 +11,7 @@ use super::transport::retry_on_conflict;
 use super::{Cluster, HeldLease, LeaseClaim, LeaseError};
 use crate::clock;
 use crate::{Error, Result};
-use pitstop_domain::roll::brakes::PAUSE_ANNOTATION;
+use pitstop_domain::roll::brakes::{PAUSE_ANNOTATION, RUN_PAUSE_ANNOTATION};
 use pitstop_domain::{Change, Failure, FailureKind, LeaseRow, Permit, RunId, Stamp};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -244,7 +244,7 @@ fn renewal_patch(held: &HeldLease, annotations: &Value) -> Value {
 fn release_patch(uid: &str, version: &str) -> Value {
     let annotations = json!({
         lease_step::RUN: null, lease_step::STEP: null, lease_step::NODE: null, lease_step::FAILURE_NOTE: null,
-        lease_step::WANTED_BY: null,
+        lease_step::WANTED_BY: null, RUN_PAUSE_ANNOTATION: null,
     });
     json!({
         "metadata": {"uid": uid, "resourceVersion": version, "annotations": annotations},

@@ -282,6 +282,8 @@ fn reconcile(model: &mut Model) {
 #[cfg(test)]
 mod browsing_tests;
 #[cfg(test)]
+mod detached_tests;
+#[cfg(test)]
 mod hosts_tests;
 #[cfg(test)]
 mod pages_tests;

@@ -27,7 +27,9 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
     // The event may open a dialog, whose arming delay must not start at the previous tick.
     super::advance_clock(model, event.at);
     let is_last = matches!(event.change, RunChange::Finished { .. });
-    let takeover = is_last.then(|| detached::forget(model, event.op)).flatten();
+    let is_settled =
+        matches!(event.change, RunChange::Finished { state: RunState::Done | RunState::Aborted, .. });
+    let takeover = is_last.then(|| detached::forget(model, event.op)).flatten().filter(|_| !is_settled);
     if let Some(effects) = background_runs::handle_event(model, event) {
         return effects;
     }

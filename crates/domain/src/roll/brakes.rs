@@ -2,11 +2,13 @@
 
 use super::RollAction;
 use crate::text::prefixed;
-use crate::{NodeName, NodeRow, Version, cmd};
+use crate::{NodeName, NodeRow, RunId, Version, cmd};
 use serde::{Deserialize, Serialize};
 
 /// Pauses every roll and upgrade if it is set on the maintenance namespace or on the Lease in it.
 pub const PAUSE_ANNOTATION: &str = "pitstop.dev/paused";
+/// Pauses only the roll that holds the Lease, and names the user who paused it. It is removed with the lock.
+pub const RUN_PAUSE_ANNOTATION: &str = "pitstop.dev/paused-by";
 /// Approves the control-plane node that it names, if it is set on the Lease while a roll waits for that node.
 pub const APPROVE_ANNOTATION: &str = "pitstop.dev/approve";
 /// Excludes a node from every roll and upgrade.
@@ -36,11 +38,16 @@ pub struct Pause {
     pub is_on_lease: bool,
     /// The annotation's value.
     pub reason: String,
+    /// The roll that `pitstop runs pause` paused, if the pause is not for all rolls. `reason` is then the user.
+    pub run: Option<RunId>,
 }
 
 impl Pause {
     /// Describes where the annotation is and what it says.
     pub fn summary(&self) -> String {
+        if self.run.is_some() {
+            return format!("the roll was paused by {:.200}", self.reason);
+        }
         let namespace = &self.namespace;
         let object = if self.is_on_lease {
             format!("Lease {namespace}/pitstop")
@@ -55,7 +62,9 @@ impl Pause {
     /// Returns the instruction that ends the pause.
     pub fn hint(&self) -> String {
         let removal = format!("{PAUSE_ANNOTATION}-");
-        let command = if self.is_on_lease {
+        let command = if let Some(run) = &self.run {
+            cmd!("pitstop runs resume {}", run)
+        } else if self.is_on_lease {
             cmd!("kubectl -n {} annotate lease pitstop {}", self.namespace, removal)
         } else {
             cmd!("kubectl annotate namespace {} {}", self.namespace, removal)

@@ -69,7 +69,9 @@ pub async fn reach(backends: &Backends, prefix: &str, notify: impl Fn(String)) -
         }
         match view.as_ref().filter(|view| view.ended.is_none())?.contact.clone()? {
             Contact::Live => return view,
-            Contact::JournalOnly { .. } => return None,
+            _ if !matches!(event.change, RunChange::Contact { .. }) => {}
+            // A run that has just taken the lock publishes its status within seconds.
+            Contact::JournalOnly { .. } => deadline = Instant::now() + JOURNAL_INTERVAL,
             contact => {
                 notify(contact.describe(now()));
                 let limit = if contact == Contact::HandingOver { HANDOVER_LIMIT } else { REACH_TIMEOUT };
@@ -311,8 +313,12 @@ impl Follower {
             None if view.ended.is_some() => Some(true),
             None => None,
         };
-        let is_expected =
+        // Until the pulse has been watched for a while, its age may only be a difference between clocks.
+        let is_unproven =
+            view.ended.is_none() && pulse.observed.elapsed() < pulse.limit.min(self.unknown_job_limit);
+        let is_recent =
             (view.ended.is_none() || view.is_handed_over()) && pulse.age() < self.unknown_job_limit;
+        let is_expected = is_unproven || is_recent;
         Ok(is_finished.map_or(is_expected, |is_finished| !is_finished))
     }
 

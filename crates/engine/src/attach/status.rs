@@ -113,7 +113,7 @@ impl Status {
         visit_leaves(&mut value, "", &|key, leaf| {
             let is_name = matches!(
                 key,
-                "name" | "namespace" | "node" | "nodes" | "id" | "run" | "child_run" | "parent"
+                "holder" | "name" | "namespace" | "node" | "nodes" | "id" | "run" | "child_run" | "parent"
             );
             if let (Value::String(text), false) = (leaf, is_name) {
                 *text = redact(text);

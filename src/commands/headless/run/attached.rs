@@ -6,8 +6,10 @@ use crate::commands::headless::signals::Signals;
 use crate::commands::headless::summary::name_nodes;
 use crate::commands::headless::takeover::print_recovery_hint;
 use crate::commands::headless::{Exit, Format, is_stdout_closed, print_line, print_notice, status};
+use crate::commands::runner::Ending;
+use crate::domain::run::Contact;
+use crate::domain::run::phase::describe_activity;
 use crate::domain::run::text::step_name;
-use crate::domain::run::{Contact, phase::describe_activity};
 use crate::domain::{
     Failure, FailureKind, OpId, Outcome, RunChange, RunEvent, RunId, RunState, RunView, StepState,
 };
@@ -52,7 +54,7 @@ pub fn exit_status(view: &RunView) -> Exit {
         })
     };
     match view.state {
-        RunState::Done => Exit::Done,
+        RunState::Done => Ending::of_finished_run(view).exit,
         RunState::Aborted if failure(true).is_some() => Exit::Error,
         RunState::Failed => failure(false).map_or(Exit::Error, Exit::from_failure),
         RunState::Interrupted if view.held.is_some() => Exit::Findings,
