@@ -1,8 +1,10 @@
 //! Platforms without a shell or a machine are recognized before a run acts, and DaemonSets count only where they should run.
 
 use super::{assert_refused, plan, request, roll, upgrade};
-use crate::driver::with_console_sized;
+use crate::driver::{block_on_paused, run_console, with_console_sized};
 use crate::test_env::TestEnv;
+use futures::FutureExt as _;
+use pitstop::backend::etcd::EtcdOptions;
 use pitstop::backend::{Dialer, Etcd, Stream};
 use pitstop::domain::checklist::{ComponentSpec, ExpectedCount};
 use pitstop::domain::guard::{Confirmation, GuardInput, grant};
@@ -66,6 +68,14 @@ async fn execute_with_reboots(env: &TestEnv, request: &Request) -> RunView {
         }
     };
     execute(env, request, reboot).await
+}
+
+fn sim_dialer(env: &TestEnv) -> Dialer {
+    let sim = env.sim.clone();
+    Dialer::new(move |address| {
+        let sim = sim.clone();
+        Box::pin(async move { Ok(Box::new(sim.dial(&address).await?) as Stream) })
+    })
 }
 
 fn outcomes(view: &RunView) -> String {
@@ -142,6 +152,24 @@ fn dialog_names_the_platform() {
             console.hang_up();
         },
     );
+}
+
+#[test]
+fn snapshot_dialog_points_to_host_pods() {
+    block_on_paused(async {
+        let env = TestEnv::new("default");
+        let etcd = Etcd::new(EtcdOptions::default(), sim_dialer(&env), None)
+            .with_port_forward(env.backends.cluster.clone());
+        let backends = Backends { hosts: None, etcd: Some(etcd), ..env.backends.clone() };
+        let connect = std::sync::Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
+        run_console(connect, env.dir.path(), async |console| {
+            console.wait_for("3 reachable").await;
+            console.type_line(":snapshot").await;
+            assert!(console.wait_for("Take an etcd snapshot?").await.contains("--via"));
+            console.hang_up();
+        })
+        .await;
+    });
 }
 
 #[tokio::test(start_paused = true)]
@@ -306,11 +334,7 @@ async fn talos_guide_reboots_the_etcd_leader() {
     };
     let nodes = ["cp-1", "cp-2", "cp-3"].map(node).concat();
     let mut env = TestEnv::new(&format!("[etcd]\nleader = 'cp-1'\nsize_kib = 64\nused_kib = 32\n{nodes}"));
-    let (home, sim) = (env.dir.path().to_owned(), env.sim.clone());
-    let dialer = Dialer::new(move |address| {
-        let sim = sim.clone();
-        Box::pin(async move { Ok(Box::new(sim.dial(&address).await?) as Stream) })
-    });
+    let (home, dialer) = (env.dir.path().to_owned(), sim_dialer(&env));
     let reboot = request(Kind::Reboot, &["cp-1"]);
 
     let talosctl = home.join("talosctl");
@@ -339,7 +363,7 @@ async fn talos_guide_reboots_the_etcd_leader() {
     // Virtual time races ahead while a real process runs.
     service.command_timeout = Duration::from_hours(1000);
     (env.backends.settings.service, env.backends.hosts) = (service, None);
-    env.backends.etcd = Some(Etcd::new(pitstop::backend::etcd::EtcdOptions::default(), dialer.clone(), None));
+    env.backends.etcd = Some(Etcd::new(EtcdOptions::default(), dialer.clone(), None));
     assert_refused(&env.backends, &reboot, "talosctl read").await;
 
     env.backends.etcd = Some(Etcd::new(config.etcd.options().expect("etcd"), dialer, None));

@@ -395,6 +395,7 @@ fn unlock_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mut 
 }
 
 fn snapshot_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mut Vec<Fact>) {
+    facts.extend(etcd::missing_access(model));
     facts.extend([etcd::snapshot_source(model, None), impact_fact(request)]);
 }
 

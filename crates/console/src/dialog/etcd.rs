@@ -76,6 +76,12 @@ pub(super) fn snapshot_source(model: &Model, excluded: Option<&NodeName>) -> Fac
     }
 }
 
+/// Explains why etcd cannot be read, unless the run will get its certificates through a host pod.
+pub(super) fn missing_access(model: &Model) -> Option<Fact> {
+    let reason = current(model)?.unseen.as_ref().filter(|_| !crate::needs::uses_host_pods(model))?;
+    Some(Fact::with_tone(FactTone::Bad, "etcd", reason))
+}
+
 /// Lists the members on `only` (or all) in the order of their defragmentation, with their sizes and the expected
 /// saving.
 pub(super) fn defragmentation(model: &Model, only: Option<&NodeName>) -> Vec<Fact> {

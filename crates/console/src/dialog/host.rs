@@ -85,13 +85,14 @@ fn host_key_dialog(model: &Model, host: &UnknownHost) -> HostKeyDialog {
 /// If the node is Ready, SSH is probably not configured, so no power action is suggested. Otherwise the warning lists
 /// the alternatives.
 pub fn unreachable_fact(model: &Model, node: &NodeName) -> Option<Fact> {
-    let unreachable = model.known.unreachable.get(node)?;
+    let uses_ssh = model.known.cluster.nodes.get(node).is_none_or(|row| row.platform().is_none());
+    let unreachable = model.known.unreachable.get(node).filter(|_| uses_ssh)?;
     let since = super::replace::unreachable_since(model, node).unwrap_or(unreachable.since);
     let since = pitstop_domain::time::format_rounded(model.now.since(since));
     let is_ready = model.known.cluster.nodes.get(node).is_some_and(pitstop_domain::node::NodeRow::is_ready);
     let text = if is_ready {
         format!(
-            "Reboot requires SSH, but SSH to {node} failed ({}). Configure [cluster.CONTEXT.ssh]",
+            "Reboot requires SSH, but SSH to {node} failed ({}). Configure [cluster.CONTEXT.ssh], or use --via pod",
             unreachable.report.message
         )
     } else {
