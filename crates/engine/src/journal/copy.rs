@@ -6,7 +6,7 @@ use pitstop_backend::state_file::{create_private_dir, write_atomic};
 use pitstop_domain::text::sanitize;
 use pitstop_domain::{Failure, RunId};
 use serde_json::Value;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

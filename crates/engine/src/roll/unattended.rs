@@ -40,8 +40,7 @@ impl Driver {
         }
         runs.siblings.set_accepted(self.shared.checkpoint().accepted_on_resume);
         runs.idle_since = None;
-        let next = runs.next_step();
-        runs.brakes.approve(next);
+        self.approve_waiting_node(runs);
         for step in runs.active.keys().copied().collect::<Vec<_>>() {
             runs.continue_node_run(step, command.clone()).await;
         }
