@@ -63,6 +63,11 @@ impl Inbox {
         Self { shared, local, remote, current: Mutex::default() }
     }
 
+    /// Returns the local channel, for the driver that continues the run.
+    pub(crate) fn into_local(self) -> mpsc::Receiver<RunCommand> {
+        self.local
+    }
+
     /// Receives the next command, or `None` once the local channel is closed. This method is cancel safe.
     pub(crate) async fn recv(&mut self) -> Option<RunCommand> {
         self.refuse(NOT_APPLICABLE);
