@@ -15,7 +15,9 @@ use pitstop::domain::{
 };
 use pitstop::engine::gate::{evaluate_checks, host_access};
 use pitstop::engine::prepare::Readiness;
-use pitstop::engine::{Caller, CommandSpec, GateInput, PlanInput, RebootMethod, checklist, prepare, start};
+use pitstop::engine::{
+    Backends, Caller, CommandSpec, GateInput, PlanInput, RebootMethod, checklist, prepare, start,
+};
 use pitstop::sim::store::resources::{DAEMON_SETS, NODES};
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
@@ -161,7 +163,8 @@ fn snapshot_dialog_points_to_host_pods() {
         let etcd = Etcd::new(EtcdOptions::default(), sim_dialer(&env), None)
             .with_port_forward(env.backends.cluster.clone());
         let backends = Backends { hosts: None, etcd: Some(etcd), ..env.backends.clone() };
-        let connect = std::sync::Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
+        let connect: pitstop::tui::ConnectBackends =
+            std::sync::Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
         run_console(connect, env.dir.path(), async |console| {
             console.wait_for("3 reachable").await;
             console.type_line(":snapshot").await;
