@@ -3,7 +3,7 @@
 use super::tracker::{Obstacle, Tracker, active_runs};
 use crate::domain::roll::NodeRunView;
 use crate::domain::text::join;
-use crate::domain::{NodeName, Outcome, RunState, RunView, StepState};
+use crate::domain::{Kind, NodeName, Outcome, RunState, RunView, StepState};
 use std::fmt::Display;
 
 const NODE_STATES: [&str; 5] = ["pending", "running", "done", "failed", "skipped"];
@@ -81,7 +81,7 @@ fn escape(value: &str) -> String {
 fn node_states(run: &RunView) -> Vec<&'static str> {
     let Some(roll) = &run.roll else {
         let state = match run.state {
-            _ if run.kind.is_roll() => "pending",
+            _ if run.kind == Kind::Roll => "pending",
             RunState::Done => "done",
             RunState::Failed => "failed",
             RunState::Aborted => "skipped",
@@ -107,7 +107,7 @@ fn current_steps(run: &RunView) -> Vec<(&str, String)> {
     unfinished
         .filter_map(|run| {
             let step = &run.steps.get(run.current()?)?.step;
-            let node = step.node.as_ref().or(run.single_node().filter(|_| !run.kind.is_roll()));
+            let node = step.node.as_ref().or(run.single_node().filter(|_| run.kind != Kind::Roll));
             let id = serde_json::to_value(step.kind).ok()?.as_str()?.to_owned();
             Some((node.map_or("", NodeName::as_str), id))
         })

@@ -3,7 +3,7 @@
 use crate::domain::roll::Brake;
 use crate::domain::run::{EvictionStatus, PodProgress};
 use crate::domain::text::prefixed;
-use crate::domain::{Outcome, PodKey, RunChange, RunEvent, RunId, RunState, RunView, Stamp, StepState};
+use crate::domain::{Kind, Outcome, PodKey, RunChange, RunEvent, RunId, RunState, RunView, Stamp, StepState};
 use std::time::Duration;
 
 /// How long evictions may be refused without any progress before the drain counts as blocked, even if waiting may help.
@@ -73,7 +73,7 @@ impl Tracker {
 
     /// Returns the run, unless it is a roll that has not selected any nodes.
     pub fn planned_run(&self) -> Option<&RunView> {
-        self.run().filter(|run| run.roll.is_some() || !run.kind.is_roll())
+        self.run().filter(|run| run.roll.is_some() || run.kind != Kind::Roll)
     }
 
     pub fn attention(&self) -> Option<&Attention> {
