@@ -35,8 +35,8 @@ fn assert_samples(metrics: &str, expected: &[&str]) {
 #[tokio::test(start_paused = true)]
 async fn metrics_follow_the_nodes_that_need_a_reboot() {
     let env = TestEnv::new(CLUSTER);
-    env.sim.set_host_state("worker-1", true, None);
-    env.sim.set_host_state("worker-3", true, None);
+    env.sim.host("worker-1").expect("a host").update_faults(|host| host.reboot_required = true);
+    env.sim.host("worker-3").expect("a host").update_faults(|host| host.reboot_required = true);
     let (exit, metrics) = observe(&env, "roll --all --if-needed", |tracker, event| {
         assert_eq!(tracker.attention(), None);
         is_reboot_accepted(event).then(|| {

@@ -23,8 +23,8 @@ async fn run_job(args: &'static str, nodes: &[&str]) -> TestEnv {
         if line.starts_with("  name: pitstop-runner") { "  name: pitstop-operator" } else { line }
     });
     env.sim.faults().use_roles(&roles.collect::<Vec<_>>().join("\n")).expect("a manifest");
-    env.sim.set_host_state("cp-2", true, None);
-    env.sim.set_host_state("worker-1", true, None);
+    env.sim.host("cp-2").expect("a host").update_faults(|host| host.reboot_required = true);
+    env.sim.host("worker-1").expect("a host").update_faults(|host| host.reboot_required = true);
 
     let mut job = TestJob::scheduled(&env, "nightly", args);
     for (index, node) in nodes.iter().enumerate() {
