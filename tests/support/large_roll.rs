@@ -89,7 +89,7 @@ impl LargeRoll {
         let request = Request {
             roll: Some(Box::new(RollOptions { max_unavailable, canary: false, ..RollOptions::default() })),
             // This waives the logins to all hosts before the first node, which virtual time would not limit.
-            accept: [(GateId::UpgradeHosts, "a test".to_owned())].into_iter().collect(),
+            accept: [(GateId::UpgradeHosts.to_string(), "a test".to_owned())].into_iter().collect(),
             ..Request::new(Kind::Roll, workers.map(|row| row.name.clone()).collect())
         };
         start(backends, plan(&request, &facts), grant(PermitPurpose::Begin, &request), OpId(1), true)
