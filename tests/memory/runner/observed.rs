@@ -85,6 +85,18 @@ async fn drain_that_becomes_blocked_is_one_stop_despite_retries() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn node_that_is_postponed_for_a_pdb_is_shown_as_blocked() {
+    let env = TestEnv::new(CLUSTER);
+    let block = |budget: &mut serde_json::Value| budget["spec"]["maxUnavailable"] = 0.into();
+    env.sim.store().modify(&POD_DISRUPTION_BUDGETS, "default", "web", block).expect("the PDB");
+    let (_, reasons) = observe(&env, "roll worker-1", |tracker, _| {
+        tracker.attention().filter(|attention| attention.obstacle == Obstacle::Blocked)?.reason.clone()
+    })
+    .await;
+    assert!(reasons.first().is_some_and(|reason| reason.contains("PDB default/web")), "{reasons:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn pause_annotation_is_shown_as_paused() {
     let env = TestEnv::new(CLUSTER);
     let (_, metrics) = observe(&env, "roll worker-1 worker-2", |tracker, event| {

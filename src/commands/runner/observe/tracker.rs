@@ -4,6 +4,7 @@ use crate::domain::roll::Brake;
 use crate::domain::run::{EvictionStatus, PodProgress};
 use crate::domain::text::prefixed;
 use crate::domain::{Kind, Outcome, PodKey, RunChange, RunEvent, RunId, RunState, RunView, Stamp, StepState};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long evictions may be refused without any progress before the drain counts as blocked, even if waiting may help.
@@ -41,6 +42,8 @@ pub struct Tracker {
     last_progress: Stamp,
     /// The number of items, such as pods, that the running steps have completed.
     completed_items: u64,
+    /// Why each postponed node of a roll was postponed, by step.
+    postponed: BTreeMap<usize, String>,
 }
 
 impl Tracker {
@@ -53,6 +56,9 @@ impl Tracker {
             (None, None) => {}
         }
         let Some(run) = &self.run else { return };
+        if let RunChange::Queued { postponed: Some(step), why, .. } = &event.change {
+            self.postponed.insert(*step, why.clone());
+        }
         let steps = active_runs(run).into_iter().filter_map(|run| run.steps.get(run.current()?));
         let completed_items: u64 = steps.filter_map(|step| step.progress.as_ref()?.done).sum();
         if is_step_boundary(event) || completed_items > self.completed_items {
@@ -62,7 +68,9 @@ impl Tracker {
         let is_stalled = event.at.since(self.last_progress) >= PATIENCE;
         let blocking = self.attention.take().and_then(|attention| attention.pod);
         if run.ended.is_none() {
-            self.attention = find_decision(run).or_else(|| find_block(run, blocking.as_ref(), is_stalled));
+            self.attention = find_decision(run)
+                .or_else(|| find_block(run, blocking.as_ref(), is_stalled))
+                .or_else(|| find_postponed(run, &self.postponed));
         }
     }
 
@@ -121,6 +129,17 @@ fn find_decision(run: &RunView) -> Option<Attention> {
         _ => target.held.clone().or(paced),
     };
     Some(Attention { obstacle, step: (target.id.clone(), step), reason, pod: None })
+}
+
+/// Returns a node that the roll has postponed because its run stopped, as it does if a PDB would block the drain.
+fn find_postponed(run: &RunView, reasons: &BTreeMap<usize, String>) -> Option<Attention> {
+    let is_pending = |step: usize| run.steps.get(step).is_some_and(|view| view.state == StepState::Pending);
+    let mut node_runs = run.roll.as_ref()?.node_runs.iter();
+    let node_run = node_runs.find(|node_run| node_run.put_off.is_some() && is_pending(node_run.step))?;
+    let reason =
+        reasons.get(&node_run.step).cloned().unwrap_or_else(|| format!("{} is postponed", node_run.node));
+    let step = (run.id.clone(), Some(node_run.step));
+    Some(Attention { obstacle: Obstacle::Blocked, step, reason: Some(reason), pod: None })
 }
 
 /// Returns the pod that blocks a drain. `previous` stays blocked while its eviction is being retried.
