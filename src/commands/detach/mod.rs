@@ -92,7 +92,8 @@ impl Detachment {
         let Self { template, prepared, .. } = self;
         let left =
             prepared.checks.iter().filter(|gate| gate.evidence == LEFT_TO_JOB).map(|gate| gate.name.as_str());
-        let left = join(left.chain(["configuration", "snapshot storage"]), ", ");
+        let all = prepared.plan.awaits_selection().then_some("the cluster, hosts");
+        let left = join(left.chain(all).chain(["configuration", "snapshot storage"]), ", ");
         let mut rows = vec![
             ("Job", format!("from CronJob {} ({}), with its configuration", template.key, template.image())),
             ("Job", format!("checks before it changes a node: {left}")),
@@ -125,7 +126,7 @@ impl Detachment {
             (Launched::Idle(message), Format::Json) => {
                 print_json(&json!({"result": "nothing_to_do", "run": null, "message": message}))
             }
-            (Launched::Idle(message), Format::Text) => print_line(&format!("no run was started: {message}")),
+            (Launched::Idle(message), Format::Text) => print_line(message),
         }
     }
 }

@@ -27,6 +27,7 @@ impl RunSpec {
         let mut all = Vec::new();
         for (slot, value) in &self.values {
             let (label, key) = slot.labels();
+            let key = key.rsplit(" or ").next().unwrap_or(key);
             all.push(Safeguard::new(label.split(" (").next().unwrap_or(label), key, value.line()));
         }
         all.extend(self.health.safeguards());
