@@ -8,6 +8,7 @@ use pitstop::commands::runner::observe::{Obstacle, Tracker, render_metrics};
 use pitstop::domain::{RunChange, RunEvent};
 use pitstop::sim::store::resources::{NAMESPACES, POD_DISRUPTION_BUDGETS};
 use serde_json::json;
+use std::time::Duration;
 
 /// Runs a detached Job. Returns its exit status, and each distinct result of `sample` in order.
 async fn observe<T: PartialEq + Send>(
@@ -16,7 +17,8 @@ async fn observe<T: PartialEq + Send>(
     mut sample: impl FnMut(&Tracker, &RunEvent) -> Option<T> + Send,
 ) -> (Exit, Vec<T>) {
     let (mut tracker, mut samples) = (Tracker::default(), Vec::new());
-    let pod = TestJob::detached(env, "roll-1", args).pod_on("cp-1").await;
+    let mut pod = TestJob::detached(env, "roll-1", args).pod_on("cp-1").await;
+    pod.runner.wait = Duration::from_secs(5);
     let run = pod.run(|event| {
         tracker.apply(event);
         samples.extend(sample(&tracker, event));
@@ -37,14 +39,15 @@ async fn metrics_follow_the_nodes_that_need_a_reboot() {
     let env = TestEnv::new(CLUSTER);
     env.sim.host("worker-1").expect("a host").update_faults(|host| host.reboot_required = true);
     env.sim.host("worker-3").expect("a host").update_faults(|host| host.reboot_required = true);
-    let (exit, metrics) = observe(&env, "roll --all --if-needed", |tracker, event| {
-        assert_eq!(tracker.attention(), None);
-        is_reboot_accepted(event).then(|| {
-            assert_eq!(tracker.last_progress(), event.at);
-            render_metrics(tracker)
+    let (exit, metrics) =
+        observe(&env, "roll --all --if-needed --no-canary --node-interval 0", |tracker, event| {
+            assert_eq!(tracker.attention(), None);
+            is_reboot_accepted(event).then(|| {
+                assert_eq!(tracker.last_progress(), event.at);
+                render_metrics(tracker)
+            })
         })
-    })
-    .await;
+        .await;
     assert_eq!((exit, metrics.len()), (Exit::Done, 2));
     assert_samples(
         &metrics[1],
@@ -63,8 +66,10 @@ async fn metrics_follow_the_nodes_that_need_a_reboot() {
 #[tokio::test(start_paused = true)]
 async fn drain_that_becomes_blocked_is_one_stop_despite_retries() {
     let env = TestEnv::new(CLUSTER);
-    let (exit, stops) = observe(&env, "roll worker-1 --timeout 5m", |tracker, event| {
-        if matches!(change_of(event), RunChange::Forecast { .. }) {
+    let (exit, stops) = observe(&env, "roll worker-1 --timeout 90s", |tracker, event| {
+        // The forecast has passed by the time of the cordon.
+        let is_step_start = matches!(change_of(event), RunChange::StepStarted { .. });
+        if is_step_start && render_metrics(tracker).contains(r#"step="cordon""#) {
             let block = |budget: &mut serde_json::Value| budget["spec"]["maxUnavailable"] = 0.into();
             env.sim.store().modify(&POD_DISRUPTION_BUDGETS, "default", "web", block).expect("the PDB");
         }
@@ -99,15 +104,16 @@ async fn node_that_is_postponed_for_a_pdb_is_shown_as_blocked() {
 #[tokio::test(start_paused = true)]
 async fn pause_annotation_is_shown_as_paused() {
     let env = TestEnv::new(CLUSTER);
-    let (_, metrics) = observe(&env, "roll worker-1 worker-2", |tracker, event| {
-        if is_reboot_accepted(event) {
-            let pause = |namespace: &mut serde_json::Value| {
-                namespace["metadata"]["annotations"] = json!({"pitstop.dev/paused": "incident"});
-            };
-            env.sim.store().modify(&NAMESPACES, "", "kube-system", pause).expect("the namespace");
-        }
-        tracker.attention().map(|_| render_metrics(tracker))
-    })
-    .await;
+    let (_, metrics) =
+        observe(&env, "roll worker-1 worker-2 --no-canary --node-interval 0", |tracker, event| {
+            if is_reboot_accepted(event) {
+                let pause = |namespace: &mut serde_json::Value| {
+                    namespace["metadata"]["annotations"] = json!({"pitstop.dev/paused": "incident"});
+                };
+                env.sim.store().modify(&NAMESPACES, "", "kube-system", pause).expect("the namespace");
+            }
+            tracker.attention().map(|_| render_metrics(tracker))
+        })
+        .await;
     assert_samples(&metrics[0], &[r#"run_paused{run="roll-1"} 1"#, r#"run_waiting{run="roll-1"} 0"#]);
 }

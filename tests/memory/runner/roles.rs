@@ -13,8 +13,8 @@ const MANIFESTS: &str = include_str!("../../../packaging/manifests.yaml");
 const INSPECTIONS: [&str; 3] = ["create pods", "get configmaps", "get secrets"];
 
 /// Runs pods of a Job, each on the next of `nodes`, until one completes the run.
-async fn run_job(args: &'static str, nodes: &[&str]) -> TestEnv {
-    let mut env = TestEnv::with_user(CLUSTER, Some("operator")).via_pod();
+async fn run_job(scenario: &str, args: &'static str, nodes: &[&str]) -> TestEnv {
+    let mut env = TestEnv::with_user(scenario, Some("operator")).via_pod();
     env.backends.settings.service.hosts.pod.namespace = "pitstop".to_owned();
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "pitstop"}});
     env.sim.store().create(&NAMESPACES, namespace).expect("a namespace");
@@ -23,7 +23,7 @@ async fn run_job(args: &'static str, nodes: &[&str]) -> TestEnv {
         if line.starts_with("  name: pitstop-runner") { "  name: pitstop-operator" } else { line }
     });
     env.sim.faults().use_roles(&roles.collect::<Vec<_>>().join("\n")).expect("a manifest");
-    env.sim.host("cp-2").expect("a host").update_faults(|host| host.reboot_required = true);
+    env.sim.host("cp-1").expect("a host").update_faults(|host| host.reboot_required = true);
     env.sim.host("worker-1").expect("a host").update_faults(|host| host.reboot_required = true);
 
     let mut job = TestJob::scheduled(&env, "nightly", args);
@@ -46,11 +46,21 @@ async fn run_job(args: &'static str, nodes: &[&str]) -> TestEnv {
 
 #[tokio::test(start_paused = true)]
 async fn chart_roles_cover_a_nightly_roll_with_a_handover() {
-    let env = Box::pin(run_job("roll --all --if-needed", &["worker-1", "cp-1"])).await;
-    assert_eq!(reboots(&env, ["cp-1", "cp-2", "worker-1", "worker-2"]), [0, 1, 1, 0]);
+    let env = Box::pin(run_job(
+        CLUSTER,
+        "roll --all --if-needed --no-canary --control-plane-interval 0",
+        &["worker-1", "cp-2"],
+    ))
+    .await;
+    assert_eq!(reboots(&env, ["cp-1", "cp-2", "worker-1", "worker-2"]), [1, 0, 1, 0]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn chart_roles_cover_an_upgrade() {
-    Box::pin(run_job("upgrade cp-1 cp-2 cp-3 worker-1 --to v1.35.1", &["worker-3"])).await;
+    Box::pin(run_job(
+        "minimal",
+        "upgrade cp-1 worker-1 --to v1.35.1 --accept-outage --no-canary --control-plane-interval 0",
+        &["worker-2"],
+    ))
+    .await;
 }
