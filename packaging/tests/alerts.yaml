@@ -6,7 +6,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'pitstop_run_blocked{run="long"}', values: 1x20}
-      - {series: 'pitstop_run_blocked{run="short"}', values: 1x5 0x15}
+      - {series: 'pitstop_run_blocked{run="short"}', values: 1x3 0x17}
       - {series: 'pitstop_run_waiting{run="long"}', values: 1x20}
       - {series: 'pitstop_run_waiting{run="short"}', values: 1x5 0x15}
     alert_rule_test:
@@ -18,7 +18,7 @@ tests:
           - exp_labels: {run: long, severity: warning}
             exp_annotations:
               summary: A drain is blocked
-              description: A pod cannot be evicted, and its node stays cordoned. Run pitstop runs attach long
+              description: The run cannot drain a node. Run pitstop runs attach long
       - eval_time: 15m
         alertname: PitstopRunWaiting
         exp_alerts:

@@ -96,13 +96,20 @@ fn blocked_run_notifies_and_serves_metrics_despite_idle_clients() {
     pod.expect_notice(&["started"]);
     pod.expect_notice(&["worker-1", "billing/ledger", "runs attach roll-1"]);
 
+    // The roll reports its wait after it has postponed the node.
+    let is_waiting = (0..600).any(|_| {
+        std::thread::sleep(Duration::from_millis(100));
+        pod.read("log").contains("worker-1 is postponed")
+    });
+    assert!(is_waiting, "{}", pod.read("log"));
+
     let _idle: Vec<TcpStream> = (0..40).map(|_| pod.connect_to_metrics()).collect();
     let (mut scrape, mut response) = (pod.connect_to_metrics(), String::new());
     scrape.set_read_timeout(Some(Duration::from_secs(8))).expect("a timeout");
     scrape.write_all(b"GET /metrics HTTP/1.1\r\nHost: runner\r\n\r\n").expect("a request");
     scrape.read_to_string(&mut response).expect("a response");
     assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
-    assert!(response.contains("pitstop_run_waiting{run=\"roll-1\"} 1\n"), "{response}");
+    assert!(response.contains("pitstop_run_blocked{run=\"roll-1\"} 1\n"), "{response}");
 
     let pid = rustix::process::Pid::from_child(&pod.process);
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("a signal");

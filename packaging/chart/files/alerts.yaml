@@ -6,12 +6,12 @@ groups:
     rules:
       - alert: PitstopDrainBlocked
         expr: max by (run) (pitstop_run_blocked) == 1
-        for: 10m
+        for: 5m
         labels:
           severity: warning
         annotations:
           summary: A drain is blocked
-          description: A pod cannot be evicted, and its node stays cordoned. Run pitstop runs attach {{ $labels.run }}
+          description: The run cannot drain a node. Run pitstop runs attach {{ $labels.run }}
       - alert: PitstopRunWaiting
         expr: max by (run) (pitstop_run_waiting) == 1
         for: 10m

@@ -65,7 +65,8 @@ async fn metrics_follow_the_nodes_that_need_a_reboot() {
 
 #[tokio::test(start_paused = true)]
 async fn drain_that_becomes_blocked_is_one_stop_despite_retries() {
-    let env = TestEnv::new(CLUSTER);
+    let mut env = TestEnv::new(CLUSTER);
+    env.backends.settings.timing.ready_timeout = Duration::from_mins(1);
     let (exit, stops) = observe(&env, "roll worker-1 --timeout 90s", |tracker, event| {
         // The forecast has passed by the time of the cordon.
         let is_step_start = matches!(change_of(event), RunChange::StepStarted { .. });
@@ -86,16 +87,19 @@ async fn drain_that_becomes_blocked_is_one_stop_despite_retries() {
     .await;
     assert_eq!(exit, Exit::Findings);
     let count = |obstacle| stops.iter().filter(|stop| **stop == Some(obstacle)).count();
-    assert!(count(Obstacle::Blocked) == 1 && count(Obstacle::Failed) > 0, "{stops:?}");
+    assert_eq!((count(Obstacle::Blocked), count(Obstacle::Postponed)), (1, 1), "{stops:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn node_that_is_postponed_for_a_pdb_is_shown_as_blocked() {
-    let env = TestEnv::new(CLUSTER);
+    let mut env = TestEnv::new(CLUSTER);
+    env.backends.settings.timing.ready_timeout = Duration::from_mins(1);
     let block = |budget: &mut serde_json::Value| budget["spec"]["maxUnavailable"] = 0.into();
     env.sim.store().modify(&POD_DISRUPTION_BUDGETS, "default", "web", block).expect("the PDB");
     let (_, reasons) = observe(&env, "roll worker-1", |tracker, _| {
-        tracker.attention().filter(|attention| attention.obstacle == Obstacle::Blocked)?.reason.clone()
+        let attention = tracker.attention().filter(|attention| attention.obstacle == Obstacle::Postponed)?;
+        assert_samples(&render_metrics(tracker), &[r#"run_blocked{run="roll-1"} 1"#]);
+        attention.reason.clone()
     })
     .await;
     assert!(reasons.first().is_some_and(|reason| reason.contains("PDB default/web")), "{reasons:?}");

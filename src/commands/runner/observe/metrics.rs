@@ -3,7 +3,7 @@
 use super::tracker::{Obstacle, Tracker, active_runs};
 use crate::domain::roll::NodeRunView;
 use crate::domain::text::join;
-use crate::domain::{Kind, NodeName, Outcome, RunState, RunView, StepState};
+use crate::domain::{Kind, NodeName, Outcome, RunState, RunView, StepKind, StepState};
 use std::fmt::Display;
 
 const NODE_STATES: [&str; 5] = ["pending", "running", "done", "failed", "skipped"];
@@ -31,7 +31,7 @@ pub fn render_metrics(tracker: &Tracker) -> String {
     let is_stop =
         |stops: &[Obstacle]| i64::from(tracker.attention().is_some_and(|at| stops.contains(&at.obstacle)));
     for (name, help, value) in [
-        ("run_blocked", "Whether a pod blocks a drain.", is_stop(&[Obstacle::Blocked])),
+        ("run_blocked", "Whether a drain is blocked.", is_stop(&[Obstacle::Blocked, Obstacle::Postponed])),
         (
             "run_waiting",
             "Whether the run awaits a decision.",
@@ -106,7 +106,9 @@ fn current_steps(run: &RunView) -> Vec<(&str, String)> {
     let unfinished = active_runs(run).into_iter().filter(|run| run.ended.is_none());
     unfinished
         .filter_map(|run| {
-            let step = &run.steps.get(run.current()?)?.step;
+            // Between nodes, the next one is current although it has not started.
+            let step =
+                &run.steps.get(run.current()?).filter(|view| view.step.kind != StepKind::NodeRun)?.step;
             let node = step.node.as_ref().or(run.single_node().filter(|_| run.kind != Kind::Roll));
             let id = serde_json::to_value(step.kind).ok()?.as_str()?.to_owned();
             Some((node.map_or("", NodeName::as_str), id))

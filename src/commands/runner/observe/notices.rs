@@ -28,7 +28,7 @@ impl Notices {
         Self { sender: RunNotifier::new(notifier, context.clone()), context, stop: None }
     }
 
-    /// Reports the start of the run, and each stop once. `tracker` must already include `event`.
+    /// Reports the start of the run, and each postponed node and each stop once. `tracker` must already include `event`.
     pub(super) fn update(&mut self, tracker: &Tracker, event: &RunEvent) {
         let Some(run) = tracker.run() else { return };
         let verb = match event.change {
@@ -41,13 +41,20 @@ impl Notices {
             let text = format!("{operation} {verb} on {nodes}. {}", attach_hint(&run.id));
             self.send(Cause::Started, &text, Duration::ZERO);
         }
-        let stop = tracker.attention().map(|attention| (attention.obstacle, attention.step.clone()));
+        // A roll may service other nodes for hours before it stops at a postponed one.
+        if let RunChange::Queued { postponed: Some(_), why, .. } = &event.change
+            && !why.is_empty()
+        {
+            self.send(Cause::NeedsYou, &format!("{why}. {}", attach_hint(&run.id)), Duration::ZERO);
+        }
+        let attention = tracker.attention().filter(|attention| attention.obstacle != Obstacle::Postponed);
+        let stop = attention.map(|attention| (attention.obstacle, attention.step.clone()));
         if stop == self.stop {
             return;
         }
         self.stop = stop;
         self.sender.cancel_delayed();
-        let Some(attention) = tracker.attention() else { return };
+        let Some(attention) = attention else { return };
         let stopped = active_runs(run).into_iter().find(|active| active.id == attention.step.0);
         let (subject, reason) = (headline(stopped.unwrap_or(run)), prefixed(": ", attention.reason.as_ref()));
         let cause = if attention.obstacle == Obstacle::Failed { Cause::Failed } else { Cause::NeedsYou };

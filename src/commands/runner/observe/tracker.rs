@@ -4,7 +4,6 @@ use crate::domain::roll::Brake;
 use crate::domain::run::{EvictionStatus, PodProgress};
 use crate::domain::text::prefixed;
 use crate::domain::{Kind, Outcome, PodKey, RunChange, RunEvent, RunId, RunState, RunView, Stamp, StepState};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long evictions may be refused without any progress before the drain counts as blocked, even if waiting may help.
@@ -15,6 +14,8 @@ const PATIENCE: Duration = Duration::from_mins(5);
 pub enum Obstacle {
     /// A pod cannot be evicted or does not terminate.
     Blocked,
+    /// A roll has postponed a node, and has no other to service in the meantime.
+    Postponed,
     /// The run awaits a confirmation.
     Waiting,
     Paused,
@@ -42,8 +43,6 @@ pub struct Tracker {
     last_progress: Stamp,
     /// The number of items, such as pods, that the running steps have completed.
     completed_items: u64,
-    /// Why each postponed node of a roll was postponed, by step.
-    postponed: BTreeMap<usize, String>,
 }
 
 impl Tracker {
@@ -56,9 +55,6 @@ impl Tracker {
             (None, None) => {}
         }
         let Some(run) = &self.run else { return };
-        if let RunChange::Queued { postponed: Some(step), why, .. } = &event.change {
-            self.postponed.insert(*step, why.clone());
-        }
         let steps = active_runs(run).into_iter().filter_map(|run| run.steps.get(run.current()?));
         let completed_items: u64 = steps.filter_map(|step| step.progress.as_ref()?.done).sum();
         if is_step_boundary(event) || completed_items > self.completed_items {
@@ -70,7 +66,7 @@ impl Tracker {
         if run.ended.is_none() {
             self.attention = find_decision(run)
                 .or_else(|| find_block(run, blocking.as_ref(), is_stalled))
-                .or_else(|| find_postponed(run, &self.postponed));
+                .or_else(|| find_postponed(run));
         }
     }
 
@@ -131,15 +127,21 @@ fn find_decision(run: &RunView) -> Option<Attention> {
     Some(Attention { obstacle, step: (target.id.clone(), step), reason, pod: None })
 }
 
-/// Returns a node that the roll has postponed because its run stopped, as it does if a PDB would block the drain.
-fn find_postponed(run: &RunView, reasons: &BTreeMap<usize, String>) -> Option<Attention> {
-    let is_pending = |step: usize| run.steps.get(step).is_some_and(|view| view.state == StepState::Pending);
-    let mut node_runs = run.roll.as_ref()?.node_runs.iter();
-    let node_run = node_runs.find(|node_run| node_run.put_off.is_some() && is_pending(node_run.step))?;
-    let reason =
-        reasons.get(&node_run.step).cloned().unwrap_or_else(|| format!("{} is postponed", node_run.node));
-    let step = (run.id.clone(), Some(node_run.step));
-    Some(Attention { obstacle: Obstacle::Blocked, step, reason: Some(reason), pod: None })
+/// Returns the postponed node that an idle roll is waiting for.
+fn find_postponed(run: &RunView) -> Option<Attention> {
+    let roll =
+        run.roll.as_ref().filter(|roll| !roll.paced.is_empty() && roll.running(run).next().is_none())?;
+    let queued = || roll.queue.iter().filter_map(|step| roll.node_run(*step));
+    // No node of a later group starts before this one is complete.
+    let group = queued().map(|node_run| node_run.group).min()?;
+    let mut candidates = queued().filter(|node_run| node_run.group == group);
+    let step = candidates.clone().next()?.step;
+    candidates.all(|node_run| node_run.put_off.is_some()).then(|| Attention {
+        obstacle: Obstacle::Postponed,
+        step: (run.id.clone(), Some(step)),
+        reason: Some(roll.paced.clone()),
+        pod: None,
+    })
 }
 
 /// Returns the pod that blocks a drain. `previous` stays blocked while its eviction is being retried.
