@@ -100,8 +100,8 @@ async fn reboot_is_refused_with_the_alternative_and_a_drain_is_not() {
         (TALOS, "Talos", "talosctl reboot"),
         (BOTTLEROCKET, "Bottlerocket", "apiclient reboot"),
         (WINDOWS, "Windows", "manually"),
-        (AUTOPILOT, "GKE Autopilot", "provider replaces"),
-        (EKS_AUTO, "EKS Auto Mode", "provider replaces"),
+        (AUTOPILOT, "GKE Autopilot", "replaced by their provider"),
+        (EKS_AUTO, "EKS Auto Mode", "replaced by their provider"),
         (FARGATE, "Fargate", "drain worker-1"),
         (VIRTUAL, "virtual", "drain worker-1"),
     ] {
@@ -286,7 +286,7 @@ async fn daemon_set_is_missing_only_where_it_should_run() {
     ] {
         let mut env = TestEnv::new(&scenario(fields));
         set_flannel(&env, field, &value);
-        tokio::time::sleep(Duration::from_mins(10)).await;
+        tokio::time::sleep(Duration::from_mins(2)).await;
         let mut input = GateInput::fetch_for_check(&env.backends, None).await;
         assert_eq!(network(&input).verdict, Verdict::Passed, "{field}: {:?}", network(&input));
 

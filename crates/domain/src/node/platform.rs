@@ -57,7 +57,7 @@ impl Platform {
         let limit = match self {
             Self::Talos | Self::Bottlerocket => "have no shell for SSH or a host pod",
             Self::Windows => "have no systemd",
-            Self::Autopilot | Self::EksAuto => "are maintained by their provider",
+            Self::Autopilot | Self::EksAuto => "are replaced by their provider",
             Self::Fargate | Self::Virtual => "have no machine",
         };
         format!("{} nodes {limit}", self.name())
@@ -76,11 +76,10 @@ impl Platform {
                 "run {drain}, reboot the node manually, then run {}; or {command}",
                 crate::cmd!("pitstop uncordon {}", node)
             ),
-            Self::Autopilot | Self::EksAuto => {
-                format!("the provider replaces them; to move the pods off a node now, run {drain}")
-            }
             Self::Fargate => format!("to move a pod to a new Fargate node, run {drain}"),
-            Self::Virtual => format!("to move the pods off a node, run {drain}"),
+            Self::Autopilot | Self::EksAuto | Self::Virtual => {
+                format!("to move the pods off a node, run {drain}")
+            }
         }
     }
 }

@@ -32,8 +32,9 @@ impl Driver {
     /// Returns one message for each node that was excluded from the roll or whose drain is still blocked.
     async fn describe_remaining_nodes(&self, roll: &Roll) -> Vec<String> {
         let cluster = &self.shared.backends.cluster;
+        let open = roll.left_alone.iter().filter(|excluded| !excluded.is_by_platform());
         let mut reasons: BTreeMap<NodeName, String> =
-            roll.left_alone.iter().map(|excluded| (excluded.node.clone(), excluded.why.clone())).collect();
+            open.map(|excluded| (excluded.node.clone(), excluded.why.clone())).collect();
         for node in self.shared.events.with_view(unfinished_nodes).unwrap_or_default() {
             let prediction = forecast(cluster, std::slice::from_ref(&node), &self.shared.plan.drain).await;
             if let Ok(DrainVerdict::Blocked { by: blocks }) = prediction.map(|drain| drain.verdict()) {
