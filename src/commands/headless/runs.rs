@@ -3,7 +3,7 @@
 use super::{Exit, Format, print_error, print_json, print_line, text};
 use crate::backend::clock::now;
 use crate::domain::resume::resume_blocker;
-use crate::domain::run::text::{operation_name, step_name};
+use crate::domain::run::text::step_name;
 use crate::domain::run::{summarize_recorded_result, uncordon_reminder};
 use crate::domain::text::{pluralize, prefixed};
 use crate::domain::time::format_duration;
@@ -181,10 +181,7 @@ fn format_summary(record: &Record) -> String {
         text::format_date(record.header.at),
         record.state().label(),
         record.header.run,
-        record.plan().map_or_else(
-            || record.header.kind.to_string(),
-            |plan| { operation_name(plan.kind, plan.roll.as_ref().map(|roll| &roll.options.action)) }
-        ),
+        record.view.as_ref().map_or_else(|| record.header.kind.to_string(), RunView::operation_name),
         record.header.context,
     );
     if record.state() != RunState::Done

@@ -22,6 +22,7 @@ fn host_pods_fill_the_column_after_a_confirmation_and_w_rolls_its_nodes() {
             assert!(env.host_pods().is_empty());
             driver.type_text("y").await;
             driver.wait_for("run done").await;
+            driver.wait_for("REBOOT").await;
             assert!(env.host_pods().is_empty());
             driver.type_text("W").await;
             driver.wait_for_dialog("Reboot 1 node").await;

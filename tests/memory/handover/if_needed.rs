@@ -3,6 +3,7 @@
 use super::network::Network;
 use super::spec::SMALL;
 use super::{RunDriver, bobs_backends, find_record, start_run, take_over};
+use crate::driver::block_on_paused;
 use crate::test_env::TestEnv;
 use pitstop::domain::node::annotation::REBOOT_INEFFECTIVE;
 use pitstop::domain::run::summarize_recorded_result;
@@ -113,17 +114,17 @@ fn add_bare_pod(env: &TestEnv, node: &str) {
     env.sim.store().create(&PODS, pod).expect("a pod");
 }
 
-over_both_transports!(reboots_the_longest_waiting_first_and_the_leader_last, "default");
+over_both_transports!(reboots_the_longest_waiting_first_and_the_leader_last, SMALL);
 async fn reboots_the_longest_waiting_first_and_the_leader_last(env: TestEnv) {
     for (node, days_ago) in [("cp-1", 9), ("cp-2", 1), ("cp-3", 2), ("worker-1", 3)] {
         mark(&env, node, days_ago);
     }
-    update_host(&env, "worker-3", |host| (host.reboot_hint, host.pending_for) = (true, 20 * DAY));
+    update_host(&env, "worker-2", |host| (host.reboot_hint, host.pending_for) = (true, 20 * DAY));
     let (view, _) = nightly(&env, RunState::Done).await;
-    assert_eq!(cordon_order(&env), ["cp-3", "cp-2", "cp-1", "worker-3", "worker-1"]);
+    assert_eq!(cordon_order(&env), ["cp-3", "cp-2", "cp-1", "worker-2", "worker-1"]);
     assert!(view.has_completed(StepKind::Backup));
     nightly(&env, RunState::Done).await;
-    assert_eq!(reboots(&env), ["cp-1", "cp-2", "cp-3", "worker-1", "worker-3"]);
+    assert_eq!(reboots(&env), ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2"]);
 }
 
 over_both_transports!(nothing_to_do_leaves_nothing, SMALL);
@@ -244,22 +245,24 @@ async fn freeze_during_the_query(env: &TestEnv) -> (RunDriver, Network) {
     (run, network)
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_pods_of_a_killed_query_are_removed_by_a_resume_an_abort_or_the_next_roll() {
+#[test]
+fn the_pods_of_a_killed_query_are_removed_by_a_resume_an_abort_or_the_next_roll() {
     for aborts in [Some(false), Some(true), None] {
-        let env = TestEnv::new(SMALL).via_pod();
-        mark(&env, "worker-2", 1);
-        let (first, _network) = freeze_during_the_query(&env).await;
-        let bob = bobs_backends(&env);
-        let run = if let Some(aborts) = aborts {
-            let record = find_record(&bob, first.run.id.as_str()).await.expect("the copy");
-            take_over(&bob, &record, aborts).await.expect("taken over")
-        } else {
-            start_run(&bob, &Request { lock: LockChoice::Adopt, ..roll_all(&env) }).await
-        };
-        let is_aborted = aborts == Some(true);
-        finish(&env, run, if is_aborted { RunState::Aborted } else { RunState::Done }).await;
-        assert_eq!(reboots(&env).len(), usize::from(!is_aborted), "{aborts:?}");
+        block_on_paused(Box::pin(async {
+            let env = TestEnv::new(SMALL).via_pod();
+            mark(&env, "worker-2", 1);
+            let (first, _network) = freeze_during_the_query(&env).await;
+            let bob = bobs_backends(&env);
+            let run = if let Some(aborts) = aborts {
+                let record = find_record(&bob, first.run.id.as_str()).await.expect("the copy");
+                take_over(&bob, &record, aborts).await.expect("taken over")
+            } else {
+                start_run(&bob, &Request { lock: LockChoice::Adopt, ..roll_all(&env) }).await
+            };
+            let is_aborted = aborts == Some(true);
+            finish(&env, run, if is_aborted { RunState::Aborted } else { RunState::Done }).await;
+            assert_eq!(reboots(&env).len(), usize::from(!is_aborted), "{aborts:?}");
+        }));
     }
 }
 

@@ -17,20 +17,30 @@ async fn a_night_with_nothing_to_do_leaves_no_pod_and_no_journal() {
     assert_cluster_is_free(&env).await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_successor_continues_from_the_query_and_from_a_reboot() {
-    let is_querying: fn(&RunEvent) -> bool = |event| matches!(&event.change, RunChange::Noted { text, .. } if text.starts_with("started host pod"));
-    for is_fatal in [is_querying, is_reboot_accepted] {
-        let env = TestEnv::new(CLUSTER).via_pod();
-        for node in ["worker-1", "worker-3"] {
-            env.sim.host(node).expect("a host").update_faults(|host| host.reboot_required = true);
-        }
-        let mut job = TestJob::scheduled(&env, "monday", NIGHTLY);
-        let first = job.pod_on("cp-1").await;
-        first.kill_at(is_fatal).await;
-        job.expect_on("cp-2", Exit::Done).await;
-        assert_eq!(reboots(&env, WORKERS), [1, 0, 1]);
-        assert!(env.host_pods().is_empty());
-        assert_cluster_is_free(&env).await;
+/// Kills the Job's first pod at the first event that satisfies `is_fatal`, and expects its successor to finish the roll.
+async fn continue_after(is_fatal: fn(&RunEvent) -> bool) {
+    let env = TestEnv::new(CLUSTER).via_pod();
+    for node in ["worker-1", "worker-3"] {
+        env.sim.host(node).expect("a host").update_faults(|host| host.reboot_required = true);
     }
+    let mut job = TestJob::scheduled(&env, "monday", NIGHTLY);
+    let first = job.pod_on("cp-1").await;
+    first.kill_at(is_fatal).await;
+    job.expect_on("cp-2", Exit::Done).await;
+    assert_eq!(reboots(&env, WORKERS), [1, 0, 1]);
+    assert!(env.host_pods().is_empty());
+    assert_cluster_is_free(&env).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_repeats_an_interrupted_query() {
+    continue_after(
+        |event| matches!(&event.change, RunChange::Noted { text, .. } if text.contains("host pod")),
+    )
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_continues_with_the_selected_nodes() {
+    continue_after(is_reboot_accepted).await;
 }

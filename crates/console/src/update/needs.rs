@@ -2,10 +2,10 @@
 
 use super::{actions, feeds, flash};
 use crate::dialog::confirm::{build, build_request};
-use crate::{Dialog, Effect, Model, needs, panes};
+use crate::{Dialog, Effect, Model, Pane, needs, panes};
 use pitstop_domain::host::{RebootNeed, RebootRequirement};
 use pitstop_domain::text::pluralize;
-use pitstop_domain::{Kind, Level, NodeName, Request, RunChange, RunEvent};
+use pitstop_domain::{Kind, Level, NodeName, Request, RunChange, RunEvent, RunState, RunView};
 
 /// Checks whether hosts need a reboot: the given node, else the marked nodes, else all listed nodes.
 ///
@@ -62,8 +62,12 @@ pub(super) fn handle_run_event(model: &mut Model, event: &RunEvent) {
         }
         RunChange::Queried { node, need, .. } => store(model, node.clone(), need.clone()),
         RunChange::Child { child, .. } => handle_run_event(model, child),
-        RunChange::Finished { .. } if model.run(event.op).is_some_and(|run| run.is_query()) => {
+        RunChange::Finished { state, .. } if model.run(event.op).is_some_and(RunView::is_query) => {
             model.known.pending_reboot_checks.clear();
+            // The result is in the REBOOT column, which may not fit beside the run.
+            if *state == RunState::Done && model.open.take_if(|open| *open == event.op).is_some() {
+                model.focus = if model.focus == Pane::Run { Pane::Nodes } else { model.focus };
+            }
         }
         _ => {}
     }

@@ -430,6 +430,10 @@ impl RunView {
 
     /// Returns the name of the operation, such as `reboot` or `upgrade to v1.36.3`.
     pub fn operation_name(&self) -> String {
+        // Listing this as a roll would suggest that its nodes were rebooted.
+        if self.is_query() {
+            return "reboot check".to_owned();
+        }
         super::text::operation_name(self.kind, self.roll.as_ref().map(|roll| &roll.options.action))
     }
 

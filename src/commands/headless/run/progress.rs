@@ -15,7 +15,7 @@ pub(super) fn step_label(run: &RunView, index: usize) -> String {
         _ if view.is_undo => RunPhase::Undo.label(),
         StepKind::NodeRun => return step_name(&view.step),
         StepKind::Predict | StepKind::Recheck => RunPhase::Checks.label(),
-        StepKind::Verify | StepKind::Settle => RunPhase::Verify.label(),
+        StepKind::Verify | StepKind::QueryAfter | StepKind::Settle => RunPhase::Verify.label(),
         StepKind::Lock | StepKind::Unlock => "Lock",
         StepKind::Before | StepKind::After | StepKind::BeforeNode | StepKind::AfterNode => "Hook",
         StepKind::Health | StepKind::HealthAfter => "Health",
