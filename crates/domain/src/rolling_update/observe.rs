@@ -64,14 +64,18 @@ impl RollingUpdate {
         self.update_driver(now, cluster, &mut entries);
         self.is_listed = self.tracks.values().any(|track| track.was_listed);
         let has_activity = self.has_update_activity(&before);
+        let mut is_new_update = false;
         if !self.is_rolling() && has_activity {
             let began = entries.iter().map(|entry| entry.at).min().unwrap_or(now);
-            self.begin(began.min(now), is_first, &before, &entries);
+            is_new_update = self.begin(began.min(now), is_first, &before);
         }
         self.note_surge_evidence();
         self.record_samples(now, &before);
         self.evaluate_nodes(now, &mut entries);
         self.update_scope();
+        if is_new_update {
+            self.report_start(is_first, &entries);
+        }
         if self.stage == RollStage::Idle {
             self.refresh_baseline();
         } else {
@@ -171,11 +175,11 @@ impl RollingUpdate {
         self.tracks.values().any(began) || is_marked || (is_explicit && has_pending_nodes())
     }
 
-    /// Starts tracking an update. `entries` are those of the current observation, which are not in the timeline yet.
-    fn begin(&mut self, began: Stamp, is_first: bool, before: &BTreeSet<NodeName>, entries: &Entries) {
+    /// Starts tracking an update. Returns `false` if a stopped update resumes instead.
+    fn begin(&mut self, began: Stamp, is_first: bool, before: &BTreeSet<NodeName>) -> bool {
         if let RollStage::Ended { began, how: RollEnd::Stopped, .. } = self.stage {
             self.stage = RollStage::Rolling { began };
-            return;
+            return false;
         }
         self.was_mixed = self.has_mixed_versions();
         let began = self.args.since.filter(|_| is_first).unwrap_or(began);
@@ -204,7 +208,12 @@ impl RollingUpdate {
                 track.was_ill = track.readiness != Readiness::Ready;
             }
         }
-        self.update_scope();
+        true
+    }
+
+    /// Adds the first timeline entries. `entries` are those of the current observation, which follow them.
+    fn report_start(&mut self, is_first: bool, entries: &[TimelineEntry]) {
+        let Some(began) = self.began() else { return };
         let nodes = pluralize(self.progress().1, "node");
         let is_updating = self.tracks.values().any(|track| track.phase.is_unfinished());
         let is_explicit = self.args.is_explicit();
