@@ -262,8 +262,11 @@ fn describe_drain(track: &NodeTracker, now: Stamp) -> String {
         let is_fully_blocked = load.free == 0 && load.leaving == 0;
         let span = now.since(block.since);
         let since = prefixed(" for ", (span.as_secs() > 0).then(|| format_duration(span)));
-        let text =
-            if load.free > 0 { format!("will be blocked by {}", block.cause()) } else { block.describe() };
+        let text = if load.blocking().is_none() {
+            format!("will be blocked by {}", block.cause())
+        } else {
+            block.describe()
+        };
         return match (is_fully_blocked, load.leaving) {
             (true, _) => format!("{text}{since}"),
             (false, 0) => text,

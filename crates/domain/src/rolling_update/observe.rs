@@ -270,8 +270,7 @@ impl RollingUpdate {
     fn evaluate_nodes(&mut self, now: Stamp, entries: &mut Entries) {
         let is_rolling = self.is_rolling();
         // A surge node shows the new version, but what happens to it is not part of the update.
-        let members =
-            self.tracks.values().filter(|track| !(track.is_extra && (track.updates > 0 || track.just_ended)));
+        let members = self.tracks.values().filter(|track| !track.is_extra || track.updates == 0);
         let target = UpdateTarget::infer(&self.args, members, is_rolling);
         if target != self.aim && is_rolling && target != UpdateTarget::Unknown {
             let text = format!("roll target: {}", target.describe());
@@ -356,10 +355,15 @@ impl RollingUpdate {
     /// does not wait for them to be lifted.
     fn forget_if_idle(&mut self, now: Stamp, cluster: &ClusterState) {
         let RollStage::Rolling { began } = self.stage else { return };
-        if !self.is_live || self.idle_time(began, now) <= FORGET_AFTER || self.is_roll() {
+        if !self.is_live || self.is_roll() {
             return;
         }
-        if self.active_nodes().iter().all(|track| track.is_only_cordoned()) {
+        if !self.tracks.values().any(NodeTracker::is_touched) {
+            // Every cordon was lifted again, or its node was scaled down.
+            (self.stage, self.driver) = (RollStage::Idle, None);
+        } else if self.idle_time(began, now) > FORGET_AFTER
+            && self.active_nodes().iter().all(|track| track.is_only_cordoned())
+        {
             let (args, selector) = (self.args.clone(), self.selector.take());
             *self =
                 Self { args, selector, seen: self.seen, live: self.live, is_live: true, ..Self::default() };

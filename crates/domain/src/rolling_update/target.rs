@@ -67,7 +67,7 @@ impl UpdateTarget {
         if let Some(version) = &args.to_version {
             return Self::Version(version.clone());
         }
-        let updated = tracks.clone().filter(|track| track.updates > 0 || track.just_ended);
+        let updated = tracks.clone().filter(|track| track.updates > 0);
         // The most significant change decides, with the value of the node that had it last.
         let changes =
             updated.clone().flat_map(|track| track.changed.iter().map(move |change| (*change, track)));

@@ -340,7 +340,7 @@ fn reverted_cordons_of_empty_nodes_are_no_updates() {
         sim.advance(5);
         sim.uncordon(name);
     }
-    assert_eq!((sim.rolling_update.is_roll(), sim.rolling_update.progress().0), (false, 0));
+    assert_eq!((sim.rolling_update.stage, sim.rolling_update.progress().0), (RollStage::Idle, 0));
 }
 
 #[test]
