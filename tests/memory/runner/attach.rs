@@ -94,7 +94,7 @@ impl Client {
 
     async fn until(&mut self, is_reached: impl Fn(&RunView) -> bool) -> RunView {
         while !self.view.as_ref().is_some_and(&is_reached) {
-            let event = timeout(Duration::from_mins(30), self.events.recv()).await.ok().flatten();
+            let event = timeout(Duration::from_mins(6), self.events.recv()).await.ok().flatten();
             let event = event.unwrap_or_else(|| {
                 panic!(
                     "not reached: {:?}",
@@ -142,7 +142,7 @@ async fn pause_finishes_the_node_and_survives_a_change_of_runner() {
         client.until(|view| view.contact == Some(Contact::HandingOver)).await;
         let view = client.until_state(RunState::Paused).await;
         assert_eq!((view.paused_by.as_deref(), view.contact), (Some(BOB), Some(Contact::Live)));
-        sleep(Duration::from_mins(10)).await;
+        sleep(Duration::from_mins(2)).await;
         assert_eq!(reboots(&env, WORKERS), [1, 0, 0]);
         assert!(env.nodes().iter().all(|node| node["spec"]["unschedulable"] != true));
         assert!(attach::reach(&client.backends, "roll-", drop).await.is_some());
@@ -194,7 +194,9 @@ async fn retry_counts_only_for_its_attempt() {
 async fn resume_checks_again_and_passes_only_what_is_fixed_or_accepted() {
     for is_fixed in [true, false] {
         let env = TestEnv::new(BLOCKED);
-        let pod = TestJob::detached(&env, ID, "roll worker-1").pod_on("cp-1").await;
+        let mut pod = TestJob::detached(&env, ID, "roll worker-1").pod_on("cp-1").await;
+        // This is also how long a node stays postponed.
+        pod.runner.backends.settings.timing.ready_timeout = Duration::from_secs(30);
         let user = async {
             let mut client = Client::attach(laptop(&env), ID).await;
             let forecasts = |view: &RunView| {
@@ -226,7 +228,7 @@ async fn resume_checks_again_and_passes_only_what_is_fixed_or_accepted() {
 
 #[tokio::test(start_paused = true)]
 async fn abort_undoes_the_run_without_further_commands() {
-    let env = TestEnv::new(CLUSTER);
+    let env = TestEnv::new(&format!("{CLUSTER}stop = \"25s\"\n"));
     let pod = TestJob::detached(&env, ID, ROLL_WORKERS).pod_on("cp-1").await;
     let user = async {
         let mut client = Client::attach(laptop(&env), ID).await;
@@ -369,7 +371,7 @@ async fn roll_in_another_terminal_can_be_paused_and_continued() {
                 assert_eq!(pause::pause(&bob, &policy, &id, &options).await, Ok(Some(Exit::Done)));
             }
             RunChange::Paced { brake: Some(Brake::Paused), text, .. } => {
-                sleep(Duration::from_mins(10)).await;
+                sleep(Duration::from_mins(2)).await;
                 assert!(text.contains(BOB) && reboots(&env, WORKERS) == [1, 0, 0], "{text}");
                 assert_eq!(pause::unpause(&bob, &policy, &id, &options).await, Ok(Some(Exit::Done)));
                 has_paused = true;

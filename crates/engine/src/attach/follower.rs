@@ -279,9 +279,14 @@ impl Follower {
     /// or the lock is renewed although the status is not.
     fn is_ahead_of_status(&self, record: &Record) -> bool {
         let Some(status) = self.status.as_ref().filter(|_| self.cursor.is_some()) else { return true };
-        let is_renewed = record.lock.as_ref().is_some_and(|lock| {
-            lock.renewed != lock.since && lock.renewed.is_some_and(|at| at.since(status.stamp) > status.limit)
-        });
+        // A successor takes the lock shortly before it publishes.
+        let reference = record
+            .lock
+            .as_ref()
+            .and_then(|lock| lock.since)
+            .map_or(status.stamp, |since| since.max(status.stamp));
+        let renewed = record.lock.as_ref().and_then(|lock| lock.renewed);
+        let is_renewed = renewed.is_some_and(|at| at.since(reference) > status.limit);
         is_renewed
             || record.last_header().holder != status.holder
             || record.view.as_ref().is_some_and(is_settled)

@@ -22,7 +22,8 @@ impl Driver {
             (self.is_paused, self.is_automatic) = (true, false);
             self.publish_wait_status(runs, format!("paused by {by}"), None, Some(next)).await;
         } else {
-            self.publish_wait_status(runs, format!("{by} paused the roll after this node"), None, None).await;
+            self.publish_wait_status(runs, format!("pausing after this node, as {by} requested"), None, None)
+                .await;
         }
         true
     }

@@ -75,7 +75,8 @@ pub fn describe_state(view: &RunView) -> String {
         }
         (RunState::Paused, _, Some(by)) => format!("paused by {by}{place}"),
         (RunState::Running, ..) => {
-            let activity = paced.cloned().or(step.map(|step| describe_activity(&step.step)));
+            let running = step.filter(|step| matches!(step.state, StepState::Running(_)));
+            let activity = paced.cloned().or_else(|| running.map(|step| describe_activity(&step.step)));
             format!("running{}", crate::domain::text::prefixed(": ", activity))
         }
         (state, ..) => {

@@ -24,10 +24,11 @@ async fn open_console(env: &TestEnv, script: impl AsyncFnOnce(&mut ConsoleDriver
 fn console_notices_a_detached_roll_pauses_it_and_only_detaches_on_quit() {
     block_on_paused(async {
         let env = TestEnv::new(CLUSTER);
-        let pod = TestJob::detached(&env, ID, ROLL_WORKERS).pod_on("cp-1").await;
+        let args = "roll worker-1 worker-2 --canary-pause 0 --node-interval 0";
+        let pod = TestJob::detached(&env, ID, args).pod_on("cp-1").await;
         let console = open_console(&env, async |driver| {
             driver.wait_for("detached").await;
-            driver.wait_for("Draining worker-1").await;
+            driver.wait_for("Waiting for worker-1").await;
             driver.type_text("P").await;
             driver.wait_for("Accepted: pausing after the current node").await;
             driver.wait_for(&format!("paused by {BOB}")).await;
@@ -39,7 +40,7 @@ fn console_notices_a_detached_roll_pauses_it_and_only_detaches_on_quit() {
             driver.type_text("q").await;
         });
         let (ending, ()) = tokio::join!(Box::pin(pod.run(|_| {})), Box::pin(console));
-        assert_eq!((ending.exit, reboots(&env, WORKERS)), (Exit::Done, [1, 1, 1]), "{}", ending.summary);
+        assert_eq!((ending.exit, reboots(&env, WORKERS)), (Exit::Done, [1, 1, 0]), "{}", ending.summary);
     });
 }
 
@@ -76,7 +77,11 @@ fn resolve_with_surge(moment: Moment) {
         if moment == Moment::Draining {
             set_min_available(&env, 1);
         }
-        let pod = TestJob::detached(&env, ID, "roll worker-1").pod_on("cp-1").await;
+        let mut pod = TestJob::detached(&env, ID, "roll worker-1").pod_on("cp-1").await;
+        if moment == Moment::WaitingBeforeCordon {
+            // This is also how long a node stays postponed.
+            pod.runner.backends.settings.timing.ready_timeout = Duration::from_secs(30);
+        }
         let tighten_after_forecast = |event: &RunEvent| {
             let RunChange::Child { child, .. } = &event.change else { return };
             if matches!(&child.change, RunChange::StepEnded { outcome: Outcome::Done(text), .. } if text.contains("cordoned"))
@@ -86,7 +91,7 @@ fn resolve_with_surge(moment: Moment) {
         };
         let console = open_console(&env, async |driver| {
             let sign = match moment {
-                Moment::Postponed => "worker-1 is postponed",
+                Moment::Postponed => "is postponed until",
                 Moment::WaitingBeforeCordon => "awaiting confirmation",
                 Moment::Draining => "blocked by PDB shop/till",
             };
@@ -97,8 +102,9 @@ fn resolve_with_surge(moment: Moment) {
             driver.type_text("B").await;
             driver.wait_for("surge").await;
             driver.press(KeyCode::Enter, KeyModifiers::NONE).await;
-            driver.wait_for_dialog("y confirm").await;
-            driver.type_text("y").await;
+            driver.wait_for("Type the name: till").await;
+            driver.wait_for_dialog("Enter apply").await;
+            driver.type_line("till").await;
             let started = tokio::time::Instant::now();
             driver.wait_for("roll done in").await;
             assert!(started.elapsed() < Duration::from_mins(4), "{:?}", started.elapsed());
