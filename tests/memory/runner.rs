@@ -107,6 +107,8 @@ async fn terminate_after_first_reboot(job: &mut TestJob<'_>) {
         })
         .await;
     assert_eq!((ending.exit, ending.exit.code()), (Exit::HandedOver, 75), "{}", ending.summary);
+    // A reboot counts once the machine is back.
+    sleep(Duration::from_mins(1)).await;
 }
 
 fn journal_writes() -> RequestFilter {
