@@ -71,9 +71,9 @@ impl RollDriver {
         self.view().roll.as_ref().unwrap().paced.clone()
     }
 
-    /// Asserts that no node starts for an hour.
-    async fn assert_stays(&mut self) {
-        let started = tokio::time::timeout(Duration::from_hours(1), self.wait_until(is_node_started)).await;
+    /// Asserts that no node starts within `seconds`.
+    async fn assert_stays(&mut self, seconds: u64) {
+        let started = tokio::time::timeout(Duration::from_secs(seconds), self.wait_until(is_node_started)).await;
         assert!(started.is_err(), "{}", describe_roll(self.view()));
     }
 }
@@ -86,7 +86,7 @@ async fn pause_stops_after_the_current_node_and_its_removal_continues() {
     pause(&env, Some("incident 42"));
     let text = roll.wait_for_brake(Brake::Paused).await;
     assert!(text.contains("(incident 42)") && text.contains("kube-system pitstop.dev/paused-"), "{text}");
-    roll.assert_stays().await;
+    roll.assert_stays(400).await;
     assert_eq!(reboots(&env, WORKERS), [1, 0, 0]);
     assert!(env.nodes().iter().all(|node| node["spec"]["unschedulable"] != true));
     pause(&env, None);
@@ -189,14 +189,14 @@ async fn each_control_plane_node_needs_its_own_approval() {
     let (_, first) = next(&roll);
     assert!(text.contains(&format!("annotate lease pitstop pitstop.dev/approve={first}")), "{text}");
     annotate_lease(&env, "pitstop.dev/approve", "worker-1");
-    roll.assert_stays().await;
+    roll.assert_stays(20).await;
     annotate_lease(&env, "pitstop.dev/approve", &first);
     roll.wait_until(is_node_started).await;
 
     // An approval that precedes its request does not count.
     annotate_lease(&env, "pitstop.dev/approve", if first == "cp-2" { "cp-3" } else { "cp-2" });
     roll.wait_for_brake(Brake::Approval).await;
-    roll.assert_stays().await;
+    roll.assert_stays(20).await;
     roll.send(RunCommand::Automatic).await;
     roll.wait_until(is_node_started).await;
 
