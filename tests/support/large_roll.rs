@@ -108,6 +108,8 @@ impl LargeRoll {
         backends.cluster = self.metered_cluster();
         backends.cluster.share_pod_lists();
         backends.settings.holder = identity.holder();
+        // Each poll lists all nodes, which dominates the real time.
+        backends.settings.timing.poll = std::time::Duration::from_secs(5);
         backends.settings.state_dir = self.state_dir();
         backends.settings.runner = Some(identity);
         backends

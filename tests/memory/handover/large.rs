@@ -35,7 +35,7 @@ async fn roll_of_500_nodes_resumes_from_a_small_copy() {
     let text = std::fs::read_to_string(&record.path).unwrap();
     assert_eq!(text.matches("\"found\":{").count(), 1);
 
-    // Complete the other nodes in the journal only, each with a copy of the last real node run.
+    // Complete the other nodes in the journal only, the last ones with a copy of a real node run.
     let node_runs = &second.roll.as_ref().unwrap().node_runs;
     let (done, pending) = node_runs.split_at(2);
     let template_id = done[1].run.clone().unwrap();
@@ -53,7 +53,10 @@ async fn roll_of_500_nodes_resumes_from_a_small_copy() {
             index * 431,
             index * 7919 % 65536
         ));
-        std::fs::write(path_of(&run), template.replace(template_id.as_str(), run.as_str())).unwrap();
+        // These alone would double the copy.
+        if index + 20 >= pending.len() {
+            std::fs::write(path_of(&run), template.replace(template_id.as_str(), run.as_str())).unwrap();
+        }
         append(&state_dir, &id, at, json!({"event": "step_started", "step": step, "attempt": 1}));
         append(&state_dir, &id, at + 211, json!({"event": "turn_began", "step": step, "child_run": run}));
         if index + 1 == pending.len() {

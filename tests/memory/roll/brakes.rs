@@ -73,7 +73,8 @@ impl RollDriver {
 
     /// Asserts that no node starts within `seconds`.
     async fn assert_stays(&mut self, seconds: u64) {
-        let started = tokio::time::timeout(Duration::from_secs(seconds), self.wait_until(is_node_started)).await;
+        let started =
+            tokio::time::timeout(Duration::from_secs(seconds), self.wait_until(is_node_started)).await;
         assert!(started.is_err(), "{}", describe_roll(self.view()));
     }
 }

@@ -152,6 +152,10 @@ async fn snapshot_that_has_become_too_old_is_replaced() {
         "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}},
     });
     env.sim.store().create(&pitstop::sim::store::resources::SERVICES, service).unwrap();
+    let expose = |node: &mut serde_json::Value| {
+        node["metadata"]["labels"].as_object_mut().unwrap().retain(|key, _| !key.contains("load-balancers"));
+    };
+    env.sim.store().modify(&pitstop::sim::store::resources::NODES, "", "cp-2", expose).unwrap();
     let mut is_replaced = false;
     let ending =
         pod.run(|event| is_replaced |= note(event).is_some_and(|text| text.starts_with("took a new"))).await;
