@@ -13,8 +13,8 @@ const MANIFESTS: &str = include_str!("../../../packaging/manifests.yaml");
 const INSPECTIONS: [&str; 3] = ["create pods", "get configmaps", "get secrets"];
 
 /// Runs pods of a Job, each on the next of `nodes`, until one completes the run.
-async fn run_job(scenario: &str, args: &'static str, nodes: &[&str]) -> TestEnv {
-    let mut env = TestEnv::with_user(scenario, Some("operator")).via_pod();
+async fn run_job(args: &'static str, nodes: &[&str]) -> TestEnv {
+    let mut env = TestEnv::with_user(CLUSTER, Some("operator")).via_pod();
     env.backends.settings.service.hosts.pod.namespace = "pitstop".to_owned();
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "pitstop"}});
     env.sim.store().create(&NAMESPACES, namespace).expect("a namespace");
@@ -47,7 +47,6 @@ async fn run_job(scenario: &str, args: &'static str, nodes: &[&str]) -> TestEnv 
 #[tokio::test(start_paused = true)]
 async fn chart_roles_cover_a_nightly_roll_with_a_handover() {
     let env = Box::pin(run_job(
-        CLUSTER,
         "roll --all --if-needed --no-canary --control-plane-interval 0",
         &["worker-1", "cp-2"],
     ))
@@ -57,10 +56,6 @@ async fn chart_roles_cover_a_nightly_roll_with_a_handover() {
 
 #[tokio::test(start_paused = true)]
 async fn chart_roles_cover_an_upgrade() {
-    Box::pin(run_job(
-        "minimal",
-        "upgrade cp-1 worker-1 --to v1.35.1 --accept-outage --no-canary --control-plane-interval 0",
-        &["worker-2"],
-    ))
-    .await;
+    let args = "upgrade cp-1 cp-2 cp-3 worker-1 --to v1.35.1 --no-canary --control-plane-interval 0";
+    Box::pin(run_job(args, &["worker-3"])).await;
 }

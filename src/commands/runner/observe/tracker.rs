@@ -62,10 +62,11 @@ impl Tracker {
         }
         self.completed_items = completed_items;
         let is_stalled = event.at.since(self.last_progress) >= PATIENCE;
-        let blocking = self.attention.take().and_then(|attention| attention.pod);
+        let previous = self.attention.take();
         if run.ended.is_none() {
             self.attention = find_decision(run)
-                .or_else(|| find_block(run, blocking.as_ref(), is_stalled))
+                .or_else(|| find_block(run, is_stalled))
+                .or_else(|| previous.filter(|previous| is_being_retried(run, previous)))
                 .or_else(|| find_postponed(run));
         }
     }
@@ -144,12 +145,24 @@ fn find_postponed(run: &RunView) -> Option<Attention> {
     })
 }
 
-/// Returns the pod that blocks a drain. `previous` stays blocked while its eviction is being retried.
-fn find_block(run: &RunView, previous: Option<&PodKey>, is_stalled: bool) -> Option<Attention> {
+/// Returns whether the pod of an earlier block is still waiting for its eviction. Its status varies with each attempt.
+fn is_being_retried(run: &RunView, block: &Attention) -> bool {
+    let (Some(pod), (id, Some(index))) = (&block.pod, &block.step) else { return false };
+    let run = active_runs(run).into_iter().find(|run| run.id == *id);
+    let step =
+        run.and_then(|run| run.steps.get(*index)).filter(|step| matches!(step.state, StepState::Running(_)));
+    let is_retried = |entry: &PodProgress| {
+        entry.pod == *pod && matches!(entry.status, EvictionStatus::Waiting | EvictionStatus::Evicting)
+    };
+    let progress = step.and_then(|step| step.progress.as_ref());
+    progress.is_some_and(|progress| progress.pods.is_empty() || progress.pods.iter().any(is_retried))
+}
+
+/// Returns the pod that blocks a drain.
+fn find_block(run: &RunView, is_stalled: bool) -> Option<Attention> {
     let is_blocking = |entry: &&PodProgress| match entry.status {
         EvictionStatus::Blocked | EvictionStatus::Stuck => true,
         EvictionStatus::Waiting => is_stalled,
-        EvictionStatus::Evicting => previous == Some(&entry.pod),
         _ => false,
     };
     active_runs(run).into_iter().find_map(|run| {
