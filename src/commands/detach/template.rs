@@ -153,8 +153,7 @@ fn escape(text: &str) -> String {
 }
 
 fn no_single_match(found: &[Value], chosen: Option<&JobKey>) -> Failure {
-    let install = "install it with helm install pitstop packaging/chart --namespace pitstop --create-namespace; \
-                   see docs/guides/unattended.md";
+    let install = "install packaging/chart with helm install, as docs/guides/unattended.md describes";
     match (found, chosen) {
         ([], Some(key)) => Failure::new(FailureKind::NotFound, sanitize(&format!("CronJob {key} not found")))
             .with_hint(format!("list the CronJobs with {}", cmd!("kubectl get cronjobs -A"))),
