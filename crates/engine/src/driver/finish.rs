@@ -246,7 +246,9 @@ fn intended_changes(plan: &Plan) -> IntendedChanges {
         Some(_) => IntendedChanges { boots: true, ..none },
         None => {
             let replaces = plan.kind == Kind::Replace;
-            IntendedChanges { boots: replaces || plan.kind == Kind::Reboot, replaces, ..none }
+            // The run that a remedy unblocks may cordon the node meanwhile.
+            let cordons = plan.kind == Kind::Resolve;
+            IntendedChanges { boots: replaces || plan.kind == Kind::Reboot, replaces, cordons, ..none }
         }
     }
 }
