@@ -104,7 +104,7 @@ pub(crate) fn warnings(plan: &Plan, cluster: &ClusterState, settings: &Settings)
     let takes_down = match plan.roll_action() {
         Some(RollAction::DrainOnly) => false,
         Some(_) => true,
-        None => matches!(plan.kind, Kind::Reboot | Kind::PowerCycle),
+        None => rules.reboots || plan.kind == Kind::PowerCycle,
     };
     let wait = settings.timing.boot_timeout + settings.timing.ready_timeout;
     let is_sooner = |repair: &AutoRepair| takes_down && repair.after < wait;
