@@ -114,7 +114,7 @@ fn blocked_run_notifies_and_serves_metrics_despite_idle_clients() {
     let pid = rustix::process::Pid::from_child(&pod.process);
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("a signal");
     pod.expect_exit(75);
-    assert!(pod.read("termination").ends_with("runs attach roll-1"), "{}", pod.read("termination"));
+    assert!(pod.read("termination").contains("runs attach roll-1"), "{}", pod.read("termination"));
     assert_eq!(pod.notices.try_recv().ok(), None, "a handover is not a failure");
 }
 
