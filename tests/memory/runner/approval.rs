@@ -41,7 +41,8 @@ async fn scheduled_job_has_nothing_to_do_if_every_node_is_excluded() {
     let env = TestEnv::new(CLUSTER);
     let exclude = |node: &mut Value| node["metadata"]["labels"]["pitstop.dev/exclude"] = "true".into();
     env.sim.store().modify(&NODES, "", "worker-1", exclude).unwrap();
-    let mut job = TestJob::scheduled(&env, "nightly", "roll worker-1 --if-needed");
-    let summary = job.expect_on("cp-1", Exit::Done).await;
-    assert!(summary.contains("pitstop.dev/exclude excludes worker-1"), "{summary}");
+    for (name, args) in [("first", "roll worker-1"), ("second", "roll worker-1 --if-needed")] {
+        let summary = TestJob::scheduled(&env, name, args).expect_on("cp-1", Exit::Done).await;
+        assert!(summary.contains("worker-1") && reboots(&env, ["worker-1"]) == [0], "{summary}");
+    }
 }
