@@ -65,8 +65,9 @@ async fn explain_unreachable(backends: &Backends, id: &str) -> Result<Failure, F
     let run = attach::find_run(backends, Some(id)).await?;
     let lock = backends.cluster.fetch_lease(&backends.settings.lease_namespace).await?;
     let lock = lock.filter(|lock| lock.run.as_ref() == Some(&run) && lock.failure_note.is_none());
-    let denied =
-        |reason: String| Failure::new(FailureKind::Denied, format!("run {run} takes no commands: {reason}"));
+    let denied = |reason: String| {
+        Failure::new(FailureKind::Denied, format!("run {run} does not accept commands: {reason}"))
+    };
     Ok(match (lock, backends.cluster.fetch_run_status().await) {
         (None, _) => denied("it is not in progress".to_owned())
             .with_hint(format!("to see its result, run {}", crate::cmd!("pitstop runs show {}", run))),

@@ -172,7 +172,7 @@ async fn rehearse(global: &GlobalFlags, args: RehearseArgs) -> Result<Exit, Fail
     if roll.if_needed {
         let failure = Failure::new(FailureKind::Local, "--if-needed cannot be simulated");
         return Err(
-            failure.with_hint("name the nodes instead; a capture does not record which need a reboot")
+            failure.with_hint("specify the nodes instead; a capture does not record which need a reboot")
         );
     }
     let node_intervals = if target.kind.is_roll() { Intervals::default() } else { intervals };

@@ -49,8 +49,8 @@ impl Template {
                 (format!("has no container named {CONTAINER}"), "specify the CronJob of the pitstop chart")
             }
             Some(version) if is_incompatible(&version) => (
-                format!("has version {version}, but this program has version {VERSION}"),
-                "upgrade the chart or this program, so that the major and minor versions match",
+                format!("has version {version}, but this binary has version {VERSION}"),
+                "upgrade the chart or this binary, so that the major and minor versions match",
             ),
             _ => return Ok(template),
         };

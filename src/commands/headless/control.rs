@@ -26,8 +26,11 @@ pub async fn send(
     let (id, position) = (&view.id, view.position());
     required_control_level(policy, &command)?;
     if let Some(reason) = view.remote_refusal(&command, &position) {
-        return Err(Failure::new(FailureKind::Denied, format!("run {id} cannot take the command: {reason}"))
-            .with_cause(attached::describe_state(view)));
+        return Err(Failure::new(
+            FailureKind::Denied,
+            format!("run {id} cannot accept the command: {reason}"),
+        )
+        .with_cause(attached::describe_state(view)));
     }
     let effect = describe_effect(view, &command);
     if options.shows_summary() && command != RunCommand::Pause {
@@ -75,7 +78,7 @@ fn describe_effect(view: &RunView, command: &RunCommand) -> String {
         RunCommand::Confirm(_) => format!("the run continues with \"{action}\""),
         RunCommand::Abort => "the run stops and undoes its changes".to_owned(),
         _ if view.paused_by.is_some() || view.state == RunState::Running => "the run continues".to_owned(),
-        _ => "the run checks again what stopped it, and continues if that has cleared".to_owned(),
+        _ => "the run rechecks what stopped it, and continues if that is resolved".to_owned(),
     }
 }
 

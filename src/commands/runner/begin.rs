@@ -71,7 +71,7 @@ impl Runner {
             let message = format!("this Job started run {run}, but its journal is missing from the cluster");
             let (check, unlock) = (crate::cmd!("pitstop check"), crate::cmd!("pitstop runs unlock"));
             return Err(Failure::new(FailureKind::Denied, message)
-                .with_hint(format!("find what it left changed with {check}, then run {unlock}")));
+                .with_hint(format!("find its remaining changes with {check}, then run {unlock}")));
         }
         if self.job.is_scheduled() {
             return Box::pin(self.begin_scheduled(&records)).await;

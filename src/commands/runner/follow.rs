@@ -97,7 +97,7 @@ impl Runner {
             }
             // The takeover failed, so the next pod tries again.
             (RunState::Failed, None) => stopped(Exit::Error, &observed.first_warning.unwrap_or_default()),
-            (_, None) => stopped(Exit::Done, "a person requested a handover or took it over"),
+            (_, None) => stopped(Exit::Done, "a user requested a handover or took it over"),
         }
     }
 }

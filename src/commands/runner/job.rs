@@ -21,8 +21,11 @@ impl Job {
         let optional = |name: &str| lookup(name).filter(|value| !value.is_empty());
         let required = |name: &str| {
             optional(name).ok_or_else(|| {
-                Failure::new(FailureKind::Local, format!("{name} is not set; runner works only inside a Job"))
-                    .with_hint("install the chart, then start a run with --detach")
+                Failure::new(
+                    FailureKind::Local,
+                    format!("{name} is not set; this command works only inside a Job"),
+                )
+                .with_hint("install the chart, then start a run with --detach")
             })
         };
         Ok(Self {

@@ -128,7 +128,7 @@ fn send(
     let run = model.run(op)?.id.clone();
     match grant_control(&model.setup.policy, &command, given) {
         Ok(permit) => {
-            flash(model, Level::Info, "Sent; waiting for the runner to answer");
+            flash(model, Level::Info, "Sent; waiting for the runner to respond");
             Some(Effect::Send { op, run, position, command, permit })
         }
         Err(failure) => {

@@ -76,9 +76,9 @@ impl Platform {
                 "run {drain}, reboot the node manually, then run {}; or {command}",
                 crate::cmd!("pitstop uncordon {}", node)
             ),
-            Self::Fargate => format!("to move a pod to a new Fargate node, run {drain}"),
+            Self::Fargate => format!("to reschedule a pod on a new Fargate node, run {drain}"),
             Self::Autopilot | Self::EksAuto | Self::Virtual => {
-                format!("to move the pods off a node, run {drain}")
+                format!("to evict the pods from a node, run {drain}")
             }
         }
     }

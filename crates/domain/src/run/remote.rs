@@ -134,9 +134,9 @@ impl RunView {
         let has_advanced = (current.is_stopped || position.is_stopped) && current != *position;
         let reason = match command {
             _ if self.ended.is_some() => "the run has ended",
-            C::HandOver | C::PauseAfterNode => "a detached run does not take this command",
+            C::HandOver | C::PauseAfterNode => "a detached run does not support this command",
             C::ForNode { command, .. } if !matches!(**command, C::Accept { .. }) => {
-                "a node run does not take this command"
+                "a node run does not support this command"
             }
             C::Settle(time) | C::Interval { quiet: time, .. } | C::Extend { by: time, .. }
                 if *time > MAX_DURATION =>
@@ -145,7 +145,7 @@ impl RunView {
             }
             C::Pause | C::Abort if self.is_aborting() => "the run is aborting",
             C::Pause => return None,
-            _ if self.is_handing_over() => "the run is changing its runner; retry in a moment",
+            _ if self.is_handing_over() => "the run is changing runners; retry in a moment",
             _ if has_advanced && !is_general => "the run has advanced; review it and decide again",
             C::Confirm(_) | C::Named { .. }
                 if !matches!(self.state, RunState::Waiting | RunState::Paused) =>

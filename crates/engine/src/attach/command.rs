@@ -133,12 +133,12 @@ impl Sender<'_> {
             Some(Answer::Accepted) => return Ok(true),
             Some(Answer::Refused(reason)) => bail!(Denied, "the run refused the command: {reason}"),
             Some(Answer::Claimed(_)) if is_late => {
-                bail!(Timeout, "the runner took the command but did not answer within {waited}")
+                bail!(Timeout, "the runner received the command but did not respond within {waited}")
             }
             None if is_late && is_pending => {
                 self.write(&object, None).await?;
                 let failure =
-                    failure!(Unexpected, "the runner did not answer within {waited}; nothing was changed");
+                    failure!(Unexpected, "the runner did not respond within {waited}; nothing was changed");
                 return Err(failure.with_hint(format!("run {}", crate::cmd!("pitstop runs attach {}", run))));
             }
             None if is_late => bail!(Timeout, "the command was not delivered within {waited}"),

@@ -91,7 +91,7 @@ async fn wait_for_cordon(ctx: &StepContext, node: &NodeName) -> Result<(), Failu
                 let failure =
                     failure!(Denied, "run {} is waiting for a decision before it cordons {node}", view.id);
                 let hint = format!(
-                    "decide first, then retry; to see why, run {}",
+                    "resolve that first, then retry; for details, run {}",
                     cmd!("pitstop runs attach {}", view.id)
                 );
                 return Err(failure.with_causes(reason).with_hint(hint));

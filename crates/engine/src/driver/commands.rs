@@ -221,7 +221,7 @@ impl Driver {
     pub(crate) async fn record_decision<T>(&self, step: usize, command: RunCommand, decision: T) -> T {
         // A handover does not arrive as a remote command, so one that is still open is not its cause.
         if command == RunCommand::HandOver {
-            self.commands.refuse("the run is changing its runner");
+            self.commands.refuse("the run is changing runners");
         }
         self.shared.events.emit(RunChange::Decided { step, command, by: self.commands.author() }).await;
         self.commands.accept(step);

@@ -72,7 +72,7 @@ pub(super) fn check_destination<'a>(
     );
     Err(failure
         .with_cause(
-            "the pod's disk does not last, and no other control-plane host is available to keep a copy",
+            "the pod's disk is ephemeral, and no other control-plane host is available to keep a copy",
         )
         .with_hint(HINT))
 }
