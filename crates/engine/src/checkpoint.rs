@@ -37,7 +37,7 @@ pub struct LostNode {
     pub is_made: bool,
 }
 
-/// Where a Job has put a backup, because the disk of its pod does not last. `file` is the name of the main snapshot.
+/// Where a Job has put a backup, because the disk of its pod is ephemeral. `file` is the name of the main snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RemoteBackup {

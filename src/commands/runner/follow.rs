@@ -1,4 +1,4 @@
-//! Follows a run inside a Job: waits for a command when it stops, and hands it over when the pod is asked to terminate.
+//! Follows a run inside a Job: waits for a command when it stops, and hands it over on SIGTERM.
 
 use super::stop::{Stop, StopCause, describe_failure};
 use super::{Ending, Runner};

@@ -34,7 +34,7 @@ pub struct Runner {
     pub notifier: Notifier,
     /// How long a run that has stopped waits for a command.
     pub wait: Duration,
-    /// Cancelled when the pod is asked to terminate.
+    /// Cancelled on SIGTERM.
     pub terminate: CancellationToken,
 }
 

@@ -1,4 +1,4 @@
-//! Keeps backups in a root-only directory on a host, for a process whose own disk does not last.
+//! Keeps backups in a root-only directory on a host, for a process whose own disk is ephemeral.
 //!
 //! Each backup is a directory. It has the suffix `.part` until every file in it has been flushed and verified.
 

@@ -76,7 +76,7 @@ impl RollingUpdate {
         pools.into_iter().cloned().collect()
     }
 
-    /// Returns whether only Karpenter is at work, and nothing shows which other nodes it will replace.
+    /// Returns whether only Karpenter is active, and nothing shows which other nodes it will replace.
     fn is_open_ended(&self) -> bool {
         let touched = || self.tracks.values().filter(|track| !track.is_extra && track.is_touched());
         let has_new_software = |track: &NodeTracker| {

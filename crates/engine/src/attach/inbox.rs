@@ -132,7 +132,7 @@ impl Inbox {
     }
 }
 
-/// Adapts a command to a roll that nobody may be watching: a pause never leaves a node out of service.
+/// Adapts a command to an unattended roll: a pause never leaves a node out of service.
 fn for_unattended_run(view: &RunView, command: RunCommand) -> RunCommand {
     match command {
         RunCommand::Pause if view.roll.is_some() => RunCommand::PauseAfterNode,

@@ -74,7 +74,7 @@ struct JournalPart {
     recorded: BTreeSet<String>,
     /// The compressed lines, until another one is read.
     packed: Vec<u8>,
-    /// Whether this is a node run that has ended for good, of which only `packed` is kept.
+    /// Whether this is a node run that has ended permanently, of which only `packed` is kept.
     is_sealed: bool,
 }
 
@@ -152,7 +152,7 @@ impl JournalPart {
         self.end.as_ref().is_some_and(|(_, has_leftovers)| *has_leftovers)
     }
 
-    /// Compresses a node run that has ended for good. Of a successful one, only the state lines are kept.
+    /// Compresses a node run that has ended permanently. Of a successful one, only the state lines are kept.
     fn seal(&mut self) -> std::io::Result<()> {
         let is_done = self.has_ended(RunState::Done);
         if is_done {

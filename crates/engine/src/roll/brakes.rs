@@ -1,6 +1,6 @@
 //! Holds back the next node of a roll while rolls are paused, the node is excluded or it awaits approval.
 //!
-//! No brake applies to a node that is under way, because that would leave it out of service.
+//! No brake applies to a node in progress, because that would leave it out of service.
 
 use super::schedule::NextNode;
 use super::state::NodeRuns;

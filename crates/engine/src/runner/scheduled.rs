@@ -67,7 +67,7 @@ fn includes_run(record: &Record, run: &RunId) -> bool {
     record.view.as_ref().map(RunView::run_ids).unwrap_or_default().contains(run)
 }
 
-/// Fails if kured is installed. It takes no notice of the maintenance lock, so it could reboot a second node at any time.
+/// Fails if kured is installed. It ignores the maintenance lock, so it could reboot a second node at any time.
 pub async fn ensure_no_kured(backends: &Backends) -> Result<(), Failure> {
     let is_kured = |name: &str| name.split('-').any(|part| part == "kured");
     let (daemon_sets, _) = backends.cluster.list_daemonsets_and_locks().await?;
