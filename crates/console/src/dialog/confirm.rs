@@ -196,7 +196,7 @@ const FACT_BUILDERS: [(Kind, KindFacts); 12] = [
 
 /// Returns the nodes that the dialog lists one by one. A roll lists its nodes by group instead.
 fn listed_nodes(request: &Request) -> &[NodeName] {
-    if matches!(request.kind, Kind::Roll | Kind::Query) { &[] } else { &request.nodes }
+    if request.roll.is_some() || request.kind == Kind::Query { &[] } else { &request.nodes }
 }
 
 fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Fact> {

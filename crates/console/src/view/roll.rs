@@ -29,7 +29,11 @@ pub fn summary<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width: 
     }
     let count = roll.running(run).count();
     let active = (count > 1).then(|| current_activity(run, roll, model.now, max_width));
-    let pacing = (!roll.paced.is_empty()).then(|| capitalize(&pacing_status(roll, model.now)));
+    let pacing = (!roll.paced.is_empty()).then(|| {
+        let text = pacing_status(roll, model.now);
+        let starts_with_node = run.nodes.iter().any(|node| text.starts_with(node.as_str()));
+        if starts_with_node { text } else { capitalize(&text) }
+    });
     std::iter::once(progress)
         .chain(active.into_iter().chain(pacing).map(|text| style.line(Tone::Busy, text)))
         .collect()
