@@ -120,6 +120,15 @@ async fn the_leader_is_patched_backed_up_and_rebooted_under_the_shipped_roles() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_only_control_plane_node_reboots_if_the_outage_is_accepted() {
+    let env = TestEnv::new("[size]\ncontrol_planes = 1\nworkers = 2\n").via_pod();
+    let refusals = plan(&env.backends, &reboot("cp-1")).await.refusals;
+    assert!(refusals.iter().any(|refusal| refusal.to_line().contains("--accept-outage")), "{refusals:?}");
+    let view = run(&env, &Request { outage: true, ..reboot("cp-1") }).await;
+    assert_done(&env, &view);
+}
+
+#[tokio::test(start_paused = true)]
 async fn checks_that_the_plan_leaves_to_the_run_stop_it_before_the_cordon() {
     let env = TestEnv::new("[[node]]\nname = \"worker-1\"\nhost = { disabled = \"kubelet\" }\n").via_pod();
     assert_eq!(plan(&env.backends, &reboot("worker-1")).await.readiness(), Readiness::Ready);

@@ -20,12 +20,16 @@ pub fn is_outage_unavoidable(quorum: Quorum) -> bool {
 }
 
 /// Returns `true` if rebooting `node` is a planned outage. Without a known etcd, as with SQLite, that applies to the
-/// only control-plane node.
+/// only control-plane node. If etcd's members are unknown, as they are until a run has started a host pod, each
+/// control-plane node is assumed to have one.
 pub fn causes_outage(node: &NodeName, cluster: &ClusterState) -> bool {
-    let Some(etcd) = &cluster.etcd else {
-        let mut control_planes = cluster.control_planes();
-        return control_planes.next().is_some_and(|row| row.name == *node) && control_planes.next().is_none();
+    let is_one_of_at_most = |limit: usize| {
+        cluster.control_planes().any(|row| row.name == *node) && cluster.control_planes().count() <= limit
     };
+    let Some(etcd) = &cluster.etcd else { return is_one_of_at_most(1) };
+    if etcd.quorum().is_none() {
+        return is_one_of_at_most(2);
+    }
     let has_voter = |etcd: &&EtcdView| etcd.member_on(node).is_some_and(|member| !member.learner);
     etcd.clusters().filter(has_voter).any(|etcd| etcd.quorum().is_some_and(is_outage_unavoidable))
 }

@@ -20,7 +20,24 @@ pub(crate) fn deny_unsafe_reboot(
     clusters
         .filter(|cluster| !is_accepted(cluster))
         .try_for_each(|cluster| deny_quorum_loss(node, cluster))?;
+    if !outage {
+        deny_only_control_plane(node, input)?;
+    }
     deny_if_other_control_plane_down("rebooting", node, input)
+}
+
+/// Denies rebooting the only control-plane node while etcd's members are unknown, as they are without a host pod.
+fn deny_only_control_plane(node: &NodeName, input: GuardInput<'_>) -> Result<(), Failure> {
+    let is_unknown = input.etcd().is_some_and(|etcd| etcd.quorum().is_none());
+    let Some(cluster) = input.listed_cluster().filter(|_| is_unknown) else { return Ok(()) };
+    if !cluster.control_planes().map(|row| &row.name).eq([node]) {
+        return Ok(());
+    }
+    Err(Failure::new(
+        FailureKind::Denied,
+        format!("rebooting {node} is denied: it is the only control-plane node"),
+    )
+    .with_hint(format!("until {node} is back, {OUTAGE_IMPACT}. Use {ACCEPT_OUTAGE_FLAG} to proceed")))
 }
 
 /// Denies `action` on a possible control-plane node while another control-plane node is not Ready.
