@@ -3,7 +3,7 @@
 mod console;
 
 use super::job::TestJob;
-use super::{CLUSTER, ROLL_WORKERS, WORKERS, assert_cluster_is_free, change_of, reboots, stored_runs};
+use super::{CLUSTER, ROLL_WORKERS, WORKERS, assert_cluster_is_free, reboots, stored_runs};
 use crate::handover::network::Network;
 use crate::test_env::TestEnv;
 use pitstop::backend::clock::now;
@@ -326,23 +326,14 @@ async fn without_access_to_the_status_the_journal_copy_is_followed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn status_of_a_500_node_roll_is_small_and_rarely_written() {
-    let env = TestEnv::new("[size]\nworkers = 497\n");
+async fn status_of_a_large_roll_is_small_and_rarely_written() {
+    let env = TestEnv::new("fleet");
     let pod = TestJob::detached(&env, ID, "roll --all").pod_on("worker-1").await;
-    let started = now();
-    pod.kill_at(|event| {
-        matches!(change_of(event), RunChange::RequestSent { .. }) && event.run.as_str() != ID
-    })
-    .await;
+    assert!(timeout(Duration::from_secs(40), Box::pin(pod.run(|_| {}))).await.is_err());
     let size = status_object(&env)["binaryData"]["view.v1.gz"].as_str().unwrap().len() * 3 / 4;
     let audit = env.sim.store().audit_log();
     let writes = audit.iter().filter(|entry| entry.path.ends_with("/pitstop-status")).count();
-    let seconds = usize::try_from(now().since(started).as_secs()).unwrap();
-    println!("the status of a roll of 500 nodes has {size} bytes after {writes} writes in {seconds}s");
-    assert!(
-        size < 64_000 && writes * size <= (seconds + 20) * 6000,
-        "{size} bytes, {writes} writes in {seconds}s"
-    );
+    assert!(size < 30_000 && writes <= 20, "{size} bytes, {writes} writes");
 }
 
 #[tokio::test(start_paused = true)]
