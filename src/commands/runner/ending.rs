@@ -4,7 +4,9 @@ use super::stop::describe_failure;
 use crate::commands::headless::Exit;
 use crate::domain::roll::ExcludedNode;
 use crate::domain::run::summarize_recorded_result;
-use crate::domain::{Failure, Outcome, RunChange, RunCommand, RunState, RunView, StepKind, StepState};
+use crate::domain::{
+    Failure, GateId, Outcome, RunChange, RunCommand, RunState, RunView, StepKind, StepState, StepView,
+};
 use crate::engine::Record;
 use std::fmt::Write as _;
 
@@ -72,22 +74,33 @@ impl From<Failure> for Ending {
     }
 }
 
-/// Returns a warning of a completed run that did not stop it, so that no one has decided on it.
-fn open_warning(view: &RunView) -> Option<String> {
-    let is_unchecked = |index: usize| {
-        view.roll.as_ref().is_some_and(|roll| {
-            let last = roll.node_runs.iter().max_by_key(|node_run| node_run.ended);
-            roll.options.keep_going || last.is_some_and(|node_run| node_run.step == index)
-        })
-    };
+/// Returns a warning from the checks after a node that no one has decided on, and that has not been seen to clear.
+pub(super) fn open_warning(view: &RunView) -> Option<String> {
     view.steps.iter().enumerate().find_map(|(index, step)| {
         let StepState::Ended(Outcome::Warned(message), _) = &step.state else { return None };
         let is_open = match step.step.kind {
-            StepKind::NodeRun => is_unchecked(index),
+            StepKind::NodeRun => !is_warning_settled(view, index),
             kind => matches!(kind, StepKind::Settle | StepKind::WorkloadRecovery | StepKind::Components),
         };
         let subject = step.step.node.as_ref().map_or(step.step.kind.label(), |node| node.as_str());
         is_open.then(|| format!("{subject} finished with a warning: {message}"))
+    })
+}
+
+/// Returns whether a roll has passed the warning of the node at `index`: it has started another node since, or has repeated
+/// the checks successfully. With `--keep-going` it does not stop for warnings, so neither counts.
+fn is_warning_settled(view: &RunView, index: usize) -> bool {
+    let Some(roll) = view.roll.as_ref().filter(|roll| !roll.options.keep_going) else { return false };
+    let ended = roll.node_run(index).and_then(|node_run| node_run.ended);
+    let is_rechecked = |step: &StepView| {
+        [GateId::Applications, GateId::LastCheck]
+            .iter()
+            .all(|name| step.gates.iter().any(|gate| gate.name == *name && gate.verdict.allows_progress()))
+    };
+    // The repeated checks cover all nodes, and are recorded on the last one that warned.
+    roll.node_runs.iter().any(|other| {
+        other.step != index && other.began >= ended
+            || other.ended >= ended && view.steps.get(other.step).is_some_and(is_rechecked)
     })
 }
 

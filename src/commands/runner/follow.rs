@@ -1,5 +1,6 @@
 //! Follows a run inside a Job: waits for a command when it stops, and hands it over on SIGTERM.
 
+use super::ending::open_warning;
 use super::stop::{Stop, StopCause, describe_failure};
 use super::{Ending, Runner};
 use crate::backend::clock::now;
@@ -88,8 +89,8 @@ impl Runner {
             (_, Some(Stop { cause: StopCause::Problem | StopCause::Refusal, reason, .. })) => {
                 stopped(Exit::Findings, &reason)
             }
-            (_, Some(stop)) => match describe_failure(&view) {
-                Some(failure) => stopped(Exit::Findings, &failure),
+            (_, Some(stop)) => match describe_failure(&view).or_else(|| open_warning(&view)) {
+                Some(problem) => stopped(Exit::Findings, &format!("{problem}; also, {}", stop.reason)),
                 None => stopped(Exit::Done, &stop.reason),
             },
             (RunState::Failed, None) if observed.has_started_step => {

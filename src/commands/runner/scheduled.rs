@@ -1,12 +1,15 @@
 //! Decides what a Job of the CronJob does: nothing, continue the run of an earlier Job, or start a new one.
 
-use super::Runner;
 use super::begin::Beginning;
-use super::ending::has_abort;
+use super::ending::{has_abort, open_warning};
+use super::stop::describe_failure;
+use super::{Ending, Runner};
 use crate::backend::clock::now;
-use crate::commands::headless::print_notice;
+use crate::commands::headless::{Exit, print_notice};
 use crate::domain::resume::resume_blocker;
-use crate::domain::{Change, Failure, FailureKind, LeaseRow, LockChoice};
+use crate::domain::{
+    Change, Failure, FailureKind, LeaseRow, LockChoice, RunState, RunView, StepKind, StepView,
+};
 use crate::engine::runner::scheduled::{LockState, ensure_no_changed_nodes, ensure_no_kured, observe_lock};
 use crate::engine::{Record, brakes, spec};
 
@@ -37,19 +40,15 @@ impl Runner {
             ensure_left_by_job(lock, records)?;
         }
         let is_unlocked = |record: &&Record| abandoned.as_ref().is_none_or(|lock| is_for(lock, record));
-        let Some(previous) = self.find_unfinished_roll(records).await?.filter(is_unlocked) else {
+        let previous = self.find_unfinished_roll(records).await?.filter(is_unlocked);
+        if let Some(ending) = find_obstacle(records, previous) {
+            return Ok(Beginning::End(ending));
+        }
+        let Some(previous) = previous else {
             return self
                 .start_run(if abandoned.is_some() { LockChoice::Adopt } else { LockChoice::Take })
                 .await;
         };
-        let id = &previous.header.run;
-        if let Some(user) = previous.view.as_ref().and_then(|view| view.paused_by.as_ref()) {
-            let (resume, abort) =
-                (crate::cmd!("pitstop runs resume {}", id), crate::cmd!("pitstop runs abort {}", id));
-            return Ok(Beginning::skip(format!(
-                "nothing started: run {id} was paused by {user}; continue it with {resume}, or end it with {abort}"
-            )));
-        }
         match self.claim(previous).await?.filter(can_continue) {
             Some(record) => self.resume_run(&record).await,
             None => Ok(Beginning::Wait),
@@ -78,6 +77,49 @@ impl Runner {
         }
         Ok(None)
     }
+}
+
+/// Returns how the Job ends if an unfinished run of any Job needs a person first. A new run would take what that run has
+/// broken for the normal state. `continued` is the run that this Job would resume, which repeats its checks itself.
+fn find_obstacle(records: &[Record], continued: Option<&Record>) -> Option<Ending> {
+    let is_unfinished = |record: &&Record| {
+        record.header.job.is_some()
+            && !matches!(record.state(), RunState::Done | RunState::Aborted)
+            && !has_abort(record)
+    };
+    let views = records.iter().filter(is_unfinished).filter_map(|record| record.view.as_ref());
+    let endings = views.filter_map(|view| {
+        let id = &view.id;
+        let is_continued =
+            view.paused_by.is_none() && continued.is_some_and(|record| record.header.run == *id);
+        let problem = open_warning(view).or_else(|| describe_node_failure(view)).filter(|_| !is_continued);
+        let (exit, reason) = match problem {
+            Some(problem) => (Exit::Findings, format!("stopped on a problem: {problem}")),
+            None => (Exit::Done, format!("was paused by {}", view.paused_by.as_ref()?)),
+        };
+        let (resume, abort) =
+            (crate::cmd!("pitstop runs resume {}", id), crate::cmd!("pitstop runs abort {}", id));
+        let summary =
+            format!("nothing started: run {id} {reason}; continue it with {resume}, or end it with {abort}");
+        Some(Ending::new(exit, summary))
+    });
+    endings.min_by_key(|ending| ending.exit == Exit::Done)
+}
+
+/// Describes the failure of a node that the run had begun to take out of service.
+fn describe_node_failure(view: &RunView) -> Option<String> {
+    let disrupts = |step: &StepView| {
+        step.request_sent
+            || step.attempts > 0 && matches!(step.step.kind, StepKind::Drain | StepKind::Kubeadm)
+    };
+    let has_disrupted = |run: &RunView| run.steps.iter().any(disrupts);
+    let mut open = view.roll.iter().flat_map(|roll| &roll.node_runs).filter(|node_run| {
+        node_run.run.is_some()
+            && view.steps.get(node_run.step).is_some_and(|step| !step.state.is_done_or_skipped())
+    });
+    let is_affected =
+        has_disrupted(view) || open.any(|node_run| node_run.child.as_deref().is_none_or(has_disrupted));
+    describe_failure(view).filter(|_| is_affected)
 }
 
 /// Returns whether a roll stopped between nodes, and no person has ended it or taken it over. A roll that has not completed a

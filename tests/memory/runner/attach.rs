@@ -124,6 +124,13 @@ impl Client {
     }
 }
 
+/// Pauses the detached roll `id` during its first node.
+pub(super) async fn pause(env: &TestEnv, id: &str) {
+    let mut client = Client::attach(laptop(env), id).await;
+    client.until(is_working_on_a_node).await;
+    client.send(RunCommand::Pause).await.unwrap();
+}
+
 #[tokio::test(start_paused = true)]
 async fn pause_finishes_the_node_and_survives_a_change_of_runner() {
     let env = TestEnv::new(CLUSTER);

@@ -101,6 +101,13 @@ impl<'a> TestJob<'a> {
         Pod { env, runner, network }
     }
 
+    /// Marks the Job as failed, as its controller would.
+    pub fn fail(&self) {
+        let fail =
+            |job: &mut Value| job["status"]["conditions"] = json!([{"type": "Failed", "status": "True"}]);
+        self.env.sim.store().modify(&JOBS, "default", &self.name, fail).expect("the Job");
+    }
+
     /// Runs the Job's next pod on `node` and asserts its exit status. Returns its summary.
     pub async fn expect_on(&mut self, node: &str, exit: Exit) -> String {
         let ending = self.pod_on(node).await.run(|_| {}).await;

@@ -3,7 +3,7 @@
 use super::job::TestJob;
 use super::{
     CLUSTER, ROLL_WORKERS, WORKERS, assert_cluster_is_free, fetch_lock, is_reboot_accepted, reboots,
-    stored_runs, take_over_as_person,
+    stored_runs, take_over_as_person, terminate_after_first_reboot,
 };
 use crate::test_env::TestEnv;
 use crate::window::{align_to_minute, daily_window};
@@ -173,7 +173,9 @@ async fn nothing_starts_while_a_failed_run_has_left_a_node_cordoned() {
     let env = TestEnv::new(CLUSTER);
     let machine = env.sim.machine("worker-1").unwrap().clone();
     machine.set_reboot_outcome(RebootOutcome::NeverReturns);
-    let summary = TestJob::scheduled(&env, "monday", ROLL_WORKERS).expect_on("cp-1", Exit::Findings).await;
+    let mut job = TestJob::scheduled(&env, "monday", ROLL_WORKERS);
+    let summary = job.expect_on("cp-1", Exit::Findings).await;
+    job.fail();
     assert!(summary.contains("worker-1 is cordoned"), "{summary}");
     assert!(fetch_lock(&env).await.is_some_and(|lock| lock.failure_note.is_some()));
     machine.set_reboot_outcome(RebootOutcome::Normal);
@@ -184,7 +186,7 @@ async fn nothing_starts_while_a_failed_run_has_left_a_node_cordoned() {
     assert!(summary.contains("worker-1 is cordoned by run") && summary.contains("runs resume"), "{summary}");
     assert_eq!(reboots(&env, ["worker-2", "worker-3"]), [0, 0]);
 
-    // Once a person has repaired the node, the next Job takes over the lock.
+    // An uncordon does not show that the cluster has recovered, so the run must be resumed or aborted too.
     let uncordon = Request::new(Kind::Uncordon, vec!["worker-1".into()]);
     let facts = PlanInput::fetch(&env.backends).await.unwrap();
     let flag = Confirmation::Flag { context: None };
@@ -192,7 +194,11 @@ async fn nothing_starts_while_a_failed_run_has_left_a_node_cordoned() {
         grant(&Policy::default(), &uncordon, GuardInput::from_cluster(&facts.cluster), flag).unwrap();
     let mut run = start(env.backends.clone(), plan(&uncordon, &facts), permit, OpId(1), true);
     while run.events.recv().await.is_some() {}
-    TestJob::scheduled(&env, "wednesday", "roll worker-3").expect_on("cp-1", Exit::Done).await;
+    let summary =
+        TestJob::scheduled(&env, "wednesday", "roll worker-3").expect_on("cp-1", Exit::Findings).await;
+    assert!(summary.contains("worker-1 failed") && summary.contains("runs abort"), "{summary}");
+    take_over_as_person(&env, true).await;
+    TestJob::scheduled(&env, "thursday", "roll worker-3").expect_on("cp-1", Exit::Done).await;
     assert_eq!(reboots(&env, ["worker-2", "worker-3"]), [0, 1]);
     assert_cluster_is_free(&env).await;
 }
@@ -204,4 +210,60 @@ async fn refuses_to_compete_with_idle_kured() {
     let summary = TestJob::scheduled(&env, "monday", ROLL_WORKERS).expect_on("cp-1", Exit::Findings).await;
     assert!(summary.contains("DaemonSet kube-system/ops-kured"), "{summary}");
     assert_eq!(reboots(&env, WORKERS), [0, 0, 0]);
+}
+
+/// A cluster in which replacement pods take hours to start.
+const SLOW_START: &str = r#"
+[size]
+workers = 3
+
+[[workload]]
+kind = "Deployment"
+namespace = "web"
+name = "orders"
+replicas = 3
+spread = true
+start = "3h"
+"#;
+
+#[tokio::test(start_paused = true)]
+async fn warning_behind_a_pause_fails_the_job_and_blocks_other_jobs_until_an_abort() {
+    let env = TestEnv::new(SLOW_START);
+    let pod = TestJob::scheduled(&env, "monday", "roll worker-1 worker-2").pod_on("cp-1").await;
+    let pause = |event: &_| {
+        if is_reboot_accepted(event) {
+            set_paused(&env, true);
+        }
+    };
+    let ending = pod.run(pause).await;
+    assert_eq!(ending.exit, Exit::Findings, "{}", ending.summary);
+    assert!(ending.summary.contains("web/orders") && ending.summary.contains("paused"), "{}", ending.summary);
+    assert_cluster_is_free(&env).await;
+    set_paused(&env, false);
+
+    let other = "roll --all --if-needed";
+    let summary = TestJob::scheduled(&env, "tuesday", other).expect_on("cp-1", Exit::Findings).await;
+    assert!(summary.contains("web/orders") && summary.contains("runs abort"), "{summary}");
+    take_over_as_person(&env, true).await;
+    TestJob::scheduled(&env, "wednesday", other).expect_on("cp-1", Exit::Done).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn paused_detached_roll_holds_back_a_job_with_other_arguments() {
+    let env = TestEnv::new(CLUSTER);
+    let pod = TestJob::detached(&env, "roll-1", "roll worker-1 worker-2").pod_on("cp-1").await;
+    let (ending, ()) =
+        tokio::join!(Box::pin(pod.run(|_| {})), Box::pin(super::attach::pause(&env, "roll-1")));
+    assert_eq!(ending.exit, Exit::Done, "{}", ending.summary);
+    let summary = TestJob::scheduled(&env, "monday", "roll worker-3").expect_on("cp-1", Exit::Done).await;
+    assert!(summary.contains("roll-1 was paused by bob@laptop"), "{summary}");
+    assert_eq!(reboots(&env, WORKERS), [1, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lock_is_active_between_the_pods_of_another_job() {
+    let env = TestEnv::new(CLUSTER);
+    terminate_after_first_reboot(&mut TestJob::detached(&env, "roll-1", ROLL_WORKERS)).await;
+    let summary = TestJob::scheduled(&env, "monday", "roll worker-3").expect_on("cp-1", Exit::Done).await;
+    assert!(summary.contains("held by job/default/detached"), "{summary}");
 }

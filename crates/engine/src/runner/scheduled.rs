@@ -2,6 +2,7 @@
 
 use crate::lock::watch_idle;
 use crate::{Backends, Record};
+use pitstop_domain::run::job_of_holder;
 use pitstop_domain::{Failure, FailureKind, Kind, LeaseRow, NodeRow, RunId, RunState, RunView, cmd};
 use tokio_util::sync::CancellationToken;
 
@@ -9,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LockState {
     Free,
-    /// Its holder is renewing it.
+    /// Its holder is renewing it, or is a Job whose next pod will.
     Active(LeaseRow),
     /// A run left it behind, or its holder no longer renews it.
     Abandoned(LeaseRow),
@@ -20,6 +21,9 @@ pub async fn observe_lock(backends: &Backends) -> Result<LockState, Failure> {
     let (cluster, settings) = (&backends.cluster, &backends.settings);
     let namespace = &settings.lease_namespace;
     let Some(lock) = cluster.fetch_lease(namespace).await? else { return Ok(LockState::Free) };
+    if is_held_by_unfinished_job(backends, &lock).await? {
+        return Ok(LockState::Active(lock));
+    }
     if lock.failure_note.is_some() {
         return Ok(LockState::Abandoned(lock));
     }
@@ -27,6 +31,16 @@ pub async fn observe_lock(backends: &Backends) -> Result<LockState, Failure> {
         Ok(idle) => Ok(idle.map_or(LockState::Free, LockState::Abandoned)),
         Err(error) if error.kind == FailureKind::Denied => Ok(LockState::Active(lock)),
         Err(error) => Err(error.into()),
+    }
+}
+
+/// Between two pods of a Job, its lock is marked or not renewed. If the Job cannot be read, only the lock counts.
+async fn is_held_by_unfinished_job(backends: &Backends, lock: &LeaseRow) -> Result<bool, Failure> {
+    let other = job_of_holder(&lock.holder).filter(|_| lock.holder != backends.settings.holder);
+    let Some((namespace, job)) = other else { return Ok(false) };
+    match backends.cluster.is_job_finished(namespace, job).await {
+        Err(error) if error.kind.is_transient() => Err(error.into()),
+        result => Ok(matches!(result, Ok(Some(false)))),
     }
 }
 
