@@ -359,3 +359,46 @@ async fn abort_in_automatic_mode_is_carried_out_and_starts_no_other_node() {
     assert_eq!(view.state, RunState::Aborted, "{}", describe_roll(&view));
     assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
 }
+
+#[tokio::test(start_paused = true)]
+async fn decision_is_shown_for_the_failed_node_before_a_waiting_one() {
+    let env = TestEnv::new("default");
+    let options = RollOptions { max_unavailable: "2".parse().expect("a limit"), ..no_canary_options() };
+    let mut roll = RollDriver::start(&env, &WORKERS, options, flag_confirmation()).await;
+    let started = |view: &RunView| {
+        view.roll.iter().flat_map(|roll| &roll.node_runs).filter(|node| node.child.is_some()).count()
+    };
+    while roll.view.as_ref().map_or(0, started) < 2 {
+        roll.next_event().await.expect("two node runs");
+    }
+    let mut view = roll.view().clone();
+    let node_runs =
+        view.roll.iter_mut().flat_map(|roll| &mut roll.node_runs).filter(|node| node.child.is_some());
+    let mut failed = None;
+    for (node_run, state) in node_runs.zip([RunState::Waiting, RunState::Failed]) {
+        node_run.child.as_mut().expect("a run").state = state;
+        failed = Some(node_run.step);
+    }
+    assert_eq!(view.current(), failed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn queued_node_with_an_interrupted_run_is_not_postponed() {
+    let env = TestEnv::new("default");
+    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    roll.wait_until(node_step_started(DRAIN_STEP)).await;
+    let record = interrupt(&env, roll).await;
+    let mut roll = resume_roll(&env, &env.backends, &record, false);
+    let step = loop {
+        roll.wait_until(|change| matches!(change, RunChange::State { state: RunState::Waiting, .. })).await;
+        let step = roll.view().current().expect("a step");
+        if is_node_run(roll.view(), step) {
+            break step;
+        }
+        roll.send(RunCommand::Confirm(step)).await;
+    };
+    roll.send(RunCommand::Postpone(step)).await;
+    let is_answer = |change: &RunChange| matches!(change, RunChange::Noted { .. } | RunChange::Queued { .. });
+    let answer = roll.wait_until(is_answer).await;
+    assert!(format!("{answer:?}").contains("worker-1 cannot be postponed"), "{answer:?}");
+}

@@ -164,7 +164,12 @@ impl RollView {
         if run.steps.iter().any(|view| view.is_undo) {
             return None;
         }
-        if let Some(stuck) = self.running(run).find(|node_run| node_run.is_stuck()) {
+        // The driver applies a decision to a failed run first.
+        let has_failed = |node_run: &NodeRunView| {
+            node_run.child.as_ref().is_some_and(|child| child.state == RunState::Failed)
+        };
+        let stuck = self.running(run).filter(|node_run| node_run.is_stuck());
+        if let Some(stuck) = stuck.min_by_key(|node_run| !has_failed(node_run)) {
             return Some(stuck.step);
         }
         let is_waiting = matches!(run.state, RunState::Waiting | RunState::Paused);

@@ -127,7 +127,8 @@ impl Driver {
         }
     }
 
-    /// Moves a node to the end of the queue, undoing its run if it is active. Refused once its reboot was requested.
+    /// Moves a node to the end of the queue, undoing its run if it is active. Refused once its reboot was requested,
+    /// and while the run of an earlier process waits to be resumed, because nothing would undo that run.
     async fn postpone_node(&mut self, runs: &mut NodeRuns, step: usize) {
         let queued = self.shared.events.with_roll(|roll| Some(roll.queue.contains(&step)));
         let name = self.shared.plan.steps.get(step).and_then(|step| step.node.clone());
@@ -141,6 +142,10 @@ impl Driver {
             self.record_decision(step, RunCommand::Postpone(step), ()).await;
             child.undo(Disposition::Postpone("requested by user".to_owned())).await;
         } else if queued == Some(true) {
+            if self.shared.events.with_roll(|roll| roll.node_run(step)?.run.clone()).is_some() {
+                let text = format!("{name} cannot be postponed until its interrupted run has been resumed");
+                return self.reject(step, text).await;
+            }
             self.record_decision(step, RunCommand::Postpone(step), ()).await;
             self.requeue_last(step, format!("{name} postponed by user to the end of the queue")).await;
         }
