@@ -102,6 +102,9 @@ async fn terminate_after_first_reboot(job: &mut TestJob<'_>) {
     let terminate = pod.runner.terminate.clone();
     let ending = pod
         .run(|event| {
+            if let RunChange::Noted { text, .. } = &event.change {
+                assert!(!text.contains("runs resume"), "the Job's next pod resumes the run: {text}");
+            }
             if is_reboot_accepted(event) {
                 terminate.cancel()
             }

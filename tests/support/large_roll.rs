@@ -102,6 +102,8 @@ impl LargeRoll {
             node: "cp-1".into(),
             job: "roll".to_owned(),
             job_uid: "1".to_owned(),
+            is_scheduled: false,
+            requested_by: None,
             snapshot_volume: None,
         };
         let mut backends = self.env.backends.clone();

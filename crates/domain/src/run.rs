@@ -223,6 +223,8 @@ pub enum RunCommand {
     },
     Retry,
     Skip,
+    /// Records that a user on another machine left a pod on its node. The drain applies this, not the driver.
+    SkipPod(crate::PodKey),
     Abort,
     /// Overrides a failed check for this run, with a reason. Checks that make a reboot unsafe cannot be overridden.
     Accept {

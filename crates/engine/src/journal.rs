@@ -68,6 +68,9 @@ pub struct JournalHeader {
     /// The UID of the Job that the process belonged to, if it was a runner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<String>,
+    /// The user who created that Job with `--detach`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requested_by: Option<String>,
     /// How the run was confirmed: `key`, `typed` or `flag`.
     pub confirmed: String,
     pub program: String,

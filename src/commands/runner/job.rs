@@ -9,9 +9,7 @@ pub struct Job {
     pub identity: RunnerIdentity,
     /// The ID that `--detach` chose for the run. `None` in a scheduled Job.
     pub run: Option<RunId>,
-    /// Who started a detached run.
-    pub requested_by: Option<String>,
-    /// What that user confirmed, as JSON.
+    /// What the user confirmed, as JSON.
     pub confirmed: Option<String>,
 }
 
@@ -35,16 +33,17 @@ impl Job {
                 node: required("PITSTOP_NODE_NAME")?.as_str().into(),
                 job: required("PITSTOP_JOB_NAME")?,
                 job_uid: required("PITSTOP_JOB_UID")?,
+                is_scheduled: optional("PITSTOP_RUN_ID").is_none(),
+                requested_by: optional("PITSTOP_REQUESTED_BY"),
                 snapshot_volume: optional("PITSTOP_SNAPSHOT_VOLUME").map(Into::into),
             },
             run: optional("PITSTOP_RUN_ID").map(RunId),
-            requested_by: optional("PITSTOP_REQUESTED_BY"),
             confirmed: optional("PITSTOP_CONFIRMED"),
         })
     }
 
     /// Returns whether a CronJob created this Job, as opposed to `--detach`.
     pub fn is_scheduled(&self) -> bool {
-        self.run.is_none()
+        self.identity.is_scheduled
     }
 }

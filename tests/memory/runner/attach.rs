@@ -379,3 +379,33 @@ async fn roll_in_another_terminal_can_be_paused_and_continued() {
     }
     assert!(has_paused && reboots(&env, WORKERS) == [1, 1, 1]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn skipped_pod_counts_only_for_its_attempt_and_the_report_names_everyone() {
+    let env = TestEnv::new(BLOCKED);
+    let id = "reboot-worker-1-1";
+    let args = "reboot worker-1 --accept drain-blocked=test";
+    let runner = TestJob::detached(&env, id, args).pod_on("cp-1").await;
+    let user = async {
+        let is_draining =
+            |view: &RunView| view.current().is_some_and(|step| view.steps[step].has_remaining_pods());
+        let position = Client::attach(laptop(&env), id).await.until(is_draining).await.position();
+        let pods = env.backends.cluster.list_pods_in_namespace("shop").await.unwrap();
+        let pod = &pods.iter().find(|pod| pod.node == Some("worker-1".into())).unwrap().key;
+        for (name, attempt, reply) in [("a", 9, "has advanced"), ("b", position.attempt, "accepted")] {
+            let (position, expires) =
+                (RunPosition { attempt, ..position.clone() }, now().plus(Duration::from_mins(1)));
+            let command = json!({"run": id, "position": position, "by": BOB, "expires": expires, "action": {"skip_pod": pod}});
+            let add = |map: &mut Value| map["data"][format!("command.{name}")] = json!(command.to_string());
+            env.sim.store().modify(&CONFIG_MAPS, "kube-system", "pitstop-status", add).unwrap();
+            sleep(Duration::from_secs(15)).await;
+            let data = &status_object(&env)["data"];
+            assert!(data[format!("reply.{name}")].as_str().unwrap().contains(reply), "{data}");
+        }
+        (BOB.to_owned(), format!("skipped pod {pod}"))
+    };
+    let (_, decision) = tokio::join!(Box::pin(runner.run(|_| {})), Box::pin(user));
+    assert!(decisions(&env).await.contains(&decision));
+    let report = RunReport::new(&stored_runs(&env).await[0]);
+    assert_eq!(report.sessions[0].requested_by.as_deref(), Some("ann@desk"));
+}

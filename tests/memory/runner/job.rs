@@ -78,6 +78,8 @@ impl<'a> TestJob<'a> {
             node: node.into(),
             job: self.name.clone(),
             job_uid: self.uid.clone(),
+            is_scheduled: self.run.is_none(),
+            requested_by: self.run.as_ref().map(|_| "ann@desk".to_owned()),
             snapshot_volume: Some(env.backends.settings.snapshot_dir.clone()),
         };
         let mut network = Network::default();
@@ -90,7 +92,7 @@ impl<'a> TestJob<'a> {
         backends.settings.runner = Some(identity.clone());
         backends.apply_host_access();
         let runner = Runner {
-            job: Job { identity, run: self.run.clone(), requested_by: None, confirmed: None },
+            job: Job { identity, run: self.run.clone(), confirmed: None },
             backends,
             policy: Policy { context: "sim".into(), protected: vec!["*".into()], ..Policy::default() },
             flags: parse_flags(self.args),

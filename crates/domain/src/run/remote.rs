@@ -131,7 +131,11 @@ impl RunView {
         // These mean the same at every step. While the run advances, the others name their step or decide nothing.
         let is_general =
             matches!(command, C::Pause | C::Abort | C::Settle(_) | C::Interval { .. } | C::Unblock { .. });
-        let has_advanced = (current.is_stopped || position.is_stopped) && current != *position;
+        // A pod of the same name may be on the next node of a roll. A single run may still be on its way to the drain.
+        let is_for_one_drain = matches!(command, C::SkipPod(_))
+            && (self.roll.is_some() || current.step == position.step && position.attempt > 0);
+        let has_advanced =
+            (current.is_stopped || position.is_stopped || is_for_one_drain) && current != *position;
         let reason = match command {
             _ if self.ended.is_some() => "the run has ended",
             C::HandOver | C::PauseAfterNode => "a detached run does not support this command",

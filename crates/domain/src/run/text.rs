@@ -272,6 +272,7 @@ pub fn describe_command(command: &RunCommand) -> String {
         RunCommand::Unblock { node, reason } => format!("unblocked {node} with {reason}"),
         RunCommand::Retry => "retried".to_owned(),
         RunCommand::Skip => "skipped".to_owned(),
+        RunCommand::SkipPod(pod) => format!("skipped pod {pod}"),
         RunCommand::Abort => "aborted".to_owned(),
         RunCommand::Accept { gate, reason, .. } => format!("overrode check {gate}: {reason}"),
         RunCommand::Settle(duration) => format!("set the wait time to {}", format_duration(*duration)),
@@ -289,7 +290,16 @@ pub fn describe_command(command: &RunCommand) -> String {
 
 fn is_implied_by_later_events(command: &RunCommand) -> bool {
     use RunCommand::{Accept, Extend, HandOver, Interval, Postpone, Settle};
-    !matches!(command, Accept { .. } | Settle(_) | Extend { .. } | Interval { .. } | Postpone(_) | HandOver)
+    !matches!(
+        command,
+        RunCommand::SkipPod(_)
+            | Accept { .. }
+            | Settle(_)
+            | Extend { .. }
+            | Interval { .. }
+            | Postpone(_)
+            | HandOver
+    )
 }
 
 fn temporary_changes_entry(changes: &[TemporaryChange]) -> LogEntry {

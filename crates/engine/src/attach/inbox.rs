@@ -5,14 +5,17 @@ use crate::context::RunContext;
 use parking_lot::Mutex;
 use pitstop_backend::clock::now;
 use pitstop_domain::run::RunPosition;
-use pitstop_domain::{Permit, RunCommand, RunId, RunState, RunView, Stamp};
+use pitstop_domain::{Permit, PodKey, RunChange, RunCommand, RunId, RunState, RunView, Stamp};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 
 pub(super) const EXPIRED: &str = "it has expired";
 const NOT_APPLICABLE: &str = "it does not apply to the current step";
+/// How long a drain may take to acknowledge that it skips a pod.
+const SKIP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A command from another machine on its way to the driver.
 pub(super) struct Delivery {
@@ -28,6 +31,32 @@ pub(super) struct Delivery {
 pub(super) struct Endpoint {
     pub(super) deliveries: mpsc::Sender<Delivery>,
     pub(super) permit: Permit,
+    /// A strong reference would keep the run's event stream open.
+    shared: Weak<RunContext>,
+}
+
+impl Endpoint {
+    /// Asks the drain at `position` to leave `pod` on its node, and records that `by` decided so.
+    pub(super) async fn skip_pod(
+        &self,
+        pod: PodKey,
+        position: &RunPosition,
+        by: String,
+    ) -> Result<(), String> {
+        let run = || self.shared.upgrade().ok_or("the run has ended");
+        let command = RunCommand::SkipPod(pod.clone());
+        let check = |view: &RunView| view.remote_refusal(&command, position).map_or(Ok(view.current()), Err);
+        let step = run()?.events.with_view(check).ok_or(NOT_APPLICABLE)??.unwrap_or(0);
+        let reserved = run()?.backends.reserved.clone();
+        if !reserved.request_skip(&pod, SKIP_TIMEOUT).await {
+            return Err(format!("no drain is waiting for {pod}"));
+        }
+        if let Some(shared) = self.shared.upgrade() {
+            shared.events.emit(RunChange::Decided { step, command, by }).await;
+            shared.sync_journal_copy(step, false).await;
+        }
+        Ok(())
+    }
 }
 
 /// The runs of this process that take commands from other machines. Clones share the same state.
@@ -57,7 +86,8 @@ impl Inbox {
     pub(crate) fn new(shared: Arc<RunContext>, local: mpsc::Receiver<RunCommand>) -> Self {
         let (deliveries, remote) = mpsc::channel(1);
         if shared.backends.settings.runner.is_some() && shared.plan.parent.is_none() {
-            let endpoint = Endpoint { deliveries, permit: shared.permit.clone() };
+            let endpoint =
+                Endpoint { deliveries, permit: shared.permit.clone(), shared: Arc::downgrade(&shared) };
             shared.backends.remote.0.lock().insert(shared.run.clone(), endpoint);
         }
         Self { shared, local, remote, current: Mutex::default() }

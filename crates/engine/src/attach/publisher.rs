@@ -30,8 +30,6 @@ const MAX_BYTES_PER_SECOND: u64 = 4096;
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a reply is kept. It must outlive its command.
 const REPLY_RETENTION: Duration = Duration::from_mins(10);
-/// How long a drain may take to acknowledge that it skips a pod.
-const SKIP_TIMEOUT: Duration = Duration::from_mins(1);
 
 type Entries = BTreeMap<String, Option<String>>;
 
@@ -181,7 +179,7 @@ impl Publisher {
             self.written = Some((Instant::now(), Duration::from_secs(seconds)));
         }
         if let Some((id, command)) = next {
-            self.pending = Some((id, self.deliver(command, &endpoint)));
+            self.pending = Some((id, Self::deliver(command, &endpoint)));
         }
         Ok(())
     }
@@ -264,7 +262,7 @@ impl Publisher {
     }
 
     /// Hands a claimed command to whatever applies it. Dropping the sender of the answer refuses the command.
-    fn deliver(&self, command: Command, endpoint: &Endpoint) -> oneshot::Receiver<Answer> {
+    fn deliver(command: Command, endpoint: &Endpoint) -> oneshot::Receiver<Answer> {
         let (answer, receiver) = oneshot::channel();
         let Command { position, by, expires, action, .. } = command;
         match action {
@@ -272,11 +270,10 @@ impl Publisher {
                 drop(endpoint.deliveries.try_send(Delivery { command, position, by, expires, answer }));
             }
             Action::SkipPod(pod) => {
-                let reserved = self.backends.reserved.clone();
+                let endpoint = endpoint.clone();
                 tokio::spawn(async move {
-                    let is_skipped = reserved.request_skip(&pod, SKIP_TIMEOUT).await;
-                    let refusal = || Answer::Refused(format!("no drain is waiting for {pod}"));
-                    drop(answer.send(if is_skipped { Answer::Accepted } else { refusal() }));
+                    let result = endpoint.skip_pod(pod, &position, by).await;
+                    drop(answer.send(result.map_or_else(Answer::Refused, |()| Answer::Accepted)));
                 });
             }
         }

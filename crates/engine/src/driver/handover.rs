@@ -34,6 +34,10 @@ impl Driver {
         let copier = Copier::new(&shared.backends, &shared.run, &shared.permit);
         let resume = crate::cmd!("pitstop runs resume {}", shared.run);
         let change = match Box::pin(copier.copy(shared.renewer().as_deref(), true)).await {
+            // The runner reports who continues: its Job's next pod, or a person.
+            None if self.is_in_job() => {
+                RunChange::Noted { step, text: "handed over".to_owned(), warn: false }
+            }
             None => RunChange::Noted {
                 step,
                 text: format!("handed over; to resume it, run: {resume}"),

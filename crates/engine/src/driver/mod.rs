@@ -151,6 +151,7 @@ fn journal_header(run: &RunId, plan: &Plan, backends: &Backends, permit: &Permit
         command_flags: backends.cluster.command_target().flags(),
         holder: settings.holder.clone(),
         job: settings.runner.as_ref().map(|runner| runner.job_uid.clone()),
+        requested_by: settings.runner.as_ref().and_then(|runner| runner.requested_by.clone()),
         confirmed: permit.confirmation().name().to_owned(),
         program: env!("CARGO_PKG_VERSION").to_owned(),
         pid: std::process::id(),

@@ -17,6 +17,7 @@ fn header(run: &str) -> JournalHeader {
         command_flags: String::new(),
         holder: "ann@desk".into(),
         job: None,
+        requested_by: None,
         confirmed: "typed".into(),
         program: "0".into(),
         pid: 1,

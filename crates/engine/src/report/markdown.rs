@@ -167,7 +167,9 @@ fn write_header(page: &mut Markdown, report: &RunReport) {
     let until = report.ended.map_or_else(|| "(not finished)".to_owned(), format_timestamp);
     let took = format_millis(report.duration_ms());
     page.line(&format!("- from {} to {until}, {took}", format_timestamp(report.started)));
-    for (index, DrivingProcess { by, confirmed, at, program, pid }) in report.sessions.iter().enumerate() {
+    for (index, session) in report.sessions.iter().enumerate() {
+        let DrivingProcess { by, requested_by, confirmed, at, program, pid } = session;
+        let by = requested_by.as_ref().map_or_else(|| by.clone(), |user| format!("{by} for {user}"));
         let (verb, at) = (if index == 0 { "started" } else { "resumed" }, format_timestamp(*at));
         page.item(&format!("{verb} by {by} at {at} (confirmed: {confirmed}; pitstop {program}, PID {pid})"));
     }

@@ -30,6 +30,9 @@ use serde::Serialize;
 pub struct DrivingProcess {
     /// The user who ran the process, as `user@host`.
     pub by: String,
+    /// The user who created the process's Job with `--detach`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requested_by: Option<String>,
     /// How the run was confirmed: `key`, `typed` or `flag`.
     pub confirmed: String,
     pub at: Stamp,
@@ -175,6 +178,7 @@ impl RunReport {
 fn driving_process(header: &JournalHeader) -> DrivingProcess {
     DrivingProcess {
         by: header.holder.clone(),
+        requested_by: header.requested_by.clone(),
         confirmed: header.confirmed.clone(),
         at: header.at,
         program: header.program.clone(),

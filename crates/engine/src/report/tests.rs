@@ -20,6 +20,7 @@ fn header(at: i64) -> JournalHeader {
         command_flags: String::new(),
         holder: "ann@desk".into(),
         job: None,
+        requested_by: None,
         confirmed: "typed".into(),
         program: "0".into(),
         pid: 7,

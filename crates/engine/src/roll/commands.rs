@@ -57,7 +57,10 @@ impl Driver {
             RunCommand::HandOver => self.shared.hand_over.cancel(),
             RunCommand::ForNode { step, command } => self.forward_command(runs, step, *command).await,
             RunCommand::Accept { step, gate, reason } => self.accept_gate(step, gate, reason).await,
-            RunCommand::Settle(_) | RunCommand::Extend { .. } | RunCommand::Named { .. } => {}
+            RunCommand::Settle(_)
+            | RunCommand::SkipPod(_)
+            | RunCommand::Extend { .. }
+            | RunCommand::Named { .. } => {}
         }
         if decides_node {
             Box::pin(self.continue_unattended(runs)).await;

@@ -22,6 +22,10 @@ pub struct RunnerIdentity {
     pub job: String,
     /// Distinguishes the Job from an earlier one with the same name.
     pub job_uid: String,
+    /// Whether a CronJob created the Job, as opposed to `--detach`.
+    pub is_scheduled: bool,
+    /// Who started a detached run.
+    pub requested_by: Option<String>,
     /// A directory on a persistent volume, which outlives the pod.
     pub snapshot_volume: Option<PathBuf>,
 }
