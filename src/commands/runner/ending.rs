@@ -33,8 +33,9 @@ impl Ending {
             (describe_failure(view).filter(|_| has_failed), String::new())
         };
         let skipped = view.roll.iter().flat_map(|roll| &roll.left_alone);
-        let has_unknown = view.state == RunState::Done && skipped.clone().any(ExcludedNode::is_unknown);
-        let exit = if problem.is_some() || has_unknown { Exit::Findings } else { Exit::Done };
+        let is_incomplete =
+            view.state == RunState::Done && skipped.clone().any(ExcludedNode::needs_attention);
+        let exit = if problem.is_some() || is_incomplete { Exit::Findings } else { Exit::Done };
         let mut ending = Self::new(exit, format!("run {} {}{result}", view.id, view.state.verb_phrase()));
         ending.add_lines(problem);
         ending.add_leftovers(view);

@@ -7,6 +7,7 @@ use pitstop::domain::failure::FailureKind;
 use pitstop::domain::window::{Window, Windows};
 use pitstop::engine::health::HealthCheck;
 use pitstop::engine::{Backends, CommandSpec, RebootMethod};
+use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::store::resources::{JOBS, NODES};
 use serde_json::Value;
 use std::time::Duration;
@@ -166,4 +167,20 @@ async fn the_job_holds_no_local_command_and_may_have_more_settings() {
         backends.settings.service.health.after_node = Some(command("true"));
     });
     assert!(matches!(chart.detach(REBOOT).await, Ok(Launched::Started(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn disable_eviction_needs_the_permission_to_delete_pods() {
+    let chart = Chart::install(|_| {});
+    let (confirmed, line) = (confirm(&chart, REBOOT).await, format!("{REBOOT} --disable-eviction"));
+    assert_eq!(verify_now(&chart, &line, &confirmed).await, Ok(()));
+    let deletions = RequestFilter {
+        verbs: vec!["delete".into()],
+        resource: Some("pods".into()),
+        ..RequestFilter::default()
+    };
+    chart.env.sim.faults().forbid(deletions);
+    assert_eq!(verify_now(&chart, REBOOT, &confirmed).await, Ok(()));
+    let message = verify_now(&chart, &line, &confirmed).await.expect_err("a refusal");
+    assert!(message.contains("delete pods") && message.contains("rbac.extraRules"), "{message}");
 }

@@ -3,8 +3,10 @@
 use super::job::TestJob;
 use super::{CLUSTER, WORKERS, assert_cluster_is_free, is_reboot_accepted, reboots, stored_runs};
 use crate::test_env::TestEnv;
+use crate::window::{align_to_minute, daily_window};
 use pitstop::commands::headless::Exit;
 use pitstop::domain::{RunChange, RunEvent};
+use std::time::Duration;
 
 const NIGHTLY: &str = "roll --all --if-needed";
 
@@ -43,4 +45,19 @@ async fn a_successor_repeats_an_interrupted_query() {
 #[tokio::test(start_paused = true)]
 async fn a_successor_continues_with_the_selected_nodes() {
     continue_after(is_reboot_accepted).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_window_that_closes_during_the_query_is_no_failure() {
+    let env = TestEnv::new(CLUSTER).via_pod();
+    env.sim.host("worker-1").expect("a host").update_faults(|host| host.reboot_required = true);
+    let mut pod = TestJob::scheduled(&env, "monday", NIGHTLY).pod_on("cp-1").await;
+    let closes = align_to_minute(Duration::from_secs(1)).await;
+    pod.runner.backends.settings.timing.windows = daily_window(closes.plus(Duration::from_hours(20)), closes);
+    let ending = pod.run(|_| {}).await;
+    assert_eq!(ending.exit, Exit::Done, "{}", ending.summary);
+    assert!(ending.summary.contains("stopped: window closed"), "{}", ending.summary);
+    assert_eq!(reboots(&env, WORKERS), [0, 0, 0]);
+    assert!(env.host_pods().is_empty());
+    assert_cluster_is_free(&env).await;
 }

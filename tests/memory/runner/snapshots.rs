@@ -111,6 +111,26 @@ async fn single_control_plane_needs_a_volume_or_a_store() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn nightly_job_without_storage_reboots_the_workers_and_names_the_control_plane() {
+    let env = TestEnv::new("[size]\ncontrol_planes = 1\nworkers = 2\n").via_pod();
+    for node in ["cp-1", "worker-1"] {
+        env.sim.host(node).unwrap().update_faults(|host| host.reboot_required = true);
+    }
+    for name in ["monday", "tuesday"] {
+        let mut job = TestJob::scheduled(&env, name, "roll --all --if-needed");
+        let ending = pod_without_volume(&mut job, "worker-2").await.run(|_| {}).await;
+        assert_eq!(ending.exit, Exit::Findings, "{}", ending.summary);
+        assert!(
+            ending.summary.contains("cp-1") && ending.summary.contains("snapshotVolume.enabled"),
+            "{}",
+            ending.summary
+        );
+        assert_eq!(reboots(&env, ["cp-1", "worker-1"]), [0, 1], "{}", ending.summary);
+        assert_cluster_is_free(&env).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn successor_reboots_only_with_a_lasting_backup() {
     let points: [&(dyn Fn(&RunChange) -> bool + Send + Sync); 5] = [
         &|change| matches!(change, RunChange::StepStarted { step: 2, .. }),

@@ -7,11 +7,17 @@ use crate::{ClusterState, EtcdView, Failure, FailureKind, NodeName, Request};
 
 const MAX_LISTED_NODES: usize = 8;
 const UNKNOWN: &str = "unknown whether it needs a reboot";
+const NO_SNAPSHOT: &str = "it needs a reboot, but the Job has no place for the etcd snapshot";
 
 impl ExcludedNode {
-    /// Returns whether the node is skipped because its need for a reboot could not be determined.
-    pub fn is_unknown(&self) -> bool {
-        self.why.starts_with(UNKNOWN)
+    /// Skips a control-plane node whose snapshot would not outlast the Job. `fix` says what to configure.
+    pub fn without_snapshot(node: NodeName, fix: &str) -> Self {
+        Self { node, why: format!("{NO_SNAPSHOT}; {fix}") }
+    }
+
+    /// Returns whether the node is skipped although it needs a reboot, or may need one.
+    pub fn needs_attention(&self) -> bool {
+        self.why.starts_with(UNKNOWN) || self.why.starts_with(NO_SNAPSHOT)
     }
 }
 

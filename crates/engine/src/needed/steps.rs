@@ -2,15 +2,17 @@
 
 use super::{CONCURRENCY, query_host, unknown};
 use crate::host_access::{release_all, release_inherited, with_host};
-use crate::{Caller, StepContext, StepResult, prepare};
+use crate::step::backup::nodes_without_destination;
+use crate::{Caller, Prepared, StepContext, StepResult, prepare};
 use futures::{FutureExt as _, StreamExt as _};
 use pitstop_domain::host::RebootNeed;
-use pitstop_domain::roll::Selection;
+use pitstop_domain::roll::{ExcludedNode, Selection};
 use pitstop_domain::text::{abbreviate, pluralize, prefixed};
 use pitstop_domain::time::format_duration;
+use pitstop_domain::window::Windows;
 use pitstop_domain::{
-    NodeName, NodeRow, Outcome, Permit, Plan, Policy, Progress, RunChange, Step, StepKind, TemporaryChange,
-    cmd,
+    Failure, NodeName, NodeRow, Outcome, Permit, Plan, Policy, Progress, RunChange, Step, StepKind,
+    TemporaryChange, cmd,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -96,27 +98,49 @@ pub(crate) async fn query(ctx: &StepContext) -> StepResult {
 
 /// Prepares the roll of the nodes that need a reboot, and fails for the same reasons as a new roll of them would.
 pub(crate) async fn select(ctx: &StepContext) -> StepResult {
-    let selection = ctx.shared.selection.lock().selection.clone();
+    let mut selection = ctx.shared.selection.lock().selection.clone();
     selection.ensure_conclusive()?;
     if selection.needed.is_empty() {
         return Ok(Outcome::not_needed("no node to reboot"));
     }
-    let mut request = selection.narrow(&crate::spec::request_of(&ctx.shared.plan));
-    request.accept.clone_from(&ctx.shared.plan.accept);
-    request.accept.extend(ctx.permit().accepted().clone());
-    // The confirmation has been given, and `for_selection` checks what it covers.
-    let policy = Policy { context: ctx.settings().context.clone(), ..Policy::default() };
-    let caller = if ctx.shared.is_confirmed_by_flag() { Caller::Unattended } else { Caller::Prompt };
-    let prepared = prepare(ctx.backends(), &policy, &request, &caller).boxed().await?;
+    let mut prepared = prepare_roll(ctx, &selection).await?;
+    let mut left_out = Vec::new();
+    // Otherwise a schedule would never reach the workers.
+    if ctx.settings().runner.as_ref().is_some_and(|runner| runner.is_scheduled) {
+        left_out = nodes_without_destination(ctx.backends(), &prepared.plan, &prepared.facts.cluster);
+        selection.needed.retain(|node| left_out.iter().all(|entry| entry.node != *node));
+    }
+    if !left_out.is_empty() {
+        if selection.needed.is_empty() {
+            return Err(failure!(Denied, "no node can be rebooted")
+                .with_causes(left_out.iter().map(ExcludedNode::describe)));
+        }
+        prepared = prepare_roll(ctx, &selection).await?;
+    }
     if let Some(refusal) = prepared.refusals.first() {
         return Err(refusal.clone());
     }
     let permit = ctx.permit().for_selection(&prepared.request, prepared.guard_input())?;
     let mut plan = prepared.plan;
     if let Some(roll) = &mut plan.roll {
-        roll.left_alone.extend(selection.unknown);
+        roll.left_alone.extend(selection.unknown.into_iter().chain(left_out));
     }
     let message = prepared.estimate.map_or_else(|| pluralize(plan.nodes.len(), "node"), |time| time.summary);
     ctx.shared.selection.lock().next = Some((plan, permit));
     Ok(Outcome::Done(message))
+}
+
+async fn prepare_roll(ctx: &StepContext, selection: &Selection) -> Result<Prepared, Failure> {
+    let mut request = selection.narrow(&crate::spec::request_of(&ctx.shared.plan));
+    request.accept.clone_from(&ctx.shared.plan.accept);
+    request.accept.extend(ctx.permit().accepted().clone());
+    // The confirmation has been given, and `for_selection` checks what it covers.
+    let policy = Policy { context: ctx.settings().context.clone(), ..Policy::default() };
+    let caller = if ctx.shared.is_confirmed_by_flag() { Caller::Unattended } else { Caller::Prompt };
+    let mut backends = ctx.backends().clone();
+    if backends.settings.runner.is_some() {
+        // A window that has closed during the query is no failure. The roll stops for it before its first change.
+        backends.settings.timing.windows = Windows::default();
+    }
+    prepare(&backends, &policy, &request, &caller).boxed().await
 }

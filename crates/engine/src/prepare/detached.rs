@@ -90,6 +90,12 @@ pub async fn find_later_obstacles(backends: &Backends, prepared: &Prepared) -> V
         obstacles
             .extend(Box::pin(health::preview(backends, &plan, &prepared.facts.cluster, &accepted)).await.1);
     }
+    if plan.drain.disable_eviction
+        && let Ok(Some(denial)) = backends.cluster.review_access("delete", "", "pods", "", "").await
+    {
+        let failure = failure!(Forbidden, "--disable-eviction cannot be used: {denial}");
+        obstacles.push(failure.with_hint("add the rule to the chart's rbac.extraRules"));
+    }
     for probe in backends.probes.specs() {
         let pitstop_domain::ProbeTarget::Service { namespace, .. } = &probe.target else { continue };
         if let Ok(Some(denial)) =

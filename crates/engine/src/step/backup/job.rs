@@ -10,7 +10,10 @@ use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
 use pitstop_backend::host::BACKUP_DIRECTORY;
 use pitstop_backend::store::{Location, Upload, locality, retention};
-use pitstop_domain::{Change, Failure, FailureKind, NodeName, NodeRow, Outcome, Plan, Stamp, cmd};
+use pitstop_domain::roll::ExcludedNode;
+use pitstop_domain::{
+    Change, ClusterState, Failure, FailureKind, NodeName, NodeRow, Outcome, Plan, RollGroup, Stamp, cmd,
+};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -75,6 +78,20 @@ pub(super) fn check_destination<'a>(
             "the pod's disk is ephemeral, and no other control-plane host is available to keep a copy",
         )
         .with_hint(HINT))
+}
+
+/// Returns the control-plane nodes of the roll `plan` if a Job has no place where their snapshot would last.
+pub(crate) fn nodes_without_destination(
+    backends: &Backends,
+    plan: &Plan,
+    cluster: &ClusterState,
+) -> Vec<ExcludedNode> {
+    if check_destination(backends, plan, None, cluster.nodes.values()).is_ok() {
+        return Vec::new();
+    }
+    let nodes = plan.roll.iter().flat_map(|roll| &roll.nodes);
+    let control_plane = nodes.filter(|entry| entry.group == RollGroup::ControlPlane);
+    control_plane.map(|entry| ExcludedNode::without_snapshot(entry.node.clone(), HINT)).collect()
 }
 
 /// Makes sure that `files` outlast the pod, records where they are and frees the pod's disk. Any upload has succeeded.

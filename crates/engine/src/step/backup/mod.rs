@@ -6,6 +6,7 @@ mod files;
 mod job;
 mod progress;
 
+pub(crate) use job::nodes_without_destination;
 pub(super) use job::refresh_snapshot;
 
 use crate::node_cache::{self, NodeListing};
