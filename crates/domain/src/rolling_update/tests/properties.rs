@@ -45,9 +45,10 @@ proptest! {
             let (done, total) = story.rolling_update.progress();
             prop_assert_eq!(total, sum);
             prop_assert_eq!(done, of(NodePhase::Done));
-            prop_assert_eq!(
-                done + story.rolling_update.active_nodes().len() + of(NodePhase::Waiting) + of(NodePhase::Failed), total
-            );
+            // A surge node that is being drained is active, but not a member.
+            let active = story.rolling_update.active_nodes();
+            let active = members.iter().filter(|track| active.iter().any(|other| other.name == track.name)).count();
+            prop_assert_eq!(done + active + of(NodePhase::Waiting) + of(NodePhase::Failed), total);
             prop_assert!(story.rolling_update.timeline.next_index() >= lines || story.rolling_update.began() != began);
             for track in members {
                 let spent: Duration = track.spent.values().sum();
