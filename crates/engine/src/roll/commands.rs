@@ -123,11 +123,20 @@ impl Driver {
 
     /// Excludes a node from this roll and undoes whatever its run has done.
     async fn exclude_node(&mut self, runs: &mut NodeRuns, step: usize) {
+        if !runs.active.contains_key(&step) && self.has_interrupted_run(step) {
+            let text = "this node cannot be skipped until its interrupted run has been resumed".to_owned();
+            return self.reject(step, text).await;
+        }
         self.record_decision(step, RunCommand::Skip, ()).await;
         match runs.active.get_mut(&step) {
             Some(child) => child.undo(Disposition::Exclude).await,
             None => self.skip_step(step, Outcome::skipped_by_user()).await,
         }
+    }
+
+    /// Returns whether an earlier process started the run of a queued node. Only resuming that run can undo it.
+    fn has_interrupted_run(&self, step: usize) -> bool {
+        self.shared.events.with_roll(|roll| roll.node_run(step)?.run.clone()).is_some()
     }
 
     /// Moves a node to the end of the queue, undoing its run if it is active. Refused once its reboot was requested,
@@ -145,7 +154,7 @@ impl Driver {
             self.record_decision(step, RunCommand::Postpone(step), ()).await;
             child.undo(Disposition::Postpone("requested by user".to_owned())).await;
         } else if queued == Some(true) {
-            if self.shared.events.with_roll(|roll| roll.node_run(step)?.run.clone()).is_some() {
+            if self.has_interrupted_run(step) {
                 let text = format!("{name} cannot be postponed until its interrupted run has been resumed");
                 return self.reject(step, text).await;
             }
