@@ -28,7 +28,6 @@ mod slow_link;
 #[expect(dead_code, reason = "some helpers are only used by the tests")]
 #[path = "../tests/support/terminal.rs"]
 mod terminal;
-#[expect(dead_code, reason = "most of it is only used by the tests")]
 #[path = "../tests/support/test_case.rs"]
 mod test_case;
 #[expect(dead_code, clippy::panic, reason = "most of it is only used by the tests")]

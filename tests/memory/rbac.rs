@@ -116,7 +116,9 @@ impl Audit {
             Request { roll: Some(Box::new(options)), outage: true, ..on(kind, nodes) }
         };
         let (scenario, requests) = match kind {
-            Kind::Cordon | Kind::PowerCycle | Kind::PowerOff => ("minimal", vec![on(kind, &["worker-1"])]),
+            Kind::Cordon | Kind::PowerCycle | Kind::PowerOff | Kind::Query => {
+                ("minimal", vec![on(kind, &["worker-1"])])
+            }
             Kind::Uncordon => ("minimal", vec![on(Kind::Cordon, &["worker-1"]), on(kind, &["worker-1"])]),
             Kind::Drain => (SMALL, vec![on(kind, &["worker-1"])]),
             Kind::Reboot => (SMALL, vec![on(kind, &["cp-2"])]),
@@ -133,7 +135,6 @@ impl Audit {
             // Remedies are run separately. A migration only runs `check` and `compare`, whose requests the tests of the
             // viewer role cover.
             Kind::Resolve | Kind::Move => return,
-            Kind::Query => ("minimal", vec![on(kind, &["worker-1"])]),
         };
         let env = self.env(scenario);
         if kind == Kind::Unlock {

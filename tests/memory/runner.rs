@@ -106,7 +106,7 @@ async fn terminate_after_first_reboot(job: &mut TestJob<'_>) {
                 assert!(!text.contains("runs resume"), "the Job's next pod resumes the run: {text}");
             }
             if is_reboot_accepted(event) {
-                terminate.cancel()
+                terminate.cancel();
             }
         })
         .await;

@@ -162,7 +162,6 @@ pub enum Msg {
 /// An action that the core requests from the shell.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(clippy::large_enum_variant, reason = "short-lived, and only one or two per key press")]
 pub enum Effect {
     Start {
         op: OpId,

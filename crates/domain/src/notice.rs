@@ -66,11 +66,12 @@ fn is_ended(run: &RunView) -> bool {
 /// Single actions notify only on failure.
 pub fn for_change(run: &RunView, context: &str, change: &RunChange) -> Option<Notice> {
     let cause = match change {
-        RunChange::Paced { brake: Some(_), .. } => Cause::NeedsYou,
         RunChange::State { state: RunState::Waiting, .. } if run.brake() == Some(Brake::Approval) => {
             return None;
         }
-        RunChange::State { state: RunState::Waiting, .. } => Cause::NeedsYou,
+        RunChange::Paced { brake: Some(_), .. } | RunChange::State { state: RunState::Waiting, .. } => {
+            Cause::NeedsYou
+        }
         RunChange::State { state: RunState::Paused, .. } if run.held.is_some() => Cause::NeedsYou,
         RunChange::State { state: RunState::Failed, .. }
         | RunChange::Finished { state: RunState::Failed | RunState::Interrupted, .. } => Cause::Failed,

@@ -16,9 +16,7 @@ pub(crate) fn obstacle(row: &NodeRow, action: &RollAction, service: &ServiceOpti
     let (platform, node) = (row.platform()?, &row.name);
     let alternative = || platform.alternative(node.as_str());
     let (verb, hint) = match action {
-        RollAction::DrainOnly => return None,
-        RollAction::Command(_) if platform.has_machine() => return None,
-        RollAction::Command(_) => ("service", alternative()),
+        RollAction::Command(_) if !platform.has_machine() => ("service", alternative()),
         RollAction::Upgrade(_) => {
             let roll = cmd!("pitstop roll {} --action command:NAME", node);
             ("upgrade", format!("use the platform's own tool; to drain and verify around it, run {roll}"))
@@ -35,7 +33,7 @@ pub(crate) fn obstacle(row: &NodeRow, action: &RollAction, service: &ServiceOpti
                 failure.with_hint(format!("run {} and reboot it manually", cmd!("pitstop drain {}", node))),
             );
         }
-        RollAction::Reboot => return None,
+        RollAction::Reboot | RollAction::DrainOnly | RollAction::Command(_) => return None,
     };
     Some(failure!(Denied, "cannot {verb} {node}: {}", platform.limit()).with_hint(hint))
 }

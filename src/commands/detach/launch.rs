@@ -75,7 +75,6 @@ impl Launch<'_> {
             let status = match Box::pin(startup::read(self.backends, &self.key, self.run)).await {
                 Ok(Startup::Started(record)) => return Ok(Launched::Started(record)),
                 Ok(Startup::Idle(message)) => return Ok(Launched::Idle(message)),
-                Ok(Startup::Failed(failure)) => return Err(failure),
                 Ok(Startup::Stuck(failure)) => {
                     problem.take_if(|(message, _)| *message != failure.message);
                     let (_, since) = problem.get_or_insert_with(|| (failure.message.clone(), Instant::now()));
@@ -89,7 +88,7 @@ impl Launch<'_> {
                     status
                 }
                 Err(failure) if failure.kind.is_transient() => failure.message,
-                Err(failure) => return Err(failure),
+                Ok(Startup::Failed(failure)) | Err(failure) => return Err(failure),
             };
             if Instant::now() >= deadline {
                 let message = format!("the Job did not start the run within {}", format_duration(timeout));

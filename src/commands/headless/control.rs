@@ -41,7 +41,7 @@ pub async fn send(
     match options.format {
         Format::Json if command == RunCommand::Abort => {}
         Format::Json => {
-            print_json(&serde_json::json!({"run": id, "accepted": command, "position": position}))?
+            print_json(&serde_json::json!({"run": id, "accepted": command, "position": position}))?;
         }
         Format::Text => print_line(&format!("accepted: {effect}"))?,
     }

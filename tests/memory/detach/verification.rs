@@ -125,7 +125,7 @@ async fn the_nodes_must_be_those_that_were_confirmed() {
         match verify_now(&chart, &line, &confirmed).await {
             Ok(()) => assert_eq!(flag, " --if-needed"),
             Err(message) => {
-                assert!(flag.is_empty() && message.contains("does not select worker-2"), "{message}")
+                assert!(flag.is_empty() && message.contains("does not select worker-2"), "{message}");
             }
         }
         set_pool(&chart, "worker-3", "a");

@@ -34,7 +34,7 @@ async fn pause_after_first_worker(env: &TestEnv) {
     let ending = pod
         .run(|event| {
             if is_reboot_accepted(event) {
-                set_paused(env, true)
+                set_paused(env, true);
             }
         })
         .await;

@@ -1,5 +1,7 @@
 //! Tests that the backup of a control-plane node outlasts the runner's pod.
 
+#![expect(clippy::case_sensitive_file_extension_comparisons, reason = "pitstop chooses these names")]
+
 use super::job::{Pod, TestJob};
 use super::{CLUSTER, assert_cluster_is_free, change_of, reboots};
 use crate::test_env::TestEnv;

@@ -143,7 +143,7 @@ pub(super) fn handle_answer(model: &mut Model, op: OpId, answer: Result<RunComma
     let is_roll = model.run(op).is_some_and(|run| run.roll.is_some());
     match answer {
         Ok(RunCommand::Pause) if is_roll => {
-            flash(model, Level::Info, "Accepted: pausing after the current node")
+            flash(model, Level::Info, "Accepted: pausing after the current node");
         }
         Ok(command) => flash(model, Level::Info, format!("Accepted: {}", describe_command(&command))),
         Err(failure) => {

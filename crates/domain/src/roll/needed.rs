@@ -53,7 +53,7 @@ impl Selection {
         for (node, result) in results {
             match &result.need {
                 RebootRequirement::Needed(_) if result.is_persistent => {
-                    selection.persistent.push(node.clone())
+                    selection.persistent.push(node.clone());
                 }
                 RebootRequirement::Needed(_) => selection.needed.push(node.clone()),
                 RebootRequirement::NotNeeded => {}

@@ -106,11 +106,14 @@ fn placement(kind: StepKind) -> Placement {
         | S::Verify
         | S::Settle
         | S::HealthAfter
-        | S::AfterNode => {
-            return Placement::After;
-        }
-        S::WorkloadRecovery | S::Untaint | S::After | S::Unlock | S::Restore => return Placement::After,
-        S::Select | S::QueryAfter => return Placement::After,
+        | S::AfterNode
+        | S::WorkloadRecovery
+        | S::Untaint
+        | S::After
+        | S::Unlock
+        | S::Restore
+        | S::Select
+        | S::QueryAfter => return Placement::After,
         S::Preflight | S::Versions | S::Diagnose | S::Inspect | S::Query => RunPhase::Checks,
         S::Backup => RunPhase::Snapshot,
         S::Fetch => RunPhase::Download,
