@@ -21,7 +21,7 @@ mod tests;
 pub use copy::JournalCopy;
 pub use node_runs::{read_node_run, read_node_runs};
 pub use packer::JournalPacker;
-pub use record::{AnnouncedChange, Record, find, list, list_all, read};
+pub use record::{AnnouncedChange, Record, find, list, list_all, list_without_rolls, read};
 
 use crate::{Checkpoint, RunSpec};
 use parking_lot::Mutex;

@@ -406,8 +406,18 @@ pub fn list(state_dir: &Path) -> Vec<Result<Record, Failure>> {
 
 /// Lists all journals, including those of node runs, newest first.
 pub fn list_all(state_dir: &Path) -> Vec<Result<Record, Failure>> {
-    let mut records: Vec<Result<Record, Failure>> =
-        journal_paths(state_dir).iter().map(|path| read(path)).collect();
+    read_all(&journal_paths(state_dir))
+}
+
+/// Like `list_all`, but does not read the journals of rolls, which can be very large.
+pub fn list_without_rolls(state_dir: &Path) -> Vec<Result<Record, Failure>> {
+    let mut paths = journal_paths(state_dir);
+    paths.retain(|path| !path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"roll-")));
+    read_all(&paths)
+}
+
+fn read_all(paths: &[PathBuf]) -> Vec<Result<Record, Failure>> {
+    let mut records: Vec<Result<Record, Failure>> = paths.iter().map(|path| read(path)).collect();
     let inherited: BTreeSet<String> = records
         .iter()
         .flatten()

@@ -241,7 +241,7 @@ fn past_runs(settings: &Settings, roll: &Roll) -> (PastRuns, PastRuns) {
             record.view.iter().flat_map(|view| &view.steps).any(|step| step.step.kind == marker_step);
         has_step && command.is_none_or(|name| record.checkpoint.serviced.as_ref() == Some(name))
     };
-    let records = journal::list_all(&settings.state_dir).into_iter().flatten();
+    let records = journal::list_without_rolls(&settings.state_dir).into_iter().flatten();
     let of_kind = records.filter(|record| {
         record.header.kind == kind
             && record.header.context == settings.context
