@@ -400,6 +400,9 @@ spec:
               env:
                 - {name: PITSTOP_CONFIG, value: /etc/pitstop/config.toml}
                 - {name: XDG_STATE_HOME, value: /state}
+                # Without these, glibc keeps about 100 MB of freed memory on a large cluster.
+                - {name: MALLOC_ARENA_MAX, value: "1"}
+                - {name: MALLOC_MMAP_THRESHOLD_, value: "262144"}
                 - name: PITSTOP_POD_NAME
                   valueFrom: {fieldRef: {fieldPath: metadata.name}}
                 - name: PITSTOP_POD_NAMESPACE
