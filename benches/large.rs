@@ -257,6 +257,14 @@ fn report_memory(pid: u32, name: &str) {
     ));
 }
 
+/// Keeps the simulator from preempting the console, which a real API server does not do either.
+fn lower_priority(pid: u32) {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("threads").flatten();
+    let mut renice = Command::new("renice");
+    renice.args(["-n", "19", "-p"]).args(threads.map(|thread| thread.file_name()));
+    renice.output().expect("renice");
+}
+
 fn bench_console(home: &Path) {
     let others = child_pids();
     let start = Instant::now();
@@ -299,13 +307,10 @@ fn main() {
     let scenario = scenario.unwrap_or_else(|| DEFAULT_SCENARIO.to_owned());
     let home = tempfile::tempdir().expect("a directory");
     let start = Instant::now();
-    let _served = serve(home.path(), &scenario);
+    let served = serve(home.path(), &scenario);
     print_line(&format!("{scenario}: ready after {:.1?}", start.elapsed()));
     std::thread::sleep(IDLE_PERIOD / 2); // what it puts off until after its start
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    if is_selected("console") {
-        bench_console(home.path());
-    }
     if is_selected("link") {
         slow_link::bench(home.path(), &runtime);
     }
@@ -313,6 +318,10 @@ fn main() {
         bench_loopback(home.path(), &runtime);
     }
     // This section changes the cluster, so it comes last.
+    if is_selected("console") {
+        lower_priority(served.0.id());
+        bench_console(home.path());
+    }
     if is_selected("runner") {
         runner::bench(home.path());
     }

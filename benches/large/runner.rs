@@ -15,9 +15,9 @@ const MEMORY_TARGET_MB: u64 = 256;
 /// The real time that each of the two pods gets. A pod that has used it up hands over early.
 const POD_BUDGET: Duration = Duration::from_secs(40);
 /// The real time for which the runner's memory is observed.
-const MEMORY_BUDGET: Duration = Duration::from_secs(90);
-/// How many nodes are serviced at once while the memory is observed.
-const PARALLEL: usize = 5;
+const MEMORY_BUDGET: Duration = Duration::from_mins(5);
+/// How many nodes are serviced at once while the memory is observed. This is the default of a roll.
+const PARALLEL: usize = 1;
 
 pub fn bench(home: &Path) {
     bench_memory(home);
@@ -62,6 +62,8 @@ fn bench_memory(home: &Path) {
     for name in ["POD_NAME", "POD_NAMESPACE", "JOB_NAME", "JOB_UID"] {
         command.env(format!("PITSTOP_{name}"), "benchmark");
     }
+    // As in the chart.
+    command.env("MALLOC_ARENA_MAX", "1").env("MALLOC_MMAP_THRESHOLD_", "262144");
     command.env("PITSTOP_NODE_NAME", "cp-1").env("PITSTOP_TERMINATION_LOG", home.join("termination-log"));
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
     let output = BufReader::new(child.stdout.take().expect("its output"));
