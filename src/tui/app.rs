@@ -43,6 +43,8 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The most queued messages to handle before polling for input again.
 const MAX_BATCH_SIZE: usize = 256;
+/// The longest that queued messages may delay a key.
+const MAX_BATCH_DURATION: Duration = Duration::from_millis(1);
 
 struct App<'t, B: Backend, O> {
     screen: &'t mut Terminal<B>,
@@ -219,8 +221,9 @@ where
             }
             TaskResult::ReportRendered(run, failure) => self.copy_report(&run, failure),
             TaskResult::Msg(msg) => {
+                let deadline = Instant::now() + MAX_BATCH_DURATION;
                 self.dispatch(msg);
-                for _ in 0..MAX_BATCH_SIZE {
+                for _ in (0..MAX_BATCH_SIZE).take_while(|_| Instant::now() < deadline) {
                     let Some(msg) = self.executor.try_next() else { break };
                     self.dispatch(msg);
                 }
