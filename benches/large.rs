@@ -210,23 +210,32 @@ fn format_result(is_met: bool) -> &'static str {
     if is_met { "ok" } else { "MISSED" }
 }
 
+/// Returns how long the main thread of a process has been running so far.
+fn main_thread_time(pid: u32) -> Duration {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/schedstat")).expect("it runs");
+    Duration::from_nanos(stat.split(' ').next().unwrap_or_default().parse().expect("nanoseconds"))
+}
+
 /// Presses each key and prints the time until the screen changed. The target applies to the 95th percentile.
-fn report_keys(terminal: &mut Terminal, name: &str, keys: &str) {
+///
+/// Also prints the most CPU time that a key took, which does not include waiting for a core.
+fn report_keys(terminal: &mut Terminal, pid: u32, name: &str, keys: &str) {
     let press = |key: char| {
         // Stay below the frame rate limit, as a person does.
         std::thread::sleep(Duration::from_millis(50));
         let before = screen_text(terminal);
-        let start = Instant::now();
+        let (cpu, start) = (main_thread_time(pid), Instant::now());
         terminal.send_keys(&key.to_string());
         terminal.wait_until("the key changes the screen", |screen| screen != before);
-        start.elapsed()
+        (start.elapsed(), main_thread_time(pid).saturating_sub(cpu))
     };
-    let mut times: Vec<Duration> = keys.chars().map(press).collect();
+    let (mut times, cpu): (Vec<Duration>, Vec<Duration>) = keys.chars().map(press).unzip();
+    let cpu = cpu.into_iter().max().unwrap_or_default();
     times.sort();
     let [median, p95, max] = [50, 95, 100].map(|percent| times[(times.len() - 1) * percent / 100]);
     let result = format_result(p95 <= KEY_TARGET);
     print_line(&format!(
-        "console: {name:<23} {median:>8.2?}, 95% {p95:.2?}, max {max:.2?}  target {KEY_TARGET:?}  {result}"
+        "console: {name:<23} {median:>8.2?}, 95% {p95:.2?}, max {max:.2?}, max CPU {cpu:.2?}  target {KEY_TARGET:?}  {result}"
     ));
 }
 
@@ -280,14 +289,14 @@ fn bench_console(home: &Path) {
     let idle = cpu_time(pid).saturating_sub(before).as_secs_f64() / IDLE_PERIOD.as_secs_f64() * 100.0;
     print_line(&format!("console: CPU when nothing happens {idle:>7.2} % of a core"));
     report_memory(pid, "resident, idle");
-    report_keys(&mut terminal, "move", &"jjkGkg".repeat(7));
-    report_keys(&mut terminal, "sort by each column", &"s".repeat(22));
+    report_keys(&mut terminal, pid, "move", &"jjkGkg".repeat(7));
+    report_keys(&mut terminal, pid, "sort by each column", &"s".repeat(22));
     terminal.send_keys(":sort cpu\r");
-    report_keys(&mut terminal, "move, sorted by CPU", &"Gkkg".repeat(10));
+    report_keys(&mut terminal, pid, "move, sorted by CPU", &"Gkkg".repeat(10));
     let selector = "/topology.kubernetes.io/zone!=zone-c,!node-role.kubernetes.io/control-plane\r";
-    report_keys(&mut terminal, "type a label selector", selector);
+    report_keys(&mut terminal, pid, "type a label selector", selector);
     terminal.send_keys("g");
-    report_keys(&mut terminal, "move, with a selector", &"Gkkg".repeat(10));
+    report_keys(&mut terminal, pid, "move, with a selector", &"Gkkg".repeat(10));
     for (name, key) in [("drain dialog", "D"), ("reboot dialog", "R"), ("describe", "d"), ("YAML", "y")] {
         report_dialog(&mut terminal, name, key);
     }
