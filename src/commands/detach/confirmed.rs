@@ -23,7 +23,7 @@ const MAX_LISTED: usize = 5;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Confirmed {
     version: String,
-    /// The time after which the Job must not start the run, because nobody expects it anymore.
+    /// The time after which the Job must not start the run, because its confirmation has expired.
     expires: Stamp,
     nodes: BTreeSet<String>,
     /// Whether `nodes` holds digests instead of names.

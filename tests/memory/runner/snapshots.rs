@@ -166,7 +166,7 @@ async fn snapshot_that_has_become_too_old_is_replaced() {
     let env = TestEnv::new(CLUSTER);
     let mut pod =
         pod_without_volume(&mut TestJob::scheduled(&env, "nightly", "reboot cp-2"), "worker-1").await;
-    // The wait for load balancers stands in for a slow drain.
+    // The wait for load balancers simulates a slow drain.
     pod.runner.backends.settings.timing.load_balancer_delay = std::time::Duration::from_mins(55);
     let service = serde_json::json!({
         "apiVersion": "v1", "kind": "Service", "metadata": {"name": "edge", "namespace": "default"},

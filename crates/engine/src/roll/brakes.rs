@@ -40,7 +40,7 @@ impl BrakeState {
 }
 
 /// Returns whether an earlier process has begun to take the node out of service.
-fn is_under_way(node_run: &NodeRunView) -> bool {
+fn is_in_progress(node_run: &NodeRunView) -> bool {
     let has_begun = |step: &StepView| step.step.kind == StepKind::Cordon && step.attempts > 0;
     node_run.child.as_ref().is_some_and(|run| run.steps.iter().any(has_begun))
 }
@@ -54,7 +54,7 @@ pub(super) fn filter_excluded(
     cluster: &ClusterState,
 ) -> Option<NextNode> {
     let is_excluded = |node_run: &NodeRunView| {
-        !is_under_way(node_run) && cluster.nodes.get(&node_run.node).is_some_and(|row| row.is_excluded())
+        !is_in_progress(node_run) && cluster.nodes.get(&node_run.node).is_some_and(|row| row.is_excluded())
     };
     let first = candidates.iter().copied().find(|node_run| is_excluded(node_run))?;
     candidates.retain(|node_run| !is_excluded(node_run));
@@ -94,7 +94,7 @@ impl Driver {
         next: Option<usize>,
     ) -> BrakeResult {
         let applies = self.shared.events.with_roll(|roll| {
-            let is_open = |step: &usize| roll.node_run(*step).is_some_and(is_under_way);
+            let is_open = |step: &usize| roll.node_run(*step).is_some_and(is_in_progress);
             Some(match next {
                 Some(step) => !is_open(&step),
                 None => runs.active.is_empty() && !roll.queue.is_empty() && !roll.queue.iter().any(is_open),
@@ -152,7 +152,7 @@ impl Driver {
     /// Waits until the node of `step` is approved, if it needs to be. A confirmation approves it without this function.
     pub(super) async fn wait_for_approval(&mut self, runs: &mut NodeRuns, step: usize) -> BrakeResult {
         let node = self.shared.events.with_roll(|roll| {
-            let node_run = roll.node_run(step).filter(|node_run| !is_under_way(node_run))?;
+            let node_run = roll.node_run(step).filter(|node_run| !is_in_progress(node_run))?;
             let is_needed = roll.options.approve_control_plane && node_run.group == RollGroup::ControlPlane;
             is_needed.then(|| node_run.node.clone())
         });

@@ -168,7 +168,7 @@ async fn copy_to(ctx: &StepContext, row: &NodeRow, files: &[PathBuf]) -> Result<
     Ok(with_host(ctx, row, ctx.apply_change(&change, request)).await??)
 }
 
-/// In a Job, replaces a snapshot that has become too old for the reboot, because nobody can take one there by hand.
+/// In a Job, replaces a snapshot that has become too old for the reboot, because no user can take one there by hand.
 pub(crate) async fn refresh_snapshot(ctx: &StepContext) -> Result<(), Failure> {
     let is_old = |taken| now().since(taken) + REFRESH_MARGIN > MAX_SNAPSHOT_AGE;
     if ctx.settings().runner.is_none() || !ctx.checkpoint().snapshot_taken.is_some_and(is_old) {
