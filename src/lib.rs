@@ -7,6 +7,7 @@ pub mod cli;
 pub mod commands;
 pub mod config;
 pub mod logging;
+pub mod panic;
 pub mod setup;
 pub mod tui;
 

@@ -1,7 +1,7 @@
 //! The `pitstop` binary: parses the arguments, runs the command and maps the result to an exit code.
 
 use pitstop::cli::{Cli, CliCommand, complete, format_usage_error, requests_json};
-use pitstop::commands::headless::{Exit, print_error, print_error_json, print_notice};
+use pitstop::commands::headless::{Exit, json_log, print_error, print_error_json, print_notice};
 use pitstop::commands::runner::observe;
 use pitstop::commands::{self, ProcessSession};
 use pitstop::domain::{Failure, FailureKind};
@@ -10,6 +10,7 @@ use std::io::ErrorKind;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    pitstop::panic::install();
     match complete::try_complete() {
         Ok(false) => {}
         result => return ExitCode::from(u8::from(result.is_err())),
@@ -22,7 +23,7 @@ fn main() -> ExitCode {
             let message = format_usage_error(&error, &args);
             let failure = Failure::new(FailureKind::Local, message.trim_start_matches("error: "));
             if std::env::var_os("PITSTOP_JOB_NAME").is_some() && args.iter().any(|arg| arg == "runner") {
-                observe::use_json_log();
+                json_log::enable();
                 observe::report_failure(&failure);
             } else if requests_json(&args) {
                 print_error_json(&failure);
@@ -43,7 +44,9 @@ fn main() -> ExitCode {
     let is_json = cli.command.as_ref().is_some_and(CliCommand::is_json);
     let is_runner = matches!(cli.command, Some(CliCommand::Runner { .. }));
     if is_runner {
-        observe::use_json_log();
+        json_log::enable();
+    } else if is_json {
+        pitstop::panic::use_json();
     }
     let exit = ProcessSession::start(&cli).and_then(|session| commands::dispatch(cli, &session));
     let exit = exit.unwrap_or_else(|failure| {

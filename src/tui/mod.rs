@@ -22,7 +22,7 @@ mod probe;
 mod recordings;
 pub mod replay;
 mod secret;
-mod terminal;
+pub mod terminal;
 mod timeline_store;
 
 pub use history::unfinished_run;

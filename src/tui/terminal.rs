@@ -1,4 +1,4 @@
-//! Sets up the terminal modes, and restores them on exit or panic.
+//! Sets up the terminal modes, and restores them on exit. The panic hook restores them through [`screen`].
 
 use crate::console::model::Setup;
 use crossterm::cursor::{Hide, Show};
@@ -8,16 +8,16 @@ use crossterm::style::Print;
 use crossterm::terminal::{
     EndSynchronizedUpdate, EnterAlternateScreen, LeaveAlternateScreen, disable_raw_mode, enable_raw_mode,
 };
+use parking_lot::Mutex;
 use std::io::{self, IsTerminal, Write};
-use std::panic::{self, PanicHookInfo};
-use std::sync::Arc;
-use std::thread;
+use std::thread::{self, ThreadId};
 
 /// Pushes the title onto xterm's title stack (`CSI 22 ; 2 t`, popped by `CSI 23 ; 2 t`). Other terminals ignore it.
 const SAVE_TITLE: &str = "\x1b[22;2t";
 const RESTORE_TITLE: &str = "\x1b[23;2t";
 
-type PanicHook = Arc<dyn Fn(&PanicHookInfo<'_>) + Send + Sync>;
+/// The thread that draws the console, while it is open.
+static DRAWING_THREAD: Mutex<Option<ThreadId>> = Mutex::new(None);
 
 /// Enables click and wheel reports (1000) with unbounded coordinates (1006). Motion reports stay off because they would
 /// flood a slow connection.
@@ -28,15 +28,13 @@ const QUERY_BACKGROUND: &str = "\x1b]11;?\x1b\\";
 
 /// Keeps the terminal set up for the console until dropped: alternate screen, raw mode, hidden cursor, bracketed paste
 /// and optional mouse capture.
-pub(super) struct TerminalGuard {
-    previous_hook: PanicHook,
-}
+pub struct TerminalGuard(());
 
 impl TerminalGuard {
-    /// Sets up the terminal and installs a panic hook.
+    /// Sets up the terminal.
     ///
     /// Fails if stdin or stdout is not a terminal, or if `TERM` is `dumb`.
-    pub(super) fn enter(setup: &Setup) -> io::Result<Self> {
+    pub fn enter(setup: &Setup) -> io::Result<Self> {
         if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
             return Err(io::Error::other("stdin or stdout is not a terminal"));
         }
@@ -44,7 +42,8 @@ impl TerminalGuard {
             return Err(io::Error::other("TERM=dumb is not supported"));
         }
         // Create the guard first, so that it restores the terminal if a later step fails.
-        let guard = Self { previous_hook: install_panic_hook() };
+        let guard = Self(());
+        *DRAWING_THREAD.lock() = Some(thread::current().id());
         enable_modes(setup.has_mouse)?;
         if setup.auto_theme {
             execute!(io::stdout(), Print(QUERY_BACKGROUND))?;
@@ -55,10 +54,9 @@ impl TerminalGuard {
 
 impl Drop for TerminalGuard {
     fn drop(&mut self) {
-        restore();
-        if !thread::panicking() {
-            let previous = Arc::clone(&self.previous_hook);
-            panic::set_hook(Box::new(move |info| previous(info)));
+        // After a panic, leaving the alternate screen a second time would move the cursor into the report.
+        if DRAWING_THREAD.lock().take().is_some() {
+            restore();
         }
     }
 }
@@ -74,7 +72,7 @@ pub(super) fn enable_modes(has_mouse: bool) -> io::Result<()> {
 }
 
 /// Restores the terminal. Errors are ignored because the terminal may already be closed.
-pub(super) fn restore() {
+pub(crate) fn restore() {
     let mut out = io::stdout();
     let _ = execute!(
         out,
@@ -89,19 +87,23 @@ pub(super) fn restore() {
     let _ = out.flush();
 }
 
-/// Installs a panic hook and returns the previous one.
-///
-/// A panic on this thread restores the terminal before it is printed. A panic on another thread is only logged, because
-/// the console keeps running.
-fn install_panic_hook() -> PanicHook {
-    let previous: PanicHook = Arc::from(panic::take_hook());
-    let (previous_hook, ui_thread) = (Arc::clone(&previous), thread::current().id());
-    panic::set_hook(Box::new(move |info| {
-        tracing::error!(panic = %info, "a task panicked");
-        if thread::current().id() == ui_thread {
-            restore();
-            previous_hook(info);
+/// Who has the console's screen open.
+pub(crate) enum Screen {
+    Closed,
+    /// The calling thread had it, and must now call [`restore`].
+    OfThisThread,
+    OfOtherThread,
+}
+
+/// Returns who has the screen open, for a thread that is panicking.
+pub(crate) fn screen() -> Screen {
+    let mut drawing = DRAWING_THREAD.lock();
+    match *drawing {
+        None => Screen::Closed,
+        Some(id) if id == thread::current().id() => {
+            *drawing = None;
+            Screen::OfThisThread
         }
-    }));
-    previous
+        Some(_) => Screen::OfOtherThread,
+    }
 }

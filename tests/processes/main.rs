@@ -10,6 +10,7 @@ mod kills;
 mod kubectl;
 mod large_lists;
 mod output;
+mod panics;
 mod pasted;
 mod power_kills;
 mod preflight;

@@ -16,24 +16,16 @@ use crate::backend::clock::now;
 use crate::backend::notifier::Notifier;
 use crate::cli::GlobalFlags;
 use crate::commands::headless::timeline::TimelineFormatter;
-use crate::commands::headless::{Exit, json_log, print_error_json, print_json};
+use crate::commands::headless::{Exit, print_error_json, print_json};
 use crate::config::NotifyConfig;
 use crate::domain::secret::redact;
-use crate::domain::{Failure, FailureKind, RunEvent, RunId};
+use crate::domain::{Failure, RunEvent, RunId};
 use crate::setup::Environment;
 use notices::Notices;
 use parking_lot::Mutex;
 use serde_json::json;
 use std::sync::Arc;
 use tokio_util::task::AbortOnDropHandle;
-
-/// Makes every line that this process prints from now on a JSON event, even if it panics.
-pub fn use_json_log() {
-    json_log::enable();
-    std::panic::set_hook(Box::new(|panic| {
-        report_failure(&Failure::new(FailureKind::Unexpected, format!("internal error: {panic}")));
-    }));
-}
 
 /// Reports a failure that ends a runner before it has an [`Observer`].
 pub fn report_failure(failure: &Failure) {
