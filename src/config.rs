@@ -46,6 +46,8 @@ pub fn load(explicit_path: Option<&Path>) -> Result<Config, Failure> {
 
 /// Parses a configuration. `path` is used in error messages, and relative paths are resolved against its directory.
 pub fn parse(text: &str, path: &Path) -> Result<Config, Failure> {
+    // A multi-line string would keep the carriage returns, and a shell would run them as commands.
+    let text = &text.replace("\r\n", "\n");
     let mut config: Config =
         toml::from_str(text).map_err(|error| diagnostics::explain_error(text, path, &error))?;
     config.path = Some(path.to_owned());

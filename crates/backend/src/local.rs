@@ -46,25 +46,47 @@ pub fn expand_template(template: &[String], node: &str, address: Option<&str>) -
     Ok(template.iter().map(expand).collect())
 }
 
+/// A program with its arguments, and the environment variables that it gets besides those of pitstop.
+#[derive(Debug, Clone, Copy)]
+pub struct Invocation<'a> {
+    pub argv: &'a [String],
+    pub variables: &'a [(&'static str, String)],
+}
+
+impl<'a, T: AsRef<[String]> + ?Sized> From<&'a T> for Invocation<'a> {
+    fn from(argv: &'a T) -> Self {
+        Self { argv: argv.as_ref(), variables: &[] }
+    }
+}
+
+/// Returns the advice for a program that was not found, if its name suggests a whole command line in one string.
+pub fn advice_for_missing(program: &str) -> Option<&'static str> {
+    program
+        .contains(char::is_whitespace)
+        .then_some("no shell splits a command; give each argument as a separate string")
+}
+
 /// Runs a command to completion and returns its exit code. Sanitized lines from stdout and stderr are sent to
 /// `output_tx` as they arrive.
 ///
 /// If the timeout expires or the future is dropped, the process group receives SIGTERM, which lets a provisioner record
 /// what it has created. After a timeout, a command that still does not exit is killed. `limit` is called again when it
 /// expires, because it may have been extended.
-pub async fn run(
-    argv: &[String],
+pub async fn run<'a>(
+    invocation: impl Into<Invocation<'a>>,
     limit: impl Fn() -> Duration + Send,
     output_tx: mpsc::Sender<String>,
 ) -> Result<i32> {
+    let Invocation { argv, variables } = invocation.into();
     let (program, mut command) = process::from_argv(argv)?;
-    let fail = |kind, reason: String| Error::new(kind, "run", program, reason);
+    // A whole command line in place of the program may contain secrets.
+    let fail = |kind, reason: String| Error::new(kind, "run", redact(program), reason);
     // `ProcessGroup` sends SIGTERM on drop instead
-    let mut child = command
-        .kill_on_drop(false)
-        .process_group(0)
-        .spawn()
-        .map_err(|error| fail(FailureKind::Local, error.to_string()))?;
+    let spawned = command.envs(variables.iter().cloned()).kill_on_drop(false).process_group(0).spawn();
+    let mut child = spawned.map_err(|error| {
+        let advice = advice_for_missing(program).unwrap_or("install it, or correct the command");
+        fail(FailureKind::Local, error.to_string()).hint(advice)
+    })?;
     let mut group = ProcessGroup::from_child(&child);
     let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
         return Err(fail(FailureKind::Unexpected, "could not read its output".to_owned()));
@@ -99,7 +121,10 @@ pub async fn run(
 const TAIL_LINES: usize = 5;
 
 /// Runs a read-only check command and returns its exit code and last non-empty lines, with secrets redacted.
-pub async fn run_check(argv: &[String], limit: Duration) -> Result<(i32, Vec<String>)> {
+pub async fn run_check<'a>(
+    invocation: impl Into<Invocation<'a>>,
+    limit: Duration,
+) -> Result<(i32, Vec<String>)> {
     let (output_tx, mut output_rx) = mpsc::channel::<String>(64);
     let collect_tail = async {
         let mut lines = Vec::new();
@@ -113,7 +138,7 @@ pub async fn run_check(argv: &[String], limit: Duration) -> Result<(i32, Vec<Str
         }
         lines
     };
-    let (status, lines) = futures::join!(run(argv, || limit, output_tx), collect_tail);
+    let (status, lines) = futures::join!(run(invocation, || limit, output_tx), collect_tail);
     status.map(|status| (status, lines))
 }
 

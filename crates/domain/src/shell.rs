@@ -1,5 +1,9 @@
 //! Quotes and splits POSIX shell commands so that every argument reaches the program unchanged.
 
+mod miswritten;
+
+pub use miswritten::find_mistake;
+
 use std::fmt::Display;
 
 /// Wraps an argument in single quotes unless it contains only characters that are safe in a shell.
@@ -26,12 +30,13 @@ pub fn join_for_ssh<T: Display>(args: impl IntoIterator<Item = T>) -> String {
 
 /// Splits a command into arguments at unquoted whitespace, without any expansion.
 ///
-/// Single quotes preserve everything. Elsewhere, a backslash escapes the next character. Returns an error for an
-/// unclosed quote or a trailing backslash.
+/// Single quotes preserve everything. Elsewhere, a backslash escapes the next character, or continues the line.
+/// CRLF counts as LF. Returns an error for an unclosed quote or a trailing backslash.
 pub fn split(text: &str) -> Result<Vec<String>, String> {
     let mut args = Vec::new();
     let mut arg = None::<String>;
     let mut quote = None::<char>;
+    let text = text.replace("\r\n", "\n");
     let mut chars = text.chars();
     while let Some(ch) = chars.next() {
         match (quote, ch) {
@@ -42,7 +47,9 @@ pub fn split(text: &str) -> Result<Vec<String>, String> {
             }
             (None | Some('"'), '\\') => {
                 let next = chars.next().ok_or("trailing backslash")?;
-                arg.get_or_insert_default().push(next);
+                if next != '\n' {
+                    arg.get_or_insert_default().push(next);
+                }
             }
             (None, _) if ch.is_whitespace() => args.extend(arg.take()),
             _ => arg.get_or_insert_default().push(ch),
@@ -112,6 +119,7 @@ mod tests {
         );
         assert_eq!(split_args("a '' b"), list(&["a", "", "b"]));
         assert_eq!(split_args("  "), list(&[]));
+        assert_eq!(split_args("sh \\\r\n -c 'a &&\r\n b'\r\n"), list(&["sh", "-c", "a &&\n b"]));
         assert!(split_args("a 'b").is_err() && split_args("a \\").is_err());
     }
 }

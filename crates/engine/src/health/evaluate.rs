@@ -152,17 +152,24 @@ async fn read_check(backends: &Backends, check: &HealthCheck, targets: &[Target]
     Ok(id.gate(Verdict::Passed, evidence, now()))
 }
 
-/// Fills in the placeholders of a command, and points it at the kubeconfig that pitstop uses.
-pub(super) fn expand_command(
-    backends: &Backends,
-    template: &[String],
-    target: &Target,
-) -> Result<Vec<String>, Failure> {
-    let argv = local::expand_template(template, target.node.as_str(), target.address.as_deref())?;
-    let argv = argv.into_iter().map(|arg| arg.replace("{context}", &backends.settings.context));
-    let kubeconfig = backends.cluster.command_target().kubeconfig.clone();
-    let prefix = kubeconfig.map(|path| ["env".to_owned(), format!("KUBECONFIG={path}")]);
-    Ok(prefix.into_iter().flatten().chain(argv).collect())
+/// The command of a check or hook, with its placeholders filled in.
+pub(super) struct LocalCommand {
+    argv: Vec<String>,
+    /// Points the command at the kubeconfig that pitstop uses.
+    variables: Vec<(&'static str, String)>,
+}
+
+impl LocalCommand {
+    pub(super) fn new(backends: &Backends, template: &[String], target: &Target) -> Result<Self, Failure> {
+        let argv = local::expand_template(template, target.node.as_str(), target.address.as_deref())?;
+        let argv = argv.iter().map(|arg| arg.replace("{context}", &backends.settings.context)).collect();
+        let kubeconfig = backends.cluster.command_target().kubeconfig.clone();
+        Ok(Self { argv, variables: Vec::from_iter(kubeconfig.map(|path| ("KUBECONFIG", path))) })
+    }
+
+    pub(super) fn invocation(&self) -> local::Invocation<'_> {
+        local::Invocation { argv: &self.argv, variables: &self.variables }
+    }
 }
 
 async fn run_command(
@@ -170,8 +177,8 @@ async fn run_command(
     check: &HealthCheck,
     target: &Target,
 ) -> Result<Observation, Failure> {
-    let argv = expand_command(backends, &check.args, target)?;
-    let (status, lines) = local::run_check(&argv, check.command_timeout).await?;
+    let command = LocalCommand::new(backends, &check.args, target)?;
+    let (status, lines) = local::run_check(command.invocation(), check.command_timeout).await?;
     let output: String = lines.join("; ").chars().take(MAX_OUTPUT_CHARS).collect();
     let result = format!("exited {status}{}{output}", if output.is_empty() { "" } else { ": " });
     match status {

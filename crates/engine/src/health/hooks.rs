@@ -1,7 +1,7 @@
 //! Runs user-defined local commands before a node is drained and after it has returned to service.
 
 use super::HealthOptions;
-use super::evaluate::{Target, expand_command};
+use super::evaluate::{LocalCommand, Target};
 use crate::service::format_command_line;
 use crate::step::patch::run_logged;
 use crate::{CommandSpec, PlanInput, StepContext, StepResult};
@@ -45,9 +45,9 @@ pub(crate) async fn run_hook(ctx: &StepContext) -> StepResult {
     let needs_address = hook.argv.iter().any(|arg| arg.contains("{address}"));
     let address = if needs_address { ctx.fetch_node(node).await?.address } else { None };
     let change = Change::Around(format_command_line(&hook.argv, node, address.as_deref()));
-    let argv = expand_command(ctx.backends(), &hook.argv, &Target { node: node.clone(), address })?;
+    let command = LocalCommand::new(ctx.backends(), &hook.argv, &Target { node: node.clone(), address })?;
     ctx.permit().check(&change)?;
-    let work = run_logged(ctx, &argv, || hook.timeout + ctx.extra_time()).boxed();
+    let work = run_logged(ctx, command.invocation(), || hook.timeout + ctx.extra_time()).boxed();
     let (status, _) = if ctx.step.kind == StepKind::AfterNode {
         ctx.revert_change(&change, work).boxed().await?
     } else {

@@ -46,14 +46,14 @@ pub(super) async fn log_output(ctx: &StepContext, mut receiver: mpsc::Receiver<S
 }
 
 /// Runs a local program with its output in the log. Returns its exit status and its last line.
-pub(crate) async fn run_logged(
+pub(crate) async fn run_logged<'a>(
     ctx: &StepContext,
-    argv: &[String],
+    invocation: impl Into<local::Invocation<'a>>,
     timeout: impl Fn() -> Duration + Send + Sync,
 ) -> Result<(i32, String), Error> {
     let (sender, receiver) = mpsc::channel(64);
     let (status, (_, last_line)) =
-        futures::join!(local::run(argv, timeout, sender), log_output(ctx, receiver));
+        futures::join!(local::run(invocation, timeout, sender), log_output(ctx, receiver));
     Ok((status?, last_line))
 }
 
