@@ -51,6 +51,9 @@ pub struct DrainFlags {
     /// Drain up to N nodes concurrently; PodDisruptionBudgets still apply
     #[arg(long, default_value_t = 1, value_name = "N", allow_negative_numbers = true)]
     pub parallel: i64,
+    /// Remove a node that stays drained from external load balancers first; only pitstop uncordon returns it to them
+    #[arg(long)]
+    pub exclude_from_load_balancers: bool,
 }
 
 /// The value of `--dry-run`.
@@ -88,6 +91,7 @@ impl Default for DrainFlags {
             wait_for_pods_timeout: pod_wait::DEFAULT_TIMEOUT,
             no_drain: false,
             parallel: 1,
+            exclude_from_load_balancers: false,
         }
     }
 }
@@ -132,6 +136,7 @@ impl DrainFlags {
             skip_wait_for_delete: Duration::from_secs(skip),
             skip: self.no_drain,
             parallel,
+            exclude_from_load_balancers: self.exclude_from_load_balancers,
             wait: (!wait.selectors.is_empty()).then_some(wait),
         })
     }

@@ -30,6 +30,8 @@ pub enum Change {
     Publish(NodeName),
     /// Sets or removes the annotation which records that a reboot did not clear the node's need for one.
     Annotate(NodeName),
+    /// Removes pitstop's label, annotations and conditions from a node that pitstop no longer has cordoned.
+    Tidy(NodeName),
     Mark(NodeName),
     Unmark(NodeName),
     Evict {
@@ -145,6 +147,7 @@ impl Change {
             Self::Include(node) => format!("return {node} to load balancers"),
             Self::Publish(node) => format!("update the maintenance conditions of {node}"),
             Self::Annotate(node) => format!("record whether {node} still needs a reboot"),
+            Self::Tidy(node) => format!("remove leftover marks from {node}"),
             Self::Mark(node) => format!("mark {node}"),
             Self::Unmark(node) => format!("unmark {node}"),
             Self::Evict { pod, .. } => format!("evict {pod} ({})", pod.uid),
@@ -187,6 +190,7 @@ impl Change {
             | Self::Include(_)
             | Self::Publish(_)
             | Self::Annotate(_)
+            | Self::Tidy(_)
             | Self::Unmark(_)
             | Self::ReturnLock
             | Self::Return(_)
@@ -259,6 +263,7 @@ impl Change {
             Self::Evict { node, .. } | Self::Delete { node, .. } => {
                 node.as_ref().is_some_and(|node| nodes.contains(node))
             }
+            // A tidy-up may concern any node, because it removes only marks that no run needs.
             _ => true,
         }
     }

@@ -66,6 +66,9 @@ pub struct DrainOptions {
     /// The pods to wait for before evicting any (`--wait-for-pods`).
     #[serde(default, skip_serializing_if = "Option::is_none", rename = "wait_for_pods")]
     pub wait: Option<PodWait>,
+    /// Exclude a node that stays drained from external load balancers (`--exclude-from-load-balancers`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exclude_from_load_balancers: bool,
 }
 
 fn one() -> usize {
@@ -75,10 +78,11 @@ fn one() -> usize {
 impl DrainOptions {
     /// Formats the options as command-line flags, each preceded by a space. Omits `--parallel`.
     pub fn flags(&self) -> String {
-        self.kubectl_flags() + &self.wait.as_ref().map(PodWait::flags).unwrap_or_default()
+        let exclude = if self.exclude_from_load_balancers { " --exclude-from-load-balancers" } else { "" };
+        self.kubectl_flags() + exclude + &self.wait.as_ref().map(PodWait::flags).unwrap_or_default()
     }
 
-    /// Like `flags`, but without `--wait-for-pods`, which kubectl does not have.
+    /// Like `flags`, but without those that kubectl does not have.
     pub fn kubectl_flags(&self) -> String {
         let (timeout, skip_wait) = (self.timeout, self.skip_wait_for_delete);
         let flags = [
@@ -110,6 +114,7 @@ impl Default for DrainOptions {
             skip: false,
             parallel: 1,
             wait: None,
+            exclude_from_load_balancers: false,
         }
     }
 }

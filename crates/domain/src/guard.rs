@@ -126,6 +126,7 @@ impl Permit {
             (Change::Borrow(temporary) | Change::Return(temporary), None) if temporary.is_host_pod() => {
                 self.kind.rules().uses_hosts || self.kind.rules().drains
             }
+            (Change::Tidy(_), _) => self.kind.rules().removes_stale_marks(),
             (_, Some(resolution)) => resolution.permits(change),
             (_, None) => (self.kind.rules().permits)(change),
         };

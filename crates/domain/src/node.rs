@@ -25,6 +25,8 @@ pub mod annotation {
     pub const REASON: &str = "pitstop.dev/reason";
     /// The node's previous state, `schedulable` or `cordoned`.
     pub const PRIOR: &str = "pitstop.dev/prior";
+    /// The annotations that describe a cordon, and are set and removed with it.
+    pub const OF_CORDON: [&str; 5] = [RUN, HOLDER, SINCE, REASON, PRIOR];
     /// The reasons for a reboot that remained after the node rebooted, as JSON.
     pub const REBOOT_INEFFECTIVE: &str = "pitstop.dev/reboot-ineffective";
     /// Annotations that make autoscalers ignore a node. Without them, a drained node could be deleted before it
@@ -108,6 +110,9 @@ pub struct NodeRow {
     /// Marks from other maintenance tools, such as kured, kops, KubeOne, the machine-config operator and autoscalers.
     #[serde(default)]
     pub foreign_locks: Vec<NodeMark>,
+    /// Whether the node is schedulable, but still has a label, annotation or condition that came with pitstop's cordon.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_stale_marks: bool,
 }
 
 const MANAGED_GROUP_LABELS: [(&str, &str); 4] = [

@@ -383,6 +383,9 @@ pub struct Plan {
     /// The options and node order of a rolling update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roll: Option<Box<Roll>>,
+    /// The schedulable nodes from which the run removes the marks of earlier runs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stale_marks: Vec<NodeName>,
 }
 
 impl Plan {
@@ -425,6 +428,7 @@ impl Plan {
             parent: None,
             next_boot: None,
             roll: None,
+            stale_marks: Vec::new(),
         }
     }
 }

@@ -112,6 +112,8 @@ impl Wire for NodeWire {
 
     fn into_row(self) -> Option<NodeRow> {
         let cordon = if self.spec.unschedulable { self.cordon_note() } else { None };
+        let has_own_metadata =
+            self.has_cordon_annotations() || self.label(EXCLUDE_LABEL) == Some(EXCLUDED_BY_PITSTOP);
         let Self { metadata, spec, status } = self;
         let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
         let internal = status.addresses.iter().find(|address| address.kind == "InternalIP");
@@ -123,6 +125,8 @@ impl Wire for NodeWire {
         let clock = ready.and_then(|condition| condition.last_heartbeat_time).filter(|_| !is_foreign_cordon);
         let conditions = extra_conditions(&status.conditions, clock, &mut marks);
         Some(NodeRow {
+            has_stale_marks: !spec.unschedulable
+                && (has_own_metadata || conditions.iter().any(NodeCondition::is_own)),
             conditions,
             roles: roles(&metadata.labels, &status.conditions),
             readiness: readiness(ready),
@@ -235,6 +239,12 @@ impl NodeWire {
     fn cordon_manager(&self) -> Option<(String, Option<Stamp>)> {
         let last = self.metadata.spec_writers("f:unschedulable").max_by_key(|entry| entry.time)?;
         Some((sanitize_owned(last.manager.clone()), last.time))
+    }
+
+    /// Returns whether the node has an annotation that pitstop sets with a cordon.
+    pub fn has_cordon_annotations(&self) -> bool {
+        let mut keys = annotation::OF_CORDON.into_iter().chain([annotation::KEPT_FROM_AUTOSCALERS]);
+        keys.any(|key| self.annotation(key).is_some())
     }
 
     /// Returns whether the node has any `pitstop.dev/` annotation.

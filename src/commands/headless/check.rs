@@ -131,6 +131,13 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
             explain_hint(gates.iter().filter(is_listed)).inspect(|hint| print_notice(hint));
         }
     }
+    // This blocks nothing, but the node gets no traffic until a run removes the label.
+    for row in input.cluster.nodes.values().filter(|row| !row.cordoned && row.is_excluded_by_pitstop()) {
+        let (node, command) = (&row.name, crate::cmd!("pitstop uncordon {}", row.name));
+        print_notice(&format!(
+            "{node} is still excluded from load balancers; the next run returns it, or run {command}"
+        ));
+    }
     for message in platform::describe_cluster(&input.cluster, &backends.settings.service) {
         print_notice(&message);
     }

@@ -53,6 +53,10 @@ impl Summary {
         let has_own_impact = rules.changes_cluster && !rules.drains && !rules.consequence.is_empty();
         summary.add("Impact", has_own_impact.then(|| rules.consequence.to_owned()));
         summary.add("Traffic", prepared.load_balancers.clone());
+        if !plan.stale_marks.is_empty() {
+            let nodes = name_nodes(&plan.stale_marks);
+            summary.add("Cleanup", [format!("removes the marks that an earlier run left on {nodes}")]);
+        }
         let targets = plan.resolve.iter().flat_map(|resolution| &resolution.targets);
         summary.add("Pods", targets.map(|target| format!("{} on {}", target.pod, target.node)));
         let quorum = prepared.checks.iter().find(|gate| gate.name == GateId::EtcdQuorum);

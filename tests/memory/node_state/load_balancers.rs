@@ -24,10 +24,18 @@ fn label(env: &TestEnv, name: &str) -> Option<String> {
     node(env, name)["metadata"]["labels"][EXCLUDE_LABEL].as_str().map(str::to_owned)
 }
 
-/// Drains worker-1 and returns whether that took as long as the delay.
+/// Returns a drain that asks for the label.
+fn excluding_drain(nodes: &[&str]) -> Request {
+    let mut request = request(Kind::Drain, nodes);
+    request.drain.exclude_from_load_balancers = true;
+    request
+}
+
+/// Drains worker-1 with a request for the label, and returns whether that took as long as the delay.
 async fn drain_waits(env: &TestEnv) -> bool {
     let started = Instant::now();
-    complete(env, Kind::Drain).await;
+    let (view, _) = follow(begin(env, &excluding_drain(&[NODE])).await, |_| false).await;
+    assert_eq!(view.state, RunState::Done);
     started.elapsed() + Duration::from_secs(1) >= DELAY
 }
 
@@ -57,7 +65,7 @@ async fn later_uncordon_removes_only_the_label_that_pitstop_set() {
     let env = balanced();
     assert!(drain_waits(&env).await);
     set_cordon(&env, false);
-    assert!(check(&env, "cordons").await.evidence.contains("still excluded from load balancers"));
+    assert!(check(&env, "cordons").await.verdict.allows_progress());
     complete(&env, Kind::Uncordon).await;
     assert_eq!(label(&env, NODE), None);
 
@@ -73,7 +81,7 @@ async fn interrupted_wait_is_resumed_or_reverted() {
         let env = balanced();
         set_cordon(&env, was_cordoned);
         let started = Instant::now();
-        let run = begin(&env, &request(Kind::Drain, &[NODE])).await;
+        let run = begin(&env, &excluding_drain(&[NODE])).await;
         let (view, _) = follow(run, |kind| kind == StepKind::Drain).await;
         assert!(
             view.left.iter().any(|text| text.contains("excluded from load balancers")),
@@ -92,7 +100,7 @@ async fn interrupted_wait_is_resumed_or_reverted() {
 #[tokio::test(start_paused = true)]
 async fn plan_and_run_keep_the_last_node_in_the_load_balancer() {
     let env = balanced();
-    let mut request = request(Kind::Drain, &[NODE, "worker-2"]);
+    let mut request = excluding_drain(&[NODE, "worker-2"]);
     request.drain.parallel = 2;
     request.accept.insert("no-node".into(), "known".into());
     let prepared = prepare(&env.backends, &Policy::default(), &request, &Caller::Plan).await.expect("a plan");
@@ -138,6 +146,48 @@ async fn no_label_or_wait_without_a_visible_load_balancer() {
         .sim
         .faults()
         .forbid(RequestFilter { resource: Some("services".into()), ..RequestFilter::default() });
-    let warnings = complete(&hidden, Kind::Drain).await;
+    let (_, warnings) = follow(begin(&hidden, &excluding_drain(&[NODE])).await, |_| false).await;
     assert_eq!(warnings.iter().filter(|text| text.contains("load balancers")).count(), 1, "{warnings:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_stays_drained_is_labeled_only_on_request() {
+    let mut roll = request(Kind::Roll, &[NODE]);
+    roll.roll.as_mut().expect("options").action = pitstop::domain::RollAction::DrainOnly;
+    for mut request in [request(Kind::Drain, &[NODE]), roll] {
+        for is_requested in [false, true] {
+            let env = balanced();
+            request.drain.exclude_from_load_balancers = is_requested;
+            let (view, _) = follow(begin(&env, &request).await, |_| false).await;
+            assert_eq!((view.state, label(&env, NODE).is_some()), (RunState::Done, is_requested));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_with_a_stale_label_registers_before_the_next_is_labeled() {
+    let env = balanced();
+    edit_node(&env, "worker-2", |node| node["metadata"]["labels"][EXCLUDE_LABEL] = json!("pitstop"));
+    let request = request(Kind::Reboot, &[NODE]);
+    let prepared = prepare(&env.backends, &Policy::default(), &request, &Caller::Plan).await.expect("a plan");
+    assert!(prepared.load_balancers.is_some() && prepared.warnings.is_empty(), "{:?}", prepared.warnings);
+    let (started, mut seen) = (Instant::now(), None);
+    let on_step = |kind: StepKind| {
+        if kind == StepKind::Reboot {
+            seen =
+                Some((label(&env, NODE).is_some(), label(&env, "worker-2"), started.elapsed() >= DELAY * 2));
+        }
+        false
+    };
+    follow(begin(&env, &request).await, on_step).await;
+    assert_eq!(seen, Some((true, None, true)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn marks_of_an_unfinished_run_are_not_stale() {
+    let env = balanced();
+    follow(begin(&env, &request(Kind::Reboot, &[NODE])).await, |kind| kind == StepKind::Drain).await;
+    set_cordon(&env, false);
+    let (view, _) = follow(begin(&env, &request(Kind::Cordon, &["worker-2"])).await, |_| false).await;
+    assert_eq!((view.state, label(&env, NODE).is_some()), (RunState::Done, true));
 }

@@ -62,7 +62,7 @@ async fn conditions_of_a_drain_last_until_pitstop_uncordons() {
     complete(&env, Kind::Reboot).await;
     assert_eq!(conditions(&env).len(), 2, "the node is still drained");
     set_cordon(&env, false);
-    assert!(check(&env, "cordons").await.evidence.contains("still has the condition"));
+    assert_eq!(check(&env, "cordons").await.verdict, Verdict::Passed);
     complete(&env, Kind::Uncordon).await;
     assert_eq!(conditions(&env), Vec::<String>::new());
 }

@@ -1,15 +1,15 @@
 //! Cordons and uncordons nodes with a single conditional patch, and verifies the response.
 
-use super::Cluster;
 use super::request::{ApiRequest, node_path};
 use super::rows::{NodeWire, Wire as _};
 use super::temporary::not_applied_error;
 use super::transport::retry_on_conflict;
+use super::{Cluster, MaintenanceState};
 use crate::clock;
 use crate::{Error, Result};
 use pitstop_domain::node::load_balancer::{EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};
 use pitstop_domain::node::{CordonNote, annotation};
-use pitstop_domain::{Change, FailureKind, Kind, NodeRow, Permit};
+use pitstop_domain::{Change, FailureKind, Kind, NodeName, NodeRow, Permit};
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -52,15 +52,39 @@ impl Cluster {
         cancel: &CancellationToken,
     ) -> Result<NodeRow> {
         permit.check(&Change::Uncordon(node.name.clone()))?;
-        let cordon_annotations = json!({
-            annotation::RUN: null,
-            annotation::HOLDER: null,
-            annotation::SINCE: null,
-            annotation::REASON: null,
-            annotation::PRIOR: null,
-        });
-        let annotations = |wire: &NodeWire| merged(&cordon_annotations, remove_autoscaler_guards(wire));
-        retry_on_conflict(|| self.patch_cordon(node, false, annotations, cancel)).await
+        retry_on_conflict(|| self.patch_cordon(node, false, remove_cordon_annotations, cancel)).await
+    }
+
+    /// Removes pitstop's marks from a node that it no longer has cordoned, and never changes a cordon.
+    ///
+    /// A node that someone else has cordoned loses only the annotations, because another run may be servicing it.
+    pub async fn remove_stale_marks(&self, node: &NodeName, permit: &Permit) -> Result<()> {
+        permit.check(&Change::Tidy(node.clone()))?;
+        if retry_on_conflict(|| self.patch_stale_metadata(node)).await? {
+            retry_on_conflict(|| self.patch_conditions(node, MaintenanceState::Ended, "")).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the node is schedulable.
+    async fn patch_stale_metadata(&self, name: &NodeName) -> Result<bool> {
+        let op = "remove leftover marks from";
+        let wire: NodeWire = self.get(op, name, node_path(name)).await?;
+        let annotations = remove_cordon_annotations(&wire);
+        // The version keeps the patch from removing the marks of a run that cordons the node meanwhile.
+        let mut body =
+            json!({"metadata": {"resourceVersion": wire.resource_version(), "annotations": annotations}});
+        let has_annotations = wire.has_cordon_annotations();
+        let Some(row) = wire.into_row() else { return Ok(false) };
+        let has_stale_label = !row.cordoned && row.is_excluded_by_pitstop();
+        if has_stale_label {
+            body["metadata"]["labels"] = json!({EXCLUDE_LABEL: null});
+        }
+        let is_cordoned_by_run = row.cordon.is_some_and(|note| note.run.is_some());
+        if !is_cordoned_by_run && (has_annotations || has_stale_label) {
+            self.inner.execute(&ApiRequest::merge_patch(op, name, node_path(name), &body)).await?;
+        }
+        Ok(!row.cordoned)
     }
 
     /// Reads the node, compares it with `node`, patches that exact version and verifies the response.
@@ -127,6 +151,12 @@ fn add_autoscaler_guards(node: &NodeWire) -> Map<String, Value> {
         annotations.insert(annotation::KEPT_FROM_AUTOSCALERS.to_owned(), json!(keys.join(",")));
     }
     annotations
+}
+
+/// Returns the patch that removes every annotation that pitstop sets with a cordon.
+fn remove_cordon_annotations(node: &NodeWire) -> Map<String, Value> {
+    let own = annotation::OF_CORDON.into_iter().map(|key| (key.to_owned(), Value::Null));
+    own.chain(remove_autoscaler_guards(node)).collect()
 }
 
 /// Returns the patch that removes the autoscaler annotations that pitstop added.

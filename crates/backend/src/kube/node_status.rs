@@ -62,7 +62,12 @@ impl Cluster {
         retry_on_conflict(|| self.patch_conditions(node, state, message)).await
     }
 
-    async fn patch_conditions(&self, node: &NodeName, state: MaintenanceState, message: &str) -> Result<()> {
+    pub(super) async fn patch_conditions(
+        &self,
+        node: &NodeName,
+        state: MaintenanceState,
+        message: &str,
+    ) -> Result<()> {
         let op = "update the conditions of";
         let wire: NodeWire = self.get(op, node, node_path(node)).await?;
         let version = wire.resource_version().to_owned();

@@ -104,6 +104,13 @@ pub struct KindRules {
     pub uses_hosts: bool,
 }
 
+impl KindRules {
+    /// Returns whether the run removes the marks that earlier runs left behind, which takes the right to patch nodes.
+    pub fn removes_stale_marks(&self) -> bool {
+        self.access_rules.contains(&super::access::CORDON)
+    }
+}
+
 /// The number of nodes that a run operates on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeScope {

@@ -3,7 +3,8 @@
 
 use super::{CheckPurpose, GateInput, RuleResult, pass_if_empty};
 use pitstop_domain::mark::NodeMark;
-use pitstop_domain::{Actor, LeaseRow, LockChoice, NodeRow, Offender, RunId, TableKind, cmd};
+use pitstop_domain::text::abbreviate;
+use pitstop_domain::{Actor, LeaseRow, LockChoice, NodeName, NodeRow, Offender, RunId, TableKind, cmd};
 
 /// The current run's relationship to the maintenance lock.
 #[derive(Debug, Clone, Copy, Default)]
@@ -132,21 +133,13 @@ pub(super) fn check_cordons(input: &GateInput) -> RuleResult {
     let in_baseline =
         |row: &NodeRow| input.baseline().is_some_and(|baseline| baseline.cordoned.contains(&row.name));
     let cordoned = nodes.values().filter(|row| row.cordoned && !in_baseline(row)).map(cordon_offender);
-    // Leftovers of earlier runs are not a result of this one.
-    let leftovers = nodes.values().filter(|_| input.baseline().is_none()).filter_map(leftover_offender);
-    pass_if_empty(cordoned.chain(leftovers).collect(), format!("{} schedulable", nodes.len()))
-}
-
-/// Reports a node that another user or tool uncordoned, which leaves pitstop's label and conditions behind.
-fn leftover_offender(row: &NodeRow) -> Option<Offender> {
-    let problem = match row.conditions.iter().find(|condition| condition.is_own()) {
-        _ if row.cordoned => return None,
-        _ if row.is_excluded_by_pitstop() => {
-            "is schedulable but still excluded from load balancers".to_owned()
-        }
-        condition => format!("is schedulable but still has the condition {}", condition?.kind),
-    };
-    Some(Offender::new("Node", row.name.as_str(), problem).hint(cmd!("pitstop uncordon {}", row.name)))
+    let mut evidence = format!("{} schedulable", nodes.len());
+    let marked: Vec<&NodeName> =
+        nodes.values().filter(|row| row.has_stale_marks).map(|row| &row.name).collect();
+    if !marked.is_empty() {
+        evidence.push_str(&format!("; the next run removes leftover marks from {}", abbreviate(marked, 3)));
+    }
+    pass_if_empty(cordoned.collect(), evidence)
 }
 
 fn cordon_offender(row: &NodeRow) -> Offender {

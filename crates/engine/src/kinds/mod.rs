@@ -70,7 +70,10 @@ fn base_plan(request: &Request, input: &PlanInput) -> Plan {
 
 /// Builds a plan with the options that every kind of run takes from its request.
 fn with_options(request: &Request, input: &PlanInput, steps: Vec<Step>) -> Plan {
+    let removes_marks = request.kind.rules().removes_stale_marks();
+    let marked = input.cluster.nodes.values().filter(|row| removes_marks && row.has_stale_marks);
     Plan {
+        stale_marks: marked.map(|row| row.name.clone()).collect(),
         drain: request.drain.clone(),
         lock: request.lock,
         // An accepted outage counts only if one of the nodes causes it.

@@ -174,6 +174,7 @@ pub(crate) fn plan_node_run(parent: &Plan, roll: &RunId, node: &NodeName, input:
     inherit_results(parent, node, &mut plan);
     Plan {
         parent: Some(roll.clone()),
+        stale_marks: Vec::new(),
         roll: Some(Box::new(Roll { options, nodes: Vec::new(), left_alone: Vec::new(), place: position })),
         ..plan
     }

@@ -44,7 +44,7 @@ async fn is_held_by_unfinished_job(backends: &Backends, lock: &LeaseRow) -> Resu
     }
 }
 
-/// Fails if a run that did not complete has left a node cordoned or excluded from load balancers.
+/// Fails if a run that did not complete has left a node cordoned.
 ///
 /// The nodes decide this, because a person may have repaired them and because the copies in `records` expire.
 pub async fn ensure_no_changed_nodes(backends: &Backends, records: &[Record]) -> Result<(), Failure> {
@@ -58,10 +58,6 @@ pub async fn ensure_no_changed_nodes(backends: &Backends, records: &[Record]) ->
 
 fn describe_change(row: &NodeRow, records: &[Record]) -> Option<String> {
     let (node, uncordon) = (&row.name, cmd!("pitstop uncordon {}", row.name));
-    if !row.cordoned {
-        let is_excluded = row.is_excluded_by_pitstop();
-        return is_excluded.then(|| format!("{node} is still excluded from load balancers; run {uncordon}"));
-    }
     let note = row.cordon.as_ref()?;
     let run = note.run.as_ref()?;
     let owner = records.iter().find(|record| includes_run(record, run));

@@ -4,7 +4,7 @@
 
 use crate::{Backends, StepContext};
 use pitstop_backend::clock::now;
-use pitstop_domain::node::load_balancer::{BalancedService, Exclusion, exclusion};
+use pitstop_domain::node::load_balancer::{BalancedService, EXCLUDE_LABEL, Exclusion, exclusion};
 use pitstop_domain::text::{abbreviate, pluralize};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
@@ -14,10 +14,12 @@ use std::collections::BTreeSet;
 
 const MAX_NAMED: usize = 3;
 
-/// Returns whether the run stops all pods of its nodes, unlike a cordon or a drain with a pod selector.
+/// Returns whether the run labels its nodes.
+///
+/// A node that stays drained is labeled only on request, because `kubectl uncordon` would leave it without traffic.
 fn applies(plan: &Plan) -> bool {
     let only_drains = plan.kind == Kind::Drain || plan.roll_action() == Some(&RollAction::DrainOnly);
-    plan.kind.rules().drains && (!only_drains || plan.drain.pod_selector.is_empty())
+    plan.kind.rules().drains && (!only_drains || plan.drain.exclude_from_load_balancers)
 }
 
 /// Returns the nodes among `targets` to label, and a warning for each that is the last one of a load balancer.
@@ -65,7 +67,17 @@ pub(crate) async fn preview(
         Err(error) => return (None, vec![skipped(&error.into())]),
     };
     let is_cumulative = plan.kind == Kind::Drain || plan.roll_action() == Some(&RollAction::DrainOnly);
-    let (selected, warnings) = select(&plan.nodes, &services, nodes, BTreeSet::new(), is_cumulative);
+    // The run removes stale labels first.
+    let without_label = |row: &&NodeRow| {
+        let mut row = (*row).clone();
+        row.labels.remove(EXCLUDE_LABEL);
+        row
+    };
+    let (stale, others): (Vec<&NodeRow>, Vec<&NodeRow>) =
+        nodes.iter().partition(|row| row.has_stale_marks && row.is_excluded_by_pitstop());
+    let returned: Vec<NodeRow> = stale.iter().map(without_label).collect();
+    let nodes: Vec<&NodeRow> = others.into_iter().chain(&returned).collect();
+    let (selected, warnings) = select(&plan.nodes, &services, &nodes, BTreeSet::new(), is_cumulative);
     let subject = match selected.as_slice() {
         [] => return (None, warnings),
         [row] => format!("{} is", row.name),
@@ -176,6 +188,16 @@ async fn wait(ctx: &StepContext, nodes: &[NodeName]) {
 pub(super) fn record_return(ctx: &StepContext, node: &NodeName) {
     if let Some(roll) = &ctx.shared.siblings {
         roll.returned_to_load_balancers.lock().insert(node.clone(), now());
+    }
+}
+
+/// Lets the load balancers register `nodes`, which have just lost a stale label, before the run labels others.
+pub(super) async fn wait_for_registration(ctx: &StepContext, nodes: &[NodeName]) {
+    if nodes.is_empty() || !applies(&ctx.shared.plan) {
+        return;
+    }
+    if ctx.cluster().list_load_balancers().await.is_ok_and(|services| !services.is_empty()) {
+        sleep_out_delay(ctx, now(), format!("register {}", NodeName::list(nodes))).await;
     }
 }
 

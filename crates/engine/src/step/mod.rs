@@ -30,6 +30,7 @@ pub(super) mod replace;
 pub(super) mod residual;
 pub(super) mod restore;
 pub(super) mod settle;
+mod stale_marks;
 pub(super) mod taint;
 pub(super) mod upgrade;
 pub(super) mod verify;
@@ -50,6 +51,7 @@ use pitstop_domain::{GateId, Kind, StepKind};
 pub fn execute(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
     async move {
         crate::host_access::prepare_step(ctx).boxed().await?;
+        stale_marks::remove_if_due(ctx).boxed().await;
         dispatch_while_sampling(ctx).await
     }
     .boxed()
