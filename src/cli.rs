@@ -5,13 +5,15 @@ use crate::backend::kube::KubeconfigOverrides;
 use crate::backend::store::Location;
 use crate::config::{KeyPreset, ThemeName};
 use crate::domain::time::parse_duration;
-use crate::domain::{ProbeTarget, Stamp};
+use crate::domain::{Kind, ProbeTarget, Stamp};
+use applicability::hide_others;
 use clap::builder::FalseyValueParser;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;
 
 mod accept;
+mod applicability;
 pub mod complete;
 mod detach;
 mod drain;
@@ -25,6 +27,7 @@ mod runs;
 mod start;
 
 pub use accept::AcceptFlags;
+pub use applicability::UnusedFlag;
 pub use detach::DetachFlags;
 pub use drain::{DrainFlags, DryRun};
 pub use parse::{format_usage_error, requests_json};
@@ -33,8 +36,8 @@ pub use roll::{Intervals, RollFlags, UpgradeFlags};
 pub use runner::RunnerCommand;
 pub use runs::{DecisionArgs, EarlierRunArgs, Runs};
 pub use start::{
-    Action, CordonArgs, DrainArgs, ExecutionFlags, KindFlags, PlanArgs, PodFlags, RebootArgs, RehearseArgs,
-    ReplaceArgs, RollArgs, RunArgs, RunTarget, StartFlags, UpgradeArgs,
+    Action, ExecutionFlags, KindFlags, PlanArgs, PodFlags, RehearseArgs, RunArgs, RunTarget, ShorthandArgs,
+    StartFlags,
 };
 
 const ABOUT: &str = "Kubernetes node maintenance, one confirmed step at a time";
@@ -49,6 +52,9 @@ pub struct Cli {
     /// The command to run
     #[command(subcommand)]
     pub command: Option<CliCommand>,
+    /// The harmless flags that have no effect on the run
+    #[arg(skip)]
+    pub unused: Vec<UnusedFlag>,
 }
 
 /// Flags accepted by every command
@@ -150,21 +156,29 @@ pub enum CliCommand {
     /// Start any kind of run without the console
     Run(RunArgs),
     /// Mark nodes as unschedulable
-    Cordon(CordonArgs),
+    #[command(mut_args = hide_others(Action::Run(Kind::Cordon)))]
+    Cordon(ShorthandArgs),
     /// Mark nodes as schedulable
-    Uncordon(CordonArgs),
+    #[command(mut_args = hide_others(Action::Run(Kind::Uncordon)))]
+    Uncordon(ShorthandArgs),
     /// Cordon nodes and evict their pods
-    Drain(DrainArgs),
+    #[command(mut_args = hide_others(Action::Run(Kind::Drain)))]
+    Drain(ShorthandArgs),
     /// Drain, reboot, verify and uncordon a node
-    Reboot(RebootArgs),
+    #[command(mut_args = hide_others(Action::Run(Kind::Reboot)))]
+    Reboot(ShorthandArgs),
     /// Reboot nodes in sequence, control plane first
-    Roll(RollArgs),
+    #[command(mut_args = hide_others(Action::Run(Kind::Roll)))]
+    Roll(ShorthandArgs),
     /// Upgrade a kubeadm cluster, one node at a time
-    Upgrade(UpgradeArgs),
+    #[command(mut_args = hide_others(Action::Upgrade))]
+    Upgrade(ShorthandArgs),
     /// Replace a failed node with a new machine
-    Replace(ReplaceArgs),
+    #[command(mut_args = hide_others(Action::Run(Kind::Replace)))]
+    Replace(ShorthandArgs),
     /// Defragment etcd, one member at a time
-    Defrag(CordonArgs),
+    #[command(mut_args = hide_others(Action::Run(Kind::Defrag)))]
+    Defrag(ShorthandArgs),
     /// Follow a rolling update by any tool until it ends
     Watch {
         /// Watch only the nodes with these labels, such as one node pool

@@ -146,7 +146,6 @@ fn shorthand_expands_to_run_command() {
             [shorthand, expanded].map(|line| format!("{:?}", parse_run(&format!("pitstop {line}"))));
         assert_eq!(short, long);
     }
-    assert!(parse("pitstop cordon w1 --force").is_err(), "kubectl refuses it too");
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod paths;
 mod probe;
 mod service;
 mod ssh;
+mod unapplied;
 mod unmatched;
 
 pub use file::{

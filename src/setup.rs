@@ -122,6 +122,9 @@ impl Environment {
         if has_checks || !monitoring.block_on.is_empty() || before_node.is_some() || after_node.is_some() {
             notes.push("health checks, alerts and per-node hooks are not simulated".to_owned());
         }
+        if !self.probes.is_empty() || !self.config.probes(context).is_empty() {
+            notes.push("probes are not simulated".to_owned());
+        }
         if service.reboot_method != RebootMethod::Ssh || service.hosts.via != Via::Ssh {
             notes.push("the simulation reboots nodes over SSH, not by the configured method".to_owned());
         }
@@ -142,7 +145,8 @@ impl Environment {
         (settings, notes)
     }
 
-    fn timing(&self, config: &ClusterConfig) -> Timing {
+    /// Returns the timeouts and intervals of `config`, as the flags override them.
+    pub fn timing(&self, config: &ClusterConfig) -> Timing {
         let timing = config.timing();
         Timing {
             settle: self.intervals.node.unwrap_or(timing.settle),
@@ -151,7 +155,8 @@ impl Environment {
         }
     }
 
-    fn service_options(&self, config: &ClusterConfig) -> ServiceOptions {
+    /// Returns the commands and host access of `config`, as the flags override them.
+    pub fn service_options(&self, config: &ClusterConfig) -> ServiceOptions {
         let mut service = ServiceOptions { program: self.program.clone(), ..config.service_options() };
         if let Some(via) = self.via {
             (service.hosts.via, service.hosts.is_forced) = (via, true);
@@ -216,6 +221,10 @@ fn assemble_backends(
         deduplicate_names(environment.config.probes(&context).into_iter().chain(flag_probes).collect());
     let mut service = environment.service_options(config);
     service.health.checks = environment.config.health_checks(&context)?;
+    let known_contexts = cluster.command_target().known_contexts.clone().unwrap_or_default();
+    service.defects = environment.config.unapplied_safeguards(&context, &known_contexts);
+    service.defects.extend(service.miswritten_commands());
+    service.not_inherited = environment.config.not_inherited(&context);
     let settings = Settings {
         holder: holder_identity(),
         lease_namespace: config.maintenance_namespace.clone(),

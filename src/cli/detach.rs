@@ -1,5 +1,6 @@
 //! The flags of `--detach`, and the arguments that it passes to the Job.
 
+use super::UnusedFlag;
 use crate::backend::kube::JobKey;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command};
@@ -7,8 +8,7 @@ use std::time::Duration;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_mins(10);
 /// The flags of a run that concern only this machine.
-const LOCAL_FLAGS: [&str; 7] =
-    ["yes", "dry_run", "output", "chunk_size", "detach", "cronjob", "detach_timeout"];
+const LOCAL_FLAGS: [&str; 7] = ["yes", "dry_run", "strict", "output", "detach", "cronjob", "detach_timeout"];
 /// The global flags that affect the run itself. The others select a cluster or change the output.
 const FORWARDED_GLOBAL_FLAGS: [&str; 2] = ["via", "probe"];
 
@@ -48,13 +48,14 @@ fn parse_wait(text: &str) -> Result<Duration, String> {
     Some(super::parse_timeout(text)?).filter(is_valid).ok_or_else(|| "must be from 1s to 24h".to_owned())
 }
 
-/// Returns the subcommand and the arguments that the user gave, without those that concern only this machine. Flags have
-/// the form `--name=value`, and `run KIND` becomes `KIND`.
-pub(super) fn job_args(command: &Command, matches: &ArgMatches) -> Vec<String> {
+/// Returns the subcommand and the arguments that the user gave, without those that are `unused` or concern only this
+/// machine. Flags have the form `--name=value`, and `run KIND` becomes `KIND`.
+pub(super) fn job_args(command: &Command, matches: &ArgMatches, unused: &[UnusedFlag]) -> Vec<String> {
     let Some((name, matches)) = matches.subcommand() else { return Vec::new() };
     let Some(subcommand) = command.find_subcommand(name) else { return Vec::new() };
     let own = subcommand.get_arguments().filter(|arg| !arg.is_global_set());
     let own = own.filter(|arg| !LOCAL_FLAGS.contains(&arg.get_id().as_str()));
+    let own = own.filter(|arg| unused.iter().all(|unused| arg.get_long() != Some(&unused.flag)));
     let global =
         command.get_arguments().filter(|arg| FORWARDED_GLOBAL_FLAGS.contains(&arg.get_id().as_str()));
     let (mut operands, mut flags) = (Vec::new(), Vec::new());

@@ -1,5 +1,6 @@
 //! Parses the command line, accepting kubectl's flag syntax, and formats usage errors as one line with a suggestion.
 
+use super::applicability::RunLine;
 use super::{Action, Cli};
 use crate::commands::headless::print_notice;
 use crate::domain::Version;
@@ -26,7 +27,7 @@ impl Cli {
     /// Parses `args`, which start with the program name.
     ///
     /// # Errors
-    /// Fails if the arguments are invalid or request help.
+    /// Fails if the arguments are invalid, limit the run in a way that does not apply to it, or request help.
     pub fn parse_args(args: &[OsString]) -> Result<Self, clap::Error> {
         let mut command = Self::build_command();
         let program = args.first().and_then(|arg| Path::new(arg).file_name());
@@ -42,13 +43,16 @@ impl Cli {
             return Err(command.error(ErrorKind::UnknownArgument, text));
         }
         let mut matches = command.try_get_matches_from_mut(normalize_args(args, &command))?;
-        let job_args = super::detach::job_args(&command, &matches);
+        let checked = RunLine::find(&command, &matches).map(|line| line.check()).transpose();
+        let unused =
+            checked.map_err(|text| command.error(ErrorKind::ArgumentConflict, text))?.unwrap_or_default();
+        let job_args = super::detach::job_args(&command, &matches, &unused);
         let cli = Self::from_arg_matches_mut(&mut matches)?;
         let mut command = cli.command.map(super::CliCommand::expand_shorthand);
         if let Some(super::CliCommand::Run(args)) = &mut command {
             args.detach.job_args = job_args;
         }
-        Ok(Self { command, ..cli })
+        Ok(Self { command, unused, ..cli })
     }
 }
 

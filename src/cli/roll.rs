@@ -85,21 +85,16 @@ impl RollFlags {
     /// Sets the roll action to an upgrade if `requested` is `Action::Upgrade`.
     ///
     /// # Errors
-    /// Fails if an upgrade has no `--to`, or if `--to` is given for another action.
+    /// Fails if an upgrade has no `--to`.
     pub fn with_upgrade(self, requested: Action, flags: UpgradeFlags) -> Result<Self, Failure> {
-        let usage_error = |message: &str| {
-            Err(Failure::new(FailureKind::Local, message)
-                .with_hint(crate::cmd!("pitstop upgrade --to v1.36.3")))
-        };
-        match (requested, flags.to) {
-            (Action::Upgrade, Some(to)) => {
-                let action = RollAction::Upgrade(Upgrade { to, reboots: flags.reboot });
-                Ok(Self { action, ..self })
-            }
-            (Action::Upgrade, None) => usage_error("upgrade requires a target version (--to)"),
-            (_, Some(_)) => usage_error("--to is only valid for upgrade"),
-            (_, None) => Ok(self),
+        if requested != Action::Upgrade {
+            return Ok(self);
         }
+        let Some(to) = flags.to else {
+            return Err(Failure::new(FailureKind::Local, "upgrade requires a target version (--to)")
+                .with_hint(crate::cmd!("pitstop upgrade --to v1.36.3")));
+        };
+        Ok(Self { action: RollAction::Upgrade(Upgrade { to, reboots: flags.reboot }), ..self })
     }
 
     /// Converts the flags to `RollOptions`, using the default for each unset interval.

@@ -1,30 +1,31 @@
 //! Arguments of `pitstop runner`.
 
-use super::{CliCommand, RebootArgs, RollArgs, RunArgs, UpgradeArgs};
+use super::applicability::hide_others;
+use super::{Action, RunArgs, ShorthandArgs};
+use crate::domain::Kind;
 use clap::Subcommand;
 
 /// The runs that a Job can drive
 #[derive(Debug, Clone, Subcommand)]
 pub enum RunnerCommand {
     /// Start or resume a roll
-    Roll(RollArgs),
+    #[command(mut_args = hide_others(Action::Run(Kind::Roll)))]
+    Roll(ShorthandArgs),
     /// Start or resume an upgrade
-    Upgrade(UpgradeArgs),
+    #[command(mut_args = hide_others(Action::Upgrade))]
+    Upgrade(ShorthandArgs),
     /// Start or resume a reboot
-    Reboot(RebootArgs),
+    #[command(mut_args = hide_others(Action::Run(Kind::Reboot)))]
+    Reboot(ShorthandArgs),
 }
 
 impl RunnerCommand {
     /// Returns the arguments of the equivalent `run` command.
-    pub fn into_run_args(self) -> Option<RunArgs> {
-        let shorthand = match self {
-            Self::Roll(args) => CliCommand::Roll(args),
-            Self::Upgrade(args) => CliCommand::Upgrade(args),
-            Self::Reboot(args) => CliCommand::Reboot(args),
-        };
-        match shorthand.expand_shorthand() {
-            CliCommand::Run(args) => Some(args),
-            _ => None,
+    pub fn into_run_args(self) -> RunArgs {
+        match self {
+            Self::Roll(args) => args.expand(Action::Run(Kind::Roll)),
+            Self::Upgrade(args) => args.expand(Action::Upgrade),
+            Self::Reboot(args) => args.expand(Action::Run(Kind::Reboot)),
         }
     }
 }

@@ -1,14 +1,14 @@
 //! Arguments of the commands that plan or start a run: `pitstop run KIND`, `pitstop plan KIND` and kubectl-style
 //! shorthands such as `pitstop drain NODE`.
 //!
-//! Each shorthand accepts only the flags that apply to it and expands to the equivalent `run`.
+//! Each shorthand expands to the equivalent `run`. The `applicability` module declares which flags each kind takes.
 
 use super::{
     AcceptFlags, CliCommand, DetachFlags, DrainFlags, DryRun, Intervals, Output, PatchFlags, RollFlags,
     UpgradeFlags, complete,
 };
 use crate::domain::kinds::Kind;
-use crate::domain::{Failure, FailureKind, NextBoot, Remedy};
+use crate::domain::{Failure, FailureKind, LockChoice, NextBoot, Remedy};
 use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
@@ -133,7 +133,7 @@ impl Default for KindFlags {
     }
 }
 
-/// Flags shared by `run`, `plan` and `rehearse`.
+/// The flags that describe a run, in any form.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ExecutionFlags {
     #[command(flatten)]
@@ -161,6 +161,9 @@ pub struct PlanArgs {
     /// Accepted for compatibility with run; a plan is always a dry run
     #[arg(long, value_enum, num_args = 0..=1, require_equals = true, default_missing_value = "client", hide = true)]
     pub dry_run: Option<DryRun>,
+    /// Also exit 2 if you could not start the run now, because of your permissions, your access to hosts or a closed window
+    #[arg(long)]
+    pub strict: bool,
     #[command(flatten)]
     pub how: ExecutionFlags,
     #[command(flatten)]
@@ -180,6 +183,9 @@ pub struct StartFlags {
     /// Print the plan without changing anything, like pitstop plan
     #[arg(long, value_enum, default_value_t, num_args = 0..=1, require_equals = true, default_missing_value = "client", hide_default_value = true)]
     pub dry_run: DryRun,
+    /// With --dry-run, also exit 2 if you could not start the run now
+    #[arg(long)]
+    pub strict: bool,
     /// Take over a stale maintenance lock
     #[arg(long, conflicts_with = "unlocked")]
     pub adopt_lock: bool,
@@ -189,6 +195,17 @@ pub struct StartFlags {
     /// Output format; json prints one event per line
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,
+}
+
+impl StartFlags {
+    /// Returns how the run uses the maintenance lock.
+    pub fn lock(&self) -> LockChoice {
+        match (self.adopt_lock, self.unlocked) {
+            (true, _) => LockChoice::Adopt,
+            (_, true) => LockChoice::Without,
+            _ => LockChoice::Take,
+        }
+    }
 }
 
 /// Arguments of `pitstop run`.
@@ -243,114 +260,32 @@ pub struct NodeSelection {
     pub selector: Option<String>,
 }
 
-/// Arguments of `pitstop cordon`, `pitstop uncordon` and `pitstop defrag`.
+/// Arguments of a shorthand such as `pitstop drain`.
 #[derive(Debug, Clone, Args)]
-pub struct CordonArgs {
-    #[command(flatten)]
-    pub nodes: NodeSelection,
-    #[command(flatten)]
-    pub start: StartFlags,
-}
-
-/// Arguments of `pitstop drain`.
-#[derive(Debug, Clone, Args)]
-#[command(mut_arg("accept_outage", |arg| arg.hide(true)), mut_arg("no_drain", |arg| arg.hide(true)))]
-pub struct DrainArgs {
+pub struct ShorthandArgs {
     #[command(flatten)]
     pub nodes: NodeSelection,
     #[command(flatten)]
     pub start: StartFlags,
     #[command(flatten)]
-    pub accept: AcceptFlags,
-    #[command(flatten)]
-    pub drain: DrainFlags,
-}
-
-/// Arguments of `pitstop reboot`.
-#[derive(Debug, Clone, Args)]
-#[command(mut_arg("parallel", |arg| arg.hide(true)))]
-pub struct RebootArgs {
-    #[command(flatten)]
-    pub nodes: NodeSelection,
-    #[command(flatten)]
-    pub start: StartFlags,
-    #[command(flatten)]
-    pub accept: AcceptFlags,
-    #[command(flatten)]
-    pub intervals: Intervals,
-    #[command(flatten)]
-    pub patch: PatchFlags,
-    #[command(flatten)]
-    pub drain: DrainFlags,
+    pub how: ExecutionFlags,
     #[command(flatten)]
     pub detach: DetachFlags,
 }
 
-/// Arguments of `pitstop roll`.
-#[derive(Debug, Clone, Args)]
-#[command(mut_arg("parallel", |arg| arg.hide(true)))]
-pub struct RollArgs {
-    #[command(flatten)]
-    pub nodes: NodeSelection,
-    #[command(flatten)]
-    pub start: StartFlags,
-    #[command(flatten)]
-    pub accept: AcceptFlags,
-    #[command(flatten)]
-    pub intervals: Intervals,
-    #[command(flatten)]
-    pub roll: RollFlags,
-    #[command(flatten)]
-    pub patch: PatchFlags,
-    #[command(flatten)]
-    pub drain: DrainFlags,
-    #[command(flatten)]
-    pub detach: DetachFlags,
-}
-
-/// Arguments of `pitstop upgrade`.
-#[derive(Debug, Clone, Args)]
-#[command(mut_arg("parallel", |arg| arg.hide(true)), mut_arg("action", |arg| arg.hide(true)))]
-pub struct UpgradeArgs {
-    #[command(flatten)]
-    pub nodes: NodeSelection,
-    #[command(flatten)]
-    pub upgrade: UpgradeFlags,
-    #[command(flatten)]
-    pub start: StartFlags,
-    #[command(flatten)]
-    pub accept: AcceptFlags,
-    #[command(flatten)]
-    pub intervals: Intervals,
-    #[command(flatten)]
-    pub roll: RollFlags,
-    #[command(flatten)]
-    pub drain: DrainFlags,
-    #[command(flatten)]
-    pub detach: DetachFlags,
-}
-
-/// Arguments of `pitstop replace`.
-#[derive(Debug, Clone, Args)]
-pub struct ReplaceArgs {
-    #[command(flatten)]
-    pub nodes: NodeSelection,
-    #[command(flatten)]
-    pub start: StartFlags,
-    #[command(flatten)]
-    pub intervals: Intervals,
-}
-
-impl RunArgs {
-    fn new(kind: Action, nodes: NodeSelection, start: StartFlags) -> Self {
-        Self {
-            target: RunTarget { kind, nodes: nodes.nodes, selector: nodes.selector },
+impl ShorthandArgs {
+    /// Returns the arguments of `pitstop run KIND`.
+    pub(super) fn expand(self, kind: Action) -> RunArgs {
+        let Self { nodes: NodeSelection { nodes, selector }, start, how, detach } = self;
+        let target = RunTarget { kind, nodes, selector };
+        RunArgs {
+            target,
             start,
-            how: ExecutionFlags::default(),
+            how,
             own: KindFlags::default(),
             remedy: None,
             pods: PodFlags::default(),
-            detach: DetachFlags::default(),
+            detach,
         }
     }
 }
@@ -360,31 +295,14 @@ impl CliCommand {
     #[must_use]
     pub fn expand_shorthand(self) -> Self {
         Self::Run(match self {
-            Self::Cordon(args) => RunArgs::new(Action::Run(Kind::Cordon), args.nodes, args.start),
-            Self::Uncordon(args) => RunArgs::new(Action::Run(Kind::Uncordon), args.nodes, args.start),
-            Self::Defrag(args) => RunArgs::new(Action::Run(Kind::Defrag), args.nodes, args.start),
-            Self::Drain(DrainArgs { nodes, start, accept, drain }) => {
-                let how = ExecutionFlags { accept, drain, ..ExecutionFlags::default() };
-                RunArgs { how, ..RunArgs::new(Action::Run(Kind::Drain), nodes, start) }
-            }
-            Self::Reboot(RebootArgs { nodes, start, accept, intervals, patch, drain, detach }) => {
-                let how = ExecutionFlags { accept, intervals, patch, drain, ..ExecutionFlags::default() };
-                RunArgs { how, detach, ..RunArgs::new(Action::Run(Kind::Reboot), nodes, start) }
-            }
-            Self::Roll(RollArgs { nodes, start, accept, intervals, roll, patch, drain, detach }) => {
-                let how =
-                    ExecutionFlags { accept, intervals, roll, patch, drain, ..ExecutionFlags::default() };
-                RunArgs { how, detach, ..RunArgs::new(Action::Run(Kind::Roll), nodes, start) }
-            }
-            Self::Upgrade(UpgradeArgs { nodes, upgrade, start, accept, intervals, roll, drain, detach }) => {
-                let how =
-                    ExecutionFlags { accept, intervals, roll, upgrade, drain, ..ExecutionFlags::default() };
-                RunArgs { how, detach, ..RunArgs::new(Action::Upgrade, nodes, start) }
-            }
-            Self::Replace(ReplaceArgs { nodes, start, intervals }) => {
-                let how = ExecutionFlags { intervals, ..ExecutionFlags::default() };
-                RunArgs { how, ..RunArgs::new(Action::Run(Kind::Replace), nodes, start) }
-            }
+            Self::Cordon(args) => args.expand(Action::Run(Kind::Cordon)),
+            Self::Uncordon(args) => args.expand(Action::Run(Kind::Uncordon)),
+            Self::Defrag(args) => args.expand(Action::Run(Kind::Defrag)),
+            Self::Drain(args) => args.expand(Action::Run(Kind::Drain)),
+            Self::Reboot(args) => args.expand(Action::Run(Kind::Reboot)),
+            Self::Roll(args) => args.expand(Action::Run(Kind::Roll)),
+            Self::Upgrade(args) => args.expand(Action::Upgrade),
+            Self::Replace(args) => args.expand(Action::Run(Kind::Replace)),
             other => return other,
         })
     }

@@ -17,10 +17,7 @@ pub use start::RunFlags;
 use crate::backend::clock;
 use crate::backend::kube::{kubeconfig_names, observe_logins};
 use crate::backend::store::Location;
-use crate::cli::{
-    Cli, CliCommand, DemoOptions, ExecutionFlags, GlobalFlags, Intervals, Output, RehearseArgs, StartTime,
-    manual,
-};
+use crate::cli::{Cli, CliCommand, DemoOptions, GlobalFlags, Output, RehearseArgs, StartTime, manual};
 use crate::commands::compare::Side;
 use crate::commands::headless::run::{self, RunOptions};
 use crate::commands::headless::status::Painter;
@@ -95,7 +92,10 @@ impl From<Output> for Format {
 
 /// Runs the command, or opens the console if none was given.
 pub fn dispatch(cli: Cli, session: &ProcessSession) -> Result<Exit, Failure> {
-    let Cli { global, command } = cli;
+    let Cli { global, command, unused } = cli;
+    for flag in unused {
+        print_notice(&flag.warning());
+    }
     match command {
         Some(CliCommand::Completions { shell }) => print_line(&shell.script()?).map(|()| Exit::Done),
         Some(CliCommand::Explain { names, output }) => explain::explain(&names, output.into()),
@@ -166,17 +166,14 @@ async fn run_command(global: &GlobalFlags, command: CliCommand) -> Result<Exit, 
 /// Implements `pitstop rehearse`, which simulates a run on a fresh capture or on a scenario.
 async fn rehearse(global: &GlobalFlags, args: RehearseArgs) -> Result<Exit, Failure> {
     let RehearseArgs { target, scenario, times, output, how, .. } = args;
-    let ExecutionFlags { accept, intervals, roll, upgrade, patch, drain } = how;
-    let roll = roll.with_upgrade(target.kind, upgrade)?;
-    rehearse::simulated_kind(target.kind)?;
-    if roll.if_needed {
+    let (flags, environment) = RunFlags::new(target, how, Environment::new(global)?)?;
+    rehearse::simulated_kind(flags.target.kind)?;
+    if flags.roll.if_needed {
         let failure = Failure::new(FailureKind::Local, "--if-needed cannot be simulated");
         return Err(
             failure.with_hint("specify the nodes instead; a capture does not record which need a reboot")
         );
     }
-    let node_intervals = if target.kind.is_roll() { Intervals::default() } else { intervals };
-    let environment = Environment { intervals: node_intervals, patch, ..Environment::new(global)? };
     let scenario_name = scenario;
     let mut scenario = if let Some(name) = &scenario_name {
         sim::load_scenario(name)?
@@ -198,7 +195,6 @@ async fn rehearse(global: &GlobalFlags, args: RehearseArgs) -> Result<Exit, Fail
         // The measured reboot time includes the kubelet's startup.
         scenario.timings.boot.0 = measured.saturating_sub(scenario.timings.kubelet_start.0);
     }
-    let flags = RunFlags { target, accept, intervals, roll, drain };
     let dir = environment.state_dir.join("rehearsing").join(std::process::id().to_string());
     // Results from a synthetic cluster do not apply to a real one, so they are not saved.
     let keep_in = scenario.captured.is_some().then(|| environment.state_dir.clone());
@@ -264,16 +260,19 @@ async fn snapshot(
 async fn connect(environment: &Environment) -> Result<Backends, Failure> {
     let backends = build_backends(environment).await?;
     let context = backends.cluster.context();
-    let list_contexts = || kubeconfig_names(&environment.kube).unwrap_or_default().contexts;
-    environment.config.misspellings_of(context, list_contexts).iter().for_each(|line| print_notice(line));
-    if environment.config.table_name(context) != Some(context) {
-        let mut context_names = list_contexts();
+    if environment.config.table_name(context) != Some(context) && backends.settings.service.defects.is_empty()
+    {
+        let mut context_names = kubeconfig_names(&environment.kube).unwrap_or_default().contexts;
         context_names.push(context.to_owned());
         let is_near_miss =
             |name: &&str| is_equivalent(name, context) || name.contains(context) || context.contains(*name);
         for name in environment.config.unused_tables(&context_names).filter(is_near_miss) {
             print_notice(&format!("ignoring [cluster.{name:?}]: the context is named {context}"));
         }
+    }
+    let patch = &environment.patch;
+    if patch.patch_timeout.is_some() && backends.settings.service.patch.is_none() {
+        print_notice("warning: ignoring --patch-timeout, which has no effect without a patch command");
     }
     Ok(backends)
 }
@@ -291,6 +290,7 @@ fn run_options(
         is_confirmed,
         context,
         is_dry_run,
+        is_strict: false,
         format: output.into(),
         is_verbose: global.verbose,
         painter: Painter::detect(appearance.ascii, appearance.theme != Theme::Mono),

@@ -4,15 +4,18 @@ use super::{connect, detach, run_options};
 use crate::backend::clock::now;
 use crate::cli::{
     AcceptFlags, Action, DrainFlags, DryRun, ExecutionFlags, GlobalFlags, Intervals, KindFlags, PlanArgs,
-    RollFlags, RunArgs, RunTarget,
+    PodFlags, RollFlags, RunArgs, RunTarget,
 };
+use crate::commands::headless::plan::PreviewOptions;
 use crate::commands::headless::resolve::{self, ResolveArgs};
+use crate::commands::headless::run::RunOptions;
 use crate::commands::headless::{Exit, plan, print_notice, restore, run};
 use crate::domain::guard::check_node_count;
 use crate::domain::selector;
 use crate::domain::typo::unknown_node;
 use crate::domain::{
-    DrainOptions, Failure, FailureKind, Kind, LockChoice, NodeName, NodeScope, Request, RollAction, Table,
+    DrainOptions, Failure, FailureKind, Kind, LockChoice, NodeName, NodeScope, Remedy, Request, RollAction,
+    Table,
 };
 use crate::engine::Backends;
 use crate::engine::fetch_available_upgrades;
@@ -22,15 +25,14 @@ use std::collections::BTreeSet;
 
 /// Implements `pitstop plan`.
 pub(super) async fn plan(global: &GlobalFlags, args: PlanArgs) -> Result<Exit, Failure> {
-    let PlanArgs { target, pods, restore: restore_flags, own: kind_flags, how, output, .. } = args;
-    let ExecutionFlags { accept, intervals, roll, upgrade, patch, drain } = how;
-    let environment = Environment { patch, ..Environment::new(global)? };
-    let backends = connect(&environment).await?;
-    if target.kind == Action::Upgrade && upgrade.to.is_none() {
-        let offers = fetch_available_upgrades(&backends).await?;
+    let PlanArgs { target, pods, restore: restore_flags, own: kind_flags, how, output, strict, .. } = args;
+    if target.kind == Action::Upgrade && how.upgrade.to.is_none() {
+        let offers = fetch_available_upgrades(&connect(&Environment::new(global)?).await?).await?;
         return plan::print_upgrade_targets(&offers, output.into());
     }
-    let roll = roll.with_upgrade(target.kind, upgrade)?;
+    let (flags, environment) = RunFlags::new(target, how, Environment::new(global)?)?;
+    let (target, backends) = (&flags.target, connect(&environment).await?);
+    let options = PreviewOptions { format: output.into(), is_verbose: global.verbose, is_strict: strict };
     let policy = environment.policy(backends.cluster.context());
     if target.kind == Action::Restore {
         if restore_flags.require_quorum_lost {
@@ -46,26 +48,17 @@ pub(super) async fn plan(global: &GlobalFlags, args: PlanArgs) -> Result<Exit, F
         return restore::restore(&backends, &wanted, output.into()).await;
     }
     if target.kind == Action::Run(Kind::Resolve) {
-        let args =
-            ResolveArgs { budgets: target.nodes, remedy: None, pods: pods.pods, drain: drain.options()? };
-        return resolve::plan(&backends, &policy, &args, output.into(), global.verbose).await;
+        return resolve::plan(&backends, &policy, &flags.to_resolve_args(None, pods)?, options).await;
     }
     if target.kind == Action::Run(Kind::Move) {
-        return plan::plan(
-            &backends,
-            &policy,
-            &move_request(&target, &kind_flags, false)?,
-            output.into(),
-            global.verbose,
-        )
-        .await;
+        return plan::plan(&backends, &policy, &move_request(target, &kind_flags, false)?, options).await;
     }
-    let wanted = RunFlags { target, accept, intervals, roll, drain };
-    let request = kind_flags.apply_next_boot(wanted.to_request(&backends, LockChoice::Take).await?)?;
+    let request = flags.to_request(&backends, LockChoice::Take).await?;
+    let request = Request { next_boot: kind_flags.next_boot, ..request };
     if request.nodes.is_empty() && request.kind.rules().nodes != NodeScope::None {
         return Ok(no_resources_found());
     }
-    plan::plan(&backends, &policy, &request, output.into(), global.verbose).await
+    plan::plan(&backends, &policy, &request, options).await
 }
 
 /// Implements `pitstop run`.
@@ -74,66 +67,36 @@ pub(super) async fn run(global: &GlobalFlags, args: RunArgs) -> Result<Exit, Fai
         detach::validate(global, &args)?;
     }
     let RunArgs { target, start, how, own: kind_flags, remedy, pods, detach: detach_flags } = args;
-    let ExecutionFlags { accept, intervals, roll, upgrade, patch, drain } = how;
-    if target.kind == Action::Upgrade && upgrade.to.is_none() {
+    if target.kind == Action::Upgrade && how.upgrade.to.is_none() {
         let offers = fetch_available_upgrades(&connect(&Environment::new(global)?).await?).await?;
         let message = format!("upgrade requires a target version; {}", offers.lines().join("\n"));
         let advised = offers.recommended().map(|to| crate::cmd!("pitstop upgrade --to {}", to));
         return Err(Failure::new(FailureKind::Local, message)
             .with_hint(advised.unwrap_or_else(|| "no newer version is available".to_owned())));
     }
-    let roll = roll.with_upgrade(target.kind, upgrade)?;
-    if accept.accept_outage && target.kind != Action::Run(Kind::Reboot) && !target.kind.is_roll() {
-        return Err(Failure::new(
-            FailureKind::Local,
-            "--accept-outage is only valid for reboot, roll and upgrade",
-        )
-        .with_hint("remove the flag"));
-    }
-    // A roll's intervals apply between nodes. Each node run uses the configured settle times.
-    let node_intervals = if target.kind.is_roll() { Intervals::default() } else { intervals };
-    let environment = Environment { intervals: node_intervals, patch, ..Environment::new(global)? };
+    let (flags, environment) = RunFlags::new(target, how, Environment::new(global)?)?;
     let options = run_options(global, &environment, start.yes, start.dry_run != DryRun::None, start.output)?;
-    if target.kind == Action::Run(Kind::Resolve) {
-        let args = ResolveArgs { budgets: target.nodes, remedy, pods: pods.pods, drain: drain.options()? };
-        let backends = connect(&environment).await?;
-        let policy = environment.policy(backends.cluster.context());
-        return Box::pin(resolve::run(backends, &policy, &args, &options)).await;
-    }
-    if target.kind == Action::Run(Kind::Move) {
-        let backends = connect(&environment).await?;
-        let policy = environment.policy(backends.cluster.context());
-        return run::run(backends, &policy, move_request(&target, &kind_flags, start.yes)?, &options).await;
-    }
-    let lock = match (start.adopt_lock, start.unlocked) {
-        (true, _) => LockChoice::Adopt,
-        (_, true) => LockChoice::Without,
-        _ => LockChoice::Take,
-    };
+    let options = RunOptions { is_strict: start.strict, ..options };
     let backends = connect(&environment).await?;
     let policy = environment.policy(backends.cluster.context());
-    let args = RunFlags { target, accept, intervals, roll, drain };
+    if flags.target.kind == Action::Run(Kind::Resolve) {
+        let args = flags.to_resolve_args(remedy, pods)?;
+        return Box::pin(resolve::run(backends, &policy, &args, &options)).await;
+    }
+    if flags.target.kind == Action::Run(Kind::Move) {
+        let request = move_request(&flags.target, &kind_flags, start.yes)?;
+        return run::run(backends, &policy, request, &options).await;
+    }
     if detach_flags.detach {
-        let request = args.to_remote_request(&backends, lock).await?;
+        let request = flags.to_remote_request(&backends, start.lock()).await?;
         return Box::pin(detach::run(backends, &policy, &request, &detach_flags, &options)).await;
     }
-    let request = kind_flags.apply_next_boot(args.to_request(&backends, lock).await?)?;
+    let request = flags.to_request(&backends, start.lock()).await?;
+    let request = Request { next_boot: kind_flags.next_boot, ..request };
     if request.nodes.is_empty() && request.kind.rules().nodes != NodeScope::None {
         return Ok(no_resources_found());
     }
     run::run(backends, &policy, request, &options).await
-}
-
-impl KindFlags {
-    fn apply_next_boot(&self, request: Request) -> Result<Request, Failure> {
-        if self.next_boot.is_some() && !request.kind.rules().cuts_power {
-            return Err(Failure::new(
-                FailureKind::Local,
-                "--next-boot is only valid for power-off and power-cycle",
-            ));
-        }
-        Ok(Request { next_boot: self.next_boot, ..request })
-    }
 }
 
 fn no_resources_found() -> Exit {
@@ -167,6 +130,25 @@ pub struct RunFlags {
 }
 
 impl RunFlags {
+    /// Divides the flags between the request and `environment`. Every form of a run starts here, so that none drops a flag.
+    pub fn new(
+        target: RunTarget,
+        how: ExecutionFlags,
+        environment: Environment,
+    ) -> Result<(Self, Environment), Failure> {
+        let ExecutionFlags { accept, intervals, roll, upgrade, patch, drain } = how;
+        let roll = roll.with_upgrade(target.kind, upgrade)?;
+        // A roll's intervals apply between nodes. Each node run uses the configured settle times.
+        let node_intervals = if target.kind.is_roll() { Intervals::default() } else { intervals };
+        let environment = Environment { intervals: node_intervals, patch, ..environment };
+        Ok((Self { target, accept, intervals, roll, drain }, environment))
+    }
+
+    fn to_resolve_args(&self, remedy: Option<Remedy>, pods: PodFlags) -> Result<ResolveArgs, Failure> {
+        let budgets = self.target.nodes.clone();
+        Ok(ResolveArgs { budgets, remedy, pods: pods.pods, drain: self.drain.options()? })
+    }
+
     /// Validates the flags and builds the request, listing the cluster's nodes to resolve `--all` or a selector.
     pub async fn to_request(&self, backends: &Backends, lock: LockChoice) -> Result<Request, Failure> {
         let request = self.to_remote_request(backends, lock).await?;
@@ -178,14 +160,6 @@ impl RunFlags {
     pub async fn to_remote_request(&self, backends: &Backends, lock: LockChoice) -> Result<Request, Failure> {
         let target = expand_all(backends, self.target.clone(), &self.roll).await?;
         let request = base_request(backends, &target, &self.drain, lock).await?;
-        let may_reboot = matches!(self.roll.action, RollAction::Reboot | RollAction::Command(_));
-        if self.roll.if_needed && !(request.kind == Kind::Roll && may_reboot) {
-            return Err(Failure::new(
-                FailureKind::Local,
-                "--if-needed is only valid for a roll that reboots",
-            )
-            .with_hint(crate::cmd!("pitstop roll NODE... --if-needed")));
-        }
         let request = apply_roll_flags(request, &self.roll, self.intervals);
         let accept = self.accept.accept.iter().cloned().collect();
         Ok(Request { outage: self.accept.accept_outage, accept, ..request })
@@ -197,9 +171,6 @@ async fn expand_all(backends: &Backends, target: RunTarget, roll: &RollFlags) ->
     let has_no_targets = target.nodes.is_empty() && target.selector.is_none();
     if !(roll.all || target.kind == Action::Upgrade && has_no_targets) {
         return Ok(target);
-    }
-    if !target.kind.is_roll() {
-        return Err(Failure::new(FailureKind::Local, "--all is only valid for roll"));
     }
     let rows = backends.cluster.list_node_objects().await?;
     Ok(RunTarget { nodes: rows.into_iter().map(|row| row.name.0.into()).collect(), ..target })
@@ -245,13 +216,6 @@ async fn base_request(
     let invalid = |message: String| Failure::new(FailureKind::Local, message);
     let drain = flags.options()?;
     let kind = Kind::try_from(target.kind)?;
-    let command = if target.kind == Action::Upgrade { "upgrade" } else { kind.rules().name };
-    if drain.parallel > 1 && kind != Kind::Drain {
-        return Err(invalid(format!("--parallel is only valid for drain, not {command}")));
-    }
-    if flags.chunk_size.is_some() {
-        print_notice("ignoring --chunk-size; the page size is always 500");
-    }
     let mut names: Vec<String> = target.nodes.iter().map(|arg| strip_node_prefix(arg).to_owned()).collect();
     match target.selector.as_ref().filter(|text| !text.trim().is_empty()) {
         Some(_) if !names.is_empty() => {

@@ -27,6 +27,8 @@ use std::time::Duration;
 pub struct Config {
     /// Glob patterns of contexts whose name must be typed to confirm any change.
     pub protected: Vec<String>,
+    /// Glob patterns of the contexts that this file configures, but that may be missing from the kubeconfig.
+    pub other_contexts: Vec<String>,
     /// The steps that wait for confirmation: `actions` or `steps`.
     pub confirm: ConfirmMode,
     pub theme: ThemeName,

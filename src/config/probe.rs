@@ -86,8 +86,10 @@ impl ProbeConfig {
     }
 }
 
+/// Returns whether the globs select `context`. As in `protected`, case is ignored. An empty list selects every context.
 pub(super) fn matches_context(contexts: &[String], context: &str) -> bool {
-    contexts.is_empty() || contexts.iter().any(|pattern| matches_glob(pattern, context))
+    let context = context.to_lowercase();
+    contexts.is_empty() || contexts.iter().any(|pattern| matches_glob(&pattern.to_lowercase(), &context))
 }
 
 /// A checklist component and the context globs that it applies to. An empty list matches every context.

@@ -240,7 +240,6 @@ impl ClusterConfig {
             hosts: self.hosts.host_access(&self.maintenance_namespace),
             command_timeout: reboot.command_timeout.0,
             patch: command_spec(&reboot.patch, reboot.patch_timeout),
-            program: ServiceOptions::default().program,
             commands: self.command.iter().map(|(name, command)| (name.clone(), to_spec(command))).collect(),
             guards: self.command_hooks(|command| &command.before),
             checks: self.command_hooks(|command| &command.check),
@@ -258,6 +257,7 @@ impl ClusterConfig {
             },
             kubeadm_flags: self.upgrade.flags.clone(),
             images: (!self.upgrade.images.is_empty()).then(|| self.upgrade.images.clone()),
+            ..ServiceOptions::default()
         }
     }
 }

@@ -3,19 +3,17 @@
 use super::Config;
 use crate::domain::NodeName;
 use crate::domain::text::{matches_glob, prefixed};
-use crate::domain::typo::{did_you_mean, is_equivalent};
+use crate::domain::typo::did_you_mean;
 
 /// A context glob and the setting that contains it.
 struct ContextPattern<'a> {
     setting: String,
     glob: &'a str,
-    ignores_case: bool,
 }
 
 impl ContextPattern<'_> {
     fn matches(&self, context: &str) -> bool {
-        matches_glob(self.glob, context)
-            || self.ignores_case && matches_glob(&self.glob.to_lowercase(), &context.to_lowercase())
+        matches_glob(&self.glob.to_lowercase(), &context.to_lowercase())
     }
 
     fn describe(&self, contexts: &[String]) -> String {
@@ -37,14 +35,13 @@ impl Config {
             self.component.iter().chain(self.cluster.values().flat_map(|cluster| &cluster.component));
         let checks =
             self.health_check.iter().chain(self.cluster.values().flat_map(|cluster| &cluster.health_check));
-        let mut settings = vec![("protected".to_owned(), &self.protected, true)];
-        let mut add =
-            |kind, name: &str, globs| settings.push((format!("contexts of {kind} {name}"), globs, false));
+        let mut settings = vec![("protected".to_owned(), &self.protected)];
+        let mut add = |kind, name: &str, globs| settings.push((format!("contexts of {kind} {name}"), globs));
         probes.for_each(|probe| add("probe", &probe.spec.name, &probe.contexts));
         components.for_each(|component| add("component", &component.spec.name, &component.contexts));
         checks.for_each(|health| add("health check", &health.check.name, &health.contexts));
-        let patterns = settings.into_iter().flat_map(|(setting, globs, ignores_case)| {
-            globs.iter().map(move |glob| ContextPattern { setting: setting.clone(), glob, ignores_case })
+        let patterns = settings.into_iter().flat_map(|(setting, globs)| {
+            globs.iter().map(move |glob| ContextPattern { setting: setting.clone(), glob })
         });
         patterns.filter(|pattern| !contexts.iter().any(|context| pattern.matches(context))).collect()
     }
@@ -55,19 +52,6 @@ impl Config {
         let patterns = self.unmatched_patterns(contexts);
         let patterns = patterns.iter().map(|pattern| pattern.describe(contexts));
         self.unused_tables(contexts).map(table).chain(patterns).collect()
-    }
-
-    /// Describes the globs that miss `context` only by case or punctuation. `list_contexts` is called only if there
-    /// are any, to rule out that they mean another context.
-    pub fn misspellings_of(&self, context: &str, list_contexts: impl Fn() -> Vec<String>) -> Vec<String> {
-        let own = [context.to_owned()];
-        let mut patterns = self.unmatched_patterns(&own);
-        patterns.retain(|pattern| {
-            is_equivalent(pattern.glob, context)
-                && !pattern.glob.contains(['*', '?'])
-                && !list_contexts().iter().any(|other| pattern.matches(other))
-        });
-        patterns.iter().map(|pattern| pattern.describe(&own)).collect()
     }
 
     /// Describes every key in the tables of `context` that should be one of `nodes` but is not.
@@ -120,8 +104,6 @@ mod tests {
             misspelled,
         ];
         assert_eq!(config.unmatched_contexts(&contexts), expected);
-        assert_eq!(config.misspellings_of("prod-eu", || contexts.to_vec()), [misspelled]);
-        assert!(config.misspellings_of("prod-eu", || vec!["prod_eu".to_owned()]).is_empty());
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod driver;
 mod evidence;
 mod faults;
 mod first_screen;
+mod flags;
 mod handover;
 mod hazards;
 mod hosts;

@@ -73,11 +73,12 @@ fn resolve_dry_run_predicts_the_chosen_remedy() {
     assert_eq!(run(&served, "cordon worker-1 --yes").0, 0);
     let (code, output) = dry_run("--remedy surge");
     assert_eq!((code, output.lines().next()), (0, Some("result: ready to start")), "{output}");
-    for flags in ["--remedy delete-unready", "--remedy surge --read-only"] {
+    for flags in ["--remedy delete-unready", "--remedy surge --read-only --strict"] {
         let (code, output) = dry_run(&format!("{flags} -o json"));
         let page: Value = serde_json::from_str(&output).expect("JSON");
         assert!(code == 2 && page["result"] == "refused" && page["remedies"].is_array(), "{output}");
     }
+    assert_eq!(dry_run("--remedy surge --read-only").0, 0);
     assert_eq!(dry_run("-o json").0, 2);
 }
 

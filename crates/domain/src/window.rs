@@ -130,6 +130,14 @@ impl Window {
         })
     }
 
+    /// Describes the window, without its days if it opens on all of them.
+    pub fn summary(&self) -> String {
+        if WEEKDAYS.iter().any(|(_, day)| !self.days.contains(day)) {
+            return self.to_string();
+        }
+        format!("{}-{} {}", self.from.strftime("%H:%M"), self.to.strftime("%H:%M"), self.zone_name)
+    }
+
     fn occurrences_around(&self, at: Timestamp) -> impl Iterator<Item = (&Self, Zoned, Zoned)> {
         let today = at.to_zoned(self.zone.clone()).date();
         (-HORIZON_DAYS..=HORIZON_DAYS).filter_map(move |offset| {

@@ -45,6 +45,7 @@ pub mod roll;
 mod roll_context;
 pub mod rolling_updates;
 pub mod runner;
+pub mod safeguards;
 pub mod service;
 pub mod settings;
 pub mod simulations;

@@ -2,10 +2,12 @@
 
 use crate::health::HealthOptions;
 use crate::host_access::HostAccess;
-use pitstop_backend::Bmc;
+use pitstop_backend::{Bmc, local};
 use pitstop_domain::secret::redact;
-use pitstop_domain::{NodeName, cmd, shell};
+use pitstop_domain::text::prefixed;
+use pitstop_domain::{Failure, Gate, GateId, NodeName, Offender, Stamp, cmd, shell};
 use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -59,6 +61,10 @@ pub struct ServiceOptions {
     pub kubeadm_flags: Vec<String>,
     /// Path of an archive of the upgrade images that exists on every host. If `None`, the images are pulled.
     pub images: Option<String>,
+    /// Why a configured safeguard or command would not take effect. Each of these refuses a run that disrupts anything.
+    pub defects: Vec<Failure>,
+    /// Describes the safeguards of the fallback table that this context's own table lacks.
+    pub not_inherited: Option<String>,
 }
 
 /// How a replacement for a lost machine is provisioned.
@@ -97,7 +103,55 @@ impl Default for ServiceOptions {
             health: HealthOptions::default(),
             kubeadm_flags: Vec::new(),
             images: None,
+            defects: Vec::new(),
+            not_inherited: None,
         }
+    }
+}
+
+impl ServiceOptions {
+    /// Returns a failure for each command that would not run as written.
+    pub fn miswritten_commands(&self) -> Vec<Failure> {
+        let mut commands: Vec<(String, &[String])> = Vec::new();
+        for (name, command) in [
+            ("the patch command", &self.patch),
+            ("around.before", &self.before),
+            ("around.after", &self.after),
+            ("around.before_node", &self.health.before_node),
+            ("around.after_node", &self.health.after_node),
+            ("replace.command", &self.replace.command),
+            ("replace.check", &self.replace.check),
+            ("move.check", &self.move_check),
+        ] {
+            commands.extend(command.as_ref().map(|command| (name.to_owned(), &command.argv[..])));
+        }
+        if let RebootMethod::Command(argv) = &self.reboot_method {
+            commands.push(("reboot.command".to_owned(), argv));
+        }
+        for (name, command) in &self.commands {
+            commands.push((format!("command.{name}.argv"), &command.argv));
+        }
+        for (key, by_name) in [("before", &self.guards), ("check", &self.checks)] {
+            commands.extend(by_name.iter().map(|(name, argv)| (format!("command.{name}.{key}"), &argv[..])));
+        }
+        for check in self.health.checks.iter().filter(|check| check.bounds.is_none()) {
+            commands.push((format!("health check {}", check.name), &check.args));
+        }
+        let to_failure = |(name, argv): (String, &[String])| {
+            let mistake = shell::find_mistake(argv)?;
+            Some(failure!(Denied, "{name} would not run as written").with_hint(mistake))
+        };
+        commands.into_iter().filter_map(to_failure).collect()
+    }
+
+    /// Returns a failed check that lists the defects, if there are any.
+    pub fn check_defects(&self, now: Stamp) -> Option<Gate> {
+        let offender = |failure: &Failure| Offender {
+            hint: failure.hint.clone(),
+            ..Offender::new("Configuration", "safeguards", format!("({})", failure.message))
+        };
+        let offenders: Vec<Offender> = self.defects.iter().map(offender).collect();
+        if offenders.is_empty() { None } else { Some(GateId::Safeguards.failed(offenders, now)) }
     }
 }
 
@@ -115,13 +169,23 @@ impl RebootMethod {
 /// Returns an error message if the program in `argv` cannot be found locally. Called before any node is changed.
 pub fn missing_program_error(argv: &[String]) -> Option<String> {
     let program = argv.first()?;
+    let is_program = |path: &Path| {
+        path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+    };
     let exists = if program.contains('/') {
-        Path::new(program).is_file()
+        is_program(Path::new(program))
     } else {
         let path = std::env::var_os("PATH").unwrap_or_default();
-        std::env::split_paths(&path).any(|dir| dir.join(program).is_file())
+        std::env::split_paths(&path).any(|dir| is_program(&dir.join(program)))
     };
-    (!exists).then(|| format!("command {program} is not on PATH or does not exist"))
+    if exists {
+        return None;
+    }
+    if Path::new(program).is_file() && program.contains('/') {
+        return Some(format!("command {program} is not executable"));
+    }
+    let advice = prefixed("; ", local::advice_for_missing(program));
+    Some(format!("command {} is not on PATH or does not exist{advice}", redact(program)))
 }
 
 /// Formats `argv` as a shell command line, with placeholders substituted and secrets redacted.
@@ -146,5 +210,6 @@ mod tests {
             error_for("no-such-program").is_some_and(|message| message.contains("no-such-program is not on"))
         );
         assert!(error_for("/no/such").is_some());
+        assert!(error_for("/etc/passwd").is_some_and(|message| message.contains("not executable")));
     }
 }

@@ -1,9 +1,8 @@
 //! Refuses the arguments that cannot work in a Job, or that must not be stored in one.
 
-use crate::cli::{Action, Cli, GlobalFlags, RunArgs};
+use crate::cli::{GlobalFlags, RunArgs};
 use crate::domain::secret::redact;
-use crate::domain::{Failure, FailureKind, Kind, ProbeTarget, shell};
-use std::ffi::OsString;
+use crate::domain::{Failure, FailureKind, ProbeTarget, shell};
 use std::net::IpAddr;
 
 const SECRET_HINT: &str = "anyone who can read the Job sees its arguments";
@@ -14,9 +13,6 @@ fn invalid(message: impl Into<String>, hint: impl Into<String>) -> Failure {
 
 /// Fails unless the run that `args` describe can be handed to a Job.
 pub fn validate(global: &GlobalFlags, args: &RunArgs) -> Result<(), Failure> {
-    if !(args.target.kind.is_roll() || args.target.kind == Action::Run(Kind::Reboot)) {
-        return Err(invalid("--detach is only valid for reboot, roll and upgrade", "remove the flag"));
-    }
     let has_secret = |text: &str| redact(text) != text;
     let patch = args.how.patch.patch_command.as_ref().map(|command| &command.0);
     if patch.is_some_and(|argv| has_secret(&shell::join(argv)) || argv.iter().any(|arg| has_secret(arg))) {
@@ -37,13 +33,7 @@ pub fn validate(global: &GlobalFlags, args: &RunArgs) -> Result<(), Failure> {
             return Err(invalid(message, "use service://NAMESPACE/NAME:PORT/PATH"));
         }
     }
-    // `run KIND` accepts the flags of every kind, but the runner only those of its own.
-    let line = ["pitstop", "runner"].into_iter().chain(args.detach.job_args.iter().map(String::as_str));
-    Cli::parse_args(&line.map(OsString::from).collect::<Vec<_>>()).map(drop).map_err(|error| {
-        let text = error.to_string();
-        let cause = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
-        invalid("a Job does not accept these arguments", "remove that flag").with_cause(cause)
-    })
+    Ok(())
 }
 
 fn is_loopback(probe: &ProbeTarget) -> bool {

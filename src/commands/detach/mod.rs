@@ -60,7 +60,9 @@ impl Detachment {
             // The journal shows whether the run has started.
             cluster.fetch_journal_copies()
         );
-        this.prepared.refusals.extend(admitted.err().into_iter().chain(journal.err().map(Failure::from)));
+        for failure in admitted.err().into_iter().chain(journal.err().map(Failure::from)) {
+            this.prepared.refuse_for(failure);
+        }
         match image {
             Ok(warning) => this.prepared.warnings.extend(warning),
             Err(failure) => this.prepared.refusals.push(failure),
@@ -143,15 +145,7 @@ pub(super) async fn run(
     let rows = detachment.summary_rows();
     if options.is_dry_run {
         let Detachment { backends, prepared, .. } = detachment;
-        return Box::pin(plan::print_prepared(
-            &backends,
-            policy,
-            prepared,
-            rows,
-            options.format,
-            options.is_verbose,
-        ))
-        .await;
+        return Box::pin(plan::print_prepared(&backends, policy, prepared, rows, options.preview())).await;
     }
     let permit = confirm_detached(&detachment.backends, policy, &detachment.prepared, rows, options).await?;
     let (mut signals, interrupt) = (Signals::new()?, CancellationToken::new());

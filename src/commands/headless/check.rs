@@ -59,6 +59,7 @@ pub async fn evaluate(
         return Err(diagnose_api_failure(backends, failure).await);
     }
     let mut gates = evaluate_checks(&input);
+    gates.extend(backends.settings.service.check_defects(input.at));
     gates.extend(check_version_skew(backends).await);
     gates.extend(Box::pin(health::check_cluster(backends, &input.cluster)).await);
     if with_hosts || backends.host_pods().is_some() {

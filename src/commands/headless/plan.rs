@@ -18,6 +18,15 @@ use crate::engine::simulations::annotate_plan;
 use crate::engine::{Backends, Caller, DrainForecast, Prepared, UpgradePlan};
 use serde::Serialize;
 
+/// How a preview is printed and judged.
+#[derive(Debug, Clone, Copy)]
+pub struct PreviewOptions {
+    pub format: Format,
+    pub is_verbose: bool,
+    /// Whether the caller's own limits decide the result too.
+    pub is_strict: bool,
+}
+
 /// The JSON output of `pitstop plan`. Durations are in seconds.
 #[derive(Debug, Serialize)]
 struct PlanJson<'a> {
@@ -25,6 +34,10 @@ struct PlanJson<'a> {
     result: Readiness,
     /// Why the run would be refused or stopped, in the order in which it would find out.
     reasons: Vec<&'a Failure>,
+    /// Why this caller could not start the run now. With `--strict`, these are among the reasons.
+    limits: &'a [Failure],
+    /// The checks that could not be evaluated because of those limits.
+    not_checked: &'a [GateId],
     /// Every check that was evaluated.
     gates: &'a [Gate],
     /// The run kind, such as `cordon`, `drain` or `reboot`.
@@ -48,19 +61,20 @@ struct PlanJson<'a> {
 }
 
 /// Prints the plan. Exits 2 if the run would be refused or `--yes` would stop, and 1 if the drain forecast is inconclusive.
+///
+/// The caller's own limits are printed, but count only in a strict preview.
 pub async fn plan(
     backends: &Backends,
     policy: &Policy,
     request: &Request,
-    format: Format,
-    is_verbose: bool,
+    options: PreviewOptions,
 ) -> Result<Exit, Failure> {
     if request.kind.rules().drains && !request.drain.skip {
         backends.cluster.prefetch_pods();
     }
     let preparing = Box::pin(prepare_selected(backends, policy, request, &Caller::Plan));
-    let prepared = preview::while_waiting(&backends.cluster, request, format, preparing).await?;
-    Box::pin(print_prepared(backends, policy, prepared, Vec::new(), format, is_verbose)).await
+    let prepared = preview::while_waiting(&backends.cluster, request, options.format, preparing).await?;
+    Box::pin(print_prepared(backends, policy, prepared, Vec::new(), options)).await
 }
 
 /// Like [`plan`], for a run that is already prepared, with additional `rows` in the summary.
@@ -69,10 +83,13 @@ pub(crate) async fn print_prepared(
     policy: &Policy,
     mut prepared: Prepared,
     rows: Vec<(&'static str, String)>,
-    format: Format,
-    is_verbose: bool,
+    options: PreviewOptions,
 ) -> Result<Exit, Failure> {
-    let request = &prepared.request.clone();
+    let PreviewOptions { format, is_verbose, is_strict } = options;
+    let (request, denied) = (&prepared.request.clone(), prepared.refusals.first().cloned());
+    if !is_strict {
+        prepared.set_limits_aside();
+    }
     annotate_plan(&backends.settings.state_dir, &backends.settings.context, &mut prepared.plan);
     let result = prepared.readiness();
     let components = match count_components(backends, request, prepared.forecast.as_ref()).await {
@@ -84,6 +101,8 @@ pub(crate) async fn print_prepared(
             context: &policy.context,
             result,
             reasons: prepared.refusals.iter().chain(&prepared.stops).collect(),
+            limits: &prepared.limits,
+            not_checked: &prepared.unchecked,
             gates: &prepared.checks,
             upgrade: prepared.upgrade.as_ref(),
             selection: &prepared.selection,
@@ -93,7 +112,7 @@ pub(crate) async fn print_prepared(
             estimate: prepared.estimate.as_ref(),
             components: components.as_deref(),
             confirm: prepared.confirmation.as_ref(),
-            denied: prepared.refusals.first(),
+            denied: denied.as_ref(),
             plan: &prepared.plan,
         })?,
         Format::Text if prepared.has_nothing_to_do() => {
@@ -129,8 +148,9 @@ pub fn print_upgrade_targets(offers: &AvailableUpgrades, format: Format) -> Resu
 }
 
 /// Returns the line that states whether the run can start.
-pub(super) fn result_label(result: Readiness) -> &'static str {
+pub(super) fn result_label(result: Readiness, limits: &[Failure]) -> &'static str {
     match result {
+        Readiness::Ready if !limits.is_empty() => "result: no obstacle found in the cluster",
         Readiness::Ready => "result: ready to start",
         Readiness::Unknown => "result: unknown; the run can start, but its drain may not finish",
         Readiness::Refused => "result: the run would be refused",
@@ -138,8 +158,20 @@ pub(super) fn result_label(result: Readiness) -> &'static str {
     }
 }
 
+/// Formats the result of a preview with its `reasons`, followed by the caller's `limits` that are not among them.
+pub(super) fn result_lines(label: &str, reasons: &[&Failure], limits: &[Failure]) -> Vec<String> {
+    let mut lines = vec![label.to_owned()];
+    lines.extend(reasons.iter().copied().flat_map(reason_lines));
+    let limits: Vec<&Failure> = limits.iter().filter(|limit| !reasons.contains(limit)).collect();
+    if !limits.is_empty() {
+        lines.push("you cannot start it now (--strict exits 2 for this):".to_owned());
+        lines.extend(limits.into_iter().flat_map(reason_lines));
+    }
+    lines
+}
+
 /// Formats a reason against a run, with its causes and hint.
-pub(super) fn reason_lines(reason: &Failure) -> Vec<String> {
+fn reason_lines(reason: &Failure) -> Vec<String> {
     let mut lines = wrap_labeled("  ", &reason.message, width());
     lines.extend(reason.causes.iter().flat_map(|cause| wrap_labeled("    cause: ", cause, width())));
     lines.extend(reason.hint.iter().flat_map(|hint| wrap_labeled("    hint: ", hint, width())));
@@ -204,14 +236,18 @@ fn print_plan_text(
         Readiness::Stops if prepared.checks.iter().any(is_unhealthy) => {
             "result: the run would wait for a health check, and stop if it does not pass"
         }
-        readiness => result_label(readiness),
+        readiness => result_label(readiness, &prepared.limits),
     };
-    let mut result = vec![label.to_owned()];
-    result.extend(prepared.refusals.iter().chain(&prepared.stops).flat_map(reason_lines));
+    let reasons: Vec<&Failure> = prepared.refusals.iter().chain(&prepared.stops).collect();
+    let mut result = result_lines(label, &reasons, &prepared.limits);
+    if !prepared.unchecked.is_empty() {
+        result.extend(wrap_labeled("  not checked: ", &GateId::join(&prepared.unchecked), width()));
+    }
     result.extend(explain_hint(&prepared.checks).iter().flat_map(|hint| wrap_labeled("  ", hint, width())));
     let steps =
         prepared.plan.steps.iter().zip(1..).flat_map(|(step, number)| format_step(number, step, is_verbose));
-    let next = match prepared.confirmation.as_ref().filter(|_| prepared.refusals.is_empty()) {
+    let can_start = prepared.refusals.is_empty() && prepared.limits.is_empty();
+    let next = match prepared.confirmation.as_ref().filter(|_| can_start) {
         None => "this run cannot start now; see the result above".to_owned(),
         Some(ConfirmLevel::Key) => "to start, confirm with y or use --yes".to_owned(),
         Some(ConfirmLevel::TypeName(name)) => format!("to start, type {name} or use --yes"),

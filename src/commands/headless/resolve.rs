@@ -3,7 +3,7 @@
 //! `plan` explains why a PDB blocks evictions and lists the remedies without changing anything. `run` applies one of
 //! them.
 
-use super::plan::{reason_lines, result_label};
+use super::plan::{PreviewOptions, result_label, result_lines};
 use super::run::RunOptions;
 use super::text::{width, wrap_command, wrap_labeled};
 use super::{Exit, Format, print_json, print_line};
@@ -109,6 +109,15 @@ struct ResolveJson<'a> {
     /// Why the run would be refused. Present only with `result`.
     #[serde(skip_serializing_if = "Option::is_none")]
     reasons: Option<&'a [Failure]>,
+    /// Why this caller could not start the run now. Present only with `result`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limits: Option<&'a [Failure]>,
+}
+
+/// Why the run of one remedy would not start.
+struct Objections {
+    refusals: Vec<Failure>,
+    limits: Vec<Failure>,
 }
 
 #[derive(Debug, Serialize)]
@@ -125,21 +134,21 @@ pub async fn plan(
     backends: &Backends,
     policy: &Policy,
     args: &ResolveArgs,
-    format: Format,
-    is_verbose: bool,
+    options: PreviewOptions,
 ) -> Result<Exit, Failure> {
-    explain(backends, policy, args, format, is_verbose, None).await
+    explain(backends, policy, args, options, None).await
 }
 
-/// Prints the diagnosis. In a dry run of one remedy, `refusals` is printed first and determines the exit status.
+/// Prints the diagnosis. In a dry run of one remedy, `objections` are printed first and determine the exit status.
 async fn explain(
     backends: &Backends,
     policy: &Policy,
     args: &ResolveArgs,
-    format: Format,
-    is_verbose: bool,
-    refusals: Option<&[Failure]>,
+    options: PreviewOptions,
+    objections: Option<&Objections>,
 ) -> Result<Exit, Failure> {
+    let refusals = objections.map(|objections| &objections.refusals[..]);
+    let limits = objections.map(|objections| &objections.limits[..]);
     let budget = args.budget()?;
     let result = refusals.map(|list| if list.is_empty() { Readiness::Ready } else { Readiness::Refused });
     let mut analysis =
@@ -155,7 +164,7 @@ async fn explain(
     let guard_input = GuardInput { cluster: Some(&input.cluster), lock: lock.as_deref() };
     let offers: Vec<OfferJson<'_>> =
         analysis.offers.iter().map(|offer| evaluate_offer(policy, guard_input, &analysis, offer)).collect();
-    match format {
+    match options.format {
         Format::Json => print_json(&ResolveJson {
             context: &policy.context,
             budget: &analysis.budget,
@@ -176,12 +185,14 @@ async fn explain(
             notes: &analysis.notes,
             result,
             reasons: refusals,
+            limits,
         })?,
         Format::Text => {
-            let label = result.map(|result| result_label(result).to_owned());
-            let reasons = refusals.into_iter().flatten().flat_map(reason_lines);
-            let body = format_analysis(policy, &analysis, &offers, is_verbose);
-            label.into_iter().chain(reasons).chain(body).try_for_each(|line| print_line(&line))?;
+            let (reasons, limits) =
+                (Vec::from_iter(refusals.unwrap_or_default()), limits.unwrap_or_default());
+            let head = result.map(|result| result_lines(result_label(result, limits), &reasons, limits));
+            let body = format_analysis(policy, &analysis, &offers, options.is_verbose);
+            head.into_iter().flatten().chain(body).try_for_each(|line| print_line(&line))?;
         }
     }
     Ok(if result.map_or(analysis.is_blocked, |result| result != Readiness::Ready) {
@@ -282,7 +293,7 @@ pub async fn run(
 ) -> Result<Exit, Failure> {
     let budget = args.budget()?;
     if options.is_dry_run && args.remedy.is_none() {
-        return plan(&backends, policy, args, options.format, options.is_verbose).await;
+        return plan(&backends, policy, args, options.preview()).await;
     }
     let Some(remedy) = args.remedy else {
         let names: Vec<&str> =
@@ -303,11 +314,17 @@ pub async fn run(
         if remedy == Remedy::DisableEviction { request.with_drain(&args.drain) } else { request }
     });
     if options.is_dry_run {
-        let refusals = match request {
-            Ok(request) => prepare(&backends, policy, &request, &Caller::Plan).await?.refusals,
-            Err(refusal) => vec![refusal],
+        let objections = match request {
+            Ok(request) => {
+                let mut prepared = prepare(&backends, policy, &request, &Caller::Plan).await?;
+                if !options.is_strict {
+                    prepared.set_limits_aside();
+                }
+                Objections { refusals: prepared.refusals, limits: prepared.limits }
+            }
+            Err(refusal) => Objections { refusals: vec![refusal], limits: Vec::new() },
         };
-        return explain(&backends, policy, args, options.format, options.is_verbose, Some(&refusals)).await;
+        return explain(&backends, policy, args, options.preview(), Some(&objections)).await;
     }
     let request = request?;
     let offer = analysis.offer(remedy).into_iter();

@@ -38,6 +38,8 @@ pub struct RunOptions {
     pub context: Option<String>,
     /// Whether `--dry-run` was given.
     pub is_dry_run: bool,
+    /// Whether `--strict` was given.
+    pub is_strict: bool,
     pub format: Format,
     /// Whether `--verbose` was given.
     pub is_verbose: bool,
@@ -46,6 +48,11 @@ pub struct RunOptions {
 }
 
 impl RunOptions {
+    /// Returns the options of a dry run.
+    pub(crate) fn preview(&self) -> plan::PreviewOptions {
+        plan::PreviewOptions { format: self.format, is_verbose: self.is_verbose, is_strict: self.is_strict }
+    }
+
     /// Returns whether to print a summary before the run. With JSON output, it is printed only above a prompt.
     pub(super) fn shows_summary(&self) -> bool {
         self.format == Format::Text || !self.is_confirmed && prompt::is_interactive()
@@ -73,7 +80,7 @@ pub(super) async fn run_with_rows(
     let mut prompt = LinePrompt::new();
     prepare_ssh(&backends, &request, &mut prompt).await?;
     if options.is_dry_run {
-        return plan::plan(&backends, policy, &request, options.format, options.is_verbose).await;
+        return plan::plan(&backends, policy, &request, options.preview()).await;
     }
     let caller =
         if options.is_confirmed || !prompt::is_interactive() { Caller::Unattended } else { Caller::Prompt };

@@ -11,7 +11,7 @@ use crate::domain::{
     StepKind, Verdict,
 };
 use crate::engine::outage::describe_outage;
-use crate::engine::{Backends, DrainForecast, Prepared, Settings, journal};
+use crate::engine::{Backends, DrainForecast, Prepared, Settings, journal, safeguards};
 use std::collections::BTreeSet;
 
 const MAX_NAMED_NODES: usize = 4;
@@ -42,6 +42,7 @@ impl Summary {
             Self::new(format!("{}{role} in {}", describe_plan(plan), backends.settings.context));
         summary.add("Nodes", prepared.selection.clone());
         summary.add("Checks", count_checks(prepared));
+        summary.add("Safeguards", safeguards::describe(backends, plan));
         for gate in &prepared.checks {
             if let Verdict::Accepted(reason) = &gate.verdict {
                 summary

@@ -17,7 +17,7 @@ use super::headless::Exit;
 use super::headless::signals::Signals;
 use super::{RunFlags, connect};
 use crate::backend::notifier::Notifier;
-use crate::cli::{DryRun, ExecutionFlags, GlobalFlags, Intervals, RunArgs, RunnerCommand};
+use crate::cli::{DryRun, GlobalFlags, RunArgs, RunnerCommand};
 use crate::config::Config;
 use crate::domain::{Failure, FailureKind, Policy, RunEvent};
 use crate::engine::{Backends, attach};
@@ -60,8 +60,7 @@ impl Runner {
             on_signal.cancel();
         });
         let job = Job::from_variables(&|name| std::env::var(name).ok())?;
-        let unsupported = || Failure::new(FailureKind::Unexpected, "this command cannot run in a Job");
-        let RunArgs { target, start, how, .. } = command.into_run_args().ok_or_else(unsupported)?;
+        let RunArgs { target, start, how, .. } = command.into_run_args();
         if start.unlocked || start.dry_run != DryRun::None {
             return Err(Failure::new(
                 FailureKind::Denied,
@@ -69,18 +68,18 @@ impl Runner {
             )
             .with_hint("remove the flag from the Job's arguments"));
         }
-        let ExecutionFlags { accept, intervals, roll, upgrade, patch, drain } = how;
-        let roll = roll.with_upgrade(target.kind, upgrade)?;
-        // A roll's intervals apply between nodes. Each node run uses the configured settle times.
-        let node_intervals = if target.kind.is_roll() { Intervals::default() } else { intervals };
-        let environment = Environment { intervals: node_intervals, patch, ..Environment::new(global)? };
+        let (flags, environment) = RunFlags::new(target, how, Environment::new(global)?)?;
         let mut backends = connect(&environment).await?;
         ensure_table_applies(&environment.config, backends.cluster.context())?;
+        // A Job that finds nothing to do, or continues a run, would not report this otherwise.
+        if let Some(failure) = backends.settings.service.defects.first() {
+            return Err(failure.clone());
+        }
         backends.settings.holder = job.identity.holder();
         backends.settings.runner = Some(job.identity.clone());
         Ok(Self {
             policy: environment.policy(backends.cluster.context()),
-            flags: RunFlags { target, accept, intervals, roll, drain },
+            flags,
             notifier: environment.notifier(true)?,
             wait: environment.config.runner.wait.0,
             job,

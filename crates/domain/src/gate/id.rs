@@ -81,6 +81,7 @@ gate_ids! {
     ApiEndpoints = "api-endpoints", Check, Stops, AfterReboot(Unacceptable::ControlPlane), Transient: "the kubernetes Service has one endpoint per control-plane node";
     Leaders = "leaders", Check, Stops, AfterReboot(Unacceptable::ControlPlane), Transient: "the controller manager and scheduler leaders are renewing their leases";
     Permissions = "permissions", Check, StopsYes, Always, Lasting: "the user has all RBAC permissions required for the run";
+    Safeguards = "safeguards", Check, Stops, Never(Unacceptable::Unlisted), Lasting: "every configured safeguard and command can take effect";
     Locks = "locks", Check, Stops, Never(Unacceptable::Lock), Lasting: "no other maintenance is in progress on this cluster";
     Cordons = "cordons", Check, Word, Never(Unacceptable::Unlisted), Transient: "no node is cordoned";
     Node = "node", Check, StopsYes, BeforeReboot(Unacceptable::Node), Transient: "the node is Ready and has a recent heartbeat";

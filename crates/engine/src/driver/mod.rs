@@ -33,7 +33,7 @@ use super::roll::RollOutcome;
 use super::roll_context::RollContext;
 use super::simulations;
 use crate::attach::Inbox;
-use crate::{Backends, RunSpec};
+use crate::{Backends, RunSpec, safeguards};
 use attempt::Attempt;
 use commands::Decision;
 use futures::FutureExt;
@@ -41,7 +41,7 @@ use pitstop_backend::clock::now;
 use pitstop_domain::resume::OnResume;
 use pitstop_domain::{
     Confirmation, Failure, Kind, OpId, Outcome, Permit, Plan, RunChange, RunCommand, RunEvent, RunId,
-    RunState, StepKind, WindowState,
+    RunState, RunView, StepKind, WindowState,
 };
 use run_probes::RunProbes;
 use std::collections::BTreeSet;
@@ -295,6 +295,7 @@ impl Driver {
 
     /// Runs all steps of the plan in order and returns the final state.
     async fn run_steps(&mut self) -> RunState {
+        self.list_safeguards().await;
         self.restore_stop_reason().await;
         self.check_initial_window().await;
         let mut index = 0;
@@ -356,6 +357,15 @@ impl Driver {
             }
         }
         end
+    }
+
+    /// Logs the safeguards in force. A node run has those of its roll.
+    async fn list_safeguards(&self) {
+        let RunContext { backends, plan, events, .. } = &*self.shared;
+        if let Some(text) = safeguards::describe(backends, plan).filter(|_| plan.parent.is_none()) {
+            let step = events.with_view(RunView::current).flatten().unwrap_or(0);
+            events.note(step, format!("safeguards: {text}")).await;
+        }
     }
 
     /// Decides whether to run a step, without prompting if it has already been confirmed.

@@ -16,7 +16,7 @@ use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Hosts};
 use pitstop_domain::host::{RebootNeed, RebootRequirement};
 use pitstop_domain::roll::Selection;
-use pitstop_domain::{Failure, NodeName, NodeRow, Policy, Request};
+use pitstop_domain::{Failure, GateId, NodeName, NodeRow, Policy, Request};
 use std::collections::BTreeMap;
 
 /// Maximum number of hosts that are queried at the same time.
@@ -66,6 +66,14 @@ pub async fn prepare_selected(
     let results: BTreeMap<NodeName, RebootNeed> =
         futures::stream::iter(queries).buffer_unordered(CONCURRENCY).collect().boxed().await;
     let selection = Selection::new(&results);
+    if let Err(failure) = selection.ensure_conclusive()
+        && selection.unknown.len() == results.len()
+        && is_locked_out(backends, hosts, &prepared).boxed().await
+    {
+        prepared.refuse_caller(failure);
+        prepared.unchecked.push(GateId::HostAccess);
+        return Ok(prepared);
+    }
     let excluded = prepared.plan.roll.take().map(|roll| roll.left_alone).unwrap_or_default();
     if selection.needed.is_empty() {
         prepared.refusals.extend(selection.ensure_conclusive().err());
@@ -82,6 +90,13 @@ pub async fn prepare_selected(
     let excluded = excluded.iter().map(|entry| entry.describe());
     prepared.selection = std::iter::once(selection.summary()).chain(reasons).chain(excluded).collect();
     Ok(prepared)
+}
+
+/// Returns whether the caller cannot log in to the first host of the plan.
+async fn is_locked_out(backends: &Backends, hosts: &Hosts, prepared: &Prepared) -> bool {
+    let mut rows = prepared.plan.nodes.iter().filter_map(|node| prepared.facts.cluster.nodes.get(node));
+    let Some(row) = rows.find(|row| row.platform().is_none()) else { return false };
+    hosts.fetch_facts(row).await.is_err_and(|error| prepared.is_locked_out(backends, &error.into()))
 }
 
 impl Prepared {

@@ -8,8 +8,8 @@ use pitstop_backend::clock::now;
 use pitstop_domain::guard::required_level;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
-    Failure, FailureKind, GuardInput, Kind, LockChoice, Plan, Policy, Request, RollAction, RunId, Step,
-    StepKind, WindowState, access, cmd,
+    Failure, FailureKind, Kind, LockChoice, Plan, Policy, Request, RollAction, RunId, Step, StepKind,
+    WindowState, access, cmd,
 };
 
 /// Builds the plan and records every reason to refuse it that needs no health check.
@@ -20,50 +20,24 @@ pub(super) async fn admit(
     facts: PlanInput,
     caller: &Caller,
 ) -> Prepared {
-    let (mut refusals, mut warnings, mut lock) = (Vec::new(), Vec::new(), None);
     let is_detached = matches!(caller, Caller::Detached);
-    if !caller.has_operator() {
-        refusals.extend(check_window(backends, request.kind, is_detached).err());
-    }
+    let (mut permitted, mut lock) = (Ok(None), None);
     if request.kind.rules().needs_api {
-        match check_permissions(backends, &mut request, caller).await {
-            Ok(warning) => warnings.extend(warning),
-            Err(failure) => refusals.push(failure),
-        }
+        permitted = check_permissions(backends, &mut request, caller).await;
         lock = lock_holder(backends, &request, None).await;
     }
-    let confirmation =
-        required_level(policy, &request, GuardInput { cluster: Some(&facts.cluster), lock: lock.as_deref() });
-    refusals.extend(confirmation.as_ref().err().cloned());
-    refusals.extend(request.to.as_deref().and_then(|to| check_destination(backends, to).err()));
-    let plan = crate::plan(&request, &facts);
-    // The policy already denies a node that has no machine. A Job has its own reboot method.
-    let unsupported = platform::ensure_supported(&plan, &facts.cluster, &backends.settings.service).err();
-    refusals.extend(unsupported.filter(|_| confirmation.is_ok() && !is_detached));
-    warnings.extend(platform::warnings(&plan, &facts.cluster, &backends.settings));
-    match Box::pin(crate::brakes::admit(backends, &plan, &facts, caller)).await {
-        Ok(warning) => warnings.extend(warning),
-        Err(failure) => refusals.push(failure),
-    }
-    if !is_detached {
-        refusals.extend(
-            plan.applicable_steps().find_map(|step| check_setup(backends, &plan, step, &facts).err()),
-        );
-    }
-    match Box::pin(crate::host_access::preview::admit(backends, &plan, &facts.cluster)).await {
-        Ok(warning) => warnings.extend(warning),
-        Err(failure) => refusals.push(failure),
-    }
-    Prepared {
-        confirmation: confirmation.ok(),
+    let mut prepared = Prepared {
+        plan: crate::plan(&request, &facts),
+        confirmation: None,
         request,
         facts,
-        plan,
         lock,
-        refusals,
+        refusals: Vec::new(),
+        limits: Vec::new(),
+        unchecked: Vec::new(),
         pod_refusal: None,
         stops: Vec::new(),
-        warnings,
+        warnings: Vec::new(),
         load_balancers: None,
         checks: Vec::new(),
         forecast: None,
@@ -71,7 +45,71 @@ pub(super) async fn admit(
         upgrade: None,
         guard_output: None,
         selection: Vec::new(),
+    };
+    let service = &backends.settings.service;
+    // A broken configuration must not keep anyone from uncordoning a node or taking a snapshot.
+    if prepared.request.kind.rules().respects_windows {
+        prepared.refusals.extend(service.defects.iter().cloned());
+        prepared.warnings.extend(service.not_inherited.clone());
     }
+    if !caller.has_operator()
+        && let Err(failure) = check_window(backends, prepared.request.kind, is_detached)
+    {
+        prepared.refuse_caller(failure);
+    }
+    match permitted {
+        Ok(warning) => prepared.warnings.extend(warning),
+        Err(failure) => prepared.refuse_caller(failure),
+    }
+    let is_safe = apply_policy(&mut prepared, policy);
+    let Prepared { request, plan, facts, refusals, warnings, .. } = &mut prepared;
+    refusals.extend(request.to.as_deref().and_then(|to| check_destination(backends, to).err()));
+    // The policy already denies a node that has no machine. A Job has its own reboot method.
+    if is_safe && !is_detached {
+        refusals.extend(platform::ensure_supported(plan, &facts.cluster, service).err());
+    }
+    warnings.extend(platform::warnings(plan, &facts.cluster, &backends.settings));
+    match Box::pin(crate::brakes::admit(backends, plan, facts, caller)).await {
+        Ok(warning) => warnings.extend(warning),
+        Err(failure) => refusals.push(failure),
+    }
+    if !is_detached {
+        check_this_machine(backends, &mut prepared);
+    }
+    match Box::pin(crate::host_access::preview::admit(backends, &prepared.plan, &prepared.facts.cluster))
+        .await
+    {
+        Ok(warning) => prepared.warnings.extend(warning),
+        Err(failure) => prepared.refuse_for(failure),
+    }
+    prepared
+}
+
+/// Sets the confirmation, or records why the policy denies the run. Returns whether it would allow a caller who may write.
+fn apply_policy(prepared: &mut Prepared, policy: &Policy) -> bool {
+    let own = required_level(policy, &prepared.request, prepared.guard_input());
+    // Being read-only is denied first, and would hide that the run is unsafe.
+    let writable = Policy { read_only: false, ..policy.clone() };
+    let obstacle = required_level(&writable, &prepared.request, prepared.guard_input()).err();
+    match own {
+        Ok(level) => prepared.confirmation = Some(level),
+        Err(failure) if obstacle.as_ref() != Some(&failure) => prepared.refuse_caller(failure),
+        Err(_) => {}
+    }
+    let is_safe = obstacle.is_none();
+    prepared.refusals.extend(obstacle);
+    is_safe
+}
+
+/// Verifies that this machine has what the steps need, so that the run does not find out after the drain.
+fn check_this_machine(backends: &Backends, prepared: &mut Prepared) {
+    let Prepared { plan, facts, .. } = &*prepared;
+    let access = plan.applicable_steps().find_map(|step| check_host_access(backends, plan, step).err());
+    let setup = plan.applicable_steps().find_map(|step| check_setup(backends, plan, step, facts).err());
+    if let Some(failure) = access {
+        prepared.refuse_caller(failure);
+    }
+    prepared.refusals.extend(setup);
 }
 
 /// The destination of a move must be another context of the kubeconfig.
@@ -164,35 +202,41 @@ pub async fn lock_holder(backends: &Backends, request: &Request, own: Option<&Ru
     }
 }
 
-/// Verifies that this machine has what `step` needs, so that the run does not find out after the drain.
+/// Fails if `step` needs a host, and there is no way to reach one.
+fn check_host_access(backends: &Backends, plan: &Plan, step: &Step) -> Result<(), Failure> {
+    if backends.hosts.is_some() {
+        return Ok(());
+    }
+    match (step.kind, plan.roll_action()) {
+        (StepKind::Backup, _)
+            if plan.kind == Kind::Snapshot
+                && backends.etcd.as_ref().is_some_and(Etcd::uses_host_credentials) =>
+        {
+            Err(failure!(Local, "no etcd certificates are configured, and SSH is disabled")
+                .with_hint("use --via pod, or set etcd.ca, etcd.cert and etcd.key in the configuration"))
+        }
+        (StepKind::Query, _) => {
+            Err(failure!(Denied, "cannot check which hosts need a reboot: SSH is disabled")
+                .with_hint("use --via pod, or enable [cluster.CONTEXT.ssh]"))
+        }
+        (StepKind::Patch, _) | (StepKind::NodeRun, Some(RollAction::Reboot))
+            if backends.settings.service.patch.is_some() =>
+        {
+            Err(failure!(Denied, "the patch command needs SSH, which is disabled")
+                .with_hint("use --via pod, enable [cluster.CONTEXT.ssh], or remove the patch command"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Fails if `step` needs a program, a directory or a BMC that this machine lacks.
 fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput) -> Result<(), Failure> {
     let service = &backends.settings.service;
     let (program, table) = match (step.kind, &step.node, plan.roll_action()) {
-        (StepKind::Backup, ..)
-            if plan.kind == Kind::Snapshot
-                && backends.hosts.is_none()
-                && backends.etcd.as_ref().is_some_and(Etcd::uses_host_credentials) =>
-        {
-            let failure = failure!(Local, "no etcd certificates are configured, and SSH is disabled");
-            return Err(failure
-                .with_hint("use --via pod, or set etcd.ca, etcd.cert and etcd.key in the configuration"));
-        }
         (StepKind::Backup, node, _) => {
             return step::backup::check_destination(backends, plan, node.as_ref(), &facts.cluster);
         }
-        (StepKind::Query, ..) if backends.hosts.is_none() => {
-            let failure = failure!(Denied, "cannot check which hosts need a reboot: SSH is disabled");
-            return Err(failure.with_hint("use --via pod, or enable [cluster.CONTEXT.ssh]"));
-        }
         (StepKind::Power, Some(node), _) => return step::power::check_setup(service, node),
-        (StepKind::Patch, ..) | (StepKind::NodeRun, _, Some(RollAction::Reboot))
-            if service.patch.is_some() && backends.hosts.is_none() =>
-        {
-            let failure = failure!(Denied, "the patch command needs SSH, which is disabled");
-            return Err(
-                failure.with_hint("use --via pod, enable [cluster.CONTEXT.ssh], or remove the patch command")
-            );
-        }
         (StepKind::Before, ..) => (service.before.as_ref(), "around"),
         (StepKind::After, ..) => (service.after.as_ref(), "around"),
         (StepKind::BeforeNode | StepKind::AfterNode | StepKind::NodeRun, _, action)

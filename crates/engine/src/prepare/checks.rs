@@ -1,5 +1,6 @@
 //! The read-only checks at the start of a plan, shared by [`prepare`](super::prepare) and by the steps of a run.
 
+use super::limits::Unreached;
 use super::{Caller, Prepared};
 use crate::forecast::{forecast, inspect};
 use crate::gate::{check_hosts, evaluate_checks, failed_gates, patch_access};
@@ -189,7 +190,9 @@ pub(super) async fn evaluate(
     match checked.and(predicted) {
         Ok(predicted) => (prepared.forecast, prepared.estimate) = predicted,
         // a missing permission also breaks these reads, and is the more useful message
-        Err(_) if !prepared.refusals.is_empty() => {}
+        Err(_) if prepared.has_obstacle() => {}
+        // Without the caller's limits, the run must not look ready.
+        Err(failure) if !prepared.refusals.is_empty() => prepared.refusals.push(failure),
         Err(failure) => return Err(failure),
     }
     Ok(())
@@ -203,6 +206,7 @@ async fn run_checks(
     let plan = &prepared.plan.clone();
     let mut is_health_checked = false;
     let mut deferred = Vec::new();
+    let mut unreached = Unreached::default();
     for step in plan.applicable_steps() {
         match (step.kind, plan.roll_action()) {
             (StepKind::Preflight, _) if plan.kind == Kind::Defrag => {
@@ -210,7 +214,8 @@ async fn run_checks(
                 let unchecked = gates.iter().filter(|gate| gate.verdict == Verdict::NotApplicable);
                 prepared.warnings.extend(unchecked.map(|gate| gate.evidence.clone()));
                 deferred.extend(preview::defer_checks(backends, None, &mut gates).await);
-                record_checks(prepared, gates);
+                unreached = Unreached::find(backends, prepared, None).await;
+                record_checks(prepared, gates, unreached);
             }
             (StepKind::Preflight, _) => {
                 let siblings = BTreeSet::new();
@@ -218,9 +223,14 @@ async fn run_checks(
                 let (input, mut gates) =
                     checks.read(before_change(plan, None, false), &mut DetailCache::default()).await?;
                 deferred.extend(preview::defer_checks(backends, input.etcd_view(), &mut gates).await);
-                record_checks(prepared, gates);
+                unreached = Unreached::find(backends, prepared, Some(&input)).await;
+                record_checks(prepared, gates, unreached);
                 prepared.warnings.extend(input.readiness.iter().flatten().filter_map(patch_access::warning));
-                record_checks(prepared, checks.later_hosts(&input, None).await?.into_iter().collect());
+                record_checks(
+                    prepared,
+                    checks.later_hosts(&input, None).await?.into_iter().collect(),
+                    unreached,
+                );
                 let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
                 match command::run_guard(backends, plan, address).await {
                     Ok(output) => prepared.guard_output = output,
@@ -238,7 +248,7 @@ async fn run_checks(
                 upgrade.gates =
                     upgrade.gates.into_iter().map(|gate| accepted.apply(gate, step.kind)).collect();
                 deferred.extend(preview::defer_checks(backends, None, &mut upgrade.gates).await);
-                record_checks(prepared, upgrade.gates.clone());
+                record_checks(prepared, upgrade.gates.clone(), unreached);
                 prepared.warnings.extend(upgrade.warnings.clone());
                 prepared.upgrade = Some(upgrade);
             }
@@ -254,16 +264,23 @@ async fn run_checks(
     Ok(())
 }
 
-pub(super) fn record_checks(prepared: &mut Prepared, gates: Vec<Gate>) {
-    // An earlier refusal may already list the missing permissions.
-    let is_listed = prepared.refusals.iter().any(|refusal| refusal.kind == FailureKind::Forbidden);
-    let (listed, others): (Vec<Gate>, Vec<Gate>) =
-        gates.iter().cloned().partition(|gate| is_listed && gate.name == GateId::Permissions);
-    if !failed_gates(&listed).is_empty() {
+pub(super) fn record_checks(prepared: &mut Prepared, gates: Vec<Gate>, unreached: Unreached) {
+    let (mut limited, others): (Vec<Gate>, Vec<Gate>) =
+        gates.iter().cloned().partition(|gate| unreached.explains(gate));
+    if !limited.is_empty() {
         prepared.confirmation = None;
     }
     if let Some(failure) = checks_failure(&others) {
         refuse(prepared, failure);
+    }
+    let names = limited.iter().map(|gate| gate.name.clone());
+    prepared.unchecked.extend(names.filter(|name| *name != GateId::Permissions));
+    // An earlier refusal may already list the missing permissions.
+    if prepared.refusals.iter().any(|refusal| refusal.kind == FailureKind::Forbidden) {
+        limited.retain(|gate| gate.name != GateId::Permissions);
+    }
+    if let Some(failure) = checks_failure(&limited) {
+        prepared.refuse_caller(failure);
     }
     prepared.checks.extend(gates);
 }

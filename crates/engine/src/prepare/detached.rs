@@ -2,6 +2,7 @@
 
 use super::Prepared;
 use super::checks::{StepChecks, before_change, record_checks};
+use super::limits::Unreached;
 use crate::overrides::Overrides;
 use crate::service::missing_program_error;
 use crate::step::upgrade::check_upgrade;
@@ -46,14 +47,14 @@ pub(super) async fn run_checks(
                 let (_, mut gates) =
                     checks.read(before_change(plan, None, false), &mut DetailCache::default()).await?;
                 gates.extend(step.gates.iter().filter(|name| **name == GateId::HostAccess).map(left));
-                record_checks(prepared, gates.into_iter().map(defer).collect());
+                record_checks(prepared, gates.into_iter().map(defer).collect(), Unreached::default());
             }
             (StepKind::Health, _) => prepared.checks.extend(step.gates.iter().map(left)),
             (StepKind::Versions, Some(RollAction::Upgrade(target))) => {
                 let mut upgrade = check_upgrade(backends, plan, target.to).await?;
                 upgrade.gates =
                     upgrade.gates.into_iter().map(|gate| defer(accepted.apply(gate, step.kind))).collect();
-                record_checks(prepared, upgrade.gates.clone());
+                record_checks(prepared, upgrade.gates.clone(), Unreached::default());
                 prepared.warnings.extend(upgrade.warnings.clone());
                 prepared.upgrade = Some(upgrade);
             }

@@ -9,6 +9,7 @@
 mod admission;
 pub(super) mod checks;
 mod detached;
+mod limits;
 
 pub use admission::lock_holder;
 pub use detached::{LEFT_TO_JOB, find_later_obstacles};
@@ -20,7 +21,8 @@ use futures::FutureExt;
 use pitstop_domain::guard::required_level;
 use pitstop_domain::typo::unknown_node;
 use pitstop_domain::{
-    ClusterState, ConfirmLevel, DrainVerdict, Failure, Gate, GuardInput, NodeScope, Plan, Policy, Request,
+    ClusterState, ConfirmLevel, DrainVerdict, Failure, Gate, GateId, GuardInput, NodeScope, Plan, Policy,
+    Request,
 };
 use serde::Serialize;
 
@@ -74,6 +76,10 @@ pub struct Prepared {
     pub confirmation: Option<ConfirmLevel>,
     /// Why the run would be refused, in the order in which it would find out.
     pub refusals: Vec<Failure>,
+    /// The refusals that are due to the caller's permissions, access to hosts or choice of time, and not to the cluster.
+    pub limits: Vec<Failure>,
+    /// The checks that could not be evaluated because of `limits`.
+    pub unchecked: Vec<GateId>,
     /// The index in `refusals` of the one that lists the pods that the drain cannot move.
     pub pod_refusal: Option<usize>,
     /// Failing health checks and findings of the forecast that stop `--yes` and have not been accepted.
