@@ -19,6 +19,7 @@ mod released;
 mod roll_kills;
 mod runner;
 mod runner_outputs;
+mod safeguards;
 #[path = "../support/served.rs"]
 mod served;
 #[path = "../support/steps.rs"]

@@ -1,0 +1,105 @@
+//! Anything that limits a run takes effect, or stops the run with a message that names the cause.
+
+mod commands;
+mod configuration;
+mod flags;
+mod leftovers;
+mod previews;
+
+use crate::served::ServedCluster;
+use pitstop::backend::{Cluster, KubeOptions};
+use pitstop::domain::NodeRow;
+use serde_json::Value;
+use std::path::PathBuf;
+
+const WORKER: &str = "worker-1";
+const SMALL: &str = "[size]\ncontrol_planes = 1\nworkers = 3\n";
+
+/// A simulated cluster whose configuration a test can extend.
+struct Site {
+    served: ServedCluster,
+    /// The configuration that the simulator wrote.
+    original: String,
+}
+
+/// What a command printed, and how it exited.
+#[derive(Debug)]
+struct Ended {
+    code: i32,
+    stdout: String,
+    stderr: String,
+}
+
+impl Ended {
+    fn json(&self) -> Value {
+        serde_json::from_str(&self.stdout).unwrap_or_else(|error| panic!("{error}: {self:?}"))
+    }
+
+    /// Returns whether either stream contains `text`, wherever its lines are wrapped.
+    fn mentions(&self, text: &str) -> bool {
+        let words = self.stdout.split_whitespace().chain(self.stderr.split_whitespace());
+        words.collect::<Vec<_>>().join(" ").contains(text)
+    }
+}
+
+impl Site {
+    fn new(scenario: &str) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = dir.path().join("scenario.toml");
+        std::fs::write(&file, scenario).expect("a file");
+        let served = ServedCluster::start(file.to_str().expect("a path"));
+        let original = std::fs::read_to_string(served.sim_dir().join("config.toml")).expect("a file");
+        Self { served, original }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.served.sim_dir().join(name)
+    }
+
+    /// Puts `text` before the simulator's configuration, so that it may contain top-level keys.
+    fn configure(&self, text: &str) {
+        self.replace_config(&format!("{text}\n{}", self.original));
+    }
+
+    fn replace_config(&self, text: &str) {
+        std::fs::write(self.path("config.toml"), text).expect("a file");
+    }
+
+    fn run(&self, args: &str) -> Ended {
+        let mut command = self.served.command();
+        command.env("PATH", std::env::var_os("PATH").expect("a PATH")).env("PGPASS", "planted");
+        let output = command.args(args.split(' ')).output().expect("pitstop runs");
+        Ended {
+            code: output.status.code().expect("an exit code"),
+            stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
+            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+        }
+    }
+
+    fn node(&self, name: &str) -> NodeRow {
+        let options = KubeOptions { kubeconfig: Some(self.path("kubeconfig")), ..KubeOptions::default() };
+        block_on(async {
+            let cluster = Cluster::connect(&options).await.expect("a client");
+            cluster.fetch_node_object(&name.into()).await.expect("the node")
+        })
+    }
+
+    /// Runs a command, and asserts that it fails without cordoning or rebooting [`WORKER`].
+    fn refuses(&self, args: &str) -> Ended {
+        let boot_id = self.node(WORKER).boot_id;
+        let ended = self.run(args);
+        let node = self.node(WORKER);
+        assert!(ended.code != 0 && node.boot_id == boot_id && !node.cordoned, "{args}: {ended:?}");
+        ended
+    }
+}
+
+fn block_on<T>(future: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(future)
+}
+
+/// Returns the keys of a maintenance window that is closed for the next hours.
+fn closed_window() -> String {
+    let hour = (pitstop::backend::clock::now().0 / 3_600_000 + 12) % 24;
+    format!("from = '{hour:02}:00'\nto = '{hour:02}:05'\nzone = 'UTC'\n")
+}
