@@ -8,7 +8,7 @@ use crate::Result;
 use crate::error::affix;
 use k8s_openapi::api::authentication::v1::SelfSubjectReviewStatus;
 use k8s_openapi::api::authorization::v1::SubjectAccessReviewStatus;
-use pitstop_domain::access::{AccessReview, Permission};
+use pitstop_domain::access::{AccessReview, AccessRule, Permission};
 use pitstop_domain::text::sanitize;
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -40,8 +40,8 @@ impl Cluster {
     /// An empty group means the core group.
     pub async fn review_permission(&self, permission: &Permission) -> Result<Option<String>> {
         let namespace = if permission.in_namespace { self.maintenance_namespace() } else { "" };
-        // A role may be restricted to the maintenance lease by name, except for `create`.
-        let name = if permission.is_for_lease() && permission.verb != "create" { LEASE_NAME } else { "" };
+        // A role may be restricted to the maintenance lease by name.
+        let name = if permission.is_for_lease() { LEASE_NAME } else { "" };
         let Permission { verb, group, resource, subresource, .. } = permission;
         self.submit_access_review([verb, group, resource, subresource, namespace, name]).await
     }
@@ -68,6 +68,19 @@ impl Cluster {
         namespace: &str,
     ) -> Result<Option<String>> {
         self.submit_access_review([verb, group, resource, subresource, namespace, ""]).await
+    }
+
+    /// Checks `rule` for one object. Returns `None` if it is allowed, or a description of the missing rule.
+    ///
+    /// An empty `name` means every object, and an empty `namespace` means none.
+    pub async fn review_object_access(
+        &self,
+        (verb, group, resource): AccessRule,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<String>> {
+        let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
+        self.submit_access_review([verb, group, resource, subresource, namespace, name]).await
     }
 
     async fn submit_access_review(&self, attributes: [&str; 6]) -> Result<Option<String>> {

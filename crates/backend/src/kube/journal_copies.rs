@@ -12,11 +12,12 @@ use crate::Result;
 use crate::error::ignore_not_found;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use pitstop_domain::{Change, Permit};
+use pitstop_domain::{Change, FailureKind, Permit};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+const SAVE: &str = "save the run journal to ConfigMap";
 /// The request timeout, kept short because the run waits for these requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -58,17 +59,43 @@ impl Cluster {
             .filter(|(_, bytes)| version.is_some() || bytes.is_some())
             .map(|(name, bytes)| (name, json!(bytes.as_ref().map(|bytes| STANDARD.encode(bytes)))))
             .collect();
-        let op = "save the run journal to ConfigMap";
-        let url = core_path(self.maintenance_namespace(), &["configmaps"]);
-        let mut body = json!({"metadata": {"resourceVersion": version}, "binaryData": data});
-        let request = if version.is_some() {
-            ApiRequest::merge_patch(op, LEASE_NAME, format!("{url}/{LEASE_NAME}"), &body)
-        } else {
-            body["metadata"] =
-                json!({"name": LEASE_NAME, "labels": {"app.kubernetes.io/managed-by": LEASE_NAME}});
-            ApiRequest::post(op, LEASE_NAME, url, &body).query("fieldManager", FIELD_MANAGER)
+        let data = json!(data);
+        let wire = match version {
+            Some(version) => self.patch_journal_copies(version, data).await?,
+            None => self.create_journal_copies(data).await?,
         };
-        let wire: ConfigMapWire = self.fetch(&request.with_fixed_timeout(REQUEST_TIMEOUT)).await?;
         Ok(Some(wire.metadata.resource_version.into()))
+    }
+
+    async fn patch_journal_copies(&self, version: &str, data: Value) -> Result<ConfigMapWire> {
+        let url = core_path(self.maintenance_namespace(), &["configmaps", LEASE_NAME]);
+        let body = json!({"metadata": {"resourceVersion": version}, "binaryData": data});
+        self.fetch(&ApiRequest::merge_patch(SAVE, LEASE_NAME, url, &body).with_fixed_timeout(REQUEST_TIMEOUT))
+            .await
+    }
+
+    /// Creates the ConfigMap. Fails with a conflict if another process has stored copies in the meantime.
+    async fn create_journal_copies(&self, data: Value) -> Result<ConfigMapWire> {
+        let url = core_path(self.maintenance_namespace(), &["configmaps"]);
+        let metadata = json!({"name": LEASE_NAME, "labels": {"app.kubernetes.io/managed-by": LEASE_NAME}});
+        let body = json!({"metadata": metadata, "binaryData": data});
+        let post =
+            ApiRequest::post(SAVE, LEASE_NAME, url.clone(), &body).query("fieldManager", FIELD_MANAGER);
+        let denial = match self.fetch(&post.with_fixed_timeout(REQUEST_TIMEOUT)).await {
+            Err(error) if error.kind == FailureKind::Forbidden => error,
+            result => return result,
+        };
+        // The user may be allowed to create only this ConfigMap. An apply has no precondition, so it sets no data.
+        let empty = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata});
+        let apply = ApiRequest::apply(SAVE, LEASE_NAME, format!("{url}/{LEASE_NAME}"), &empty)
+            .with_fixed_timeout(REQUEST_TIMEOUT);
+        let created: ConfigMapWire = match self.fetch(&apply).await {
+            Err(error) if error.kind == FailureKind::Forbidden => return Err(denial),
+            result => result?,
+        };
+        if !created.binary_data.is_empty() {
+            return Err(apply.error(FailureKind::Conflict, "it already exists"));
+        }
+        self.patch_journal_copies(&created.metadata.resource_version, data).await
     }
 }

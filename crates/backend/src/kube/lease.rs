@@ -19,6 +19,8 @@ use std::time::Duration;
 /// The name of the maintenance Lease.
 pub(super) const LEASE_NAME: &str = "pitstop";
 
+const ACQUIRE: &str = "acquire the maintenance lock";
+
 /// The timeout for a renewal. A slower one is abandoned, so that it can be retried before the lease expires.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -53,8 +55,31 @@ impl Cluster {
     /// not sufficient, because another user may have resumed that run.
     pub async fn acquire_lease(&self, claim: &LeaseClaim, permit: &Permit) -> Result<HeldLease, LeaseError> {
         permit.check(&Change::TakeLock)?;
-        let (op, since) = ("acquire the maintenance lock", clock::now());
         let found = self.fetch_lease_object(&claim.namespace).await?;
+        let is_missing = found.is_none();
+        match self.write_claim(claim, found).await {
+            // The user may be allowed to create only this Lease. An apply has no precondition, so it sets no holder.
+            Err(LeaseError::Failed(error)) if is_missing && error.kind == FailureKind::Forbidden => {
+                let body = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": LEASE_NAME}});
+                let request = ApiRequest::apply(ACQUIRE, "", lease_path(&claim.namespace), &body);
+                match self.fetch(&request).await {
+                    Ok(created) => self.write_claim(claim, Some(created)).await,
+                    Err(other) => {
+                        Err(if other.kind == FailureKind::Forbidden { error } else { other }.into())
+                    }
+                }
+            }
+            result => result,
+        }
+    }
+
+    /// Makes `claim` the holder, provided that the lease is still as `found`.
+    async fn write_claim(
+        &self,
+        claim: &LeaseClaim,
+        found: Option<LeaseWire>,
+    ) -> Result<HeldLease, LeaseError> {
+        let (op, since) = (ACQUIRE, clock::now());
         let adopted = found.as_ref().and_then(LeaseWire::lock);
         if let Some(row) = &adopted
             && !(claim.adopt && is_adoptable(row, claim))

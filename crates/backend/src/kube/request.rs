@@ -113,6 +113,13 @@ impl ApiRequest {
         Self::merge_patch(op, target, path, body).json("application/strategic-merge-patch+json", body)
     }
 
+    /// Builds a server-side apply that creates the object if it does not exist.
+    ///
+    /// Its path contains the object's name, so RBAC can allow it for that name alone, which is impossible for a POST.
+    pub(super) fn apply(op: &'static str, target: impl Display, path: String, body: &Value) -> Self {
+        Self::merge_patch(op, target, path, body).json("application/apply-patch+yaml", body)
+    }
+
     /// Creates a DELETE request with `DeleteOptions` as its body.
     pub(super) fn delete(op: &'static str, target: impl Display, path: String, body: &Value) -> Self {
         Self::new(op, target, Method::DELETE, path, WRITE_TIMEOUT).json("application/json", body)

@@ -106,6 +106,13 @@ pub(super) fn authorize(api: &Api, call: &Call) -> Result<(), Status> {
     denied.map_or(Ok(()), |attributes| Err(attributes.forbidden()))
 }
 
+/// Fails with a 403 unless the user may create the object that a server-side apply names. Unlike a POST, this request
+/// has a name, so a rule with `resourceNames` can allow it.
+pub(super) fn authorize_create_on_apply(api: &Api, call: &Call) -> Result<(), Status> {
+    let create = Attributes { verb: "create".to_owned(), ..Attributes::from_call(call) };
+    if api.faults.roles_forbid(&create) { Err(create.forbidden()) } else { Ok(()) }
+}
+
 /// Derives the attributes from the path alone, for a non-resource URL or a resource that is not served.
 fn unserved_attributes(call: &Call, base: Attributes) -> Attributes {
     let segments: Vec<&str> = call.path.trim_matches('/').split('/').collect();

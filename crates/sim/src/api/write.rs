@@ -78,6 +78,7 @@ fn server_side_apply(api: &Api, call: &Call, target: &Target, dry_run: bool) -> 
             );
             return Err(Status::conflict(resource, target.name(), &message));
         }
+        super::access::authorize_create_on_apply(api, call)?;
         meta::metadata_mut(&mut body).insert("name".into(), json!(target.name()));
         let created = create::create_object(api, call, target, body, &writer)?;
         return Ok(read::object_response(api, call, target, 201, &created));
