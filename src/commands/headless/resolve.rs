@@ -313,10 +313,14 @@ pub async fn run(
         let request = Request::from_resolution(analysis.choose(remedy));
         if remedy == Remedy::DisableEviction { request.with_drain(&args.drain) } else { request }
     });
+    let denial = permission_failure(&analysis, remedy);
     if options.is_dry_run {
         let objections = match request {
             Ok(request) => {
                 let mut prepared = prepare(&backends, policy, &request, &Caller::Plan).await?;
+                if let Some(denial) = denial {
+                    prepared.refuse_caller(denial);
+                }
                 if !options.is_strict {
                     prepared.set_limits_aside();
                 }
@@ -326,7 +330,7 @@ pub async fn run(
         };
         return explain(&backends, policy, args, options.preview(), Some(&objections)).await;
     }
-    let request = request?;
+    let request = denial.map_or(request, Err)?;
     let offer = analysis.offer(remedy).into_iter();
     let rows = offer.flat_map(|offer| {
         let warnings = offer.traps.iter().map(|warning| ("Warning", warning.clone()));
@@ -335,7 +339,16 @@ pub async fn run(
     super::run::run_with_rows(backends, policy, request, options, rows.collect()).await
 }
 
-/// Fails unless `remedy` applies to the PDB and can be run from the command line now.
+/// Returns the failure for a remedy that only a missing RBAC permission makes unavailable.
+fn permission_failure(analysis: &Analysis, remedy: Remedy) -> Option<Failure> {
+    let condition = analysis.offer(remedy).filter(|offer| offer.is_forbidden)?.first_unmet()?;
+    let message = format!("missing RBAC permissions for {remedy}: {}", condition.unmet_reason());
+    let command = crate::cmd!("pitstop plan resolve {}", analysis.budget);
+    let hint = format!("run {command} to list the remedies that you can apply");
+    Some(Failure::new(FailureKind::Forbidden, message).with_hint(hint))
+}
+
+/// Fails unless `remedy` applies to the PDB and can be run from the command line now, given the permissions.
 fn ensure_applicable(analysis: &Analysis, remedy: Remedy) -> Result<(), Failure> {
     let denied = |message: String| {
         Err(Failure::new(FailureKind::Denied, message).with_cause(analysis.summary.clone()))
@@ -345,7 +358,7 @@ fn ensure_applicable(analysis: &Analysis, remedy: Remedy) -> Result<(), Failure>
             denied(format!("{} is not blocking any evictions; {remedy} is not needed", analysis.budget))
         }
         None => denied(format!("{remedy} does not apply to {}", analysis.budget)),
-        Some(offer) => match offer.first_unmet() {
+        Some(offer) => match offer.first_unmet().filter(|_| !offer.is_forbidden) {
             Some(condition) => denied(format!("cannot apply {remedy} now: {}", condition.unmet_reason()))
                 .map_err(|failure| {
                     failure.with_hint(match remedy {

@@ -5,6 +5,7 @@
 //! first, an abort, `runs abort` and the leftover list shown at startup find them in the journal and revert them
 //! through the same code.
 
+mod access;
 mod eviction;
 mod out_of_service;
 mod read;
@@ -22,11 +23,12 @@ pub(super) use skip_node::skip_node;
 pub use temporary::revert;
 
 use crate::{StepContext, StepResult};
+use access::analyze_for_user;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pitstop_backend::Cluster;
 use pitstop_domain::remedy::impact::data_risk;
-use pitstop_domain::remedy::{BudgetFacts, analyze, is_blocking};
+use pitstop_domain::remedy::{BudgetFacts, is_blocking};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Analysis, BudgetKey, Failure, FailureKind, Outcome, Progress, Remedy, Resolution, cmd};
 use std::time::Duration;
@@ -46,7 +48,7 @@ pub async fn diagnose_budget(
     budget: &BudgetKey,
     pod_names: &[String],
 ) -> Result<Analysis, Failure> {
-    Ok(analyze(&load_facts(cluster, budget, pod_names).await?))
+    Ok(analyze_for_user(cluster, &load_facts(cluster, budget, pod_names).await?).await)
 }
 
 async fn load_facts(cluster: &Cluster, budget: &BudgetKey, pods: &[String]) -> Result<BudgetFacts, Failure> {
@@ -69,12 +71,12 @@ pub async fn preview_diagnosis(
     let mut facts = load_facts(cluster, budget, pod_names).await?;
     let node = facts.pods.iter().find_map(|pod| pod.row.node.clone());
     let Some(node) = node.filter(|_| is_blocking(&facts) && facts.targets().next().is_none()) else {
-        return Ok(analyze(&facts));
+        return Ok(analyze_for_user(cluster, &facts).await);
     };
     for pod in facts.pods.iter_mut().filter(|pod| pod.row.node.as_ref() == Some(&node)) {
         pod.is_target = true;
     }
-    let mut analysis = analyze(&facts);
+    let mut analysis = analyze_for_user(cluster, &facts).await;
     let key = analysis.targets.first().map_or_else(String::new, |target| target.pod.to_string());
     analysis.notes.push(format!(
         "None of its pods needs to be evicted now. This is a preview for a drain of {node}. To start now, add --pod \
@@ -118,7 +120,7 @@ pub(super) async fn diagnose(ctx: &StepContext) -> StepResult {
     let remedy = resolution.remedy;
     ctx.set_status("reading the PDB, its pods and their owners");
     let facts = fetch_facts(ctx).await?;
-    let analysis = analyze(&facts);
+    let analysis = analyze_for_user(ctx.cluster(), &facts).boxed().await;
     let items: Vec<String> =
         analysis.findings.iter().map(pitstop_domain::remedy::BlockFinding::summary).collect();
     ctx.progress(Progress { text: analysis.summary.clone(), items, ..Progress::default() });

@@ -17,7 +17,7 @@ use pitstop_domain::{
 use tokio::time::Instant;
 
 /// Returns the workload that owns the targets, or the PDB's only workload.
-fn target_workload(facts: &BudgetFacts) -> Result<Workload, Failure> {
+pub(super) fn target_workload(facts: &BudgetFacts) -> Result<Workload, Failure> {
     let workloads =
         facts.workloads.as_ref().map_err(|reason| Failure::new(FailureKind::Unexpected, reason))?;
     let of_target = facts.targets().find_map(|pod| workloads.iter().find(|workload| workload.owns(&pod.row)));

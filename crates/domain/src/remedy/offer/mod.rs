@@ -102,6 +102,9 @@ pub struct Offer {
     /// The requirement that the PDB has while it is relaxed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub relaxed: Option<BudgetConstraint>,
+    /// Whether the remedy would be available to a user with more RBAC permissions. A precondition names the missing one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_forbidden: bool,
 }
 
 impl Offer {
@@ -177,6 +180,12 @@ impl Offer {
     /// Returns whether pitstop can apply the remedy and no precondition is known to be unmet.
     pub fn is_runnable(&self) -> bool {
         self.remedy.is_automated() && self.first_unmet().is_none()
+    }
+
+    /// Makes a runnable remedy unavailable because the user lacks the permission that `denial` describes.
+    pub fn forbid(&mut self, denial: String) {
+        self.conditions.push(Condition::new("your RBAC permissions allow it", Met::No, denial));
+        self.is_forbidden = true;
     }
 
     /// Describes what is reverted afterwards, or returns `None` if nothing is.
