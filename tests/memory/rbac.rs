@@ -1,5 +1,7 @@
 //! Runs every kind of run as a user who has only the shipped RBAC roles, or only those of an earlier release.
 
+mod oncall;
+
 use crate::resolve::fixture::{Fixture, SCENARIO};
 use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
@@ -36,13 +38,15 @@ const SMALL: &str = "[size]\nworkers = 2\n[[workload]]\nkind = 'StatefulSet'\nna
 struct Audit {
     /// The manifest, or `None` for the shipped one.
     roles: Option<&'static str>,
+    /// Whether the user is bound to `pitstop-oncall` instead of `pitstop-operator`.
+    is_oncall: bool,
     denied: BTreeSet<String>,
     warnings: Vec<String>,
 }
 
 impl Audit {
     fn env(&self, scenario: &str) -> TestEnv {
-        let env = TestEnv::with_user(scenario, Some("operator"));
+        let env = TestEnv::with_user(scenario, Some(if self.is_oncall { "oncall" } else { "operator" }));
         self.roles.inspect(|manifest| env.sim.faults().use_roles(manifest).expect("a manifest"));
         env
     }
@@ -89,7 +93,9 @@ impl Audit {
 
     fn run_every_kind(&mut self) {
         for &kind in Kind::ALL {
-            block_on(self.run_kind(kind));
+            if !(self.is_oncall && kind == Kind::Replace) {
+                block_on(self.run_kind(kind));
+            }
         }
         for (namespace, name, remedy) in [
             ("billing", "invoice-api", Remedy::Surge),
@@ -97,6 +103,9 @@ impl Audit {
             ("billing", "ledger", Remedy::Relax),
             ("search", "ranker", Remedy::DeleteUnready),
         ] {
+            if self.is_oncall && remedy == Remedy::Restart {
+                continue;
+            }
             block_on(async {
                 let fixture = Fixture { env: self.env(SCENARIO) };
                 fixture.cordon_node_of(namespace, name);

@@ -43,6 +43,15 @@ impl Permission {
         self.subresource != "eviction" && !self.is_for_lease()
     }
 
+    /// Returns the narrowest role in `rbac.yaml` that grants this permission.
+    pub fn shipped_role(&self) -> &'static str {
+        match (self.verb.as_str(), self.resource.as_str()) {
+            ("get" | "list" | "watch", _) => "pitstop-viewer",
+            ("delete", "nodes") => "pitstop-operator",
+            _ => "pitstop-oncall",
+        }
+    }
+
     /// Formats the permission as an RBAC rule: `apiGroups: [""], resources: ["pods/eviction"], verbs: ["create"]`.
     pub fn to_rbac_rule(&self) -> String {
         let slash = if self.subresource.is_empty() { "" } else { "/" };
@@ -123,8 +132,9 @@ pub fn denial_failure(reviews: &[AccessReview], kind: Kind) -> Option<Failure> {
     let failure =
         Failure::new(FailureKind::Forbidden, format!("missing RBAC permissions for {kind}: {reason}"));
     Some(failure.with_hint(format!(
-        "add this rule to a role bound to your user: {}; or bind the pitstop-operator role (rbac.yaml)",
-        permission.to_rbac_rule()
+        "add this rule to a role bound to your user: {}; or bind the {} role (rbac.yaml)",
+        permission.to_rbac_rule(),
+        permission.shipped_role()
     )))
 }
 

@@ -1,20 +1,23 @@
 {{- if .Values.rbac.userRoles }}
-# The RBAC permissions that pitstop needs.
+# The RBAC permissions that pitstop needs. docs/concepts/security.md describes what else each role allows.
 #
-#   pitstop-viewer       read-only: the console, check and watch. plan prints the plan, but exits 2 because the run would be refused.
-#   pitstop-operator     adds cordon, uncordon, drain, reboot, upgrade, replace, the maintenance lock, the remedies for a blocking PDB
-#                        and control of a detached run.
+#   pitstop-viewer       read-only: the console, check, watch and plan.
+#   pitstop-oncall       adds cordon, uncordon, drain, reboot and upgrade over SSH, the maintenance lock, control of a detached run
+#                        and every remedy for a blocking PDB except restart. It cannot change a pod template or create a pod.
+#   pitstop-operator     instead of pitstop-oncall: also allows replace and the remedy restart. Equivalent to root on every node.
 #   pitstop-inspector    optional: checks that a replacement pod would be admitted, and that its Secrets and ConfigMaps exist.
-#   pitstop-host-access  optional: enables --via pod, and grants root access to every node.
-#   pitstop-detach       optional: enables --detach, and grants root access to every node.
+#                        Equivalent to root on every node.
+#   pitstop-host-access  optional: enables --via pod. Equivalent to root on every node.
+#   pitstop-detach       optional: enables --detach. Equivalent to root on every node.
 #
-# An operator needs the first two. Bind them to your engineers, for example:
+# An on-call engineer needs the first two. Bind them, for example:
 #
 #   kubectl create clusterrolebinding pitstop-viewers --clusterrole=pitstop-viewer --group=oncall
-#   kubectl create clusterrolebinding pitstop-operators --clusterrole=pitstop-operator --group=oncall
-#   kubectl -n kube-system create rolebinding pitstop-operators --role=pitstop-operator --group=oncall
+#   kubectl create clusterrolebinding pitstop-oncall --clusterrole=pitstop-oncall --group=oncall
+#   kubectl -n kube-system create rolebinding pitstop-oncall --role=pitstop-oncall --group=oncall
 #
-# The maintenance lock is stored in kube-system by default. If you configure another namespace, change the Role's namespace too.
+# pitstop-operator also consists of a ClusterRole and a Role.
+# The maintenance lock is stored in kube-system by default. If you configure another namespace, change the namespace of both Roles.
 # By default, every user can already check their own permissions (selfsubjectaccessreviews) and read /readyz and /version
 # (system:basic-user, system:public-info-viewer).
 apiVersion: rbac.authorization.k8s.io/v1
@@ -50,6 +53,51 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
+  name: pitstop-oncall
+rules:
+  {{- include "pitstop.rules.service" . }}
+  # --disable-eviction and the remedies that delete pods; remove this rule to forbid them
+  - apiGroups: [""]
+    resources: ["pods"]
+    verbs: ["delete"]
+  # the remedies relax and allow-unhealthy; remove this rule to forbid them
+  - apiGroups: ["policy"]
+    resources: ["poddisruptionbudgets"]
+    verbs: ["patch"]
+  # the remedy surge; remove these two rules to forbid it
+  - apiGroups: ["apps"]
+    resources: ["deployments/scale", "replicasets/scale"]
+    verbs: ["patch"]
+  - apiGroups: ["autoscaling"]
+    resources: ["horizontalpodautoscalers"]
+    verbs: ["patch"]
+---
+# The maintenance lock, the copies of runs that let a colleague resume them, and commands to a detached run. The create verbs
+# apply only to server-side apply, which pitstop uses if the objects do not exist yet.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: pitstop-oncall
+  namespace: {{ include "pitstop.lockNamespace" . | toYaml }}
+rules:
+  - apiGroups: ["coordination.k8s.io"]
+    resources: ["leases"]
+    resourceNames: ["pitstop"]
+    verbs: ["get", "create", "update", "patch"]
+  - apiGroups: [""]
+    resources: ["configmaps"]
+    resourceNames: ["pitstop"]
+    verbs: ["get", "create", "patch"]
+  - apiGroups: [""]
+    resources: ["configmaps"]
+    resourceNames: ["pitstop-status"]
+    verbs: ["get", "patch"]
+---
+# Equivalent to root on every node, because patching a Deployment or StatefulSet can start a privileged pod under any service
+# account of its namespace.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
   name: pitstop-operator
 rules:
   {{- include "pitstop.rules.service" . }}
@@ -76,8 +124,8 @@ rules:
     verbs: ["patch"]
 ---
 # Optional. pitstop requests only the metadata of Secrets and ConfigMaps and creates these pods only as dry runs, but RBAC cannot
-# enforce either. This role allows reading every Secret and running any pod, so bind it only to users who already have those
-# permissions, or with a RoleBinding in selected namespaces. Without it, the forecast lists these checks as "not checked".
+# enforce either. This role allows reading every Secret and running any pod, which is equivalent to root on every node. Bind it
+# only to users who already have those permissions. Without it, the forecast lists these checks as "not checked".
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -96,7 +144,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: pitstop-operator
-  namespace: {{ include "pitstop.lockNamespace" . }}
+  namespace: {{ include "pitstop.lockNamespace" . | toYaml }}
 rules:
   {{- include "pitstop.rules.lock" . }}
 ---
@@ -120,7 +168,7 @@ rules:
 #
 #   kubectl -n pitstop create rolebinding pitstop-detachers --clusterrole=pitstop-detach --group=oncall
 #
-# Attaching to a run needs only pitstop-viewer, and controlling it needs pitstop-operator.
+# Attaching to a run needs only pitstop-viewer, and controlling it needs the Role pitstop-oncall or pitstop-operator.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

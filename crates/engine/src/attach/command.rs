@@ -98,7 +98,8 @@ pub(super) async fn send_action(
             Ok(true) => return Ok(()),
             Ok(false) => {}
             Err(failure) if failure.kind == FailureKind::Forbidden => {
-                return Err(failure.with_hint("apply the current Role pitstop-operator (rbac.yaml)"));
+                return Err(failure
+                    .with_hint("apply the current Role pitstop-oncall or pitstop-operator (rbac.yaml)"));
             }
             Err(failure) if failure.kind == FailureKind::Conflict && deadline.elapsed() < LIFETIME => {}
             Err(failure) if failure.kind.is_transient() && is_late => {

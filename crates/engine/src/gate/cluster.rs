@@ -185,7 +185,7 @@ pub(super) fn check_permissions(input: &GateInput) -> RuleResult {
     let mut offenders = Vec::new();
     for PermissionCheck { permission, result } in &input.permissions {
         if let Some(reason) = result.clone()? {
-            let hint = "bind the pitstop-operator role from the bundled rbac.yaml";
+            let hint = "bind the roles from the bundled rbac.yaml (pitstop-viewer and pitstop-oncall; pitstop-operator for replace)";
             // The offender is named after the permission, so keep only the namespace and the authorizer's reason.
             let details = match reason.split_once(permission.as_str()) {
                 Some((_, rest)) => rest.trim_start_matches(|ch| ch != ' ' && ch != ':').to_owned(),

@@ -174,7 +174,7 @@ async fn check_permissions(
     if !caller.has_operator() {
         let failure = failure!(Forbidden, "{} is forbidden: {why}", request.kind);
         return Err(failure
-            .with_hint("bind the Role pitstop-operator (rbac.yaml), or run without the lock (--unlocked)"));
+            .with_hint("bind the Role pitstop-oncall (rbac.yaml), or run without the lock (--unlocked)"));
     }
     request.lock = LockChoice::Without;
     Ok(Some(format!(

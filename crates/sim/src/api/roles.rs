@@ -1,4 +1,4 @@
-//! Enforces pitstop's shipped RBAC roles for the users `viewer`, `operator` and `host-operator`.
+//! Enforces pitstop's shipped RBAC roles for the users `viewer`, `oncall`, `operator` and `host-operator`.
 //!
 //! Use `--as viewer` or the `Impersonate-User` header to see what the console can do under `assets/rbac.yaml`, with a
 //! real API server's error messages.
@@ -78,6 +78,7 @@ impl Roles {
     pub(super) fn forbid(&self, request: &Attributes) -> bool {
         let bound: &[&str] = match request.user.as_str() {
             "viewer" => &["pitstop-viewer"],
+            "oncall" => &["pitstop-viewer", "pitstop-oncall"],
             "operator" => &["pitstop-viewer", "pitstop-operator"],
             "host-operator" => &["pitstop-viewer", "pitstop-operator", "pitstop-host-access"],
             _ => return false,
