@@ -345,7 +345,8 @@ spec:
     spec:
       backoffLimit: 4
       ttlSecondsAfterFinished: 259200
-      # The first matching rule applies. With this policy, a successor starts only after its predecessor has ended.
+      # The first matching rule applies. Since Kubernetes 1.28, a Job with this policy starts a successor only after its
+      # predecessor has ended. On 1.27, the maintenance lock keeps them from working at the same time.
       podFailurePolicy:
         rules:
           # an eviction, a preemption or a node shutdown

@@ -1,9 +1,11 @@
 # See docs/reference/chart.md.
+#
+# Quote text that YAML would read as a number or a boolean, such as "1.10", "0123" and "yes".
 
 image:
   # There is no public image. Build one with packaging/image, then push it to your registry or load it on every node.
   repository: pitstop
-  # Default: the chart's appVersion.
+  # Default: the chart's appVersion. Quote it.
   tag: ""
   # Takes precedence over the tag.
   digest: ""
@@ -31,7 +33,8 @@ extraArgs: []
 # The context name inside the Job. It appears in notifications and selects [cluster.NAME] in config. Default: in-cluster.
 clusterName: ""
 # pitstop's configuration, as YAML or as TOML text (--set-file config=config.toml). Unless it sets them, hosts are
-# reached through host pods in the release's namespace, with the image above.
+# reached through host pods in the release's namespace, with the image above. A safeguard that does not apply to
+# clusterName is an error, unless other_contexts lists its context.
 #
 # config:
 #   cluster:

@@ -25,10 +25,14 @@ volumeMounts: [{name: scripts, mountPath: /scripts}]
 rbac:
   userRoles: true
   detachSubjects: [{kind: Group, name: oncall}]
-  extraRules: [{apiGroups: [""], resources: [services/proxy], verbs: [get]}]
+  extraRules: [{apiGroups: [""], resources: [services/proxy], resourceNames: ["prometheus:web"], verbs: [get]}]
 serviceAccount: {annotations: {eks.amazonaws.com/role-arn: arn}}
 priorityClassName: system-cluster-critical
 commonLabels: {team: platform}
 podLabels: {azure.workload.identity/use: true, app.kubernetes.io/name: ignored}
 podMonitor: {enabled: true, labels: {release: monitoring}}
 prometheusRule: {enabled: true, labels: {release: monitoring}}
+affinity:
+  nodeAffinity:
+    requiredDuringSchedulingIgnoredDuringExecution:
+      nodeSelectorTerms: [{matchExpressions: [{key: pool, operator: In, values: [system]}]}]

@@ -14,17 +14,70 @@
 {{- end }}
 
 {{- define "pitstop.image" -}}
-{{- with .Values.image -}}
-{{- $tag := ternary (int64 .tag) .tag (kindIs "float64" .tag) | default $.Chart.AppVersion -}}
-{{- if .digest }}{{ .repository }}@{{ .digest }}{{ else }}{{ .repository }}:{{ $tag }}{{ end -}}
+{{- $image := printf "%s:%s" .Values.image.repository (include "pitstop.tag" .) -}}
+{{- with .Values.image.digest }}{{ $image = printf "%s@%s" $.Values.image.repository . }}{{ end -}}
+{{- if not (regexMatch `^([^/@\s]+/)?[^/:@\s]+(/[^/:@\s]+)*(:\w[\w.-]*)?(@sha256:[0-9a-f]{64})?$` $image) -}}
+{{- fail (printf "%q is not a valid image; set image.repository to a name without a scheme, tag or digest, and use image.tag or image.digest" $image) -}}
+{{- end -}}
+{{- $image -}}
+{{- end }}
+
+{{/*
+Helm reads the unquoted tags 1.0 and 0123456 as 1 and 42798, so a number is accepted only if it is a date. --set keeps a
+number intact, but --reuse-values passes it on as a float, so the tag that the release already uses is accepted too.
+*/}}
+{{- define "pitstop.tag" -}}
+{{- $tag := .Values.image.tag -}}
+{{- if kindIs "float64" $tag -}}
+  {{- $tag = printf "%.0f" $tag -}}
+  {{- if not (or .Values.image.digest (regexMatch `^20\d\d[01]\d[0-3]\d{1,7}$` $tag)) -}}
+    {{- $installed := lookup "batch/v1" "CronJob" .Release.Namespace (include "pitstop.fullname" .) | toJson -}}
+    {{- if not (contains (printf `:%s",` $tag) (regexFind `"image":"[^"]*",` $installed)) -}}
+      {{- fail "image.tag is a number, which may differ from what you wrote; quote it" -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- $tag | default .Chart.AppVersion -}}
+{{- end }}
+
+{{/* Takes a description and a scalar, and prints the scalar. Refuses a number that may have lost digits, such as 1.10. */}}
+{{- define "pitstop.text" -}}
+{{- $value := last . -}}
+{{- if kindIs "float64" $value -}}
+  {{- if or (ne $value (floor $value)) (gt (maxf $value (mulf $value -1)) 9e15) -}}
+    {{- fail (printf "%s is a number, which may differ from what you wrote; quote it" (first .)) -}}
+  {{- end -}}
+  {{- int64 $value -}}
+{{- else -}}
+  {{- $value -}}
 {{- end -}}
 {{- end }}
 
-{{/* Formats a map of labels or annotations. --set turns values such as true and 1 into other types than string. */}}
+{{/* Formats a map of labels or annotations, whose values must be strings. */}}
 {{- define "pitstop.strings" -}}
 {{- $strings := dict -}}
-{{- range $key, $value := . }}{{ $_ := set $strings $key (toString $value) }}{{ end -}}
+{{- range $key, $value := . -}}
+{{- if has $key (list "true" "false") -}}
+{{- fail (printf "a label, annotation or nodeSelector has the key %s, which is how YAML reads on, off, yes, no, y and n; quote the key" $key) -}}
+{{- end -}}
+{{- $_ := set $strings $key (include "pitstop.text" (list (printf "the value of the label or annotation %s" $key) $value)) -}}
+{{- end -}}
 {{- toYaml $strings -}}
+{{- end }}
+
+{{/* The command line of scheduled runs, as JSON. */}}
+{{- define "pitstop.args" -}}
+{{- $args := list -}}
+{{- range $key := list "args" "extraArgs" -}}
+  {{- range $index, $arg := get $.Values $key -}}
+    {{- $path := printf "%s[%d]" $key $index -}}
+    {{- $text := include "pitstop.text" (list $path $arg) -}}
+    {{- /* An empty selector, for example, would select every node. */ -}}
+    {{- if regexMatch `^(--[a-z-]+=)?\s*$` $text }}{{ fail (printf "%s has no value; set one or remove the argument" $path) }}{{ end -}}
+    {{- $args = append $args $text -}}
+  {{- end -}}
+{{- end -}}
+{{- toJson $args -}}
 {{- end }}
 
 {{/* Takes the root context and additional labels. pitstop finds the CronJob and its Jobs by these, so they take precedence. */}}
@@ -35,61 +88,8 @@
   "app.kubernetes.io/instance" $root.Release.Name
   "app.kubernetes.io/component" "runner"
   "app.kubernetes.io/version" $root.Chart.AppVersion -}}
-{{- range append (rest .) $root.Values.commonLabels }}{{ $labels = merge $labels (default dict .) }}{{ end -}}
+{{- range append (rest .) $root.Values.commonLabels }}{{ $labels = merge $labels (include "pitstop.strings" . | fromYaml) }}{{ end -}}
 {{- include "pitstop.strings" $labels -}}
-{{- end }}
-
-{{/* The user's configuration, as JSON. */}}
-{{- define "pitstop.userConfig" -}}
-{{- if kindIs "string" .Values.config -}}
-{{- /* With tpl, versions of Helm that lack fromToml can still render the chart. */ -}}
-{{- $json := tpl "{{ fromToml .Values.config | toJson }}" . -}}
-{{- with (fromJson $json).Error }}{{ fail (printf "config is not valid TOML: %s" .) }}{{ end -}}
-{{- $json -}}
-{{- else -}}
-{{- .Values.config | default dict | toJson -}}
-{{- end -}}
-{{- end }}
-
-{{/* The runner's configuration, as JSON: only the cluster table that applies, with defaults, and without the webhook URL. */}}
-{{- define "pitstop.config" -}}
-{{- $config := include "pitstop.userConfig" . | fromJson -}}
-{{- $tables := $config.cluster | default dict -}}
-{{- $others := omit $tables "*" "in-cluster" | keys | sortAlpha -}}
-{{- if and $others (not .Values.clusterName) -}}
-{{- fail (printf "config has settings for the context %s, which the runner would ignore; set clusterName to this cluster's context name" (join ", " $others)) -}}
-{{- end -}}
-{{- $name := .Values.clusterName | default "in-cluster" -}}
-{{- $table := get $tables (ternary $name "*" (hasKey $tables $name)) | default dict -}}
-{{- $defaults := dict "access" "pod" "image" (include "pitstop.image" .) "namespace" .Release.Namespace -}}
-{{- $hosts := merge ($table.hosts | default dict) $defaults -}}
-{{- if hasSuffix ":latest" $hosts.image -}}
-{{- fail "host pods run as root on the nodes, so their image cannot have the tag latest; set image.tag or image.digest" -}}
-{{- end -}}
-{{- $_ := set $config "cluster" (dict "*" (set $table "hosts" $hosts)) -}}
-{{- with $config.notify }}{{ $_ := unset . "webhook" }}{{ end -}}
-{{- toJson $config -}}
-{{- end }}
-
-{{/* Converts whole numbers in a map to integers, in place. Helm reads them as floats, which TOML distinguishes. */}}
-{{- define "pitstop.restoreIntegers" -}}
-{{- range $key, $value := . -}}
-{{- if or (kindIs "map" $value) (kindIs "slice" $value) -}}
-{{- include "pitstop.restoreIntegers" $value -}}
-{{- else if and (kindIs "map" $) (kindIs "float64" $value) -}}
-{{- if eq $value (floor $value) }}{{ $_ := set $ $key (int64 $value) }}{{ end -}}
-{{- end -}}
-{{- end -}}
-{{- end }}
-
-{{- define "pitstop.lockNamespace" -}}
-{{- include "pitstop.config" . | fromJson | dig "cluster" "*" "maintenance_namespace" "kube-system" -}}
-{{- end }}
-
-{{/* The namespace of host pods, or nothing if hosts are reached over SSH. */}}
-{{- define "pitstop.hostNamespace" -}}
-{{- $hosts := include "pitstop.config" . | fromJson | dig "cluster" "*" "hosts" dict -}}
-{{- if eq $hosts.access "pod" }}{{ $hosts.namespace }}{{ end -}}
 {{- end }}
 
 {{/* The webhook URL that the chart stores in a Secret, if any. */}}
@@ -102,6 +102,6 @@
 {{/* The name of the claim for snapshots, if any. */}}
 {{- define "pitstop.snapshotClaim" -}}
 {{- with .Values.snapshotVolume -}}
-{{- .existingClaim | default (ternary (printf "%s-snapshots" (include "pitstop.fullname" $)) "" .enabled) -}}
+{{- .existingClaim | default (ternary (printf "%s-snapshots" (include "pitstop.fullname" $)) "" (not (empty .enabled))) -}}
 {{- end -}}
 {{- end }}

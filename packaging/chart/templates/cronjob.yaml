@@ -4,12 +4,12 @@
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ $name | toYaml }}
+  namespace: {{ .Release.Namespace | toYaml }}
   labels:
     {{- include "pitstop.labels" (list .) | nindent 4 }}
 spec:
-  suspend: {{ .Values.suspend }}
+  suspend: {{ required "suspend is empty; set it to true or false" .Values.suspend }}
   schedule: {{ quote .Values.schedule }}
   {{- with .Values.timeZone }}
   timeZone: {{ quote . }}
@@ -27,7 +27,8 @@ spec:
       {{- with .Values.ttlSecondsAfterFinished }}
       ttlSecondsAfterFinished: {{ int64 . }}
       {{- end }}
-      # The first matching rule applies. With this policy, a successor starts only after its predecessor has ended.
+      # The first matching rule applies. Since Kubernetes 1.28, a Job with this policy starts a successor only after its
+      # predecessor has ended. On 1.27, the maintenance lock keeps them from working at the same time.
       podFailurePolicy:
         rules:
           # an eviction, a preemption or a node shutdown
@@ -50,7 +51,7 @@ spec:
           {{- end }}
         spec:
           restartPolicy: Never
-          serviceAccountName: {{ include "pitstop.serviceAccountName" . }}
+          serviceAccountName: {{ include "pitstop.serviceAccountName" . | toYaml }}
           automountServiceAccountToken: true
           enableServiceLinks: false
           terminationGracePeriodSeconds: {{ int64 .Values.terminationGracePeriodSeconds }}
@@ -76,8 +77,8 @@ spec:
           containers:
             - name: runner
               image: {{ include "pitstop.image" . | quote }}
-              imagePullPolicy: {{ .Values.image.pullPolicy }}
-              args: {{ concat .Values.args .Values.extraArgs | toStrings | toJson }}
+              imagePullPolicy: {{ .Values.image.pullPolicy | default "IfNotPresent" }}
+              args: {{ include "pitstop.args" . }}
               terminationMessagePolicy: FallbackToLogsOnError
               env:
                 - {name: PITSTOP_CONFIG, value: /etc/pitstop/config.toml}

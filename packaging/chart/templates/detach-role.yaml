@@ -4,7 +4,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: pitstop-detach
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | toYaml }}
   labels:
     {{- include "pitstop.labels" (list .) | nindent 4 }}
 rules:
@@ -15,7 +15,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ include "pitstop.fullname" $ }}-detach-subjects
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $.Release.Namespace | toYaml }}
   labels:
     {{- include "pitstop.labels" (list $) | nindent 4 }}
 roleRef:

@@ -4,8 +4,8 @@
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ $name | toYaml }}
+  namespace: {{ .Release.Namespace | toYaml }}
   labels:
     {{- include "pitstop.labels" (list . .Values.podMonitor.labels) | nindent 4 }}
 spec:
@@ -16,7 +16,7 @@ spec:
       app.kubernetes.io/component: runner
   podMetricsEndpoints:
     - port: metrics
-      interval: {{ .Values.podMonitor.interval }}
+      interval: {{ .Values.podMonitor.interval | default "30s" }}
       # The label node names the node under maintenance, not the runner's.
       honorLabels: true
 {{- end }}
@@ -25,8 +25,8 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ $name | toYaml }}
+  namespace: {{ .Release.Namespace | toYaml }}
   labels:
     {{- include "pitstop.labels" (list . .Values.prometheusRule.labels) | nindent 4 }}
 spec:

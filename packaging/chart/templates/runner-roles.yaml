@@ -17,9 +17,9 @@
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ $kind }}
 metadata:
-  name: {{ $name }}
+  name: {{ $name | toYaml }}
   {{- with .namespace }}
-  namespace: {{ . }}
+  namespace: {{ . | toYaml }}
   {{- end }}
   labels:
     {{- include "pitstop.labels" (list $) | nindent 4 }}
@@ -29,19 +29,19 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ $kind }}Binding
 metadata:
-  name: {{ $name }}
+  name: {{ $name | toYaml }}
   {{- with .namespace }}
-  namespace: {{ . }}
+  namespace: {{ . | toYaml }}
   {{- end }}
   labels:
     {{- include "pitstop.labels" (list $) | nindent 4 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: {{ $kind }}
-  name: {{ $name }}
+  name: {{ $name | toYaml }}
 subjects:
   - kind: ServiceAccount
-    name: {{ include "pitstop.serviceAccountName" $ }}
-    namespace: {{ $.Release.Namespace }}
+    name: {{ include "pitstop.serviceAccountName" $ | toYaml }}
+    namespace: {{ $.Release.Namespace | toYaml }}
 {{- end }}
 {{- end }}

@@ -3,7 +3,7 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ include "pitstop.fullname" $ }}-webhook
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $.Release.Namespace | toYaml }}
   labels:
     {{- include "pitstop.labels" (list $) | nindent 4 }}
 data:

@@ -2,8 +2,8 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ include "pitstop.serviceAccountName" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "pitstop.serviceAccountName" . | toYaml }}
+  namespace: {{ .Release.Namespace | toYaml }}
   labels:
     {{- include "pitstop.labels" (list .) | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}

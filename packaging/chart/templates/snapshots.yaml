@@ -2,8 +2,8 @@
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
-  name: {{ include "pitstop.snapshotClaim" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "pitstop.snapshotClaim" . | toYaml }}
+  namespace: {{ .Release.Namespace | toYaml }}
   labels:
     {{- include "pitstop.labels" (list .) | nindent 4 }}
   annotations:
