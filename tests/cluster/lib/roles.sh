@@ -5,10 +5,10 @@
 use_shipped_roles() {
   local key=$LAB_HOME/oncall.key request certificate role
   kube apply -f "$HERE/../../assets/rbac.yaml" >/dev/null
-  for role in pitstop-viewer pitstop-operator; do
-    kube create clusterrolebinding "${role}s" --clusterrole "$role" --group oncall --dry-run=client -o json | kube apply -f - >/dev/null
+  for role in pitstop-viewer pitstop-oncall; do
+    kube create clusterrolebinding "$role" --clusterrole "$role" --group oncall --dry-run=client -o json | kube apply -f - >/dev/null
   done
-  kube -n kube-system create rolebinding pitstop-operators --role pitstop-operator --group oncall --dry-run=client -o json |
+  kube -n kube-system create rolebinding pitstop-oncall --role pitstop-oncall --group oncall --dry-run=client -o json |
     kube apply -f - >/dev/null
 
   request=$(openssl req -new -newkey rsa:2048 -nodes -subj /O=oncall/CN=engineer -keyout "$key" 2>/dev/null | base64 -w0)
