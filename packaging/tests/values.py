@@ -7,6 +7,7 @@ Usage: values.py BINARY [CHART]. Needs Helm and PyYAML.
 import copy
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -66,9 +67,9 @@ class Rendering:
 
 
 @cache
-def render(values: str = "", config: bytes | None = None, namespace: str = "ops") -> Rendering:
+def render(values: str = "", config: bytes | None = None, namespace: str = "ops", chart: Path = CHART) -> Rendering:
     with tempfile.NamedTemporaryFile() as file:
-        command = ["helm", "template", "nightly", str(CHART), "--namespace", namespace, "--kube-version", "1.34.0", "--values", "-"]
+        command = ["helm", "template", "nightly", str(chart), "--namespace", namespace, "--kube-version", "1.34.0", "--values", "-"]
         if config is not None:
             Path(file.name).write_bytes(config)
             command += ["--set-file", f"config={file.name}"]
@@ -275,6 +276,27 @@ def file_cases() -> Iterator[Case]:
     yield "every key of the sample", lambda: render("clusterName: prod", sample.encode()).config() and None
 
 
+def check_reused(values: dict[str, Any]) -> None:
+    """With --reuse-values, the last release's merged values replace the defaults, so Helm no longer deletes a null."""
+
+    def without_nulls(value: Any) -> Any:
+        return {key: without_nulls(item) for key, item in value.items() if item is not None} if isinstance(value, dict) else value
+
+    with tempfile.TemporaryDirectory() as scratch:
+        chart = Path(shutil.copytree(CHART, f"{scratch}/chart"))
+        (chart / "values.yaml").write_text(yaml.safe_dump(without_nulls(merged(DEFAULTS, values))))
+        reused = render(yaml.safe_dump(values), chart=chart)
+    for key in ["securityContext", "nodeSelector"]:
+        expected = render(yaml.safe_dump(values)).pod().get(key, {})
+        assert without_nulls(reused.pod().get(key, {})) == expected, f"{key} differs"
+
+
+def reuse_cases() -> Iterator[Case]:
+    yield "reusing removed values", partial(check_reused, dict.fromkeys(REMOVABLE) | {"image": {"tag": None}, "volumes": None})
+    maps = {key: dict.fromkeys(DEFAULTS[key]) for key in REMOVABLE if isinstance(DEFAULTS[key], dict)}
+    yield "reusing removed entries", partial(check_reused, maps)
+
+
 def check_keys(header: str, keys: set[str]) -> None:
     """Compares the keys that the chart knows in a table with those that pitstop lists in its error."""
     with tempfile.TemporaryDirectory() as scratch:
@@ -307,7 +329,7 @@ def run(case: Case) -> str | None:
 
 
 def main() -> int:
-    cases = [*yaml_cases(), *context_cases(), *file_cases(), *key_cases(), *generated_cases()]
+    cases = [*yaml_cases(), *context_cases(), *file_cases(), *reuse_cases(), *key_cases(), *generated_cases()]
     with ThreadPoolExecutor(os.cpu_count()) as pool:
         failures = [failure for failure in pool.map(run, cases) if failure]
     for failure in failures:

@@ -60,7 +60,9 @@ number intact, but --reuse-values passes it on as a float, so the tag that the r
 {{- if has $key (list "true" "false") -}}
 {{- fail (printf "a label, annotation or nodeSelector has the key %s, which is how YAML reads on, off, yes, no, y and n; quote the key" $key) -}}
 {{- end -}}
+{{- if not (kindIs "invalid" $value) -}}
 {{- $_ := set $strings $key (include "pitstop.text" (list (printf "the value of the label or annotation %s" $key) $value)) -}}
+{{- end -}}
 {{- end -}}
 {{- toYaml $strings -}}
 {{- end }}
