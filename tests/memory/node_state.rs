@@ -1,6 +1,7 @@
 //! What a run reads from and writes to a node besides its cordon: the comparison before the uncordon, the load balancer
 //! label, Events and conditions.
 
+mod datastore;
 mod load_balancers;
 mod restored;
 mod status;
@@ -123,7 +124,8 @@ async fn follow(mut run: Run, mut on_step: impl FnMut(StepKind) -> bool) -> (Run
         };
         match change {
             RunChange::StepStarted { step, .. } => {
-                let source = source.filter(|source| source.nodes[0].as_str() == NODE);
+                let source =
+                    source.filter(|source| source.nodes.first().is_some_and(|node| node.as_str() == NODE));
                 if source.is_some_and(|source| on_step(source.steps[*step].step.kind)) {
                     run.cancel.cancel();
                 }

@@ -15,6 +15,7 @@ pub mod checklist;
 pub mod checkpoint;
 pub mod context;
 pub mod copier;
+pub mod datastore;
 pub mod drain;
 pub mod driver;
 pub mod event_log;

@@ -1,6 +1,7 @@
 //! Gathers the cluster state and settings that plans are built from.
 
 use crate::context::backoff_delay;
+use crate::datastore::Datastore;
 use crate::service::format_command_line;
 use crate::{Backends, Settings, node_cache};
 use pitstop_backend::Etcd;
@@ -14,6 +15,7 @@ pub struct PlanInput {
     pub cluster: ClusterState,
     /// The distribution that set up the control plane, or `None` if it was not detected.
     pub distribution: Option<Distribution>,
+    pub datastore: Datastore,
     pub etcd_location: Option<EtcdLocation>,
     pub has_ssh: bool,
     pub has_etcd: bool,
@@ -46,6 +48,7 @@ impl PlanInput {
         Self {
             etcd_location: backends.etcd.as_ref().and_then(Etcd::location),
             cluster,
+            datastore: backends.datastore(),
             distribution: backends.etcd.as_ref().and_then(Etcd::distribution),
             has_ssh: backends.hosts.is_some(),
             has_etcd: backends.etcd.is_some(),

@@ -96,7 +96,11 @@ impl Summary {
             let (snapshot_dir, backup) = (&backends.settings.snapshot_dir, &backends.settings.backup);
             let copy =
                 backup.upload.as_ref().map(|upload| format!(", with a copy in {}", upload.destination));
-            self.add("Backup", [format!("to {}{}", snapshot_dir.display(), copy.unwrap_or_default())]);
+            let text = match prepared.facts.datastore.other() {
+                Some(reason) => format!("no snapshot, because {reason}"),
+                None => format!("to {}{}", snapshot_dir.display(), copy.unwrap_or_default()),
+            };
+            self.add("Backup", [text]);
         }
         let excluded = prepared.plan.roll.iter().flat_map(|roll| &roll.left_alone);
         self.add("Excluded", excluded.map(|node| node.describe()));

@@ -26,9 +26,10 @@ pub(crate) fn deny_unsafe_reboot(
     deny_if_other_control_plane_down("rebooting", node, input)
 }
 
-/// Denies rebooting the only control-plane node while etcd's members are unknown, as they are without a host pod.
+/// Denies rebooting the only control-plane node if there is no etcd, or while its members are unknown, as they are
+/// without a host pod.
 fn deny_only_control_plane(node: &NodeName, input: GuardInput<'_>) -> Result<(), Failure> {
-    let is_unknown = input.etcd().is_some_and(|etcd| etcd.quorum().is_none());
+    let is_unknown = input.etcd().is_none_or(|etcd| etcd.quorum().is_none());
     let Some(cluster) = input.listed_cluster().filter(|_| is_unknown) else { return Ok(()) };
     if !cluster.control_planes().map(|row| &row.name).eq([node]) {
         return Ok(());

@@ -387,7 +387,7 @@ impl GateInput {
         let location = client.and_then(Etcd::location);
         let etcdctl = location.and_then(|at| etcd_client_command(&at, &input.cluster.nodes, |_| true));
         input.etcdctl = etcdctl.map(|command| backends.settings.service.hosts.adapt_hint(&command));
-        input.other_store = client.and_then(Etcd::other_datastore).map(|(reason, _)| reason);
+        input.other_store = backends.datastore().other().map(str::to_owned);
         Self { at: now(), node: node.cloned(), ..input }
     }
 }

@@ -11,6 +11,7 @@ fn plan_input() -> PlanInput {
     let workers = ["worker-1", "worker-2", "worker-3"].map(|name| node(name, "worker"));
     let rows = workers.into_iter().chain([node("cp-1", "control-plane")]);
     PlanInput {
+        datastore: crate::datastore::Datastore::Etcd,
         cluster: ClusterState::from_nodes(rows),
         has_ssh: true,
         distribution: None,

@@ -293,7 +293,9 @@ impl Driver {
     ///
     /// A node starts only if all other control-plane nodes are Ready and etcd keeps quorum.
     async fn select_control_plane(&self, waiting: &[&NodeRunView], cluster: &ClusterState) -> NextNode {
-        let status = OptionFuture::from(self.shared.backends.etcd.as_ref().map(|etcd| etcd.fetch_status()));
+        let backends = &self.shared.backends;
+        let client = backends.etcd.as_ref().filter(|_| backends.datastore().other().is_none());
+        let status = OptionFuture::from(client.map(|etcd| etcd.fetch_status()));
         let etcd = match status.await.transpose() {
             Ok(view) => view,
             Err(error) => return NextNode::Wait(format!("could not query etcd: {error}"), None, true),

@@ -52,7 +52,7 @@ pub(super) async fn ensure_not_leader(
 async fn transfer_if_leader(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     let etcd = ctx.backends().etcd.as_ref().ok_or_else(|| failure!(Local, "etcd is not configured"))?;
-    if let Some((reason, _)) = etcd.other_datastore() {
+    if let Some(reason) = ctx.backends().datastore().other() {
         return Ok(Outcome::not_needed(reason));
     }
     let view = ctx.retry("querying etcd", || etcd.fetch_status()).await?;

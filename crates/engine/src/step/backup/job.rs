@@ -6,7 +6,6 @@ use crate::checkpoint::RemoteBackup;
 use crate::host_access::{reach_etcd, with_host};
 use crate::{Backends, Settings, StepContext};
 use futures::FutureExt as _;
-use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
 use pitstop_backend::host::BACKUP_DIRECTORY;
 use pitstop_backend::store::{Location, Upload, locality, retention};
@@ -64,7 +63,7 @@ pub(super) fn check_destination<'a>(
     rows: impl Iterator<Item = &'a NodeRow>,
 ) -> Result<(), Failure> {
     let settings = &backends.settings;
-    let takes_snapshot = backends.etcd.as_ref().and_then(Etcd::other_datastore).is_none();
+    let takes_snapshot = backends.datastore().other().is_none();
     let needs_keeper = takes_snapshot && is_ephemeral(settings) && lasting_upload(settings).is_none();
     if !needs_keeper || !keepers(backends, plan, target, rows).is_empty() {
         return Ok(());

@@ -9,6 +9,7 @@ mod progress;
 pub(crate) use job::nodes_without_destination;
 pub(super) use job::refresh_snapshot;
 
+use crate::datastore::Datastore;
 use crate::node_cache::{self, NodeListing};
 use crate::text::join;
 use crate::{Backends, PlanInput, Settings, StepContext, StepResult};
@@ -42,6 +43,11 @@ pub(crate) fn plan(node: Option<&NodeName>, input: &PlanInput, with_files: bool)
         input.etcd_location.as_ref().map_or("/var/tmp", |place| place.data_dir.trim_end_matches('/'));
     let mut command = cmd!("etcdctl snapshot save {}/snapshot.db", data_dir);
     let mut unchecked = vec!["whether the snapshot can be restored".to_owned()];
+    if let Datastore::Other { reason, backup_hint } = &input.datastore {
+        what = format!("take no snapshot, because {reason}");
+        command = format!("# {backup_hint}");
+        unchecked = vec!["whether the datastore has a backup".to_owned()];
+    }
     if let (true, Some(node)) = (with_files, node) {
         let files = control_plane_paths(input.distribution);
         let path_list = list_paths(files);
@@ -50,7 +56,8 @@ pub(crate) fn plan(node: Option<&NodeName>, input: &PlanInput, with_files: bool)
         } else if input.has_ssh {
             what.push_str(&format!("; also archive {path_list} on {node}"));
             let archive = cmd!("ssh {} sudo tar -C / -cf - {} > {}/{}.tar", node, ..files, dir, node);
-            command.push_str(&format!("; {archive}"));
+            command =
+                if input.datastore == Datastore::Etcd { format!("{command}; {archive}") } else { archive };
         } else {
             let what = "certificates, keys, configuration";
             unchecked.push(format!("{path_list} on {node} ({what}): not backed up without SSH"));
@@ -104,8 +111,12 @@ pub(super) async fn run_backup(ctx: &StepContext) -> StepResult {
     let on_node = check_storage_node(ctx.settings(), ctx.step.node.as_ref(), nodes.iter())?;
     job::check_destination(ctx.backends(), &ctx.shared.plan, ctx.step.node.as_ref(), nodes.iter())?;
     let (mut stored, mut clusters, mut taken) = (Vec::new(), Vec::new(), None);
-    if let Some((reason, hint)) = ctx.backends().etcd.as_ref().and_then(Etcd::other_datastore) {
-        summary.add(format!("{reason}: {hint}"));
+    let datastore = ctx.backends().datastore();
+    if let Datastore::Other { reason, backup_hint } = &datastore {
+        if ctx.shared.plan.kind == Kind::Snapshot {
+            return Err(failure!(Denied, "cannot take a snapshot: {reason}").with_hint(backup_hint));
+        }
+        summary.add(format!("no snapshot was taken, because {reason} ({backup_hint})"));
     } else {
         let rows = if doubt.is_none() { &*nodes } else { &[] };
         let file = snapshot_main_cluster(ctx, rows, &mut summary).await?;
@@ -134,8 +145,10 @@ pub(super) async fn run_backup(ctx: &StepContext) -> StepResult {
     let message = summary.messages.join("; ");
     Ok(if summary.has_warnings {
         ctx.finding_outcome(&GateId::BackupCopy, message).await
-    } else {
+    } else if datastore == Datastore::Etcd {
         Outcome::Done(message)
+    } else {
+        Outcome::not_needed(message)
     })
 }
 
