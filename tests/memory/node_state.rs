@@ -3,6 +3,7 @@
 
 mod datastore;
 mod load_balancers;
+mod marks;
 mod restored;
 mod status;
 

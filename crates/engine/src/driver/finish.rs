@@ -11,8 +11,8 @@ use pitstop_domain::etcd::discovery::control_plane_paths;
 use pitstop_domain::state_diff::{IntendedChanges, StateSnapshot, compare, compare_reverted};
 use pitstop_domain::undo::{collect_leftovers, is_cordon_unconfirmed, marked_lock_leftover, plan_undo};
 use pitstop_domain::{
-    Change, Kind, Leftover, LeftoverState, Outcome, Plan, RollAction, RunChange, RunState, RunView, StepKind,
-    TemporaryChange, cmd,
+    Change, FailureKind, Kind, Leftover, LeftoverState, NodeName, Outcome, Plan, RollAction, RunChange,
+    RunState, RunView, StepKind, TemporaryChange, cmd,
 };
 use std::time::Duration;
 
@@ -208,7 +208,7 @@ impl Driver {
             if let Some(Change::Cordon(node)) = leftover.change.clone() {
                 let later_change = match self.fetch_change_state(&Change::Cordon(node.clone())).await {
                     LeftoverState::Still | LeftoverState::Unknown(_) => None,
-                    _ if is_cordon_unconfirmed(view, &node) => continue,
+                    _ if is_cordon_unconfirmed(view, &node) && !self.may_have_marks(&node).await => continue,
                     LeftoverState::PutBack => Some(
                         "another user or tool uncordoned it; abort the run to remove pitstop's annotations"
                             .to_owned(),
@@ -222,6 +222,15 @@ impl Driver {
             leftovers.push(leftover);
         }
         leftovers
+    }
+
+    /// Returns whether the node has, or may have, marks that came with a cordon which is gone.
+    async fn may_have_marks(&self, node: &NodeName) -> bool {
+        match tokio::time::timeout(READ_TIMEOUT, self.shared.backends.cluster.fetch_node_object(node)).await {
+            Ok(Ok(row)) => row.has_stale_marks,
+            Ok(Err(error)) => error.kind != FailureKind::NotFound,
+            Err(_) => true,
+        }
     }
 
     async fn fetch_change_state(&self, change: &Change) -> LeftoverState {

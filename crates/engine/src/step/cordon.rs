@@ -174,6 +174,12 @@ fn add_rbac_hint(failure: Failure) -> Failure {
 
 async fn keep_foreign_cordon(ctx: &StepContext, row: &NodeRow) -> StepResult {
     super::load_balancer::include(ctx, row).await?;
+    if ctx.changes().contains(&Change::Cordon(row.name.clone())) {
+        // The annotations of this run's earlier cordon would keep autoscalers off the node for good.
+        let change = Change::Tidy(row.name.clone());
+        let remove = || ctx.revert_change(&change, ctx.cluster().remove_stale_marks(&row.name, ctx.permit()));
+        ctx.retry("removing annotations", remove).await.map_err(add_rbac_hint)?;
+    }
     let owner = describe_cordon_owner(row);
     Ok(Outcome::not_needed(format!("{} stays cordoned: it was cordoned {owner}, not by this run", row.name)))
 }
@@ -220,7 +226,8 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
         if row.uid != uid {
             return Err(node_replaced_failure(&row).into());
         }
-        if !row.cordoned || !(is_standalone || owns_cordon(ctx, &row)) {
+        // If another user has uncordoned the node meanwhile, the request still removes the marks.
+        if row.cordoned && !is_standalone && !owns_cordon(ctx, &row) {
             return Ok(row);
         }
         ctx.apply_change(&change, cluster.uncordon(&row, ctx.permit(), &ctx.cancel)).await
