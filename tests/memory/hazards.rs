@@ -317,3 +317,27 @@ async fn forbidden_namespace_holds_only_its_own_pods() {
     assert_eq!(message.split(':').next().unwrap().matches("audit/collector-").count(), 2, "{message}");
     assert_eq!([pods_on(&env, "shop", "worker-1"), pods_on(&env, "shop", "worker-2")], [0, 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn refuses_completed_pod_whose_claim_is_being_deleted() {
+    let env = ledger_as(None).await;
+    let pod = json!({
+        "apiVersion": "v1", "kind": "Pod",
+        "metadata": {"name": "export", "namespace": "data"},
+        "spec": {
+            "nodeName": "worker-2", "restartPolicy": "Never",
+            "containers": [{"name": "export", "image": "export"}],
+            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data-ledger-0"}}],
+        },
+    });
+    env.sim.store().create(&PODS, pod).unwrap();
+    env.sim
+        .store()
+        .modify(&PODS, "data", "export", |pod| pod["status"]["phase"] = json!("Succeeded"))
+        .unwrap();
+    let request = Request::new(Kind::Drain, vec!["worker-2".into()]);
+    // The claim's deletion may also begin after the forecast.
+    assert!(run_with(&env, &request, || delete_claim(&env)).await.is_err());
+    let prepared = prepare(&env.backends, &Policy::default(), &request, &Caller::Plan).await.unwrap();
+    assert_eq!((prepared.readiness(), pods_on(&env, "data", "worker-2")), (Readiness::Refused, 1));
+}

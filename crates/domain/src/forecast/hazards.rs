@@ -42,7 +42,7 @@ impl Inspection {
         let Some(Hazard::DataLoss(why)) = self.hazards.get(pod) else { return class };
         match class {
             // The drain would remove an awaited pod once it has finished, which also releases the claim.
-            PodClass::Evict | PodClass::Awaited => PodClass::Refuse(vec![why.clone()]),
+            PodClass::Evict | PodClass::Awaited | PodClass::Finished => PodClass::Refuse(vec![why.clone()]),
             PodClass::Refuse(reasons) => PodClass::Refuse([vec![why.clone()], reasons].concat()),
             other => other,
         }
@@ -57,8 +57,13 @@ impl Inspection {
     }
 }
 
-/// Returns whether a drain would stop a pod of this class, given the necessary flags.
+/// Returns whether a drain would stop a pod of this class, given the necessary flags, or release its claims.
 pub fn needs_inspection(pod: &PodRow, class: &PodClass) -> bool {
+    // A pod that has finished still keeps its claims from being deleted.
+    if pod.is_finished() && pod.deleting.is_none() {
+        return matches!(class, PodClass::Finished | PodClass::Refuse(_))
+            && !persistent_claims(pod).is_empty();
+    }
     matches!(class, PodClass::Evict | PodClass::Refuse(_)) && pod.is_active() && !pod.is_daemon()
 }
 
@@ -67,6 +72,7 @@ pub fn needs_inspection(pod: &PodRow, class: &PodClass) -> bool {
 pub fn needs_replacement(pod: &PodRow, now: Stamp) -> bool {
     pod.owner.is_some()
         && !pod.runs_once()
+        && !pod.is_finished()
         && pod.phase != PodPhase::Pending
         && !matches!(predict_health(pod, None, now), Health::Stuck(_))
 }

@@ -181,7 +181,7 @@ impl<'a> Inspector<'a> {
 /// Groups pods by owner in order of appearance. StatefulSets come first, because the forecast needs their policy.
 fn group_by_owner(pods: &[PodRow]) -> Vec<Vec<&PodRow>> {
     let (mut groups, mut positions) = (Vec::<Vec<&PodRow>>::new(), BTreeMap::new());
-    for pod in pods {
+    for pod in pods.iter().filter(|pod| !pod.is_finished()) {
         let Some(owner) = &pod.owner else { continue };
         let position = *positions.entry((&owner.uid, pod.template_hash())).or_insert(groups.len());
         match groups.get_mut(position) {
