@@ -67,6 +67,19 @@ impl NodeHistory<'_> {
         self.is_reboot_requested() && !self.has_completed(StepKind::Verify)
     }
 
+    /// Returns whether an abort must leave the node cordoned, because nothing shows that it is fit for pods.
+    fn must_stay_cordoned(&self) -> bool {
+        self.is_unverified() || self.verification_failure().is_some()
+    }
+
+    /// Describes the checks that the node has failed since its return, unless it has passed them since.
+    fn verification_failure(&self) -> Option<String> {
+        let step = self.steps(StepKind::Verify).find(|view| !view.state.is_done())?;
+        let failed = step.gates.iter().filter(|gate| !gate.verdict.allows_progress());
+        let evidence: Vec<&str> = failed.map(|gate| gate.evidence.as_str()).collect();
+        if evidence.is_empty() { None } else { Some(evidence.join("; ")) }
+    }
+
     /// Returns whether kubeadm was started and not seen to finish. It keeps running in a unit on the host without
     /// pitstop.
     fn is_upgrading(&self) -> bool {
@@ -187,11 +200,12 @@ pub fn plan_undo(view: &RunView) -> UndoPlan {
     }
     for node in &view.nodes {
         let history = NodeHistory { view, node };
-        match (history.is_cordoned_by_us(), history.is_down(), history.is_unverified()) {
+        match (history.is_cordoned_by_us(), history.is_down(), history.must_stay_cordoned()) {
             (true, true, _) => plan.remaining.push(format!("{node} remains cordoned because its return from the reboot was not verified. Once it is Ready, run \
                  {}", crate::cmd!("pitstop uncordon {}", node))),
             (true, false, true) => plan.remaining.push(format!(
-                "{node} is back and Ready, but not all checks have passed; review them first"
+                "{node} remains cordoned because it is back, but not all checks have passed. Once it is healthy, run {}",
+                crate::cmd!("pitstop uncordon {}", node)
             )),
             _ => {}
         }
@@ -204,12 +218,13 @@ pub fn plan_undo(view: &RunView) -> UndoPlan {
     plan
 }
 
-/// Returns the step that applies `change`, if there is one. A node that has not returned from its reboot is not
-/// uncordoned.
+/// Returns the step that applies `change`, if there is one. A node that has not passed its verification is not uncordoned.
 fn undo_step(change: &Inverse, view: &RunView) -> Option<Step> {
     match change {
         Inverse::Restore(temporary) => Some(restore_step(temporary)),
-        Inverse::Uncordon(node) => (!NodeHistory { view, node }.is_down()).then(|| uncordon_step(node)),
+        Inverse::Uncordon(node) => {
+            (!NodeHistory { view, node }.must_stay_cordoned()).then(|| uncordon_step(node))
+        }
         Inverse::ReleaseLock => Some(unlock_step(view)),
         // The engine ends the silences whenever a run stops.
         Inverse::Unsilence(_) => None,
@@ -293,7 +308,7 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
         let history = NodeHistory { view, node };
         let is_intended = end == RunState::Done && view.kind.rules().leaves_cordoned;
         if history.is_cordoned_by_us() && !is_intended {
-            let description = if end != RunState::Done && history.is_unverified() {
+            let description = if end != RunState::Done && history.must_stay_cordoned() {
                 // Do not suggest uncordoning a node that has not been verified.
                 format!("{node} is cordoned by this run")
             } else {
@@ -312,7 +327,12 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
                 replacement::describe_with_remedy(&history, end == RunState::Aborted)
                     .map(Leftover::from_description),
             );
-            if history.is_unverified() {
+            if let Some(problems) = history.verification_failure() {
+                let description = format!(
+                    "{node} failed its verification, so uncordon it only once this is fixed: {problems}"
+                );
+                leftovers.push(Leftover::from_description(description));
+            } else if history.is_unverified() {
                 let description = format!(
                     "a reboot of {node} was requested but its return was not verified; uncordon it only once it is \
                      Ready"

@@ -150,3 +150,39 @@ async fn check_reports_only_problem_conditions() {
         "worker-1 reports ReadonlyFilesystem=True (FilesystemIsReadOnly), StorageReady=False"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn abort_keeps_a_degraded_node_cordoned_and_says_why() {
+    for request in [request(Kind::Reboot, &[NODE]), request(Kind::Roll, &WORKERS)] {
+        let env = cluster();
+        set_gpus(&env, "8");
+        let view = run_with(&env, &request, StepKind::Down, |env| set_gpus(env, "0")).await;
+        let view = take_over(&env.backends, &view, None).await;
+        assert_eq!((view.state, is_cordoned(&env, NODE)), (RunState::Aborted, true), "{}", request.kind);
+        assert!(view.left.iter().any(|text| text.contains("example.com/gpu (was 8)")), "{:?}", view.left);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_of_another_node_stops_the_roll_but_not_the_return_of_this_one() {
+    let env = TestEnv::new(&CLUSTER.replace("workers = 2", "workers = 3"));
+    let cut_power = |env: &TestEnv| env.sim.machine("worker-3").expect("a machine").power_off();
+    let view = run_with(&env, &request(Kind::Roll, &WORKERS), StepKind::Down, cut_power).await;
+    assert_eq!((is_cordoned(&env, NODE), reboots(&env)), (false, [1, 0]));
+    assert!(view.state != RunState::Done && failures(&view).contains("worker-3"), "{}", failures(&view));
+}
+
+#[tokio::test(start_paused = true)]
+async fn roll_continues_if_the_other_node_recovers_in_time() {
+    let env = TestEnv::new(&CLUSTER.replace("workers = 2", "workers = 3"));
+    let interrupt_power = |env: &TestEnv| {
+        let machine = env.sim.machine("worker-3").expect("a machine").clone();
+        machine.power_off();
+        tokio::spawn(async move {
+            tokio::time::sleep(Duration::from_mins(3)).await;
+            machine.power_on();
+        });
+    };
+    let view = run_with(&env, &request(Kind::Roll, &WORKERS), StepKind::Down, interrupt_power).await;
+    assert_eq!((view.state, reboots(&env)), (RunState::Done, [1, 1]), "{}", failures(&view));
+}

@@ -11,6 +11,7 @@ mod claims;
 mod cluster;
 mod control_plane;
 mod detail;
+mod elsewhere;
 mod etcd;
 pub(crate) mod etcd_samples;
 mod host;
@@ -42,6 +43,7 @@ mod topology_tests;
 
 pub use baseline::build_baseline;
 pub use detail::DetailCache;
+pub use elsewhere::fails_elsewhere;
 pub use etcd::detect_data_loss;
 pub(crate) use host_access::check_hosts;
 pub use host_access::host_access;

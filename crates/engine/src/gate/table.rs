@@ -148,6 +148,9 @@ pub fn is_misconfigured(gate: &Gate, input: &GateInput) -> bool {
 pub fn evaluate_checks(input: &GateInput) -> Vec<Gate> {
     let rows = rows_for_phase(GatePhase::from_purpose(&input.purpose), input.is_control_plane);
     let mut gates: Vec<Gate> = rows.map(|row| evaluate_gate(row, input)).collect();
+    if matches!(input.purpose, CheckPurpose::Return { .. }) {
+        super::elsewhere::leave_to_final_check(&mut gates, input);
+    }
     let offenders = gates.iter_mut().flat_map(|gate| &mut gate.offenders);
     for hint in offenders.filter_map(|offender| offender.hint.as_mut()) {
         *hint = expand_etcdctl(hint, input.etcdctl.as_deref());

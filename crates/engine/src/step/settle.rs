@@ -1,7 +1,7 @@
 //! Waits for the cluster to settle and then runs the final checks.
 
-use super::gates::{concurrent_nodes, evaluate_checks, recount_components, summarize_passed};
-use crate::gate::{describe_gates, failed_gates};
+use super::gates::{concurrent_nodes, evaluate_checks, recount_components, report_failing, summarize_passed};
+use crate::gate::{describe_gates, failed_gates, fails_elsewhere};
 use crate::{CheckPurpose, DetailCache, StepContext, StepResult, Timing};
 use pitstop_backend::clock::now;
 use pitstop_domain::time::format_duration;
@@ -33,12 +33,20 @@ const FINAL_CHECK_GRACE: Duration = Duration::from_secs(20);
 /// finding.
 pub(super) async fn settle(ctx: &StepContext) -> StepResult {
     debug_assert_eq!(ctx.step.kind, StepKind::Settle);
-    let grace = FINAL_CHECK_GRACE + wait_settle_period(ctx).await;
+    let mut grace = FINAL_CHECK_GRACE + wait_settle_period(ctx).await;
+    let mut patience = Some(ctx.settings().timing.verify_timeout);
     let (started, mut details) = (Instant::now(), DetailCache::default());
     let (input, gates, components) = loop {
         let checkpoint = Box::new(ctx.checkpoint());
         let purpose = CheckPurpose::Settle { checkpoint, concurrent: concurrent_nodes(ctx) };
         let (input, gates) = evaluate_checks(ctx, purpose, &mut details).await?;
+        // The verification does not wait for other nodes, so they get its time here, with this node back in service.
+        if gates.iter().any(|gate| fails_elsewhere(gate, &input))
+            && let Some(patience) = patience.take()
+        {
+            ctx.extend(patience);
+            grace += patience;
+        }
         let is_last = started.elapsed() >= grace;
         if failed_gates(&gates).is_empty() || is_last {
             // A DaemonSet that is being updated, such as kube-proxy during an upgrade, is briefly short of a pod.
@@ -46,6 +54,9 @@ pub(super) async fn settle(ctx: &StepContext) -> StepResult {
             if components.is_ok() || is_last {
                 break (input, gates, components);
             }
+        }
+        if !failed_gates(&gates).is_empty() {
+            report_failing(ctx, &failed_gates(&gates));
         }
         ctx.sleep_poll_interval().await;
     };
