@@ -139,6 +139,9 @@ impl RunContext {
         if let Some(text) = copier.copy(self.renewer().as_deref(), is_required).boxed().await {
             self.events.emit(RunChange::Noted { step, text, warn: true }).await;
         }
+        if let Some(text) = copier.take_deletions() {
+            self.events.note(step, text).await;
+        }
     }
 
     /// Returns whether this is a node run of a roll whose in-cluster copy is costly to write.

@@ -4,15 +4,15 @@
 //! warns once that it can only be resumed on this machine. Only a run in a Job depends on the copy.
 
 use crate::Backends;
-use crate::journal::{self, JournalCopy, JournalPacker, directory};
+use crate::journal::{self, Allowance, JournalCopy, JournalPacker, MAX_COPY_MEMORY, Record, directory};
 use crate::lock::{LeaseRenewer, taken_over_failure};
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::JournalCopies;
 use pitstop_backend::{Cluster, Error};
+use pitstop_domain::text::{abbreviate, sanitize};
 use pitstop_domain::{Failure, FailureKind, Permit, RunId, RunState};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -26,8 +26,11 @@ const OTHER_RUNS_MAX_BYTES: usize = 300_000;
 /// The size from which a copy counts as large. Each write stores the whole ConfigMap in etcd again, so a run with a large
 /// copy writes less often, and leaves only this much room to runs that are complete or aborted.
 const LARGE_BYTES: usize = 32_000;
+/// The memory that each compressed byte of a copy may need, whatever the other copies need. Most need less.
+const MEMORY_PER_BYTE: usize = 64;
 /// How long a copy is kept after the run's last activity.
 const RETENTION: Duration = Duration::from_hours(7 * 24);
+const MAX_LISTED: usize = 3;
 
 /// Uploads one run's journal to the cluster.
 pub struct Copier {
@@ -38,6 +41,8 @@ pub struct Copier {
     path: PathBuf,
     state: Mutex<CopierState>,
     is_large: AtomicBool,
+    /// The unreadable entries that have been deleted and not yet reported.
+    deleted: parking_lot::Mutex<Vec<String>>,
 }
 
 #[derive(Default)]
@@ -45,8 +50,7 @@ struct CopierState {
     packer: JournalPacker,
     /// The ConfigMap as last read, or `None` if it has to be fetched.
     cached: Option<JournalCopies>,
-    /// Entries to delete with the next write.
-    expired: BTreeMap<String, Option<Vec<u8>>>,
+    expired: Expired,
     /// The size of the other entries that stay.
     other_bytes: usize,
     written: Vec<u8>,
@@ -59,17 +63,48 @@ struct CopierState {
 
 /// Returns the ConfigMap key for a run's copy. Keys are limited to 253 characters, so a long run ID is cut to its end,
 /// which is the unique part.
-fn entry_name(run: &RunId) -> String {
+pub(super) fn entry_name(run: &RunId) -> String {
     let id = run.as_str();
     format!("{}.v{FORMAT_VERSION}.gz", &id[id.ceil_char_boundary(id.len().saturating_sub(230))..])
 }
 
-/// Decodes the copy stored under `name`. Fails if the format is unknown or newer than this version supports.
-pub(super) fn decode_copy(name: &str, bytes: &[u8], context: &str) -> Result<Arc<JournalCopy>, Failure> {
-    let origin = format!("in-cluster journal copy {name}");
+/// Decodes the copy stored under `name`.
+pub(super) fn decode_copy(name: &str, bytes: &[u8], context: &str) -> Result<Record, Failure> {
+    decode_within(name, bytes, context, &mut Allowance::new(MAX_COPY_MEMORY))
+}
+
+/// Decodes several copies, and returns each with its name.
+///
+/// Each has a share of memory in proportion to its size, and all draw on one reserve beyond that. The total is therefore
+/// bounded by the size of the ConfigMap, and oversized entries cannot displace an ordinary one.
+pub(super) fn decode_copies<'a>(
+    entries: impl Iterator<Item = (&'a String, &'a Vec<u8>)>,
+    context: &str,
+) -> impl Iterator<Item = (&'a String, Result<Record, Failure>)> {
+    let mut entries: Vec<_> = entries.collect();
+    // Only a large roll needs much of the reserve.
+    entries.sort_by_key(|(_, bytes)| std::cmp::Reverse(bytes.len()));
+    let mut reserve = MAX_COPY_MEMORY;
+    entries.into_iter().map(move |(name, bytes)| {
+        let share = bytes.len() * MEMORY_PER_BYTE;
+        let mut allowance = Allowance::new(share + reserve);
+        let record = decode_within(name, bytes, context, &mut allowance);
+        reserve = reserve.saturating_sub(allowance.used().saturating_sub(share));
+        (name, record)
+    })
+}
+
+/// Fails if the copy is invalid or too large, or if its format is unknown or newer than this version supports.
+fn decode_within(
+    name: &str,
+    bytes: &[u8],
+    context: &str,
+    allowance: &mut Allowance,
+) -> Result<Record, Failure> {
+    let origin = format!("in-cluster journal copy {}", sanitize(name));
     let version = name.strip_suffix(".gz").and_then(|name| name.rsplit_once(".v")?.1.parse::<u32>().ok());
     match version {
-        Some(FORMAT_VERSION) => JournalCopy::unpack(bytes, context, &origin),
+        Some(FORMAT_VERSION) => JournalCopy::unpack_within(bytes, context, &origin, allowance)?.record(),
         Some(newer) if newer > FORMAT_VERSION => Err(failure!(
             Local,
             "{origin} has format {newer}, but this pitstop supports up to {FORMAT_VERSION}; upgrade pitstop"
@@ -78,19 +113,18 @@ pub(super) fn decode_copy(name: &str, bytes: &[u8], context: &str) -> Result<Arc
     }
 }
 
-/// Returns deletions for entries that are expired or corrupt, and for the oldest ones if other runs exceed their share
-/// of the space.
-fn expired_entries(
-    copies: &JournalCopies,
-    own_name: &str,
-    is_large: bool,
-) -> BTreeMap<String, Option<Vec<u8>>> {
-    let mut others: Vec<_> = copies
-        .entries
-        .iter()
-        .filter(|(name, _)| *name != own_name)
-        .map(|(name, bytes)| {
-            let record = decode_copy(name, bytes, "").and_then(|copy| copy.record());
+/// The entries of other runs that the next write deletes.
+#[derive(Default)]
+struct Expired {
+    deletions: BTreeMap<String, Option<Vec<u8>>>,
+    /// The names of those that cannot be read.
+    unreadable: Vec<String>,
+}
+
+/// Selects the entries that are expired or corrupt, and the oldest ones if other runs exceed their share of the space.
+fn expired_entries(copies: &JournalCopies, own_name: &str, is_large: bool) -> Expired {
+    let mut others: Vec<_> = decode_copies(copies.entries.iter().filter(|(name, _)| *name != own_name), "")
+        .map(|(name, record)| {
             let is_over = record
                 .as_ref()
                 .is_ok_and(|record| matches!(record.state(), RunState::Done | RunState::Aborted));
@@ -98,7 +132,7 @@ fn expired_entries(
             // Treat a copy written by a newer version as recent, since it cannot be decoded.
             let last_active =
                 last_active.or_else(|failure| (failure.kind == FailureKind::Local).then(now).ok_or(()));
-            (last_active.ok(), name, bytes.len(), is_over)
+            (last_active.ok(), name, copies.entries.get(name).map_or(0, Vec::len), is_over)
         })
         .collect();
     others.sort_by(|a, b| b.cmp(a));
@@ -110,7 +144,11 @@ fn expired_entries(
         total_bytes += if is_expired { 0 } else { *length };
         is_expired
     });
-    others.into_iter().map(|(_, name, ..)| (name.clone(), None)).collect()
+    let unreadable = others.iter().filter(|(last_active, ..)| last_active.is_none());
+    Expired {
+        unreadable: unreadable.map(|(_, name, ..)| sanitize(name)).collect(),
+        deletions: others.into_iter().map(|(_, name, ..)| (name.clone(), None)).collect(),
+    }
 }
 
 impl Copier {
@@ -123,6 +161,7 @@ impl Copier {
             path: directory(&backends.settings.state_dir).join(format!("{run}.jsonl")),
             state: Mutex::new(CopierState { packer, ..CopierState::default() }),
             is_large: AtomicBool::new(false),
+            deleted: parking_lot::Mutex::default(),
         }
     }
 
@@ -134,7 +173,7 @@ impl Copier {
     /// If the cluster's copy shows that someone else resumed the run, returns a message naming them.
     pub async fn describe_takeover(&self) -> Option<String> {
         let copies = self.cluster.fetch_journal_copies().await.ok()?;
-        let remote = decode_copy(&self.name, copies.entries.get(&self.name)?, "").ok()?.record().ok()?;
+        let remote = decode_copy(&self.name, copies.entries.get(&self.name)?, "").ok()?;
         let local = journal::read(&self.path).ok()?;
         let header = remote.last_header();
         let state = remote.state().label();
@@ -183,6 +222,12 @@ impl Copier {
         })
     }
 
+    /// Describes the unreadable entries that have been deleted since the last call, if any.
+    pub(crate) fn take_deletions(&self) -> Option<String> {
+        let names = abbreviate(std::mem::take(&mut *self.deleted.lock()), MAX_LISTED);
+        (!names.is_empty()).then(|| format!("deleted unreadable journal copies from the cluster: {names}"))
+    }
+
     /// Uploads the journal if it has changed. Fails with `Cancelled` if another process has resumed the run.
     pub(crate) async fn store(&self, renewer: Option<&LeaseRenewer>) -> Result<(), Error> {
         Box::pin(self.write(&mut *self.state.lock().await, renewer)).await
@@ -214,18 +259,19 @@ impl Copier {
                         return Err(taken_over_failure(&message).into());
                     }
                     state.expired = expired_entries(&cached, &self.name, self.is_large());
-                    let stays = |name: &String| *name != self.name && !state.expired.contains_key(name);
+                    let stays =
+                        |name: &String| *name != self.name && !state.expired.deletions.contains_key(name);
                     let others = cached.entries.iter().filter(|(name, _)| stays(name));
                     state.other_bytes = others.map(|(_, bytes)| bytes.len()).sum();
                     none.insert(cached)
                 }
             };
-            let mut entries = state.expired.clone();
+            let mut entries = state.expired.deletions.clone();
             entries.insert(self.name.clone(), Some(bytes.clone()));
             match self.cluster.write_journal_copies(cached.version.as_deref(), &entries, &self.permit).await {
                 Ok(version) => {
                     cached.version = version;
-                    state.expired.clear();
+                    self.deleted.lock().extend(std::mem::take(&mut state.expired).unreadable);
                     state.written = bytes;
                     return Ok(());
                 }

@@ -11,15 +11,19 @@
 mod commands;
 mod copy;
 mod crash;
+mod import;
 mod legacy;
 mod node_runs;
+mod origin;
 mod packer;
 mod record;
 #[cfg(test)]
 mod tests;
 
 pub use copy::JournalCopy;
+pub(crate) use import::{Allowance, MAX_COPY_MEMORY};
 pub use node_runs::{read_node_run, read_node_runs};
+pub use origin::Origin;
 pub use packer::JournalPacker;
 pub use record::{AnnouncedChange, Record, find, list, list_all, list_without_rolls, read};
 
@@ -28,7 +32,7 @@ use parking_lot::Mutex;
 use pitstop_backend::state_file::create_private_dir;
 use pitstop_domain::{Change, Failure, Kind, NodeName, RunChange, RunEvent, RunId, Stamp, TemporaryChange};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fmt::Display;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::Write;
@@ -79,12 +83,8 @@ pub struct JournalHeader {
     /// The run's specification. Only the first header of a top-level run has one, and none written by older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spec: Option<Box<RunSpec>>,
-    /// Whether this header came from the in-cluster copy. Set whenever a copy is read, regardless of its content.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub imported: bool,
-    /// Digests of the commands and destinations that were trusted on this machine. Removed whenever a copy is read.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub approved: BTreeSet<String>,
+    #[serde(flatten)]
+    pub origin: Origin,
 }
 
 /// One line of a journal.
@@ -262,7 +262,7 @@ impl Journal {
         }
         // Read only after locking, since another process may have been writing until then.
         let text = std::fs::read(path).map_err(io_failure(path, "read"))?;
-        let record = record::parse(path, &text, false, None)?;
+        let record = node_runs::attach(record::parse(path, &text, false)?);
         let writer = LineWriter::resume(file, record.length).map_err(io_failure(path, "written"))?;
         Ok((Self { path: path.to_owned(), writer: Mutex::new(writer) }, record))
     }

@@ -55,6 +55,7 @@ mod system_pods;
 #[cfg(test)]
 mod testing;
 mod text;
+mod untrusted;
 
 pub use checkpoint::Checkpoint;
 pub use context::{StepContext, StepResult};

@@ -1,30 +1,56 @@
 //! Reads runs from other machines, using the journal copies stored in the cluster next to the maintenance lock.
 
 use super::change_status::is_same_cluster;
-use super::copier::decode_copy;
+use super::copier::{decode_copies, decode_copy, entry_name};
 use super::lock::{watch_duration, watch_idle};
 use crate::{Backends, Record};
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
+use pitstop_backend::kube::JournalCopies;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Failure, FailureKind, LeaseRow};
+use pitstop_domain::{Failure, FailureKind, LeaseRow, RunId};
+use std::collections::BTreeMap;
 use tokio_util::sync::CancellationToken;
+
+/// The number of unreadable copies that are reported individually.
+const MAX_UNREADABLE: usize = 10;
+
+/// The journal copies in the cluster, and the maintenance lock.
+struct Stored {
+    copies: JournalCopies,
+    lock: Option<LeaseRow>,
+}
+
+impl Stored {
+    async fn fetch(backends: &Backends) -> Result<Self, Error> {
+        let (cluster, namespace) = (&backends.cluster, &backends.settings.lease_namespace);
+        let (copies, lock) = futures::join!(cluster.fetch_journal_copies(), cluster.fetch_lease(namespace));
+        Ok(Self { lock: lock?, copies: copies? })
+    }
+
+    fn with_lock(&self, mut record: Record) -> Record {
+        record.lock = self.lock.clone().filter(|lock| is_held(lock, &record)).map(Box::new);
+        // A holder counts as alive until `watch_holder` has seen otherwise.
+        record.is_alive = record.lock.is_some();
+        record
+    }
+}
 
 /// Lists the runs that have a journal copy in the cluster, including this machine's. An unreadable copy yields an error
 /// entry.
 pub async fn list_runs(backends: &Backends) -> Result<Vec<Result<Record, Failure>>, Error> {
-    let (cluster, settings) = (&backends.cluster, &backends.settings);
-    let (copies, lock) =
-        futures::join!(cluster.fetch_journal_copies(), cluster.fetch_lease(&settings.lease_namespace));
-    let lock = lock?;
-    let record = |(name, bytes): (String, Vec<u8>)| {
-        let mut record = decode_copy(&name, &bytes, &settings.context)?.record()?;
-        record.lock = lock.clone().filter(|lock| is_held(lock, &record)).map(Box::new);
-        // A holder counts as alive until `watch_holder` has seen otherwise.
-        record.is_alive = record.lock.is_some();
-        Ok(record)
-    };
-    Ok(copies?.entries.into_iter().map(record).collect())
+    let stored = Stored::fetch(backends).await?;
+    let (mut records, mut unreadable) = (BTreeMap::new(), 0);
+    for (name, record) in decode_copies(stored.copies.entries.iter(), &backends.settings.context) {
+        unreadable += usize::from(record.is_err());
+        if record.is_ok() || unreadable <= MAX_UNREADABLE {
+            records.insert(name, record.map(|record| stored.with_lock(record)));
+        }
+    }
+    let more = unreadable.saturating_sub(MAX_UNREADABLE);
+    let rest =
+        (more > 0).then(|| Err(failure!(Unexpected, "ignoring {more} more unreadable journal copies")));
+    Ok(records.into_values().chain(rest).collect())
 }
 
 /// Watches the lock of a run that another machine holds, and marks the run as interrupted if the lock is not renewed. Returns at
@@ -87,15 +113,22 @@ pub fn merge_runs(
 
 /// Finds the run in the cluster whose ID equals or starts with `id`. Fails if the prefix is ambiguous.
 pub async fn find(backends: &Backends, id: &str) -> Result<Option<Record>, Failure> {
+    let (stored, context) = (Stored::fetch(backends).await?, &backends.settings.context);
+    // Read alone, the copy does not share the memory limit with others.
+    if let Some((name, bytes)) = stored.copies.entries.get_key_value(&entry_name(&RunId::from(id))) {
+        let record = decode_copy(name, bytes, context)?;
+        if record.header.run.as_str() == id {
+            return Ok(Some(stored.with_lock(record)));
+        }
+    }
     let mut unreadable = None;
     let mut found = Vec::new();
-    for record in list_runs(backends).await? {
-        match record {
+    for (name, record) in decode_copies(stored.copies.entries.iter(), context) {
+        match record.map(|record| stored.with_lock(record)) {
             Ok(record) if record.header.run.as_str() == id => return Ok(Some(record)),
             Ok(record) if record.header.run.as_str().starts_with(id) => found.push(record),
-            Ok(_) => {}
-            Err(failure) if failure.message.contains(id) => unreadable = Some(failure),
-            Err(failure) => tracing::warn!("{failure}"),
+            Err(failure) if name.starts_with(id) => unreadable = Some(failure),
+            Ok(_) | Err(_) => {}
         }
     }
     match (found.len(), unreadable) {

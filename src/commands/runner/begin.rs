@@ -59,8 +59,13 @@ impl Runner {
         let _ = cluster.discover_endpoints().await;
         let lock = cluster.fetch_lease(&settings.lease_namespace).await?;
         let lock = lock.filter(|lock| lock.holder == settings.holder);
-        let records: Vec<Record> =
-            remote_runs::list_runs(&self.backends).await?.into_iter().flatten().collect();
+        let mut records = Vec::new();
+        for record in remote_runs::list_runs(&self.backends).await? {
+            match record {
+                Ok(record) => records.push(record),
+                Err(failure) => print_notice(&failure.message),
+            }
+        }
         if let Some(own) = records.iter().find(|record| self.is_own_run(record)) {
             return Box::pin(self.rejoin(own)).await;
         }

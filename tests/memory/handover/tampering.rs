@@ -38,12 +38,12 @@ fn encode(lines: &[Value]) -> Vec<u8> {
     encoder.finish().expect("gzip")
 }
 
-fn read_copy(stage: &TestEnv, id: &str) -> Vec<Value> {
+pub(super) fn read_copy(stage: &TestEnv, id: &str) -> Vec<Value> {
     let map = stage.sim.store().get(&CONFIG_MAPS, "kube-system", "pitstop").expect("the copies");
     decode(&map["binaryData"][format!("{id}.v1.gz")])
 }
 
-fn write_copy(stage: &TestEnv, id: &str, lines: &[Value]) {
+pub(super) fn write_copy(stage: &TestEnv, id: &str, lines: &[Value]) {
     modify_journal_copies(stage, |map| {
         map["binaryData"][format!("{id}.v1.gz")] = STANDARD.encode(encode(lines)).into();
     });
@@ -369,6 +369,6 @@ fn console_shows_the_commands_of_a_copy_before_resuming() {
         };
         Box::pin(driver::run_console(connect, stage.dir.path(), script)).await;
         let record = journal::find(&stage.dir.path().join("bob"), None).expect("the copy is installed");
-        assert_eq!(record.last_header().approved.len(), 1);
+        assert_eq!(record.last_header().origin.approved().count(), 1);
     });
 }

@@ -8,6 +8,7 @@ use crate::{
     StepKind, StepState, StepView,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The state of one node's run within a roll.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -206,9 +207,10 @@ impl RollView {
     /// Nodes that were dequeued but not completed return to the front of the queue in planned order. This includes
     /// failed nodes and nodes whose run had not started.
     pub(crate) fn reopen(&mut self, steps: &[StepView]) {
+        let queued: BTreeSet<usize> = self.queue.iter().copied().collect();
         let is_open = |node_run: &&NodeRunView| {
             let is_complete = steps.get(node_run.step).is_some_and(|view| view.state.is_done_or_skipped());
-            !is_complete && !self.queue.contains(&node_run.step)
+            !is_complete && !queued.contains(&node_run.step)
         };
         let mut queue: Vec<usize> =
             self.node_runs.iter().filter(is_open).map(|node_run| node_run.step).collect();
@@ -278,7 +280,7 @@ impl RollView {
                     self.reassign_overtaken_canary();
                 }
                 if let Some(node_run) = postponed.and_then(|step| self.node_run_mut(step)) {
-                    node_run.postponed += 1;
+                    node_run.postponed = node_run.postponed.saturating_add(1);
                     // A node that had not started was only reordered.
                     node_run.put_off = node_run.began.map(|_| event.at);
                     (node_run.run, node_run.child, node_run.began, node_run.ended) = (None, None, None, None);

@@ -4,8 +4,8 @@
 //! result and removes the command. The claim is a conditional write, so no command is applied twice, even by a
 //! successor, and a client that gives up can withdraw an unclaimed one.
 
-use super::status::{Status, parse_untrusted};
-use crate::Backends;
+use super::status::Status;
+use crate::{Backends, untrusted};
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::StatusObject;
 use pitstop_domain::run::RunPosition;
@@ -20,6 +20,8 @@ pub(super) const COMMAND_PREFIX: &str = "command.";
 pub(super) const REPLY_PREFIX: &str = "reply.";
 /// How long a command stays valid, which covers a change of runner.
 pub(super) const LIFETIME: Duration = Duration::from_mins(2);
+/// The memory limit for reading a command or a reply.
+const MAX_MEMORY: usize = 64 << 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(700);
 
 /// What a client asks for.
@@ -42,6 +44,13 @@ pub(super) struct Command {
     pub(super) action: Action,
 }
 
+impl Command {
+    /// Returns `None` if `text` is not a command that this version supports.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        untrusted::parse(text.as_bytes(), MAX_MEMORY).ok()
+    }
+}
+
 /// What has become of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -62,7 +71,7 @@ pub(super) struct Reply {
 impl Reply {
     /// Returns the reply to the command `id`, if there is a valid one.
     pub(super) fn find(object: &StatusObject, id: &str) -> Option<Self> {
-        parse_untrusted(object.entries.get(&format!("{REPLY_PREFIX}{id}"))?.as_bytes())
+        untrusted::parse(object.entries.get(&format!("{REPLY_PREFIX}{id}"))?.as_bytes(), MAX_MEMORY).ok()
     }
 }
 
@@ -143,7 +152,7 @@ impl Sender<'_> {
             }
             None if is_late => bail!(Timeout, "the command was not delivered within {waited}"),
             None if !self.is_posted => {
-                let status = Status::decode(&object, &run);
+                let status = Status::of_run(&object, &run)?;
                 let status = status.ok_or_else(|| failure!(Denied, "no Job is driving run {run}"))?;
                 // The runner compares the time with its own clock, which may be ahead.
                 self.command.expires = self.command.expires.max(status.at.plus(LIFETIME));

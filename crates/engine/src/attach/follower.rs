@@ -38,14 +38,22 @@ pub async fn find_run(backends: &Backends, prefix: Option<&str>) -> Result<RunId
     let lock = backends.cluster.fetch_lease(&backends.settings.lease_namespace).await?;
     let status = backends.cluster.fetch_run_status().await.unwrap_or_default();
     let published = status.entries.get(RUN_KEY).map(|id| RunId(pitstop_domain::text::sanitize(id)));
-    let mut known = lock.and_then(|lock| lock.run).into_iter().chain(published);
-    known.find(|id| id.as_str().starts_with(prefix.unwrap_or_default())).ok_or_else(|| {
+    let locked = lock.and_then(|lock| lock.run);
+    let mut known = locked.clone().into_iter().chain(published);
+    let run = known.find(|id| id.as_str().starts_with(prefix.unwrap_or_default())).ok_or_else(|| {
         let failure = match prefix {
             Some(prefix) => failure!(NotFound, "run {prefix:?} not found in the cluster"),
             None => failure!(NotFound, "no run is in progress"),
         };
         failure.with_hint(format!("list runs with {}", crate::cmd!("pitstop runs list")))
-    })
+    })?;
+    // A process that holds the lock replaces an invalid status. Otherwise only the journal is left to show.
+    if let Err(failure) = Status::of_run(&status, &run)
+        && locked.as_ref() != Some(&run)
+    {
+        remote_runs::find(backends, run.as_str()).await?.ok_or(failure)?;
+    }
+    Ok(run)
 }
 
 /// Returns the current view of the detached run whose ID starts with `prefix`, if its runner takes commands.
@@ -98,6 +106,7 @@ fn follow(backends: Backends, run: RunId, op: OpId, unknown_job_limit: Duration)
         unknown_job_limit,
         tx: tx.clone(),
         published: Vec::new(),
+        rejection: None,
         cursor: None,
         status: None,
         journal: None,
@@ -165,6 +174,8 @@ struct Follower {
     tx: mpsc::Sender<RunEvent>,
     /// The compressed view as last read.
     published: Vec<u8>,
+    /// Why that view could not be used.
+    rejection: Option<String>,
     /// The publisher's session and its next sequence number, while the receiver has all of its earlier events.
     cursor: Option<(String, u64)>,
     status: Option<Pulse>,
@@ -204,10 +215,10 @@ impl Follower {
         let reason = match self.backends.cluster.fetch_run_status().await {
             Ok(object) => {
                 self.absorb_status(object);
-                "no live view of the run is published"
+                self.rejection.clone().unwrap_or_else(|| "no live view of the run is published".to_owned())
             }
             Err(error) if error.kind == FailureKind::Forbidden => {
-                "no permission to get the ConfigMap pitstop-status"
+                "no permission to get the ConfigMap pitstop-status".to_owned()
             }
             Err(error) => return Err(error.into()),
         };
@@ -218,7 +229,7 @@ impl Follower {
             _ if Instant::now() < self.next_check => return Ok(Reading::Unchanged),
             _ => {
                 self.next_check = Instant::now() + JOURNAL_INTERVAL;
-                self.read_journal(reason).await?
+                self.read_journal(&reason).await?
             }
         };
         self.read_at = now();
@@ -230,10 +241,11 @@ impl Follower {
         if object.view == self.published {
             return;
         }
-        let status = Status::decode(&object, &self.run);
+        let status = Status::of_run(&object, &self.run);
+        self.rejection = status.as_ref().err().map(|failure| failure.message.clone());
         let session = object.entries.get(SESSION_KEY).cloned().unwrap_or_default();
         self.published = object.view;
-        let Some(status) = status else { return };
+        let Ok(Some(status)) = status else { return };
         let limit = status.period.saturating_mul(2).saturating_add(OUTAGE_GRACE);
         self.status = Some(Pulse::observe(self.status.take(), status.holder, status.at, limit));
         match self.cursor.take().filter(|(known, next)| *known == session && *next >= status.first) {

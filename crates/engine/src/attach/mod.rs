@@ -19,3 +19,4 @@ pub use inbox::RemoteControl;
 pub use publisher::publish;
 pub use remedy::pods_awaiting_drain;
 pub(crate) use remedy::{announce_remedy, live_view, request_skip};
+pub use status::Status;

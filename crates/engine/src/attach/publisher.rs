@@ -2,7 +2,7 @@
 
 use super::command::{Action, Answer, COMMAND_PREFIX, Command, REPLY_PREFIX, Reply};
 use super::inbox::{Delivery, EXPIRED, Endpoint};
-use super::status::{RUN_KEY, SESSION_KEY, STATE_KEY, Status, is_progress, parse_untrusted};
+use super::status::{RUN_KEY, SESSION_KEY, STATE_KEY, Status, is_progress};
 use crate::{Backends, Run};
 use parking_lot::Mutex;
 use pitstop_backend::clock::now;
@@ -30,6 +30,8 @@ const MAX_BYTES_PER_SECOND: u64 = 4096;
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a reply is kept. It must outlive its command.
 const REPLY_RETENTION: Duration = Duration::from_mins(10);
+/// The number of replies beyond which an invalid command is removed without one. Replies could fill the ConfigMap.
+const MAX_REPLIES: usize = 200;
 
 type Entries = BTreeMap<String, Option<String>>;
 
@@ -199,10 +201,13 @@ impl Publisher {
     /// Refuses the commands that cannot be delivered. Returns the entries to remove, and the oldest valid command.
     fn triage(&mut self, object: &StatusObject) -> (Entries, Option<(String, Command)>) {
         let (mut obsolete, mut valid) = (Entries::new(), Vec::new());
+        let replies = object.entries.keys().filter(|key| key.starts_with(REPLY_PREFIX)).count();
+        // A reply that is dated in the future would never expire.
+        let is_old = |reply: Reply| now().since(reply.at).max(reply.at.since(now())) > REPLY_RETENTION;
         for (key, text) in &object.entries {
             if let Some(id) = key.strip_prefix(REPLY_PREFIX)
                 && !object.entries.contains_key(&format!("{COMMAND_PREFIX}{id}"))
-                && Reply::find(object, id).is_none_or(|reply| now().since(reply.at) > REPLY_RETENTION)
+                && Reply::find(object, id).is_none_or(is_old)
             {
                 obsolete.insert(key.clone(), None);
             }
@@ -213,7 +218,7 @@ impl Publisher {
                 continue;
             }
             let answer = Reply::find(object, id).map(|reply| reply.answer);
-            let refusal = match (answer, parse_untrusted::<Command>(text.as_bytes())) {
+            let refusal = match (answer, Command::parse(text)) {
                 (Some(Answer::Accepted | Answer::Refused(_)), _) => {
                     obsolete.insert(key.clone(), None);
                     continue;
@@ -230,7 +235,11 @@ impl Publisher {
                     continue;
                 }
             };
-            self.answers.insert(id.to_owned(), Answer::Refused(refusal.to_owned()));
+            if replies + self.answers.len() < MAX_REPLIES {
+                self.answers.insert(id.to_owned(), Answer::Refused(refusal.to_owned()));
+            } else {
+                obsolete.insert(key.clone(), None);
+            }
         }
         (obsolete, valid.into_iter().min_by_key(|(_, command)| command.expires))
     }

@@ -24,7 +24,7 @@ pub(crate) async fn live_view(backends: &Backends) -> Result<Option<RunView>, Fa
     let lock = backends.cluster.fetch_lease(&backends.settings.lease_namespace).await?;
     let lock = lock.filter(|lock| job_of_holder(&lock.holder).is_some() && lock.failure_note.is_none());
     let Some(run) = lock.and_then(|lock| lock.run) else { return Ok(None) };
-    let status = Status::decode(&backends.cluster.fetch_run_status().await?, &run);
+    let status = Status::of_run(&backends.cluster.fetch_run_status().await?, &run)?;
     Ok(status.map(|status| status.view).filter(|view| view.ended.is_none()))
 }
 

@@ -1,14 +1,13 @@
 //! The published form of a run: its current view, and the latest events that led to it.
 
+use crate::untrusted::{self, BYTE_COST, Footprint, Rejection};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::StatusObject;
 use pitstop_domain::secret::redact;
-use pitstop_domain::text::sanitize;
-use pitstop_domain::{GateId, RunChange, RunEvent, RunId, RunView, Stamp};
-use serde::de::DeserializeOwned;
+use pitstop_domain::{Failure, GateId, RunChange, RunEvent, RunId, RunView, Stamp};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::VecDeque;
@@ -26,14 +25,14 @@ pub(super) const SESSION_KEY: &str = "session";
 /// A client that misses more events than are retained starts over from the view.
 const MAX_EVENTS: usize = 400;
 const EVENT_RETENTION: Duration = Duration::from_mins(1);
-/// Several times the size of a roll of 5,000 nodes.
-const MAX_UNPACKED_BYTES: u64 = 24 << 20;
-/// The limit for durations from outside, which keeps their sums from overflowing.
-const MAX_SECONDS: u64 = 1 << 31;
+/// The memory limit for reading a status. A roll of 5,000 nodes needs about half of it.
+const MAX_MEMORY: usize = 64 << 20;
+/// The share of the ConfigMap's 1 MiB that the compressed status may take. The rest is for commands.
+const MAX_BYTES: usize = 900_000;
 
 /// What a runner publishes.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Status {
+pub struct Status {
     pub(super) holder: String,
     /// When this was written, by the runner's clock.
     pub(super) at: Stamp,
@@ -45,7 +44,7 @@ pub(super) struct Status {
     pub(super) next: u64,
     pub(super) events: VecDeque<(u64, RunEvent)>,
     /// The view after all of the events.
-    pub(super) view: RunView,
+    pub view: RunView,
 }
 
 /// Identifies the events of which only the latest matters.
@@ -105,11 +104,28 @@ impl Status {
         }
     }
 
-    /// Compresses the status, without anything that looks like a secret.
-    pub(super) fn encode(&mut self, period: Duration) -> std::io::Result<Vec<u8>> {
+    /// Compresses the status, without anything that looks like a secret. If a reader would reject it for its size,
+    /// drops first the events and then the details that only a report needs.
+    pub(super) fn encode(&mut self, period: Duration) -> Result<Vec<u8>, Rejection> {
         (self.at, self.period) = (now(), period);
         self.drop_old_events();
-        let mut value = serde_json::to_value(&*self)?;
+        self.compress()
+            .or_else(|_| {
+                self.events.clear();
+                self.first = self.next;
+                self.compress()
+            })
+            .or_else(|_| {
+                self.view.compared.clear();
+                for step in self.view.steps.iter_mut().filter(|step| step.state.is_done_or_skipped()) {
+                    (step.progress, step.gates) = (None, Vec::new());
+                }
+                self.compress()
+            })
+    }
+
+    fn compress(&self) -> Result<Vec<u8>, Rejection> {
+        let mut value = serde_json::to_value(self)?;
         visit_leaves(&mut value, "", &|key, leaf| {
             let is_name = matches!(
                 key,
@@ -119,32 +135,42 @@ impl Status {
                 *text = redact(text);
             }
         });
+        let json = serde_json::to_vec(&value)?;
+        Footprint::of(&json, MAX_MEMORY)?;
         let mut out = GzEncoder::new(Vec::new(), Compression::default());
-        out.write_all(&serde_json::to_vec(&value)?)?;
-        out.finish()
-    }
-
-    /// Decodes the status of `run`. Returns `None` if the object is about another run or is not valid.
-    pub(super) fn decode(object: &StatusObject, run: &RunId) -> Option<Self> {
-        object.entries.get(RUN_KEY).filter(|id| *id == run.as_str())?;
-        let mut text = Vec::new();
-        GzDecoder::new(object.view.as_slice()).take(MAX_UNPACKED_BYTES).read_to_end(&mut text).ok()?;
-        parse_untrusted::<Self>(&text).filter(|status| status.view.id == *run && status.view.is_consistent())
-    }
-}
-
-/// Parses JSON that anyone with access to the ConfigMap may have written. Sanitizes its text and bounds its durations.
-pub(super) fn parse_untrusted<T: DeserializeOwned>(text: &[u8]) -> Option<T> {
-    let mut value: Value = serde_json::from_slice(text).ok()?;
-    visit_leaves(&mut value, "", &|key, leaf| {
-        let is_duration = key == "secs" || key.ends_with("_seconds") || key.ends_with("_ms");
-        if let Value::String(text) = leaf {
-            *text = sanitize(text);
-        } else if is_duration && leaf.as_u64().is_some_and(|number| number > MAX_SECONDS) {
-            *leaf = MAX_SECONDS.into();
+        out.write_all(&json)?;
+        let bytes = out.finish()?;
+        if bytes.len() > MAX_BYTES {
+            return Err(Rejection::Damaged("it is too large for a ConfigMap".to_owned()));
         }
-    });
-    serde_json::from_value(value).ok()
+        Ok(bytes)
+    }
+
+    /// Decodes the status of `run`. Returns `None` if the object has none for that run, and fails if it is invalid.
+    pub(super) fn of_run(object: &StatusObject, run: &RunId) -> Result<Option<Self>, Failure> {
+        if object.view.is_empty() || object.entries.get(RUN_KEY).is_none_or(|id| id != run.as_str()) {
+            return Ok(None);
+        }
+        Ok(Some(Self::decode(&object.view)?).filter(|status| status.view.id == *run))
+    }
+
+    /// Decompresses, validates and sanitizes a status.
+    pub fn decode(bytes: &[u8]) -> Result<Self, Failure> {
+        Self::parse(bytes)
+            .map_err(|rejection| failure!(Unexpected, "ignoring the ConfigMap pitstop-status: {rejection}"))
+    }
+
+    fn parse(bytes: &[u8]) -> Result<Self, Rejection> {
+        // Text beyond this length exceeds the limit on its own, so a status that is cut off is never parsed.
+        let max_bytes = u64::try_from(MAX_MEMORY / BYTE_COST + 1).unwrap_or(u64::MAX);
+        let mut json = Vec::new();
+        GzDecoder::new(bytes).take(max_bytes).read_to_end(&mut json)?;
+        let status: Self = untrusted::parse(&json, MAX_MEMORY)?;
+        if !status.view.is_consistent() || status.events.len() > MAX_EVENTS {
+            return Err(Rejection::Damaged("it is inconsistent".to_owned()));
+        }
+        Ok(status)
+    }
 }
 
 /// Calls `visit` with each scalar in `value` and the key under which it is stored. Removes fields with an unprintable key.

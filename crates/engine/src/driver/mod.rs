@@ -44,7 +44,6 @@ use pitstop_domain::{
     RunState, StepKind, WindowState,
 };
 use run_probes::RunProbes;
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -157,8 +156,7 @@ fn journal_header(run: &RunId, plan: &Plan, backends: &Backends, permit: &Permit
         pid: std::process::id(),
         at: now(),
         spec: None,
-        imported: false,
-        approved: BTreeSet::new(),
+        origin: journal::Origin::LOCAL,
     }
 }
 

@@ -8,7 +8,7 @@ use super::{Driver, Run, journal_header};
 use crate::cancel::unless_cancelled;
 use crate::context::{RunContext, backoff_delay};
 use crate::event_log::EventLog;
-use crate::journal::{self, Journal, JournalHeader, JournalLine};
+use crate::journal::{self, Journal, JournalHeader, JournalLine, Origin};
 use crate::roll_context::RollContext;
 use crate::step::reacquire_for_takeover;
 use crate::{Backends, Record, Settings};
@@ -129,7 +129,10 @@ fn take_over(
     let damaged = || failure!(Local, "journal {} contains no plan", record.path.display());
     let (plan, view) = verified_plan(&backends, &record)?.ok_or_else(damaged)?;
     let id = record.header.run.clone();
-    let header = JournalHeader { approved, ..journal_header(&id, &plan, &backends, &permit) };
+    let header = JournalHeader {
+        origin: Origin::Local { approved },
+        ..journal_header(&id, &plan, &backends, &permit)
+    };
     journal.write(&JournalLine::Header(header), true)?;
     let by = settings.holder.clone();
     let confirmed = permit.confirmation().name().to_owned();

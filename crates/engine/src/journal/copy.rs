@@ -1,95 +1,91 @@
 //! Reads the blob that [`JournalPacker`](super::JournalPacker) stores in the cluster, and installs its journals on this machine.
 
-use super::{Record, directory, io_failure, is_run_id, record};
-use flate2::read::MultiGzDecoder;
+use super::import::{Allowance, ImportedLine, MAX_COPY_MEMORY, import_lines};
+use super::{Record, directory, io_failure, node_runs, record};
+use crate::untrusted::Rejection;
 use pitstop_backend::state_file::{create_private_dir, write_atomic};
-use pitstop_domain::text::sanitize;
 use pitstop_domain::{Failure, RunId};
-use serde_json::Value;
-use std::io::Read;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Maximum unpacked size of a copy. pitstop never writes anything larger.
-const MAX_UNPACKED_BYTES: u64 = 256 << 20;
-
-/// The journals of a run and its node runs, as read from the cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The journals of a run and its node runs, as read from the cluster. They consist only of [`ImportedLine`]s.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct JournalCopy {
+    /// The top-level run comes first.
     parts: Vec<(RunId, String)>,
+    /// The index of each run in `parts`.
+    positions: BTreeMap<RunId, usize>,
     /// The origin of the copy, for use in messages.
     origin: PathBuf,
 }
 
-/// Removes control characters from all text. The specification is kept intact and escaped when it is shown.
-fn sanitize_strings(value: &mut Value) {
-    match value {
-        Value::String(text) => *text = sanitize(text),
-        Value::Array(items) => items.iter_mut().for_each(sanitize_strings),
-        Value::Object(fields) => fields.values_mut().for_each(sanitize_strings),
-        _ => {}
+/// Builds the failure for a copy that is rejected. Its kind is `Local` if a newer version may be able to read it.
+fn unreadable(origin: &str, rejection: Rejection) -> Failure {
+    let hint = "resume or abort the run on the machine where it was started";
+    match rejection {
+        Rejection::Unsupported(_) => {
+            failure!(Local, "ignoring {origin}: {rejection}").with_hint(format!("upgrade pitstop, or {hint}"))
+        }
+        _ => failure!(Unexpected, "ignoring {origin}: {rejection}").with_hint(hint),
     }
-}
-
-/// Rewrites one line of a copy for local use, and returns it with its run ID if it is a header.
-fn import_line(line: &str, context: &str) -> Result<(String, Option<RunId>), String> {
-    // Invalid JSON is reported, with its line number, when the journal is parsed.
-    let Ok(mut value) = serde_json::from_str::<Value>(line) else { return Ok((line.to_owned(), None)) };
-    let spec = value.as_object_mut().ok_or("a line is not a JSON object")?.remove("spec");
-    sanitize_strings(&mut value);
-    if value["line"] != "header" {
-        return Ok((value.to_string(), None));
-    }
-    let run = RunId::from(value["run"].as_str().unwrap_or_default());
-    if !is_run_id(&run) {
-        return Err(format!("{:?} is not a valid run ID", run.as_str()));
-    }
-    value["spec"] = spec.unwrap_or_default();
-    value["context"] = context.into();
-    value["imported"] = true.into();
-    value["approved"] = Value::Array(Vec::new());
-    Ok((value.to_string(), Some(run)))
 }
 
 impl JournalCopy {
     /// Decompresses and validates a copy. Context names differ between machines, so each header's context is replaced
     /// with `context`.
     pub fn unpack(bytes: &[u8], context: &str, origin: &str) -> Result<Arc<Self>, Failure> {
-        let damaged = |reason: String| {
-            failure!(Unexpected, "cannot read {origin}: {reason}")
-                .with_hint("resume the run on the machine where it was started")
-        };
-        let mut text = String::new();
-        let read = MultiGzDecoder::new(bytes).take(MAX_UNPACKED_BYTES + 1).read_to_string(&mut text);
-        read.map_err(|error| damaged(error.to_string()))?;
-        if u64::try_from(text.len()).is_ok_and(|length| length > MAX_UNPACKED_BYTES) {
-            return Err(damaged("it is too large".to_owned()));
+        Self::unpack_within(bytes, context, origin, &mut Allowance::new(MAX_COPY_MEMORY))
+    }
+
+    /// Like [`Self::unpack`], for a copy that shares the memory limit with others.
+    pub(crate) fn unpack_within(
+        bytes: &[u8],
+        context: &str,
+        origin: &str,
+        allowance: &mut Allowance,
+    ) -> Result<Arc<Self>, Failure> {
+        let mut copy = Self { origin: origin.into(), ..Self::default() };
+        import_lines(bytes, context, allowance, |line| copy.push(line))
+            .map_err(|rejection| unreadable(origin, rejection))?;
+        if copy.parts.is_empty() {
+            return Err(unreadable(origin, Rejection::Damaged("it is empty".to_owned())));
         }
-        let mut parts: Vec<(RunId, String)> = Vec::new();
-        for line in text.lines() {
-            let (line, header) = import_line(line, context).map_err(damaged)?;
-            if let Some(run) = header.filter(|run| parts.last().is_none_or(|(last, _)| last != run)) {
-                if parts.iter().any(|(id, _)| *id == run) {
-                    return Err(damaged(format!("it contains run {run} twice")));
-                }
-                parts.push((run, String::new()));
+        for (_, text) in &mut copy.parts {
+            text.shrink_to_fit();
+        }
+        Ok(Arc::new(copy))
+    }
+
+    fn push(&mut self, line: ImportedLine) -> Result<(), Rejection> {
+        if let Some(run) = line.header_of.filter(|run| self.parts.last().is_none_or(|(last, _)| last != run))
+        {
+            if self.positions.insert(run.clone(), self.parts.len()).is_some() {
+                return Err(Rejection::Damaged(format!("it contains run {run} twice")));
             }
-            let Some((_, text)) = parts.last_mut() else {
-                return Err(damaged("not a pitstop journal".to_owned()));
-            };
-            text.push_str(&line);
-            text.push('\n');
+            self.parts.push((run, String::new()));
         }
-        if parts.is_empty() {
-            return Err(damaged("it is empty".to_owned()));
+        let Some((_, text)) = self.parts.last_mut() else {
+            return Err(Rejection::Damaged("not a pitstop journal".to_owned()));
+        };
+        text.push_str(&line.text);
+        text.push('\n');
+        Ok(())
+    }
+
+    fn parse(self: &Arc<Self>, position: usize) -> Result<Record, Failure> {
+        let mut record = record::parse(&self.origin, self.parts[position].1.as_bytes(), false)?;
+        if record.is_torn {
+            let reason = Rejection::Damaged("its last line is invalid".to_owned());
+            return Err(unreadable(&self.origin.to_string_lossy(), reason));
         }
-        Ok(Arc::new(Self { parts, origin: origin.into() }))
+        record.copy = Some(self.clone());
+        Ok(record)
     }
 
     /// Parses the journal of the top-level run.
     pub fn record(self: &Arc<Self>) -> Result<Record, Failure> {
-        let (_, text) = &self.parts[0];
-        record::parse(&self.origin, text.as_bytes(), false, Some(self))
+        self.parse(0).map(node_runs::attach)
     }
 
     /// Returns the IDs of the journals in this copy, starting with the top-level run.
@@ -99,8 +95,7 @@ impl JournalCopy {
 
     /// Parses the journal of a roll's node run. Returns `None` if this copy does not contain it.
     pub fn node_run(self: &Arc<Self>, run: &RunId) -> Result<Option<Record>, Failure> {
-        let found = self.parts.iter().find(|(id, _)| id == run);
-        found.map(|(_, text)| record::parse(&self.origin, text.as_bytes(), false, Some(self))).transpose()
+        self.positions.get(run).map(|position| self.parse(*position)).transpose()
     }
 
     /// Writes the journals to the state directory so that the run can be resumed here, and returns the path of the
@@ -115,7 +110,7 @@ impl JournalCopy {
         for (run, text) in &self.parts {
             let path = path_of(run);
             if path.exists() {
-                let copy = record::parse(&self.origin, text.as_bytes(), false, None)?;
+                let copy = record::parse(&self.origin, text.as_bytes(), false)?;
                 if super::read(&path).is_ok_and(|local| local.is_alive || !copy.is_ahead_of(&local)) {
                     continue;
                 }

@@ -1,14 +1,20 @@
 //! Reads the journals of a roll's node runs, which are stored next to the roll's own.
 
-use super::{JournalCopy, Record, io_failure, read};
+use super::record::read_alone;
+use super::{JournalCopy, Record, io_failure};
 use pitstop_domain::resume::is_upgrading;
 use pitstop_domain::{Failure, Kind, RunId, RunState};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
 /// Reads the journal of a node run. Returns `None` if there is none, or if its process exited before completing the
 /// header and so did nothing.
 pub fn read_node_run(directory: &Path, run: &RunId) -> Result<Option<Record>, Failure> {
+    Ok(read_in_directory(directory, run)?.map(attach))
+}
+
+fn read_in_directory(directory: &Path, run: &RunId) -> Result<Option<Record>, Failure> {
     if !super::is_run_id(run) {
         bail!(Denied, "{:?} is not a valid run ID", run.as_str());
     }
@@ -21,7 +27,7 @@ pub fn read_node_run(directory: &Path, run: &RunId) -> Result<Option<Record>, Fa
     if !text.contains(&b'\n') {
         return Ok(None);
     }
-    read(&path).map(Some)
+    read_alone(&path).map(Some)
 }
 
 /// Reads a node run's journal from the same source as the roll's: the cluster's copy or the local directory.
@@ -32,20 +38,22 @@ fn read_from_same_source(
 ) -> Result<Option<Record>, Failure> {
     match (copy, path.parent()) {
         (Some(copy), _) => copy.node_run(run),
-        (None, Some(directory)) => read_node_run(directory, run),
+        (None, Some(directory)) => read_in_directory(directory, run),
         (None, None) => Ok(None),
     }
 }
 
 /// Adds the state of node runs to a roll's view, for those that are unfinished, failed or left changes behind.
-pub(super) fn attach(record: &mut Record) {
+pub(super) fn attach(mut record: Record) -> Record {
     if record.header.kind != Kind::Roll {
-        return;
+        return record;
     }
     let (path, copy) = (record.path.clone(), record.copy.clone());
-    let Some(roll) = record.view.as_mut().and_then(|view| view.roll.as_mut()) else { return };
+    // A forged journal could name one large run, or itself, for every node.
+    let mut seen = BTreeSet::from([record.header.run.clone()]);
+    let Some(roll) = record.view.as_mut().and_then(|view| view.roll.as_mut()) else { return record };
     for node in &mut roll.node_runs {
-        let Some(run) = &node.run else { continue };
+        let Some(run) = node.run.as_ref().filter(|run| seen.insert((*run).clone())) else { continue };
         let child = match read_from_same_source(&path, copy.as_ref(), run) {
             Ok(Some(child)) => child,
             Ok(None) => continue,
@@ -67,11 +75,13 @@ pub(super) fn attach(record: &mut Record) {
         }
         node.child = (!is_settled || !view.left.is_empty()).then(|| Box::new(view));
     }
+    record
 }
 
 /// Reads the journals of a roll's node runs in order, skipping unreadable ones.
 pub fn read_node_runs(record: &Record) -> Vec<Record> {
-    let runs = record.node_runs().filter_map(|node| node.run.as_ref());
+    let mut seen = BTreeSet::from([&record.header.run]);
+    let runs = record.node_runs().filter_map(|node| node.run.as_ref()).filter(|run| seen.insert(*run));
     runs.filter_map(|run| read_from_same_source(&record.path, record.copy.as_ref(), run).ok().flatten())
         .collect()
 }

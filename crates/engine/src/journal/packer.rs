@@ -4,7 +4,9 @@
 //! Every write sends all of it to etcd, so history that a resume does not need is included only as far as it is cheap.
 //! New journal lines are read only once.
 
-use super::{directory, io_failure, is_run_id};
+use super::import::MAX_LINE_MEMORY;
+use super::{MAX_COPY_MEMORY, directory, io_failure, is_run_id};
+use crate::untrusted::Footprint;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use pitstop_domain::secret::{REDACTED, is_secret_name, redact};
@@ -20,6 +22,8 @@ use std::path::{Path, PathBuf};
 const ACTIVE_HISTORY_BYTES: usize = 48_000;
 /// The same for a run that has ended. It leaves room for other runs in the share of finished ones.
 const FINAL_HISTORY_BYTES: usize = 250_000;
+/// The memory that reading a copy may need. The rest of the limit covers what a reader adds to the headers.
+const MAX_MEMORY: usize = MAX_COPY_MEMORY / 10 * 9;
 /// The number of nodes from which the taints of single nodes are omitted. The checkpoint lists those that remain.
 const MANY_NODES: usize = 20;
 
@@ -47,6 +51,32 @@ enum LinePriority {
     Timeline,
 }
 
+/// Compressed lines, and the memory that reading them needs.
+#[derive(Clone, Default)]
+struct Packed {
+    bytes: Vec<u8>,
+    memory: usize,
+}
+
+impl Packed {
+    fn append(&mut self, other: &Self) {
+        self.bytes.extend_from_slice(&other.bytes);
+        self.memory = self.memory.saturating_add(other.memory);
+    }
+}
+
+/// Returns the memory that a reader needs for `line`, or more than any limit if it would reject the line.
+fn memory_of(line: &str) -> usize {
+    Footprint::of(line.as_bytes(), MAX_LINE_MEMORY / 10 * 9).map_or(usize::MAX, |footprint| footprint.kept)
+}
+
+/// A line as it is stored in the copy.
+struct Line {
+    priority: LinePriority,
+    text: String,
+    memory: usize,
+}
+
 /// Incrementally packs a run's journal as it grows.
 #[derive(Default)]
 pub struct JournalPacker {
@@ -62,7 +92,7 @@ struct JournalPart {
     offset: u64,
     /// Node names, which are exempt from secret removal.
     node_names: BTreeSet<String>,
-    lines: Vec<(LinePriority, String)>,
+    lines: Vec<Line>,
     /// The latest checkpoint without its initial state, and that state, which later checkpoints may omit.
     checkpoint: String,
     initial_state: String,
@@ -73,7 +103,7 @@ struct JournalPart {
     /// The node runs whose result the roll has recorded, so that it never reads their journals to resume.
     recorded: BTreeSet<String>,
     /// The compressed lines, until another one is read.
-    packed: Vec<u8>,
+    packed: Packed,
     /// Whether this is a node run that has ended permanently, of which only `packed` is kept.
     is_sealed: bool,
 }
@@ -124,7 +154,7 @@ impl JournalPart {
             (_, Some(event)) if !STATE_EVENTS.contains(&event) => LinePriority::Timeline,
             _ => LinePriority::State,
         };
-        self.packed.clear();
+        self.packed = Packed::default();
         if event["event"] == "finished" {
             let has_leftovers = event["left"].as_array().is_some_and(|left| !left.is_empty());
             self.end = Some((event["state"].as_str().unwrap_or_default().to_owned(), has_leftovers));
@@ -135,7 +165,8 @@ impl JournalPart {
         }
         let is_changed = remove_secrets(&mut value, "", &self.node_names);
         if value["line"] != "memory" {
-            return self.lines.push((priority, if is_changed { value.to_string() } else { text.to_owned() }));
+            let text = if is_changed { value.to_string() } else { text.to_owned() };
+            return self.lines.push(Line { priority, memory: memory_of(&text), text });
         }
         let found = value["memory"].as_object_mut().and_then(|fields| fields.remove("found"));
         if let Some(found) = found.filter(|found| !found.is_null()) {
@@ -164,20 +195,22 @@ impl JournalPart {
         Ok(())
     }
 
-    fn pack(&self, priority: LinePriority) -> std::io::Result<Vec<u8>> {
-        let mut out = GzEncoder::new(Vec::new(), Compression::default());
-        for (_, line) in self.lines.iter().filter(|(own, _)| *own <= priority) {
-            out.write_all(line.as_bytes())?;
-            out.write_all(b"\n")?;
-        }
-        match self.checkpoint.split_once("\"memory\":{") {
+    fn pack(&self, priority: LinePriority) -> std::io::Result<Packed> {
+        let checkpoint = match self.checkpoint.split_once("\"memory\":{") {
             Some((head, rest)) if !self.initial_state.is_empty() => {
-                writeln!(out, "{head}\"memory\":{{\"found\":{},{rest}", self.initial_state)?;
+                format!("{head}\"memory\":{{\"found\":{},{rest}", self.initial_state)
             }
-            _ if self.checkpoint.is_empty() => {}
-            _ => writeln!(out, "{}", self.checkpoint)?,
+            _ => self.checkpoint.clone(),
+        };
+        let checkpoint = Line { priority, memory: memory_of(&checkpoint), text: checkpoint };
+        let (mut out, mut memory) = (GzEncoder::new(Vec::new(), Compression::default()), 0_usize);
+        for line in self.lines.iter().chain([&checkpoint]) {
+            if line.priority <= priority && !line.text.is_empty() {
+                writeln!(out, "{}", line.text)?;
+                memory = memory.saturating_add(line.memory);
+            }
         }
-        out.finish()
+        Ok(Packed { bytes: out.finish()?, memory })
     }
 }
 
@@ -187,18 +220,18 @@ impl JournalPacker {
         Self { directory: directory(state_dir), parts: vec![own] }
     }
 
-    /// Packs the journals into at most `max_bytes`. If necessary, drops first the timeline events and then the finished
-    /// node runs that left changes. Fails if the rest does not fit.
+    /// Packs the journals into at most `max_bytes`, and within the memory limit of a reader. If necessary, drops first
+    /// the timeline events and then the finished node runs that left changes. Fails if the rest does not fit.
     pub fn pack(&mut self, max_bytes: usize) -> Result<Vec<u8>, Failure> {
         self.refresh()?;
         for (priority, keeps_leftovers) in
             [(LinePriority::Timeline, true), (LinePriority::Change, true), (LinePriority::Change, false)]
         {
-            let bytes = self
+            let packed = self
                 .encode(priority, keeps_leftovers, max_bytes)
                 .map_err(io_failure(&self.directory, "packed"))?;
-            if bytes.len() <= max_bytes {
-                return Ok(bytes);
+            if packed.bytes.len() <= max_bytes && packed.memory <= MAX_MEMORY {
+                return Ok(packed.bytes);
             }
         }
         Err(failure!(Local, "the journal is too large to store in the cluster")
@@ -231,7 +264,7 @@ impl JournalPacker {
                 part.is_sealed = true;
             } else if is_recorded && is_over {
                 part.seal().map_err(io_failure(&path, "packed"))?;
-            } else if part.packed.is_empty() && !part.lines.is_empty() {
+            } else if part.packed.bytes.is_empty() && !part.lines.is_empty() {
                 part.packed = part.pack(LinePriority::Timeline).map_err(io_failure(&path, "packed"))?;
             }
         }
@@ -244,24 +277,30 @@ impl JournalPacker {
         priority: LinePriority,
         keeps_leftovers: bool,
         max_bytes: usize,
-    ) -> std::io::Result<Vec<u8>> {
+    ) -> std::io::Result<Packed> {
         let is_needed = |part: &JournalPart| !part.is_sealed || keeps_leftovers && part.has_leftovers();
-        let mut chosen: BTreeMap<usize, Vec<u8>> = BTreeMap::new();
+        let mut chosen: BTreeMap<usize, Packed> = BTreeMap::new();
         for (index, part) in self.parts.iter().enumerate().filter(|(_, part)| is_needed(part)) {
             let is_packed = priority == LinePriority::Timeline || part.lines.is_empty();
             chosen.insert(index, if is_packed { part.packed.clone() } else { part.pack(priority)? });
         }
         let limit = if self.parts[0].end.is_some() { FINAL_HISTORY_BYTES } else { ACTIVE_HISTORY_BYTES };
-        let mut size: usize = chosen.values().map(Vec::len).sum();
+        let mut total = concatenate(chosen.values());
         for (index, part) in self.parts.iter().enumerate().rev().filter(|(_, part)| !is_needed(part)) {
-            size += part.packed.len();
-            if size > limit.min(max_bytes) {
+            total.append(&part.packed);
+            if total.bytes.len() > limit.min(max_bytes) || total.memory > MAX_MEMORY {
                 break;
             }
             chosen.insert(index, part.packed.clone());
         }
-        Ok(chosen.into_values().flatten().collect())
+        Ok(concatenate(chosen.values()))
     }
+}
+
+fn concatenate<'a>(parts: impl Iterator<Item = &'a Packed>) -> Packed {
+    let mut all = Packed::default();
+    parts.for_each(|part| all.append(part));
+    all
 }
 
 /// Redacts values whose key or content suggests a secret, and returns whether anything changed. Object names are never

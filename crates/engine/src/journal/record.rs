@@ -1,6 +1,8 @@
 //! Reads journals to determine what a run did, whether it finished and what it left behind.
 
-use super::{JournalCopy, JournalHeader, JournalLine, VERSION, directory, io_failure, legacy};
+use super::{
+    JournalCopy, JournalHeader, JournalLine, Origin, VERSION, directory, io_failure, legacy, node_runs,
+};
 use crate::Checkpoint;
 use pitstop_domain::resume::{OnResume, is_upgrading, resume_actions};
 use pitstop_domain::{
@@ -93,7 +95,7 @@ impl Record {
 
     /// Returns whether the journal originates from the in-cluster copy, even if it has since been installed locally.
     pub fn is_imported(&self) -> bool {
-        self.header.imported
+        self.header.origin == Origin::Imported
     }
 
     /// Returns what a resume does with each step of the plan.
@@ -230,18 +232,18 @@ impl Record {
 
 /// Reads a journal. A truncated last line is ignored, since the process was killed while writing it.
 pub fn read(path: &Path) -> Result<Record, Failure> {
+    read_alone(path).map(node_runs::attach)
+}
+
+/// Reads a journal without those of its node runs.
+pub(super) fn read_alone(path: &Path) -> Result<Record, Failure> {
     let text = std::fs::read(path).map_err(io_failure(path, "read"))?;
-    parse(path, &text, is_locked(path), None)
+    parse(path, &text, is_locked(path))
 }
 
 /// Parses the contents of a journal. Fails on an invalid header, a newer format, or a malformed line other than the
 /// last.
-pub(super) fn parse(
-    path: &Path,
-    text: &[u8],
-    is_alive: bool,
-    copy: Option<&Arc<JournalCopy>>,
-) -> Result<Record, Failure> {
+pub(super) fn parse(path: &Path, text: &[u8], is_alive: bool) -> Result<Record, Failure> {
     let malformed = |number: usize, reason: &str| failure!(Local, "{}:{number}: {reason}", path.display());
     // A line counts only with its newline, because the run continues only once the whole line is on disk.
     let complete_len = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |index| index + 1);
@@ -249,7 +251,10 @@ pub(super) fn parse(
     let mut lines = text[..complete_len].split_inclusive(|byte| *byte == b'\n').enumerate().peekable();
     let header = match lines.next().map(|(_, line)| (line, serde_json::from_slice(line))) {
         Some((_, Ok(JournalLine::Header(header)))) => header,
-        Some((line, _)) => return Err(malformed(1, &invalid_header_reason(line))),
+        Some((line, _)) => {
+            let reason = newer_format_reason(line);
+            return Err(malformed(1, reason.as_deref().unwrap_or("not a pitstop journal")));
+        }
         None => {
             let problem = if is_torn { "the first line is truncated" } else { "the journal is empty" };
             return Err(malformed(1, &format!("{problem}; the run was killed before it made any changes")));
@@ -258,7 +263,6 @@ pub(super) fn parse(
     version_error(&header).map_or(Ok(()), |reason| Err(malformed(1, &reason)))?;
     let mut record = Record::new(path, header, complete_len);
     record.is_alive = is_alive;
-    record.copy = copy.cloned();
     while let Some((number, line)) = lines.next() {
         match serde_json::from_slice(line) {
             Ok(JournalLine::Header(header)) => {
@@ -279,11 +283,10 @@ pub(super) fn parse(
         view.temporary_changes.clone_from(&record.checkpoint.pending_reverts);
     }
     record.is_torn = is_torn;
-    super::node_runs::attach(&mut record);
     Ok(record)
 }
 
-fn version_error(header: &JournalHeader) -> Option<String> {
+pub(super) fn version_error(header: &JournalHeader) -> Option<String> {
     (header.version > VERSION).then(|| {
         format!(
             "written by a newer pitstop ({}, format {}; this version supports up to {VERSION}); upgrade pitstop",
@@ -292,20 +295,19 @@ fn version_error(header: &JournalHeader) -> Option<String> {
     })
 }
 
-/// Explains why the first line is not a valid header. A newer format may have different header fields.
-fn invalid_header_reason(line: &[u8]) -> String {
-    let value: Option<serde_json::Value> = serde_json::from_slice(line).ok();
-    let version =
-        value.as_ref().filter(|value| value["line"] == "header").and_then(|value| value["version"].as_u64());
-    match version {
-        Some(version) if version > u64::from(VERSION) => {
-            format!(
-                "written by a newer pitstop (format {version}; this version supports up to {VERSION}); upgrade \
-                 pitstop"
-            )
-        }
-        _ => "not a pitstop journal".to_owned(),
+/// Explains why `line` cannot be parsed if it is the header of a newer format, which may have different fields.
+pub(super) fn newer_format_reason(line: &[u8]) -> Option<String> {
+    #[derive(serde::Deserialize)]
+    struct AnyHeader<'a> {
+        line: &'a str,
+        version: u64,
     }
+    let AnyHeader { line, version } = serde_json::from_slice(line).ok()?;
+    (line == "header" && version > u64::from(VERSION)).then(|| {
+        format!(
+            "written by a newer pitstop (format {version}; this version supports up to {VERSION}); upgrade pitstop"
+        )
+    })
 }
 
 /// Builds the failure for a journal that another process has locked.

@@ -23,8 +23,7 @@ fn header(run: &str) -> JournalHeader {
         pid: 1,
         at: Stamp(1000),
         spec: None,
-        imported: false,
-        approved: std::collections::BTreeSet::new(),
+        origin: crate::journal::Origin::LOCAL,
     }
 }
 
@@ -186,7 +185,7 @@ fn copy_removes_secrets_and_preserves_run() {
     let (local, remote) = (read(journal.path()).unwrap(), JournalCopy::unpack(&bytes, "sim", "x").unwrap());
     let remote = remote.record().unwrap();
     assert!(remote.is_imported() && !local.is_imported());
-    let header = JournalHeader { imported: local.header.imported, ..remote.header.clone() };
+    let header = JournalHeader { origin: Origin::LOCAL, ..remote.header.clone() };
     assert_eq!((&header, remote.events.len()), (&local.header, local.events.len()));
     assert_eq!(remote.view.unwrap().steps, local.view.unwrap().steps);
 }

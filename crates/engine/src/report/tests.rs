@@ -26,8 +26,7 @@ fn header(at: i64) -> JournalHeader {
         pid: 7,
         at: Stamp(at),
         spec: None,
-        imported: false,
-        approved: std::collections::BTreeSet::new(),
+        origin: crate::journal::Origin::LOCAL,
     }
 }
 

@@ -113,7 +113,7 @@ fn trusted_earlier(record: &Record, backends: &Backends) -> Result<BTreeSet<Stri
     }
     let local = replaced.as_ref().unwrap_or(record);
     let mut trusted: BTreeSet<String> =
-        local.later_headers.iter().flat_map(|header| header.approved.clone()).collect();
+        local.later_headers.iter().flat_map(|header| header.origin.approved().cloned()).collect();
     if let Some(spec) = local.header.spec.as_ref().filter(|_| !local.is_imported()) {
         trusted.extend(spec.values.iter().map(|(slot, value)| digest(&slot_item(*slot, value))));
         trusted.extend(spec.hosts.iter().map(|hosts| digest(&host_pod_item(&hosts.pod))));
