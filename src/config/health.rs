@@ -2,11 +2,13 @@
 
 use super::probe::matches_context;
 use super::{Config, Span};
-use crate::backend::monitoring::{Address, Endpoint, Matchers, Monitoring};
+use crate::backend::monitoring::{Address, Endpoint, Matchers, Monitoring, SilenceRule};
 use crate::domain::text::sanitize;
 use crate::domain::{Failure, FailureKind};
 use crate::engine::health::{Bounds, HealthCheck};
-use serde::Deserialize;
+use serde::de::value::SeqAccessDeserializer;
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -108,8 +110,41 @@ struct RawMonitoring {
     alertmanager_ca: Option<PathBuf>,
     block_on: Vec<Matchers>,
     ignore: Vec<Matchers>,
-    silence: bool,
+    silence: RawSilence,
     timeout: Option<Span>,
+}
+
+/// `true`, `false` or a list of matchers.
+#[derive(Default)]
+struct RawSilence {
+    is_enabled: bool,
+    rules: Vec<SilenceRule>,
+}
+
+// An untagged enum would replace the reason why a matcher is invalid with a generic message.
+impl<'de> Deserialize<'de> for RawSilence {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(SilenceVisitor)
+    }
+}
+
+struct SilenceVisitor;
+
+impl<'de> Visitor<'de> for SilenceVisitor {
+    type Value = RawSilence;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("true, false or a list of matchers")
+    }
+
+    fn visit_bool<E>(self, is_enabled: bool) -> Result<RawSilence, E> {
+        Ok(RawSilence { is_enabled, rules: Vec::new() })
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<RawSilence, A::Error> {
+        let rules = Vec::<SilenceRule>::deserialize(SeqAccessDeserializer::new(list))?;
+        Ok(RawSilence { is_enabled: !rules.is_empty(), rules })
+    }
 }
 
 fn endpoint(
@@ -132,15 +167,26 @@ impl TryFrom<RawMonitoring> for MonitoringConfig {
             endpoint("prometheus", raw.prometheus, raw.prometheus_token_file, raw.prometheus_ca)?;
         let alertmanager =
             endpoint("alertmanager", raw.alertmanager, raw.alertmanager_token_file, raw.alertmanager_ca)?;
-        if raw.silence && alertmanager.is_none() {
+        let RawSilence { is_enabled: silence, rules: silence_rules } = raw.silence;
+        if silence && alertmanager.is_none() {
             return Err("silence requires alertmanager".to_owned());
         }
         if !raw.block_on.is_empty() && prometheus.is_none() && alertmanager.is_none() {
             return Err("block_on requires prometheus or alertmanager".to_owned());
         }
+        if raw.block_on.is_empty() && !raw.ignore.is_empty() {
+            return Err("ignore requires block_on, without which no alert blocks a run".to_owned());
+        }
+        for blocking in &raw.block_on {
+            if let Some(ignored) = raw.ignore.iter().find(|ignored| ignored.covers(blocking)) {
+                return Err(format!(
+                    "block_on entry '{blocking}' never blocks, because ignore has '{ignored}'"
+                ));
+            }
+        }
         let (block_on, ignore, timeout) =
             (raw.block_on, raw.ignore, timeout_or(raw.timeout, DEFAULT_TIMEOUT));
-        Ok(Self(Monitoring { prometheus, alertmanager, block_on, ignore, silence: raw.silence, timeout }))
+        Ok(Self(Monitoring { prometheus, alertmanager, block_on, ignore, silence, silence_rules, timeout }))
     }
 }
 

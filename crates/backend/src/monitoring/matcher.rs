@@ -1,16 +1,23 @@
 //! Label matchers in Alertmanager's notation, such as `severity=~"critical|page",namespace!="dev"`.
 
-use regex::Regex;
-use serde::{Deserialize, Serialize};
+mod mistakes;
+mod syntax;
+
+pub(super) use syntax::{Term, parse_terms};
+
+use regex::{Regex, RegexBuilder};
+use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fmt;
+
+const MAX_QUOTED_CHARS: usize = 200;
 
 /// The labels of an alert or a time series. Values are not sanitized.
 pub type Labels = BTreeMap<String, String>;
 
 /// A list of matchers that must all match.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Debug, Clone, Deserialize)]
+#[serde(try_from = "String")]
 pub struct Matchers {
     text: String,
     all: Vec<Matcher>,
@@ -18,65 +25,85 @@ pub struct Matchers {
 
 #[derive(Debug, Clone)]
 struct Matcher {
-    label: String,
-    /// Matches the whole value.
-    pattern: Regex,
-    is_negated: bool,
+    term: Term,
+    /// Matches the whole value. `None` if the value is plain text.
+    pattern: Option<Regex>,
 }
 
 impl Matcher {
+    fn compile(term: &Term, max_memory: usize) -> Result<Self, String> {
+        let build = |pattern: &str| {
+            RegexBuilder::new(pattern).size_limit(max_memory).build().map_err(|error| match error {
+                regex::Error::CompiledTooBig(_) => "the regular expression is too complex",
+                _ => "invalid regular expression",
+            })
+        };
+        // The pattern must be valid on its own, or a parenthesis in it could escape the anchors.
+        let anchored = || build(&term.value).and_then(|_| build(&format!("^(?s:{})$", term.value)));
+        Ok(Self { term: term.clone(), pattern: term.is_regex.then(anchored).transpose()? })
+    }
+
     /// Returns `None` if the label is absent.
     fn test(&self, labels: &Labels) -> Option<bool> {
-        labels.get(&self.label).map(|value| self.accepts(value))
+        labels.get(&self.term.label).map(|value| self.accepts(value))
     }
 
     fn accepts(&self, value: &str) -> bool {
-        self.pattern.is_match(value) != self.is_negated
+        let is_match =
+            self.pattern.as_ref().map_or(self.term.value == value, |pattern| pattern.is_match(value));
+        is_match != self.term.is_negated
     }
 
-    /// Parses the matcher at the start of `text` and returns it with the remaining text.
-    fn parse(text: &str) -> Result<(Self, &str), String> {
-        let end = text.find(|ch: char| !ch.is_ascii_alphanumeric() && ch != '_').unwrap_or(text.len());
-        let (label, rest) = text.split_at(end);
-        let strip = |operator| Some((operator, rest.trim_start().strip_prefix(operator)?));
-        let found = ["=~", "!~", "!=", "="].into_iter().find_map(strip).filter(|_| !label.is_empty());
-        let (operator, rest) = found.ok_or("expected a label followed by =, !=, =~ or !~")?;
-        let (value, rest) = parse_value(rest.trim_start())?;
-        let pattern = if operator.ends_with('~') { value } else { regex::escape(&value) };
-        // The pattern must be valid on its own, or a parenthesis in it could escape the anchors.
-        let pattern = Regex::new(&pattern).and_then(|_| Regex::new(&format!("^(?s:{pattern})$")));
-        let pattern = pattern.map_err(|_| "invalid regular expression")?;
-        Ok((Self { label: label.to_owned(), pattern, is_negated: operator.starts_with('!') }, rest))
+    /// Returns the only value that this matcher accepts, if it is a plain comparison.
+    fn only_value(&self) -> Option<&str> {
+        (!self.term.is_regex && !self.term.is_negated).then_some(&self.term.value)
+    }
+
+    /// Returns whether this matcher accepts any value that is not empty.
+    fn is_wildcard(&self) -> bool {
+        match (self.term.is_regex, self.term.is_negated) {
+            (true, false) => matches!(self.term.value.trim_matches(['^', '(', ')', '$']), ".*" | ".+"),
+            (_, true) => self.term.value.is_empty(),
+            (false, false) => false,
+        }
+    }
+
+    /// Returns whether every alert matches. Each has a name.
+    fn is_always_true(&self) -> bool {
+        self.is_wildcard() && (self.term.label == "alertname" || self.accepts(""))
     }
 }
 
-/// Parses a double-quoted value, or a bare one up to the next comma.
-fn parse_value(text: &str) -> Result<(String, &str), String> {
-    let Some(quoted) = text.strip_prefix('"') else {
-        let (value, rest) = text.split_at(text.find(',').unwrap_or(text.len()));
-        let value = value.trim();
-        // A stray quote or operator would produce a matcher that never matches.
-        if value.is_empty() || value.contains(['"', '\'', '`', '=', ' ']) {
-            return Err("put the value in double quotes".to_owned());
-        }
-        return Ok((value.to_owned(), rest));
-    };
-    let (mut value, mut chars) = (String::new(), quoted.chars());
-    while let Some(ch) = chars.next() {
-        match ch {
-            '"' => return Ok((value, chars.as_str())),
-            '\\' => match chars.next() {
-                Some('n') => value.push('\n'),
-                Some(escaped @ ('"' | '\\')) => value.push(escaped),
-                other => value.extend(std::iter::once('\\').chain(other)),
-            },
-            _ => value.push(ch),
-        }
-    }
-    Err("missing closing quote".to_owned())
+/// Builds the message for a matcher list that is refused.
+pub(super) fn describe_invalid(text: &str, reason: &str) -> String {
+    format!("invalid matcher {:?}: {reason}", text.chars().take(MAX_QUOTED_CHARS).collect::<String>())
 }
 
 impl Matchers {
+    /// The default limit for the compiled size of the regular expressions in one list.
+    pub const MAX_MEMORY: usize = 10 << 20;
+
+    /// Parses a list whose regular expressions compile to at most `max_memory` bytes together.
+    pub fn parse(text: &str, max_memory: usize) -> Result<Self, String> {
+        let parsed = parse_terms(text, &[]).and_then(|terms| Self::compile(text, &terms, max_memory));
+        parsed.map_err(|reason| describe_invalid(text, &reason))
+    }
+
+    /// Fails if a regular expression is invalid, or if the matchers contradict each other.
+    pub(super) fn compile(text: &str, terms: &[Term], max_memory: usize) -> Result<Self, String> {
+        let share = max_memory / terms.iter().filter(|term| term.is_regex).count().max(1);
+        let all = terms.iter().map(|term| Matcher::compile(term, share)).collect::<Result<Vec<_>, _>>()?;
+        for matcher in &all {
+            let Some(value) = matcher.only_value() else { continue };
+            let mut same_label = all.iter().filter(|other| other.term.label == matcher.term.label);
+            if let Some(other) = same_label.find(|other| !other.accepts(value)) {
+                let (first, second) = (&matcher.term, &other.term);
+                return Err(format!("{first} and {second} never match together; use one entry for each"));
+            }
+        }
+        Ok(Self { text: text.trim().to_owned(), all })
+    }
+
     /// Returns whether `labels` match. An absent label has the empty value.
     pub fn matches(&self, labels: &Labels) -> bool {
         self.all.iter().all(|matcher| matcher.test(labels).unwrap_or_else(|| matcher.accepts("")))
@@ -91,32 +118,31 @@ impl Matchers {
     pub(super) fn must_match(&self, known: &Labels) -> bool {
         self.all.iter().all(|matcher| matcher.test(known) == Some(true))
     }
+
+    /// Returns whether these matchers evidently match every alert that `other` matches.
+    pub fn covers(&self, other: &Self) -> bool {
+        let is_implied = |own: &Matcher| {
+            let mut same_label = other.all.iter().filter(|theirs| theirs.term.label == own.term.label);
+            same_label.any(|theirs| {
+                theirs.term == own.term || theirs.only_value().is_some_and(|value| own.accepts(value))
+            })
+        };
+        self.all.iter().all(|own| own.is_always_true() || is_implied(own))
+    }
+
+    /// Returns whether at least one matcher requires particular values of its label.
+    pub(super) fn is_selective(&self) -> bool {
+        self.all
+            .iter()
+            .any(|matcher| !matcher.term.is_negated && !matcher.is_wildcard() && !matcher.accepts(""))
+    }
 }
 
 impl TryFrom<String> for Matchers {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        let invalid =
-            |reason: &str| format!("invalid matcher {text:?}: {reason}, as in 'severity=\"critical\"'");
-        let trimmed = text.trim();
-        let mut rest = trimmed.strip_prefix('{').and_then(|inner| inner.strip_suffix('}')).unwrap_or(trimmed);
-        let mut all = Vec::new();
-        while all.is_empty() || !rest.trim().is_empty() {
-            let (matcher, after) = Matcher::parse(rest.trim_start()).map_err(|reason| invalid(&reason))?;
-            all.push(matcher);
-            rest = match after.trim_start() {
-                "" => "",
-                after => after.strip_prefix(',').ok_or_else(|| invalid("separate matchers with commas"))?,
-            };
-        }
-        Ok(Self { text: trimmed.to_owned(), all })
-    }
-}
-
-impl From<Matchers> for String {
-    fn from(matchers: Matchers) -> Self {
-        matchers.text
+        Self::parse(&text, Self::MAX_MEMORY)
     }
 }
 

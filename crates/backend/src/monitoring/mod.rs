@@ -4,23 +4,23 @@ mod alertmanager;
 mod endpoint;
 mod matcher;
 mod prometheus;
+mod silence_rule;
 
 pub use alertmanager::{Alertmanager, Silence};
 pub use endpoint::{Address, Endpoint};
 pub use matcher::{Labels, Matchers};
 pub use prometheus::{Prometheus, Sample};
+pub use silence_rule::SilenceRule;
 
 use crate::{Cluster, Error, Result};
 use pitstop_domain::Stamp;
-use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Alerts that fire permanently by design.
 const ALWAYS_FIRING: [&str; 2] = ["Watchdog", "InfoInhibitor"];
 
 /// The monitoring settings of a cluster. Contains no secrets.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Monitoring {
     pub prometheus: Option<Endpoint>,
     pub alertmanager: Option<Endpoint>,
@@ -29,8 +29,9 @@ pub struct Monitoring {
     pub ignore: Vec<Matchers>,
     /// Whether to silence the alerts of the node under maintenance.
     pub silence: bool,
+    /// Which alerts those are. If this is empty, they are the ones whose `node` or `instance` label is the node.
+    pub silence_rules: Vec<SilenceRule>,
     /// How long a run waits for blocking alerts to resolve.
-    #[serde(rename = "timeout_seconds", with = "pitstop_domain::time::seconds")]
     pub timeout: Duration,
 }
 

@@ -4,12 +4,11 @@
 //! cannot remove them.
 
 use super::Safeguard;
+use super::monitoring::StoredMonitoring;
 use super::slot::{SpecArgs, SpecSlot, SpecValue};
 use crate::CommandSpec;
 use crate::health::{Bounds, HealthCheck, HealthOptions, disrupts_nodes};
-use pitstop_backend::monitoring::{Endpoint, Monitoring};
 use pitstop_domain::Plan;
-use pitstop_domain::text::{join, prefixed};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ use std::time::Duration;
 #[serde(default)]
 pub(super) struct HealthSpec {
     checks: Vec<StoredCheck>,
-    monitoring: Monitoring,
+    monitoring: StoredMonitoring,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,19 +62,6 @@ impl StoredCheck {
     }
 }
 
-fn endpoint_item(name: &str, endpoint: &Endpoint) -> String {
-    format!("{name}: {}", endpoint.address)
-}
-
-fn alerts_item(monitoring: &Monitoring) -> Option<String> {
-    let ignore = (!monitoring.ignore.is_empty()).then(|| join(&monitoring.ignore, " or "));
-    let item =
-        format!("blocking alerts: {}{}", join(&monitoring.block_on, " or "), prefixed(", except ", ignore));
-    (!monitoring.block_on.is_empty()).then_some(item)
-}
-
-const SILENCE_ITEM: &str = "silencing the alerts of each node under maintenance";
-
 /// The result of a merge.
 #[derive(Default)]
 pub(super) struct HealthMerge {
@@ -85,6 +71,8 @@ pub(super) struct HealthMerge {
     pub(super) missing: Vec<String>,
     /// Local values that the run's own replace.
     pub(super) ignored: Vec<String>,
+    /// Anything else that the user should know.
+    pub(super) notes: Vec<String>,
 }
 
 impl HealthSpec {
@@ -95,7 +83,7 @@ impl HealthSpec {
         }
         Self {
             checks: options.checks.iter().map(StoredCheck::new).collect(),
-            monitoring: options.monitoring.clone(),
+            monitoring: StoredMonitoring::new(&options.monitoring),
         }
     }
 
@@ -115,15 +103,12 @@ impl HealthSpec {
 
     /// Lists the checks, the blocking alerts and the silencing.
     pub(super) fn safeguards(&self) -> Vec<Safeguard> {
-        let key = "[cluster.CONTEXT.monitoring]";
         let check = |check: &StoredCheck| {
             let name = format!("health check {}", check.name);
             let value = check.item().strip_prefix(&name).unwrap_or_default().trim().to_owned();
             Safeguard::new(name, "[[health_check]]", value)
         };
-        let alerts = alerts_item(&self.monitoring).map(|item| Safeguard::new("alert check", key, item));
-        let silence = self.monitoring.silence.then(|| Safeguard::new("silencing of alerts", key, "true"));
-        self.checks.iter().map(check).chain(alerts).chain(silence).collect()
+        self.checks.iter().map(check).chain(self.monitoring.safeguards()).collect()
     }
 
     /// Sets the values for rebuilding a plan. They must not be executed.
@@ -133,7 +118,7 @@ impl HealthSpec {
     pub(super) fn apply_for_planning(&self, options: &mut HealthOptions, has_local_checks: bool) {
         let local =
             std::mem::replace(&mut options.checks, self.checks.iter().map(StoredCheck::to_check).collect());
-        options.monitoring = self.monitoring.clone();
+        options.monitoring = self.monitoring.for_planning();
         if has_local_checks && options.checks.is_empty() {
             options.checks.push(local.into_iter().next().unwrap_or_default());
         }
@@ -161,37 +146,7 @@ impl HealthSpec {
             options.checks.push(check);
         }
         options.checks.append(&mut local_checks);
-        self.merge_monitoring(&mut options.monitoring, is_own, &mut merge);
+        self.monitoring.merge(&mut options.monitoring, is_own, &mut merge);
         merge
-    }
-
-    fn merge_monitoring(&self, local: &mut Monitoring, is_own: bool, merge: &mut HealthMerge) {
-        let stored = &self.monitoring;
-        for (name, stored, local) in [
-            ("Prometheus", &stored.prometheus, &mut local.prometheus),
-            ("Alertmanager", &stored.alertmanager, &mut local.alertmanager),
-        ] {
-            let Some(stored) = stored else { continue };
-            let item = endpoint_item(name, stored);
-            let is_local = local.as_ref().is_some_and(|local| local.address == stored.address);
-            if !is_local && !is_own && (stored.token_file.is_some() || stored.ca.is_some()) {
-                merge.missing.push(format!(
-                    "{item}; it needs a token or CA file, so set [cluster.CONTEXT.monitoring]"
-                ));
-            } else if !is_local {
-                merge.ignored.extend(local.replace(stored.clone()).map(|local| endpoint_item(name, &local)));
-            }
-            merge.required.push((item, is_local));
-        }
-        if let Some(item) = alerts_item(stored) {
-            let is_local = (&local.block_on, &local.ignore) == (&stored.block_on, &stored.ignore);
-            merge.ignored.extend(alerts_item(local).filter(|_| !is_local));
-            merge.required.push((item, is_local));
-            (local.block_on, local.ignore, local.timeout) =
-                (stored.block_on.clone(), stored.ignore.clone(), stored.timeout);
-        }
-        if stored.silence {
-            merge.required.push((SILENCE_ITEM.to_owned(), std::mem::replace(&mut local.silence, true)));
-        }
     }
 }

@@ -8,6 +8,7 @@ mod details;
 mod health;
 mod history;
 mod legacy;
+mod monitoring;
 mod rebuild;
 mod restore;
 mod safeguards;

@@ -270,6 +270,7 @@ impl SpecMerge<'_> {
         }
         self.out.settings.service.health = options;
         self.missing.extend(merged.missing);
+        self.out.review.details.extend(merged.notes);
         for (item, is_local) in merged.required {
             self.require(item, is_local);
         }
