@@ -308,6 +308,9 @@ pub enum RunChange {
         step: usize,
         text: String,
         warn: bool,
+        /// Whether this is a line of a command's output, which is never stored in the cluster.
+        #[serde(default, rename = "output", skip_serializing_if = "std::ops::Not::not")]
+        is_output: bool,
     },
     StepEnded {
         step: usize,

@@ -5,6 +5,10 @@
 //! prefixes, long base64 strings). Plain hexadecimal strings are kept because UIDs, boot IDs and image digests look the
 //! same.
 
+mod output;
+
+pub use output::OutputFilter;
+
 /// The placeholder that replaces a secret.
 pub const REDACTED: &str = "[removed]";
 

@@ -137,7 +137,7 @@ impl RunContext {
     pub async fn sync_journal_copy(&self, step: usize, is_required: bool) {
         let Some(copier) = self.copier.get() else { return };
         if let Some(text) = copier.copy(self.renewer().as_deref(), is_required).boxed().await {
-            self.events.emit(RunChange::Noted { step, text, warn: true }).await;
+            self.events.emit(RunChange::Noted { step, text, warn: true, is_output: false }).await;
         }
         if let Some(text) = copier.take_deletions() {
             self.events.note(step, text).await;

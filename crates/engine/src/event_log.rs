@@ -53,12 +53,12 @@ impl EventLog {
 
     /// Adds an informational message about `step` to the run's log.
     pub async fn note(&self, step: usize, text: impl Into<String>) {
-        self.emit(RunChange::Noted { step, text: text.into(), warn: false }).await;
+        self.emit(RunChange::Noted { step, text: text.into(), warn: false, is_output: false }).await;
     }
 
     /// Adds a warning about `step` to the run's log.
     pub async fn warn(&self, step: usize, text: impl Into<String>) {
-        self.emit(RunChange::Noted { step, text: text.into(), warn: true }).await;
+        self.emit(RunChange::Noted { step, text: text.into(), warn: true, is_output: false }).await;
     }
 
     /// Emits a step's progress. The update is dropped if the channel is full, since the next one supersedes it.

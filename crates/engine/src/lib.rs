@@ -32,6 +32,7 @@ pub mod needed;
 pub mod node_cache;
 pub mod observed_state;
 pub mod outage;
+mod output;
 pub mod overrides;
 pub mod plan_input;
 pub mod platform;

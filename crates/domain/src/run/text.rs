@@ -116,7 +116,7 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
         RunChange::Deleted { step, pods } => {
             LogEntry::for_step(*step, describe_deleted_pods(pods)).into_detail()
         }
-        RunChange::Noted { step, text, warn } => LogEntry::for_step(*step, text).warn_if(*warn),
+        RunChange::Noted { step, text, warn, .. } => LogEntry::for_step(*step, text).warn_if(*warn),
         RunChange::StepEnded { step, outcome, took_ms } => step_ended_entry(*step, outcome, *took_ms),
         RunChange::Decided { step, command, by } => {
             let entry =

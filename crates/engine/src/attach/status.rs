@@ -66,11 +66,11 @@ pub(super) fn is_progress(event: &RunEvent) -> bool {
     topic(event).is_some()
 }
 
-/// Returns whether an event is only of use to the run's report.
-fn is_for_report(event: &RunEvent) -> bool {
+/// Returns whether an event is only of use to the run's report, or has output that must not be stored in the cluster.
+fn is_withheld(event: &RunEvent) -> bool {
     match &event.change {
-        RunChange::Child { child, .. } => is_for_report(child),
-        change => matches!(change, RunChange::Forecast { .. }),
+        RunChange::Child { child, .. } => is_withheld(child),
+        change => matches!(change, RunChange::Forecast { .. } | RunChange::Noted { is_output: true, .. }),
     }
 }
 
@@ -83,7 +83,7 @@ impl Status {
     /// Applies `event` to the view and retains it.
     pub(super) fn record(&mut self, event: &RunEvent) {
         self.view.apply(event);
-        if is_for_report(event) {
+        if is_withheld(event) {
             return;
         }
         if let Some(current) = topic(event) {

@@ -377,7 +377,11 @@ impl<'a> Drain<'a> {
         }
         let messages: Vec<_> = self.drains.iter_mut().flat_map(|drain| drain.log.drain(..)).collect();
         for (text, warn) in messages {
-            self.ctx.shared.events.emit(RunChange::Noted { step: self.ctx.index, text, warn }).await;
+            self.ctx
+                .shared
+                .events
+                .emit(RunChange::Noted { step: self.ctx.index, text, warn, is_output: false })
+                .await;
         }
     }
 

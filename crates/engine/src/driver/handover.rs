@@ -36,12 +36,13 @@ impl Driver {
         let change = match Box::pin(copier.copy(shared.renewer().as_deref(), true)).await {
             // The runner reports who continues: its Job's next pod, or a person.
             None if self.is_in_job() => {
-                RunChange::Noted { step, text: "handed over".to_owned(), warn: false }
+                RunChange::Noted { step, text: "handed over".to_owned(), warn: false, is_output: false }
             }
             None => RunChange::Noted {
                 step,
                 text: format!("handed over; to resume it, run: {resume}"),
                 warn: false,
+                is_output: false,
             },
             Some(reason) => {
                 RunChange::Held { step, why: format!("the handover failed: {reason}"), is_repeat: false }

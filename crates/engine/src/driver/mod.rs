@@ -261,7 +261,7 @@ impl Driver {
         if let Some(message) = self.shared.find_new_owner().await {
             // The leftover changes now belong to whoever resumed the run.
             let text = taken_over_failure(&message).to_line();
-            self.shared.events.emit(RunChange::Noted { step, text, warn: true }).await;
+            self.shared.events.emit(RunChange::Noted { step, text, warn: true, is_output: false }).await;
             let end =
                 RunChange::Finished { state: RunState::Interrupted, left: Vec::new(), open: Vec::new() };
             return self.shared.events.emit(end).await;

@@ -9,6 +9,7 @@ use super::etcd::{cluster_prefix, hosts_no_member, latest_view, member_offender,
 use super::input::unavailable;
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use crate::Backends;
+use crate::output::excerpt;
 use futures::FutureExt;
 use pitstop_backend::host::Via;
 use pitstop_backend::{Hosts, local};
@@ -151,7 +152,8 @@ async fn run_check(backends: &Backends, row: &NodeRow) -> Option<Result<(i32, Ve
         Ok(argv) => local::run_check(&argv, check.timeout).await,
         Err(error) => Err(error),
     };
-    Some(result.map_err(Failure::from))
+    let masked = |lines: Vec<String>| lines.iter().map(|line| excerpt(&[line], "")).collect();
+    Some(result.map(|(status, lines)| (status, masked(lines))).map_err(Failure::from))
 }
 
 /// Checks that the node's kubelet, host, power state and API server show no sign of life.

@@ -172,7 +172,7 @@ async fn run_command(
 ) -> Result<Observation, Failure> {
     let argv = expand_command(backends, &check.args, target)?;
     let (status, lines) = local::run_check(&argv, check.command_timeout).await?;
-    let output: String = lines.join("; ").chars().take(MAX_OUTPUT_CHARS).collect();
+    let output = crate::output::excerpt(&lines, "; ");
     let result = format!("exited {status}{}{output}", if output.is_empty() { "" } else { ": " });
     match status {
         0 => Ok(Ok(result)),

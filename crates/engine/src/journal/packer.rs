@@ -1,7 +1,7 @@
 //! Packs the journals of a run and of a roll's node runs into one blob for storage in the cluster.
 //!
-//! The blob is the gzipped text of the files, each starting with its header, with secrets and superseded lines removed.
-//! Every write sends all of it to etcd, so history that a resume does not need is included only as far as it is cheap.
+//! The blob is the gzipped text of the files, each starting with its header, without secrets, command output and superseded
+//! lines. Every write sends all of it to etcd, so history that a resume does not need is included only as far as it is cheap.
 //! New journal lines are read only once.
 
 use super::import::MAX_LINE_MEMORY;
@@ -145,6 +145,7 @@ impl JournalPart {
         let event = &value["event"];
         let is_taint = |key: &str| key.starts_with("mark ") || key.starts_with("unmark ");
         let priority = match (value["line"].as_str(), event["event"].as_str()) {
+            (_, Some("noted")) if event["output"] == true => return,
             (Some("intent" | "result"), _)
                 if self.node_names.len() >= MANY_NODES && value["change"].as_str().is_some_and(is_taint) =>
             {

@@ -166,8 +166,11 @@ fn copy_removes_secrets_and_preserves_run() {
     ];
     let dir = tempfile::tempdir().unwrap();
     let journal = started_journal(dir.path());
-    let note =
-        |text: String| journal.write_event(&event(RunChange::Noted { step: 0, text, warn: false })).unwrap();
+    let note = |text: String| {
+        journal
+            .write_event(&event(RunChange::Noted { step: 0, text, warn: false, is_output: false }))
+            .unwrap()
+    };
     note(format!("password={} and Authorization: Bearer {}", PLANTED[0], PLANTED[1]));
     note(format!("kubeadm join --token {}", PLANTED[2]));
     note(format!("-----BEGIN RSA PRIVATE KEY-----\n{}", PLANTED[3]));
@@ -196,7 +199,9 @@ fn pack_drops_timeline_before_failing_on_size() {
     let journal = started_journal(dir.path());
     for number in 0..2000_u32 {
         let text = format!("{:x}", number.wrapping_mul(2_654_435_761));
-        journal.write_event(&event(RunChange::Noted { step: 0, text, warn: false })).unwrap();
+        journal
+            .write_event(&event(RunChange::Noted { step: 0, text, warn: false, is_output: false }))
+            .unwrap();
     }
     let mut packer = JournalPacker::new(dir.path(), &"r1".into());
     let all = packer.pack(usize::MAX).unwrap();

@@ -1,6 +1,7 @@
 //! Runs a roll's user-defined command locally for one node, instead of rebooting the node.
 
 use super::patch::{log_output, run_logged};
+use crate::output::excerpt;
 use crate::text::join;
 use crate::{Backends, Checkpoint, CommandSpec, PlanInput, StepContext, StepResult};
 use pitstop_backend::clock::now;
@@ -108,7 +109,7 @@ pub async fn run_guard(
             continue;
         }
         let (status, lines) = local::run_check(&argv, command.timeout).await?;
-        let (command_line, lines) = (redact(&shell::join(&argv)), lines.join(" | "));
+        let (command_line, lines) = (redact(&shell::join(&argv)), excerpt(&lines, " | "));
         if status != 0 {
             return Err(failure!(
                 Denied,

@@ -4,6 +4,7 @@ mod execution;
 
 use super::boot_id::fetch_boot_id;
 use super::reboot::fetch_node;
+use crate::output::excerpt;
 use crate::{Settings, StepContext, StepResult};
 use execution::PatchExecution;
 use pitstop_backend::{Error, local};
@@ -33,16 +34,15 @@ pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Option<Step> {
     })
 }
 
-/// Streams a program's output to the log with secrets redacted. Returns the line count and the last line.
+/// Streams a program's output to the log with secrets redacted. Returns the line count and an excerpt of the last line.
 pub(super) async fn log_output(ctx: &StepContext, mut receiver: mpsc::Receiver<String>) -> (usize, String) {
     let (mut lines, mut last_line) = (0, String::new());
     while let Some(line) = receiver.recv().await {
         lines += 1;
-        last_line = redact(&line);
-        ctx.set_status(last_line.clone());
-        ctx.note(last_line.clone()).await;
+        ctx.log_output("", &line).await;
+        last_line = line;
     }
-    (lines, last_line)
+    (lines, excerpt(&[last_line], ""))
 }
 
 /// Runs a local program with its output in the log. Returns its exit status and its last line.

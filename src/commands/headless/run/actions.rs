@@ -75,7 +75,7 @@ impl ActionFormatter {
                 self.waiting_pods.extend(progress.waits.iter().map(|wait| wait.pod.name.to_string()));
                 self.blocked_lines(run, event.at)
             }
-            RunChange::Noted { step, text, warn } => self.note(run, *step, text, *warn, event.at),
+            RunChange::Noted { step, text, warn, .. } => self.note(run, *step, text, *warn, event.at),
             RunChange::GateRead { step, gate } => {
                 let Verdict::Accepted(reason) = &gate.verdict else { return Vec::new() };
                 let name = check_label(&gate.name);

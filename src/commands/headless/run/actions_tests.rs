@@ -38,7 +38,7 @@ impl Harness {
     }
 
     fn note(&mut self, text: &str, warn: bool) -> String {
-        self.emit(0, RunChange::Noted { step: 0, text: text.to_owned(), warn })
+        self.emit(0, RunChange::Noted { step: 0, text: text.to_owned(), warn, is_output: false })
     }
 
     fn end(&mut self, outcome: Outcome) -> String {

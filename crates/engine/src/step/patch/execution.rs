@@ -1,6 +1,7 @@
 //! One execution of the patch command: started at most once, and followed to its end by whichever process drives the run.
 
 use crate::StepContext;
+use crate::output::excerpt;
 use crate::step::reboot::require_hosts;
 use crate::step::{node_check, recheck};
 use futures::FutureExt as _;
@@ -124,8 +125,7 @@ impl<'a> PatchExecution<'a> {
             let status = self.poll(offset).await?;
             offset = status.offset;
             for line in splitter.push(&status.output, status.process != PatchProcess::Running) {
-                ctx.note(line.clone()).await;
-                ctx.set_status(line.clone());
+                ctx.log_output("", &line).await;
                 // a line that was shown while unfinished is quoted only once
                 tail.pop_if(|unfinished: &mut String| line.starts_with(unfinished.as_str()));
                 tail.push(line);
@@ -193,7 +193,7 @@ impl<'a> PatchExecution<'a> {
         let log = format!("{}/log on the host", patch_directory(&self.name));
         if !tail.is_empty() {
             let lines: Vec<&str> = tail.iter().map(|line| line.trim().trim_end_matches(':')).collect();
-            failure = failure.with_cause(format!("{log} ends with \"{}\"", lines.join(" | ")));
+            failure = failure.with_cause(format!("{log} ends with \"{}\"", excerpt(&lines, " | ")));
         }
         failure
     }

@@ -2,6 +2,7 @@
 //! reattach to it.
 
 use crate::StepContext;
+use crate::output::excerpt;
 use crate::step::reboot::require_hosts;
 use pitstop_backend::host::{Unit, unit_name};
 use pitstop_domain::secret::redact;
@@ -57,10 +58,7 @@ pub(super) async fn run_with_output(
             ctx.retry("querying the host", fetch_unit).await?.ok_or_else(|| Unit::missing_error(row))?;
         let lines = ctx.retry("reading command output", || hosts.fetch_unit_log(row, &unit)).await?;
         for line in lines.iter().skip(logged) {
-            ctx.note(format!("{prefix}{line}")).await;
-        }
-        if let Some(last) = lines.get(logged..).and_then(<[String]>::last) {
-            ctx.set_status(format!("{prefix}{last}"));
+            ctx.log_output(&prefix, line).await;
         }
         logged = logged.max(lines.len());
         if let Some(status) = unit.exit_code {
@@ -105,8 +103,8 @@ fn check_exit_status(
         relevant = lines.iter().map(String::as_str).collect();
     }
     let start = relevant.len().saturating_sub(MAX_ERROR_LINES);
-    let failure =
-        failure.with_causes(relevant[start..].iter().map(|line| format!("output: {}", line.trim())));
+    let failure = failure
+        .with_causes(relevant[start..].iter().map(|line| format!("output: {}", excerpt(&[line.trim()], ""))));
     Err(match diagnosis {
         Some((_, state, hint)) => failure.with_cause(format!("{} {state}", row.name)).with_hint(hint),
         None => failure.with_cause(format!("the state of {} is unknown", row.name)).with_hint(format!(
