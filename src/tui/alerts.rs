@@ -3,7 +3,7 @@
 use crate::domain::finding::{Finding, collect_findings};
 use crate::domain::{Gate, Offender, Verdict};
 use crate::engine::Backends;
-use crate::engine::health::check_alerts;
+use crate::engine::health::sample_alerts;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Keeps `findings` up to date. Returns immediately if no alerts are configured to block.
 pub(super) async fn poll(backends: Backends, findings: Arc<Mutex<Vec<Finding>>>) {
-    while let Some(gate) = check_alerts(&backends).await {
+    while let Some(gate) = sample_alerts(&backends).await {
         *findings.lock() = to_findings(gate);
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -1,6 +1,7 @@
 //! Tests health checks, alerts and silences against real Prometheus and Alertmanager servers.
 
 mod recipes;
+mod replicas;
 mod silences;
 
 use crate::ports::free_port;

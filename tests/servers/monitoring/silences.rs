@@ -144,3 +144,79 @@ async fn only_a_persons_silence_excuses_an_alert() {
     }
     assert_eq!(server.silences().len(), 1);
 }
+
+#[test]
+fn listed_silences_cover_ceph_spare_other_clusters_and_end_with_an_abort() {
+    let (server, served) = (Server::alertmanager(), ServedCluster::start("minimal"));
+    let config = served.sim_dir().join("config.toml");
+    let original = std::fs::read_to_string(&config).expect("a configuration");
+    let monitoring =
+        format!("{original}\n[cluster.pitstop-sim.monitoring]\nalertmanager = '{}'\n", server.url());
+    let rules =
+        r#"['node="{node}",cluster!="us"', 'instance=~"{address}:.+"', 'alertname=~"Ceph(OSD|Mon)Down"']"#;
+    // The hook ends with the process that started it.
+    let hook = "['/bin/sh', '-c', 'while kill -0 $PPID; do sleep 0.2; done']";
+    let text = format!("{monitoring}silence = {rules}\n[cluster.pitstop-sim.around]\nbefore_node = {hook}");
+    std::fs::write(&config, text).expect("a file");
+
+    let mut command = served.command();
+    let run = Process(
+        command.args(["reboot", "worker-1", "--yes"]).stdout(Stdio::null()).spawn().expect("pitstop"),
+    );
+    wait_until("the node is silenced", || server.silences().len() == 3);
+    server.fire("OwnNode", "node", "worker-1");
+    server.fire("OwnInstance", "instance", "127.10.1.11:9100");
+    server.fire("CephOSDDown", "ceph_daemon", "osd.1");
+    let foreign = json!([{"labels": {"alertname": "OtherCluster", "node": "worker-1", "cluster": "us"}}]);
+    server.request("POST", "/api/v2/alerts", &foreign.to_string()).expect("accepted");
+    let alerts = server.list("/api/v2/alerts");
+    let active = alerts.iter().filter(|alert| alert["status"]["state"] != "suppressed");
+    assert_eq!(active.map(|alert| &alert["labels"]["alertname"]).collect::<Vec<_>>(), ["OtherCluster"]);
+    drop(run);
+
+    // The abort finds the silences although the configuration no longer has them.
+    std::fs::write(&config, monitoring).expect("a file");
+    let comment = server.list("/api/v2/silences")[0]["comment"].as_str().expect("a comment").to_owned();
+    let abort = ["runs", "abort", comment.rsplit(' ').next().expect("the run ID"), "--yes"];
+    let output = served.command().args(abort).output().expect("pitstop");
+    assert!(output.status.success() && server.silences().is_empty(), "{output:?}");
+}
+
+#[tokio::test]
+async fn a_persons_silence_excuses_an_alert_that_is_pending_since_a_restart() {
+    let (alertmanager, port) = (Server::alertmanager(), crate::ports::free_port());
+    let config = format!(
+        "global: {{scrape_interval: 1s, evaluation_interval: 1s, external_labels: {{cluster: eu}}}}\n\
+         rule_files: [rules.yml]\nscrape_configs: [{{job_name: self, static_configs: [{{targets: ['127.0.0.1:{port}']}}]}}]"
+    );
+    let rules = "groups: [{name: g, rules: [{alert: Down, expr: vector(1), for: 15m, labels: {severity: critical}}]}]";
+    let files = [("config.yml", config.as_str()), ("rules.yml", rules)];
+    let prometheus = Server::start("prometheus", port, &files, &["--storage.tsdb.path=data"]);
+    let silence = |cluster: &str, author: &str| {
+        let matcher = |name: &str, value: &str| json!({"name": name, "value": value, "isRegex": true});
+        let body = json!({
+            "matchers": [matcher("alertname", "Do.n"), matcher("cluster", cluster)], "createdBy": author, "comment": "known",
+            "startsAt": rfc3339(ago(Duration::from_mins(1))), "endsAt": rfc3339(now().plus(Duration::from_hours(1))),
+        });
+        alertmanager.request("POST", "/api/v2/silences", &body.to_string()).expect("created");
+    };
+    let mut env = TestEnv::new("minimal");
+    let (first, second) = (prometheus.url(), alertmanager.url());
+    let text = format!(
+        "[cluster.'*'.monitoring]\nprometheus = '{first}'\nalertmanager = '{second}'\nblock_on = ['severity=critical']"
+    );
+    env.backends.settings.service.health = options(env.dir.path(), &text);
+
+    silence("us", "bob");
+    silence("eu", "pitstop");
+    for polls in 0.. {
+        let gate = check_alerts(&env.backends).await.expect("a result");
+        assert!(gate.verdict == Verdict::Unknown && polls < super::MAX_POLLS, "{gate:?}");
+        if gate.evidence.contains("pending since the server started") {
+            break;
+        }
+        tokio::time::sleep(super::POLL).await;
+    }
+    silence("eu", "bob");
+    super::wait_for_verdict(&env.backends, Verdict::Passed, Some(Verdict::Failed)).await;
+}

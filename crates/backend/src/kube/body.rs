@@ -1,6 +1,7 @@
 //! Reads response bodies as they arrive, decompressing those that the server sent with gzip.
 
 use super::request::ApiRequest;
+use super::service::MAX_SERVICE_BYTES;
 use super::transport::{connection_lost_error, next_chunk};
 use super::{ClusterInner, api_error};
 use crate::{Error, Result};
@@ -100,7 +101,8 @@ fn decompression_error(request: &ApiRequest, error: &io::Error) -> Error {
 impl ClusterInner {
     /// Reads a body to its end. Fails if the server is silent for the request's timeout.
     pub(super) async fn read_body(&self, request: &ApiRequest, response: Response<Body>) -> Result<Vec<u8>> {
-        let mut reader = BodyReader::new(response);
+        let limit = if request.is_proxied { MAX_SERVICE_BYTES } else { MAX_BODY_BYTES };
+        let mut reader = BodyReader::with_limit(response, limit);
         while self.with_timeout(request, reader.advance(request)).await? {
             if let Some(next) = &request.continue_sender {
                 next.scan(reader.buffer());

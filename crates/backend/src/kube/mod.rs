@@ -90,6 +90,7 @@ pub use owners::BudgetDetail;
 pub use pitstop_rows::Attachment;
 pub use refusal::RefusalClass;
 pub use run_status::StatusObject;
+pub(crate) use service::MAX_SERVICE_BYTES;
 pub use survey::{NotReadyCount, ReadyEndpoint};
 pub use temporary::{AutoscalerMinimum, ScaleObject};
 

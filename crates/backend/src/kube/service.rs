@@ -8,6 +8,15 @@ use http::Method;
 use serde_json::Value;
 use std::time::Duration;
 
+/// The limit for a response from a server other than the API server, whether or not the API server relays it.
+pub(crate) const MAX_SERVICE_BYTES: usize = 64 << 20;
+
+/// Distinguishes the API server's own errors from those of a Service.
+#[derive(serde::Deserialize)]
+struct KindOnly {
+    kind: String,
+}
+
 impl Cluster {
     /// Sends a GET for `path` to a Service, given as `name:port` or `https:name:port`. Returns the status code and up
     /// to `max_bytes` of the body.
@@ -57,7 +66,7 @@ impl Cluster {
         };
         request.is_proxied = true;
         let (code, body) = self.inner.execute_raw(&request).await?;
-        if code >= 400 && serde_json::from_slice::<Value>(&body).is_ok_and(|json| json["kind"] == "Status") {
+        if code >= 400 && serde_json::from_slice::<KindOnly>(&body).is_ok_and(|json| json.kind == "Status") {
             return Err(api_error::from_response(&request, code, None, &body, &self.inner.identity));
         }
         Ok((code, body))

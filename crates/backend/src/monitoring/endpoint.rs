@@ -3,6 +3,7 @@
 use crate::error::root_cause;
 use crate::http::tls::{client_config, config_builder};
 use crate::http::{PooledClient, USER_AGENT};
+use crate::kube::MAX_SERVICE_BYTES;
 use crate::{Cluster, Error, Result};
 use http::{HeaderValue, Method, Request, header};
 use http_body_util::{BodyExt as _, Limited};
@@ -17,8 +18,8 @@ use std::time::Duration;
 use zeroize::Zeroizing;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
-const MAX_BODY_BYTES: usize = 64 << 20;
 const MAX_ERROR_CHARS: usize = 200;
+const MAX_ERROR_BYTES: usize = 64 << 10;
 
 /// An `http(s)://` or `service://` address with an optional path prefix. It never contains credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -157,7 +158,7 @@ impl Endpoint {
         let response = client.send(request).await;
         let response = response.map_err(|error| Error::unreachable(op, &self.address, root_cause(&error)))?;
         let code = response.status().as_u16();
-        let body = Limited::new(response.into_body(), MAX_BODY_BYTES).collect().await;
+        let body = Limited::new(response.into_body(), MAX_SERVICE_BYTES).collect().await;
         Ok((code, body.map_err(|error| Error::unreachable(op, &self.address, error))?.to_bytes().into()))
     }
 }
@@ -176,6 +177,7 @@ fn read_token(file: &Path) -> Result<HeaderValue, String> {
 
 /// Extracts the explanation from an error response, which is a JSON object, a JSON string or plain text.
 fn error_text(body: &[u8]) -> Option<String> {
+    let body = &body[..body.len().min(MAX_ERROR_BYTES)];
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
     let plain = String::from_utf8_lossy(body);
     let text = [&json["error"], &json["message"], &json].into_iter().find_map(Value::as_str);

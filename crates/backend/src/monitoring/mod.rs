@@ -2,17 +2,22 @@
 
 mod alertmanager;
 mod endpoint;
+mod filter;
 mod matcher;
 mod prometheus;
+mod replicas;
 mod silence_rule;
 
 pub use alertmanager::{Alertmanager, Silence};
 pub use endpoint::{Address, Endpoint};
 pub use matcher::{Labels, Matchers};
 pub use prometheus::{Prometheus, Sample};
+pub use replicas::Coverage;
 pub use silence_rule::SilenceRule;
 
 use crate::{Cluster, Error, Result};
+use alertmanager::ReceivedAlerts;
+use filter::{AlertFilter, AlertIndex};
 use pitstop_domain::Stamp;
 use std::time::Duration;
 
@@ -47,11 +52,6 @@ impl Alert {
     pub fn name(&self) -> &str {
         self.labels.get("alertname").map_or("unnamed", String::as_str)
     }
-
-    /// Returns whether `other` is this alert, possibly with the external labels that Prometheus adds when it sends one.
-    fn is_sent_as(&self, other: &Self) -> bool {
-        self.labels.iter().all(|(name, value)| other.labels.get(name) == Some(value))
-    }
 }
 
 impl Monitoring {
@@ -71,36 +71,35 @@ impl Monitoring {
         any(&self.block_on) && !any(&self.ignore) && !is_permanent
     }
 
-    /// Returns whether a rule with these fixed labels can produce a blocking alert.
-    fn may_block(&self, fixed: &Labels) -> bool {
-        self.block_on.iter().any(|matchers| matchers.may_match(fixed))
-            && !self.ignore.iter().any(|matchers| matchers.must_match(fixed))
-    }
-
     /// Fetches the firing alerts that block maintenance. An alert that a person has silenced does not, but one that
     /// only pitstop has silenced does.
     ///
-    /// Fails if a server is unavailable, or if it reports no such alert but has not been running long enough to know.
-    pub async fn fetch_blocking_alerts(&self, cluster: &Cluster) -> Result<Vec<Alert>> {
-        let (prometheus, alertmanager) = (self.prometheus(cluster), self.alertmanager(cluster));
-        let rules = match &prometheus {
-            Some(prometheus) => prometheus.fetch_alerts(self).await?,
-            None => None,
+    /// Fails if a server is unavailable, or if it reports no such alert but its data may be incomplete.
+    pub async fn fetch_blocking_alerts(&self, cluster: &Cluster, coverage: Coverage) -> Result<Vec<Alert>> {
+        let alertmanager = self.alertmanager(cluster);
+        let ReceivedAlerts { mut blocking, silenced, silences } = match &alertmanager {
+            Some(alertmanager) => alertmanager.fetch_alerts(self, coverage).await?,
+            None => ReceivedAlerts::default(),
         };
-        let (mut blocking, silenced) = match &alertmanager {
-            Some(alertmanager) => alertmanager.fetch_alerts().await?,
-            None => Default::default(),
-        };
-        blocking.retain(|alert| self.blocks(&alert.labels));
-        for alert in rules.iter().flat_map(|rules| &rules.firing) {
-            if !blocking.iter().chain(&silenced).any(|other| alert.is_sent_as(other)) {
-                blocking.push(alert.clone());
-            }
+        // Once an alert blocks, the other replicas cannot change the result.
+        let coverage = if blocking.is_empty() { coverage } else { Coverage::AnyReplica };
+        let (mut rules, mut external) = (None, None);
+        if let Some(prometheus) = self.prometheus(cluster) {
+            external = prometheus.fetch_external_labels().await?;
+            let silenced = AlertIndex::new(&silenced);
+            let filter =
+                AlertFilter { monitoring: self, external: external.clone(), silences: &silences, silenced };
+            rules = prometheus.fetch_alerts(&filter, coverage).await?;
+        }
+        if let Some(rules) = &mut rules {
+            let (received, external) = (AlertIndex::new(&blocking), external.unwrap_or_default());
+            rules.firing.retain(|alert| !received.contains(&alert.labels, &external));
+            blocking.append(&mut rules.firing);
         }
         if blocking.is_empty() {
             match (rules, alertmanager) {
                 (Some(rules), _) => rules.incomplete.map_or(Ok(()), Err)?,
-                (None, Some(alertmanager)) => alertmanager.ensure_warmed_up().await?,
+                (None, Some(alertmanager)) => alertmanager.ensure_warmed_up(coverage).await?,
                 (None, None) => {
                     return Err(Error::unexpected(
                         "read alerts from",

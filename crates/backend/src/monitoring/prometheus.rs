@@ -1,12 +1,19 @@
 //! Reads queries and alerts from Prometheus, and detects a server that has restarted too recently to be believed.
 
-use super::{Alert, Endpoint, Labels, Monitoring};
+mod rules;
+
+use super::filter::AlertFilter;
+use super::{Alert, Coverage, Endpoint, Labels};
 use crate::{Cluster, Error, Result};
+use futures::{FutureExt, StreamExt};
+use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use pitstop_domain::secret::redact;
 use pitstop_domain::time::format_age;
 use pitstop_domain::{FailureKind, Stamp};
+use rules::{Rule, RuleGroups, RuleState};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use std::time::Duration;
 
 const QUERY: &str = "query Prometheus at";
@@ -17,6 +24,11 @@ const MIN_WARM_UP: Duration = Duration::from_secs(10);
 const DISCOVERY_LIMIT: Duration = Duration::from_secs(30);
 /// After this time, a server is assumed to have scraped its targets.
 const MAX_WARM_UP: Duration = Duration::from_mins(3);
+/// The number of queries of one batch that run at the same time.
+const CONCURRENCY: usize = 8;
+const MAX_WARNING_CHARS: usize = 200;
+/// Prometheus 2 lists remarks on a query's style among its warnings, with this prefix.
+const REMARK_PREFIX: &str = "PromQL info:";
 
 /// A client for the Prometheus HTTP API.
 pub struct Prometheus<'a> {
@@ -41,13 +53,53 @@ pub(super) struct RuleAlerts {
 #[derive(Deserialize)]
 struct Response<T> {
     data: T,
+    /// Prometheus and Thanos report a store that did not respond here, and still return the rest.
+    warnings: Option<Vec<String>>,
+    /// VictoriaMetrics sets this instead.
+    #[serde(default, rename = "isPartial")]
+    is_partial: bool,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct QueryData {
+struct QueryData<T> {
     result_type: String,
-    result: serde_json::Value,
+    result: T,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct RuntimeInfo {
+    start_time: String,
+}
+
+#[derive(Deserialize)]
+struct LoadedConfig {
+    yaml: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ConfigFile {
+    global: GlobalConfig,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct GlobalConfig {
+    external_labels: Labels,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Targets {
+    active_targets: Option<Vec<Target>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Target {
+    health: String,
 }
 
 #[derive(Deserialize)]
@@ -57,41 +109,7 @@ struct Series {
     value: (f64, String),
 }
 
-#[derive(Deserialize)]
-struct RuleGroups {
-    groups: Vec<RuleGroup>,
-}
-
-#[derive(Deserialize)]
-struct RuleGroup {
-    /// In seconds.
-    #[serde(default)]
-    interval: f64,
-    rules: Vec<Rule>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Rule {
-    #[serde(rename = "type")]
-    kind: String,
-    name: String,
-    labels: Labels,
-    health: String,
-    last_error: String,
-    last_evaluation: String,
-    alerts: Option<Vec<RuleAlert>>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct RuleAlert {
-    labels: Labels,
-    state: String,
-    active_at: String,
-}
-
-/// When a server started, and the current time by its clock.
+/// When the youngest replica started, and the current time by the clock of any.
 #[derive(Clone, Copy)]
 struct Uptime {
     started: Stamp,
@@ -100,137 +118,182 @@ struct Uptime {
 
 impl Prometheus<'_> {
     async fn get<T: DeserializeOwned>(&self, op: &'static str, path: &str) -> Result<T> {
-        Ok(self.endpoint.get::<Response<T>>(self.cluster, op, path).await?.data)
+        self.decode(op, &self.endpoint.send(self.cluster, op, Method::GET, path, None).await?)
     }
 
-    /// Evaluates an instant query. Fails with [`FailureKind::Local`] if the query is invalid.
-    ///
-    /// Also fails until a restarted server has scraped its targets, because `count(…) or vector(0)` is 0 on an empty disk.
-    pub async fn query(&self, query: &str) -> Result<Vec<Sample>> {
-        // The uptime is read last, so that a restart between the requests cannot go unnoticed.
-        let samples = self.evaluate(query).await?;
-        match self.fetch_uptime().await? {
-            Some(uptime) => self.ensure_scraped(QUERY, uptime).await.map(|()| samples),
-            None => Ok(samples),
+    /// Returns the data of a response. Fails if the server reports that it is incomplete.
+    fn decode<T: DeserializeOwned>(&self, op: &'static str, body: &[u8]) -> Result<T> {
+        let Response { data, warnings, is_partial } = self.endpoint.decode(op, body)?;
+        let warning = warnings.into_iter().flatten().find(|warning| !warning.starts_with(REMARK_PREFIX));
+        if warning.is_none() && !is_partial {
+            return Ok(data);
         }
+        let cause =
+            warning.map(|warning| redact(&warning).chars().take(MAX_WARNING_CHARS).collect::<String>());
+        let error = Error::unexpected(op, &self.endpoint.address, "the response is incomplete");
+        Err(cause.into_iter().fold(error, Error::because))
+    }
+
+    /// Evaluates instant queries on every replica, or until `is_clear` rejects a result. Returns one result for each
+    /// query, which is an error of kind [`FailureKind::Local`] if the query is invalid.
+    ///
+    /// Fails until a restarted replica has scraped its targets, because `count(…) or vector(0)` is 0 on an empty disk.
+    pub async fn query(
+        &self,
+        queries: &[String],
+        is_clear: impl Fn(&[Sample]) -> bool + Send + Sync,
+    ) -> Result<Vec<Result<Vec<Sample>>>> {
+        let read = || {
+            let requests: Vec<_> = queries.iter().map(|query| self.evaluate(query).boxed()).collect();
+            futures::stream::iter(requests).buffered(CONCURRENCY).collect::<Vec<_>>().map(Ok).boxed()
+        };
+        let are_clear = |results: &Vec<Result<Vec<Sample>>>| {
+            results.iter().all(|result| result.as_ref().is_ok_and(|samples| is_clear(samples)))
+        };
+        let coverage = Coverage::AllReplicas;
+        let results = coverage.read(&read, &|| self.fetch_start().boxed(), are_clear).await?;
+        // The uptime is read last, so that a restart between the requests cannot go unnoticed.
+        if results.iter().any(Result::is_ok)
+            && let Some(uptime) = self.fetch_uptime(coverage).await?
+        {
+            self.ensure_scraped(QUERY, uptime, coverage).await?;
+        }
+        Ok(results)
     }
 
     async fn evaluate(&self, query: &str) -> Result<Vec<Sample>> {
         let invalid = |error: Error| Error { kind: FailureKind::Local, ..error }.hint("correct the query");
         let path = format!("/api/v1/query?query={}", utf8_percent_encode(query, NON_ALPHANUMERIC));
-        let data = self.get::<QueryData>(QUERY, &path).await;
-        let data = data.map_err(|error| if error.code == Some(400) { invalid(error) } else { error })?;
-        let unexpected = |reason: String| Error::unexpected(QUERY, &self.endpoint.address, reason);
-        let rows = match data.result_type.as_str() {
-            "vector" => data.result,
-            "scalar" => serde_json::json!([{ "value": data.result }]),
+        let body = self.endpoint.send(self.cluster, QUERY, Method::GET, &path, None).await;
+        let body = body.map_err(|error| if error.code == Some(400) { invalid(error) } else { error })?;
+        let rows = match self.decode::<QueryData<IgnoredAny>>(QUERY, &body)?.result_type.as_str() {
+            "vector" => self.decode::<QueryData<Vec<Series>>>(QUERY, &body)?.result,
+            "scalar" => vec![Series {
+                metric: Labels::new(),
+                value: self.decode::<QueryData<_>>(QUERY, &body)?.result,
+            }],
             other => {
-                return Err(invalid(unexpected(format!("the result is a {other}, not a vector or scalar"))));
+                let reason = format!("the result is a {other}, not a vector or scalar");
+                return Err(invalid(Error::unexpected(QUERY, &self.endpoint.address, reason)));
             }
         };
-        let rows: Vec<Series> =
-            serde_json::from_value(rows).map_err(|error| unexpected(error.to_string()))?;
         let sample =
             |row: Series| Sample { labels: row.metric, value: row.value.1.parse().unwrap_or(f64::NAN) };
         Ok(rows.into_iter().map(sample).collect())
     }
 
-    /// Returns `None` for a compatible server that does not report its start, such as a query frontend.
-    async fn fetch_uptime(&self) -> Result<Option<Uptime>> {
-        let started = match self.get::<serde_json::Value>(QUERY, "/api/v1/status/runtimeinfo").await {
-            Ok(info) => info["startTime"].as_str().and_then(Stamp::parse),
-            Err(error) if matches!(error.code, Some(300..=499 | 501)) => None,
-            Err(error) => return Err(error),
+    /// Fetches a status page. Returns `None` for a compatible server that does not have it, such as a query frontend.
+    async fn fetch_status<T: DeserializeOwned>(&self, page: &str) -> Result<Option<T>> {
+        let path = format!("/api/v1/status/{page}");
+        match self.endpoint.send(self.cluster, QUERY, Method::GET, &path, None).await {
+            Ok(body) => {
+                Ok(self.endpoint.decode::<Response<T>>(QUERY, &body).ok().map(|response| response.data))
+            }
+            // HTTP 408 and 429 say nothing about the page.
+            Err(error) if matches!(error.code, Some(300..=407 | 409..=428 | 501)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn fetch_start(&self) -> Result<Option<Stamp>> {
+        Ok(self
+            .fetch_status::<RuntimeInfo>("runtimeinfo")
+            .await?
+            .and_then(|info| Stamp::parse(&info.start_time)))
+    }
+
+    /// Fetches the labels that the server adds to the alerts that it sends.
+    pub(super) async fn fetch_external_labels(&self) -> Result<Option<Labels>> {
+        let Some(LoadedConfig { yaml }) = self.fetch_status("config").await? else { return Ok(None) };
+        // The scrape configurations that follow can be megabytes long.
+        let mut lines = yaml.lines().skip_while(|line| !line.starts_with("global:"));
+        let global: Vec<&str> =
+            lines.next().into_iter().chain(lines.take_while(|line| line.starts_with(' '))).collect();
+        Ok(serde_saphyr::from_str::<ConfigFile>(&global.join("\n"))
+            .ok()
+            .map(|file| file.global.external_labels))
+    }
+
+    async fn fetch_uptime(&self, coverage: Coverage) -> Result<Option<Uptime>> {
+        let Some(started) = coverage.survey(&|| self.fetch_start().boxed()).await?.latest() else {
+            return Ok(None);
         };
-        let Some(started) = started else { return Ok(None) };
         let time = self.evaluate("time()").await?;
         let now = time.first().map_or(started, |sample| Stamp(0).plus(seconds(sample.value)));
         Ok(Some(Uptime { started, now }))
     }
 
-    async fn ensure_scraped(&self, op: &'static str, uptime: Uptime) -> Result<()> {
+    async fn ensure_scraped(&self, op: &'static str, uptime: Uptime, coverage: Coverage) -> Result<()> {
         let age = uptime.now.since(uptime.started);
         if age >= MAX_WARM_UP {
             return Ok(());
         }
-        let targets: serde_json::Value = self.get(op, "/api/v1/targets?state=active").await?;
-        let targets = targets["activeTargets"].as_array().map_or(&[][..], Vec::as_slice);
-        let required = if targets.is_empty() { DISCOVERY_LIMIT } else { MIN_WARM_UP };
-        if age >= required && targets.iter().all(|target| target["health"] != "unknown") {
+        let has_scraped = || async {
+            let targets: Targets = self.get(op, "/api/v1/targets?state=active").await?;
+            let targets = targets.active_targets.unwrap_or_default();
+            let required = if targets.is_empty() { DISCOVERY_LIMIT } else { MIN_WARM_UP };
+            Ok(age >= required && targets.iter().all(|target| target.health != "unknown"))
+        };
+        if coverage
+            .read(&|| has_scraped().boxed(), &|| self.fetch_start().boxed(), |is_done| *is_done)
+            .await?
+        {
             return Ok(());
         }
         let message = format!("it started {} ago and is still collecting its first samples", format_age(age));
         Err(Error::unexpected(op, &self.endpoint.address, message))
     }
 
-    /// Fetches the alerts that block according to `filter`. Returns `None` if the server has no alerting rules.
-    pub(super) async fn fetch_alerts(&self, filter: &Monitoring) -> Result<Option<RuleAlerts>> {
-        let mut groups = self.get::<RuleGroups>(READ_ALERTS, "/api/v1/rules?type=alert").await?.groups;
-        for group in &mut groups {
-            group.rules.retain(|rule| rule.kind == "alerting");
-        }
-        if groups.iter().all(|group| group.rules.is_empty()) {
-            return Ok(None);
-        }
-        let uptime = self.fetch_uptime().await?;
-        let (mut firing, mut reason) = (Vec::new(), None);
-        for group in &groups {
-            for rule in &group.rules {
-                let alerts = rule.blocking_alerts("firing", filter);
-                firing
-                    .extend(alerts.map(|alert| Alert { labels: alert.labels.clone(), since: alert.since() }));
-                reason = reason.or_else(|| rule.unreliable_reason(seconds(group.interval), uptime, filter));
+    /// Fetches the rules that can block according to `filter`, each with only its blocking alerts. Returns `None` if the
+    /// server has no alerting rules.
+    async fn fetch_rules(&self, filter: &AlertFilter<'_>) -> Result<Option<Vec<Rule>>> {
+        let groups = self.get::<RuleGroups>(READ_ALERTS, "/api/v1/rules?type=alert").await?.groups;
+        let mut rules = Vec::new();
+        for group in groups {
+            for mut rule in group.rules.into_iter().filter(|rule| rule.kind == "alerting") {
+                rule.interval = seconds(group.interval);
+                rules.push(rule);
             }
         }
-        let incomplete = match (reason, uptime) {
+        if rules.is_empty() {
+            return Ok(None);
+        }
+        rules.retain_mut(|rule| {
+            let alerts = rule.alerts.get_or_insert_default();
+            alerts.retain(|alert| filter.blocks(&alert.labels));
+            !alerts.is_empty() || filter.may_block(&rule.fixed_labels())
+        });
+        Ok(Some(rules))
+    }
+
+    /// Fetches the alerts that block according to `filter`. Returns `None` if no replica has alerting rules.
+    pub(super) async fn fetch_alerts(
+        &self,
+        filter: &AlertFilter<'_>,
+        coverage: Coverage,
+    ) -> Result<Option<RuleAlerts>> {
+        let (mut firing, mut seen) = (Vec::new(), None::<Vec<RuleState>>);
+        let is_clear = |rules: &Option<Vec<Rule>>| {
+            if let Some(rules) = rules {
+                let alerts = rules.iter().flat_map(|rule| rule.alerts_in("firing"));
+                firing
+                    .extend(alerts.map(|alert| Alert { labels: alert.labels.clone(), since: alert.since() }));
+                seen.get_or_insert_default().extend(rules.iter().map(Rule::state));
+            }
+            firing.is_empty()
+        };
+        coverage.read(&|| self.fetch_rules(filter).boxed(), &|| self.fetch_start().boxed(), is_clear).await?;
+        let Some(seen) = seen else { return Ok(None) };
+        if !firing.is_empty() {
+            return Ok(Some(RuleAlerts { firing, incomplete: None }));
+        }
+        let uptime = self.fetch_uptime(coverage).await?;
+        let incomplete = match (seen.iter().find_map(|rule| rule.unreliable_reason(uptime)), uptime) {
             (Some(reason), _) => Some(Error::unexpected(READ_ALERTS, &self.endpoint.address, reason)),
-            (None, Some(uptime)) => self.ensure_scraped(READ_ALERTS, uptime).await.err(),
+            (None, Some(uptime)) => self.ensure_scraped(READ_ALERTS, uptime, coverage).await.err(),
             (None, None) => None,
         };
         Ok(Some(RuleAlerts { firing, incomplete }))
-    }
-}
-
-impl RuleAlert {
-    fn since(&self) -> Option<Stamp> {
-        Stamp::parse(&self.active_at)
-    }
-}
-
-impl Rule {
-    fn blocking_alerts(&self, state: &str, filter: &Monitoring) -> impl Iterator<Item = &RuleAlert> {
-        self.alerts.iter().flatten().filter(move |alert| alert.state == state && filter.blocks(&alert.labels))
-    }
-
-    /// Explains why a rule that can block maintenance might be missing an alert.
-    fn unreliable_reason(
-        &self,
-        interval: Duration,
-        uptime: Option<Uptime>,
-        filter: &Monitoring,
-    ) -> Option<String> {
-        let (name, mut fixed) = (&self.name, self.labels.clone());
-        fixed.retain(|_, value| !value.contains("{{"));
-        fixed.insert("alertname".to_owned(), name.clone());
-        if !filter.may_block(&fixed) {
-            return None;
-        }
-        if self.health == "err" {
-            return Some(format!("rule {name} cannot be evaluated ({})", self.last_error));
-        }
-        if self.health != "ok" {
-            return Some(format!("rule {name} has not been evaluated yet"));
-        }
-        // The first evaluation can precede the first scrape.
-        let warm = uptime?.started.plus(interval.saturating_mul(2).clamp(MIN_WARM_UP, MAX_WARM_UP));
-        if Stamp::parse(&self.last_evaluation).is_some_and(|evaluated| evaluated < warm) {
-            return Some(format!("it has just started and has not evaluated rule {name} on complete data"));
-        }
-        // A restart with an empty disk resets the `for` duration of the alerts that were firing.
-        let mut pending = self.blocking_alerts("pending", filter);
-        pending.any(|alert| alert.since().is_some_and(|since| since <= warm.plus(interval))).then(|| {
-            format!("alert {name} has been pending since the server started, and may have been firing")
-        })
     }
 }
 

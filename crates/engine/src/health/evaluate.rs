@@ -6,7 +6,7 @@ use crate::overrides::Overrides;
 use futures::{FutureExt, StreamExt};
 use pitstop_backend::clock::now;
 use pitstop_backend::local;
-use pitstop_backend::monitoring::{Alert, Labels};
+use pitstop_backend::monitoring::{Alert, Coverage, Labels, Sample};
 use pitstop_domain::text::{abbreviate, join, pluralize, sanitize};
 use pitstop_domain::{
     ClusterState, Failure, FailureKind, Gate, GateId, NodeName, NodeRow, Offender, Plan, StepKind, Verdict,
@@ -63,7 +63,7 @@ pub(super) async fn read(backends: &Backends, checks: &[HealthCheck], targets: &
         all.push(read_check(backends, check, targets).map(|gate| Reading::new(&check.id(), gate)).boxed());
     }
     let (mut readings, alerts) =
-        futures::join!(futures::future::join_all(all), read_alerts(backends).boxed());
+        futures::join!(futures::future::join_all(all), read_alerts(backends, Coverage::AllReplicas).boxed());
     readings.extend(alerts);
     readings
 }
@@ -77,7 +77,12 @@ pub async fn check_cluster(backends: &Backends, cluster: &ClusterState) -> Vec<G
 
 /// Evaluates only the alerts. Returns `None` if none are configured to block.
 pub async fn check_alerts(backends: &Backends) -> Option<Gate> {
-    read_alerts(backends).await.map(|reading| reading.gate)
+    read_alerts(backends, Coverage::AllReplicas).await.map(|reading| reading.gate)
+}
+
+/// Like [`check_alerts`], but reads from any one replica. The result is only for display.
+pub async fn sample_alerts(backends: &Backends) -> Option<Gate> {
+    read_alerts(backends, Coverage::AnyReplica).await.map(|reading| reading.gate)
 }
 
 /// Evaluates the checks that `plan` waits for before it changes anything. Also describes those that do not pass.
@@ -121,14 +126,13 @@ pub(super) fn apply_overrides(gate: Gate, accepted: &Overrides, kind: StepKind, 
 async fn read_check(backends: &Backends, check: &HealthCheck, targets: &[Target]) -> Result<Gate, Failure> {
     let is_per_node = check.args.iter().any(|arg| arg.contains("{node}") || arg.contains("{address}"));
     let used = &targets[..targets.len().min(if is_per_node { MAX_TARGETS } else { 1 })];
-    let mut attempts = Vec::new();
-    for target in used {
-        attempts.push(match check.bounds {
-            Some(bounds) => run_query(backends, check, bounds, target).boxed(),
-            None => run_command(backends, check, target).boxed(),
-        });
-    }
-    let results: Vec<_> = futures::stream::iter(attempts).buffered(CONCURRENCY).collect().boxed().await;
+    let results: Vec<_> = if let Some(bounds) = check.bounds {
+        run_queries(backends, check, bounds, used).boxed().await?
+    } else {
+        let attempts: Vec<_> =
+            used.iter().map(|target| run_command(backends, check, target).boxed()).collect();
+        futures::stream::iter(attempts).buffered(CONCURRENCY).collect().boxed().await
+    };
     let (mut problems, mut evidence, mut unknown) = (Vec::new(), None, None);
     for (target, result) in used.iter().zip(results) {
         match result {
@@ -184,22 +188,32 @@ async fn run_command(
     }
 }
 
-async fn run_query(
+/// Returns one result for each target.
+async fn run_queries(
     backends: &Backends,
     check: &HealthCheck,
     bounds: Bounds,
-    target: &Target,
-) -> Result<Observation, Failure> {
+    targets: &[Target],
+) -> Result<Vec<Result<Observation, Failure>>, Failure> {
     let Some(prometheus) = backends.settings.service.health.monitoring.prometheus(&backends.cluster) else {
         return Err(failure!(Local, "no Prometheus is configured")
             .with_hint("set prometheus in [cluster.CONTEXT.monitoring]"));
     };
-    let query = local::expand_template(&check.args, target.node.as_str(), target.address.as_deref())?;
-    let samples = prometheus.query(&query.concat()).await?;
+    let mut queries = Vec::new();
+    for target in targets {
+        queries.push(
+            local::expand_template(&check.args, target.node.as_str(), target.address.as_deref())?.concat(),
+        );
+    }
+    let results = prometheus.query(&queries, |samples| matches!(judge(samples, bounds), Ok(Ok(_)))).await?;
+    Ok(results.into_iter().map(|samples| judge(&samples?, bounds)).collect())
+}
+
+fn judge(samples: &[Sample], bounds: Bounds) -> Result<Observation, Failure> {
     let outside = samples.iter().filter(|sample| bounds.excludes(sample.value));
     let outside: Vec<String> =
         outside.map(|sample| format!("{}{}", sample.value, format_labels(&sample.labels))).collect();
-    match samples.as_slice() {
+    match samples {
         _ if !outside.is_empty() => {
             Ok(Err(format!("must be {bounds}, but is {}", abbreviate(outside, MAX_LISTED))))
         }
@@ -226,12 +240,12 @@ fn format_labels(labels: &Labels) -> String {
     }
 }
 
-async fn read_alerts(backends: &Backends) -> Option<Reading> {
+async fn read_alerts(backends: &Backends, coverage: Coverage) -> Option<Reading> {
     let monitoring = &backends.settings.service.health.monitoring;
     if monitoring.block_on.is_empty() {
         return None;
     }
-    let alerts = monitoring.fetch_blocking_alerts(&backends.cluster).boxed().await;
+    let alerts = monitoring.fetch_blocking_alerts(&backends.cluster, coverage).boxed().await;
     let evidence = format!("no firing alert matches {}", sanitize(&join(&monitoring.block_on, " or ")));
     let gate = alerts.map(|alerts| GateId::Alerts.result(alert_offenders(&alerts), evidence, now()));
     Some(Reading::new(&GateId::Alerts, gate.map_err(Failure::from)))

@@ -10,7 +10,7 @@ mod silence;
 mod steps;
 mod wait;
 
-pub use evaluate::{check_alerts, check_cluster};
+pub use evaluate::{check_alerts, check_cluster, sample_alerts};
 pub use replication::unverified_replication;
 pub use silence::Silencer;
 

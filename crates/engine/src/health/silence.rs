@@ -119,6 +119,16 @@ async fn within_limit<T>(work: impl Future<Output = Result<T, Error>>) -> Result
     tokio::time::timeout(TIME_LIMIT, work).await.map_err(late)?
 }
 
+/// Returns the configured silences for a node, with `None` for each that cannot be built for it.
+fn wanted_silences(run: &RunContext, row: &NodeRow) -> Vec<Option<Silence>> {
+    let settings = &run.backends.settings;
+    let rules = &settings.service.health.monitoring.silence_rules;
+    if rules.is_empty() {
+        return Silence::for_node(row, &run.run, &settings.holder).map(Some).into();
+    }
+    rules.iter().map(|rule| Silence::for_rule(rule, row, &run.run, &settings.holder)).collect()
+}
+
 /// Keeps the silences of one node alive.
 struct Renewal {
     node: NodeName,
@@ -149,9 +159,10 @@ impl Renewal {
             None => self.row.insert(run.backends.cluster.fetch_node_object(&self.node).await?).clone(),
         };
         let (stored, mut added) = (client.list_silences_of(&run.run).await?, Vec::new());
-        for new in Silence::for_node(&row, &run.run, &run.backends.settings.holder) {
+        let wanted = wanted_silences(run, &row);
+        for new in wanted.iter().flatten() {
             let same: Vec<&Silence> =
-                stored.iter().filter(|silence| silence.has_same_matchers(&new)).collect();
+                stored.iter().filter(|silence| silence.has_same_matchers(new)).collect();
             let active: Vec<&Silence> =
                 same.iter().copied().filter(|silence| !silence.is_expired()).collect();
             if active.is_empty() && same.iter().any(|silence| self.has_ended_early(silence)) {
@@ -160,7 +171,7 @@ impl Renewal {
             let end = now().plus(lifetime(run));
             // Duplicates, which a lost response can leave behind, are not renewed.
             let known = active.iter().find(|silence| self.ends.contains_key(&silence.id));
-            let silence = known.or(active.first()).map_or(&new, |silence| *silence);
+            let silence = known.or(active.first()).map_or(new, |silence| *silence);
             let id = client.put_silence(&run.permit, &self.node, silence, end).await?;
             if id != silence.id {
                 self.ends.remove(&silence.id);
@@ -168,6 +179,9 @@ impl Renewal {
             if self.ends.insert(id.clone(), end).is_none() {
                 added.push(id);
             }
+        }
+        if wanted.iter().any(Option::is_none) {
+            return Err(Error::local("create a silence for", &self.node, "it has no address for {address}"));
         }
         Ok(added)
     }

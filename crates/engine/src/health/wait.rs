@@ -21,6 +21,9 @@ const SHORT_WAIT: Duration = Duration::from_mins(1);
 const MAX_RESULT_AGE: Duration = Duration::from_mins(1);
 /// A cordon can itself disturb a check, for example by causing a switchover, so only a long delay repeats it.
 const MAX_RESULT_AGE_AFTER_CORDON: Duration = Duration::from_mins(5);
+/// The number of passes in a row that a query or the alerts need after any other result. Otherwise a run could retry
+/// until one reading misses the replica that has the problem, or falls into a gap of a flapping alert.
+const REQUIRED_PASSES: usize = 3;
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const NODE_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -101,6 +104,11 @@ impl Scope {
         Self { checks, targets: nodes.iter().map(target).collect(), disruption }
     }
 
+    /// Returns whether the check `id` reads from Prometheus or Alertmanager.
+    fn is_monitored(&self, id: &GateId) -> bool {
+        *id == GateId::Alerts || self.checks.iter().any(|check| check.bounds.is_some() && check.id() == *id)
+    }
+
     /// Returns how long to retry a check that has this result.
     fn patience(&self, ctx: &StepContext, reading: &Reading) -> Duration {
         let mut timeouts = ctx.settings().service.health.timeouts();
@@ -115,12 +123,18 @@ impl Scope {
     }
 }
 
+/// A check that has not passed, or not yet often enough.
+struct Setback {
+    since: Instant,
+    passes: usize,
+}
+
 async fn wait_until_passing(ctx: &StepContext) -> Result<Vec<Gate>, Failure> {
     ctx.set_status("running the health checks");
     let scope = Scope::new(ctx).await;
     wait_for_fresh_samples(ctx, &scope).await;
     let (started, granted) = (Instant::now(), ctx.extra_time());
-    let mut failing_since: BTreeMap<GateId, Instant> = BTreeMap::new();
+    let mut setbacks: BTreeMap<GateId, Setback> = BTreeMap::new();
     let mut reported: BTreeMap<GateId, (Verdict, String)> = BTreeMap::new();
     loop {
         let round = Instant::now();
@@ -135,10 +149,18 @@ async fn wait_until_passing(ctx: &StepContext) -> Result<Vec<Gate>, Failure> {
                 scope.disruption.is_some(),
             );
             if gate.verdict.allows_progress() {
-                failing_since.remove(&gate.name);
+                let needs_more = gate.verdict == Verdict::Passed && scope.is_monitored(&gate.name);
+                match setbacks.get_mut(&gate.name) {
+                    Some(setback) if needs_more && setback.passes + 1 < REQUIRED_PASSES => {
+                        setback.passes += 1
+                    }
+                    _ => drop(setbacks.remove(&gate.name)),
+                }
             } else {
-                let left = patience
-                    .saturating_sub(failing_since.entry(gate.name.clone()).or_insert(round).elapsed());
+                let setback =
+                    setbacks.entry(gate.name.clone()).or_insert(Setback { since: round, passes: 0 });
+                setback.passes = 0;
+                let left = patience.saturating_sub(setback.since.elapsed());
                 remaining = Some(remaining.map_or(left, |other| other.min(left)));
                 if !reported.contains_key(&gate.name) && !left.is_zero() {
                     ctx.warn(format!("{}; retrying for up to {}", gate.evidence, format_duration(patience)))
@@ -151,7 +173,15 @@ async fn wait_until_passing(ctx: &StepContext) -> Result<Vec<Gate>, Failure> {
             }
             gates.push(gate);
         }
-        let Some(remaining) = remaining else { return Ok(gates) };
+        if setbacks.is_empty() {
+            return Ok(gates);
+        }
+        let Some(remaining) = remaining else {
+            let names: Vec<GateId> = setbacks.keys().cloned().collect();
+            ctx.set_status(format!("confirming that {} passes", GateId::join(&names)));
+            tokio::time::sleep((ctx.settings().timing.poll * 2).max(MIN_INTERVAL)).await;
+            continue;
+        };
         let failing = failed_gates(&gates);
         if remaining.is_zero() {
             return Err(timeout_failure(ctx, &scope, &failing, started.elapsed()));
