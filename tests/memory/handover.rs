@@ -9,6 +9,7 @@ mod large;
 mod liveness;
 pub mod network;
 mod patch;
+mod planted;
 mod requested;
 mod spec;
 mod tampering;

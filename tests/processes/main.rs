@@ -4,6 +4,7 @@
 #![expect(clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod certificates;
+mod cluster_data;
 mod headless;
 mod inputs;
 mod kills;

@@ -4,7 +4,7 @@ use crate::served::ServedCluster;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-fn pod(cluster: &ServedCluster, name: &str, node: &str) -> Command {
+pub fn pod(cluster: &ServedCluster, name: &str, node: &str) -> Command {
     let mut command = cluster.command();
     command.args(["runner", "reboot", "worker-1"]).stdout(Stdio::piped()).envs([
         ("PITSTOP_POD_NAME", name),
