@@ -33,6 +33,7 @@ pub mod needed;
 pub mod node_cache;
 pub mod observed_state;
 pub mod outage;
+mod output;
 pub mod overrides;
 pub mod plan_input;
 pub mod platform;
@@ -57,6 +58,7 @@ mod system_pods;
 #[cfg(test)]
 mod testing;
 mod text;
+mod untrusted;
 
 pub use checkpoint::Checkpoint;
 pub use context::{StepContext, StepResult};

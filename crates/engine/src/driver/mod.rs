@@ -44,7 +44,6 @@ use pitstop_domain::{
     RunState, RunView, StepKind, WindowState,
 };
 use run_probes::RunProbes;
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -157,8 +156,7 @@ fn journal_header(run: &RunId, plan: &Plan, backends: &Backends, permit: &Permit
         pid: std::process::id(),
         at: now(),
         spec: None,
-        imported: false,
-        approved: BTreeSet::new(),
+        origin: journal::Origin::LOCAL,
     }
 }
 
@@ -263,7 +261,7 @@ impl Driver {
         if let Some(message) = self.shared.find_new_owner().await {
             // The leftover changes now belong to whoever resumed the run.
             let text = taken_over_failure(&message).to_line();
-            self.shared.events.emit(RunChange::Noted { step, text, warn: true }).await;
+            self.shared.events.emit(RunChange::Noted { step, text, warn: true, is_output: false }).await;
             let end =
                 RunChange::Finished { state: RunState::Interrupted, left: Vec::new(), open: Vec::new() };
             return self.shared.events.emit(end).await;

@@ -23,8 +23,7 @@ fn header(run: &str) -> JournalHeader {
         pid: 1,
         at: Stamp(1000),
         spec: None,
-        imported: false,
-        approved: std::collections::BTreeSet::new(),
+        origin: crate::journal::Origin::LOCAL,
     }
 }
 
@@ -167,8 +166,11 @@ fn copy_removes_secrets_and_preserves_run() {
     ];
     let dir = tempfile::tempdir().unwrap();
     let journal = started_journal(dir.path());
-    let note =
-        |text: String| journal.write_event(&event(RunChange::Noted { step: 0, text, warn: false })).unwrap();
+    let note = |text: String| {
+        journal
+            .write_event(&event(RunChange::Noted { step: 0, text, warn: false, is_output: false }))
+            .unwrap()
+    };
     note(format!("password={} and Authorization: Bearer {}", PLANTED[0], PLANTED[1]));
     note(format!("kubeadm join --token {}", PLANTED[2]));
     note(format!("-----BEGIN RSA PRIVATE KEY-----\n{}", PLANTED[3]));
@@ -186,7 +188,7 @@ fn copy_removes_secrets_and_preserves_run() {
     let (local, remote) = (read(journal.path()).unwrap(), JournalCopy::unpack(&bytes, "sim", "x").unwrap());
     let remote = remote.record().unwrap();
     assert!(remote.is_imported() && !local.is_imported());
-    let header = JournalHeader { imported: local.header.imported, ..remote.header.clone() };
+    let header = JournalHeader { origin: Origin::LOCAL, ..remote.header.clone() };
     assert_eq!((&header, remote.events.len()), (&local.header, local.events.len()));
     assert_eq!(remote.view.unwrap().steps, local.view.unwrap().steps);
 }
@@ -197,7 +199,9 @@ fn pack_drops_timeline_before_failing_on_size() {
     let journal = started_journal(dir.path());
     for number in 0..2000_u32 {
         let text = format!("{:x}", number.wrapping_mul(2_654_435_761));
-        journal.write_event(&event(RunChange::Noted { step: 0, text, warn: false })).unwrap();
+        journal
+            .write_event(&event(RunChange::Noted { step: 0, text, warn: false, is_output: false }))
+            .unwrap();
     }
     let mut packer = JournalPacker::new(dir.path(), &"r1".into());
     let all = packer.pack(usize::MAX).unwrap();
