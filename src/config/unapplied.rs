@@ -10,23 +10,27 @@ use crate::domain::typo::{closest_matches, is_equivalent};
 use crate::domain::{Failure, FailureKind};
 
 impl ClusterConfig {
-    /// Names the kinds of safeguards that the table configures.
-    fn safeguards(&self) -> Vec<&'static str> {
+    /// Names each safeguard that the table configures.
+    fn safeguards(&self) -> Vec<String> {
         let around = &self.around;
-        let hooks = [&around.before, &around.after, &around.before_node, &around.after_node];
         let command_checks = self.command.values().flat_map(|command| [&command.before, &command.check]);
         let mut checks = command_checks.chain([&self.replace.check, &self.migration.check]);
-        let kinds = [
+        let settings = [
             ("maintenance window", !self.window.is_empty()),
-            ("health check", !self.health_check.is_empty()),
-            ("hook", hooks.iter().any(|argv| !argv.is_empty())),
+            ("hook before", !around.before.is_empty()),
+            ("hook after", !around.after.is_empty()),
+            ("hook before_node", !around.before_node.is_empty()),
+            ("hook after_node", !around.after_node.is_empty()),
             ("blocking alerts", !self.monitoring.0.block_on.is_empty()),
-            ("probe", !self.probe.is_empty()),
-            ("component", !self.component.is_empty()),
             ("maximum backup age", self.etcd.backup.max_age.is_some()),
             ("check command", checks.any(|argv| !argv.is_empty())),
         ];
-        kinds.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name).collect()
+        let mut names: Vec<String> =
+            settings.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned()).collect();
+        names.extend(self.health_check.iter().map(|one| format!("health check {}", one.check.name)));
+        names.extend(self.probe.iter().map(|one| format!("probe {}", one.spec.name)));
+        names.extend(self.component.iter().map(|one| format!("component {}", one.spec.name)));
+        names
     }
 }
 
@@ -66,7 +70,7 @@ impl Contexts<'_> {
 
     fn failure(&self, message: String, correction: &str) -> Failure {
         Failure::new(FailureKind::Denied, sanitize(&message)).with_hint(format!(
-            "{correction} if it is meant for {}; if it is for a cluster that is not known here, add that context to \
+            "{correction} if it is meant for {}; if it is for a cluster that your kubeconfig lacks, add that context to \
              other_contexts at the top of the configuration",
             self.current
         ))
@@ -103,7 +107,7 @@ impl Config {
                 if !contexts.resembles_current(name) && !is_abbreviation {
                     continue;
                 }
-                dropped.retain(|kind| !own.safeguards().contains(kind));
+                dropped.retain(|safeguard| !own.safeguards().contains(safeguard));
             }
             if !dropped.is_empty() {
                 let dropped = dropped.join(", ");
@@ -149,7 +153,7 @@ impl Config {
     pub fn not_inherited(&self, context: &str) -> Option<String> {
         let (own, mut lacking) =
             (self.cluster.get(context)?.safeguards(), self.cluster.get("*")?.safeguards());
-        lacking.retain(|kind| !own.contains(kind));
+        lacking.retain(|safeguard| !own.contains(safeguard));
         if lacking.is_empty() {
             return None;
         }
