@@ -214,10 +214,10 @@ fn does_not_uncordon_node_that_is_down() {
 }
 
 #[test]
-fn uncordons_node_that_is_ready_again() {
+fn keeps_node_cordoned_that_is_back_but_not_verified() {
     let steps = [StepKind::Lock, StepKind::Cordon, StepKind::Reboot, StepKind::Back].map(done).to_vec();
     let plan = plan_undo(&run(Kind::Reboot, steps));
-    assert_eq!(kinds(&plan), [StepKind::Uncordon, StepKind::Unlock]);
+    assert_eq!(kinds(&plan), [StepKind::Unlock]);
     assert!(plan.remaining[0].contains("not all checks have passed"), "{:?}", plan.remaining);
 }
 

@@ -1,6 +1,8 @@
 //! Tests that checks ignore pre-existing problems with pods, workers and flapping nodes, and nothing else.
 
-use super::tests::{NOW, initial_checkpoint, only_failed_gate, pod, rebooted_input, set_node, set_pods};
+use super::tests::{
+    NOW, at_final_check, initial_checkpoint, only_failed_gate, pod, rebooted_input, set_node, set_pods,
+};
 use super::*;
 use crate::Checkpoint;
 use pitstop_backend::kube::NotReadyCount;
@@ -90,16 +92,17 @@ fn ignores_only_workers_that_were_already_not_ready() {
     assert_eq!(checkpoint.baseline.describe(), ["worker-1 is not Ready"]);
     let mut preexisting = rebooted_input(checkpoint);
     set_node(&mut preexisting, "worker-1", make_not_ready);
-    assert!(failed_gates(&evaluate_checks(&preexisting)).is_empty());
+    assert!(failed_gates(&evaluate_checks(&at_final_check(preexisting))).is_empty());
     let mut new = rebooted_input(initial_checkpoint());
     set_node(&mut new, "worker-1", make_not_ready);
-    let (name, _, evidence) = only_failed_gate(&new);
+    assert!(failed_gates(&evaluate_checks(&new)).is_empty(), "cp-2 returns to service");
+    let (name, _, evidence) = only_failed_gate(&at_final_check(new.clone()));
     assert_eq!((name.as_str(), evidence.as_str()), ("workers", "worker-1 is not Ready"));
     // The same roll took this node down on purpose.
     let CheckPurpose::Return { checkpoint, .. } = new.purpose.clone() else { panic!("a return") };
     new.purpose =
         CheckPurpose::Return { checkpoint, steady: None, concurrent: BTreeSet::from(["worker-1".into()]) };
-    assert!(failed_gates(&evaluate_checks(&new)).is_empty());
+    assert!(failed_gates(&evaluate_checks(&at_final_check(new))).is_empty());
 }
 
 #[test]
@@ -112,11 +115,10 @@ fn detects_node_flap_between_healthy_readings() {
         CheckPurpose::Return { checkpoint, steady: Some(Box::new(steady)), concurrent: BTreeSet::new() };
     assert!(failed_gates(&evaluate_checks(&second)).is_empty());
     set_node(&mut second, "worker-1", |row| row.ready_since = Some(NOW));
-    let (name, _, evidence) = only_failed_gate(&second);
-    assert_eq!(
-        (name.as_str(), evidence.as_str()),
-        ("workers", "worker-1 became NotReady between two samples")
-    );
+    assert!(failed_gates(&evaluate_checks(&second)).is_empty(), "a worker does not keep cp-2 cordoned");
+    set_node(&mut second, "cp-3", |row| row.ready_since = Some(NOW));
+    let (_, _, evidence) = only_failed_gate(&second);
+    assert_eq!(evidence, "cp-3 became NotReady between two samples");
 }
 
 #[test]
@@ -138,7 +140,8 @@ fn detects_pod_restart_between_readings() {
 fn counts_node_flaps_since_baseline() {
     let stops =
         |total, recent| Some(Ok([("worker-1".into(), NotReadyCount { total, recent, last: NOW })].into()));
-    let with_flaps = |input: GateInput, total, recent| GateInput { flaps: stops(total, recent), ..input };
+    let with_flaps =
+        |input, total, recent| GateInput { flaps: stops(total, recent), ..at_final_check(input) };
     let baseline = build_baseline(&with_flaps(rebooted_input(initial_checkpoint()), 5, 1));
     let now = |total| {
         with_flaps(

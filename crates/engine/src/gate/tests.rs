@@ -184,6 +184,14 @@ pub(super) fn only_failed_gate(input: &GateInput) -> (String, Verdict, String) {
     (failed[0].name.to_string(), failed[0].verdict.clone(), failed[0].evidence.clone())
 }
 
+/// Turns the input for a node's return into that for the final check, which covers the other nodes.
+pub(super) fn at_final_check(input: GateInput) -> GateInput {
+    let CheckPurpose::Return { checkpoint, concurrent, .. } = input.purpose.clone() else {
+        panic!("a return")
+    };
+    GateInput { purpose: CheckPurpose::Settle { checkpoint, concurrent }, ..input }
+}
+
 pub(super) fn assert_fails(input: &GateInput, name: &str, expected: &str) {
     let (failed, verdict, evidence) = only_failed_gate(input);
     assert_eq!((failed.as_str(), verdict), (name, Verdict::Failed), "{evidence}");
@@ -385,7 +393,7 @@ fn ignores_critical_pods_that_already_failed() {
     let with_failing_pod = |checkpoint| {
         let mut input = rebooted_input(checkpoint);
         set_pods(&mut input, |pods| pods[3].ready = false);
-        input
+        at_final_check(input)
     };
     assert_fails(
         &with_failing_pod(initial_checkpoint()),
