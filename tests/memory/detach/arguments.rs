@@ -20,7 +20,8 @@ fn passes_the_flags_of_the_run_in_any_spelling() {
         job_args("--via pod run reboot node/a --detach --force=true"),
         "reboot node/a --force --via=pod"
     );
-    assert_eq!(job_args("upgrade v1.34.3 --detach --canary=false"), "upgrade --to=v1.34.3 --no-canary");
+    assert_eq!(job_args("upgrade v1.34.3 --detach --canary=false"), "upgrade --no-canary --to=v1.34.3");
+    assert_eq!(job_args("run reboot a --detach --keep-going"), "reboot a");
     assert_eq!(
         job_args(
             "roll -l secret=true --detach --grace-period -1 --accept drain-blocked=a --accept last-replica=b"
@@ -33,7 +34,7 @@ fn passes_the_flags_of_the_run_in_any_spelling() {
 fn refuses_flags_that_cannot_work_in_a_job() {
     let cases: [(&[&str], &str); 9] = [
         (&["run", "drain", "a"], "only valid for reboot, roll and upgrade"),
-        (&["run", "reboot", "a", "--keep-going"], "--keep-going"),
+        (&["run", "reboot", "a", "--canary"], "--canary"),
         (&["reboot", "a", "--unlocked"], "--unlocked"),
         (&["reboot", "a", "--adopt-lock"], "--adopt-lock"),
         (&["reboot", "a", "--patch-command", "register --password hunter2"], "contain a secret"),
