@@ -38,15 +38,19 @@ fn report(hook: &PanicHook, info: &PanicHookInfo<'_>) {
     }
     let (list, resume) = (crate::cmd!("pitstop runs list"), crate::cmd!("pitstop runs resume ID"));
     let advice = format!("if a run was in progress, find it with {list} and continue it with {resume}");
-    let failure = Failure::new(FailureKind::Unexpected, format!("internal error in pitstop {VERSION}"))
-        .with_cause(format!("panicked at {location}: {message}"))
-        .with_hint(&advice);
+    let failure =
+        Failure::new(FailureKind::Unexpected, format!("internal error in pitstop (version {VERSION})"))
+            .with_cause(format!("panicked at {location}: {message}"))
+            .with_hint(&advice);
     if json_log::is_enabled() {
         observe::report_failure(&failure);
     } else if IS_JSON.load(Ordering::Relaxed) {
         print_error_json(&failure);
     } else {
         let report: Vec<String> = hook.panic_report(info).to_string().lines().map(redact).collect();
-        print_notice(&format!("{}\n\nThis is a bug in pitstop {VERSION}; {advice}", report.join("\n")));
+        print_notice(&format!(
+            "{}\n\nThis is a bug in pitstop (version {VERSION}); {advice}",
+            report.join("\n")
+        ));
     }
 }

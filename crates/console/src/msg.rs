@@ -88,7 +88,6 @@ impl UnfinishedRun {
 /// An event delivered to the console core.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(clippy::large_enum_variant, reason = "a message is moved once, out of its channel")]
 pub enum Msg {
     Key(Key, Stamp),
     Paste(String),
