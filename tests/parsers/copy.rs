@@ -104,11 +104,12 @@ fn copies_just_within_the_limits_need_bounded_memory() {
     for (name, fields, count) in [
         ("numbers", format!(r#""event":"queued","queue":{}"#, repeated("6", 470_000)), 1),
         ("nulls", open("null", 82_000), 3),
-        ("unit variants", open(r#""take_lock""#, 330_000), 3),
+        ("unit variants", open(r#""take_lock""#, 140_000), 3),
     ] {
         let bytes = store((to_text(&lines[..2]) + &event(&lines, &fields).repeat(count)).as_bytes());
         let (result, peak) = measure(|| JournalCopy::unpack(&bytes, "sim", "a test")?.record().map(drop));
-        println!("{name}: {result:?}, {} MiB", peak >> 20);
+        println!("{name}: {} MiB", peak >> 20);
+        assert_eq!(result, Ok(()), "{name}");
     }
 }
 

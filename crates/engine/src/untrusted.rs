@@ -13,6 +13,8 @@ use std::ops::Range;
 pub(crate) const BYTE_COST: usize = 3;
 /// The estimated memory of a string, number or boolean, without its text.
 const SCALAR_COST: usize = 64;
+/// The estimated memory of a string in an array, which can name a variant of a large enum.
+const VARIANT_COST: usize = 192;
 /// The estimated memory of an object or array without its content. `null` in an array can take as much.
 const CONTAINER_COST: usize = 384;
 /// Twice the depth of the deepest document that pitstop writes.
@@ -94,6 +96,7 @@ impl Footprint {
                 Token::Scalar if key.is_none() && literal == b"null" => (CONTAINER_COST, CONTAINER_COST),
                 // A number in an array, such as the queue of a roll, is large only in serde's buffer.
                 Token::Scalar if key.is_none() => (SCALAR_COST, size_of::<u64>()),
+                Token::Text if key.is_none() => (VARIANT_COST, VARIANT_COST),
                 Token::Scalar | Token::Text => (SCALAR_COST, SCALAR_COST),
             };
             total.parsing += parsing * current + literal.len() * (current - 1);

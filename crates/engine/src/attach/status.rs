@@ -25,7 +25,7 @@ pub(super) const SESSION_KEY: &str = "session";
 /// A client that misses more events than are retained starts over from the view.
 const MAX_EVENTS: usize = 400;
 const EVENT_RETENTION: Duration = Duration::from_mins(1);
-/// The memory limit for reading a status. A roll of 5,000 nodes needs about half of it.
+/// The memory limit for reading a status. A roll of 5,000 nodes fits.
 const MAX_MEMORY: usize = 64 << 20;
 /// The share of the ConfigMap's 1 MiB that the compressed status may take. The rest is for commands.
 const MAX_BYTES: usize = 900_000;

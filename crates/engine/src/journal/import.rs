@@ -6,7 +6,7 @@ use flate2::read::MultiGzDecoder;
 use pitstop_domain::RunId;
 use std::io::{BufRead, BufReader, Read};
 
-/// The memory limit for one copy. A roll of 5,000 nodes needs about two thirds of it.
+/// The memory limit for one copy. A roll of 5,000 nodes fits, with about twenty resumes.
 pub(crate) const MAX_COPY_MEMORY: usize = 112 << 20;
 /// The memory limit for parsing one line. The largest is the plan.
 pub(super) const MAX_LINE_MEMORY: usize = 32 << 20;
