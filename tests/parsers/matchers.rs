@@ -112,7 +112,7 @@ fn settings_that_disable_a_safeguard_or_silence_too_much_are_refused() {
         ("silence = ['alertname=~.+']", "nearly every alert"),
         ("silence = ['severity=none']", "Watchdog"),
         ("silence = ['node=\"{name}\"']", "{name} is not replaced"),
-        ("silence = ['node=\"{{node}}\"']", "is not replaced"),
+        ("silence = ['node=\"{{node}}\"']", "single braces"),
         ("silence = ['node=“{node}”']", "typographic quote"),
         ("silence = 'node={node}'", "a list of matchers"),
     ] {

@@ -81,6 +81,9 @@ fn parse_term<'t>(text: &'t str, placeholders: &[&str]) -> Result<(Term, &'t str
         mistakes::check_bare_value(&without(value, placeholders), is_regex)?;
         (value.to_owned(), rest)
     };
+    if !placeholders.is_empty() && (value.contains("{{") || value.contains("${")) {
+        return Err("write a placeholder with single braces, as in {node}".to_owned());
+    }
     let term = Term { label, value, is_regex, is_negated };
     mistakes::check_term(&Term { value: without(&term.value, placeholders), ..term.clone() })?;
     Ok((term, rest))
