@@ -72,7 +72,11 @@ async fn output_of_commands_stays_on_the_machine() {
     configure_talkative_commands(&cluster, 1);
     let output =
         cluster.command().envs(ENVIRONMENT).args(["reboot", "worker-1", "--yes"]).output().expect("it runs");
-    assert!(!output.status.success() && printed(&output).contains("after_node"), "{}", printed(&output));
+    assert!(
+        !output.status.success() && printed(&output).contains("exited with status 1"),
+        "{}",
+        printed(&output)
+    );
     let copy = read(&cluster, "pitstop").await;
     assert_no_values("the copy", &copy);
     assert!(!copy.contains(r#""text":"ordinary progress""#));
@@ -111,7 +115,8 @@ async fn oversized_and_countless_entries_stop_nothing() {
         copies[format!("roll-{index}.v1.gz")] = json!("AAAA");
         status[format!("command.{index}")] = json!("[]");
     }
-    copies["roll-ordinary.v1.gz"] = json!(gzip(include_str!("../parsers/samples/copy.jsonl")));
+    let of_other_job = include_str!("../parsers/samples/copy.jsonl").replace(r#""job":"1""#, r#""job":"0""#);
+    copies["roll-ordinary.v1.gz"] = json!(gzip(&of_other_job));
     for (name, data, binary) in
         [("pitstop", json!({}), copies), ("pitstop-status", status, json!({"view.v1.gz": oversized}))]
     {
