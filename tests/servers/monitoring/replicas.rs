@@ -82,12 +82,13 @@ fn rarely(wanted: &'static str, body: Value) -> impl Fn(&str, usize) -> Option<V
     move |page, count| (page == wanted && count % 7 == 6).then(|| body.clone())
 }
 
+fn with(key: &str, value: Value, mut body: Value) -> Value {
+    body[key] = value;
+    body
+}
+
 #[tokio::test]
 async fn the_worst_response_decides() {
-    let with = |key: &str, value: Value, mut body: Value| {
-        body[key] = value;
-        body
-    };
     let (restarted, pending) =
         (success(json!({"startTime": minutes_ago(5)})), rules(json!([rule_alert("pending", 5)])));
     let is_pending_since_restart = move |page: &str, count: usize| match page {
