@@ -48,8 +48,7 @@ pub async fn list_runs(backends: &Backends) -> Result<Vec<Result<Record, Failure
         }
     }
     let more = unreadable.saturating_sub(MAX_UNREADABLE);
-    let rest =
-        (more > 0).then(|| Err(failure!(Unexpected, "ignoring {more} more unreadable journal copies")));
+    let rest = (more > 0).then(|| Err(failure!(Unexpected, "cannot read {more} more journal copies")));
     Ok(records.into_values().chain(rest).collect())
 }
 

@@ -63,7 +63,7 @@ impl Runner {
         for record in remote_runs::list_runs(&self.backends).await? {
             match record {
                 Ok(record) => records.push(record),
-                Err(failure) => print_notice(&failure.message),
+                Err(failure) => print_notice(&format!("ignored: {}", failure.message)),
             }
         }
         if let Some(own) = records.iter().find(|record| self.is_own_run(record)) {

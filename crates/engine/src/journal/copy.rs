@@ -24,10 +24,9 @@ pub struct JournalCopy {
 fn unreadable(origin: &str, rejection: Rejection) -> Failure {
     let hint = "resume or abort the run on the machine where it was started";
     match rejection {
-        Rejection::Unsupported(_) => {
-            failure!(Local, "ignoring {origin}: {rejection}").with_hint(format!("upgrade pitstop, or {hint}"))
-        }
-        _ => failure!(Unexpected, "ignoring {origin}: {rejection}").with_hint(hint),
+        Rejection::Unsupported(_) => failure!(Local, "cannot read {origin}: {rejection}")
+            .with_hint(format!("upgrade pitstop, or {hint}")),
+        _ => failure!(Unexpected, "cannot read {origin}: {rejection}").with_hint(hint),
     }
 }
 

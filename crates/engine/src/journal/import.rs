@@ -47,6 +47,10 @@ pub(super) struct ImportedLine {
 
 impl ImportedLine {
     fn parse(json: &[u8], context: &str) -> Result<Self, Rejection> {
+        // serde would also accept an array, which no version writes.
+        if !json.trim_ascii_start().starts_with(b"{") {
+            return Err(Rejection::Damaged("not a JSON object".to_owned()));
+        }
         let line = serde_json::from_slice(json).map_err(|error| {
             record::newer_format_reason(json).map_or_else(|| error.into(), Rejection::Unsupported)
         })?;
