@@ -17,7 +17,7 @@ impl Backoff {
     /// Returns a random delay for a failure that follows `retries` earlier ones.
     pub fn delay(&self, retries: u32) -> Duration {
         let nominal = self.initial.saturating_mul(2_u32.saturating_pow(retries)).min(self.max);
-        nominal.mul_f64(rand::random_range(self.min_factor..1.25))
+        nominal.mul_f64(self.min_factor + crate::entropy::random::<f64>() * (1.25 - self.min_factor))
     }
 }
 

@@ -20,6 +20,9 @@ static ORIGIN: OnceLock<ClockOrigin> = OnceLock::new();
 /// This is the system time, so it stays correct across a suspend. If tokio's clock is paused and advanced, the
 /// difference is added so that timestamps move with the timers.
 pub fn now() -> Stamp {
+    if let Some(time) = crate::entropy::seeded_time() {
+        return time;
+    }
     let origin = ORIGIN.get_or_init(|| ClockOrigin { tokio: Instant::now(), real: StdInstant::now() });
     // Compute in microseconds. Rounding three values to milliseconds would make the clock jitter backwards.
     let wall = jiff::Timestamp::now().as_microsecond();

@@ -3,6 +3,7 @@
 pub mod backoff;
 pub mod clock;
 pub mod dial;
+pub mod entropy;
 pub mod error;
 pub mod etcd;
 pub mod host;

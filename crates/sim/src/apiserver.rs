@@ -79,6 +79,7 @@ impl ApiProcess {
                 let next = next_transition(current, dependencies);
                 let deadline = since + pace.scale(next.map_or(Duration::ZERO, |(delay, _)| delay));
                 tokio::select! {
+                    biased;
                     () = tokio::time::sleep_until(deadline), if next.is_some() => {
                         sender.send_replace(next.map_or(current, |(_, state)| state));
                         since = Instant::now();
@@ -209,6 +210,7 @@ impl ApiListener {
     async fn wait_until_down(&self) {
         let (mut process, mut connection) = (self.process.watch(), self.faults.connection());
         tokio::select! {
+            biased;
             _ = process.wait_for(|current| *current == ProcessState::Down) => {}
             _ = connection.wait_for(|state| *state == Connection::Down) => {}
         }

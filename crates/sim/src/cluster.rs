@@ -264,6 +264,7 @@ async fn sync_connection_state(
         }
         let changes = servers.iter_mut().map(|server| Box::pin(server.changed()));
         tokio::select! {
+            biased;
             changed = api_down.changed() => if changed.is_err() { return },
             _ = futures::future::select_all(changes) => {}
         }

@@ -7,6 +7,7 @@ pub mod apiserver;
 pub mod cluster;
 pub mod credentials;
 mod directory;
+pub mod entropy;
 pub mod error;
 pub mod etcd;
 pub mod fault_injector;

@@ -58,6 +58,17 @@ pub enum RebootOutcome {
     Ignored,
 }
 
+/// A command that a host has accepted, and that interrupts what runs on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disruption {
+    Reboot,
+    KubeletRestart,
+    /// `kubeadm upgrade`, which restarts the control plane and the etcd member of the node.
+    Kubeadm,
+}
+
+type DisruptionHook = Box<dyn Fn(Disruption) + Send>;
+
 /// The initial configuration of a machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MachineSpec {
@@ -85,13 +96,14 @@ struct Inner {
     power: watch::Sender<Power>,
     outcome: Mutex<RebootOutcome>,
     on_boot: Mutex<Option<Box<dyn Fn() + Send>>>,
+    on_disruption: Mutex<Option<DisruptionHook>>,
     stop: CancellationToken,
 }
 
 impl Machine {
     /// Creates a machine that runs at `pace`. Cancelling `stop` abandons any reboot in progress.
     pub fn new(spec: MachineSpec, pace: Pace, stop: CancellationToken) -> Self {
-        let seed = rand::random();
+        let seed = crate::entropy::random();
         let power = Power {
             on: !spec.off,
             stopping: false,
@@ -108,6 +120,7 @@ impl Machine {
             power: watch::Sender::new(power),
             outcome,
             on_boot: Mutex::default(),
+            on_disruption: Mutex::default(),
             stop,
         };
         Self { inner: Arc::new(inner) }
@@ -163,6 +176,17 @@ impl Machine {
     /// Sets a function to call whenever a new kernel has started.
     pub fn on_boot(&self, hook: impl Fn() + Send + 'static) {
         *self.inner.on_boot.lock() = Some(Box::new(hook));
+    }
+
+    /// Sets a function to call whenever the host accepts a disruptive command, before the command takes effect.
+    pub fn on_disruption(&self, hook: impl Fn(Disruption) + Send + 'static) {
+        *self.inner.on_disruption.lock() = Some(Box::new(hook));
+    }
+
+    pub(crate) fn report(&self, disruption: Disruption) {
+        if let Some(hook) = self.inner.on_disruption.lock().as_ref() {
+            hook(disruption);
+        }
     }
 
     /// Starts a graceful reboot and returns immediately. Does nothing while the machine is off or shutting down.

@@ -32,6 +32,7 @@ pub fn dialer(accept: impl Fn(DuplexStream) -> io::Result<()> + Send + Sync + 's
 /// `disconnect`, which resets the connection.
 pub async fn run_connection(serve: impl Future, down: impl Future, disconnect: &CancellationToken) {
     tokio::select! {
+        biased;
         _ = serve => {}
         _ = down => {}
         () = disconnect.cancelled() => {}

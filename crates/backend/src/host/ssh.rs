@@ -114,6 +114,7 @@ impl SshClient {
             attempts
                 .extend(remaining.next().map(|route| async move { (route, self.dial_route(route).await) }));
             let dialed = tokio::select! {
+                biased;
                 Some(dialed) = attempts.next() => dialed,
                 () = tokio::time::sleep(CONNECT_ATTEMPT_DELAY), if remaining.len() > 0 => continue,
                 else => {

@@ -125,7 +125,7 @@ impl Route {
     /// Builds a client with the same credentials and its own connection pool.
     pub(super) async fn fresh_client(&self) -> Option<Client> {
         let connect = self.slot.lock().await.current.as_ref()?.factory.clone();
-        tokio::task::spawn_blocking(move || connect()).await.ok()?.ok()
+        crate::entropy::blocking(move || connect()).await.ok()?.ok()
     }
 
     /// Returns a client with reloaded credentials, after the client of the given generation received a 401.

@@ -141,7 +141,7 @@ impl ClusterInner {
         let (op, next) = (request.op, request.continue_sender.clone());
         let parse = move || W::parse_page(&body).map_err(|error| decode_error(&request, &error));
         let Some(next) = next else { return parse() };
-        let page = tokio::task::spawn_blocking(parse).await.map_err(|error| page_task_error(op, error))??;
+        let page = crate::entropy::blocking(parse).await.map_err(|error| page_task_error(op, error))??;
         next.send(page.1.r#continue.clone());
         Ok(page)
     }

@@ -35,7 +35,8 @@ impl Cluster {
     pub async fn create_node_event(&self, node: &NodeName, event: &NodeEvent, permit: &Permit) -> Result<()> {
         permit.check(&Change::Publish(node.clone()))?;
         let now = clock::now();
-        let (name, time) = (format!("{node}.{:x}{:04x}", now.0, rand::random::<u16>()), clock::rfc3339(now));
+        let (name, time) =
+            (format!("{node}.{:x}{:04x}", now.0, crate::entropy::random::<u16>()), clock::rfc3339(now));
         let body = json!({
             "apiVersion": "v1", "kind": "Event",
             "metadata": {"name": name, "namespace": "default"},

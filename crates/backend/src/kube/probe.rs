@@ -32,6 +32,7 @@ pub(super) fn spawn(inner: &Arc<ClusterInner>) -> mpsc::Receiver<Result<()>> {
             }
         };
         tokio::select! {
+            biased;
             () = tx.closed() => {}
             () = probe_loop => {}
         }

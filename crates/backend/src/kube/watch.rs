@@ -126,6 +126,7 @@ pub(super) fn spawn_watcher<W: Wire>(
     };
     tokio::spawn(async move {
         tokio::select! {
+            biased;
             () = tx.closed() => {}
             () = watcher.run(start) => {}
         }
@@ -249,8 +250,9 @@ impl<W: Wire> Watcher<W> {
         let mut lines = LineBuffer::default();
         loop {
             let chunk = tokio::select! {
-                chunk = tokio::time::timeout(self.scope.idle_timeout, next_chunk(&mut body)) => chunk,
+                biased;
                 () = wait_for_restart(&mut self.restarts) => return Ok(WatchEnd::Resume),
+                chunk = tokio::time::timeout(self.scope.idle_timeout, next_chunk(&mut body)) => chunk,
             };
             let chunk =
                 chunk.inspect_err(|_| tracing::debug!(op = self.scope.watch_op, "reopening an idle watch"));
@@ -326,8 +328,9 @@ impl<W: Wire> Watcher<W> {
         let delay = BACKOFF.delay(self.retries);
         self.retries = self.retries.saturating_add(1);
         tokio::select! {
-            () = tokio::time::sleep(delay) => {}
+            biased;
             () = wait_for_restart(&mut self.restarts) => {}
+            () = tokio::time::sleep(delay) => {}
         }
     }
 

@@ -261,7 +261,7 @@ async fn run_blocking<T: Send + 'static>(
     path: &Path,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T> {
-    let joined = tokio::task::spawn_blocking(work).await;
+    let joined = crate::entropy::blocking(work).await;
     joined.map_err(|error| write_error(path, error))?.map_err(|error| write_error(path, error))
 }
 

@@ -57,7 +57,7 @@ impl Writer {
             Ok(()) => true,
             Err(TrySendError::Full(block)) => {
                 let blocks = blocks.clone();
-                let waiting = tokio::task::spawn_blocking(move || blocks.send(block));
+                let waiting = crate::entropy::blocking(move || blocks.send(block));
                 waiting.await.is_ok_and(|sent| sent.is_ok())
             }
             Err(TrySendError::Disconnected(_)) => false,
@@ -75,7 +75,7 @@ impl Writer {
     async fn join(&mut self) -> io::Result<ReadBack> {
         self.blocks = None;
         let thread = self.thread.take().ok_or_else(thread_exited)?;
-        let joined = tokio::task::spawn_blocking(move || thread.join()).await;
+        let joined = crate::entropy::blocking(move || thread.join()).await;
         joined.map_err(io::Error::other)?.map_err(|_| thread_exited())?
     }
 }

@@ -98,7 +98,7 @@ pub(super) async fn send_action(
 ) -> Result<(), Failure> {
     let by = backends.settings.holder.clone();
     let command = Command { run: run.clone(), position, by, expires: now().plus(LIFETIME), action };
-    let id = format!("{:016x}", rand::random::<u64>());
+    let id = format!("{:016x}", pitstop_backend::entropy::random::<u64>());
     let mut sender = Sender { backends, permit, id, command, is_posted: false };
     let deadline = Instant::now() + LIFETIME;
     loop {

@@ -72,7 +72,7 @@ pub fn publish(backends: &Backends, mut run: Run) -> Run {
         backends: backends.clone(),
         run: run.id.clone(),
         mirror: mirror.clone(),
-        session: format!("{:016x}", rand::random::<u64>()),
+        session: format!("{:016x}", pitstop_backend::entropy::random::<u64>()),
         locked: None,
         written: None,
         pending: None,

@@ -35,7 +35,7 @@ const RATE_SAMPLES: usize = 6;
 
 /// Adds up to 25% of random jitter to `wait`, so that clients do not retry in lockstep.
 pub(super) fn jittered(wait: Duration) -> Duration {
-    wait.mul_f64(1.0 + rand::random::<f64>() / 4.0)
+    wait.mul_f64(1.0 + pitstop_backend::entropy::random::<f64>() / 4.0)
 }
 
 /// Whether an eviction may be sent.

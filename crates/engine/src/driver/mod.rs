@@ -115,7 +115,7 @@ fn spawn_run(
 pub fn run_id(plan: &Plan) -> RunId {
     let time = jiff::Timestamp::from_millisecond(now().0)
         .map_or_else(|_| "0".to_owned(), |at| at.strftime("%Y%m%dT%H%M%S").to_string());
-    RunId(format!("{}{time}-{:04x}", run_id_prefix(plan), rand::random::<u16>()))
+    RunId(format!("{}{time}-{:04x}", run_id_prefix(plan), pitstop_backend::entropy::random::<u16>()))
 }
 
 /// Returns the `KIND-NODE-` part of the ID of a run with this plan.

@@ -58,6 +58,7 @@ impl Endpoint {
         };
         let mut connection = self.faults.connection();
         tokio::select! {
+            biased;
             () = stopped => {}
             _ = connection.wait_for(|state| *state == Connection::Down) => {}
         }
@@ -83,6 +84,7 @@ impl Endpoint {
                 server.serve(router, request).await.ok_or_else(connection_reset)
             };
             let response = tokio::select! {
+                biased;
                 response = respond => response?,
                 _ = connection.wait_for(|state| *state == Connection::Down) => return Err(connection_reset()),
             };

@@ -45,6 +45,7 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
     let command: Vec<String> = call.params("command").map(str::to_owned).collect();
     upgrade.serve(move |mut socket| async move {
         tokio::select! {
+            biased;
             _ = run(&mut socket, &host, &command, is_privileged) => {}
             () = host.wait_until_down() => {}
         }

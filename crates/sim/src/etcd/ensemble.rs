@@ -210,6 +210,7 @@ impl Ensemble {
             let was_powered = self.member(index).is_some_and(|member| member.powered);
             if current.is_serving() && !was_powered {
                 tokio::select! {
+                    biased;
                     () = self.start_after_boot(index, current.generation) => {}
                     _ = power.changed() => continue,
                     _ = machine.changed() => {
@@ -224,6 +225,7 @@ impl Ensemble {
                 });
             }
             tokio::select! {
+                biased;
                 changed = power.changed() => if changed.is_err() { return },
                 _ = machine.changed() => power = machine.borrow_and_update().power(),
             }

@@ -332,7 +332,7 @@ impl Host {
     fn uptime_command(&self, arguments: &[&str]) -> Output {
         let uptime = self.uptime();
         if arguments.contains(&"-s") {
-            let since = jiff::Timestamp::now().checked_sub(uptime).unwrap_or(jiff::Timestamp::UNIX_EPOCH);
+            let since = crate::entropy::now().checked_sub(uptime).unwrap_or(jiff::Timestamp::UNIX_EPOCH);
             return Output::line(since.strftime("%Y-%m-%d %H:%M:%S").to_string());
         }
         let minutes = uptime.as_secs() / 60;
@@ -403,7 +403,7 @@ impl Host {
                 errors.push(format!("{path}: Cannot stat: No such file or directory"));
             }
         }
-        let modified = u64::try_from(jiff::Timestamp::now().as_second()).unwrap_or_default();
+        let modified = u64::try_from(crate::entropy::now().as_second()).unwrap_or_default();
         let modified = modified - modified % 86_400;
         let entries =
             entries.iter().map(|&(ref path, mode, content)| Entry { path, mode, modified, content });

@@ -110,6 +110,7 @@ async fn upgrade(host: &Host, infra: &Infrastructure, version: &str, is_apply: b
     if !run_preflight(host, infra, version, log) {
         return 1;
     }
+    host.machine().report(crate::machine::Disruption::Kubeadm);
     let node = host.machine().name().to_owned();
     let (pace, fault) = (host.inner.pace, host.faults().upgrade);
     if !host.machine().is_control_plane() {

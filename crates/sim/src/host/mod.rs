@@ -218,7 +218,7 @@ impl Host {
             operator: credentials.operator_key()?.public_key().clone(),
             stop,
             stop_job_running: AtomicBool::new(false),
-            created: jiff::Timestamp::now().as_second(),
+            created: crate::entropy::now().as_second(),
         };
         Ok(Self { inner: Arc::new(inner) })
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Host;
 use super::commands::{self, Caller, Output};
+use crate::machine::Disruption;
 
 const UPGRADE_UNITS: &[&str] = &["apt-daily", "apt-daily-upgrade", "unattended-upgrades"];
 /// The units that run on every node.
@@ -36,6 +37,7 @@ pub fn systemctl(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
         Some((&"stop" | &"reset-failed", [unit])) => host.inner.software.units.unload(unit),
         Some((&"daemon-reload", [])) => Output::default(),
         Some((&"restart", [unit])) if unit.starts_with("kubelet") => {
+            host.machine().report(Disruption::KubeletRestart);
             host.restart_kubelet();
             Output::default()
         }
@@ -63,13 +65,18 @@ pub fn reboot(host: &Host, caller: &Caller) -> Output {
              other users.\nAlternatively, ignore inhibitors and users with 'systemctl reboot -i'.",
         );
     }
+    host.machine().report(Disruption::Reboot);
     if faults.stop_job > 0 {
         host.inner.stop_job_running.store(true, Ordering::Relaxed);
         let (host, delay) = (host.clone(), Duration::from_secs(faults.stop_job));
+        let boots = host.boots();
         tokio::spawn(async move {
             tokio::time::sleep(host.inner.pace.scale(delay)).await;
             host.inner.stop_job_running.store(false, Ordering::Relaxed);
-            host.machine().reboot();
+            // A queued job does not survive a reboot.
+            if host.boots() == boots {
+                host.machine().reboot();
+            }
         });
         return Output::default();
     }

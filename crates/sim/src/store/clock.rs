@@ -13,7 +13,7 @@ pub struct Clock {
 
 impl Default for Clock {
     fn default() -> Clock {
-        Clock { wall: Timestamp::now(), started: Instant::now() }
+        Clock { wall: crate::entropy::now(), started: Instant::now() }
     }
 }
 

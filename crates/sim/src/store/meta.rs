@@ -3,7 +3,6 @@
 use crate::JsonExt;
 use std::collections::BTreeSet;
 
-use rand::RngExt;
 use serde_json::{Map, Value};
 
 /// Returns a string field of `metadata`, or an empty string if it is absent.
@@ -63,7 +62,7 @@ pub fn owner_uids(object: &Value) -> BTreeSet<String> {
 
 /// Generates a random version 4 UUID.
 pub fn new_uid() -> String {
-    format_uuid(rand::rng().random())
+    format_uuid(crate::entropy::random())
 }
 
 /// Formats `bytes` as a version 4 UUID, overwriting the version and variant bits.
@@ -77,8 +76,8 @@ pub fn format_uuid(mut bytes: [u8; 16]) -> String {
 /// Appends five random characters to `base`, as the API server does for `generateName`.
 pub fn generate_name(base: &str) -> String {
     const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
-    let mut rng = rand::rng();
-    let suffix: String = (0..5).map(|_| char::from(ALPHABET[rng.random_range(0..ALPHABET.len())])).collect();
+    let letter = |_| char::from(ALPHABET[usize::from(crate::entropy::random::<u16>()) % ALPHABET.len()]);
+    let suffix: String = (0..5).map(letter).collect();
     let prefix: String = base.chars().take(58).collect();
     format!("{prefix}{suffix}")
 }

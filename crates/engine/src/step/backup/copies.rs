@@ -25,7 +25,7 @@ pub(super) async fn prune(ctx: &StepContext, cluster_id: &str, verified: &Path) 
     let settings = ctx.settings();
     let (dir, keep) = (settings.backup_dir().to_owned(), settings.backup.keep);
     let (node, cluster, verified) = (ctx.step.node.clone(), cluster_id.to_owned(), verified.to_owned());
-    let listing = tokio::task::spawn_blocking(move || {
+    let listing = pitstop_backend::entropy::blocking(move || {
         let mut surplus = retention::surplus_snapshots(&dir, &cluster, keep, Some(&verified))?;
         if let Some(node) = node {
             surplus.extend(retention::surplus_archives(&dir, node.as_str(), keep)?);

@@ -253,7 +253,7 @@ pub(super) fn ensure_snapshot_recent(ctx: &StepContext) -> Result<(), Failure> {
 /// Returns the snapshot at `path` if it is valid and recent enough to reuse.
 async fn reusable_snapshot(path: Option<PathBuf>) -> Option<SnapshotFile> {
     let path = path?;
-    let file = tokio::task::spawn_blocking(move || store::verify(&path)).await.ok()?.ok()?;
+    let file = pitstop_backend::entropy::blocking(move || store::verify(&path)).await.ok()?.ok()?;
     (now().since(file.meta.taken) <= REUSE_WINDOW).then_some(file)
 }
 
