@@ -8,6 +8,7 @@
 pub mod approval;
 pub mod check;
 pub mod control;
+pub mod embedding;
 mod forecast;
 pub mod handover;
 mod hosts;
@@ -103,6 +104,10 @@ fn printable(text: &str) -> String {
 }
 
 fn write_line(text: &str) -> Result<(), Failure> {
+    if let Some(embedder) = embedding::embedder() {
+        embedder.print(text);
+        return Ok(());
+    }
     status::clear();
     let mut out = std::io::stdout().lock();
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
@@ -136,6 +141,9 @@ pub fn print_notice(text: &str) {
 }
 
 fn write_stderr(line: &str) {
+    if let Some(embedder) = embedding::embedder() {
+        return embedder.print(line);
+    }
     status::clear();
     // A failure to write to stderr cannot be reported.
     drop(std::io::stderr().lock().write_all(format!("{line}\n").as_bytes()));
@@ -155,6 +163,9 @@ pub fn print_error_json(failure: &Failure) {
 pub fn print_error(failure: &Failure) {
     if json_log::is_enabled() {
         return print_error_json(failure);
+    }
+    if let Some(embedder) = embedding::embedder() {
+        return embedder.print(&text::format_error(failure));
     }
     status::clear();
     let mut out = std::io::stderr().lock();

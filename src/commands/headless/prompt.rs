@@ -9,7 +9,9 @@ use zeroize::Zeroizing;
 
 /// Returns `true` if both stdin and stderr are terminals.
 pub(super) fn is_interactive() -> bool {
-    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+    super::embedding::embedder().is_none()
+        && std::io::stdin().is_terminal()
+        && std::io::stderr().is_terminal()
 }
 
 /// Discards what was typed before a prompt is shown, so that it cannot confirm an action that the user has not seen.

@@ -28,6 +28,8 @@ use tokio::time::MissedTickBehavior;
 
 /// How often progress is refreshed while no events arrive.
 const TICK: Duration = Duration::from_millis(100);
+/// An embedded command has no spinner to animate.
+const EMBEDDED_TICK: Duration = Duration::from_secs(30);
 
 /// Options that control how a run is confirmed and reported.
 #[derive(Debug, Clone)]
@@ -237,7 +239,8 @@ pub(super) async fn follow(
     let mut driver = RunDriver::new(commands, options, context, prompt);
     let mut signals = Signals::new()?;
     let mut interrupts = 0;
-    let mut ticks = tokio::time::interval(TICK);
+    let embedder = super::embedding::embedder();
+    let mut ticks = tokio::time::interval(if embedder.is_some() { EMBEDDED_TICK } else { TICK });
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let event = tokio::select! {
@@ -262,6 +265,9 @@ pub(super) async fn follow(
             }
         };
         let Some(event) = event else { break };
+        if let Some(embedder) = &embedder {
+            embedder.observe(&event);
+        }
         if let Err(error) = driver.print_event(&event) {
             cancel.cancel();
             return Err(driver.shut_down(error, events).await);

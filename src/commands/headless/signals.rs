@@ -1,18 +1,43 @@
 //! Handles the signals that stop a run gracefully: SIGINT, SIGTERM and SIGHUP.
 
+use super::embedding::{Embedder, embedder};
 use crate::domain::{Failure, FailureKind};
+use std::sync::Arc;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+/// The source of a command's interrupts.
+pub(crate) enum Signals {
+    Process(Listeners),
+    Embedded(Arc<dyn Embedder>),
+}
+
+impl Signals {
+    pub(crate) fn new() -> Result<Self, Failure> {
+        match embedder() {
+            Some(embedder) => Ok(Self::Embedded(embedder)),
+            None => Listeners::new().map(Self::Process),
+        }
+    }
+
+    /// Waits for the next signal.
+    pub(crate) async fn next(&mut self) {
+        match self {
+            Self::Process(listeners) => listeners.next().await,
+            Self::Embedded(embedder) => embedder.interrupts().notified().await,
+        }
+    }
+}
+
 /// Listeners for SIGINT, SIGTERM and SIGHUP. They are registered once so that no signal is lost between polls.
-pub(crate) struct Signals {
+pub(crate) struct Listeners {
     interrupt: Signal,
     terminate: Signal,
     /// The SIGHUP listener, or `None` if the process was started to outlive its terminal.
     hangup: Option<Signal>,
 }
 
-impl Signals {
-    pub(crate) fn new() -> Result<Self, Failure> {
+impl Listeners {
+    fn new() -> Result<Self, Failure> {
         let listen = |kind| {
             signal(kind).map_err(|error| {
                 Failure::new(FailureKind::Local, format!("could not install signal handlers: {error}"))
@@ -25,8 +50,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next signal.
-    pub(crate) async fn next(&mut self) {
+    async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
