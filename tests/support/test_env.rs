@@ -62,7 +62,7 @@ impl TestEnv {
         };
         let sim = Arc::new(sim::Cluster::start(scenario, pace).expect("a cluster"));
         let dir = tempfile::tempdir().expect("a directory");
-        let backends = build_backends(&sim, dir.path(), user);
+        let backends = build_backends(&sim, dir.path(), user, sim_dialer(sim.clone()));
         Self { sim, backends, dir }
     }
 
@@ -97,7 +97,8 @@ fn sim_dialer(sim: Arc<sim::Cluster>) -> Dialer {
     })
 }
 
-fn build_backends(sim: &Arc<sim::Cluster>, dir: &Path, user: Option<&str>) -> Backends {
+/// Builds backends that keep their files in `dir`, and reach hosts and etcd through `dialer`.
+pub fn build_backends(sim: &Arc<sim::Cluster>, dir: &Path, user: Option<&str>, dialer: Dialer) -> Backends {
     let connect = {
         let (sim, user) = (sim.clone(), user.map(str::to_owned));
         move || {
@@ -106,7 +107,6 @@ fn build_backends(sim: &Arc<sim::Cluster>, dir: &Path, user: Option<&str>) -> Ba
             kube::Client::new(endpoint, "default")
         }
     };
-    let dialer = sim_dialer(sim.clone());
     let credentials = sim.credentials();
     let write = |name: &str, text: &str| {
         let path = dir.join(name);

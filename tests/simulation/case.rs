@@ -1,0 +1,201 @@
+//! A case: a cluster, the commands that users run on it, and the faults that each command meets.
+
+use pitstop::domain::StepKind;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Case {
+    /// Seeds the names, the jitter and the keys that a user presses.
+    pub seed: u64,
+    /// The class of violation for which the case was saved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub violates: Option<String>,
+    /// Whether the user first tries a resume once the faults have healed, instead of an abort.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub resumes: bool,
+    pub cluster: Cluster,
+    #[serde(rename = "process")]
+    pub processes: Vec<Invocation>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Cluster {
+    pub control_planes: u32,
+    pub workers: u32,
+    #[serde(skip_serializing_if = "is_default")]
+    pub host_pods: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub load_balancer: bool,
+    /// How long the patch command runs. If 0, there is none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub patch_seconds: u64,
+    /// How long a service delays each shutdown.
+    #[serde(skip_serializing_if = "is_default")]
+    pub shutdown_seconds: u64,
+    /// How much longer than usual a machine takes to boot.
+    #[serde(skip_serializing_if = "is_default")]
+    pub slow_boot_seconds: u64,
+}
+
+/// One process of pitstop.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Invocation {
+    /// `resume` or `abort` for the case's first run, or the arguments that start a run.
+    pub command: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub front_end: FrontEnd,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub user: User,
+    /// How long after the previous process has ended or stalled this one starts.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub wait_seconds: u64,
+    /// Whether the wait counts from the start of the previous process instead.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub overlaps: bool,
+    #[serde(default, rename = "fault", skip_serializing_if = "Vec::is_empty")]
+    pub faults: Vec<ScheduledFault>,
+}
+
+impl Invocation {
+    pub fn new(command: &str, user: User) -> Self {
+        let command = command.to_owned();
+        Self { command, front_end: FrontEnd::Yes, user, wait_seconds: 0, overlaps: false, faults: Vec::new() }
+    }
+
+    pub fn is_takeover(&self) -> bool {
+        matches!(self.command.as_str(), "resume" | "abort")
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FrontEnd {
+    #[default]
+    Yes,
+    /// A pod of the Job that the first process belongs to.
+    Job,
+    /// A user who presses any key. Only starts runs.
+    Keys,
+}
+
+/// Each user has a machine with its own state directory.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum User {
+    #[default]
+    First,
+    Second,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ScheduledFault {
+    pub at: Trigger,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub after_ms: u64,
+    pub fault: Fault,
+}
+
+/// A point in the progress of a process. Uniformly random times would mostly hit waits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Trigger {
+    Start,
+    /// A step of this kind starts for the nth time, counting from 1.
+    Step(StepKind, usize),
+    /// The process is about to send its nth write to the API server, counting from 1.
+    Write(usize),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Fault {
+    Kill,
+    /// SIGINT, or SIGTERM in a Job.
+    Interrupt,
+    /// Nothing that the process sends is delivered, and its connections stay open.
+    Stall {
+        seconds: u64,
+    },
+    /// Affects the process's next API requests to `target`.
+    Requests {
+        target: Target,
+        effect: Effect,
+        times: u32,
+    },
+    ApiDown {
+        seconds: u64,
+    },
+    /// Hosts close the connection instead of answering a reboot request.
+    LostRebootResponse,
+    /// A node other than the current one loses power.
+    NodeFails {
+        control_plane: bool,
+        seconds: u64,
+    },
+    /// Another user uncordons the current node.
+    Uncordon,
+    /// Another user cordons the last worker.
+    Cordon,
+    /// Another user uncordons the current node, scales an application up, and cordons the node again.
+    Recordon,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Target {
+    Reads,
+    Writes,
+    NodeWrites,
+    JournalReads,
+    JournalWrites,
+    Lock,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Effect {
+    /// The request is applied, and its response is lost.
+    LostResponse,
+    Error,
+    Forbidden,
+    Throttled,
+    /// The request takes 8s.
+    Slow,
+    /// The connection breaks, and the request arrives 20s later.
+    Late,
+}
+
+impl Fault {
+    /// Returns the name under which the fault is counted.
+    pub fn name(self) -> String {
+        if let Self::Requests { effect, .. } = self {
+            return format!("{effect:?}");
+        }
+        format!("{self:?}").chars().take_while(char::is_ascii_alphabetic).collect()
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+impl Case {
+    /// Formats the case as TOML, with one line per fault.
+    pub fn to_toml(&self) -> String {
+        let mut text = toml::to_string(&Self { processes: Vec::new(), ..self.clone() }).expect("TOML");
+        text = text.replace("process = []\n", "");
+        for process in &self.processes {
+            let plain = Invocation { faults: Vec::new(), ..process.clone() };
+            text += &format!("\n[[process]]\n{}", toml::to_string(&plain).expect("TOML"));
+            if !process.faults.is_empty() {
+                let line = |fault| format!("  {},\n", toml::Value::try_from(fault).expect("TOML"));
+                text += &format!("fault = [\n{}]\n", process.faults.iter().map(line).collect::<String>());
+            }
+        }
+        text
+    }
+}

@@ -1,0 +1,260 @@
+//! Runs a process through one of pitstop's front ends: `--yes`, a Job's runner, or a user who presses any key.
+
+use crate::case::FrontEnd;
+use crate::generate::Dice;
+use crate::history::Fact;
+use crate::process::Process;
+use pitstop::backend::notifier::Notifier;
+use pitstop::cli::{Action, Cli, CliCommand, RunArgs};
+use pitstop::commands::RunFlags;
+use pitstop::commands::headless::embedding::{Embedder as _, embed};
+use pitstop::commands::headless::resolve::{self, ResolveArgs};
+use pitstop::commands::headless::run::{self, RunOptions};
+use pitstop::commands::headless::status::Painter;
+use pitstop::commands::headless::{Exit, Format, takeover};
+use pitstop::commands::runner::{Job, Runner};
+use pitstop::domain::guard::grant_for;
+use pitstop::domain::{
+    ConfirmLevel, Confirmation, Failure, Kind, LockChoice, OpId, PermitPurpose, Policy, Request, RunCommand,
+    RunId, RunState, RunView,
+};
+use pitstop::engine::{Backends, Caller, Run, RunnerIdentity, journal, prepare, remote_runs, spec, start};
+use pitstop::sim::store::resources::{JOBS, NODES, PODS};
+use serde_json::{Value, json};
+use std::ffi::OsString;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+const JOB: &str = "maintenance";
+
+pub fn parse(command: &str) -> RunArgs {
+    let args: Vec<OsString> =
+        ["pitstop", "run"].into_iter().chain(command.split(' ')).map(Into::into).collect();
+    match Cli::parse_args(&args).expect("arguments").command {
+        Some(CliCommand::Run(args)) => args,
+        _ => panic!("not a run: {command}"),
+    }
+}
+
+fn flags(args: RunArgs) -> RunFlags {
+    let (target, how) = (args.target, args.how);
+    let roll = how.roll.with_upgrade(target.kind, how.upgrade).expect("a version");
+    RunFlags { target, accept: how.accept, intervals: how.intervals, roll, drain: how.drain }
+}
+
+fn policy() -> Policy {
+    Policy { context: "sim".into(), ..Policy::default() }
+}
+
+fn options() -> RunOptions {
+    RunOptions {
+        is_confirmed: true,
+        context: Some("sim".into()),
+        is_dry_run: false,
+        format: Format::Text,
+        is_verbose: true,
+        painter: Painter::detect(true, false),
+        notifier: Notifier::default(),
+    }
+}
+
+/// Runs the process to its end. `command` started its run, whose ID is `id` if that is known.
+pub async fn execute(process: &Arc<Process>, command: &str, id: Option<RunId>, seed: u64) -> Exit {
+    let env = process.connect();
+    let (backends, invocation) = (env.backends.clone(), &process.invocation);
+    let work = async {
+        match (invocation.front_end, invocation.command.as_str()) {
+            (FrontEnd::Job, _) => Ok(Box::pin(run_pod(process, backends, command)).await),
+            (_, "unlock") => Box::pin(run::unlock(backends, &policy(), &options())).await,
+            (_, "resume") => Box::pin(take_over(backends, id, false)).await,
+            (_, "abort") => Box::pin(take_over(backends, id, true)).await,
+            (FrontEnd::Yes, _) => Box::pin(run_with_yes(backends, command)).await,
+            (FrontEnd::Keys, _) => Box::pin(press_keys(process, backends, command, Dice::new(seed))).await,
+        }
+    };
+    embed(process.clone(), work).await.unwrap_or_else(|failure| {
+        process.print(&format!("error: {}", failure.to_line()));
+        Exit::from_failure(failure.kind)
+    })
+}
+
+async fn request(backends: &Backends, args: RunArgs) -> Result<Request, Failure> {
+    let lock = if args.start.adopt_lock { LockChoice::Adopt } else { LockChoice::Take };
+    flags(args).to_request(backends, lock).await
+}
+
+async fn run_with_yes(backends: Backends, command: &str) -> Result<Exit, Failure> {
+    let args = parse(command);
+    if args.target.kind == Action::Run(Kind::Resolve) {
+        let (budgets, pods) = (args.target.nodes, args.pods.pods);
+        let args = ResolveArgs { budgets, remedy: args.remedy, pods, ..ResolveArgs::default() };
+        return Box::pin(resolve::run(backends, &policy(), &args, &options())).await;
+    }
+    let request = request(&backends, args).await?;
+    Box::pin(run::run(backends, &policy(), request, &options())).await
+}
+
+async fn take_over(backends: Backends, id: Option<RunId>, aborts: bool) -> Result<Exit, Failure> {
+    let Some(id) = id else { return Ok(Exit::Error) };
+    let local = journal::find(&backends.settings.state_dir, Some(id.as_str()));
+    let mut record = remote_runs::prepare_takeover(&backends, id.as_str(), local, drop).await?;
+    record.approval = spec::review(&backends, &record, aborts).ok().map(|review| review.digest);
+    if aborts {
+        Box::pin(takeover::abort(backends, &policy(), &mut record, &options())).await
+    } else {
+        Box::pin(takeover::resume(backends, &policy(), &mut record, &options(), Vec::new())).await
+    }
+}
+
+/// Creates the pod of a Job on a schedulable node, if possible on one that the run does not service.
+fn create_pod(process: &Process, command: &str) -> Option<RunnerIdentity> {
+    let (sim, pod) = (&process.world.sim, format!("{JOB}-{}", process.number));
+    let store = sim.store();
+    // The Job is suspended so that the simulated controller creates no pods.
+    let job = json!({
+        "apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": JOB, "namespace": "default"},
+        "spec": {"suspend": true},
+    });
+    let job = store.get(&JOBS, "default", JOB).unwrap_or_else(|| store.create(&JOBS, job).expect("a Job"));
+    let job_uid = job["metadata"]["uid"].as_str().expect("a UID").to_owned();
+    let is_schedulable =
+        |node: &&str| store.get(&NODES, "", node).is_some_and(|it| it["spec"]["unschedulable"] != true);
+    let nodes = sim.machines().iter().filter(|machine| machine.is_on()).map(|machine| machine.name());
+    let node = nodes.filter(is_schedulable).min_by_key(|node| command.contains(node))?;
+    let owner =
+        json!({"apiVersion": "batch/v1", "kind": "Job", "name": JOB, "uid": job_uid, "controller": true});
+    let object = json!({
+        "apiVersion": "v1", "kind": "Pod",
+        "metadata": {
+            "name": pod, "namespace": "default", "ownerReferences": [owner],
+            "labels": {"app.kubernetes.io/name": "pitstop", "app.kubernetes.io/component": "runner"},
+        },
+        "spec": {
+            "nodeName": node, "restartPolicy": "Never", "containers": [{"name": "runner", "image": "pitstop"}],
+            "tolerations": [{"key": "node-role.kubernetes.io/control-plane", "operator": "Exists"}],
+        },
+    });
+    store.create(&PODS, object).expect("a pod");
+    Some(RunnerIdentity {
+        pod,
+        namespace: "default".to_owned(),
+        node: node.into(),
+        job: JOB.to_owned(),
+        job_uid,
+        is_scheduled: false,
+        requested_by: Some("first@desk".to_owned()),
+        snapshot_volume: Some(process.world.dir.path().join("snapshots")),
+    })
+}
+
+/// Returns the ID that `--detach` would choose for the run.
+pub fn job_run_id(command: &str) -> RunId {
+    let words: Vec<&str> = command.split(' ').collect();
+    let object = if words.contains(&"--if-needed") { "if-needed" } else { words[1] };
+    RunId(format!("{}-{object}-20270101T000000-0001", words[0]))
+}
+
+async fn run_pod(process: &Arc<Process>, mut backends: Backends, command: &str) -> Exit {
+    let Some(identity) = create_pod(process, command) else { return Exit::Error };
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    backends.settings.holder = identity.holder();
+    backends.settings.runner = Some(identity.clone());
+    backends.apply_host_access();
+    let (ending, pod) = (process.clone(), identity.pod.clone());
+    tokio::spawn(async move {
+        ending.ended.cancelled().await;
+        let fail = |pod: &mut Value| pod["status"]["phase"] = json!("Failed");
+        drop(ending.world.sim.store().modify(&PODS, "default", &pod, fail));
+    });
+    let runner = Runner {
+        job: Job { identity, run: Some(job_run_id(command)), confirmed: None },
+        backends,
+        policy: policy(),
+        flags: flags(parse(command)),
+        notifier: Notifier::default(),
+        wait: Duration::from_secs(30),
+        terminate: process.terminate.clone(),
+    };
+    let ending = Box::pin(runner.execute(&mut |event| process.observe(event))).await;
+    process.print(&ending.summary);
+    ending.exit
+}
+
+async fn press_keys(
+    process: &Process,
+    backends: Backends,
+    command: &str,
+    mut dice: Dice,
+) -> Result<Exit, Failure> {
+    let (request, policy) = (request(&backends, parse(command)).await?, policy());
+    let prepared = Box::pin(prepare(&backends, &policy, &request, &Caller::Unattended)).await?;
+    let typed = match prepared.confirmation.clone() {
+        Some(ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name)) => name,
+        Some(ConfirmLevel::Key) => "y".to_owned(),
+        None => return Ok(Exit::Findings),
+    };
+    let (request, input) = (&prepared.request, prepared.guard_input());
+    let permit = grant_for(PermitPurpose::Begin, &policy, request, input, Confirmation::Typed(typed))?;
+    let Run { commands, mut events, cancel, .. } =
+        start(backends, prepared.plan.clone(), permit, OpId(1), false);
+    let (mut next_key, leaves_at) = (Instant::now(), Instant::now() + Duration::from_mins(15));
+    loop {
+        tokio::select! {
+            biased;
+            () = process.terminate.cancelled(), if !cancel.is_cancelled() => cancel.cancel(),
+            () = sleep_until(leaves_at), if !cancel.is_cancelled() => cancel.cancel(),
+            event = events.recv() => match event {
+                Some(event) => process.observe(&event),
+                // The console has no exit status.
+                None => return Ok(Exit::Stopped),
+            },
+            () = sleep_until(next_key) => {
+                next_key = Instant::now() + Duration::from_secs(dice.pick(&[1, 1, 2, 2, 5, 40]));
+                let Some(key) = process.with_view(|view| choose_key(view, &mut dice)).flatten() else { continue };
+                process.print(&format!("presses {key:?}"));
+                if key == RunCommand::Skip {
+                    process.world.history.add(Fact::Skipped { run: process.run });
+                }
+                drop(commands.try_send(key));
+            }
+        }
+    }
+}
+
+/// Returns the next key. The user mostly follows the prompts, and sometimes presses a key that makes no sense.
+fn choose_key(view: &RunView, dice: &mut Dice) -> Option<RunCommand> {
+    use RunCommand::{
+        Abort, Automatic, Confirm, Extend, ForNode, HandOver, Pause, PauseAfterNode, Postpone, Resume, Retry,
+        Skip,
+    };
+    let step = view.current()?;
+    if dice.chance(if view.state == RunState::Running { 3 } else { 15 }) {
+        let resume = Resume { accept: std::collections::BTreeMap::new() };
+        let extend = Extend { step, by: Duration::from_mins(1) };
+        let stale = Confirm(step.saturating_sub(1));
+        return Some(dice.pick(&[
+            Abort,
+            Automatic,
+            HandOver,
+            Pause,
+            PauseAfterNode,
+            Postpone(step),
+            Retry,
+            Skip,
+            resume,
+            extend,
+            stale,
+        ]));
+    }
+    let (target, node_step) = view.decision_target();
+    let command = match target.state {
+        RunState::Failed => dice.pick(&[Retry, Retry, Abort]),
+        RunState::Waiting | RunState::Paused => Confirm(target.current()?),
+        _ => return None,
+    };
+    Some(match node_step {
+        Some(step) if command != Abort => ForNode { step, command: Box::new(command) },
+        _ => command,
+    })
+}

@@ -1,0 +1,157 @@
+//! Runs the real engine under random faults in virtual time, and checks its guarantees against the cluster's history.
+//!
+//! `tests/simulate` explores more seeds. See "The simulation" in docs/contributing.md.
+
+#![expect(clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod case;
+mod front_end;
+mod generate;
+#[path = "../support/history.rs"]
+mod history;
+#[path = "../support/invariants.rs"]
+mod invariants;
+mod network;
+mod play;
+mod process;
+mod shrink;
+#[path = "../support/test_case.rs"]
+mod test_case;
+#[path = "../support/test_env.rs"]
+#[expect(dead_code, reason = "scenarios only run in the in-memory tests")]
+mod test_env;
+mod world;
+
+use case::Case;
+use generate::generate;
+use history::Fact;
+use play::{Played, play};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+/// The number of seeds that `cargo test` plays.
+const DEFAULT_SEEDS: u64 = 12;
+
+/// Reads an option of `tests/simulate`.
+fn option<T: std::str::FromStr>(name: &str) -> Option<T> {
+    let value = std::env::var(format!("PITSTOP_SIMULATE_{name}")).ok()?;
+    Some(value.parse().unwrap_or_else(|_| panic!("invalid {name}: {value}")))
+}
+
+fn read_case(path: &Path) -> Case {
+    let text = std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    toml::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+fn saved_cases(directory: &str) -> BTreeMap<PathBuf, Case> {
+    let directory = Path::new("tests/simulation/cases").join(directory);
+    let paths = std::fs::read_dir(directory).into_iter().flatten().map(|entry| entry.expect("a file").path());
+    paths.map(|path| (path.clone(), read_case(&path))).collect()
+}
+
+/// Returns the classes of violation that are known and not fixed. Each has a case in `cases/open`.
+fn open_findings() -> BTreeSet<String> {
+    saved_cases("open").into_values().map(|case| case.violates.expect("a class")).collect()
+}
+
+/// Prints one line per violation, and returns the number of those that are not open findings.
+fn print_violations(name: &str, played: &Played) -> usize {
+    let open = open_findings();
+    for violation in &played.violations {
+        let label = if open.contains(&violation.class) { " (open finding)" } else { "" };
+        println!(
+            "{name}: {}{label} after {}s: {}",
+            violation.class,
+            violation.at.as_secs(),
+            violation.detail
+        );
+    }
+    played.violations.iter().filter(|violation| !open.contains(&violation.class)).count()
+}
+
+fn facts(played: &Played) -> Vec<&history::Entry> {
+    played.history.iter().filter(|entry| !matches!(entry.fact, Fact::Note(_))).collect()
+}
+
+#[test]
+fn random_cases_violate_only_open_findings() {
+    let (first, count) = (option("SEED").unwrap_or(0), option("SEEDS").unwrap_or(DEFAULT_SEEDS));
+    let cases: Vec<(String, Case)> = match option::<PathBuf>("CASE") {
+        Some(path) => vec![(path.display().to_string(), read_case(&path))],
+        None => (first..first + count).map(|seed| (format!("seed {seed}"), generate(seed))).collect(),
+    };
+    let (mut violations, mut reached) = (0, BTreeMap::<String, usize>::new());
+    for (name, case) in &cases {
+        let played = play(case);
+        if option("HISTORY") == Some(true) {
+            println!("{}\n{}", case.to_toml(), played.transcript());
+        }
+        violations += print_violations(name, &played);
+        if option("SHRINK") == Some(true) {
+            for violation in &played.violations {
+                println!("# {name}, shrunk\n{}", shrink::shrink(case, &violation.class).to_toml());
+            }
+        }
+        if option("TWICE") == Some(true) {
+            let again = play(case);
+            let (first, second) = (facts(&played), facts(&again));
+            let difference = first.iter().zip(&second).find(|(first, second)| first != second);
+            let label = if first == second { "identical histories" } else { "different histories" };
+            let is_same_result =
+                played.violations.iter().map(|it| &it.class).eq(again.violations.iter().map(|it| &it.class));
+            println!("{name}: {label}, {} violations", if is_same_result { "same" } else { "different" });
+            difference.inspect(|(first, second)| println!("  {first:?}\n  {second:?}"));
+        }
+        for item in played.reached {
+            *reached.entry(item).or_default() += 1;
+        }
+    }
+    let counters: Vec<String> = reached.iter().map(|(item, count)| format!("{item} {count}")).collect();
+    println!("{} cases reached: {}", cases.len(), counters.join(", "));
+    assert_eq!(violations, 0, "to reduce a case, run tests/simulate --seed SEED --shrink");
+}
+
+#[test]
+fn fixed_findings_stay_fixed() {
+    for (path, case) in saved_cases("fixed") {
+        let (name, played) = (path.display().to_string(), play(&case));
+        let has_returned = played.violates(case.violates.as_deref().expect("a class"));
+        assert!(print_violations(&name, &played) == 0 && !has_returned, "{name}\n{}", played.transcript());
+    }
+}
+
+#[test]
+fn open_findings_still_fail() {
+    for (path, case) in saved_cases("open") {
+        let class = case.violates.as_deref().expect("a class");
+        assert!(
+            play(&case).violates(class),
+            "{} no longer violates {class}; if it is fixed, move it to cases/fixed",
+            path.display()
+        );
+    }
+}
+
+#[test]
+fn generated_cases_are_valid_and_survive_toml() {
+    let mut faults = BTreeSet::new();
+    for case in (0..300).map(generate) {
+        assert_eq!(toml::from_str::<Case>(&case.to_toml()).expect("a case"), case);
+        faults.extend(case.processes.iter().flat_map(|process| &process.faults).map(|it| it.fault.name()));
+        if case.seed < 40 {
+            front_end::parse(&case.processes[0].command);
+        }
+    }
+    assert_eq!(faults.len(), 15, "{faults:?}");
+}
+
+#[test]
+fn shrinking_keeps_only_what_the_failure_needs() {
+    let faults = |case: &Case| {
+        case.processes.iter().flat_map(|it| it.faults.clone()).map(|it| it.fault).collect::<Vec<_>>()
+    };
+    let is_killed = |case: &Case| case.processes[0].faults.iter().any(|it| it.fault == case::Fault::Kill);
+    let large = (0..).map(generate).find(|case| is_killed(case) && faults(case).len() > 3).expect("a case");
+    let small = shrink::reduce(large, is_killed);
+    assert_eq!((small.processes.len(), faults(&small)), (1, vec![case::Fault::Kill]));
+}

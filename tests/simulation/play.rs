@@ -1,0 +1,201 @@
+//! Plays a case in virtual time: runs its processes, heals the faults, recovers every run, and checks the history.
+
+use crate::case::{Case, FrontEnd, Invocation, Trigger, User};
+use crate::front_end::{self, job_run_id};
+use crate::history::{Entry, Fact, Goal, RunNumber};
+use crate::invariants::{self, Violation};
+use crate::process::Process;
+use crate::world::World;
+use pitstop::domain::{RunId, Stamp};
+use pitstop::{backend, sim};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// 2027-01-01, in seconds since the Unix epoch.
+const EPOCH: i64 = 1_798_761_600;
+/// How long a process may take before it counts as hung.
+const PATIENCE: Duration = Duration::from_hours(2);
+
+pub struct Played {
+    pub history: Vec<Entry>,
+    pub violations: Vec<Violation>,
+    pub reached: BTreeSet<String>,
+}
+
+impl Played {
+    pub fn violates(&self, class: &str) -> bool {
+        self.violations.iter().any(|violation| violation.class == class)
+    }
+
+    /// Formats the history, one line per entry.
+    pub fn transcript(&self) -> String {
+        let line = |entry: &Entry| match &entry.fact {
+            Fact::Note(text) => format!("{:9.3}  {text}\n", entry.at.as_secs_f64()),
+            fact => format!("{:9.3}  {fact:?}\n", entry.at.as_secs_f64()),
+        };
+        self.history.iter().map(line).collect()
+    }
+}
+
+/// Plays `case` on a thread of its own, whose clock and random numbers follow from the case's seed.
+pub fn play(case: &Case) -> Played {
+    let work = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+        tokio::task::LocalSet::new().block_on(&runtime.expect("a runtime"), async {
+            backend::entropy::seed_thread(case.seed, Stamp(EPOCH * 1000));
+            sim::entropy::seed_thread(case.seed, jiff::Timestamp::from_second(EPOCH).expect("a time"));
+            let world = World::start(&case.cluster, case.processes[0].command.starts_with("resolve"));
+            let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new() };
+            stage.run_processes().await;
+            stage.heal().await;
+            stage.recover().await;
+            let history = stage.world.history.entries();
+            let reached = stage.world.reached.lock().clone();
+            Played { violations: invariants::check(&history), history, reached }
+        })
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(32 << 20).spawn_scoped(scope, work);
+        thread.expect("a thread").join().unwrap_or_else(|_| panic!("this case panicked:\n{}", case.to_toml()))
+    })
+}
+
+struct Stage<'a> {
+    case: &'a Case,
+    world: Arc<World>,
+    /// The command that started each run.
+    commands: Vec<String>,
+    processes: Vec<Arc<Process>>,
+}
+
+impl Stage<'_> {
+    async fn run_processes(&mut self) {
+        for invocation in &self.case.processes {
+            if let Some(previous) = self.processes.last().filter(|_| !invocation.overlaps) {
+                let _ =
+                    timeout(PATIENCE, previous.stalled.run_until_cancelled(previous.ended.cancelled())).await;
+            }
+            sleep(Duration::from_secs(invocation.wait_seconds)).await;
+            let run = if invocation.is_takeover() { 0 } else { self.confirm(&invocation.command) };
+            self.spawn(run, invocation.clone());
+        }
+        let all = futures::future::join_all(self.processes.iter().map(|process| process.ended.cancelled()));
+        let _ = timeout(Duration::from_mins(20), all).await;
+    }
+
+    /// Records what the user asks for, from the command line alone.
+    fn confirm(&mut self, command: &str) -> RunNumber {
+        let words: Vec<&str> = command.split(' ').collect();
+        let goal = match words[0] {
+            "drain" => Goal::Drain,
+            "upgrade" => Goal::Upgrade,
+            "resolve" => Goal::Remedy,
+            _ if words.contains(&"--no-drain") => Goal::RebootWithPods,
+            _ => Goal::Reboot,
+        };
+        let nodes = words.iter().filter(|word| self.world.sim.machine(word).is_some());
+        let limit = words.windows(2).find(|pair| pair[0] == "--max-unavailable");
+        let max_unavailable = limit.map_or(1, |pair| pair[1].parse().expect("a number"));
+        let (run, nodes) = (self.commands.len(), nodes.map(|node| (*node).to_owned()).collect());
+        self.world.history.add(Fact::Confirmed { run, goal, nodes, max_unavailable });
+        self.commands.push(command.to_owned());
+        run
+    }
+
+    fn processes_of(&self, run: RunNumber) -> impl DoubleEndedIterator<Item = &Arc<Process>> {
+        self.processes.iter().filter(move |process| process.run == run)
+    }
+
+    fn run_id(&self, run: RunNumber) -> Option<RunId> {
+        let first = self.processes_of(run).next()?;
+        if first.invocation.front_end == FrontEnd::Job {
+            return Some(job_run_id(&self.commands[run]));
+        }
+        first.with_view(|view| view.id.clone())
+    }
+
+    fn spawn(&mut self, run: RunNumber, invocation: Invocation) -> Arc<Process> {
+        let (world, command, id, seed) =
+            (self.world.clone(), self.commands[run].clone(), self.run_id(run), self.case.seed);
+        let Invocation { front_end, user, .. } = invocation;
+        world.note(format!(
+            "process {} of {user:?}, {front_end:?}: {}",
+            self.processes.len(),
+            invocation.command
+        ));
+        world.reached.lock().insert(format!("front end {front_end:?}"));
+        let process = Process::new(&world, run, invocation, &self.processes);
+        self.processes.push(process.clone());
+        world.history.add(Fact::Started { process: process.number, run });
+        process.reach(Trigger::Start);
+        let handle = process.clone();
+        tokio::task::spawn_local(async move {
+            let exit = Box::pin(front_end::execute(&process, &command, id, seed)).await;
+            if !process.killed.is_cancelled() {
+                world.history.add(Fact::Exited { process: process.number, code: exit.code() });
+            }
+            // No task of a process outlives it.
+            process.network.switch(crate::network::Link::Cut);
+            process.ended.cancel();
+        });
+        handle
+    }
+
+    async fn wait_for(&self, process: &Process) {
+        if timeout(PATIENCE, process.ended.cancelled()).await.is_err() {
+            self.world.history.add(Fact::Hung { process: process.number });
+            process.kill();
+        }
+    }
+
+    async fn heal(&self) {
+        self.world.note("the faults heal".to_owned());
+        self.world.healed.cancel();
+        for machine in self.world.sim.machines() {
+            self.world.sim.host(machine.name()).expect("a host").update_faults(|faults| faults.stop_job = 0);
+        }
+        for process in &self.processes {
+            process.network.clear_rules();
+        }
+        for process in &self.processes {
+            self.wait_for(process).await;
+        }
+        if (0..self.commands.len()).any(|run| !self.is_over(run)) {
+            let spec = &self.world.spec;
+            sleep(Duration::from_secs(90 + spec.shutdown_seconds + spec.slow_boot_seconds)).await;
+        }
+    }
+
+    fn is_over(&self, run: RunNumber) -> bool {
+        self.processes_of(run).any(|process| process.report().is_some_and(|report| report.is_final))
+    }
+
+    /// Does what the manual advises: resume or abort, first on the machine that drove the run last.
+    async fn recover(&mut self) {
+        for run in (0..self.commands.len()).rev() {
+            let last = self.processes_of(run).rfind(|process| process.with_view(|_| ()).is_some());
+            let user = last.map_or(User::First, |process| process.invocation.user);
+            let other = if user == User::First { User::Second } else { User::First };
+            let mut attempts = vec![("abort", user), ("abort", user), ("abort", other)];
+            if self.case.resumes {
+                attempts[0].0 = "resume";
+            }
+            // A Job that is killed before it has stored its journal leaves only its lock.
+            attempts.push(("unlock", user));
+            for (command, user) in attempts {
+                let is_stored =
+                    self.world.sim.store().get(&sim::store::resources::CONFIG_MAPS, "kube-system", "pitstop");
+                if self.is_over(run) || command == "unlock" && is_stored.is_some() {
+                    break;
+                }
+                let process = self.spawn(run, Invocation::new(command, user));
+                self.wait_for(&process).await;
+            }
+        }
+        // Let late requests arrive.
+        sleep(Duration::from_secs(21)).await;
+        self.world.history.add(Fact::Recovered);
+    }
+}

@@ -1,0 +1,157 @@
+//! The cluster of a case, the machines of its users, and the faults that affect all of them.
+
+use crate::case::{Cluster, User};
+use crate::history::{Fact, History};
+use parking_lot::Mutex;
+use pitstop::sim::store::resources::{NODES, SERVICES};
+use pitstop::sim::{self, Action, Credentials, Pace, Scenario};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+use tower::ServiceExt as _;
+
+static CREDENTIALS: LazyLock<Credentials> = LazyLock::new(|| Credentials::generate().expect("credentials"));
+
+pub struct World {
+    pub spec: Cluster,
+    pub sim: Arc<sim::Cluster>,
+    pub history: History,
+    /// Cancelled when every fault heals.
+    pub healed: CancellationToken,
+    /// The faults, front ends and steps that have occurred.
+    pub reached: Mutex<BTreeSet<String>>,
+    state_dirs: Mutex<BTreeMap<User, PathBuf>>,
+    pub dir: tempfile::TempDir,
+}
+
+fn scenario(spec: &Cluster, has_database: bool) -> Scenario {
+    let Cluster { control_planes, workers, slow_boot_seconds, shutdown_seconds, .. } = spec;
+    let mut text = format!(
+        "[size]\ncontrol_planes = {control_planes}\nworkers = {workers}\n[timings]\nboot = '{}s'\n",
+        10 + slow_boot_seconds
+    );
+    if *workers > 0 {
+        text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'web'\nreplicas = 2\n\
+                 budget = { max_unavailable = 1 }\n";
+    }
+    if has_database {
+        text += "[[workload]]\nkind = 'StatefulSet'\nnamespace = 'shop'\nname = 'db'\nreplicas = 2\n\
+                 budget = { min_available = 2 }\n";
+    }
+    for (prefix, count) in [("cp", control_planes), ("worker", workers)] {
+        for number in 1..=*count {
+            text += &format!(
+                "[[node]]\nname = '{prefix}-{number}'\nhost = {{ stop_job = {shutdown_seconds}, reboot_required = true }}\n"
+            );
+        }
+    }
+    Scenario::parse(&text).expect("a scenario")
+}
+
+/// Creates a directory in memory if possible, because journals are synced after most lines.
+pub fn scratch_dir() -> tempfile::TempDir {
+    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory")
+}
+
+impl World {
+    /// Starts the cluster. With `has_database`, it has an application whose PDB allows no disruption.
+    pub fn start(spec: &Cluster, has_database: bool) -> Arc<Self> {
+        let sim =
+            Arc::new(sim::Cluster::start(scenario(spec, has_database), Pace::default()).expect("a cluster"));
+        sim.adopt_credentials(CREDENTIALS.clone());
+        if spec.load_balancer && spec.workers > 0 {
+            let service = json!({
+                "apiVersion": "v1", "kind": "Service", "metadata": {"name": "web", "namespace": "shop"},
+                "spec": {"type": "LoadBalancer", "selector": {"app": "web"}, "ports": [{"port": 80}]},
+            });
+            sim.store().create(&SERVICES, service).expect("a Service");
+        }
+        Arc::new(Self {
+            spec: spec.clone(),
+            history: History::record(&sim),
+            sim,
+            healed: CancellationToken::new(),
+            reached: Mutex::default(),
+            state_dirs: Mutex::default(),
+            dir: scratch_dir(),
+        })
+    }
+
+    pub fn note(&self, text: String) {
+        self.history.add(Fact::Note(text));
+    }
+
+    pub fn state_dir(&self, user: User) -> PathBuf {
+        self.state_dirs
+            .lock()
+            .entry(user)
+            .or_insert_with(|| self.dir.path().join(format!("{user:?}")))
+            .clone()
+    }
+
+    /// Gives the user a copy of the state directory as it is now. The tasks of a killed process keep the original.
+    pub fn freeze_state_dir(&self, user: User) {
+        let old = self.state_dir(user);
+        let new = old.with_added_extension("next");
+        copy_dir(&old, &new);
+        self.state_dirs.lock().insert(user, new);
+    }
+
+    /// Waits until a fault of this length is over.
+    pub async fn lasts(&self, seconds: u64) {
+        self.healed.run_until_cancelled(tokio::time::sleep(Duration::from_secs(seconds))).await;
+    }
+
+    /// Cordons or uncordons a node as kubectl does, so that the API server records its field manager.
+    pub async fn set_cordon(&self, node: &str, cordons: bool) {
+        let object = self.sim.store().get(&NODES, "", node).expect("a node");
+        if !self.sim.ensemble().has_quorum() || (object["spec"]["unschedulable"] == true) == cordons {
+            return;
+        }
+        self.history.add(Fact::Edited { node: node.to_owned(), cordons });
+        let request = http::Request::patch(format!("/api/v1/nodes/{node}?fieldManager=kubectl"))
+            .header("content-type", "application/strategic-merge-patch+json")
+            .body(axum::body::Body::from(
+                json!({"spec": {"unschedulable": cordons.then_some(true)}}).to_string(),
+            ));
+        let response = self.sim.router().oneshot(request.expect("a request")).await.expect("a response");
+        if cordons && !response.status().is_success() {
+            self.history.add(Fact::Edited { node: node.to_owned(), cordons: false });
+        }
+    }
+
+    pub async fn recordon(&self, node: &str) {
+        self.set_cordon(node, false).await;
+        if self.spec.workers > 0 {
+            self.sim.act(Action::Scale { namespace: "shop".into(), name: "web".into(), replicas: 5 }).await;
+        }
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        self.set_cordon(node, true).await;
+    }
+
+    /// Cuts the power of a node of this role other than `spared`, if there is one.
+    pub async fn fail_node(&self, is_control_plane: bool, spared: &str, seconds: u64) {
+        let mut machines = self.sim.machines().iter();
+        let machine = machines
+            .rfind(|it| it.is_control_plane() == is_control_plane && it.name() != spared && it.is_on());
+        let Some(machine) = machine else { return };
+        machine.power_off();
+        self.lasts(seconds).await;
+        machine.power_on();
+    }
+}
+
+fn copy_dir(from: &Path, to: &Path) {
+    std::fs::create_dir_all(to).expect("a directory");
+    for entry in std::fs::read_dir(from).into_iter().flatten().flatten() {
+        let target = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy_dir(&entry.path(), &target);
+        } else {
+            std::fs::copy(entry.path(), target).expect("a copy");
+        }
+    }
+}

@@ -1,0 +1,305 @@
+//! The ordered history of a simulated cluster: its objects, its machines, and what users and processes did to it.
+
+use parking_lot::Mutex;
+use pitstop::sim::machine::Disruption;
+use pitstop::sim::store::feed::Subscription;
+use pitstop::sim::store::resources::{LEASES, NODES, POD_DISRUPTION_BUDGETS, PODS};
+use pitstop::sim::{self, ChangeKind, Resource};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Numbers the runs that users start. A resume or an abort belongs to the run that it takes over.
+pub type RunNumber = usize;
+/// Numbers pitstop's processes in the order in which they start.
+pub type ProcessNumber = usize;
+
+/// Something that pitstop puts on a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Mark {
+    Cordon,
+    Taint,
+    Annotation,
+    Label,
+    Condition,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodeState {
+    pub is_cordoned: bool,
+    pub marks: BTreeSet<Mark>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MachineState {
+    pub is_control_plane: bool,
+    /// Whether it is on, is not shutting down, and runs its etcd member if it has one.
+    pub is_up: bool,
+    pub reboots: u32,
+}
+
+/// What a run is meant to do to each of its nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Goal {
+    Drain,
+    Reboot,
+    /// A reboot with `--no-drain`.
+    RebootWithPods,
+    Upgrade,
+    Remedy,
+}
+
+/// An API request that changed something.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Write {
+    Cordon(String),
+    Evict(String),
+    DeletePod(String),
+    Lock,
+    Other(String),
+}
+
+/// What a process told its user at the end of a run.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Report {
+    pub is_complete: bool,
+    /// Whether the run is complete, or was aborted without a failure.
+    pub is_final: bool,
+    /// The number of remaining changes that it listed.
+    pub remaining: usize,
+    pub cordons: BTreeSet<String>,
+    pub has_taints: bool,
+    pub has_host_pods: bool,
+    pub has_budget: bool,
+    pub has_lock: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Fact {
+    Node {
+        name: String,
+        state: NodeState,
+    },
+    Machine {
+        name: String,
+        state: MachineState,
+    },
+    /// A pod that a drain must evict is on `node`, or is gone.
+    Pod {
+        name: String,
+        node: Option<String>,
+    },
+    HostPod {
+        name: String,
+        exists: bool,
+    },
+    Budget {
+        name: String,
+        spec: String,
+    },
+    Lock {
+        is_held: bool,
+    },
+    Disruption {
+        node: String,
+        kind: Disruption,
+    },
+    /// A user confirmed a run.
+    Confirmed {
+        run: RunNumber,
+        goal: Goal,
+        nodes: Vec<String>,
+        max_unavailable: usize,
+    },
+    Started {
+        process: ProcessNumber,
+        run: RunNumber,
+    },
+    /// The API server applied a request that the process had sent at `sent`.
+    Wrote {
+        process: ProcessNumber,
+        sent: Duration,
+        write: Write,
+    },
+    /// The user chose to skip a step or a node, and so gave up what it guarantees.
+    Skipped {
+        run: RunNumber,
+    },
+    /// Another user is about to cordon or uncordon a node.
+    Edited {
+        node: String,
+        cordons: bool,
+    },
+    Reported {
+        process: ProcessNumber,
+        report: Report,
+    },
+    Exited {
+        process: ProcessNumber,
+        code: u8,
+    },
+    /// A process was still running long after every fault had healed.
+    Hung {
+        process: ProcessNumber,
+    },
+    /// The faults have healed, and the user has resumed or aborted every run.
+    Recovered,
+    /// Text for the reader. No invariant uses it.
+    Note(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// The time since the recording started.
+    pub at: Duration,
+    pub fact: Fact,
+}
+
+/// Records the history of a cluster. Clones share the same history.
+#[derive(Clone)]
+pub struct History(Arc<Mutex<Recorder>>);
+
+struct Recorder {
+    started: Instant,
+    changes: Subscription,
+    machines: Vec<sim::Machine>,
+    etcd: sim::Ensemble,
+    /// The latest fact about each object, so that only changes are recorded.
+    latest: BTreeMap<String, Fact>,
+    entries: Vec<Entry>,
+}
+
+impl History {
+    /// Starts recording. The recording stops when the last clone is dropped.
+    pub fn record(sim: &sim::Cluster) -> Self {
+        let store = sim.store();
+        let mut recorder = Recorder {
+            started: Instant::now(),
+            changes: store.subscribe(Some(store.revision())).expect("a fresh revision"),
+            machines: sim.machines().to_vec(),
+            etcd: sim.ensemble().clone(),
+            latest: BTreeMap::new(),
+            entries: Vec::new(),
+        };
+        for resource in [&NODES, &PODS, &POD_DISRUPTION_BUDGETS, &LEASES] {
+            for object in store.list(resource, None) {
+                recorder.observe(resource, &object, true);
+            }
+        }
+        recorder.catch_up();
+        let history = Self(Arc::new(Mutex::new(recorder)));
+        for machine in sim.machines() {
+            let (recorder, node) = (Arc::downgrade(&history.0), machine.name().to_owned());
+            machine.on_disruption(move |kind| {
+                if let Some(recorder) = recorder.upgrade() {
+                    Self(recorder).add(Fact::Disruption { node: node.clone(), kind });
+                }
+            });
+        }
+        let recorder = Arc::downgrade(&history.0);
+        tokio::spawn(async move {
+            while recorder.upgrade().map(|recorder| recorder.lock().catch_up()).is_some() {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        });
+        history
+    }
+
+    /// Appends `fact` after everything that has happened in the cluster so far.
+    pub fn add(&self, fact: Fact) {
+        let mut recorder = self.0.lock();
+        recorder.catch_up();
+        recorder.push(fact);
+    }
+
+    pub fn elapsed(&self) -> Duration {
+        self.0.lock().started.elapsed()
+    }
+
+    pub fn entries(&self) -> Vec<Entry> {
+        let mut recorder = self.0.lock();
+        recorder.catch_up();
+        recorder.entries.clone()
+    }
+}
+
+impl Recorder {
+    fn push(&mut self, fact: Fact) {
+        self.entries.push(Entry { at: self.started.elapsed(), fact });
+    }
+
+    fn update(&mut self, key: String, fact: Fact) {
+        if self.latest.insert(key, fact.clone()).as_ref() != Some(&fact) {
+            self.push(fact);
+        }
+    }
+
+    fn catch_up(&mut self) {
+        while let Some(change) = self.changes.try_next().expect("a window that is long enough") {
+            self.observe(change.resource, &change.object, change.kind != ChangeKind::Deleted);
+        }
+        for machine in self.machines.clone() {
+            let (name, is_control_plane) = (machine.name().to_owned(), machine.is_control_plane());
+            let is_up =
+                machine.power().borrow().is_serving() && (!is_control_plane || self.etcd.is_up(&name));
+            let state = MachineState { is_control_plane, is_up, reboots: machine.reboots() };
+            self.update(format!("machine {name}"), Fact::Machine { name, state });
+        }
+    }
+
+    fn observe(&mut self, resource: &Resource, object: &Value, exists: bool) {
+        let (metadata, spec) = (&object["metadata"], &object["spec"]);
+        let name = metadata["name"].as_str().unwrap_or_default().to_owned();
+        let key = format!("{} {name}", resource.plural);
+        let fact = if *resource == NODES {
+            Fact::Node { name, state: if exists { node_state(object) } else { NodeState::default() } }
+        } else if *resource == PODS && metadata["labels"]["pitstop.dev/host-pod"].is_string() {
+            Fact::HostPod { name, exists: exists && metadata["deletionTimestamp"].is_null() }
+        } else if *resource == PODS && must_be_evicted(object) {
+            Fact::Pod { name, node: spec["nodeName"].as_str().filter(|_| exists).map(str::to_owned) }
+        } else if *resource == POD_DISRUPTION_BUDGETS {
+            Fact::Budget {
+                name,
+                spec: format!("min {} max {}", spec["minAvailable"], spec["maxUnavailable"]),
+            }
+        } else if *resource == LEASES && name == "pitstop" {
+            Fact::Lock {
+                is_held: exists && spec["holderIdentity"].as_str().is_some_and(|holder| !holder.is_empty()),
+            }
+        } else {
+            return;
+        };
+        self.update(key, fact);
+    }
+}
+
+fn must_be_evicted(pod: &Value) -> bool {
+    let metadata = &pod["metadata"];
+    metadata["ownerReferences"][0]["kind"] != "DaemonSet"
+        && metadata["annotations"]["kubernetes.io/config.mirror"].is_null()
+        && metadata["labels"]["app.kubernetes.io/name"] != "pitstop"
+}
+
+fn node_state(node: &Value) -> NodeState {
+    let (metadata, is_cordoned) = (&node["metadata"], node["spec"]["unschedulable"] == true);
+    let is_own = |value: &Value, prefix: &str| value.as_str().is_some_and(|text| text.starts_with(prefix));
+    let mut taints = node["spec"]["taints"].as_array().into_iter().flatten();
+    let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+    let is_annotated = metadata["annotations"]["pitstop.dev/run"].is_string();
+    let marks = [
+        (Mark::Cordon, is_cordoned && is_annotated),
+        (Mark::Annotation, is_annotated),
+        (Mark::Taint, taints.any(|taint| is_own(&taint["key"], "pitstop.dev/"))),
+        (
+            Mark::Label,
+            metadata["labels"]["node.kubernetes.io/exclude-from-external-load-balancers"] == "pitstop",
+        ),
+        (Mark::Condition, conditions.any(|it| is_own(&it["reason"], "Pitstop") && it["status"] == "True")),
+    ];
+    NodeState {
+        is_cordoned,
+        marks: marks.into_iter().filter(|(_, is_set)| *is_set).map(|(mark, _)| mark).collect(),
+    }
+}

@@ -1,0 +1,342 @@
+//! Checks pitstop's safety guarantees against the history of a cluster. docs/concepts/safety.md lists the invariants.
+
+use crate::history::{
+    Entry, Fact, Goal, MachineState, Mark, NodeState, ProcessNumber, Report, RunNumber, Write,
+};
+use pitstop::sim::machine::Disruption;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A fault that is younger than this may have arrived after the last check: results are valid for 15s, and one request
+/// can be slow.
+const UNSEEN: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Violation {
+    pub at: Duration,
+    /// The invariant and the way in which it was broken, as `INVARIANT/VARIANT`.
+    pub class: String,
+    pub detail: String,
+}
+
+/// A value, and since when it has held.
+struct Since<T>(T, Duration);
+
+struct Run {
+    goal: Goal,
+    /// The confirmed nodes, with the number of reboots that each had by then.
+    nodes: BTreeMap<String, u32>,
+    max_unavailable: usize,
+    has_skipped: bool,
+    /// The newest process that has changed anything.
+    driver: ProcessNumber,
+    final_report: Option<Report>,
+}
+
+#[derive(Default)]
+struct Checker {
+    now: Duration,
+    nodes: BTreeMap<String, NodeState>,
+    schedulable_since: BTreeMap<String, Duration>,
+    machines: BTreeMap<String, Since<MachineState>>,
+    pods: BTreeMap<String, Since<String>>,
+    host_pods: BTreeSet<String>,
+    /// The original and the current specification of each PDB.
+    budgets: BTreeMap<String, (String, String)>,
+    is_locked: bool,
+    /// The process that wrote the lock last.
+    lock_owner: Option<Since<ProcessNumber>>,
+    former_lock_owners: BTreeSet<ProcessNumber>,
+    foreign_cordons: BTreeSet<String>,
+    /// For each node, the boots in which its host accepted a reboot.
+    reboot_requests: BTreeMap<String, BTreeSet<u32>>,
+    upgraded: BTreeSet<String>,
+    drained: BTreeSet<String>,
+    runs: BTreeMap<RunNumber, Run>,
+    processes: BTreeMap<ProcessNumber, RunNumber>,
+    completed: BTreeSet<ProcessNumber>,
+    violations: Vec<Violation>,
+}
+
+/// Returns the first violation of each class. Without any `Fact::Confirmed`, only the state at each disruption is checked.
+pub fn check(entries: &[Entry]) -> Vec<Violation> {
+    let mut checker = Checker::default();
+    for entry in entries {
+        checker.now = entry.at;
+        checker.apply(&entry.fact);
+    }
+    checker.violations
+}
+
+impl Checker {
+    fn violate(&mut self, class: &str, detail: String) {
+        if self.violations.iter().all(|violation| violation.class != class) {
+            self.violations.push(Violation { at: self.now, class: class.to_owned(), detail });
+        }
+    }
+
+    fn is_seen(&self, since: Duration) -> bool {
+        self.now > since + UNSEEN
+    }
+
+    fn runs_of<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a Run> {
+        self.runs.values().filter(move |run| run.nodes.contains_key(node))
+    }
+
+    fn apply(&mut self, fact: &Fact) {
+        match fact.clone() {
+            Fact::Node { name, state } => self.update_node(name, state),
+            Fact::Machine { name, state } => drop(self.machines.insert(name, Since(state, self.now))),
+            Fact::Pod { name, node: Some(node) } => drop(self.pods.insert(name, Since(node, self.now))),
+            Fact::Pod { name, node: None } => drop(self.pods.remove(&name)),
+            Fact::HostPod { name, exists: true } => drop(self.host_pods.insert(name)),
+            Fact::HostPod { name, exists: false } => drop(self.host_pods.remove(&name)),
+            Fact::Budget { name, spec } => {
+                self.budgets.entry(name).or_insert_with(|| (spec.clone(), String::new())).1 = spec.clone();
+            }
+            Fact::Lock { is_held } => self.is_locked = is_held,
+            Fact::Disruption { node, kind } => self.check_disruption(&node, kind),
+            Fact::Confirmed { run, goal, nodes, max_unavailable } => {
+                let nodes = nodes.iter().map(|node| (node.clone(), self.machines[node].0.reboots)).collect();
+                let new =
+                    Run { goal, nodes, max_unavailable, has_skipped: false, driver: 0, final_report: None };
+                self.runs.insert(run, new);
+            }
+            Fact::Started { process, run } => drop(self.processes.insert(process, run)),
+            Fact::Wrote { process, sent, write } => self.check_write(process, sent, &write),
+            Fact::Skipped { run } => self.runs.get_mut(&run).expect("a run").has_skipped = true,
+            Fact::Edited { node, cordons: false } => drop(self.foreign_cordons.remove(&node)),
+            // Cordoning a node that is already cordoned changes nothing.
+            Fact::Edited { node, .. } if self.nodes[&node].is_cordoned => {}
+            Fact::Edited { node, .. } => drop(self.foreign_cordons.insert(node)),
+            Fact::Reported { process, report } => self.check_report(process, report),
+            Fact::Exited { process, code: 0 } if self.completed.contains(&process) => {
+                self.check_success(process)
+            }
+            Fact::Hung { process } => {
+                self.violate("recovery/hang", format!("process {process} does not end"))
+            }
+            Fact::Recovered => self.check_recovery(),
+            Fact::Exited { .. } | Fact::Note(_) => {}
+        }
+    }
+
+    fn update_node(&mut self, name: String, state: NodeState) {
+        let was_cordoned = self.nodes.get(&name).is_some_and(|node| node.is_cordoned);
+        if state.is_cordoned {
+            self.schedulable_since.remove(&name);
+        } else {
+            self.schedulable_since.entry(name.clone()).or_insert(self.now);
+        }
+        if was_cordoned && !state.is_cordoned && self.foreign_cordons.remove(&name) {
+            self.violate("scope/foreign-cordon", format!("another user's cordon of {name} was removed"));
+        }
+        if state.marks.contains(&Mark::Cordon) {
+            self.drained.insert(name.clone());
+        }
+        if !state.marks.is_empty() && !self.runs.is_empty() && self.runs_of(&name).next().is_none() {
+            self.violate("scope/node", format!("{name} was not confirmed, but has {:?}", state.marks));
+        }
+        self.nodes.insert(name, state);
+    }
+
+    /// Returns whether the host has accepted a reboot and has not booted since.
+    fn is_rebooting(&self, node: &str) -> bool {
+        self.reboot_requests.get(node).is_some_and(|boots| boots.contains(&self.machines[node].0.reboots))
+    }
+
+    fn check_disruption(&mut self, node: &str, kind: Disruption) {
+        let action = match kind {
+            Disruption::Reboot => "reboot",
+            Disruption::KubeletRestart => "kubelet",
+            Disruption::Kubeadm => "kubeadm",
+        };
+        if !self.runs.is_empty() && self.runs_of(node).next().is_none() {
+            self.violate("scope/host", format!("{action} on {node}, which was not confirmed"));
+        }
+        self.check_other_nodes(node, action);
+        if !self.runs_of(node).any(|run| run.has_skipped || run.goal == Goal::RebootWithPods) {
+            self.check_drained(node, action);
+        }
+        match kind {
+            Disruption::Reboot => {
+                let (boot, allowed) = (self.machines[node].0.reboots, self.runs_of(node).count().max(1));
+                let boots = self.reboot_requests.entry(node.to_owned()).or_default();
+                boots.insert(boot);
+                if boots.len() > allowed {
+                    self.violate("one-reboot/repeated", format!("{node} is rebooted again by the same run"));
+                }
+            }
+            Disruption::KubeletRestart => drop(self.upgraded.insert(node.to_owned())),
+            Disruption::Kubeadm => {}
+        }
+    }
+
+    fn check_other_nodes(&mut self, node: &str, action: &str) {
+        let is_control_plane = self.machines[node].0.is_control_plane;
+        let mut peers = self
+            .machines
+            .iter()
+            .filter(|(name, machine)| *name != node && machine.0.is_control_plane == is_control_plane);
+        if !is_control_plane {
+            let rebooting = peers.filter(|(name, _)| self.is_rebooting(name)).count();
+            // The limit belongs to one run.
+            if self.runs.len() == 1 && self.runs.values().any(|run| rebooting >= run.max_unavailable) {
+                self.violate("unavailable/workers", format!("{action} on {node} while {rebooting} are down"));
+            }
+        } else if let Some((other, _)) = peers.clone().find(|(name, _)| self.is_rebooting(name)) {
+            self.violate("control-plane/pending-reboot", format!("{action} on {node} while {other} reboots"));
+        } else if let Some((other, _)) = peers.find(|(_, peer)| !peer.0.is_up && self.is_seen(peer.1)) {
+            self.violate(
+                &format!("control-plane/{action}"),
+                format!("{action} on {node} while {other} is down"),
+            );
+        }
+    }
+
+    fn check_drained(&mut self, node: &str, action: &str) {
+        if self.schedulable_since.get(node).is_some_and(|since| self.is_seen(*since)) {
+            self.violate("drained/schedulable", format!("{action} on {node}, which is schedulable"));
+        } else if let Some((pod, _)) = self.pods.iter().find(|(_, pod)| pod.0 == node && self.is_seen(pod.1))
+        {
+            self.violate("drained/pods", format!("{action} on {node}, which runs {pod}"));
+        }
+    }
+
+    fn check_write(&mut self, process: ProcessNumber, sent: Duration, write: &Write) {
+        let run = self.runs.get_mut(&self.processes[&process]).expect("a run");
+        run.driver = run.driver.max(process);
+        let is_taken_over = self.former_lock_owners.contains(&process)
+            && self.lock_owner.as_ref().is_some_and(|owner| owner.0 != process && sent > owner.1);
+        match write {
+            Write::Lock if self.lock_owner.as_ref().is_none_or(|owner| owner.0 != process) => {
+                self.former_lock_owners
+                    .extend(self.lock_owner.replace(Since(process, self.now)).map(|it| it.0));
+            }
+            Write::Cordon(_) | Write::Evict(_) if is_taken_over => {
+                self.violate(
+                    "lock/taken-over",
+                    format!("process {process} lost the lock, and sent {write:?}"),
+                );
+            }
+            Write::Evict(pod) if run.goal != Goal::Remedy => {
+                if let Some(Since(node, _)) = self.pods.get(pod).filter(|pod| !run.nodes.contains_key(&pod.0))
+                {
+                    self.violate(
+                        "scope/eviction",
+                        format!("{pod} was evicted from {node}, which was not confirmed"),
+                    );
+                }
+            }
+            Write::DeletePod(pod) => {
+                self.violate("scope/deletion", format!("{pod} was deleted, bypassing its PDB"))
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the kind and location of each change of the run that is in the cluster and that `report` omits.
+    fn unreported(&self, number: RunNumber, report: &Report) -> Vec<(&'static str, String)> {
+        let run = &self.runs[&number];
+        let mut found = Vec::new();
+        // The marks on a node that two runs share cannot be attributed.
+        for name in run.nodes.keys().filter(|name| self.runs_of(name).count() == 1) {
+            let marks = &self.nodes[name].marks;
+            let is_cordoned = marks.contains(&Mark::Cordon) && !self.foreign_cordons.contains(name);
+            let is_reported = report.cordons.contains(name);
+            for mark in marks {
+                let kind = match mark {
+                    Mark::Taint if !report.has_taints => "taint",
+                    Mark::Cordon
+                        if is_cordoned
+                            && !is_reported
+                            && !(report.is_complete && run.goal == Goal::Drain) =>
+                    {
+                        "cordon"
+                    }
+                    // These belong to the cordon for as long as it stays.
+                    Mark::Annotation | Mark::Label | Mark::Condition if !is_cordoned && !is_reported => {
+                        "mark"
+                    }
+                    _ => continue,
+                };
+                found.push((kind, format!("{mark:?} on {name}")));
+            }
+        }
+        let is_owner = self.lock_owner.as_ref().is_some_and(|owner| self.processes[&owner.0] == number);
+        if self.is_locked && is_owner && !report.has_lock {
+            found.push(("lock", "the lock".to_owned()));
+        }
+        if self.runs.len() == 1 && !report.has_host_pods {
+            found.extend(self.host_pods.iter().map(|pod| ("host-pod", pod.clone())));
+        }
+        if run.goal == Goal::Remedy && !report.has_budget {
+            let changed = self.budgets.iter().filter(|(_, (original, current))| original != current);
+            found.extend(changed.map(|(name, _)| ("pdb", format!("the change to PDB {name}"))));
+        }
+        found
+    }
+
+    fn check_report(&mut self, process: ProcessNumber, report: Report) {
+        let number = self.processes[&process];
+        let unreported = self.unreported(number, &report);
+        if self.runs[&number].driver > process {
+            // A process that was taken over cannot list what remains, but must not claim that nothing does.
+            if let Some((_, what)) = unreported.first().filter(|_| report.remaining == 0) {
+                self.violate(
+                    "report/taken-over",
+                    format!("process {process} reports no changes, but {what} remains"),
+                );
+            }
+            return;
+        }
+        for (kind, what) in unreported {
+            self.violate(&format!("report/{kind}"), format!("process {process} does not report {what}"));
+        }
+        if report.is_complete {
+            self.completed.insert(process);
+        }
+        if report.is_final {
+            self.runs.get_mut(&number).expect("a run").final_report = Some(report);
+        }
+    }
+
+    fn check_success(&mut self, process: ProcessNumber) {
+        let run = &self.runs[&self.processes[&process]];
+        let is_serviced = |node: &str, reboots: u32| match run.goal {
+            Goal::Reboot | Goal::RebootWithPods => self.machines[node].0.reboots > reboots,
+            Goal::Upgrade => self.upgraded.contains(node),
+            Goal::Drain => self.drained.contains(node) || self.nodes[node].is_cordoned,
+            Goal::Remedy => true,
+        };
+        let missed = run.nodes.iter().find(|(node, reboots)| !is_serviced(node, **reboots));
+        if let Some((node, _)) = missed.filter(|_| !run.has_skipped) {
+            self.violate(
+                "success/not-serviced",
+                format!("process {process} exits 0, but {node} was not serviced"),
+            );
+        }
+    }
+
+    fn check_recovery(&mut self) {
+        let mut found = Vec::new();
+        for (number, run) in &self.runs {
+            let report = run.final_report.clone();
+            let is_ended = report.is_some();
+            for (kind, what) in self.unreported(*number, &report.unwrap_or_default()) {
+                let is_known = self.violations.iter().any(|it| it.class == format!("report/{kind}"));
+                if !is_ended {
+                    found.push(("recovery/stuck".to_owned(), format!("no resume or abort removes {what}")));
+                } else if !is_known {
+                    found.push((
+                        format!("report/late-{kind}"),
+                        format!("{what} appeared after the final report"),
+                    ));
+                }
+            }
+        }
+        for (class, detail) in found {
+            self.violate(&class, detail);
+        }
+    }
+}
