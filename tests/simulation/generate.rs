@@ -1,4 +1,7 @@
 //! Turns a seed into a case.
+//!
+//! Most bugs need two or three particular faults, which independent choices rarely combine. So each seed first picks a
+//! theme, which concentrates on one family of faults and widens the intervals in which they matter.
 
 use crate::case::{
     Case, Cluster, Effect, Fault, FrontEnd, Invocation, ScheduledFault, Target, Trigger, User,
@@ -33,154 +36,248 @@ impl Dice {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Theme {
+    /// Any fault, with any front end.
+    Mixed,
+    /// A run is stopped, and another one starts.
+    Rivals,
+    /// Another user edits the nodes.
+    Edits,
+    /// Other nodes fail while the control plane is serviced.
+    Failures,
+    /// A run changes hands several times, while requests fail.
+    Takeovers,
+}
+
+struct Generator {
+    dice: Dice,
+    theme: Theme,
+    cluster: Cluster,
+}
+
 pub fn generate(seed: u64) -> Case {
-    let dice = &mut Dice::new(seed);
-    let control_planes = dice.pick(&[1, 1, 3, 3, 3, 3, 3, 5]);
-    let is_single_node = control_planes == 1 && dice.chance(15);
+    use Theme::{Edits, Failures, Mixed, Rivals, Takeovers};
+    let mut dice = Dice::new(seed);
+    let theme = dice.pick(&[Mixed, Mixed, Mixed, Rivals, Edits, Failures, Takeovers, Takeovers]);
+    let control_planes = match theme {
+        Mixed => dice.pick(&[1, 1, 3, 3, 5]),
+        Rivals | Failures => dice.pick(&[3, 3, 3, 5]),
+        Edits | Takeovers => dice.pick(&[1, 1, 1, 3]),
+    };
+    let is_single_node = theme == Mixed && control_planes == 1 && dice.chance(20);
     let cluster = Cluster {
         control_planes,
-        workers: if is_single_node { 0 } else { dice.pick(&[2, 2, 3]) },
-        host_pods: dice.chance(15),
+        workers: if is_single_node { 0 } else { dice.pick(&[2, 2, 2, 3]) },
+        host_pods: dice.chance(12),
         load_balancer: dice.chance(20),
-        patch_seconds: dice.pick(&[0, 0, 60]),
-        shutdown_seconds: dice.pick(&[0, 0, 200]),
-        slow_boot_seconds: dice.pick(&[0, 0, 90]),
+        patch_seconds: if dice.chance(if theme == Edits { 75 } else { 15 }) { 60 } else { 0 },
+        shutdown_seconds: if dice.chance(if theme == Rivals { 75 } else { 10 }) { 200 } else { 0 },
+        slow_boot_seconds: if dice.chance(20) { 90 } else { 0 },
     };
-    let command = command(dice, &cluster);
-    let front_end =
-        match dice.pick(&[FrontEnd::Yes, FrontEnd::Yes, FrontEnd::Yes, FrontEnd::Job, FrontEnd::Keys]) {
-            _ if command.starts_with("resolve") => FrontEnd::Yes,
-            FrontEnd::Job if command.starts_with("upgrade") => FrontEnd::Yes,
-            front_end => front_end,
-        };
-    let steps = steps_of(&command, &cluster);
-    let mut first = Invocation { front_end, ..Invocation::new(&command, User::First) };
-    first.faults = (0..dice.pick(&[0, 1, 1, 2, 3])).map(|_| disturbance(dice, &steps)).collect();
-    // Most bugs need a second process, so most first ones are stopped.
-    let is_stopped = dice.chance(70);
-    if is_stopped {
-        first.faults.push(stop(dice, &steps));
-    }
-    let mut processes = vec![first];
-    for _ in 0..if is_stopped { dice.pick(&[1, 2, 2, 3]) } else { dice.pick(&[0, 0, 1]) } {
-        let next = successor(dice, &cluster, &processes, &steps);
-        processes.push(next);
-    }
-    Case { seed, violates: None, resumes: dice.chance(40), cluster, processes }
+    let mut generator = Generator { dice, theme, cluster };
+    let processes = generator.processes();
+    Case { seed, violates: None, resumes: generator.dice.chance(40), cluster: generator.cluster, processes }
 }
 
 fn names(prefix: &str, count: u32) -> Vec<String> {
     (1..=count).map(|number| format!("{prefix}-{number}")).collect()
 }
 
-fn command(dice: &mut Dice, cluster: &Cluster) -> String {
-    let (control_planes, workers) = (names("cp", cluster.control_planes), names("worker", cluster.workers));
-    let outage = if cluster.control_planes == 1 { " --accept-outage" } else { "" };
-    let pace = "--no-canary --node-interval 1s --control-plane-interval 1s";
-    if workers.is_empty() {
-        return format!("reboot cp-1 --no-drain{outage}");
-    }
-    match dice.0.random_range(0..20) {
-        0..2 => format!("drain {} --timeout 2m", dice.some(&workers, 1)),
-        2..5 => format!("reboot {}", dice.some(&workers, 1)),
-        5..10 => format!("reboot {}{outage}", dice.some(&control_planes, 1)),
-        10..15 => {
-            let option = dice.pick(&["", "", "", " --keep-going", " --max-unavailable 2", " --if-needed"]);
-            format!("roll {} {pace}{option}", dice.some(&workers, 2))
-        }
-        15 => format!("roll {} {pace}{outage}", dice.some(&control_planes, 2)),
-        16 => format!("resolve shop/db --remedy {} --pod shop/db-0", dice.pick(&["relax", "relax", "surge"])),
-        _ => format!("upgrade cp-1 --to v1.35.1 {pace}{outage}"),
-    }
-}
-
-/// Returns the steps at which faults are scheduled. Those in which a node is out of service are listed more often.
-fn steps_of(command: &str, cluster: &Cluster) -> Vec<StepKind> {
-    use StepKind::*;
-    let mut steps = match command.split(' ').next() {
-        Some("drain") => return vec![Cordon, Drain, Drain],
-        Some("resolve") => return vec![Diagnose, Remedy, Remedy],
-        Some("upgrade") => {
-            return vec![Fetch, Cordon, Drain, Recheck, Kubeadm, Kubeadm, Kubeadm, Kubelet, Verify];
-        }
-        _ => vec![
-            Preflight, Cordon, Drain, Drain, Recheck, Reboot, Down, Down, Down, Back, Verify, Uncordon,
-            Settle,
-        ],
-    };
-    if cluster.patch_seconds > 0 {
-        steps.extend([Patch; 4]);
-    }
-    steps
-}
-
-fn schedule(dice: &mut Dice, steps: &[StepKind], fault: Fault) -> ScheduledFault {
-    if dice.chance(20) {
-        // A delay of 2ms falls between the request and its response.
-        return ScheduledFault {
-            at: Trigger::Write(dice.0.random_range(1..40)),
-            after_ms: dice.pick(&[0, 2]),
-            fault,
+impl Generator {
+    fn processes(&mut self) -> Vec<Invocation> {
+        let command = self.command();
+        let front_end = match self.dice.pick(&[FrontEnd::Yes, FrontEnd::Job, FrontEnd::Keys]) {
+            _ if command.starts_with("resolve") || self.theme != Theme::Mixed && self.dice.chance(75) => {
+                FrontEnd::Yes
+            }
+            FrontEnd::Job if command.starts_with("upgrade") => FrontEnd::Yes,
+            front_end => front_end,
         };
-    }
-    let at = Trigger::Step(dice.pick(steps), 1);
-    ScheduledFault { at, after_ms: dice.pick(&[0, 4, 20, 1000, 3000]), fault }
-}
-
-fn stop(dice: &mut Dice, steps: &[StepKind]) -> ScheduledFault {
-    let fault = dice.pick(&[Fault::Kill, Fault::Kill, Fault::Interrupt, Fault::Stall { seconds: 100 }]);
-    schedule(dice, steps, fault)
-}
-
-fn request_fault(dice: &mut Dice) -> Fault {
-    use Effect::*;
-    use Target::*;
-    let target = dice.pick(&[Reads, Writes, NodeWrites, NodeWrites, JournalReads, JournalWrites, Lock]);
-    let effect =
-        dice.pick(&[LostResponse, LostResponse, Error, Error, Forbidden, Forbidden, Throttled, Slow, Late]);
-    let times = if effect == Forbidden { dice.pick(&[1, 100]) } else { dice.pick(&[1, 1, 3]) };
-    Fault::Requests { target, effect, times }
-}
-
-fn disturbance(dice: &mut Dice, steps: &[StepKind]) -> ScheduledFault {
-    let fault = match dice.0.random_range(0..16) {
-        0..6 => request_fault(dice),
-        6 => Fault::ApiDown { seconds: dice.pick(&[10, 80]) },
-        7 => Fault::LostRebootResponse,
-        8..11 => Fault::NodeFails { control_plane: dice.chance(75), seconds: dice.pick(&[30, 240, 240]) },
-        11 => Fault::Uncordon,
-        12 => Fault::Cordon,
-        _ => Fault::Recordon,
-    };
-    schedule(dice, steps, fault)
-}
-
-/// Returns a process that follows `earlier`: a takeover of the first run, or a second run.
-fn successor(dice: &mut Dice, cluster: &Cluster, earlier: &[Invocation], steps: &[StepKind]) -> Invocation {
-    let (first, user) = (&earlier[0], dice.pick(&[User::First, User::Second]));
-    let has_second_run = earlier[1..].iter().any(|process| !process.is_takeover());
-    let mut process = if !has_second_run && dice.chance(if earlier.len() == 1 { 15 } else { 40 }) {
-        // The second run competes for the same role.
-        let (prefix, count) = match cluster.control_planes {
-            count @ 3.. if first.command.contains("cp-") => ("cp", count),
-            _ => ("worker", cluster.workers),
+        let steps = self.steps_of(&command);
+        let (disturbances, is_stopped) = match self.theme {
+            Theme::Mixed => (self.dice.pick(&[0, 1, 2, 3]), self.dice.chance(60)),
+            Theme::Edits | Theme::Failures => (self.dice.pick(&[1, 2]), self.dice.chance(15)),
+            Theme::Rivals | Theme::Takeovers => (self.dice.pick(&[0, 0, 1]), true),
         };
-        let mut others = names(prefix, count);
+        let mut first = Invocation { front_end, ..Invocation::new(&command, User::First) };
+        first.faults = (0..disturbances).map(|_| self.disturbance(&steps)).collect();
+        if is_stopped {
+            first.faults.push(self.stop(&steps));
+        }
+        let mut processes = vec![first.clone()];
+        let takeovers = match self.theme {
+            Theme::Takeovers => self.dice.pick(&[2, 2, 3]),
+            Theme::Rivals => self.dice.pick(&[0, 1]),
+            _ if is_stopped => self.dice.pick(&[1, 2]),
+            _ => 0,
+        };
+        for _ in 0..takeovers {
+            let previous = processes.last().map(|process| process.user);
+            processes.push(self.takeover(&first, previous, &steps));
+        }
+        if self.theme == Theme::Rivals || self.theme == Theme::Mixed && self.dice.chance(20) {
+            processes.push(self.rival(&first));
+        }
+        processes
+    }
+
+    fn command(&mut self) -> String {
+        let (dice, cluster) = (&mut self.dice, &self.cluster);
+        let (control_planes, workers) =
+            (names("cp", cluster.control_planes), names("worker", cluster.workers));
+        let outage = if cluster.control_planes == 1 { " --accept-outage" } else { "" };
+        let pace = "--no-canary --node-interval 1s --control-plane-interval 1s";
+        if workers.is_empty() {
+            return format!("reboot cp-1 --no-drain{outage}");
+        }
+        let kinds: &[&str] = match self.theme {
+            Theme::Mixed => {
+                &["drain", "worker", "worker", "cp", "cp", "workers", "workers", "cps", "resolve", "upgrade"]
+            }
+            Theme::Rivals => &["worker", "cp", "cp", "cp"],
+            Theme::Edits => &["drain", "worker", "worker", "worker", "workers"],
+            Theme::Failures => &["cp", "upgrade"],
+            Theme::Takeovers => &["worker", "workers", "workers", "workers", "workers", "resolve"],
+        };
+        match dice.pick(kinds) {
+            "drain" => format!("drain {} --timeout 2m", dice.some(&workers, 1)),
+            "worker" => format!("reboot {}", dice.some(&workers, 1)),
+            "cp" => format!("reboot {}{outage}", dice.some(&control_planes, 1)),
+            "workers" => {
+                let option =
+                    dice.pick(&["", "", "", "", " --keep-going", " --max-unavailable 2", " --if-needed"]);
+                format!("roll {} {pace}{option}", dice.some(&workers, 2))
+            }
+            "cps" => format!("roll {} {pace}{outage}", dice.some(&control_planes, 2)),
+            "resolve" => format!(
+                "resolve shop/db --remedy {} --pod shop/db-0",
+                dice.pick(&["relax", "relax", "surge"])
+            ),
+            _ => format!("upgrade cp-1 --to v1.35.1 {pace}{outage}"),
+        }
+    }
+
+    /// Returns the steps at which faults are scheduled. Those that last long are listed more often.
+    fn steps_of(&self, command: &str) -> Vec<StepKind> {
+        use StepKind::{
+            Back, Cordon, Diagnose, Down, Drain, Fetch, Kubeadm, Kubelet, Patch, Preflight, Reboot, Recheck,
+            Remedy, Settle, Uncordon, Verify,
+        };
+        let mut steps = match command.split(' ').next() {
+            Some("drain") => return vec![Cordon, Drain, Drain],
+            Some("resolve") => return vec![Diagnose, Remedy, Remedy],
+            Some("upgrade") => {
+                return [&[Fetch, Drain, Recheck, Kubelet, Verify][..], &[Kubeadm; 5]].concat();
+            }
+            _ => vec![Preflight, Cordon, Drain, Drain, Recheck, Reboot, Down, Back, Verify, Uncordon, Settle],
+        };
+        for (step, seconds) in [
+            (Patch, self.cluster.patch_seconds),
+            (Down, self.cluster.shutdown_seconds),
+            (Back, self.cluster.slow_boot_seconds),
+        ] {
+            if seconds > 0 {
+                steps.extend([step; 8]);
+            }
+        }
+        steps
+    }
+
+    fn schedule(&mut self, steps: &[StepKind], fault: Fault) -> ScheduledFault {
+        let dice = &mut self.dice;
+        if dice.chance(if self.theme == Theme::Mixed { 35 } else { 10 }) {
+            // A delay of 2ms falls between the request and its response.
+            let at = Trigger::Write(dice.0.random_range(1..40));
+            return ScheduledFault { at, after_ms: dice.pick(&[0, 2]), fault };
+        }
+        let step = dice.pick(steps);
+        let delays: &[u64] =
+            if step == StepKind::Kubeadm { &[0, 3000, 15_000] } else { &[0, 4, 20, 1000, 3000] };
+        ScheduledFault { at: Trigger::Step(step, 1), after_ms: dice.pick(delays), fault }
+    }
+
+    fn stop(&mut self, steps: &[StepKind]) -> ScheduledFault {
+        let fault =
+            self.dice.pick(&[Fault::Kill, Fault::Kill, Fault::Interrupt, Fault::Stall { seconds: 100 }]);
+        self.schedule(steps, fault)
+    }
+
+    fn request_fault(&mut self) -> Fault {
+        use Effect::{Error, Forbidden, Late, LostResponse, Slow, Throttled};
+        use Target::{JournalReads, JournalWrites, Lock, NodeWrites, Reads, Writes};
+        let dice = &mut self.dice;
+        if self.theme == Theme::Takeovers && dice.chance(75) {
+            // The user lacks a permission.
+            let target = dice.pick(&[NodeWrites, JournalReads, JournalWrites]);
+            return Fault::Requests { target, effect: Forbidden, times: 100 };
+        }
+        let target =
+            dice.pick(&[Reads, Writes, Writes, NodeWrites, NodeWrites, JournalReads, JournalWrites, Lock]);
+        let effect = dice.pick(&[LostResponse, LostResponse, Error, Forbidden, Throttled, Slow, Late]);
+        Fault::Requests { target, effect, times: dice.pick(&[1, 1, 3]) }
+    }
+
+    fn disturbance(&mut self, steps: &[StepKind]) -> ScheduledFault {
+        let families: &[&str] = match self.theme {
+            Theme::Edits => &["edit"],
+            Theme::Failures => &["node"],
+            Theme::Takeovers => &["request"],
+            Theme::Mixed | Theme::Rivals => &["request", "request", "request", "outage", "edit", "node"],
+        };
+        let dice = &mut self.dice;
+        let fault = match dice.pick(families) {
+            "edit" => dice.pick(&[Fault::Uncordon, Fault::Cordon, Fault::Recordon, Fault::Recordon]),
+            "node" => {
+                Fault::NodeFails { control_plane: dice.chance(75), seconds: dice.pick(&[30, 150, 150]) }
+            }
+            "outage" => dice.pick(&[
+                Fault::ApiDown { seconds: 10 },
+                Fault::ApiDown { seconds: 80 },
+                Fault::LostRebootResponse,
+            ]),
+            _ => self.request_fault(),
+        };
+        self.schedule(steps, fault)
+    }
+
+    /// Returns a resume or an abort of the first run, most often by another user than the `previous` one.
+    fn takeover(&mut self, first: &Invocation, previous: Option<User>, steps: &[StepKind]) -> Invocation {
+        let dice = &mut self.dice;
+        let user =
+            if (previous == Some(User::First)) == dice.chance(75) { User::Second } else { User::First };
+        let mut process = if first.front_end == FrontEnd::Job && dice.chance(70) {
+            Invocation { front_end: FrontEnd::Job, ..Invocation::new("resume", user) }
+        } else if dice.chance(if self.theme == Theme::Rivals { 20 } else { 60 }) {
+            Invocation::new("resume", user)
+        } else {
+            Invocation::new("abort", user)
+        };
+        (process.wait_seconds, process.overlaps) = (dice.pick(&[0, 5, 30]), dice.chance(5));
+        if dice.chance(if self.theme == Theme::Takeovers { 65 } else { 25 }) {
+            process.faults.push(ScheduledFault {
+                at: Trigger::Start,
+                after_ms: 0,
+                fault: self.request_fault(),
+            });
+        }
+        if self.dice.chance(12) {
+            process.faults.push(self.stop(steps));
+        }
+        process
+    }
+
+    /// Returns a second run, on another node of the same role.
+    fn rival(&mut self, first: &Invocation) -> Invocation {
+        let mut others = match self.cluster.control_planes {
+            count @ 3.. if first.command.contains("cp-") => names("cp", count),
+            _ => names("worker", self.cluster.workers),
+        };
         others.retain(|node| !first.command.contains(node));
+        let dice = &mut self.dice;
         let node = if others.is_empty() { "cp-1".to_owned() } else { dice.pick(&others) };
-        Invocation::new(&format!("reboot {node}{}", dice.pick(&["", " --adopt-lock"])), user)
-    } else if first.front_end == FrontEnd::Job && dice.chance(70) {
-        Invocation { front_end: FrontEnd::Job, ..Invocation::new("resume", user) }
-    } else {
-        Invocation::new(dice.pick(&["resume", "abort"]), user)
-    };
-    process.wait_seconds = dice.pick(&[0, 5, 30]);
-    process.overlaps = dice.chance(8);
-    if dice.chance(45) {
-        process.faults.push(ScheduledFault { at: Trigger::Start, after_ms: 0, fault: request_fault(dice) });
+        let command = format!("reboot {node}{}", dice.pick(&["", " --adopt-lock", " --adopt-lock"]));
+        let (wait_seconds, overlaps) = (dice.pick(&[5, 40, 40]), dice.chance(15));
+        Invocation { wait_seconds, overlaps, ..Invocation::new(&command, User::Second) }
     }
-    if dice.chance(20) {
-        process.faults.push(if dice.chance(50) { stop(dice, steps) } else { disturbance(dice, steps) });
-    }
-    process
 }

@@ -82,6 +82,10 @@ fn random_cases_violate_only_open_findings() {
     };
     let (mut violations, mut reached) = (0, BTreeMap::<String, usize>::new());
     for (name, case) in &cases {
+        if option("PRINT") == Some(true) {
+            println!("# {name}\n{}", case.to_toml());
+            continue;
+        }
         let played = play(case);
         if option("HISTORY") == Some(true) {
             println!("{}\n{}", case.to_toml(), played.transcript());

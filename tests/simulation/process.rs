@@ -257,8 +257,9 @@ fn summarize(view: &RunView, state: RunState, remaining: usize, open: &[Option<C
     // An abort that is repeated appends its steps to those of the failed one.
     let mut seen = Vec::new();
     let has_failed = undo.any(|step| {
-        let is_latest = !seen.contains(&&step.step.what);
-        seen.push(&step.step.what);
+        let key = (step.step.kind, &step.step.node);
+        let is_latest = !seen.contains(&key);
+        seen.push(key);
         is_latest && matches!(step.state, StepState::Ended(Outcome::Failed(_), _))
     });
     let is_complete = state == RunState::Done;
