@@ -52,6 +52,7 @@ fn options() -> RunOptions {
         is_confirmed: true,
         context: Some("sim".into()),
         is_dry_run: false,
+        is_strict: false,
         format: Format::Text,
         is_verbose: true,
         painter: Painter::detect(true, false),

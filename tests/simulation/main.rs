@@ -3,6 +3,7 @@
 //! `tests/simulate` explores more seeds. See "The simulation" in docs/contributing.md.
 
 #![expect(clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
+#![expect(clippy::print_stdout, reason = "tests/simulate prints its results")]
 
 mod case;
 mod front_end;
