@@ -19,7 +19,12 @@ mod first_screen;
 mod flags;
 mod handover;
 mod hazards;
+#[path = "../support/history.rs"]
+#[expect(dead_code, reason = "only the simulation records users and processes")]
+mod history;
 mod hosts;
+#[path = "../support/invariants.rs"]
+mod invariants;
 #[path = "../support/large_roll.rs"]
 mod large_roll;
 mod node_state;

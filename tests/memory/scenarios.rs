@@ -29,12 +29,15 @@ fn run_scenario(name: &str, via: Via) {
         .start_paused(true)
         .build()
         .expect("a runtime");
-    match via {
-        Via::Ssh => runtime.block_on(test_env::run_case(name, &case)),
-        Via::Pod => runtime.block_on(async {
-            test_env::run_case_in(test_env::TestEnv::new(&case.sim).via_pod(), name, &case).await;
-        }),
-    }
+    runtime.block_on(async {
+        let env = match via {
+            Via::Ssh => test_env::TestEnv::for_case(&case),
+            Via::Pod => test_env::TestEnv::for_case(&case).via_pod(),
+        };
+        let history = crate::history::History::record(&env.sim);
+        test_env::run_case_in(env, name, &case).await;
+        assert_eq!(crate::invariants::check(&history.entries()), [], "{name}");
+    });
 }
 
 macro_rules! scenario_tests {

@@ -48,6 +48,11 @@ impl TestEnv {
         Self::with_user(scenario, None)
     }
 
+    /// Starts the cluster of a test case.
+    pub fn for_case(case: &TestCase) -> Self {
+        Self::new(&case.sim)
+    }
+
     /// Starts a cluster whose API requests are made as `user`, if given.
     pub fn with_user(scenario: &str, user: Option<&str>) -> Self {
         Self::with_pace(scenario, user, Pace::default())
@@ -179,12 +184,7 @@ fn expect_duration(text: &str) -> Duration {
     parse_duration(text).expect("a duration")
 }
 
-/// Runs a test case and asserts all its expectations.
-pub async fn run_case(name: &str, case: &TestCase) {
-    run_case_in(TestEnv::new(&case.sim), name, case).await;
-}
-
-/// Runs a test case in an environment that was started from its scenario.
+/// Runs a test case in an environment that was started from its scenario, and asserts all its expectations.
 pub async fn run_case_in(env: TestEnv, name: &str, case: &TestCase) {
     for scripted in &case.before {
         apply_action(&env, None, scripted).await;
