@@ -258,6 +258,10 @@ fn check_file(file: &Path, source: &str) -> Vec<String> {
     if file.starts_with("src") || file.starts_with("crates/console") {
         violations.extend(check_layering(file, &code));
     }
+    let is_gate = file == Path::new("crates/engine/src/step/clearance.rs");
+    if !is_gate && PRODUCT_DIRS.iter().any(|dir| file.starts_with(dir)) && code.contains("Clearance::issue") {
+        violations.push(format!("{name}: only step/clearance.rs may issue a Clearance"));
+    }
     let is_kinds_module =
         file.starts_with("crates/domain/src/kinds") || file.starts_with("crates/engine/src/kinds");
     if !is_kinds_module && PRODUCT_DIRS.iter().any(|dir| file.starts_with(dir)) {

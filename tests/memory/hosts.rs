@@ -114,6 +114,10 @@ fn counting_dialer(cluster: &Arc<Cluster>, open: &Arc<()>) -> Dialer {
     })
 }
 
+fn cleared(node: &str) -> std::future::Ready<pitstop::backend::Result<pitstop::backend::Clearance>> {
+    std::future::ready(Ok(pitstop::backend::Clearance::issue(node.into())))
+}
+
 #[tokio::test(start_paused = true)]
 async fn closes_idle_connection_and_reconnects() {
     let fixture = Fixture::new();
@@ -149,7 +153,7 @@ async fn tracks_reboot_through_boot_id_and_etcd_member() {
 
     let before = fixture.hosts.fetch_facts(node).await.expect("facts");
     assert_eq!(before.boot_id, node.boot_id);
-    let response = fixture.hosts.reboot(node, &permit, async { Ok(()) }).await.expect("requested");
+    let response = fixture.hosts.reboot(node, &permit, cleared(node.name.as_str())).await.expect("requested");
     assert_eq!(response, RebootResponse::Requested { status: Some(0) });
     let down = async {
         while fixture.hosts.boot_id(node).await.is_ok_and(|id| id == before.boot_id) {
@@ -187,7 +191,8 @@ async fn tracks_reboot_through_boot_id_and_etcd_member() {
     assert!(etcd.linearizable_read(&node.name, ReadVia::OwnMember).await.is_ok());
     assert_eq!(etcd.hash_kv().await.expect("hashes").is_consistent(), Some(true));
     // The row still has the previous boot ID, so a second reboot is rejected.
-    let error = fixture.hosts.reboot(node, &permit, async { Ok(()) }).await.expect_err("stale row");
+    let error =
+        fixture.hosts.reboot(node, &permit, cleared(node.name.as_str())).await.expect_err("stale row");
     assert_eq!(error.kind, FailureKind::Identity);
     assert_eq!(fixture.cluster.machine("cp-1").expect("machine").reboots(), 1);
 }
@@ -196,7 +201,7 @@ async fn tracks_reboot_through_boot_id_and_etcd_member() {
 async fn distinguishes_refused_reboot_from_dropped_connection() {
     let fixture = Fixture::new();
     let reboot = async |name| {
-        fixture.hosts.reboot(fixture.node(name), &rows::permit(Kind::Reboot, &[name]), async { Ok(()) }).await
+        fixture.hosts.reboot(fixture.node(name), &rows::permit(Kind::Reboot, &[name]), cleared(name)).await
     };
     let host = |name| fixture.cluster.host(name).expect("host");
     let stop =

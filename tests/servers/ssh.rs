@@ -14,6 +14,7 @@ mod systems;
 mod upgrades;
 
 use crate::rows;
+use pitstop::backend::Clearance;
 use pitstop::backend::dial::{Dialer, Stream};
 use pitstop::backend::error::Error;
 use pitstop::backend::host::{ArchiveContents, Hosts, RebootResponse, SshOptions};
@@ -419,7 +420,10 @@ async fn request_reboot(on_reboot: &str, boot_id: &str) -> (Result<RebootRespons
     let server = reboot_stub_server(on_reboot);
     let mut node = test_node();
     boot_id.clone_into(&mut node.boot_id);
-    let result = server.hosts().reboot(&node, &rows::permit(Kind::Reboot, &["cp-1"]), async { Ok(()) }).await;
+    let result = server
+        .hosts()
+        .reboot(&node, &rows::permit(Kind::Reboot, &["cp-1"]), async { Ok(Clearance::issue("cp-1".into())) })
+        .await;
     let config = std::fs::read_to_string(server.path("sshd_config")).expect("config");
     let script =
         config.lines().find_map(|line| line.strip_prefix("ForceCommand ")).expect("script").to_owned();
@@ -452,8 +456,12 @@ async fn requests_reboot_once_and_reports_result() {
     assert_eq!(commands, Vec::<String>::new(), "the wrong host received a reboot request");
 
     let server = reboot_stub_server("exit 0");
-    let denied =
-        server.hosts().reboot(&test_node(), &rows::permit(Kind::Reboot, &["cp-2"]), async { Ok(()) }).await;
+    let denied = server
+        .hosts()
+        .reboot(&test_node(), &rows::permit(Kind::Reboot, &["cp-2"]), async {
+            Ok(Clearance::issue("cp-1".into()))
+        })
+        .await;
     assert_eq!(denied.expect_err("not covered").kind, FailureKind::Denied);
 }
 

@@ -1,6 +1,7 @@
 //! Clients for external systems (Kubernetes, etcd, hosts and disks) that return domain types.
 
 pub mod backoff;
+mod clearance;
 pub mod clock;
 pub mod dial;
 pub mod entropy;
@@ -22,6 +23,7 @@ pub mod store;
 pub mod user;
 pub mod webhook;
 
+pub use clearance::Clearance;
 pub use dial::{Dialer, Stream};
 pub use error::{Error, Result};
 pub use etcd::Etcd;

@@ -28,7 +28,8 @@ pub enum Change {
     Include(NodeName),
     /// Updates the conditions that show the node's maintenance, or records an Event about it.
     Publish(NodeName),
-    /// Sets or removes the annotation which records that a reboot did not clear the node's need for one.
+    /// Sets or removes the annotation which records that a reboot did not clear the node's need for one, or removes the
+    /// record of a reboot request.
     Annotate(NodeName),
     /// Removes pitstop's label, annotations and conditions from a node that pitstop no longer has cordoned.
     Tidy(NodeName),

@@ -29,6 +29,8 @@ pub mod annotation {
     pub const OF_CORDON: [&str; 5] = [RUN, HOLDER, SINCE, REASON, PRIOR];
     /// The reasons for a reboot that remained after the node rebooted, as JSON.
     pub const REBOOT_INEFFECTIVE: &str = "pitstop.dev/reboot-ineffective";
+    /// The boot ID that the node had when its reboot was requested. The node counts as down while it still has that ID.
+    pub const REBOOT_REQUESTED: &str = "pitstop.dev/reboot-requested";
     /// Annotations that make autoscalers ignore a node. Without them, a drained node could be deleted before it
     /// returns.
     pub const AUTOSCALER_GUARDS: [&str; 2] =
@@ -89,6 +91,9 @@ pub struct NodeRow {
     pub os_image: String,
     /// `status.nodeInfo.bootID`. Empty if the kubelet has not reported it.
     pub boot_id: String,
+    /// Whether pitstop has requested a reboot in this boot. The node may be Ready until the moment it goes down.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_reboot_pending: bool,
     /// `status.nodeInfo.machineID`.
     pub machine_id: String,
     /// The first address of type `InternalIP`.

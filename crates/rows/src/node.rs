@@ -114,6 +114,7 @@ impl Wire for NodeWire {
         let cordon = if self.spec.unschedulable { self.cordon_note() } else { None };
         let has_own_metadata =
             self.has_cordon_annotations() || self.label(EXCLUDE_LABEL) == Some(EXCLUDED_BY_PITSTOP);
+        let is_reboot_pending = self.is_reboot_pending();
         let Self { metadata, spec, status } = self;
         let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
         let internal = status.addresses.iter().find(|address| address.kind == "InternalIP");
@@ -149,6 +150,7 @@ impl Wire for NodeWire {
             kernel: sanitize_owned(status.node_info.kernel_version),
             os_image: sanitize_owned(status.node_info.os_image),
             boot_id: sanitize_owned(status.node_info.boot_id),
+            is_reboot_pending,
             machine_id: sanitize_owned(status.node_info.machine_id),
             labels: sanitize_labels(metadata.labels),
         })
@@ -204,6 +206,11 @@ impl NodeWire {
     /// Returns the value of the annotation `key`, if present.
     pub fn annotation(&self, key: &str) -> Option<&str> {
         self.metadata.annotations.get(key).map(String::as_str)
+    }
+
+    /// Returns whether a reboot was requested in the boot that the node still reports.
+    pub fn is_reboot_pending(&self) -> bool {
+        self.annotation(annotation::REBOOT_REQUESTED) == Some(&self.status.node_info.boot_id)
     }
 
     /// Returns the value of the label `key`, if present.

@@ -316,7 +316,7 @@ async fn the_command_itself_refuses_to_reboot_another_boot() {
     let restart = async {
         machine.power_off();
         machine.power_on();
-        Ok(())
+        Ok(pitstop::backend::Clearance::issue(row.name.clone()))
     };
     let result = env.backends.hosts.as_ref().expect("hosts").reboot(&row, &permit, restart).await;
     assert_eq!(result.map_err(|error| error.kind), Err(FailureKind::Identity));

@@ -6,6 +6,7 @@ use super::reboot::{env_with_real_etcd, gate_evidence};
 use crate::outcomes::{describe_step, describe_steps, run_to_completion};
 use crate::rows;
 use pitstop::backend::etcd::Etcd;
+use pitstop::backend::{Clearance, Error};
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::guard::Request;
 use pitstop::domain::ids::{NodeName, OpId};
@@ -13,8 +14,12 @@ use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::RunState;
 use pitstop::engine::{PlanInput, plan, start};
 use pitstop::sim::store::resources::NODES;
-use std::future::ready;
+use std::future::{Ready, ready};
 use std::time::Duration;
+
+fn cleared() -> Ready<Result<Clearance, Error>> {
+    ready(Ok(Clearance::issue("cp-2".into())))
+}
 
 async fn member_id(etcd: &Etcd, node: &NodeName) -> u64 {
     etcd.fetch_status().await.expect("view").member_on(node).expect("a member").id
@@ -45,19 +50,19 @@ async fn removes_member_only_if_lost_and_quorum_is_kept() {
     let other_permit = rows::permit(Kind::Replace, &["cp-3"]);
     let id = member_id(&etcd, &node).await;
 
-    let denied = etcd.remove_member(&node, id, &permit, ready(Ok(()))).await.expect_err("it answers");
+    let denied = etcd.remove_member(&node, id, &permit, cleared()).await.expect_err("it answers");
     assert_eq!(denied.kind, FailureKind::Denied, "{denied}");
     assert!(denied.message.contains("is responding, so it is not lost"), "{denied}");
 
     members.stop(1);
     members.wait_until(&etcd, |view| healthy_count(view) == 2 && view.leader().is_some()).await;
     let other =
-        etcd.remove_member(&"cp-3".into(), id, &other_permit, ready(Ok(()))).await.expect_err("another's");
+        etcd.remove_member(&"cp-3".into(), id, &other_permit, cleared()).await.expect_err("another's");
     assert_eq!(other.kind, FailureKind::Identity, "{other}");
     let reboot_permit = rows::permit(Kind::Reboot, &["cp-2"]);
-    assert!(etcd.remove_member(&node, id, &reboot_permit, ready(Ok(()))).await.is_err(), "no permit");
+    assert!(etcd.remove_member(&node, id, &reboot_permit, cleared()).await.is_err(), "no permit");
 
-    let removed_via = etcd.remove_member(&node, id, &permit, ready(Ok(()))).await.expect("removed");
+    let removed_via = etcd.remove_member(&node, id, &permit, cleared()).await.expect("removed");
     assert!(removed_via.is_some_and(|name| name != "cp-2"));
     let listed = members.etcdctl(0, &["member", "list"]);
     assert_eq!((listed.lines().count(), listed.contains("cp-2")), (2, false), "{listed}");
@@ -68,7 +73,7 @@ async fn removes_member_only_if_lost_and_quorum_is_kept() {
     members.wait_until(&etcd, |view| healthy_count(view) < 2).await;
     let node = NodeName::from("cp-3");
     let id = member_id(&etcd, &node).await;
-    let denied = etcd.remove_member(&node, id, &other_permit, ready(Ok(()))).await.expect_err("it is needed");
+    let denied = etcd.remove_member(&node, id, &other_permit, cleared()).await.expect_err("it is needed");
     assert!(denied.message.contains("the remaining members would have no quorum"), "{denied}");
 }
 
@@ -97,7 +102,7 @@ async fn replaces_lost_member_with_new_one() {
     let rows: Vec<_> = plan_input.cluster.nodes.values().cloned().collect();
     simulated.set_nodes(&rows);
     let simulated_id = member_id(&simulated, &node).await;
-    simulated.remove_member(&node, simulated_id, &permit, ready(Ok(()))).await.expect("removed there too");
+    simulated.remove_member(&node, simulated_id, &permit, cleared()).await.expect("removed there too");
     let members = tokio::task::spawn_blocking(move || {
         join_new_member(&mut members, "cp-2");
         members

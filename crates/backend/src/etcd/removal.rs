@@ -1,7 +1,7 @@
 //! Removes a lost member by ID, through a healthy member.
 
 use super::{Etcd, MemberSlot};
-use crate::{Error, Result};
+use crate::{Clearance, Error, Result};
 use pitstop_domain::{Change, FailureKind, MemberRow, NodeName, Permit};
 use pitstop_etcd_api::MemberRemoveRequest;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ impl Etcd {
         lost: &NodeName,
         id: u64,
         permit: &Permit,
-        before_send: impl Future<Output = Result<()>> + Send,
+        before_send: impl Future<Output = Result<Clearance>> + Send,
     ) -> Result<Option<String>> {
         permit.check(&Change::RemoveMember { node: lost.clone(), member: id })?;
         let fail = |kind: FailureKind, reason: String| Error::new(kind, OP, lost, reason);
@@ -63,7 +63,7 @@ impl Etcd {
         // Prefer to confirm the removal with a member other than the one that handled it.
         let (witness, other) = others.next().unwrap_or_else(|| (first, Arc::clone(&slot)));
         let (connection, _) = self.connection(&slot).await?;
-        before_send.await?;
+        before_send.await?.redeem(lost)?;
         let removal = async move { connection.cluster().member_remove(MemberRemoveRequest { id }).await };
         let response = self.try_call(&slot, OP, REMOVE_TIMEOUT, removal).await;
         match (self.confirm_removed(&other, id).await, response) {

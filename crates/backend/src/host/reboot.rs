@@ -4,7 +4,7 @@ use super::exec::{COMMAND_TIMEOUT, collect};
 use super::facts::BOOT_ID_PATH;
 use super::readiness::REBOOT_COMMAND;
 use super::{CommandOutput, HostTarget, Hosts, quote};
-use crate::{Error, Result};
+use crate::{Clearance, Error, Result};
 use pitstop_domain::{Change, FailureKind, NodeRow, Permit};
 use tokio::time::timeout;
 
@@ -34,9 +34,10 @@ impl Hosts {
         &self,
         node: &NodeRow,
         permit: &Permit,
-        before_send: impl Future<Output = Result<()>> + Send,
+        before_send: impl Future<Output = Result<Clearance>> + Send,
     ) -> Result<RebootResponse> {
         permit.check(&Change::Reboot(node.name.clone()))?;
+        let before_send = async { before_send.await?.redeem(&node.name) };
         let target = self.target(node);
         let boot_id = self.read_boot_id(&target).await?;
         if !node.boot_id.is_empty() && node.boot_id != boot_id {

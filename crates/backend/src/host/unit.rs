@@ -4,7 +4,7 @@
 
 use super::output::display_line;
 use super::{CommandOutput, Hosts};
-use crate::{Error, Result};
+use crate::{Clearance, Error, Result};
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
 use pitstop_domain::{Change, NodeRow, Permit, RunId};
@@ -49,6 +49,19 @@ impl Hosts {
         let launcher = systemd_run(unit, &options);
         let args: Vec<&str> = launcher.iter().chain(argv).map(String::as_str).collect();
         self.run_as_root_checked(node, &args).await.map(drop)
+    }
+
+    /// Like [`Self::start_unit`], for a command that restarts what runs on the node.
+    pub async fn start_disruptive_unit(
+        &self,
+        node: &NodeRow,
+        unit: &str,
+        argv: &[String],
+        permit: &Permit,
+        clearance: Clearance,
+    ) -> Result<()> {
+        clearance.redeem(&node.name)?;
+        self.start_unit(node, unit, argv, permit).await
     }
 
     /// Fetches the state of a unit, or `None` if it does not exist.

@@ -155,7 +155,10 @@ fn add_autoscaler_guards(node: &NodeWire) -> Map<String, Value> {
 
 /// Returns the patch that removes every annotation that pitstop sets with a cordon.
 fn remove_cordon_annotations(node: &NodeWire) -> Map<String, Value> {
-    let own = annotation::OF_CORDON.into_iter().map(|key| (key.to_owned(), Value::Null));
+    // An uncordon does not cancel a reboot, so only an expired record goes.
+    let is_expired = node.annotation(annotation::REBOOT_REQUESTED).is_some() && !node.is_reboot_pending();
+    let keys = annotation::OF_CORDON.into_iter().chain(is_expired.then_some(annotation::REBOOT_REQUESTED));
+    let own = keys.map(|key| (key.to_owned(), Value::Null));
     own.chain(remove_autoscaler_guards(node)).collect()
 }
 

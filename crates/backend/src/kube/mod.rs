@@ -54,6 +54,7 @@ mod pods;
 mod port_forward;
 mod probe;
 mod reboot_need;
+mod reboot_request;
 pub mod refusal;
 mod removal;
 mod request;

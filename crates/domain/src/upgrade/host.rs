@@ -51,6 +51,8 @@ pub struct RepositoryFile {
     pub minor: u32,
 }
 
+const RESTART_KUBELET: &str = "restart";
+
 /// A named command to run on a host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Task {
@@ -64,6 +66,11 @@ impl Task {
     /// Creates a task that succeeds only with exit code 0.
     pub fn new<T: ToString>(name: &'static str, argv: impl IntoIterator<Item = T>) -> Self {
         Self { name, argv: argv.into_iter().map(|arg| arg.to_string()).collect(), extra_success_codes: &[] }
+    }
+
+    /// Returns whether this is the task that restarts the kubelet.
+    pub fn restarts_kubelet(&self) -> bool {
+        self.name == RESTART_KUBELET
     }
 }
 
@@ -208,7 +215,7 @@ impl HostSoftware {
         let install = (!names.is_empty()).then(|| self.install_task("kubelet-package", &names, to));
         let mut tasks = Vec::from_iter(install);
         tasks.push(Task::new("daemon-reload", ["systemctl", "daemon-reload"]));
-        tasks.push(Task::new("restart", ["systemctl", "restart", "kubelet"]));
+        tasks.push(Task::new(RESTART_KUBELET, ["systemctl", "restart", "kubelet"]));
         tasks
     }
 

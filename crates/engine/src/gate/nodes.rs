@@ -4,6 +4,7 @@ use super::baseline::MAX_FLAPS;
 use super::input::unavailable;
 use super::{GateInput, RuleResult, nospace, not_applicable, pass_if_empty};
 use pitstop_backend::kube::NotReadyCount;
+use pitstop_domain::node::annotation::REBOOT_REQUESTED;
 use pitstop_domain::text::{pluralize, short_boot_id};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Baseline, Failure, FailureKind, NodeName, NodeRow, Offender, Readiness, cmd};
@@ -138,12 +139,33 @@ fn concurrent_run_offenders(input: &GateInput) -> impl Iterator<Item = Offender>
     })
 }
 
-/// Checks that all other control-plane nodes are healthy and not under maintenance by the same roll.
+/// Before a node is disrupted, reports the other control-plane and etcd nodes whose requested reboot has not happened yet.
+/// One that is already down is reported by its health.
+fn pending_reboot_offenders<'a>(
+    input: &'a GateInput,
+    rows: impl Iterator<Item = &'a NodeRow>,
+) -> Vec<Offender> {
+    use super::CheckPurpose::{Before, Check, Loss};
+    if !matches!(input.purpose, Before { .. } | Loss { .. } | Check) {
+        return Vec::new();
+    }
+    let is_other = |row: &&NodeRow| input.node.as_ref() != Some(&row.name) && !input.is_concurrent(&row.name);
+    let pending = rows.filter(|row| row.is_reboot_pending && row.is_ready()).filter(is_other);
+    let offender = |row: &NodeRow| {
+        let clear = cmd!("kubectl annotate node {} {}-", row.name, REBOOT_REQUESTED);
+        Offender::new("Node", row.name.as_str(), "has a pending reboot and can go down at any moment")
+            .hint(format!("wait until {} is back; if it will not reboot, run {clear}", row.name))
+    };
+    pending.filter(|row| input.cluster.hosts_control_plane_or_etcd(&row.name)).map(offender).collect()
+}
+
+/// Checks that all other control-plane nodes are healthy, not about to reboot, and not under maintenance by the same roll.
 pub(super) fn check_control_planes(input: &GateInput) -> RuleResult {
     let nodes = input.nodes()?;
     let is_other = |row: &&NodeRow| row.is_control_plane() && input.node.as_ref() != Some(&row.name);
     let others: Vec<&NodeRow> = nodes.values().filter(is_other).collect();
-    let concurrent: Vec<Offender> = concurrent_run_offenders(input).collect();
+    let mut concurrent: Vec<Offender> = concurrent_run_offenders(input).collect();
+    concurrent.extend(pending_reboot_offenders(input, nodes.values()));
     if others.is_empty() && concurrent.is_empty() {
         return not_applicable("no other control-plane nodes");
     }

@@ -2,10 +2,9 @@
 
 use crate::StepContext;
 use crate::context::backoff_delay;
-use crate::step::recheck::recheck_if_stale;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use pitstop_domain::{Change, Failure, FailureKind, StepKind};
+use pitstop_domain::{Change, Failure, FailureKind};
 use tokio::time::Instant;
 
 /// Completes once the cluster's copy has the journaled intent of `changes`.
@@ -25,12 +24,6 @@ pub(crate) fn store_intent<'a>(
         }
         store_with_retry(ctx).await?;
         *ctx.shared.stored_step.lock() = Some(ctx.index);
-        if changes.iter().any(|change| matches!(change, Change::Reboot(_)))
-            && ctx.step.kind == StepKind::Reboot
-        {
-            // The checks may have become stale during an outage.
-            recheck_if_stale(ctx).await?;
-        }
         Ok(())
     }
     .boxed()

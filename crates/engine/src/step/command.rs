@@ -1,5 +1,6 @@
 //! Runs a roll's user-defined command locally for one node, instead of rebooting the node.
 
+use super::clearance::{self, Checked, Disruption};
 use super::patch::{log_output, run_logged};
 use crate::output::excerpt;
 use crate::text::join;
@@ -47,8 +48,7 @@ pub(super) async fn run(ctx: &StepContext) -> StepResult {
             .with_hint("set [cluster.CONTEXT.command.NAME] in the configuration"));
     };
     ensure_no_interrupted_command(ctx, &format!("command {name}"))?;
-    super::recheck::recheck_if_stale(ctx).await?;
-    super::node_check::recheck_node(ctx).await?;
+    let checked = clearance::check(ctx, Disruption::Service).await?;
     let row = ctx.fetch_node(node).await?;
     let position = ctx.shared.plan.roll.as_ref().and_then(|roll| roll.place.as_ref());
     let fill = |argv: &[String]| {
@@ -66,7 +66,7 @@ pub(super) async fn run(ctx: &StepContext) -> StepResult {
     })?;
     let started = Instant::now();
     let on_exit = |checkpoint: &mut Checkpoint, _| checkpoint.serviced = Some(name.clone());
-    let status = run_journaled(ctx, &change, &argv, command.timeout, on_exit).await?;
+    let status = run_journaled(ctx, &change, Some(checked), &argv, command.timeout, on_exit).await?;
     if status != 0 {
         return Err(failure!(Refused, "{name} exited with status {status}")
             .with_hint("see the log for its output; a retry reruns it"));
@@ -160,15 +160,24 @@ pub(super) fn ensure_no_interrupted_command(ctx: &StepContext, description: &str
 /// Runs a local program as a journaled change, logs its output and returns its exit status.
 ///
 /// The checkpoint update made by `on_exit` is saved together with the program's completion, so a crash cannot record
-/// one without the other.
+/// one without the other. A program that disrupts a node requires `checked`.
 pub(super) async fn run_journaled(
     ctx: &StepContext,
     change: &Change,
+    checked: Option<Checked<'_>>,
     argv: &[String],
     timeout: Duration,
     on_exit: impl FnOnce(&mut Checkpoint, i32),
 ) -> Result<i32, Failure> {
     ctx.begin_irreversible(change, |checkpoint| checkpoint.command_started = Some(now())).await?;
+    if let Some(checked) = checked {
+        let cleared = checked.confirm().await.and_then(|clearance| Ok(clearance.redeem(ctx.node()?)?));
+        if let Err(failure) = cleared {
+            ctx.record_result::<()>(change, &Err(failure.clone().into()));
+            ctx.save(|checkpoint| checkpoint.command_started = None)?;
+            return Err(failure);
+        }
+    }
     let (sender, receiver) = mpsc::channel(64);
     let (result, _) =
         futures::join!(local::run(argv, || timeout + ctx.extra_time(), sender), log_output(ctx, receiver));

@@ -5,6 +5,7 @@
 
 pub(super) mod backup;
 pub(super) mod boot_id;
+mod clearance;
 pub(super) mod cluster_check;
 pub(super) mod command;
 pub(super) mod cordon;
@@ -25,6 +26,7 @@ pub(super) mod predict;
 pub(super) mod preflight;
 pub(super) mod reboot;
 pub(super) mod reboot_check;
+mod reboot_record;
 pub(super) mod recheck;
 pub(super) mod replace;
 pub(super) mod residual;

@@ -46,6 +46,7 @@ pub(super) async fn wait_for_return(ctx: &StepContext) -> StepResult {
     ctx.note(format!("{node} responded with boot ID {new} after {elapsed}")).await;
     let current = wait_for_ready(ctx, &row, &boot, &checkpoint).await?;
     ctx.save(|checkpoint| checkpoint.returned = current.ready_since)?;
+    super::reboot_record::close(ctx, &current).await;
     let message =
         format!("Ready after {} with boot ID {new} (was {old})", format_timer(now().since(started)));
     Ok(match super::node_check::describe_external_change(ctx, &current) {

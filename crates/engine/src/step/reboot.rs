@@ -1,18 +1,20 @@
 //! Requests a reboot exactly once and waits for the host to go down.
 
 use super::boot_id::{fetch_boot_id, fetch_boot_id_after_request, has_ssh};
+use super::clearance::{self, Disruption};
 use super::patch::run_logged;
-use super::reboot_check;
+use super::{reboot_check, reboot_record};
 use crate::{PlanInput, RebootMethod, Settings, StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_backend::host::RebootResponse;
-use pitstop_backend::{Error, Hosts, local};
+use pitstop_backend::{Clearance, Error, Hosts, local};
 use pitstop_domain::guard::{OUTAGE_IMPACT, causes_outage};
 use pitstop_domain::host::suggest_host_pod;
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::text::short_boot_id;
 use pitstop_domain::time::{format_duration, format_timer};
 use pitstop_domain::{Change, Failure, FailureKind, NodeName, NodeRow, Outcome, Stamp, Step, StepKind, cmd};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// How long a shutdown can be blocked before systemd forces the reboot (`JobTimeoutSec` of `reboot.target`).
@@ -96,18 +98,35 @@ pub(super) async fn request_reboot(ctx: &StepContext) -> StepResult {
     if method == RebootMethod::Ssh {
         crate::host_access::hold(ctx, &row.name).await?;
     }
-    super::recheck::recheck_if_stale(ctx).await?;
-    // The check results may be 15s old, so read the node again.
-    super::node_check::recheck_node(ctx).await?;
+    let checked = clearance::check(ctx, Disruption::Service).await?;
     let save = |checkpoint: &mut crate::Checkpoint| {
         checkpoint.node = Some(row.clone());
         checkpoint.boot_before = Some(boot.clone());
         checkpoint.heartbeat_before = row.heartbeat;
         checkpoint.reboot_requested = Some(now());
     };
-    let request = |before_send| send_reboot_request(ctx, &method, &row, before_send);
-    let response = ctx.apply_irreversible(&Change::Reboot(row.name.clone()), save, request).await;
-    handle_reboot_response(ctx, &method, response, &row, short_boot_id(&boot)).await
+    let (is_recorded, is_cleared) = (AtomicBool::new(false), AtomicBool::new(false));
+    let change = Change::Reboot(row.name.clone());
+    let before_send = async {
+        ctx.begin_irreversible(&change, save).await?;
+        is_recorded.store(true, Ordering::Relaxed);
+        reboot_record::set(ctx, &row).await?;
+        let clearance = checked.confirm().await?;
+        is_cleared.store(true, Ordering::Relaxed);
+        Ok::<_, Error>(clearance)
+    };
+    let response = send_reboot_request(ctx, &method, &row, Box::pin(before_send)).await;
+    ctx.record_result(&change, &response);
+    let is_recorded = is_recorded.load(Ordering::Relaxed);
+    if is_recorded && !is_cleared.load(Ordering::Relaxed) {
+        ctx.save(|checkpoint| checkpoint.reboot_requested = None)?;
+    }
+    let result = handle_reboot_response(ctx, &method, response, &row, short_boot_id(&boot)).await;
+    // An earlier request can still take effect, whatever has become of this one.
+    if is_recorded && !row.is_reboot_pending && ctx.checkpoint().reboot_requested.is_none() {
+        reboot_record::withdraw(ctx, &row).await;
+    }
+    result
 }
 
 /// Converts the response to a reboot request into the step's result.
@@ -157,18 +176,18 @@ async fn send_reboot_request(
     ctx: &StepContext,
     method: &RebootMethod,
     row: &NodeRow,
-    before_send: impl Future<Output = Result<(), Error>> + Send,
+    before_send: impl Future<Output = Result<Clearance, Error>> + Send,
 ) -> Result<RebootResponse, Error> {
     match method {
         RebootMethod::Ssh => require_hosts(ctx)?.reboot(row, ctx.permit(), before_send).await,
         RebootMethod::Manual => {
             ctx.permit().check(&Change::Reboot(row.name.clone()))?;
-            before_send.await.map(|()| RebootResponse::Requested { status: None })
+            before_send.await?.redeem(&row.name).map(|()| RebootResponse::Requested { status: None })
         }
         RebootMethod::Command(template) => {
             ctx.permit().check(&Change::Reboot(row.name.clone()))?;
             let argv = local::expand_template(template, row.name.as_str(), row.address.as_deref())?;
-            before_send.await?;
+            before_send.await?.redeem(&row.name)?;
             let timeout = ctx.settings().service.command_timeout;
             let (status, last_line) = run_logged(ctx, &argv, || timeout + ctx.extra_time()).await?;
             if status == 0 {

@@ -4,10 +4,13 @@ use super::volumes::{AttachedVolumes, describe};
 use crate::{StepContext, StepResult};
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{
-    GateId, NodeName, Outcome, PodKey, PodRow, Progress, RollAction, Step, StepKind, Upgrade, cmd, selector,
+    Failure, GateId, NodeName, Outcome, PodKey, PodRow, Progress, RollAction, SkipReason, Step, StepKind,
+    StepState, StepView, Upgrade, cmd, selector,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+const MAX_NAMED_PODS: usize = 5;
 
 /// Plans the post-drain check for `node`.
 pub(crate) fn plan(node: &NodeName) -> Step {
@@ -65,6 +68,36 @@ pub(super) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
         ctx.progress(Progress { text, items, ..Progress::default() });
         ctx.sleep_poll_interval().await;
     }
+}
+
+/// Fails if pods that a drain would evict have arrived on the node, unless the user chose not to drain it.
+pub(super) async fn ensure_empty(ctx: &StepContext) -> Result<(), Failure> {
+    let is_left_out =
+        |step: &StepView| matches!(step.state, StepState::Ended(Outcome::Skipped(SkipReason::LeftOut), _));
+    let events = &ctx.shared.events;
+    if ctx.shared.plan.drain.skip || events.any_step(StepKind::Residual, is_left_out) {
+        return Ok(());
+    }
+    let (node, skipped) = (ctx.node()?, ctx.checkpoint().excused);
+    let mut pods = ctx.retry("listing the node's pods", || ctx.cluster().list_pods_on_node(node)).await?;
+    pods.retain(|pod| {
+        let is_exempt = pod.mirror || pod.is_daemon() || pod.is_pitstop() || pod.tolerates_cordon;
+        !is_exempt && !pod.is_finished() && stay_reason(ctx, &skipped, pod).is_none()
+    });
+    if pods.is_empty() {
+        return Ok(());
+    }
+    let names = pods.iter().take(MAX_NAMED_PODS).map(|pod| format!("{} is on the node", pod.key));
+    Err(failure!(
+        Denied,
+        "{node} is no longer drained: {} arrived after its drain",
+        pluralize(pods.len(), "pod")
+    )
+    .with_causes(names)
+    .with_hint(format!(
+        "run {}, then retry or resume; or abort",
+        cmd!("kubectl drain {} --ignore-daemonsets", node)
+    )))
 }
 
 /// Why a pod that is neither a DaemonSet pod nor a static pod stays on the node.

@@ -91,7 +91,7 @@ pub(in crate::step) async fn provision(ctx: &StepContext) -> StepResult {
     let on_exit = |checkpoint: &mut Checkpoint, status| {
         checkpoint.lost.iter_mut().for_each(|lost| lost.is_made = status == 0);
     };
-    let status = run_journaled(ctx, &change, &argv, command.timeout, on_exit).await?;
+    let status = run_journaled(ctx, &change, None, &argv, command.timeout, on_exit).await?;
     if status != 0 {
         ctx.save(|checkpoint| checkpoint.lost.iter_mut().for_each(|lost| lost.is_requested = true))?;
         return Err(failure!(Refused, "{program} exited with status {status}")

@@ -2,6 +2,7 @@
 
 use super::{NO_UNDO, loss_checks_timeout, lost_node};
 use crate::checkpoint::MemberBefore;
+use crate::step::clearance::{self, Disruption};
 use crate::{Settings, StepContext, StepResult};
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::{Change, EtcdView, Failure, FailureKind, NodeName, Outcome, Step, StepKind};
@@ -57,11 +58,16 @@ async fn remove_one_member(ctx: &StepContext, member: &MemberBefore) -> Result<S
     if view.unseen.is_none() && !view.members.iter().any(|row| row.id == id) {
         return Ok(already_removed);
     }
-    crate::step::recheck::recheck_if_stale(ctx).await?;
+    let checked = clearance::check(ctx, Disruption::Removal).await?;
     let change = Change::RemoveMember { node: node.clone(), member: id };
     ctx.set_status(format!("removing member {id:x}"));
-    let request = |before_send| etcd.remove_member(node, id, ctx.permit(), before_send);
-    Ok(match ctx.apply_irreversible(&change, |_| {}, request).await? {
+    let before_send = async {
+        ctx.begin_irreversible(&change, |_| {}).await?;
+        checked.confirm().await.map_err(pitstop_backend::Error::from)
+    };
+    let result = etcd.remove_member(node, id, ctx.permit(), Box::pin(before_send)).await;
+    ctx.record_result(&change, &result);
+    Ok(match result? {
         Some(witness) => format!("member {id:x} removed (confirmed by {witness})"),
         None => already_removed,
     })

@@ -1,6 +1,7 @@
 //! Upgrades one node: kubeadm upgrades its control plane or configuration, and then the kubelet is upgraded.
 
 use super::{fetch, unit};
+use crate::step::clearance::Disruption;
 use crate::step::{command, node_check, reboot, recheck};
 use crate::{StepContext, StepResult};
 use pitstop_domain::plan::SHORT_TIMEOUT;
@@ -96,7 +97,8 @@ pub(crate) async fn run_kubeadm(ctx: &StepContext) -> StepResult {
         }
         (false, true) => "the control plane runs the new version; the other workers are unchanged",
     };
-    unit::run(ctx, &row, &task).await.map_err(|failure| failure.with_cause(impact))?;
+    let result = unit::run_disruptive(ctx, &row, &task, Disruption::Service).await;
+    result.map_err(|failure| failure.with_cause(impact))?;
     let elapsed = format_duration(started.elapsed());
     // It is not known which of the two subcommands the earlier process started.
     let command = if is_running { "kubeadm upgrade" } else { &argv[..3].join(" ") };
@@ -202,7 +204,11 @@ pub(crate) async fn upgrade_kubelet(ctx: &StepContext) -> StepResult {
         // Use the API server's clock, since this is compared with the node's heartbeat.
         let cluster = ctx.cluster();
         since = Some(ctx.retry("reading the server time", || cluster.server_time()).await?);
-        unit::run(ctx, &row, &task).await?;
+        if task.restarts_kubelet() {
+            unit::run_disruptive(ctx, &row, &task, Disruption::KubeletRestart).await?;
+        } else {
+            unit::run(ctx, &row, &task).await?;
+        }
     }
     ctx.save(|checkpoint| checkpoint.serviced = Some(format!("an upgrade to {target}")))?;
     let is_new_minor =

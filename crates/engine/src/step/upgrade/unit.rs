@@ -3,7 +3,10 @@
 
 use crate::StepContext;
 use crate::output::excerpt;
+use crate::step::clearance::{self, Disruption};
 use crate::step::reboot::require_hosts;
+use futures::FutureExt as _;
+use pitstop_backend::Error;
 use pitstop_backend::host::{Unit, unit_name};
 use pitstop_domain::secret::redact;
 use pitstop_domain::upgrade::{Task, diagnose_failure, error_lines};
@@ -23,6 +26,16 @@ pub(super) async fn run(ctx: &StepContext, row: &NodeRow, task: &Task) -> Result
     run_with_output(ctx, row, task, &mut Vec::new()).await
 }
 
+/// Like [`run`], for a task that may start only through the gate.
+pub(super) async fn run_disruptive(
+    ctx: &StepContext,
+    row: &NodeRow,
+    task: &Task,
+    disruption: Disruption,
+) -> Result<(), Failure> {
+    Box::pin(start_and_follow(ctx, row, task, Some(disruption), &mut Vec::new())).await
+}
+
 /// Runs `task` until it exits and appends its lines to `output`. Lines already there, from earlier tasks, may help to
 /// explain a failure.
 pub(super) async fn run_with_output(
@@ -31,17 +44,45 @@ pub(super) async fn run_with_output(
     task: &Task,
     output: &mut Vec<String>,
 ) -> Result<(), Failure> {
+    Box::pin(start_and_follow(ctx, row, task, None, output)).await
+}
+
+async fn start(
+    ctx: &StepContext,
+    row: &NodeRow,
+    task: &Task,
+    disruption: Option<Disruption>,
+) -> Result<(), Error> {
+    let (hosts, name) = (require_hosts(ctx)?, unit_name(&ctx.shared.run, task.name));
+    let change = Change::Patch { node: row.name.clone(), command: redact(&task.argv.join(" ")) };
+    let Some(disruption) = disruption else {
+        return ctx.apply_change(&change, hosts.start_unit(row, &name, &task.argv, ctx.permit())).await;
+    };
+    let checked = clearance::check(ctx, disruption).await?;
+    let request = async {
+        let clearance = checked.confirm().await?;
+        hosts.start_disruptive_unit(row, &name, &task.argv, ctx.permit(), clearance).await
+    };
+    ctx.apply_change(&change, Box::pin(request)).await
+}
+
+async fn start_and_follow(
+    ctx: &StepContext,
+    row: &NodeRow,
+    task: &Task,
+    disruption: Option<Disruption>,
+    output: &mut Vec<String>,
+) -> Result<(), Failure> {
     let hosts = require_hosts(ctx)?;
     let name = unit_name(&ctx.shared.run, task.name);
     let command = redact(&task.argv.join(" "));
-    let change = Change::Patch { node: row.name.clone(), command: command.clone() };
     let fetch_unit = || hosts.fetch_unit(row, &name);
     if ctx.retry("querying the host", fetch_unit).await?.is_some() {
         let text = format!("{}: {} was already started; waiting for it to finish", row.name, task.name);
         ctx.note(text).await;
     } else {
         ctx.note(format!("on {}: {command}", row.name)).await;
-        let start = || ctx.apply_change(&change, hosts.start_unit(row, &name, &task.argv, ctx.permit()));
+        let start = || start(ctx, row, task, disruption).boxed();
         if hosts.pods().is_none() {
             start().await?;
         } else {

@@ -1,0 +1,115 @@
+//! The one gate before a request that disrupts a node, and the only source of a [`Clearance`].
+//!
+//! A step calls [`check`], journals its request, and calls [`Checked::confirm`] last. Journaling can take long, so
+//! `confirm` repeats whatever has become stale since.
+
+use super::{gates, node_check, recheck, residual};
+use crate::{DetailCache, StepContext};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use pitstop_backend::Clearance;
+use pitstop_backend::clock::now;
+use pitstop_domain::{Failure, GateId, Stamp};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long after [`check`] a request may leave without another one.
+const MAX_DELAY: Duration = Duration::from_secs(2);
+/// How old the cluster's checks may be once the node has been read. Beyond that, a wait or a retry came in between.
+const MAX_AGE: Duration = Duration::from_secs(25);
+
+/// What a request does, which decides what must hold before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Disruption {
+    /// Takes a healthy node out of service: a reboot, kubeadm or a custom command.
+    Service,
+    /// Restarts the kubelet, which restarts the static pods. A retry must be able to repair an unhealthy node.
+    KubeletRestart,
+    /// Removes a lost node, which was never cordoned or drained.
+    Removal,
+}
+
+/// The result of [`check`].
+#[must_use]
+pub(super) struct Checked<'a> {
+    ctx: &'a StepContext,
+    disruption: Disruption,
+    at: Stamp,
+}
+
+/// Fails unless the cluster can spare the step's node, and the node is still cordoned and empty.
+pub(super) fn check(
+    ctx: &StepContext,
+    disruption: Disruption,
+) -> BoxFuture<'_, Result<Checked<'_>, Failure>> {
+    async move {
+        let (mut started, mut read) = check_once(ctx, disruption).await?;
+        if now().since(started) > MAX_AGE {
+            (started, read) = check_once(ctx, disruption).await?;
+        }
+        // One round can exceed the limit in a large cluster, and a third would be no fresher. A wait after it is not excused.
+        if now().since(started) > MAX_AGE && now().since(read) > MAX_AGE {
+            return Err(failure!(
+                Timeout,
+                "the final checks of {} expired twice before they finished",
+                ctx.node()?
+            )
+            .with_hint("retry once the API server responds promptly"));
+        }
+        Ok(Checked { ctx, disruption, at: now() })
+    }
+    .boxed()
+}
+
+/// Returns when the cluster's checks started, and when the reading of the node did.
+async fn check_once(ctx: &StepContext, disruption: Disruption) -> Result<(Stamp, Stamp), Failure> {
+    let started = if disruption == Disruption::KubeletRestart {
+        wait_for_other_control_planes(ctx).boxed().await?
+    } else {
+        recheck::recheck_if_stale(ctx).await?;
+        ctx.checkpoint().rechecked.unwrap_or_else(now)
+    };
+    let read = now();
+    if disruption != Disruption::Removal {
+        // In this order, a node that is still cordoned cannot have received pods since they were listed.
+        let empty = residual::ensure_empty(ctx).await;
+        node_check::recheck_node(ctx).await?;
+        empty?;
+    }
+    Ok((started, read))
+}
+
+/// Waits until the control plane and etcd can spare the node, whatever its own state. Returns when that round started.
+async fn wait_for_other_control_planes(ctx: &StepContext) -> Result<Stamp, Failure> {
+    // kubeadm has just restarted an API server, and the kubelets that used it report late.
+    let deadline = Instant::now() + ctx.settings().timing.ready_timeout;
+    let mut details = DetailCache::default();
+    loop {
+        let (started, purpose, checks) = (now(), gates::pre_service_purpose(ctx), gates::checks(ctx));
+        checks.start_host_pods(ctx, &purpose).boxed().await?;
+        let (_, mut results) = checks.read(purpose, &mut details).boxed().await?;
+        results.retain(|gate| matches!(gate.name, GateId::ControlPlanes | GateId::EtcdQuorum));
+        ctx.emit_gates(&results).await;
+        match gates::checks_failure(&results) {
+            None => return Ok(started),
+            Some(failure) if Instant::now() >= deadline => return Err(failure),
+            Some(failure) => ctx.set_status(format!("waiting to restart the kubelet: {}", failure.message)),
+        }
+        ctx.sleep_poll_interval().await;
+    }
+}
+
+impl Checked<'_> {
+    /// Returns the token for the request, which must be sent next.
+    pub(super) async fn confirm(self) -> Result<Clearance, Failure> {
+        let ctx = self.ctx;
+        if now().since(self.at) > MAX_DELAY {
+            drop(check(ctx, self.disruption).await?);
+            ctx.ensure_lock().await?;
+        }
+        if ctx.cancel.is_cancelled() {
+            bail!(Cancelled, "stopped before the request was sent");
+        }
+        Ok(Clearance::issue(ctx.node()?.clone()))
+    }
+}

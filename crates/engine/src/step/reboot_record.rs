@@ -1,0 +1,47 @@
+//! Records a requested reboot on the Node. A host can stay Ready for minutes after the request, and until its boot ID
+//! changes, this record is all that tells another run that the node is about to go down.
+
+use crate::StepContext;
+use pitstop_domain::node::annotation::REBOOT_REQUESTED;
+use pitstop_domain::{Change, Failure, FailureKind, NodeRow, cmd};
+use std::time::Duration;
+
+const CLEAR_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Sets the record. The journaled intent of the reboot covers this request.
+pub(super) async fn set(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
+    let request = || ctx.cluster().set_reboot_requested(row, true, ctx.permit());
+    ctx.retry("recording the reboot on the node", request).await.map_err(|failure| match failure.kind {
+        FailureKind::Forbidden => failure.with_hint("grant the RBAC permission to patch nodes, then retry"),
+        _ => failure,
+    })
+}
+
+/// Removes the record of a request that was not sent or was rejected.
+pub(super) async fn withdraw(ctx: &StepContext, row: &NodeRow) {
+    if let Err(reason) = clear(ctx, row).await {
+        let command = cmd!("kubectl annotate node {} {}-", row.name, REBOOT_REQUESTED);
+        ctx.warn(format!("{} may still be marked as rebooting ({reason}); run {command}", row.name)).await;
+    }
+}
+
+/// Removes the record from a node that is back, unless this run's uncordon will.
+pub(super) async fn close(ctx: &StepContext, row: &NodeRow) {
+    if row.is_reboot_pending {
+        // The Node reports no boot ID, so the record would never expire.
+        withdraw(ctx, row).await;
+    } else if !super::cordon::owns_cordon(ctx, row)
+        && let Err(reason) = clear(ctx, row).await
+    {
+        tracing::warn!("could not remove the expired annotation {REBOOT_REQUESTED}: {reason}");
+    }
+}
+
+async fn clear(ctx: &StepContext, row: &NodeRow) -> Result<(), String> {
+    let change = Change::Annotate(row.name.clone());
+    let request = || ctx.revert_change(&change, ctx.cluster().set_reboot_requested(row, false, ctx.permit()));
+    match tokio::time::timeout(CLEAR_TIMEOUT, Box::pin(ctx.retry("updating the node", request))).await {
+        Ok(result) => result.map_err(|failure| failure.to_line()),
+        Err(_) => Err("the API server did not respond".to_owned()),
+    }
+}
