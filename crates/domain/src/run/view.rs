@@ -239,6 +239,22 @@ impl RunView {
         }
     }
 
+    /// Returns whether an undo step has failed, and no later abort has repeated it.
+    pub fn has_failed_undo(&self) -> bool {
+        let undo: Vec<&StepView> = self.steps.iter().filter(|view| view.is_undo).collect();
+        let is_same = |first: &Step, second: &Step| {
+            let has_same_target = match (&first.reverts, &second.reverts) {
+                (Some(first), Some(second)) => first.has_same_target(second),
+                _ => true,
+            };
+            first.kind == second.kind && first.node == second.node && has_same_target
+        };
+        undo.iter().enumerate().any(|(index, view)| {
+            matches!(view.state, StepState::Ended(Outcome::Failed(_), _))
+                && !undo[index + 1..].iter().any(|later| is_same(&view.step, &later.step))
+        })
+    }
+
     /// Returns whether an abort was confirmed and has not finished.
     pub fn is_aborting(&self) -> bool {
         self.ended.is_none() && (self.stop == Some(StopRequest::Abort) || self.has_undo_steps())

@@ -100,7 +100,9 @@ fn check_context_and_state(record: &Record, settings: &Settings, aborts: bool) -
     };
     let reason = match (aborts, view.state) {
         (true, RunState::Done) if view.ended.is_some() => Some("it is already complete".to_owned()),
-        (true, RunState::Aborted) if view.ended.is_some() => Some("it is already aborted".to_owned()),
+        (true, RunState::Aborted) if view.ended.is_some() && !view.has_failed_undo() => {
+            Some("it is already aborted".to_owned())
+        }
         (true, _) => None,
         (false, _) => resume_blocker(view),
     };

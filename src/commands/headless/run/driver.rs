@@ -395,10 +395,7 @@ impl RunDriver {
     }
 
     fn has_undo_failed(&self) -> bool {
-        let steps = self.view.iter().flat_map(|view| &view.steps);
-        steps
-            .filter(|view| view.is_undo)
-            .any(|view| matches!(view.state, StepState::Ended(Outcome::Failed(_), _)))
+        self.view.as_ref().is_some_and(RunView::has_failed_undo)
     }
 
     fn failure_exit_status(&self) -> Exit {
