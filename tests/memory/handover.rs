@@ -9,6 +9,7 @@ mod large;
 mod liveness;
 pub mod network;
 mod patch;
+mod pending_reboot;
 mod planted;
 mod requested;
 mod spec;
@@ -207,7 +208,9 @@ async fn resumes_reboot_elsewhere_from_every_step_and_fences_original_process() 
             assert_ne!(view.state, RunState::Done, "{name}");
             assert!(warnings.iter().any(|text| text.contains("bob@laptop")), "{name}: {warnings:?}");
         }
-        assert!(view.left.is_empty(), "{name}: {:?}", view.left);
+        // A process that was taken over does not know what remains, and claims no change as its own.
+        let expected = if view.state == RunState::Done { Vec::new() } else { vec![None] };
+        assert_eq!(view.open, expected, "{name}: {:?}", view.left);
         // Both machines see the run as done.
         let done = find_record(&ann, &id).await.expect("its newest journal");
         assert_eq!(done.state(), RunState::Done, "{name}");

@@ -211,8 +211,10 @@ impl Copier {
         let error = self.write(&mut state, renewer).await.err();
         let error = error.filter(|error| error.kind != FailureKind::Cancelled)?;
         tracing::warn!("could not copy the journal to the cluster: {error}");
-        state.is_disabled = !error.kind.is_transient();
-        let should_warn = is_required || state.is_disabled;
+        // Other users would act on a copy that is no longer updated, so a denial ends the writes only if there is no copy.
+        let may_recover = error.kind == FailureKind::Forbidden && !state.written.is_empty();
+        state.is_disabled = !error.kind.is_transient() && !may_recover;
+        let should_warn = is_required || !error.kind.is_transient();
         let is_lock_lost = renewer.is_some_and(|renewer| renewer.permanent_loss_reason().is_some());
         (should_warn && !is_lock_lost && !std::mem::replace(&mut state.has_warned, true)).then(|| {
             format!(

@@ -157,6 +157,20 @@ pub async fn prepare_takeover(
     Ok(record)
 }
 
+/// Like [`find`], but one failed read does not hide that someone else has continued the run.
+async fn find_with_retry(backends: &Backends, id: &str) -> Result<Option<Record>, Failure> {
+    for tries in 0..2 {
+        match find(backends, id).await {
+            // Repeating a request that timed out would keep the user waiting during an outage.
+            Err(failure) if failure.kind.is_transient() && failure.kind != FailureKind::Timeout => {
+                tokio::time::sleep(crate::context::backoff_delay(tries)).await;
+            }
+            result => return result,
+        }
+    }
+    find(backends, id).await
+}
+
 async fn find_stopped(
     backends: &Backends,
     id: &str,
@@ -166,7 +180,7 @@ async fn find_stopped(
     if local.as_ref().is_ok_and(|local| local.is_alive) {
         return local;
     }
-    let remote = match find(backends, id).await {
+    let remote = match find_with_retry(backends, id).await {
         Ok(remote) => remote,
         // Fall back to the local record.
         Err(failure) if local.is_ok() => {

@@ -16,6 +16,7 @@ mod status;
 mod stop_reason;
 mod takeover;
 mod unattended;
+mod unrecorded;
 mod window;
 
 pub use imported::verified_plan;
@@ -250,6 +251,11 @@ impl Driver {
         }
     }
 
+    /// Returns whether this process took the run over from another one.
+    pub(super) fn is_resumed(&self) -> bool {
+        !self.resume_actions.is_empty()
+    }
+
     async fn finish(self, end: RunState) {
         if let ControlFlow::Continue((driver, end)) = self.continue_with_selection(end).await {
             driver.conclude(end).boxed().await;
@@ -262,8 +268,9 @@ impl Driver {
             // The leftover changes now belong to whoever resumed the run.
             let text = taken_over_failure(&message).to_line();
             self.shared.events.emit(RunChange::Noted { step, text, warn: true, is_output: false }).await;
-            let end =
-                RunChange::Finished { state: RunState::Interrupted, left: Vec::new(), open: Vec::new() };
+            let show = crate::cmd!("pitstop runs show {}", self.shared.lock_owner());
+            let left = vec![format!("unknown, because another process took over the run; run {show}")];
+            let end = RunChange::Finished { state: RunState::Interrupted, left, open: vec![None] };
             return self.shared.events.emit(end).await;
         }
         self.end_silences().await;
@@ -271,7 +278,9 @@ impl Driver {
             self.complete_handover(step).await;
         }
         self.untaint_if_parked(end).boxed().await;
-        let leftovers = self.finalize_leftovers(end).await;
+        let mut leftovers = self.finalize_leftovers(end).await;
+        let unrecorded = self.find_unrecorded(&leftovers, end).boxed().await;
+        leftovers.extend(unrecorded);
         let (leftovers, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
         self.compare_with_initial_state(end).await;

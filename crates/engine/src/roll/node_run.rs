@@ -11,8 +11,8 @@ use crate::{Driver, PlanInput};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::upgrade::KUBERNETES_COMPONENTS;
 use pitstop_domain::{
-    Failure, FailureKind, Kind, NodeName, Outcome, Permit, RollAction, RunChange, RunCommand, RunState,
-    StepKind, TemporaryChange, Upgrade, Version,
+    Failure, FailureKind, Kind, NodeName, NodeRow, Outcome, Permit, RollAction, RunChange, RunCommand,
+    RunState, StepKind, TemporaryChange, Upgrade, Version, cmd,
 };
 use std::time::Duration;
 
@@ -80,6 +80,11 @@ impl Driver {
         if child.disposition != Disposition::Complete || self.cancel.is_cancelled() {
             return self.cancel_pending_node_run(runs, step).await;
         }
+        if let Some(outcome) = input.as_ref().ok().and_then(|input| self.find_unrecorded_reboot(&node, input))
+        {
+            runs.remove(step);
+            return self.end_step(step, outcome, Duration::ZERO).await;
+        }
         let not_needed = match &input {
             Ok(input) if !input.cluster.nodes.contains_key(&node) => Some(format!("{node} no longer exists")),
             Ok(input) if self.has_rebooted_since_selection(&node, input) => {
@@ -111,12 +116,36 @@ impl Driver {
         if !self.shared.plan.roll.as_ref().is_some_and(|roll| roll.options.if_needed) {
             return false;
         }
-        let found = self.shared.checkpoint().found.and_then(|mut found| found.nodes.remove(node));
-        let Some((before, now)) = found.zip(input.cluster.nodes.get(node)) else { return false };
-        !now.cordoned
-            && !before.boot_id.is_empty()
-            && !now.boot_id.is_empty()
-            && before.boot_id != now.boot_id
+        input.cluster.nodes.get(node).is_some_and(|row| !row.cordoned && self.has_new_boot(row))
+    }
+
+    /// Returns whether the node has booted since the roll started.
+    fn has_new_boot(&self, row: &NodeRow) -> bool {
+        let before = self.shared.checkpoint().found.and_then(|mut found| found.nodes.remove(&row.name));
+        before.is_some_and(|before| {
+            !before.boot_id.is_empty() && !row.boot_id.is_empty() && before.boot_id != row.boot_id
+        })
+    }
+
+    /// Returns the outcome for a node that has rebooted since a resumed roll started. The journal may be outdated, so
+    /// that can have been this roll's own reboot, and it is not repeated.
+    fn find_unrecorded_reboot(&self, node: &NodeName, input: &PlanInput) -> Option<Outcome> {
+        let row = input.cluster.nodes.get(node)?;
+        let is_reboot = self.shared.plan.roll_action() == Some(&RollAction::Reboot);
+        if !(self.is_resumed() && is_reboot && self.has_new_boot(row))
+            || self.has_rebooted_since_selection(node, input)
+        {
+            return None;
+        }
+        let message = format!("{node} has rebooted since the roll started, and is not rebooted again");
+        Some(if row.cordoned {
+            Outcome::Warned(format!("{message}; verify it, then run {}", cmd!("pitstop uncordon {}", node)))
+        } else if self.shared.backends.settings.service.patch.is_some() {
+            let reboot = cmd!("pitstop reboot {}", node);
+            Outcome::Warned(format!("{message}; if it still needs the patch command, run {reboot}"))
+        } else {
+            Outcome::not_needed(message)
+        })
     }
 
     /// Returns the target version if `node` is already upgraded and can be skipped.

@@ -1,0 +1,81 @@
+//! The record of a requested reboot: when it stops other runs, and what removes it.
+
+use super::network::Network;
+use super::{bobs_backends, find_record, start_run, take_over};
+use crate::test_env::TestEnv;
+use pitstop::domain::node::annotation::REBOOT_REQUESTED;
+use pitstop::domain::{GateId, Kind, Request, RunState, RunView, StepKind};
+use pitstop::sim::store::resources::NODES;
+use serde_json::Value;
+use std::time::Duration;
+
+async fn run_as_bob(env: &TestEnv, kind: Kind, node: &str) -> RunView {
+    start_run(&bobs_backends(env), &Request::new(kind, vec![node.into()])).await.finish().await.0
+}
+
+fn record(env: &TestEnv, node: &str) -> Value {
+    env.sim.store().get(&NODES, "", node).expect("a node")["metadata"]["annotations"][REBOOT_REQUESTED]
+        .clone()
+}
+
+/// Returns a cluster in which cp-1 has accepted a reboot that takes effect in 10m, and whose run was aborted.
+async fn aborted_during_slow_shutdown() -> TestEnv {
+    let env = TestEnv::new("[size]\nworkers = 1\n[[node]]\nname = 'cp-1'\nhost = { stop_job = 600 }\n");
+    let mut run = start_run(&env.backends, &Request::new(Kind::Reboot, vec!["cp-1".into()])).await;
+    run.wait_for_step(StepKind::Down).await;
+    run.run.cancel.cancel();
+    let stopped = find_record(&env.backends, run.finish().await.0.id.as_str()).await.expect("a journal");
+    let (view, _) = take_over(&env.backends, &stopped, true).await.expect("an abort").finish().await;
+    assert_eq!(view.state, RunState::Aborted);
+    assert_eq!(record(&env, "cp-1"), env.sim.machine("cp-1").expect("a machine").boot_id());
+    env
+}
+
+#[tokio::test(start_paused = true)]
+async fn blocks_other_control_planes_until_the_boot_id_changes() {
+    let env = aborted_during_slow_shutdown().await;
+    assert_eq!(run_as_bob(&env, Kind::Uncordon, "cp-1").await.state, RunState::Done);
+    let refused = run_as_bob(&env, Kind::Reboot, "cp-2").await;
+    let (_, failed) = refused.failed_checks().expect("a failed check");
+    assert_eq!(failed.iter().map(|gate| &gate.name).collect::<Vec<_>>(), [&GateId::ControlPlanes]);
+    assert_eq!(env.sim.machine("cp-2").expect("a machine").reboots(), 0);
+
+    tokio::time::sleep(Duration::from_mins(13)).await;
+    assert_eq!(run_as_bob(&env, Kind::Reboot, "cp-2").await.state, RunState::Done);
+    assert_eq!(record(&env, "cp-2"), Value::Null);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_user_can_clear_it() {
+    let env = aborted_during_slow_shutdown().await;
+    let clear = |node: &mut Value| {
+        drop(node["metadata"]["annotations"].as_object_mut().unwrap().remove(REBOOT_REQUESTED))
+    };
+    env.sim.store().modify(&NODES, "", "cp-1", clear).expect("the node");
+    assert_eq!(run_as_bob(&env, Kind::Reboot, "worker-1").await.state, RunState::Done);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejected_request_leaves_none() {
+    let env = TestEnv::new("[size]\ncontrol_planes = 1\nworkers = 2\n");
+    let (mut network, mut backends) = (Network::default(), env.backends.clone());
+    network.latency = Some(Duration::from_millis(1));
+    backends.cluster = network.cluster(&env.sim);
+    let run = start_run(&backends, &Request::new(Kind::Reboot, vec!["worker-1".into()])).await;
+    // The inhibitor appears after the last check of the host.
+    let host = env.sim.host("worker-1").expect("a host");
+    let mut changes = env.sim.store().subscribe(Some(env.sim.store().revision())).expect("a subscription");
+    tokio::spawn(async move {
+        while changes
+            .next()
+            .await
+            .is_some_and(|it| it.object["metadata"]["annotations"][REBOOT_REQUESTED].is_null())
+        {}
+        host.update_faults(|faults| faults.reboot_inhibited = true);
+    });
+    assert_eq!(run.finish().await.0.state, RunState::Failed);
+    assert_eq!(
+        (record(&env, "worker-1"), env.sim.machine("worker-1").expect("a machine").reboots()),
+        (Value::Null, 0)
+    );
+}
