@@ -337,6 +337,8 @@ async fn refuses_completed_pod_whose_claim_is_being_deleted() {
         .unwrap();
     let request = Request::new(Kind::Drain, vec!["worker-2".into()]);
     // The claim's deletion may also begin after the forecast.
+    let cordon = RequestFilter { verbs: vec!["patch".into()], ..RequestFilter::default() };
+    env.sim.faults().add(Rule::always(cordon, Effect::DelayMs(100)));
     assert!(run_with(&env, &request, || delete_claim(&env)).await.is_err());
     let prepared = prepare(&env.backends, &Policy::default(), &request, &Caller::Plan).await.unwrap();
     assert_eq!((prepared.readiness(), pods_on(&env, "data", "worker-2")), (Readiness::Refused, 1));

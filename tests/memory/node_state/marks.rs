@@ -31,7 +31,8 @@ async fn annotations_are_removed_from_a_cordon_that_another_user_took_over() {
     let mut request = request(Kind::Reboot, &[NODE]);
     request.accept.insert("node-changed".into(), "known".into());
     let (view, _) = follow(begin(&env, &request).await, on_step).await;
-    assert_eq!((view.state, is_cordoned(&env, NODE), marks(&env)), (RunState::Done, true, Vec::new()));
+    assert_ne!(view.state, RunState::Done, "the node is not back in service");
+    assert_eq!((is_cordoned(&env, NODE), marks(&env)), (true, Vec::new()));
 }
 
 #[tokio::test(start_paused = true)]
