@@ -229,7 +229,7 @@ impl<'a> RunLine<'a> {
         None
     }
 
-    /// Returns whether a run that ignores `flag` stays within what the user asked for.
+    /// Returns whether a run that ignores `flag` does no more than the user requested.
     fn is_harmless(&self, flag: &str) -> bool {
         let stops_no_pods = matches!(self.action, Action::Run(kind) if kind.rules().only_schedulability);
         match flag {

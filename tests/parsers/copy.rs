@@ -49,7 +49,7 @@ fn any_invalid_line_rejects_the_copy() {
 }
 
 #[test]
-fn text_is_sanitized_in_keys_and_beside_unknown_fields() {
+fn sanitizes_keys_and_unknown_fields() {
     let mut lines = sample_copy();
     lines[1]["event"]["plan"]["accept"] = json!({"dns\u{1b}[2J": "known\u{7}"});
     lines[1]["EXTRA"] = json!(0);

@@ -65,8 +65,7 @@ fn round_trip(lines: &[Value]) -> (RunView, usize) {
     std::fs::create_dir(journal::directory(dir.path())).unwrap();
     std::fs::write(journal::directory(dir.path()).join(format!("{run}.jsonl")), to_text(lines)).unwrap();
     let bytes = JournalPacker::new(dir.path(), &run).pack(1_000_000).unwrap();
-    let (record, peak) = measure(|| JournalCopy::unpack(&bytes, "sim", "a test")?.record());
-    println!("{} bytes compressed, {} MiB to read", bytes.len(), peak >> 20);
+    let (record, _) = measure(|| JournalCopy::unpack(&bytes, "sim", "a test")?.record());
     let record = record.unwrap();
     (record.view.unwrap(), record.events.len())
 }

@@ -60,7 +60,7 @@ fn check_edits(document: &Value, is_accepted: impl Fn(Value) -> bool) {
             let Some(target) = edited.pointer_mut(place.get::<String>(&pointers)) else { continue };
             match (edit, &mut *target) {
                 (Edit::Insert(key, value), Value::Object(fields)) => {
-                    drop(fields.insert(key.to_owned(), value))
+                    fields.insert(key.to_owned(), value);
                 }
                 (Edit::Insert(_, value), Value::Array(items)) => items.push(value),
                 (Edit::Replace(value) | Edit::Insert(_, value), _) => *target = value,

@@ -156,7 +156,8 @@ fn shrinking_keeps_only_what_the_failure_needs() {
         case.processes.iter().flat_map(|it| it.faults.clone()).map(|it| it.fault).collect::<Vec<_>>()
     };
     let is_killed = |case: &Case| case.processes[0].faults.iter().any(|it| it.fault == case::Fault::Kill);
-    let large = (0..).map(generate).find(|case| is_killed(case) && faults(case).len() > 3).expect("a case");
+    let large =
+        (0..1000).map(generate).find(|case| is_killed(case) && faults(case).len() > 3).expect("a case");
     let small = shrink::reduce(large, is_killed);
     assert_eq!((small.processes.len(), faults(&small)), (1, vec![case::Fault::Kill]));
 }

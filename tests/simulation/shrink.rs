@@ -38,7 +38,7 @@ fn simplifications(case: &Case) -> Vec<Case> {
     }
     for (index, process) in case.processes.iter().enumerate() {
         for fault in 0..process.faults.len() {
-            add(&|case| drop(case.processes[index].faults.remove(fault)));
+            add(&|case| _ = case.processes[index].faults.remove(fault));
         }
     }
     let options: [fn(&mut Cluster); 5] = [

@@ -111,10 +111,10 @@ impl Checker {
             Fact::Edited { node, .. } => drop(self.foreign_cordons.insert(node)),
             Fact::Reported { process, report } => self.check_report(process, report),
             Fact::Exited { process, code: 0 } if self.completed.contains(&process) => {
-                self.check_success(process)
+                self.check_success(process);
             }
             Fact::Hung { process } => {
-                self.violate("recovery/hang", format!("process {process} does not end"))
+                self.violate("recovery/hang", format!("process {process} does not end"));
             }
             Fact::Recovered => self.check_recovery(),
             Fact::Exited { .. } | Fact::Note(_) => {}
@@ -229,7 +229,7 @@ impl Checker {
                 }
             }
             Write::DeletePod(pod) => {
-                self.violate("scope/deletion", format!("{pod} was deleted, bypassing its PDB"))
+                self.violate("scope/deletion", format!("{pod} was deleted, bypassing its PDB"));
             }
             _ => {}
         }

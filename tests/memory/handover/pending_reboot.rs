@@ -49,7 +49,7 @@ async fn blocks_other_control_planes_until_the_boot_id_changes() {
 async fn a_user_can_clear_it() {
     let env = aborted_during_slow_shutdown().await;
     let clear = |node: &mut Value| {
-        drop(node["metadata"]["annotations"].as_object_mut().unwrap().remove(REBOOT_REQUESTED))
+        node["metadata"]["annotations"].as_object_mut().unwrap().remove(REBOOT_REQUESTED);
     };
     env.sim.store().modify(&NODES, "", "cp-1", clear).expect("the node");
     assert_eq!(run_as_bob(&env, Kind::Reboot, "worker-1").await.state, RunState::Done);

@@ -152,7 +152,7 @@ async fn check_reports_only_problem_conditions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn abort_keeps_a_degraded_node_cordoned_and_says_why() {
+async fn abort_keeps_degraded_node_cordoned() {
     for request in [request(Kind::Reboot, &[NODE]), request(Kind::Roll, &WORKERS)] {
         let env = cluster();
         set_gpus(&env, "8");

@@ -32,7 +32,7 @@ fn viewer_and_read_only_callers_get_the_result_of_the_cluster() {
 }
 
 #[test]
-fn viewer_without_host_or_etcd_access_is_told_what_was_not_checked() {
+fn viewer_without_host_access_gets_unchecked_list() {
     let site = Site::new("[size]\nworkers = 3\n");
     site.replace_config("[cluster.pitstop-sim.ssh]\nenabled = false\n");
     assert_limited(&site, &PREVIEWS, " --as viewer");

@@ -152,7 +152,7 @@ async fn wait_until_passing(ctx: &StepContext) -> Result<Vec<Gate>, Failure> {
                 let needs_more = gate.verdict == Verdict::Passed && scope.is_monitored(&gate.name);
                 match setbacks.get_mut(&gate.name) {
                     Some(setback) if needs_more && setback.passes + 1 < REQUIRED_PASSES => {
-                        setback.passes += 1
+                        setback.passes += 1;
                     }
                     _ => drop(setbacks.remove(&gate.name)),
                 }

@@ -169,7 +169,7 @@ fn copy_removes_secrets_and_preserves_run() {
     let note = |text: String| {
         journal
             .write_event(&event(RunChange::Noted { step: 0, text, warn: false, is_output: false }))
-            .unwrap()
+            .unwrap();
     };
     note(format!("password={} and Authorization: Bearer {}", PLANTED[0], PLANTED[1]));
     note(format!("kubeadm join --token {}", PLANTED[2]));

@@ -175,7 +175,7 @@ fn add_rbac_hint(failure: Failure) -> Failure {
 async fn keep_foreign_cordon(ctx: &StepContext, row: &NodeRow) -> StepResult {
     super::load_balancer::include(ctx, row).await?;
     if ctx.changes().contains(&Change::Cordon(row.name.clone())) {
-        // The annotations of this run's earlier cordon would keep autoscalers off the node for good.
+        // The annotations of this run's earlier cordon would keep autoscalers off the node permanently.
         let change = Change::Tidy(row.name.clone());
         let remove = || ctx.revert_change(&change, ctx.cluster().remove_stale_marks(&row.name, ctx.permit()));
         ctx.retry("removing annotations", remove).await.map_err(add_rbac_hint)?;
