@@ -38,6 +38,8 @@ pub(super) async fn close(ctx: &StepContext, row: &NodeRow) {
 }
 
 async fn clear(ctx: &StepContext, row: &NodeRow) -> Result<(), String> {
+    // After a takeover, the record may be that of the new owner's request.
+    ctx.ensure_lock().await.map_err(|error| error.to_string())?;
     let change = Change::Annotate(row.name.clone());
     let request = || ctx.revert_change(&change, ctx.cluster().set_reboot_requested(row, false, ctx.permit()));
     match tokio::time::timeout(CLEAR_TIMEOUT, Box::pin(ctx.retry("updating the node", request))).await {
