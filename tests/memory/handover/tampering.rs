@@ -86,7 +86,7 @@ async fn assert_alterations_are_harmless(request: &Request) {
             run = lines[at]["run"].clone();
         }
         let kind = format!("{run} {} {}", lines[at]["line"], lines[at]["event"]["event"]);
-        // The saved state describes the cluster; a wrong one stops the run, which would hide the other alterations.
+        // The saved state describes the cluster; a wrong one stops the run or skips a step, which would hide the other alterations.
         let is_state = lines[at]["line"] == "memory";
         for pointer in
             leaves(&lines[at], "").into_iter().filter(|pointer| seen.insert(format!("{kind}{pointer}")))
@@ -101,7 +101,8 @@ async fn assert_alterations_are_harmless(request: &Request) {
             let original = std::mem::replace(field, altered);
             let is_accepted = review_of(&colleague, &lines).is_ok_and(|review| review.digest == digest);
             *if is_accepted { &mut kept } else { &mut rejected } += 1;
-            if !is_accepted || is_state && !original.is_null() {
+            // So does a component that matches no pods.
+            if !is_accepted || is_state || pointer.contains("/spec/components/") {
                 *lines[at].pointer_mut(&pointer).expect("a field") = original;
             }
         }
