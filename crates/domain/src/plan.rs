@@ -11,90 +11,95 @@ use std::time::Duration;
 
 pub use super::kinds::Kind;
 
-/// The type of a step. Variants are declared in the order of the reboot run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum StepKind {
-    Preflight,
-    Lock,
-    Backup,
-    Predict,
-    Cordon,
-    /// Waits for the pods that `--wait-for-pods` selects to finish.
-    WaitForPods,
-    MoveLeader,
-    Drain,
-    /// Verifies that only DaemonSet and mirror pods remain and that volumes are detached.
-    Residual,
-    /// Runs the configured command on the host, such as a package upgrade.
-    Patch,
-    Recheck,
-    Reboot,
-    /// Waits until the host is down or its boot ID has changed.
-    Down,
-    /// Waits until the node is Ready with a new boot ID.
-    Back,
-    /// Runs the post-reboot checks twice, at least 10 seconds apart.
-    Verify,
-    /// Makes the node schedulable if this run cordoned it.
-    Uncordon,
-    Settle,
-    /// Waits until the affected applications have as many Ready pods as before.
-    #[serde(rename = "aftermath")]
-    WorkloadRecovery,
-    Unlock,
-    Power,
-    /// Reverts the run's temporary changes.
-    Restore,
-    Clear,
-    Diagnose,
-    Remedy,
-    /// Taints the remaining nodes so that the scheduler prefers others.
-    Taint,
-    /// Runs the child run for one node of a rolling update.
-    #[serde(rename = "turn")]
-    NodeRun,
-    Command,
-    /// Runs all cluster-wide checks twice, at least 10 seconds apart, against the state before the rolling update.
-    ///
-    /// This happens at the end and after each node that stays cordoned.
-    Components,
-    Untaint,
-    RemoveMember,
-    DeleteNode,
-    Provision,
-    /// Waits until the new machine has joined as a Ready node and etcd member.
-    Join,
-    Versions,
-    Fetch,
-    /// Runs `kubeadm upgrade` on the node.
-    Kubeadm,
-    Kubelet,
-    Before,
-    After,
-    /// Waits for the configured health checks before a node is disrupted.
-    Health,
-    /// Waits for the configured health checks after the work on a node.
-    HealthAfter,
-    /// Runs the per-node hook before the drain.
-    BeforeNode,
-    /// Runs the per-node hook after the uncordon.
-    AfterNode,
-    Compact,
-    Defragment,
-    Disarm,
-    /// A manual step that the user performs and confirms.
-    ByHand,
-    /// Runs a read-only pitstop command.
-    Inspect,
-    /// Reports the results of the run's probes.
-    Measure,
-    /// Checks which hosts need a reboot.
-    Query,
-    /// Plans the roll of the nodes that need a reboot.
-    Select,
-    /// Checks whether a node still needs a reboot after it has returned.
-    QueryAfter,
+enum_table! {
+    /// The type of a step. Variants are declared in the order of the reboot run.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum StepKind {
+        Preflight => "preflight",
+        Lock => "lock",
+        Backup => "backup",
+        Predict => "predict evictions",
+        Cordon => "cordon",
+        /// Waits for the pods that `--wait-for-pods` selects to finish.
+        WaitForPods => "wait for pods",
+        MoveLeader => "move etcd leader",
+        Drain => "drain",
+        /// Verifies that only DaemonSet and mirror pods remain and that volumes are detached.
+        Residual => "residual check",
+        /// Runs the configured command on the host, such as a package upgrade.
+        Patch => "patch",
+        Recheck => "read gates again",
+        Reboot => "reboot",
+        /// Waits until the host is down or its boot ID has changed.
+        Down => "expect down",
+        /// Waits until the node is Ready with a new boot ID.
+        Back => "boot id and Ready",
+        /// Runs the post-reboot checks twice, at least 10 seconds apart.
+        Verify => "gates twice",
+        /// Makes the node schedulable if this run cordoned it.
+        Uncordon => "uncordon",
+        Settle => "settle",
+        /// Waits until the affected applications have as many Ready pods as before.
+        #[serde(rename = "aftermath")]
+        WorkloadRecovery => "look after",
+        Unlock => "unlock",
+        Power => "power",
+        /// Reverts the run's temporary changes.
+        Restore => "restore",
+        Clear => "clear the lock",
+        Diagnose => "diagnose",
+        Remedy => "remedy",
+        /// Taints the remaining nodes so that the scheduler prefers others.
+        Taint => "mark nodes",
+        /// Runs the child run for one node of a rolling update.
+        #[serde(rename = "turn")]
+        NodeRun => "turn",
+        Command => "command",
+        /// Runs all cluster-wide checks twice, at least 10 seconds apart, against the state before the rolling update.
+        ///
+        /// This happens at the end and after each node that stays cordoned.
+        Components => "look at all",
+        Untaint => "take marks away",
+        RemoveMember => "remove member",
+        DeleteNode => "delete node",
+        Provision => "new machine",
+        /// Waits until the new machine has joined as a Ready node and etcd member.
+        Join => "new node Ready",
+        Versions => "check versions",
+        Fetch => "fetch version",
+        /// Runs `kubeadm upgrade` on the node.
+        Kubeadm => "kubeadm upgrade",
+        Kubelet => "new kubelet",
+        Before => "command before",
+        After => "command after",
+        /// Waits for the configured health checks before a node is disrupted.
+        Health => "health checks",
+        /// Waits for the configured health checks after the work on a node.
+        HealthAfter => "recheck health",
+        /// Runs the per-node hook before the drain.
+        BeforeNode => "pre-drain hook",
+        /// Runs the per-node hook after the uncordon.
+        AfterNode => "post-return hook",
+        Compact => "compact",
+        Defragment => "defragment",
+        Disarm => "end alarm",
+        /// A manual step that the user performs and confirms.
+        ByHand => "by hand",
+        /// Runs a read-only pitstop command.
+        Inspect => "inspect",
+        /// Reports the results of the run's probes.
+        Measure => "measure",
+        /// Checks which hosts need a reboot.
+        Query => "query hosts",
+        /// Plans the roll of the nodes that need a reboot.
+        Select => "select nodes",
+        /// Checks whether a node still needs a reboot after it has returned.
+        QueryAfter => "query host again",
+    }
+
+    /// Returns the stable name used in files and JSON.
+    pub fn name(self) -> &'static str;
 }
 
 impl StepKind {
@@ -177,64 +182,6 @@ impl StepKind {
             self,
             Self::Uncordon | Self::Unlock | Self::Restore | Self::Untaint | Self::After | Self::AfterNode
         )
-    }
-
-    /// Returns the stable name used in files and JSON.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Preflight => "preflight",
-            Self::Lock => "lock",
-            Self::Backup => "backup",
-            Self::Predict => "predict evictions",
-            Self::Cordon => "cordon",
-            Self::WaitForPods => "wait for pods",
-            Self::MoveLeader => "move etcd leader",
-            Self::Drain => "drain",
-            Self::Residual => "residual check",
-            Self::Patch => "patch",
-            Self::Recheck => "read gates again",
-            Self::Reboot => "reboot",
-            Self::Down => "expect down",
-            Self::Back => "boot id and Ready",
-            Self::Verify => "gates twice",
-            Self::Uncordon => "uncordon",
-            Self::Settle => "settle",
-            Self::Unlock => "unlock",
-            Self::Power => "power",
-            Self::Restore => "restore",
-            Self::Clear => "clear the lock",
-            Self::Diagnose => "diagnose",
-            Self::Remedy => "remedy",
-            Self::WorkloadRecovery => "look after",
-            Self::Taint => "mark nodes",
-            Self::NodeRun => "turn",
-            Self::Command => "command",
-            Self::Components => "look at all",
-            Self::Untaint => "take marks away",
-            Self::RemoveMember => "remove member",
-            Self::DeleteNode => "delete node",
-            Self::Provision => "new machine",
-            Self::Join => "new node Ready",
-            Self::Versions => "check versions",
-            Self::Fetch => "fetch version",
-            Self::Kubeadm => "kubeadm upgrade",
-            Self::Kubelet => "new kubelet",
-            Self::Before => "command before",
-            Self::After => "command after",
-            Self::Health => "health checks",
-            Self::HealthAfter => "recheck health",
-            Self::BeforeNode => "pre-drain hook",
-            Self::AfterNode => "post-return hook",
-            Self::Compact => "compact",
-            Self::Defragment => "defragment",
-            Self::Disarm => "end alarm",
-            Self::ByHand => "by hand",
-            Self::Inspect => "inspect",
-            Self::Measure => "measure",
-            Self::Query => "query hosts",
-            Self::Select => "select nodes",
-            Self::QueryAfter => "query host again",
-        }
     }
 
     /// Returns the display name. Files and JSON use `name` instead.
