@@ -5,6 +5,7 @@ mod ipmi;
 pub mod redfish;
 
 use crate::rows;
+use pitstop::backend::Clearance;
 use pitstop::backend::error::Error;
 use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
 use pitstop::domain::failure::FailureKind;
@@ -24,6 +25,10 @@ fn node_name() -> NodeName {
 
 fn permit(kind: Kind) -> Permit {
     rows::permit(kind, &["cp-1"])
+}
+
+fn cleared() -> impl Future<Output = Result<Clearance, Error>> {
+    std::future::ready(Ok(Clearance::issue(node_name())))
 }
 
 fn password_file(dir: &Path, text: &str) -> PasswordSource {
@@ -51,10 +56,8 @@ async fn ipmi_reads_and_changes_power_state() {
     let valid = bmc(password_file(sim.dir.path(), ipmi::PASSWORD));
     assert_eq!(valid.fetch_power_state(&node_name()).await.expect("status"), PowerState::Off);
 
-    let denied = valid
-        .power_cycle(&node_name(), &permit(Kind::Reboot), None, async { Ok(()) })
-        .await
-        .expect_err("no permit");
+    let denied =
+        valid.power_cycle(&node_name(), &permit(Kind::Reboot), None, cleared()).await.expect_err("no permit");
     assert_eq!(denied.kind, FailureKind::Denied);
     let stopped = async { Err(Error::new(FailureKind::Cancelled, "stop", "", "by hand")) };
     let error =
@@ -67,26 +70,23 @@ async fn ipmi_reads_and_changes_power_state() {
     );
 
     let before = valid
-        .power_cycle(&node_name(), &permit(Kind::PowerCycle), None, async { Ok(()) })
+        .power_cycle(&node_name(), &permit(Kind::PowerCycle), None, cleared())
         .await
         .expect("switched on");
     assert_eq!(before, PowerState::Off);
     assert_eq!(valid.fetch_power_state(&node_name()).await.expect("status"), PowerState::On);
     let before = valid
-        .power_off(&node_name(), &permit(Kind::PowerOff), Some(NextBoot::Pxe), async { Ok(()) })
+        .power_off(&node_name(), &permit(Kind::PowerOff), Some(NextBoot::Pxe), cleared())
         .await
         .expect("switched off");
     assert_eq!(before, PowerState::On);
     assert!(sim.next_boot().contains("pxe"), "{}", sim.next_boot());
     assert_eq!(valid.fetch_power_state(&node_name()).await.expect("status"), PowerState::Off);
     valid
-        .power_off(&node_name(), &permit(Kind::PowerCycle), None, async { Ok(()) })
+        .power_off(&node_name(), &permit(Kind::PowerCycle), None, cleared())
         .await
         .expect_err("another's permit");
-    valid
-        .power_cycle(&node_name(), &permit(Kind::PowerCycle), None, async { Ok(()) })
-        .await
-        .expect("on again");
+    valid.power_cycle(&node_name(), &permit(Kind::PowerCycle), None, cleared()).await.expect("on again");
 
     // Read the password from a command's output.
     let command = PasswordSource::Command(vec!["printf".into(), ipmi::PASSWORD.into()]);
@@ -122,23 +122,23 @@ async fn redfish_reads_and_changes_power_state() {
         let by_ca = bmc(redfish::PASSWORD, None, true);
         assert_eq!(by_ca.fetch_power_state(&node_name()).await.expect("by its authority"), PowerState::On);
         let before = valid
-            .power_cycle(&node_name(), &permit(Kind::PowerCycle), None, async { Ok(()) })
+            .power_cycle(&node_name(), &permit(Kind::PowerCycle), None, cleared())
             .await
             .expect("cycled");
         assert_eq!(before, PowerState::On);
         assert_eq!(server.resets(), ["PowerCycle"]);
         server.set_power("Off");
         valid
-            .power_cycle(&node_name(), &permit(Kind::PowerCycle), None, async { Ok(()) })
+            .power_cycle(&node_name(), &permit(Kind::PowerCycle), None, cleared())
             .await
             .expect("switched on");
         valid
-            .power_off(&node_name(), &permit(Kind::PowerOff), Some(NextBoot::Pxe), async { Ok(()) })
+            .power_off(&node_name(), &permit(Kind::PowerOff), Some(NextBoot::Pxe), cleared())
             .await
             .expect("switched off");
         assert_eq!(valid.fetch_power_state(&node_name()).await.expect("status"), PowerState::Off);
         valid
-            .power_off(&node_name(), &permit(Kind::PowerOff), None, async { Ok(()) })
+            .power_off(&node_name(), &permit(Kind::PowerOff), None, cleared())
             .await
             .expect("is off already");
         assert_eq!(server.resets(), ["PowerCycle", "On", "boots from Pxe", "ForceOff"]);
@@ -226,9 +226,7 @@ async fn power_cycles_across_vendor_quirks() {
                     session,
                 },
             };
-            bmc.power_cycle(&node_name(), &permit(Kind::PowerCycle), None, async { Ok(()) })
-                .await
-                .expect(vendor);
+            bmc.power_cycle(&node_name(), &permit(Kind::PowerCycle), None, cleared()).await.expect(vendor);
             assert_eq!(server.resets(), resets, "{vendor}");
             assert_eq!(bmc.fetch_power_state(&node_name()).await.expect(vendor), PowerState::On);
             assert_eq!(server.sessions(), 0, "{vendor}: every session was ended");
@@ -278,7 +276,7 @@ async fn falls_back_to_off_and_on_if_cycle_is_unsupported() {
         *) echo $verb > power ;;\nesac";
     std::fs::write(dir.path().join("power"), "on").expect("write");
     let bmc = scripted_bmc(dir.path(), script);
-    bmc.power_cycle(&node_name(), &permit(Kind::PowerCycle), None, async { Ok(()) }).await.expect("cycled");
+    bmc.power_cycle(&node_name(), &permit(Kind::PowerCycle), None, cleared()).await.expect("cycled");
     let commands = std::fs::read_to_string(dir.path().join("asked")).expect("the log");
     assert_eq!(commands, "cycle\noff\non\n");
     assert_eq!(bmc.fetch_power_state(&node_name()).await.expect("status"), PowerState::On);

@@ -79,3 +79,40 @@ async fn a_rejected_request_leaves_none() {
         (Value::Null, 0)
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn blocks_the_defragmentation_of_another_member() {
+    let env = aborted_during_slow_shutdown().await;
+    let refused = run_as_bob(&env, Kind::Defrag, "cp-2").await;
+    let (_, failed) = refused.failed_checks().expect("a failed check");
+    assert_eq!(failed.iter().map(|gate| &gate.name).collect::<Vec<_>>(), [&GateId::EtcdQuorum]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn blocks_a_power_cut_that_was_confirmed_earlier() {
+    use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
+    use pitstop::domain::guard::{Confirmation, GuardInput, grant};
+    use pitstop::domain::{FailureKind, OpId, Outcome, Policy, RunChange};
+    use pitstop::engine::{PlanInput, plan, start};
+    let env = aborted_during_slow_shutdown().await;
+    let mut backends = bobs_backends(&env);
+    // Any attempt to use this BMC fails with a local error.
+    let protocol = Protocol::Ipmi { program: env.dir.path().join("ipmitool"), interface: "lanplus".into() };
+    let password = PasswordSource::File(env.dir.path().join("password"));
+    let bmc = Bmc { host: "127.0.0.1".into(), port: None, user: "ops".into(), password, protocol };
+    backends.settings.service.bmc.insert("cp-2".into(), bmc);
+    for kind in [Kind::PowerOff, Kind::PowerCycle] {
+        let request = Request::new(kind, vec!["cp-2".into()]);
+        let yes = Confirmation::Flag { context: None };
+        let permit = grant(&Policy::default(), &request, GuardInput::default(), yes).expect("a permit");
+        let plan = plan(&request, &PlanInput::fetch(&backends).await.expect("the nodes"));
+        let mut events = start(backends.clone(), plan, permit, OpId(1), true).events;
+        let mut failures = Vec::new();
+        while let Some(event) = events.recv().await {
+            if let RunChange::StepEnded { outcome: Outcome::Failed(failure), .. } = event.change {
+                failures.push(failure.kind);
+            }
+        }
+        assert_eq!(failures, [FailureKind::Denied], "{kind}");
+    }
+}

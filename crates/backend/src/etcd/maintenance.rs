@@ -3,7 +3,7 @@
 use super::connect::MemberConnection;
 use super::leader::successors;
 use super::{Etcd, MemberSlot};
-use crate::{Error, Result};
+use crate::{Clearance, Error, Result};
 use pitstop_domain::etcd::AlarmKind;
 use pitstop_domain::undo::defrag::disarm;
 use pitstop_domain::{Change, EtcdView, FailureKind, MemberRow, NodeName, Permit};
@@ -32,7 +32,14 @@ pub struct DatabaseSize {
 impl Etcd {
     /// Defragments this cluster's member on `node`, which blocks the member meanwhile. A leader first transfers
     /// leadership if another voter can take it. Fails without a change if the quorum cannot spare the member.
-    pub async fn defragment(&self, node: &NodeName, permit: &Permit) -> Result<DatabaseSize> {
+    ///
+    /// `before_send` is awaited immediately before the request.
+    pub async fn defragment(
+        &self,
+        node: &NodeName,
+        permit: &Permit,
+        before_send: impl Future<Output = Result<Clearance>> + Send,
+    ) -> Result<DatabaseSize> {
         permit.check(&Change::Defragment(format!("defragment etcd on {node}")))?;
         let fail = |kind, reason: &str| Error::new(kind, OP, node, reason);
         let mut view = self.fetch_full_view(OP).await?;
@@ -53,6 +60,7 @@ impl Etcd {
         let call = |connection: MemberConnection| async move {
             connection.maintenance().defragment(DefragmentRequest {}).await
         };
+        before_send.await?.redeem(node)?;
         self.call_once(&slot, OP, DEFRAGMENT_TIMEOUT, call).await?;
         let deadline = Instant::now() + RECOVERY_TIMING.0;
         loop {

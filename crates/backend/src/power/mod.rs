@@ -9,7 +9,7 @@ mod redfish;
 mod tls;
 
 use super::local;
-use crate::{Error, Result};
+use crate::{Clearance, Error, Result};
 use pitstop_domain::power::PowerState;
 use pitstop_domain::{Change, FailureKind, NextBoot, NodeName, Permit};
 use std::fmt::{self, Display};
@@ -79,7 +79,7 @@ impl Bmc {
         node: &NodeName,
         permit: &Permit,
         boot_device: Option<NextBoot>,
-        before_send: impl Future<Output = Result<()>> + Send,
+        before_send: impl Future<Output = Result<Clearance>> + Send,
     ) -> Result<PowerState> {
         permit.check(&Change::PowerCycle(node.clone()))?;
         let machine = Machine { bmc: self, node };
@@ -100,7 +100,7 @@ impl Bmc {
         node: &NodeName,
         permit: &Permit,
         boot_device: Option<NextBoot>,
-        before_send: impl Future<Output = Result<()>> + Send,
+        before_send: impl Future<Output = Result<Clearance>> + Send,
     ) -> Result<PowerState> {
         permit.check(&Change::PowerOff(node.clone()))?;
         let machine = Machine { bmc: self, node };
@@ -160,10 +160,10 @@ impl Machine<'_> {
     async fn prepare(
         self,
         boot_device: Option<NextBoot>,
-        before_send: impl Future<Output = Result<()>>,
+        before_send: impl Future<Output = Result<Clearance>>,
     ) -> Result<PowerState> {
         let state = self.power_state().await?;
-        before_send.await?;
+        before_send.await?.redeem(self.node)?;
         match (boot_device, &self.bmc.protocol) {
             (None, _) => {}
             (Some(device), Protocol::Ipmi { .. }) => ipmi::set_boot_device(self, device).await?,

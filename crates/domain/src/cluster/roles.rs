@@ -98,6 +98,12 @@ impl ClusterState {
     pub fn unready_control_plane(&self, except: &NodeName) -> Option<&NodeRow> {
         self.control_planes().find(|row| row.name != *except && !row.is_ready())
     }
+
+    /// Returns a control-plane or etcd node other than `except` that is still Ready, but has accepted a reboot.
+    pub fn rebooting_control_plane(&self, except: &NodeName) -> Option<&NodeName> {
+        let pending = self.nodes.values().filter(|row| row.is_reboot_pending && row.is_ready());
+        pending.map(|row| &row.name).find(|node| *node != except && self.hosts_control_plane_or_etcd(node))
+    }
 }
 
 /// Returns `true` for the mirror pod of an API server, controller manager or scheduler.

@@ -3,7 +3,8 @@
 use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope};
 use crate::access;
 use crate::guard::deny_unsafe_reboot;
-use crate::{Change, EtcdView, Failure, GuardInput, NodeName};
+use crate::node::annotation::REBOOT_REQUESTED;
+use crate::{Change, EtcdView, Failure, FailureKind, GuardInput, NodeName, cmd};
 
 /// The rules for `power-cycle`.
 pub(super) static CYCLE: KindRules = KindRules {
@@ -49,5 +50,14 @@ fn deny_unsafe_power_cut(node: &NodeName, input: GuardInput<'_>) -> Result<(), F
     if is_down && members.all(|member| !member.health.is_healthy()) {
         return Ok(());
     }
-    deny_unsafe_reboot(node, input, false)
+    deny_unsafe_reboot(node, input, false)?;
+    let Some(cluster) = input.listed_cluster().filter(|cluster| cluster.hosts_control_plane_or_etcd(node))
+    else {
+        return Ok(());
+    };
+    let Some(other) = cluster.rebooting_control_plane(node) else { return Ok(()) };
+    let message = format!("cutting the power of {node} is denied: {other} has a pending reboot");
+    let clear = cmd!("kubectl annotate node {} {}-", other, REBOOT_REQUESTED);
+    Err(Failure::new(FailureKind::Denied, message)
+        .with_hint(format!("wait until {other} is back; if it will not reboot, run {clear}")))
 }

@@ -3,13 +3,13 @@
 //! A step calls [`check`], journals its request, and calls [`Checked::confirm`] last. Journaling can take long, so
 //! `confirm` repeats whatever has become stale since.
 
-use super::{gates, node_check, recheck, residual};
+use super::{defragment, gates, node_check, power, recheck, residual};
 use crate::{DetailCache, StepContext};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use pitstop_backend::Clearance;
 use pitstop_backend::clock::now;
-use pitstop_domain::{Failure, GateId, Stamp};
+use pitstop_domain::{Failure, GateId, NodeName, Stamp};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -20,28 +20,41 @@ const MAX_AGE: Duration = Duration::from_secs(25);
 
 /// What a request does, which decides what must hold before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Disruption {
+pub(super) enum Disruption<'a> {
     /// Takes a healthy node out of service: a reboot, kubeadm or a custom command.
     Service,
     /// Restarts the kubelet, which restarts the static pods. A retry must be able to repair an unhealthy node.
     KubeletRestart,
     /// Removes a lost node, which was never cordoned or drained.
     Removal,
+    /// Cuts the power of a node that may hang, and so cannot be drained. The API server may be down with it.
+    PowerCut,
+    /// Blocks the member of an etcd cluster on `node`, which need not be the step's. Its pods keep running.
+    Defragmentation { node: &'a NodeName, cluster: &'a str },
+}
+
+impl<'a> Disruption<'a> {
+    fn node(self, ctx: &'a StepContext) -> Result<&'a NodeName, Failure> {
+        match self {
+            Self::Defragmentation { node, .. } => Ok(node),
+            Self::Service | Self::KubeletRestart | Self::Removal | Self::PowerCut => ctx.node(),
+        }
+    }
 }
 
 /// The result of [`check`].
 #[must_use]
 pub(super) struct Checked<'a> {
     ctx: &'a StepContext,
-    disruption: Disruption,
+    disruption: Disruption<'a>,
     at: Stamp,
 }
 
-/// Fails unless the cluster can spare the step's node, and the node is still cordoned and empty.
-pub(super) fn check(
-    ctx: &StepContext,
-    disruption: Disruption,
-) -> BoxFuture<'_, Result<Checked<'_>, Failure>> {
+/// Fails unless the cluster can spare the node and, if it was drained, the node is still cordoned and empty.
+pub(super) fn check<'a>(
+    ctx: &'a StepContext,
+    disruption: Disruption<'a>,
+) -> BoxFuture<'a, Result<Checked<'a>, Failure>> {
     async move {
         let (mut started, mut read) = check_once(ctx, disruption).await?;
         if now().since(started) > MAX_AGE {
@@ -52,7 +65,7 @@ pub(super) fn check(
             return Err(failure!(
                 Timeout,
                 "the final checks of {} expired twice before they finished",
-                ctx.node()?
+                disruption.node(ctx)?
             )
             .with_hint("retry once the API server responds promptly"));
         }
@@ -62,15 +75,21 @@ pub(super) fn check(
 }
 
 /// Returns when the cluster's checks started, and when the reading of the node did.
-async fn check_once(ctx: &StepContext, disruption: Disruption) -> Result<(Stamp, Stamp), Failure> {
-    let started = if disruption == Disruption::KubeletRestart {
-        wait_for_other_control_planes(ctx).boxed().await?
-    } else {
-        recheck::recheck_if_stale(ctx).await?;
-        ctx.checkpoint().rechecked.unwrap_or_else(now)
-    };
+async fn check_once(ctx: &StepContext, disruption: Disruption<'_>) -> Result<(Stamp, Stamp), Failure> {
+    let mut started = now();
+    match disruption {
+        Disruption::Service | Disruption::Removal => {
+            recheck::recheck_if_stale(ctx).await?;
+            started = ctx.checkpoint().rechecked.unwrap_or_else(now);
+        }
+        Disruption::KubeletRestart => started = wait_for_other_control_planes(ctx).boxed().await?,
+        Disruption::PowerCut => power::ensure_expendable(ctx).boxed().await?,
+        Disruption::Defragmentation { node, cluster } => {
+            defragment::ensure_expendable(ctx, node, cluster).boxed().await?;
+        }
+    }
     let read = now();
-    if disruption != Disruption::Removal {
+    if matches!(disruption, Disruption::Service | Disruption::KubeletRestart) {
         // In this order, a node that is still cordoned cannot have received pods since they were listed.
         let empty = residual::ensure_empty(ctx).await;
         node_check::recheck_node(ctx).await?;
@@ -110,6 +129,6 @@ impl Checked<'_> {
         if ctx.cancel.is_cancelled() {
             bail!(Cancelled, "stopped before the request was sent");
         }
-        Ok(Clearance::issue(ctx.node()?.clone()))
+        Ok(Clearance::issue(self.disruption.node(ctx)?.clone()))
     }
 }

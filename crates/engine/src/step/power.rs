@@ -1,13 +1,18 @@
 //! Powers a machine off or power-cycles it through its BMC.
 
+use super::clearance::{self, Checked, Disruption};
+use crate::context::{BeforeSend, backoff_delay};
 use crate::service::{ServiceOptions, missing_program_error};
 use crate::{StepContext, StepResult};
-use pitstop_backend::Bmc;
 use pitstop_backend::clock::now;
 use pitstop_backend::power::{PasswordSource, Protocol};
+use pitstop_backend::{Bmc, Clearance, Error};
 use pitstop_domain::power::PowerState;
 use pitstop_domain::time::{format_duration, format_timer};
-use pitstop_domain::{Change, Failure, FailureKind, Kind, NextBoot, NodeName, Outcome, Step, StepKind, cmd};
+use pitstop_domain::{
+    Change, ClusterState, Failure, FailureKind, GuardInput, Kind, NextBoot, NodeName, Outcome, PermitPurpose,
+    Request, Step, StepKind, cmd,
+};
 use std::time::Duration;
 
 /// Plans the power step, optionally setting the next boot device.
@@ -42,6 +47,8 @@ fn base_step(node: &NodeName, kind: Kind, is_locked: bool) -> Step {
     Step { timeout: Duration::from_mins(minutes), undo: Some(undo), unchecked, ..step }
 }
 
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+const READ_RETRIES: u32 = 2;
 /// How long the power may take to come back on after a cycle.
 const POWER_ON_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -80,11 +87,57 @@ pub(super) async fn run_power_action(ctx: &StepContext) -> StepResult {
     if ctx.shared.plan.kind == Kind::PowerOff { power_off(ctx).await } else { power_cycle(ctx).await }
 }
 
+/// Applies the rules under which the run was confirmed to the cluster as it is now.
+///
+/// The API server may be down with the node, so nodes that cannot be read only cause a warning. etcd is asked directly.
+pub(super) async fn ensure_expendable(ctx: &StepContext) -> Result<(), Failure> {
+    let (backends, node) = (ctx.backends(), ctx.node()?);
+    let list_nodes = async {
+        let mut tries = 0;
+        loop {
+            match backends.cluster.list_node_objects().await {
+                Err(error) if error.kind.is_transient() && tries < READ_RETRIES => {}
+                result => return result.ok(),
+            }
+            tokio::time::sleep(backoff_delay(tries)).await;
+            tries += 1;
+        }
+    };
+    let mut cluster = ClusterState::default();
+    if let Ok(Some(rows)) = tokio::time::timeout(READ_TIMEOUT, list_nodes).await {
+        crate::locate_etcd(backends, &rows).await;
+        cluster = ClusterState::from_nodes(rows);
+    } else {
+        ctx.warn("could not read the nodes, so the other control-plane nodes were not checked again").await;
+    }
+    if let Some(etcd) = &backends.etcd {
+        cluster.etcd_hosts = etcd.hosts();
+        cluster.etcd =
+            tokio::time::timeout(READ_TIMEOUT, etcd.fetch_status()).await.ok().and_then(Result::ok);
+    }
+    let request = Request::new(ctx.shared.plan.kind, vec![node.clone()]);
+    if cluster.nodes.get(node).is_none() {
+        // Without its row, a member that is down would look like one that quorum needs.
+        let member = cluster.etcd.as_ref().and_then(|etcd| etcd.member_on(node));
+        if member.is_none_or(|member| !member.health.is_healthy()) {
+            return Ok(());
+        }
+    }
+    (request.kind.rules().denies)(&request, GuardInput::from_cluster(&cluster), PermitPurpose::Begin)
+}
+
+async fn clear(journal: BeforeSend<'_>, checked: Checked<'_>) -> Result<Clearance, Error> {
+    journal.await?;
+    Ok(checked.confirm().await?)
+}
+
 async fn power_off(ctx: &StepContext) -> StepResult {
     let (node, bmc) = (ctx.node()?, require_bmc(ctx)?);
     ctx.set_status("contacting the BMC");
     let change = Change::PowerOff(node.clone());
-    let request = |before_send| bmc.power_off(node, ctx.permit(), ctx.shared.plan.next_boot, before_send);
+    let checked = clearance::check(ctx, Disruption::PowerCut).await?;
+    let request =
+        |journal| bmc.power_off(node, ctx.permit(), ctx.shared.plan.next_boot, clear(journal, checked));
     let result = ctx.apply_irreversible(&change, |_| {}, request).await;
     let describe = |device: NextBoot| format!("; next boot device is {}", device.as_str());
     let next_boot = ctx.shared.plan.next_boot.map(describe).unwrap_or_default();
@@ -109,7 +162,9 @@ async fn cycle_and_wait(ctx: &StepContext) -> StepResult {
     let (node, bmc) = (ctx.node()?, require_bmc(ctx)?);
     ctx.set_status("contacting the BMC");
     let change = Change::PowerCycle(node.clone());
-    let request = |before_send| bmc.power_cycle(node, ctx.permit(), ctx.shared.plan.next_boot, before_send);
+    let checked = clearance::check(ctx, Disruption::PowerCut).await?;
+    let request =
+        |journal| bmc.power_cycle(node, ctx.permit(), ctx.shared.plan.next_boot, clear(journal, checked));
     let before =
         ctx.apply_irreversible(&change, |saved| saved.command_started = Some(now()), request).await?;
     let started = now();

@@ -2,8 +2,10 @@
 
 use crate::Backends;
 use futures::future::join_all;
+use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_backend::etcd::EtcdCluster;
+use pitstop_domain::node::annotation::REBOOT_REQUESTED;
 use pitstop_domain::text::format_bytes;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
@@ -141,6 +143,9 @@ pub(crate) async fn checks(backends: &Backends, nodes: &[NodeName]) -> Vec<Gate>
         join_all(clusters.iter().map(|cluster| quota(cluster, nodes))),
         join_all(targets.iter().map(|target| disk(*target, false))),
     );
+    // The step of each member reads the nodes again, and fails if it cannot.
+    let rebooting = list_rebooting(backends).await.unwrap_or_default();
+    strangers.extend(targets.iter().flat_map(|target| pending_reboots(*target, &rebooting)));
     vec![
         gate(GateId::EtcdQuorum, strangers.into_iter().chain(targets.iter().copied().map(quorum))),
         gate(GateId::EtcdQuota, quotas.into_iter().flatten()),
@@ -150,8 +155,28 @@ pub(crate) async fn checks(backends: &Backends, nodes: &[NodeName]) -> Vec<Gate>
 }
 
 /// Checks one member immediately before it is defragmented, after any compaction.
-pub(super) async fn before_member(target: DefragTarget<'_>) -> [Gate; 2] {
-    [gate(GateId::EtcdQuorum, [quorum(target)]), gate(GateId::EtcdDisk, [disk(target, true).await])]
+pub(super) async fn before_member(target: DefragTarget<'_>, rebooting: &[NodeName]) -> [Gate; 2] {
+    let results = std::iter::once(quorum(target)).chain(pending_reboots(target, rebooting));
+    [gate(GateId::EtcdQuorum, results), gate(GateId::EtcdDisk, [disk(target, true).await])]
+}
+
+/// Returns the nodes that have accepted a reboot and have not booted since.
+pub(super) async fn list_rebooting(backends: &Backends) -> Result<Vec<NodeName>, Error> {
+    let rows = backends.cluster.list_node_objects().await?;
+    Ok(rows.into_iter().filter(|row| row.is_reboot_pending).map(|row| row.name).collect())
+}
+
+/// Reports the other members that still serve, but can go down at any moment. `quorum` counts those that are down.
+fn pending_reboots(target: DefragTarget<'_>, rebooting: &[NodeName]) -> Vec<CheckResult> {
+    let others =
+        target.cluster.view.members.iter().filter(|row| row.id != target.member.id && row.is_serving());
+    let nodes = others.filter_map(|row| row.node.as_ref()).filter(|node| rebooting.contains(node));
+    let report = |node: &NodeName| {
+        let clear = cmd!("kubectl annotate node {} {}-", node, REBOOT_REQUESTED);
+        let hint = format!("wait until {node} is back; if it will not reboot, run {clear}");
+        failed(target.name(), format!("cannot be defragmented: {node} has a pending reboot"), hint)
+    };
+    nodes.map(report).collect()
 }
 
 fn quorum(target: DefragTarget<'_>) -> CheckResult {

@@ -1,11 +1,12 @@
 //! Defragments the etcd members on one node.
 
-use super::checks::{DefragTarget, before_member};
-use super::{control_plane, refresh, require};
+use super::checks::{DefragTarget, before_member, list_rebooting};
+use super::{ControlPlanePart, blocks_api_writes, control_plane, refresh, require};
+use crate::step::clearance::{self, Disruption};
 use crate::{StepContext, StepResult};
 use futures::FutureExt as _;
 use pitstop_domain::text::format_bytes;
-use pitstop_domain::{Change, Failure, NodeName, Outcome};
+use pitstop_domain::{Change, Failure, FailureKind, NodeName, Outcome};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -33,15 +34,19 @@ pub(super) async fn defragment_node(
             results.push(why);
             continue;
         }
-        require(ctx, &before_member(target).boxed().await).await?;
+        let disruption = Disruption::Defragmentation { node, cluster: &target.cluster.view.name };
+        let checked = clearance::check(ctx, disruption).await?;
+        let before_send = async { Ok(checked.confirm().await?) };
         ctx.set_status(format!("defragmenting {}", target.name()));
         let (change, started) = (Change::Defragment(format!("defragment etcd on {node}")), Instant::now());
         let size = match ctx
-            .apply_change(&change, target.cluster.client.defragment(node, ctx.permit()).boxed())
+            .apply_change(&change, target.cluster.client.defragment(node, ctx.permit(), before_send).boxed())
             .await
         {
             Ok(size) => size,
-            Err(error) if ctx.cancel.is_cancelled() => return Err(error.into()),
+            Err(error) if ctx.cancel.is_cancelled() || error.kind == FailureKind::Denied => {
+                return Err(error.into());
+            }
             Err(error) => return Err(diagnose(ctx, target, error.into()).boxed().await),
         };
         *blocked.get_or_insert(Duration::ZERO) += started.elapsed();
@@ -59,6 +64,28 @@ pub(super) async fn defragment_node(
     control_plane::wait(ctx).boxed().await?;
     tokio::time::sleep(blocked.min(BALANCER_DELAY)).await;
     Ok(Outcome::Done(results.join("; ")))
+}
+
+/// Reads etcd and the nodes again, and fails unless the member of `cluster` on `node` can be blocked.
+pub(in crate::step) async fn ensure_expendable(
+    ctx: &StepContext,
+    node: &NodeName,
+    cluster: &str,
+) -> Result<(), Failure> {
+    let clusters = refresh(ctx).await?;
+    // A full etcd can take the API down, and then only a defragmentation brings it back.
+    let needs_api =
+        !blocks_api_writes(&clusters) && control_plane::baseline(ctx).await?.contains(&ControlPlanePart::Api);
+    let rebooting = if needs_api {
+        ctx.retry("listing nodes", || list_rebooting(ctx.backends())).await?
+    } else {
+        list_rebooting(ctx.backends()).await.unwrap_or_default()
+    };
+    let targets = DefragTarget::on(&clusters, std::slice::from_ref(node));
+    let Some(target) = targets.into_iter().find(|target| target.cluster.view.name == cluster) else {
+        bail!(NotFound, "{node} no longer hosts a voting etcd member");
+    };
+    require(ctx, &before_member(target, &rebooting).boxed().await).await
 }
 
 /// Adds the member's current state and any temporary file on its disk to the report of a failed defragmentation.

@@ -11,7 +11,7 @@ mod member;
 pub(super) use alarm::{compact, disarm};
 pub(crate) use checks::checks;
 pub use control_plane::ControlPlanePart;
-pub(super) use member::defragment;
+pub(super) use member::{defragment, ensure_expendable};
 
 use super::gates::{checks_failure, summarize_passed};
 use crate::{Backends, PlanInput, StepContext, StepResult};

@@ -31,7 +31,7 @@ pub(super) async fn run_disruptive(
     ctx: &StepContext,
     row: &NodeRow,
     task: &Task,
-    disruption: Disruption,
+    disruption: Disruption<'_>,
 ) -> Result<(), Failure> {
     Box::pin(start_and_follow(ctx, row, task, Some(disruption), &mut Vec::new())).await
 }
@@ -51,7 +51,7 @@ async fn start(
     ctx: &StepContext,
     row: &NodeRow,
     task: &Task,
-    disruption: Option<Disruption>,
+    disruption: Option<Disruption<'_>>,
 ) -> Result<(), Error> {
     let (hosts, name) = (require_hosts(ctx)?, unit_name(&ctx.shared.run, task.name));
     let change = Change::Patch { node: row.name.clone(), command: redact(&task.argv.join(" ")) };
@@ -70,7 +70,7 @@ async fn start_and_follow(
     ctx: &StepContext,
     row: &NodeRow,
     task: &Task,
-    disruption: Option<Disruption>,
+    disruption: Option<Disruption<'_>>,
     output: &mut Vec<String>,
 ) -> Result<(), Failure> {
     let hosts = require_hosts(ctx)?;
