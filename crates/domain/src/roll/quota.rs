@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The workers that currently accept no pods, with their zones.
 pub type Unavailable = BTreeMap<NodeName, Option<String>>;
 
-/// Returns the workers that are not Ready, cordoned or `in_progress`. Nodes in `ignored` are intentionally out of
+/// Returns the workers that are not Ready, cordoned, about to reboot or `in_progress`. Nodes in `ignored` are intentionally out of
 /// service and do not count.
 pub fn unavailable_workers(
     rows: &Table<NodeRow>,
@@ -17,8 +17,9 @@ pub fn unavailable_workers(
     ignored: &BTreeSet<NodeName>,
 ) -> Unavailable {
     let workers = rows.values().filter(|row| !is_control_plane(&row.name) && !ignored.contains(&row.name));
-    let unavailable =
-        workers.filter(|row| !row.is_ready() || row.cordoned || in_progress.contains(&row.name));
+    let unavailable = workers.filter(|row| {
+        !row.is_ready() || row.cordoned || row.is_reboot_pending || in_progress.contains(&row.name)
+    });
     let mut found: Unavailable = unavailable.map(|row| (row.name.clone(), zone(row))).collect();
     // A node whose Node object was deleted is unavailable too.
     for node in in_progress.iter().filter(|node| !rows.contains_key(*node)) {
