@@ -191,3 +191,19 @@ async fn marks_of_an_unfinished_run_are_not_stale() {
     let (view, _) = follow(begin(&env, &request(Kind::Cordon, &["worker-2"])).await, |_| false).await;
     assert_eq!((view.state, label(&env, NODE).is_some()), (RunState::Done, true));
 }
+
+#[tokio::test(start_paused = true)]
+async fn marks_stay_if_the_lock_cannot_be_read() {
+    use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
+    let env = balanced();
+    follow(begin(&env, &request(Kind::Reboot, &[NODE])).await, |kind| kind == StepKind::Drain).await;
+    set_cordon(&env, false);
+    let lock = RequestFilter {
+        resource: Some("leases".into()),
+        name: Some("pitstop".into()),
+        ..RequestFilter::default()
+    };
+    env.sim.faults().add(Rule::always(lock, Effect::Fail(500)));
+    let (view, _) = follow(begin(&env, &request(Kind::Cordon, &["worker-2"])).await, |_| false).await;
+    assert_eq!((view.state, label(&env, NODE).is_some()), (RunState::Done, true));
+}

@@ -11,7 +11,7 @@ pub(super) async fn remove_if_due(ctx: &StepContext) {
     let concerns_nodes =
         |kind| matches!(kind, StepKind::Cordon | StepKind::Uncordon | StepKind::Taint | StepKind::Query);
     let is_due = plan.steps.iter().position(|step| concerns_nodes(step.kind)) == Some(ctx.index);
-    if plan.stale_marks.is_empty() || !is_due || is_other_run_unfinished(ctx).await {
+    if plan.stale_marks.is_empty() || !is_due || may_belong_to_other_run(ctx).await {
         return;
     }
     let mut returned = Vec::new();
@@ -32,9 +32,13 @@ pub(super) async fn remove_if_due(ctx: &StepContext) {
 }
 
 /// The marks may belong to the holder of the lock, which then needs them to resume or abort.
-async fn is_other_run_unfinished(ctx: &StepContext) -> bool {
+async fn may_belong_to_other_run(ctx: &StepContext) -> bool {
     let lock = ctx.cluster().fetch_lease(&ctx.settings().lease_namespace).await;
-    matches!(lock, Ok(Some(row)) if row.run.as_ref() != Some(&ctx.shared.run))
+    match lock {
+        Ok(Some(row)) => row.run.as_ref() != Some(&ctx.shared.run),
+        Ok(None) => false,
+        Err(_) => true,
+    }
 }
 
 /// Returns whether the node has returned to the load balancers.
