@@ -174,6 +174,10 @@ impl<'a> RunLine<'a> {
         if self.action.takes(flag) {
             return unused(self.contradiction(flag)?.to_owned(), self.is_harmless(flag));
         }
+        // The guard denies this, and scripts rely on its exit code.
+        if flag == "no-drain" && self.action.is_roll() {
+            return None;
+        }
         let takers = DECLARATIONS.iter().filter(|(action, _)| action.takes(flag));
         let mut takers: Vec<String> = takers.map(|(action, _)| action.name()).collect();
         let last = takers.pop().unwrap_or_default();
