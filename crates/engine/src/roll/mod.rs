@@ -148,7 +148,9 @@ impl Driver {
         if runs.is_handing_over || self.is_winding_down(runs) {
             return Some(RollOutcome::Interrupted);
         }
-        let is_waiting = matches!(self.state, Some((RunState::Waiting | RunState::Paused, _)));
+        // The published state lags behind a wait that has just begun, and nothing would wake the loop again.
+        let is_waiting = runs.next_step().is_some()
+            || matches!(self.state, Some((RunState::Waiting | RunState::Paused, _)));
         (!runs.accepts_commands && is_waiting).then_some(RollOutcome::Interrupted)
     }
 
