@@ -117,6 +117,12 @@ async fn evaluate_change(
         },
         Change::Cordon(node) => evaluate_node(cluster, node, |row| cordon_state(row, runs)).await?,
         Change::Exclude(node) => evaluate_node(cluster, node, exclusion_state).await?,
+        Change::Tidy(node) => {
+            let state = |row: &NodeRow| {
+                if row.has_stale_marks { LeftoverState::Still } else { LeftoverState::PutBack }
+            };
+            evaluate_node(cluster, node, state).await?
+        }
         Change::Uncordon(node) => evaluate_node(cluster, node, uncordon_state).await?,
         _ => LeftoverState::Unknown("cannot be verified from cluster state".to_owned()),
     })

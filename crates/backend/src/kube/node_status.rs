@@ -89,6 +89,10 @@ fn condition_patches(node: &NodeRow, state: MaintenanceState, message: &str) -> 
     if state == MaintenanceState::Ended && node.is_cordoned_for_maintenance() {
         return Vec::new();
     }
+    // An update that was delayed past the uncordon would set conditions that nothing removes.
+    if state != MaintenanceState::Ended && !node.cordoned {
+        return Vec::new();
+    }
     let time = clock::rfc3339(clock::now());
     let wanted = [
         (MAINTENANCE_IN_PROGRESS, "Maintenance", state != MaintenanceState::Ended),

@@ -33,10 +33,11 @@ impl Driver {
     /// A failed step does not stop the others. A roll's node run then ends as failed, so that the roll does not
     /// consider the node reverted and can retry the undo.
     pub(super) async fn run_undo(&mut self) -> RunState {
-        let Some(view) = self.shared.events.view() else { return RunState::Aborted };
         if self.shared.find_new_owner().await.is_some() {
             return RunState::Interrupted;
         }
+        Box::pin(self.adopt_unrecorded_taints()).await;
+        let Some(view) = self.shared.events.view() else { return RunState::Aborted };
         self.is_undoing = true;
         // Commands queued for the plan's steps do not apply to the undo steps.
         while self.commands.try_recv().is_ok() {}

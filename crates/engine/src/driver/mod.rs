@@ -279,12 +279,14 @@ impl Driver {
         }
         self.untaint_if_parked(end).boxed().await;
         let mut leftovers = self.finalize_leftovers(end).await;
-        let unrecorded = self.find_unrecorded(&leftovers, end).boxed().await;
+        let may_have_conditions = self.finish_status(end).await;
+        let unrecorded = self.find_unrecorded(&leftovers, end, may_have_conditions).boxed().await;
         leftovers.extend(unrecorded);
+        let lock = self.find_unrecorded_lock(&leftovers).boxed().await;
+        leftovers.extend(lock);
         let (leftovers, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
         self.compare_with_initial_state(end).await;
-        self.finish_status(end).await;
         self.finish_probes().await;
         self.report_remaining_nodes(end).await;
         self.log_backup_locations(end).await;

@@ -12,9 +12,7 @@ use parking_lot::Mutex;
 use pitstop_backend::Error;
 use pitstop_backend::kube::{MaintenanceState, NodeEvent};
 use pitstop_domain::text::{join, prefixed};
-use pitstop_domain::{
-    Change, FailureKind, GateId, Kind, NodeName, Outcome, RunState, SkipReason, StepKind, cmd,
-};
+use pitstop_domain::{Change, FailureKind, GateId, Kind, NodeName, Outcome, RunState, SkipReason, StepKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -213,8 +211,9 @@ async fn set_conditions(ctx: &StepContext, node: &NodeName, state: MaintenanceSt
 }
 
 impl Driver {
-    /// Publishes an abort, waits briefly for the requests in flight, and reports what could not be published.
-    pub(super) async fn finish_status(&mut self, end: RunState) {
+    /// Publishes an abort, waits briefly for the requests in flight, and reports a missing permission.
+    /// Returns whether conditions may remain that should have been removed.
+    pub(super) async fn finish_status(&mut self, end: RunState) -> bool {
         let publishes = |kind| completed_action(kind, self.shared.plan.kind).is_some();
         let step = self.shared.plan.steps.iter().position(|step| publishes(step.kind)).unwrap_or(0);
         if let Some(ctx) = self.step_context(step).filter(|ctx| end == RunState::Aborted && has_begun(ctx)) {
@@ -238,16 +237,13 @@ impl Driver {
         let pending = std::mem::take(&mut self.status.last);
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, join_all(pending.into_values())).await;
         let Problems { forbidden, uncleared } = std::mem::take(&mut *self.status.problems.lock());
-        if !uncleared.is_empty() && !forbidden.contains(&Channel::Conditions) {
-            let (nodes, command) = (join(&uncleared, ", "), cmd!("pitstop uncordon {}", ..&uncleared));
-            let text = format!(
-                "could not remove the maintenance conditions of {nodes}; to remove them, run {command}"
-            );
-            self.shared.events.warn(step, text).await;
+        if !forbidden.is_empty() {
+            self.report_denial(step, &forbidden).await;
         }
-        if forbidden.is_empty() {
-            return;
-        }
+        !uncleared.is_empty()
+    }
+
+    async fn report_denial(&self, step: usize, forbidden: &BTreeSet<Channel>) {
         let roll = self.shared.siblings.as_ref();
         if roll.is_some_and(|roll| roll.has_reported_status_denial.swap(true, Ordering::Relaxed)) {
             return;

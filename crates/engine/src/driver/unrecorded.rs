@@ -1,29 +1,77 @@
-//! Finds the cordons and taints that a run's result would omit, by reading the cluster.
+//! Finds the cordons, taints and other marks that a run's result would omit, by reading the cluster.
 //!
 //! A resumed run may know only an outdated journal, so its record alone cannot show that nothing remains.
 
 use super::Driver;
 use pitstop_domain::change::SCHEDULED_TAINT;
-use pitstop_domain::{Change, Leftover, NodeName, NodeRow, RunState, RunView, TemporaryChange, cmd};
+use pitstop_domain::{
+    Change, Leftover, NodeName, NodeRow, RunChange, RunState, RunView, TemporaryChange, cmd,
+};
+use pitstop_domain::{Outcome, StepKind, StepState};
 use std::time::Duration;
+use tokio::time::Instant;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Driver {
-    /// Returns what the run has left on its nodes in addition to `known`.
-    pub(super) async fn find_unrecorded(&self, known: &[Leftover], end: RunState) -> Vec<Leftover> {
+    /// Adds the taints that the journal of a resumed roll lacks to its temporary changes, so that an abort removes them.
+    ///
+    /// A taint does not name its roll, so this needs the lock. Whatever fails here is reported by [`Self::find_unrecorded`].
+    pub(super) async fn adopt_unrecorded_taints(&self) {
+        let shared = &self.shared;
+        let is_roll = shared.events.with_view(|view| view.roll.is_some()).unwrap_or_default();
+        if !is_roll || !self.is_resumed() || shared.renewer().is_none() {
+            return;
+        }
+        let Ok(Ok(rows)) =
+            tokio::time::timeout(READ_TIMEOUT, shared.backends.cluster.list_node_objects()).await
+        else {
+            return;
+        };
+        let own = rows.into_iter().filter(|row| is_tainted(row) && shared.plan.nodes.contains(&row.name));
+        let mut nodes: Vec<NodeName> = own.map(|row| row.name).collect();
+        let mut changes = shared.checkpoint().pending_reverts;
+        let position =
+            changes.iter().position(|change| matches!(change, TemporaryChange::NodesMarked { .. }));
+        if let Some(TemporaryChange::NodesMarked { nodes: recorded }) = position.map(|at| changes.remove(at))
+        {
+            nodes.retain(|node| !recorded.contains(node));
+            if nodes.is_empty() {
+                return;
+            }
+            nodes.extend(recorded);
+        } else if nodes.is_empty() {
+            return;
+        }
+        changes.push(TemporaryChange::NodesMarked { nodes });
+        if shared.save(|checkpoint| checkpoint.pending_reverts.clone_from(&changes)).is_ok() {
+            shared.events.emit(RunChange::TemporaryChanges { changes }).await;
+        }
+    }
+
+    /// Returns what the run has left on its nodes in addition to `known`. Marks that outlived their cordon are removed if
+    /// possible.
+    pub(super) async fn find_unrecorded(
+        &self,
+        known: &[Leftover],
+        end: RunState,
+        may_have_conditions: bool,
+    ) -> Vec<Leftover> {
         let plan = &self.shared.plan;
         let Some(view) = self.shared.events.view() else { return Vec::new() };
-        // A roll drops the leftovers of a node run that was aborted, which can include the cordon of a node that is down.
-        let is_stopped_roll = view.roll.is_some() && end != RunState::Done;
-        if plan.parent.is_some() || !plan.kind.rules().drains || !(self.is_resumed() || is_stopped_roll) {
+        // A roll drops the leftovers of a node run that has ended, which can include the cordon of a node that is down.
+        let is_roll = view.roll.is_some() && !plan.is_query();
+        if plan.parent.is_some()
+            || !plan.kind.rules().drains
+            || !(self.is_resumed() || is_roll || may_have_conditions)
+        {
             return Vec::new();
         }
         let rows = match tokio::time::timeout(READ_TIMEOUT, self.shared.backends.cluster.list_node_objects())
             .await
         {
             Ok(Ok(rows)) => rows,
-            _ if known.is_empty() && self.is_resumed() && end != RunState::Done => {
+            _ if may_have_conditions || known.is_empty() && self.is_resumed() && end != RunState::Done => {
                 let text =
                     format!("unknown, because the nodes could not be read; run {}", cmd!("pitstop check"));
                 return vec![Leftover::from_description(text)];
@@ -39,7 +87,49 @@ impl Driver {
         if view.roll.is_some() {
             found.extend(unrecorded_taints(&rows, known));
         }
+        let is_known =
+            |node: &NodeName| known.iter().any(|it| it.change == Some(Change::Cordon(node.clone())));
+        let has_cordoned =
+            |run: &RunView| run.steps.iter().any(|it| it.step.kind == StepKind::Cordon && it.attempts > 0);
+        // A run that was refused must change nothing, and the marks on its nodes are not its own.
+        let has_begun = self.is_resumed()
+            || has_cordoned(&view)
+            || view.roll.iter().flat_map(|roll| &roll.node_runs).any(|node_run| node_run.run.is_some());
+        let deadline = Instant::now() + READ_TIMEOUT;
+        for row in rows.iter().filter(|row| has_begun && row.has_stale_marks && !is_known(&row.name)) {
+            found.extend(self.remove_or_report_marks(&row.name, deadline).await);
+        }
         found
+    }
+
+    async fn remove_or_report_marks(&self, node: &NodeName, deadline: Instant) -> Option<Leftover> {
+        let change = Change::Tidy(node.clone());
+        if let Some(ctx) = self.step_context(0) {
+            let remove = ctx.revert_change(&change, ctx.cluster().remove_stale_marks(node, ctx.permit()));
+            if let Ok(Ok(())) = tokio::time::timeout_at(deadline, Box::pin(remove)).await {
+                return None;
+            }
+        }
+        let uncordon = cmd!("pitstop uncordon {}", node);
+        let description = format!("{node} still has a label, annotation or condition of pitstop: {uncordon}");
+        Some(Leftover { description, change: Some(change) })
+    }
+
+    /// Returns the lock if this process failed to acquire it, and it is held under this run's ID all the same. Two pods of a
+    /// Job can start the same run.
+    pub(super) async fn find_unrecorded_lock(&self, known: &[Leftover]) -> Option<Leftover> {
+        let (shared, change) = (&self.shared, Some(Change::TakeLock));
+        let has_failed = shared
+            .events
+            .any_step(StepKind::Lock, |step| matches!(step.state, StepState::Ended(Outcome::Failed(_), _)));
+        if !has_failed || known.iter().any(|leftover| leftover.change == change) {
+            return None;
+        }
+        let fetch = shared.backends.cluster.fetch_lease(&shared.backends.settings.lease_namespace);
+        let lease = tokio::time::timeout(READ_TIMEOUT, fetch).await.ok()?.ok()??;
+        let show = cmd!("pitstop runs show {}", shared.run);
+        let description = format!("another process of this run holds the maintenance lock; run {show}");
+        (lease.run.as_ref() == Some(&shared.run)).then_some(Leftover { description, change })
     }
 
     fn unrecorded_cordon(&self, view: &RunView, row: &NodeRow, known: &[Leftover]) -> Option<Leftover> {
@@ -65,11 +155,15 @@ fn unrecorded_taints(rows: &[&NodeRow], known: &[Leftover]) -> Option<Leftover> 
             matches!(&leftover.change, Some(Change::Borrow(TemporaryChange::NodesMarked { nodes })) if nodes.contains(node))
         })
     };
-    let tainted = rows.iter().filter(|row| row.taints.iter().any(|taint| taint.starts_with(SCHEDULED_TAINT)));
+    let tainted = rows.iter().filter(|row| is_tainted(row));
     let nodes: Vec<NodeName> = tainted.map(|row| row.name.clone()).filter(|node| !is_known(node)).collect();
     if nodes.is_empty() {
         return None;
     }
     let taints = TemporaryChange::NodesMarked { nodes };
     Some(Leftover { description: taints.describe_with_command(), change: Some(Change::Borrow(taints)) })
+}
+
+fn is_tainted(row: &NodeRow) -> bool {
+    row.taints.iter().any(|taint| taint.starts_with(SCHEDULED_TAINT))
 }

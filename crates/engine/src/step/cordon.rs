@@ -108,6 +108,7 @@ async fn ensure_cordoned(ctx: &StepContext) -> StepResult {
     if row.cordoned && !owns_cordon(ctx, &row) && !is_inherited {
         let message =
             format!("{node} is already cordoned {}; it will stay cordoned", describe_cordon_owner(&row));
+        release_own_marks(ctx, &row).await?;
         return Ok(Outcome::not_needed(message));
     }
     let mut fresh = Some(row.clone());
@@ -115,6 +116,7 @@ async fn ensure_cordoned(ctx: &StepContext) -> StepResult {
     if row.cordoned && !owns_cordon(ctx, &row) {
         let message =
             format!("{node} was just cordoned {}; it will stay cordoned", describe_cordon_owner(&row));
+        release_own_marks(ctx, &row).await?;
         return Ok(Outcome::not_needed(message));
     }
     if !row.cordoned {
@@ -172,14 +174,21 @@ fn add_rbac_hint(failure: Failure) -> Failure {
     failure
 }
 
+/// Removes the annotations of this run's earlier cordon from a node that someone else has cordoned since. They would keep
+/// autoscalers off the node permanently. A step that leaves the cordon to its new owner also drops it from the record, so no
+/// later step would remove them.
+async fn release_own_marks(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
+    if !ctx.changes().contains(&Change::Cordon(row.name.clone())) {
+        return Ok(());
+    }
+    let change = Change::Tidy(row.name.clone());
+    let remove = || ctx.revert_change(&change, ctx.cluster().remove_stale_marks(&row.name, ctx.permit()));
+    ctx.retry("removing annotations", remove).await.map_err(add_rbac_hint)
+}
+
 async fn keep_foreign_cordon(ctx: &StepContext, row: &NodeRow) -> StepResult {
     super::load_balancer::include(ctx, row).await?;
-    if ctx.changes().contains(&Change::Cordon(row.name.clone())) {
-        // The annotations of this run's earlier cordon would keep autoscalers off the node permanently.
-        let change = Change::Tidy(row.name.clone());
-        let remove = || ctx.revert_change(&change, ctx.cluster().remove_stale_marks(&row.name, ctx.permit()));
-        ctx.retry("removing annotations", remove).await.map_err(add_rbac_hint)?;
-    }
+    release_own_marks(ctx, row).await?;
     let owner = describe_cordon_owner(row);
     Ok(Outcome::not_needed(format!("{} stays cordoned: it was cordoned {owner}, not by this run", row.name)))
 }
