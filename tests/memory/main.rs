@@ -19,12 +19,7 @@ mod first_screen;
 mod flags;
 mod handover;
 mod hazards;
-#[path = "../support/history.rs"]
-#[expect(dead_code, reason = "only the simulation records users and processes")]
-mod history;
 mod hosts;
-#[path = "../support/invariants.rs"]
-mod invariants;
 #[path = "../support/large_roll.rs"]
 mod large_roll;
 mod node_state;
@@ -54,6 +49,7 @@ mod stop_reason;
 #[path = "../support/test_case.rs"]
 mod test_case;
 #[path = "../support/test_env.rs"]
+#[expect(dead_code, reason = "only the simulation records users and processes")]
 mod test_env;
 mod timing;
 mod window;

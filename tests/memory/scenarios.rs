@@ -34,9 +34,7 @@ fn run_scenario(name: &str, via: Via) {
             Via::Ssh => test_env::TestEnv::for_case(&case),
             Via::Pod => test_env::TestEnv::for_case(&case).via_pod(),
         };
-        let history = crate::history::History::record(&env.sim);
         test_env::run_case_in(env, name, &case).await;
-        assert_eq!(crate::invariants::check(&history.entries()), [], "{name}");
     });
 }
 

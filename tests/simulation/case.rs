@@ -22,6 +22,8 @@ pub struct Case {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Cluster {
+    #[serde(skip_serializing_if = "is_default")]
+    pub distribution: Distribution,
     pub control_planes: u32,
     pub workers: u32,
     #[serde(skip_serializing_if = "is_default")]
@@ -37,6 +39,18 @@ pub struct Cluster {
     /// How much longer than usual a machine takes to boot.
     #[serde(skip_serializing_if = "is_default")]
     pub slow_boot_seconds: u64,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Distribution {
+    #[default]
+    Kubeadm,
+    /// One server with SQLite.
+    K3s,
+    Microk8s,
+    /// The control plane has no Node objects.
+    Managed,
 }
 
 /// One process of pitstop.
@@ -142,6 +156,14 @@ pub enum Fault {
     Cordon,
     /// Another user uncordons the current node, scales an application up, and cordons the node again.
     Recordon,
+    /// Another user edits the PDB that a remedy works on, and scales its Deployment.
+    EditSettings,
+    /// Another user pauses all rolls.
+    Pause {
+        seconds: u64,
+    },
+    /// Another user puts the exclude label on every worker but the current node.
+    Exclude,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -70,7 +70,7 @@ pub async fn execute(process: &Arc<Process>, command: &str, id: Option<RunId>, s
             (_, "unlock") => Box::pin(run::unlock(backends, &policy(), &options())).await,
             (_, "resume") => Box::pin(take_over(backends, id, false)).await,
             (_, "abort") => Box::pin(take_over(backends, id, true)).await,
-            (FrontEnd::Yes, _) => Box::pin(run_with_yes(backends, command)).await,
+            (FrontEnd::Yes, _) => Box::pin(run_with_yes(process, backends, command)).await,
             (FrontEnd::Keys, _) => Box::pin(press_keys(process, backends, command, Dice::new(seed))).await,
         }
     };
@@ -85,10 +85,14 @@ async fn request(backends: &Backends, args: RunArgs) -> Result<Request, Failure>
     flags(args).to_request(backends, lock).await
 }
 
-async fn run_with_yes(backends: Backends, command: &str) -> Result<Exit, Failure> {
+async fn run_with_yes(process: &Process, backends: Backends, command: &str) -> Result<Exit, Failure> {
     let args = parse(command);
     if args.target.kind == Action::Run(Kind::Resolve) {
-        let (budgets, pods) = (args.target.nodes, args.pods.pods);
+        // The names of pods are random, so a case cannot state one.
+        let pods = process.world.sim.store().list(&PODS, Some("shop"));
+        let mut names = pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str());
+        let pods = vec![format!("shop/{}", names.find(|name| name.starts_with("ledger-")).expect("a pod"))];
+        let budgets = args.target.nodes;
         let args = ResolveArgs { budgets, remedy: args.remedy, pods, ..ResolveArgs::default() };
         return Box::pin(resolve::run(backends, &policy(), &args, &options())).await;
     }

@@ -4,7 +4,7 @@
 //! theme, which concentrates on one family of faults and widens the intervals in which they matter.
 
 use crate::case::{
-    Case, Cluster, Effect, Fault, FrontEnd, Invocation, ScheduledFault, Target, Trigger, User,
+    Case, Cluster, Distribution, Effect, Fault, FrontEnd, Invocation, ScheduledFault, Target, Trigger, User,
 };
 use pitstop::domain::StepKind;
 use rand::rngs::StdRng;
@@ -54,6 +54,8 @@ struct Generator {
     dice: Dice,
     theme: Theme,
     cluster: Cluster,
+    /// Whether the first run is a roll.
+    is_roll: bool,
 }
 
 pub fn generate(seed: u64) -> Case {
@@ -65,8 +67,17 @@ pub fn generate(seed: u64) -> Case {
         Rivals | Failures => dice.pick(&[3, 3, 3, 5]),
         Edits | Takeovers => dice.pick(&[1, 1, 1, 3]),
     };
-    let is_single_node = theme == Mixed && control_planes == 1 && dice.chance(20);
+    let distribution = match control_planes {
+        1 if dice.chance(35) => {
+            dice.pick(&[Distribution::K3s, Distribution::Microk8s, Distribution::Managed])
+        }
+        3 if dice.chance(10) => Distribution::Microk8s,
+        _ => Distribution::Kubeadm,
+    };
+    let is_single_node =
+        theme == Mixed && control_planes == 1 && distribution != Distribution::Managed && dice.chance(20);
     let cluster = Cluster {
+        distribution,
         control_planes,
         workers: if is_single_node { 0 } else { dice.pick(&[2, 2, 2, 3]) },
         host_pods: dice.chance(12),
@@ -75,8 +86,15 @@ pub fn generate(seed: u64) -> Case {
         shutdown_seconds: if dice.chance(if theme == Rivals { 75 } else { 10 }) { 200 } else { 0 },
         slow_boot_seconds: if dice.chance(20) { 90 } else { 0 },
     };
-    let mut generator = Generator { dice, theme, cluster };
-    let processes = generator.processes();
+    let mut generator = Generator { dice, theme, cluster, is_roll: false };
+    let mut processes = generator.processes();
+    // A roll that may not read the pause annotation warns and continues, so that older roles keep working.
+    let faults = || processes.iter().flat_map(|process| &process.faults);
+    if faults().any(|it| matches!(it.fault, Fault::Requests { effect: Effect::Forbidden, .. })) {
+        for process in &mut processes {
+            process.faults.retain(|it| !matches!(it.fault, Fault::Pause { .. }));
+        }
+    }
     Case { seed, violates: None, resumes: generator.dice.chance(40), cluster: generator.cluster, processes }
 }
 
@@ -87,11 +105,12 @@ fn names(prefix: &str, count: u32) -> Vec<String> {
 impl Generator {
     fn processes(&mut self) -> Vec<Invocation> {
         let command = self.command();
+        self.is_roll = command.starts_with("roll");
         let front_end = match self.dice.pick(&[FrontEnd::Yes, FrontEnd::Job, FrontEnd::Keys]) {
             _ if command.starts_with("resolve") || self.theme != Theme::Mixed && self.dice.chance(75) => {
                 FrontEnd::Yes
             }
-            FrontEnd::Job if command.starts_with("upgrade") => FrontEnd::Yes,
+            FrontEnd::Job if command.starts_with("upgrade") || command.starts_with("defrag") => FrontEnd::Yes,
             front_end => front_end,
         };
         let steps = self.steps_of(&command);
@@ -117,6 +136,9 @@ impl Generator {
             processes.push(self.takeover(&first, previous, &steps));
         }
         if self.theme == Theme::Rivals || self.theme == Theme::Mixed && self.dice.chance(20) {
+            if is_stopped && self.dice.chance(20) {
+                processes.push(Invocation::new("unlock", User::Second));
+            }
             processes.push(self.rival(&first));
         }
         processes
@@ -132,16 +154,26 @@ impl Generator {
             return format!("reboot cp-1 --no-drain{outage}");
         }
         let kinds: &[&str] = match self.theme {
-            Theme::Mixed => {
-                &["drain", "worker", "worker", "cp", "cp", "workers", "workers", "cps", "resolve", "upgrade"]
-            }
+            Theme::Mixed => &[
+                "drain", "worker", "worker", "cp", "cp", "workers", "workers", "cps", "both", "resolve",
+                "upgrade", "defrag",
+            ],
             Theme::Rivals => &["worker", "cp", "cp", "cp"],
-            Theme::Edits => &["drain", "worker", "worker", "worker", "workers"],
-            Theme::Failures => &["cp", "upgrade"],
+            Theme::Edits => &["drain", "worker", "worker", "worker", "workers", "workers", "resolve"],
+            Theme::Failures => &["cp", "cp", "upgrade", "upgrade", "defrag"],
             Theme::Takeovers => &["worker", "workers", "workers", "workers", "workers", "resolve"],
         };
-        match dice.pick(kinds) {
-            "drain" => format!("drain {} --timeout 2m", dice.some(&workers, 1)),
+        let kind = match (dice.pick(kinds), cluster.distribution) {
+            ("cp" | "upgrade" | "defrag", Distribution::Managed) => "worker",
+            ("cps" | "both", Distribution::Managed) => "workers",
+            ("upgrade" | "defrag", Distribution::K3s | Distribution::Microk8s) => "both",
+            (kind, _) => kind,
+        };
+        match kind {
+            "drain" => {
+                let option = dice.pick(&["", " --wait-for-pods app=web --wait-for-pods-timeout 10s"]);
+                format!("drain {} --timeout 2m{option}", dice.some(&workers, 1))
+            }
             "worker" => format!("reboot {}", dice.some(&workers, 1)),
             "cp" => format!("reboot {}{outage}", dice.some(&control_planes, 1)),
             "workers" => {
@@ -150,10 +182,11 @@ impl Generator {
                 format!("roll {} {pace}{option}", dice.some(&workers, 2))
             }
             "cps" => format!("roll {} {pace}{outage}", dice.some(&control_planes, 2)),
-            "resolve" => format!(
-                "resolve shop/db --remedy {} --pod shop/db-0",
-                dice.pick(&["relax", "relax", "surge"])
-            ),
+            "both" => {
+                format!("roll {} {} {pace}{outage}", dice.some(&control_planes, 1), dice.some(&workers, 1))
+            }
+            "resolve" => format!("resolve shop/ledger --remedy {}", dice.pick(&["relax", "relax", "surge"])),
+            "defrag" => format!("defrag {}", dice.some(&control_planes, 2)),
             _ => format!("upgrade cp-1 --to v1.35.1 {pace}{outage}"),
         }
     }
@@ -161,12 +194,13 @@ impl Generator {
     /// Returns the steps at which faults are scheduled. Those that last long are listed more often.
     fn steps_of(&self, command: &str) -> Vec<StepKind> {
         use StepKind::{
-            Back, Cordon, Diagnose, Down, Drain, Fetch, Kubeadm, Kubelet, Patch, Preflight, Reboot, Recheck,
-            Remedy, Settle, Uncordon, Verify,
+            Back, Backup, Cordon, Defragment, Diagnose, Down, Drain, Fetch, Kubeadm, Kubelet, Patch,
+            Preflight, Reboot, Recheck, Remedy, Settle, Uncordon, Verify,
         };
         let mut steps = match command.split(' ').next() {
             Some("drain") => return vec![Cordon, Drain, Drain],
-            Some("resolve") => return vec![Diagnose, Remedy, Remedy],
+            Some("resolve") => return vec![Diagnose, Remedy, Remedy, Remedy],
+            Some("defrag") => return vec![Preflight, Backup, Defragment, Defragment],
             Some("upgrade") => {
                 return [&[Fetch, Drain, Recheck, Kubelet, Verify][..], &[Kubeadm; 5]].concat();
             }
@@ -227,6 +261,10 @@ impl Generator {
         };
         let dice = &mut self.dice;
         let fault = match dice.pick(families) {
+            "edit" if steps.contains(&StepKind::Remedy) => Fault::EditSettings,
+            "edit" if self.is_roll && dice.chance(50) => {
+                dice.pick(&[Fault::Pause { seconds: 400 }, Fault::Exclude])
+            }
             "edit" => dice.pick(&[Fault::Uncordon, Fault::Cordon, Fault::Recordon, Fault::Recordon]),
             "node" => {
                 Fault::NodeFails { control_plane: dice.chance(75), seconds: dice.pick(&[30, 150, 150]) }
@@ -275,8 +313,11 @@ impl Generator {
         };
         others.retain(|node| !first.command.contains(node));
         let dice = &mut self.dice;
-        let node = if others.is_empty() { "cp-1".to_owned() } else { dice.pick(&others) };
-        let command = format!("reboot {node}{}", dice.pick(&["", " --adopt-lock", " --adopt-lock"]));
+        let first_node = if self.cluster.workers == 0 { "cp-1" } else { "worker-1" };
+        let node = if others.is_empty() { first_node.to_owned() } else { dice.pick(&others) };
+        let has_etcd = node.starts_with("cp-") && self.cluster.distribution == Distribution::Kubeadm;
+        let kind = if has_etcd && dice.chance(25) { "defrag" } else { "reboot" };
+        let command = format!("{kind} {node}{}", dice.pick(&["", " --adopt-lock", " --adopt-lock"]));
         let (wait_seconds, overlaps) = (dice.pick(&[5, 40, 40]), dice.chance(15));
         Invocation { wait_seconds, overlaps, ..Invocation::new(&command, User::Second) }
     }

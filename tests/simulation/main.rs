@@ -6,12 +6,9 @@
 #![expect(clippy::print_stdout, reason = "tests/simulate prints its results")]
 
 mod case;
+mod coverage;
 mod front_end;
 mod generate;
-#[path = "../support/history.rs"]
-mod history;
-#[path = "../support/invariants.rs"]
-mod invariants;
 mod network;
 mod play;
 mod process;
@@ -29,9 +26,13 @@ use history::Fact;
 use play::{Played, play};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use test_env::{history, invariants};
 
 /// The number of seeds that `cargo test` plays.
-const DEFAULT_SEEDS: u64 = 12;
+const DEFAULT_SEEDS: u64 = 150;
+/// How many of those it plays twice.
+const REPEATED_SEEDS: u64 = 20;
 
 /// Reads an option of `tests/simulate`.
 fn option<T: std::str::FromStr>(name: &str) -> Option<T> {
@@ -74,46 +75,70 @@ fn facts(played: &Played) -> Vec<&history::Entry> {
     played.history.iter().filter(|entry| !matches!(entry.fact, Fact::Note(_))).collect()
 }
 
+/// Calls `work` for each item, on one thread per core, and returns the results in no particular order.
+fn in_parallel<I: Sync, T: Send>(items: &[I], work: impl Fn(&I) -> T + Sync) -> Vec<T> {
+    let next = AtomicUsize::new(0);
+    let take_turns = || {
+        std::iter::from_fn(|| items.get(next.fetch_add(1, Ordering::Relaxed))).map(&work).collect::<Vec<T>>()
+    };
+    std::thread::scope(|scope| {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let threads: Vec<_> = (0..cores).map(|_| scope.spawn(take_turns)).collect();
+        threads.into_iter().flat_map(|thread| thread.join().expect("no panic")).collect()
+    })
+}
+
+/// Plays `case` again, and returns whether its history repeats. Prints the first difference.
+fn is_repeatable(name: &str, case: &Case, played: &Played) -> bool {
+    let again = play(case);
+    let (first, second) = (facts(played), facts(&again));
+    if first != second {
+        let difference = first.iter().zip(&second).find(|(first, second)| first != second);
+        println!("{name}: different histories: {difference:?}");
+    }
+    first == second
+}
+
 #[test]
 fn random_cases_violate_only_open_findings() {
+    let is_default = option::<u64>("SEEDS").is_none();
     let (first, count) = (option("SEED").unwrap_or(0), option("SEEDS").unwrap_or(DEFAULT_SEEDS));
     let cases: Vec<(String, Case)> = match option::<PathBuf>("CASE") {
         Some(path) => vec![(path.display().to_string(), read_case(&path))],
         None => (first..first + count).map(|seed| (format!("seed {seed}"), generate(seed))).collect(),
     };
-    let (mut violations, mut reached) = (0, BTreeMap::<String, usize>::new());
-    for (name, case) in &cases {
-        if option("PRINT") == Some(true) {
-            println!("# {name}\n{}", case.to_toml());
-            continue;
-        }
+    if option("PRINT") == Some(true) {
+        return cases.iter().for_each(|(name, case)| println!("# {name}\n{}", case.to_toml()));
+    }
+    let results = in_parallel(&cases, |(name, case)| {
         let played = play(case);
         if option("HISTORY") == Some(true) {
             println!("{}\n{}", case.to_toml(), played.transcript());
         }
-        violations += print_violations(name, &played);
+        let mut problems = print_violations(name, &played);
         if option("SHRINK") == Some(true) {
             for violation in &played.violations {
                 println!("# {name}, shrunk\n{}", shrink::shrink(case, &violation.class).to_toml());
             }
         }
-        if option("TWICE") == Some(true) {
-            let again = play(case);
-            let (first, second) = (facts(&played), facts(&again));
-            let difference = first.iter().zip(&second).find(|(first, second)| first != second);
-            let label = if first == second { "identical histories" } else { "different histories" };
-            let is_same_result =
-                played.violations.iter().map(|it| &it.class).eq(again.violations.iter().map(|it| &it.class));
-            println!("{name}: {label}, {} violations", if is_same_result { "same" } else { "different" });
-            difference.inspect(|(first, second)| println!("  {first:?}\n  {second:?}"));
+        if option("TWICE") == Some(true) || is_default && case.seed < REPEATED_SEEDS {
+            problems += usize::from(!is_repeatable(name, case, &played));
         }
-        for item in played.reached {
-            *reached.entry(item).or_default() += 1;
-        }
+        (problems, played.reached)
+    });
+    let mut reached = BTreeMap::<&str, usize>::new();
+    for item in results.iter().flat_map(|(_, reached)| reached) {
+        *reached.entry(item).or_default() += 1;
     }
     let counters: Vec<String> = reached.iter().map(|(item, count)| format!("{item} {count}")).collect();
     println!("{} cases reached: {}", cases.len(), counters.join(", "));
-    assert_eq!(violations, 0, "to reduce a case, run tests/simulate --seed SEED --shrink");
+    let problems: usize = results.iter().map(|(problems, _)| problems).sum();
+    assert_eq!(problems, 0, "to reduce a case, run tests/simulate --seed SEED --shrink");
+    if is_default {
+        let mut missed = coverage::expected();
+        missed.retain(|item| !reached.contains_key(item.as_str()));
+        assert!(missed.is_empty(), "no case reached {missed:?}; adjust the generator");
+    }
 }
 
 #[test]
@@ -139,15 +164,12 @@ fn open_findings_still_fail() {
 
 #[test]
 fn generated_cases_are_valid_and_survive_toml() {
-    let mut faults = BTreeSet::new();
     for case in (0..300).map(generate) {
         assert_eq!(toml::from_str::<Case>(&case.to_toml()).expect("a case"), case);
-        faults.extend(case.processes.iter().flat_map(|process| &process.faults).map(|it| it.fault.name()));
         if case.seed < 40 {
             front_end::parse(&case.processes[0].command);
         }
     }
-    assert_eq!(faults.len(), 15, "{faults:?}");
 }
 
 #[test]

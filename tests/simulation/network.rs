@@ -117,11 +117,21 @@ async fn send(process: Arc<Process>, endpoint: Endpoint, request: Request<Body>)
     let effect = network.take_effect(&path, write.is_some());
     sleep(Duration::from_millis(if effect == Some(Effect::Slow) { 8000 } else { 1 })).await;
     network.pass().await?;
-    let (history, number) = (process.world.history.clone(), process.number);
+    let (world, number) = (process.world.clone(), process.number);
     let deliver = async move {
         let response = endpoint.oneshot(Request::from_parts(parts, Body::from(body))).await?;
         if let Some(write) = write.filter(|_| response.status().is_success()) {
-            history.add(Fact::Wrote { process: number, sent, write });
+            match &write {
+                Write::Cordon(node) => world.expect_intent(&format!("cordon {node}")),
+                Write::Evict { pod, .. } => {
+                    world.expect_intent(&format!(
+                        "evict {}/{pod}",
+                        path.split('/').nth(4).unwrap_or_default()
+                    ));
+                }
+                Write::DeletePod(_) | Write::Lock | Write::Other(_) => {}
+            }
+            world.history.add(Fact::Wrote { process: number, sent, write });
         }
         Ok::<_, io::Error>(response)
     };
@@ -149,7 +159,10 @@ fn classify(method: &Method, path: &str, body: &Value) -> Write {
     match parts[..] {
         _ if is_lock(path) => Write::Lock,
         [.., "nodes", node] if body["spec"]["unschedulable"] == true => Write::Cordon(node.to_owned()),
-        [.., "pods", pod, "eviction"] => Write::Evict(pod.to_owned()),
+        [.., "pods", pod, "eviction"] => Write::Evict {
+            pod: pod.to_owned(),
+            is_pinned: body["deleteOptions"]["preconditions"]["uid"].is_string(),
+        },
         [.., "shop", "pods", pod] if method == Method::DELETE => Write::DeletePod(pod.to_owned()),
         _ => Write::Other(format!("{method} {path}")),
     }

@@ -8,15 +8,33 @@ use crate::process::Process;
 use crate::world::World;
 use pitstop::domain::{RunId, Stamp};
 use pitstop::{backend, sim};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
+use tokio::runtime::RngSeed;
 use tokio::time::{sleep, timeout};
 
 /// 2027-01-01, in seconds since the Unix epoch.
 const EPOCH: i64 = 1_798_761_600;
 /// How long a process may take before it counts as hung.
 const PATIENCE: Duration = Duration::from_hours(2);
+
+thread_local! {
+    static PANICS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Makes panics visible that Tokio or the engine would catch.
+fn record_panics() {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let print = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |info| {
+            PANICS.with_borrow_mut(|panics| panics.push(info.to_string()));
+            print(info);
+        }));
+    });
+}
 
 pub struct Played {
     pub history: Vec<Entry>,
@@ -41,16 +59,25 @@ impl Played {
 
 /// Plays `case` on a thread of its own, whose clock and random numbers follow from the case's seed.
 pub fn play(case: &Case) -> Played {
+    record_panics();
     let work = || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .rng_seed(RngSeed::from_bytes(&case.seed.to_le_bytes()))
+            .build();
         tokio::task::LocalSet::new().block_on(&runtime.expect("a runtime"), async {
             backend::entropy::seed_thread(case.seed, Stamp(EPOCH * 1000));
             sim::entropy::seed_thread(case.seed, jiff::Timestamp::from_second(EPOCH).expect("a time"));
-            let world = World::start(&case.cluster, case.processes[0].command.starts_with("resolve"));
+            let world = World::start(&case.cluster, case.processes[0].command.starts_with("resolve")).await;
+            world.reached.lock().insert(format!("cluster {:?}", case.cluster.distribution));
             let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new() };
             stage.run_processes().await;
             stage.heal().await;
             stage.recover().await;
+            for message in PANICS.take() {
+                stage.world.history.add(Fact::Panicked { message });
+            }
             let history = stage.world.history.entries();
             let reached = stage.world.reached.lock().clone();
             Played { violations: invariants::check(&history), history, reached }
@@ -92,12 +119,15 @@ impl Stage<'_> {
             "drain" => Goal::Drain,
             "upgrade" => Goal::Upgrade,
             "resolve" => Goal::Remedy,
+            "defrag" => Goal::Defragment,
+            "unlock" => Goal::Unlock,
             _ if words.contains(&"--no-drain") => Goal::RebootWithPods,
             _ => Goal::Reboot,
         };
         let nodes = words.iter().filter(|word| self.world.sim.machine(word).is_some());
         let limit = words.windows(2).find(|pair| pair[0] == "--max-unavailable");
-        let max_unavailable = limit.map_or(1, |pair| pair[1].parse().expect("a number"));
+        let is_roll = matches!(words[0], "roll" | "upgrade");
+        let max_unavailable = is_roll.then(|| limit.map_or(1, |pair| pair[1].parse().expect("a number")));
         let (run, nodes) = (self.commands.len(), nodes.map(|node| (*node).to_owned()).collect());
         self.world.history.add(Fact::Confirmed { run, goal, nodes, max_unavailable });
         self.commands.push(command.to_owned());
@@ -169,7 +199,8 @@ impl Stage<'_> {
     }
 
     fn is_over(&self, run: RunNumber) -> bool {
-        self.processes_of(run).any(|process| process.report().is_some_and(|report| report.is_final))
+        let last = self.processes_of(run).rfind(|process| process.with_view(|_| ()).is_some());
+        last.and_then(|process| process.report()).is_some_and(|report| report.is_final)
     }
 
     /// Does what the manual advises: resume or abort, first on the machine that drove the run last.

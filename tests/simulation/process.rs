@@ -1,11 +1,12 @@
 //! One simulated process of pitstop: what it has done so far, and the faults that wait for it.
 
-use crate::case::{Fault, FrontEnd, Invocation, ScheduledFault, Trigger};
+use crate::case::{Distribution, Fault, FrontEnd, Invocation, ScheduledFault, Trigger};
 use crate::history::{Fact, ProcessNumber, Report, RunNumber};
 use crate::network::{Link, Network};
 use crate::test_env::{TestEnv, build_backends};
 use crate::world::{World, scratch_dir};
 use parking_lot::Mutex;
+use pitstop::backend::etcd::{Etcd, EtcdOptions};
 use pitstop::commands::headless::embedding::Embedder;
 use pitstop::domain::{
     Change, Outcome, RunChange, RunEvent, RunState, RunView, StepKind, StepState, TemporaryChange,
@@ -81,6 +82,10 @@ impl Process {
         let (world, dir) = (&self.world, scratch_dir());
         let mut backends = build_backends(&world.sim, dir.path(), None, crate::network::dialer(self));
         backends.cluster = crate::network::cluster(self);
+        if world.spec.distribution != Distribution::Kubeadm {
+            let dialer = crate::network::dialer(self);
+            backends.etcd = Some(Etcd::new(EtcdOptions::default(), dialer, backends.hosts.clone()));
+        }
         let settings = &mut backends.settings;
         settings.holder = format!("{:?}@desk", self.invocation.user).to_lowercase();
         settings.state_dir = self.state_dir.clone();
@@ -96,7 +101,7 @@ impl Process {
             let argv = vec!["sleep".to_owned(), world.spec.patch_seconds.to_string()];
             settings.service.patch = Some(CommandSpec { argv, timeout: Duration::from_mins(5) });
         }
-        let env = TestEnv { sim: world.sim.clone(), backends, dir };
+        let env = TestEnv::without_auditor(world.sim.clone(), backends, dir);
         if world.spec.host_pods { env.via_pod() } else { env }
     }
 
@@ -172,6 +177,9 @@ impl Process {
                 tokio::spawn(async move { world.set_cordon(&last, true).await });
             }
             Fault::Recordon => drop(tokio::spawn(async move { world.recordon(&node).await })),
+            Fault::EditSettings => world.edit_settings(),
+            Fault::Pause { seconds } => drop(tokio::spawn(async move { world.pause(seconds).await })),
+            Fault::Exclude => world.exclude_workers(&node),
         }
     }
 
@@ -268,10 +276,13 @@ fn summarize(view: &RunView, state: RunState, remaining: usize, open: &[Option<C
     for change in open.iter().flatten() {
         match change {
             Change::Cordon(node) | Change::Exclude(node) => drop(report.cordons.insert(node.to_string())),
+            Change::Tidy(node) => drop(report.marked.insert(node.to_string())),
             Change::TakeLock => report.has_lock = true,
             Change::Borrow(TemporaryChange::NodesMarked { .. }) => report.has_taints = true,
             Change::Borrow(TemporaryChange::HostPod { .. }) => report.has_host_pods = true,
-            Change::Borrow(TemporaryChange::BudgetChanged { .. }) => report.has_budget = true,
+            Change::Borrow(TemporaryChange::BudgetChanged { .. } | TemporaryChange::OwnerScaled { .. }) => {
+                report.has_setting = true;
+            }
             _ => {}
         }
     }

@@ -1,6 +1,6 @@
 //! Reduces a failing case to one in which every remaining part is needed.
 
-use crate::case::{Case, Cluster, FrontEnd};
+use crate::case::{Case, Cluster, Distribution, FrontEnd};
 use crate::play::play;
 
 /// Returns the smallest variant of `case` that still has a violation of `class`.
@@ -41,7 +41,8 @@ fn simplifications(case: &Case) -> Vec<Case> {
             add(&|case| _ = case.processes[index].faults.remove(fault));
         }
     }
-    let options: [fn(&mut Cluster); 5] = [
+    let options: [fn(&mut Cluster); 6] = [
+        |cluster| cluster.distribution = Distribution::Kubeadm,
         |cluster| cluster.shutdown_seconds = 0,
         |cluster| cluster.slow_boot_seconds = 0,
         |cluster| cluster.patch_seconds = 0,

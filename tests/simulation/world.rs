@@ -1,11 +1,12 @@
 //! The cluster of a case, the machines of its users, and the faults that affect all of them.
 
-use crate::case::{Cluster, User};
+use crate::case::{Cluster, Distribution, User};
 use crate::history::{Fact, History};
 use parking_lot::Mutex;
-use pitstop::sim::store::resources::{NODES, SERVICES};
+use pitstop::sim::machine::Disruption;
+use pitstop::sim::store::resources::{DEPLOYMENTS, NAMESPACES, NODES, POD_DISRUPTION_BUDGETS, SERVICES};
 use pitstop::sim::{self, Action, Credentials, Pace, Scenario};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
@@ -27,18 +28,24 @@ pub struct World {
     pub dir: tempfile::TempDir,
 }
 
-fn scenario(spec: &Cluster, has_database: bool) -> Scenario {
+fn scenario(spec: &Cluster, has_blocker: bool) -> Scenario {
     let Cluster { control_planes, workers, slow_boot_seconds, shutdown_seconds, .. } = spec;
     let mut text = format!(
-        "[size]\ncontrol_planes = {control_planes}\nworkers = {workers}\n[timings]\nboot = '{}s'\n",
+        "[size]\ncontrol_planes = {control_planes}\nworkers = {workers}\n[timings]\nboot = '{}s'\n\
+         [etcd]\nsize_kib = 64\nused_kib = 32\n",
         10 + slow_boot_seconds
     );
+    text += match spec.distribution {
+        Distribution::K3s => "[cluster]\nversion = 'v1.34.2+k3s1'\n",
+        Distribution::Managed => "[cluster]\nversion = 'v1.34.2-eks-1a2b3c4'\n",
+        Distribution::Kubeadm | Distribution::Microk8s => "",
+    };
     if *workers > 0 {
         text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'web'\nreplicas = 2\n\
                  budget = { max_unavailable = 1 }\n";
     }
-    if has_database {
-        text += "[[workload]]\nkind = 'StatefulSet'\nnamespace = 'shop'\nname = 'db'\nreplicas = 2\n\
+    if has_blocker {
+        text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'ledger'\nreplicas = 2\n\
                  budget = { min_available = 2 }\n";
     }
     for (prefix, count) in [("cp", control_planes), ("worker", workers)] {
@@ -46,6 +53,12 @@ fn scenario(spec: &Cluster, has_database: bool) -> Scenario {
             text += &format!(
                 "[[node]]\nname = '{prefix}-{number}'\nhost = {{ stop_job = {shutdown_seconds}, reboot_required = true }}\n"
             );
+            if spec.distribution != Distribution::Kubeadm {
+                text += "without = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler']\n";
+            }
+            if spec.distribution == Distribution::Microk8s {
+                text += "labels = { 'microk8s.io/cluster' = 'true' }\n";
+            }
         }
     }
     Scenario::parse(&text).expect("a scenario")
@@ -57,10 +70,10 @@ pub fn scratch_dir() -> tempfile::TempDir {
 }
 
 impl World {
-    /// Starts the cluster. With `has_database`, it has an application whose PDB allows no disruption.
-    pub fn start(spec: &Cluster, has_database: bool) -> Arc<Self> {
+    /// Starts the cluster. With `has_blocker`, it has an application whose PDB allows no disruption.
+    pub async fn start(spec: &Cluster, has_blocker: bool) -> Arc<Self> {
         let sim =
-            Arc::new(sim::Cluster::start(scenario(spec, has_database), Pace::default()).expect("a cluster"));
+            Arc::new(sim::Cluster::start(scenario(spec, has_blocker), Pace::default()).expect("a cluster"));
         sim.adopt_credentials(CREDENTIALS.clone());
         if spec.load_balancer && spec.workers > 0 {
             let service = json!({
@@ -69,7 +82,12 @@ impl World {
             });
             sim.store().create(&SERVICES, service).expect("a Service");
         }
-        Arc::new(Self {
+        if spec.distribution == Distribution::Managed {
+            sim.act(Action::DeleteNode { node: "cp-1".to_owned() }).await;
+            // Let its pods be collected.
+            tokio::time::sleep(Duration::from_mins(2)).await;
+        }
+        let world = Arc::new(Self {
             spec: spec.clone(),
             history: History::record(&sim),
             sim,
@@ -77,7 +95,27 @@ impl World {
             reached: Mutex::default(),
             state_dirs: Mutex::default(),
             dir: scratch_dir(),
-        })
+        });
+        for machine in world.sim.machines() {
+            let (world, node) = (Arc::downgrade(&world), machine.name().to_owned());
+            machine.on_disruption(move |kind| {
+                let Some(world) = world.upgrade() else { return };
+                match kind {
+                    Disruption::Reboot => world.expect_intent(&format!("reboot {node}")),
+                    Disruption::Defragment => world.expect_intent(&format!("defragment etcd on {node}")),
+                    Disruption::Kubeadm | Disruption::KubeletRestart => {}
+                }
+                world.history.add(Fact::Disruption { node: node.clone(), kind });
+            });
+        }
+        world
+    }
+
+    /// Records it if no journal announces a change whose description starts with `change`.
+    pub fn expect_intent(&self, change: &str) {
+        if !has_journaled(self.dir.path(), &format!("\"change\":\"{change}")) {
+            self.history.add(Fact::Unjournaled { change: change.to_owned() });
+        }
     }
 
     pub fn note(&self, text: String) {
@@ -107,7 +145,7 @@ impl World {
 
     /// Cordons or uncordons a node as kubectl does, so that the API server records its field manager.
     pub async fn set_cordon(&self, node: &str, cordons: bool) {
-        let object = self.sim.store().get(&NODES, "", node).expect("a node");
+        let Some(object) = self.sim.store().get(&NODES, "", node) else { return };
         if !self.sim.ensemble().has_quorum() || (object["spec"]["unschedulable"] == true) == cordons {
             return;
         }
@@ -126,14 +164,52 @@ impl World {
     pub async fn recordon(&self, node: &str) {
         self.set_cordon(node, false).await;
         if self.spec.workers > 0 {
-            self.sim.act(Action::Scale { namespace: "shop".into(), name: "web".into(), replicas: 5 }).await;
+            self.edit_setting(&DEPLOYMENTS, "web", |spec| spec["replicas"] = json!(5));
         }
         tokio::time::sleep(Duration::from_secs(2)).await;
         self.set_cordon(node, true).await;
     }
 
+    fn edit_setting(&self, resource: &'static sim::Resource, name: &str, edit: impl FnOnce(&mut Value)) {
+        if self.sim.store().modify(resource, "shop", name, |object| edit(&mut object["spec"])).is_ok() {
+            let kind = if *resource == DEPLOYMENTS { "Deployment" } else { "PDB" };
+            self.history.add(Fact::SettingEdited { name: format!("{kind} {name}") });
+        }
+    }
+
+    /// Sets values that no remedy would, so that the edit can be told from pitstop's.
+    pub fn edit_settings(&self) {
+        self.edit_setting(&DEPLOYMENTS, "ledger", |spec| spec["replicas"] = json!(4));
+        self.edit_setting(&POD_DISRUPTION_BUDGETS, "ledger", |spec| {
+            *spec = json!({"selector": spec["selector"], "minAvailable": "40%"});
+        });
+    }
+
+    pub async fn pause(&self, seconds: u64) {
+        let set = |is_paused: bool| {
+            let annotate = |namespace: &mut Value| {
+                namespace["metadata"]["annotations"]["pitstop.dev/paused"] = json!(is_paused.to_string());
+            };
+            self.sim.store().modify(&NAMESPACES, "", "kube-system", annotate).expect("a namespace");
+            self.history.add(Fact::Paused(is_paused));
+        };
+        set(true);
+        self.lasts(seconds).await;
+        set(false);
+    }
+
+    pub fn exclude_workers(&self, spared: &str) {
+        let workers = self.sim.machines().iter().filter(|it| !it.is_control_plane() && it.name() != spared);
+        for node in workers.map(sim::Machine::name) {
+            let label = |node: &mut Value| node["metadata"]["labels"]["pitstop.dev/exclude"] = json!("true");
+            self.sim.store().modify(&NODES, "", node, label).expect("a node");
+            self.history.add(Fact::Excluded { node: node.to_owned() });
+        }
+    }
+
     /// Cuts the power of a node of this role other than `spared`, if there is one.
     pub async fn fail_node(&self, is_control_plane: bool, spared: &str, seconds: u64) {
+        let is_control_plane = is_control_plane && self.spec.distribution != Distribution::Managed;
         let mut machines = self.sim.machines().iter();
         let machine = machines
             .rfind(|it| it.is_control_plane() == is_control_plane && it.name() != spared && it.is_on());
@@ -154,4 +230,15 @@ fn copy_dir(from: &Path, to: &Path) {
             std::fs::copy(entry.path(), target).expect("a copy");
         }
     }
+}
+
+fn has_journaled(directory: &Path, text: &str) -> bool {
+    std::fs::read_dir(directory).into_iter().flatten().flatten().any(|entry| {
+        let path = entry.path();
+        if path.is_dir() {
+            return has_journaled(&path, text);
+        }
+        path.extension().is_some_and(|extension| extension == "jsonl")
+            && std::fs::read_to_string(path).is_ok_and(|journal| journal.contains(text))
+    })
 }

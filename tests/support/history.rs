@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use pitstop::sim::machine::Disruption;
 use pitstop::sim::store::feed::Subscription;
-use pitstop::sim::store::resources::{LEASES, NODES, POD_DISRUPTION_BUDGETS, PODS};
+use pitstop::sim::store::resources::{DEPLOYMENTS, LEASES, NODES, POD_DISRUPTION_BUDGETS, PODS};
 use pitstop::sim::{self, ChangeKind, Resource};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +30,8 @@ pub enum Mark {
 pub struct NodeState {
     pub is_cordoned: bool,
     pub marks: BTreeSet<Mark>,
+    /// The ID of the run that has annotated the node.
+    pub run: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,13 +51,19 @@ pub enum Goal {
     RebootWithPods,
     Upgrade,
     Remedy,
+    Defragment,
+    Unlock,
 }
 
 /// An API request that changed something.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Write {
     Cordon(String),
-    Evict(String),
+    Evict {
+        pod: String,
+        /// Whether the request applies only to the pod with a certain UID.
+        is_pinned: bool,
+    },
     DeletePod(String),
     Lock,
     Other(String),
@@ -70,9 +78,12 @@ pub struct Report {
     /// The number of remaining changes that it listed.
     pub remaining: usize,
     pub cordons: BTreeSet<String>,
+    /// The nodes for which it listed marks without a cordon.
+    pub marked: BTreeSet<String>,
     pub has_taints: bool,
     pub has_host_pods: bool,
-    pub has_budget: bool,
+    /// Whether it listed a changed PDB or a changed number of replicas.
+    pub has_setting: bool,
     pub has_lock: bool,
 }
 
@@ -95,12 +106,32 @@ pub enum Fact {
         name: String,
         exists: bool,
     },
-    Budget {
+    /// A value that a remedy can change: the limits of a PDB, or the replicas of a Deployment.
+    Setting {
         name: String,
-        spec: String,
+        value: String,
+    },
+    /// Another user has just changed a setting, which must now keep its value.
+    SettingEdited {
+        name: String,
     },
     Lock {
         is_held: bool,
+        /// The ID of the run that holds it.
+        run: Option<String>,
+    },
+    /// Another user has paused all rolls, or has ended the pause.
+    Paused(bool),
+    /// Another user has put the exclude label on a node.
+    Excluded {
+        node: String,
+    },
+    /// A change took effect although no journal on any disk announces it.
+    Unjournaled {
+        change: String,
+    },
+    Panicked {
+        message: String,
     },
     Disruption {
         node: String,
@@ -111,7 +142,8 @@ pub enum Fact {
         run: RunNumber,
         goal: Goal,
         nodes: Vec<String>,
-        max_unavailable: usize,
+        /// The limit of a roll, or `None` for any other run.
+        max_unavailable: Option<usize>,
     },
     Started {
         process: ProcessNumber,
@@ -163,8 +195,10 @@ pub struct History(Arc<Mutex<Recorder>>);
 
 struct Recorder {
     started: Instant,
+    store: sim::Store,
     changes: Subscription,
-    machines: Vec<sim::Machine>,
+    /// Each machine, with its last recorded state.
+    machines: Vec<(sim::Machine, Option<MachineState>)>,
     etcd: sim::Ensemble,
     /// The latest fact about each object, so that only changes are recorded.
     latest: BTreeMap<String, Fact>,
@@ -177,17 +211,14 @@ impl History {
         let store = sim.store();
         let mut recorder = Recorder {
             started: Instant::now(),
+            store: store.clone(),
             changes: store.subscribe(Some(store.revision())).expect("a fresh revision"),
-            machines: sim.machines().to_vec(),
+            machines: sim.machines().iter().map(|machine| (machine.clone(), None)).collect(),
             etcd: sim.ensemble().clone(),
             latest: BTreeMap::new(),
             entries: Vec::new(),
         };
-        for resource in [&NODES, &PODS, &POD_DISRUPTION_BUDGETS, &LEASES] {
-            for object in store.list(resource, None) {
-                recorder.observe(resource, &object, true);
-            }
-        }
+        recorder.list();
         recorder.catch_up();
         let history = Self(Arc::new(Mutex::new(recorder)));
         for machine in sim.machines() {
@@ -236,43 +267,63 @@ impl Recorder {
         }
     }
 
+    fn list(&mut self) {
+        for resource in [&NODES, &PODS, &POD_DISRUPTION_BUDGETS, &DEPLOYMENTS, &LEASES] {
+            for object in self.store.list(resource, None) {
+                self.observe(resource, &object, true);
+            }
+        }
+    }
+
     fn catch_up(&mut self) {
         while let Some(change) = self.changes.try_next().expect("a window that is long enough") {
             self.observe(change.resource, &change.object, change.kind != ChangeKind::Deleted);
         }
-        for machine in self.machines.clone() {
-            let (name, is_control_plane) = (machine.name().to_owned(), machine.is_control_plane());
-            let is_up =
-                machine.power().borrow().is_serving() && (!is_control_plane || self.etcd.is_up(&name));
+        for (machine, known) in &mut self.machines {
+            let is_control_plane = machine.is_control_plane();
+            let is_up = machine.power().borrow().is_serving()
+                && (!is_control_plane || self.etcd.is_up(machine.name()));
             let state = MachineState { is_control_plane, is_up, reboots: machine.reboots() };
-            self.update(format!("machine {name}"), Fact::Machine { name, state });
+            if known.as_ref() != Some(&state) {
+                *known = Some(state.clone());
+                let fact = Fact::Machine { name: machine.name().to_owned(), state };
+                self.entries.push(Entry { at: self.started.elapsed(), fact });
+            }
         }
     }
 
     fn observe(&mut self, resource: &Resource, object: &Value, exists: bool) {
         let (metadata, spec) = (&object["metadata"], &object["spec"]);
         let name = metadata["name"].as_str().unwrap_or_default().to_owned();
-        let key = format!("{} {name}", resource.plural);
+        let key =
+            format!("{} {}/{name}", resource.plural, metadata["namespace"].as_str().unwrap_or_default());
         let fact = if *resource == NODES {
             Fact::Node { name, state: if exists { node_state(object) } else { NodeState::default() } }
         } else if *resource == PODS && metadata["labels"]["pitstop.dev/host-pod"].is_string() {
             Fact::HostPod { name, exists: exists && metadata["deletionTimestamp"].is_null() }
         } else if *resource == PODS && must_be_evicted(object) {
-            Fact::Pod { name, node: spec["nodeName"].as_str().filter(|_| exists).map(str::to_owned) }
+            let is_running =
+                exists && !matches!(object["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
+            Fact::Pod { name, node: spec["nodeName"].as_str().filter(|_| is_running).map(str::to_owned) }
         } else if *resource == POD_DISRUPTION_BUDGETS {
-            Fact::Budget {
-                name,
-                spec: format!("min {} max {}", spec["minAvailable"], spec["maxUnavailable"]),
-            }
+            let value = format!("min {} max {}", spec["minAvailable"], spec["maxUnavailable"]);
+            Fact::Setting { name: format!("PDB {name}"), value }
+        } else if *resource == DEPLOYMENTS {
+            Fact::Setting { name: format!("Deployment {name}"), value: spec["replicas"].to_string() }
         } else if *resource == LEASES && name == "pitstop" {
             Fact::Lock {
                 is_held: exists && spec["holderIdentity"].as_str().is_some_and(|holder| !holder.is_empty()),
+                run: run_of(object),
             }
         } else {
             return;
         };
         self.update(key, fact);
     }
+}
+
+fn run_of(object: &Value) -> Option<String> {
+    object["metadata"]["annotations"]["pitstop.dev/run"].as_str().map(str::to_owned)
 }
 
 fn must_be_evicted(pod: &Value) -> bool {
@@ -300,6 +351,7 @@ fn node_state(node: &Value) -> NodeState {
     ];
     NodeState {
         is_cordoned,
+        run: run_of(node),
         marks: marks.into_iter().filter(|(_, is_set)| *is_set).map(|(mark, _)| mark).collect(),
     }
 }

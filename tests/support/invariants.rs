@@ -1,6 +1,6 @@
 //! Checks pitstop's safety guarantees against the history of a cluster. docs/concepts/safety.md lists the invariants.
 
-use crate::history::{
+use super::history::{
     Entry, Fact, Goal, MachineState, Mark, NodeState, ProcessNumber, Report, RunNumber, Write,
 };
 use pitstop::sim::machine::Disruption;
@@ -22,12 +22,20 @@ pub struct Violation {
 /// A value, and since when it has held.
 struct Since<T>(T, Duration);
 
+struct Setting {
+    /// The value that a user last gave it.
+    wanted: String,
+    current: String,
+}
+
 struct Run {
     goal: Goal,
     /// The confirmed nodes, with the number of reboots that each had by then.
     nodes: BTreeMap<String, u32>,
-    max_unavailable: usize,
+    max_unavailable: Option<usize>,
     has_skipped: bool,
+    /// The nodes that may be in progress although rolls are paused.
+    begun_before_pause: BTreeSet<String>,
     /// The newest process that has changed anything.
     driver: ProcessNumber,
     final_report: Option<Report>,
@@ -41,16 +49,22 @@ struct Checker {
     machines: BTreeMap<String, Since<MachineState>>,
     pods: BTreeMap<String, Since<String>>,
     host_pods: BTreeSet<String>,
-    /// The original and the current specification of each PDB.
-    budgets: BTreeMap<String, (String, String)>,
+    settings: BTreeMap<String, Setting>,
     is_locked: bool,
+    locking_run: Option<String>,
+    is_paused: bool,
+    /// The nodes with the exclude label, and whether it came too early for a roll to have missed it.
+    excluded: BTreeMap<String, bool>,
     /// The process that wrote the lock last.
     lock_owner: Option<Since<ProcessNumber>>,
     former_lock_owners: BTreeSet<ProcessNumber>,
     foreign_cordons: BTreeSet<String>,
     /// For each node, the boots in which its host accepted a reboot.
     reboot_requests: BTreeMap<String, BTreeSet<u32>>,
+    /// For each node and run ID, the boot in which the host accepted that run's reboot.
+    rebooted_by: BTreeMap<(String, String), u32>,
     upgraded: BTreeSet<String>,
+    defragmented: BTreeSet<String>,
     drained: BTreeSet<String>,
     runs: BTreeMap<RunNumber, Run>,
     processes: BTreeMap<ProcessNumber, RunNumber>,
@@ -91,15 +105,33 @@ impl Checker {
             Fact::Pod { name, node: None } => drop(self.pods.remove(&name)),
             Fact::HostPod { name, exists: true } => drop(self.host_pods.insert(name)),
             Fact::HostPod { name, exists: false } => drop(self.host_pods.remove(&name)),
-            Fact::Budget { name, spec } => {
-                self.budgets.entry(name).or_insert_with(|| (spec.clone(), String::new())).1 = spec.clone();
+            Fact::Setting { name, value } => {
+                let initial = Setting { wanted: value.clone(), current: String::new() };
+                self.settings.entry(name).or_insert(initial).current = value;
             }
-            Fact::Lock { is_held } => self.is_locked = is_held,
+            Fact::SettingEdited { name } => {
+                let setting = self.settings.get_mut(&name).expect("a setting");
+                setting.wanted = setting.current.clone();
+            }
+            Fact::Lock { is_held, run } => (self.is_locked, self.locking_run) = (is_held, run),
+            Fact::Paused(is_paused) => self.pause(is_paused),
+            Fact::Excluded { node } => self.exclude(node),
+            Fact::Unjournaled { change } => {
+                self.violate("journal/missing", format!("no journal has: {change}"))
+            }
+            Fact::Panicked { message } => self.violate("recovery/panic", message),
             Fact::Disruption { node, kind } => self.check_disruption(&node, kind),
             Fact::Confirmed { run, goal, nodes, max_unavailable } => {
                 let nodes = nodes.iter().map(|node| (node.clone(), self.machines[node].0.reboots)).collect();
-                let new =
-                    Run { goal, nodes, max_unavailable, has_skipped: false, driver: 0, final_report: None };
+                let new = Run {
+                    goal,
+                    nodes,
+                    max_unavailable,
+                    has_skipped: false,
+                    begun_before_pause: BTreeSet::new(),
+                    driver: 0,
+                    final_report: None,
+                };
                 self.runs.insert(run, new);
             }
             Fact::Started { process, run } => drop(self.processes.insert(process, run)),
@@ -121,6 +153,39 @@ impl Checker {
         }
     }
 
+    fn cordoned_nodes(&self, run: &Run) -> BTreeSet<String> {
+        run.nodes.keys().filter(|node| self.nodes[*node].marks.contains(&Mark::Cordon)).cloned().collect()
+    }
+
+    fn pause(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
+        for number in self.runs.keys().copied().collect::<Vec<_>>() {
+            let begun = self.cordoned_nodes(&self.runs[&number]);
+            self.runs.get_mut(&number).expect("a run").begun_before_pause = begun;
+        }
+    }
+
+    /// A roll reads the label before it starts a node. So it cannot miss one that was set while it had no free slot.
+    fn exclude(&mut self, node: String) {
+        let is_full =
+            |run: &Run| run.max_unavailable.is_some_and(|limit| self.cordoned_nodes(run).len() >= limit);
+        let is_in_time = !self.drained.contains(&node) && self.runs_of(&node).all(is_full);
+        self.excluded.entry(node).or_insert(is_in_time);
+    }
+
+    fn check_brakes(&mut self, number: RunNumber, node: &str) {
+        let run = self.runs.get_mut(&number).expect("a run");
+        let Some(limit) = run.max_unavailable else { return };
+        // A node that had started, but was not cordoned yet, cannot be told from one that starts now.
+        run.begun_before_pause.insert(node.to_owned());
+        if self.is_paused && run.begun_before_pause.len() > limit && !self.drained.contains(node) {
+            self.violate("brakes/paused", format!("{node} is started while rolls are paused"));
+        }
+        if self.excluded.get(node) == Some(&true) {
+            self.violate("brakes/excluded", format!("{node} is started although it is excluded"));
+        }
+    }
+
     fn update_node(&mut self, name: String, state: NodeState) {
         let was_cordoned = self.nodes.get(&name).is_some_and(|node| node.is_cordoned);
         if state.is_cordoned {
@@ -132,6 +197,10 @@ impl Checker {
             self.violate("scope/foreign-cordon", format!("another user's cordon of {name} was removed"));
         }
         if state.marks.contains(&Mark::Cordon) {
+            let owner = self.lock_owner.as_ref().map(|owner| self.processes[&owner.0]);
+            if let Some(run) = owner.filter(|_| !was_cordoned) {
+                self.check_brakes(run, &name);
+            }
             self.drained.insert(name.clone());
         }
         if !state.marks.is_empty() && !self.runs.is_empty() && self.runs_of(&name).next().is_none() {
@@ -150,25 +219,51 @@ impl Checker {
             Disruption::Reboot => "reboot",
             Disruption::KubeletRestart => "kubelet",
             Disruption::Kubeadm => "kubeadm",
+            Disruption::Defragment => "defragmentation",
         };
         if !self.runs.is_empty() && self.runs_of(node).next().is_none() {
             self.violate("scope/host", format!("{action} on {node}, which was not confirmed"));
+        }
+        if kind == Disruption::Defragment {
+            self.defragmented.insert(node.to_owned());
+            return self.check_quorum_without(node);
         }
         self.check_other_nodes(node, action);
         if !self.runs_of(node).any(|run| run.has_skipped || run.goal == Goal::RebootWithPods) {
             self.check_drained(node, action);
         }
         match kind {
-            Disruption::Reboot => {
-                let (boot, allowed) = (self.machines[node].0.reboots, self.runs_of(node).count().max(1));
-                let boots = self.reboot_requests.entry(node.to_owned()).or_default();
-                boots.insert(boot);
-                if boots.len() > allowed {
-                    self.violate("one-reboot/repeated", format!("{node} is rebooted again by the same run"));
-                }
-            }
+            Disruption::Reboot => self.check_reboot(node),
             Disruption::KubeletRestart => drop(self.upgraded.insert(node.to_owned())),
-            Disruption::Kubeadm => {}
+            Disruption::Kubeadm | Disruption::Defragment => {}
+        }
+    }
+
+    fn check_reboot(&mut self, node: &str) {
+        let (boot, confirmations) = (self.machines[node].0.reboots, self.runs_of(node).count());
+        let boots = self.reboot_requests.entry(node.to_owned()).or_default();
+        boots.insert(boot);
+        let mut is_repeated = confirmations > 0 && boots.len() > confirmations;
+        // Without a record of the confirmations, the lock or the cordon identifies the run.
+        if let Some(run) = self.locking_run.clone().or_else(|| self.nodes.get(node)?.run.clone()) {
+            is_repeated |= *self.rebooted_by.entry((node.to_owned(), run)).or_insert(boot) != boot;
+        }
+        if is_repeated {
+            self.violate("one-reboot/repeated", format!("{node} is rebooted again by the same run"));
+        }
+    }
+
+    /// A member may be blocked if all the others are up, or if those that are make a quorum.
+    fn check_quorum_without(&mut self, node: &str) {
+        let members = || self.machines.iter().filter(|(_, machine)| machine.0.is_control_plane);
+        let is_missing = |(name, machine): &(&String, &Since<MachineState>)| {
+            *name != node && (self.is_rebooting(name) || !machine.0.is_up && self.is_seen(machine.1))
+        };
+        let (total, missing) = (members().count(), members().filter(is_missing).count());
+        if missing > 0 && total - missing - 1 <= total / 2 {
+            let detail =
+                format!("{node} is defragmented while {missing} of {total} members are down or rebooting");
+            self.violate("control-plane/defragmentation", detail);
         }
     }
 
@@ -181,7 +276,9 @@ impl Checker {
         if !is_control_plane {
             let rebooting = peers.filter(|(name, _)| self.is_rebooting(name)).count();
             // The limit belongs to one run.
-            if self.runs.len() == 1 && self.runs.values().any(|run| rebooting >= run.max_unavailable) {
+            if self.runs.len() == 1
+                && self.runs.values().any(|run| run.max_unavailable.is_some_and(|limit| rebooting >= limit))
+            {
                 self.violate("unavailable/workers", format!("{action} on {node} while {rebooting} are down"));
             }
         } else if let Some((other, _)) = peers.clone().find(|(name, _)| self.is_rebooting(name)) {
@@ -205,7 +302,10 @@ impl Checker {
 
     fn check_write(&mut self, process: ProcessNumber, sent: Duration, write: &Write) {
         let run = self.runs.get_mut(&self.processes[&process]).expect("a run");
-        run.driver = run.driver.max(process);
+        // A user with an outdated journal can take up a run that has ended, which must then end again.
+        if process > run.driver {
+            (run.driver, run.final_report) = (process, None);
+        }
         let is_taken_over = self.former_lock_owners.contains(&process)
             && self.lock_owner.as_ref().is_some_and(|owner| owner.0 != process && sent > owner.1);
         match write {
@@ -213,13 +313,19 @@ impl Checker {
                 self.former_lock_owners
                     .extend(self.lock_owner.replace(Since(process, self.now)).map(|it| it.0));
             }
-            Write::Cordon(_) | Write::Evict(_) if is_taken_over => {
+            Write::Cordon(_) | Write::Evict { .. } if is_taken_over => {
                 self.violate(
                     "lock/taken-over",
                     format!("process {process} lost the lock, and sent {write:?}"),
                 );
             }
-            Write::Evict(pod) if run.goal != Goal::Remedy => {
+            Write::Evict { pod, is_pinned: false } => {
+                self.violate(
+                    "scope/unpinned",
+                    format!("the eviction of {pod} would also apply to its successor"),
+                );
+            }
+            Write::Evict { pod, .. } if run.goal != Goal::Remedy => {
                 if let Some(Since(node, _)) = self.pods.get(pod).filter(|pod| !run.nodes.contains_key(&pod.0))
                 {
                     self.violate(
@@ -255,7 +361,9 @@ impl Checker {
                         "cordon"
                     }
                     // These belong to the cordon for as long as it stays.
-                    Mark::Annotation | Mark::Label | Mark::Condition if !is_cordoned && !is_reported => {
+                    Mark::Annotation | Mark::Label | Mark::Condition
+                        if !is_cordoned && !is_reported && !report.marked.contains(name) =>
+                    {
                         "mark"
                     }
                     _ => continue,
@@ -270,9 +378,9 @@ impl Checker {
         if self.runs.len() == 1 && !report.has_host_pods {
             found.extend(self.host_pods.iter().map(|pod| ("host-pod", pod.clone())));
         }
-        if run.goal == Goal::Remedy && !report.has_budget {
-            let changed = self.budgets.iter().filter(|(_, (original, current))| original != current);
-            found.extend(changed.map(|(name, _)| ("pdb", format!("the change to PDB {name}"))));
+        if run.goal == Goal::Remedy && !report.has_setting {
+            let changed = self.settings.iter().filter(|(_, setting)| setting.wanted != setting.current);
+            found.extend(changed.map(|(name, _)| ("setting", format!("the change to {name}"))));
         }
         found
     }
@@ -307,9 +415,13 @@ impl Checker {
             Goal::Reboot | Goal::RebootWithPods => self.machines[node].0.reboots > reboots,
             Goal::Upgrade => self.upgraded.contains(node),
             Goal::Drain => self.drained.contains(node) || self.nodes[node].is_cordoned,
-            Goal::Remedy => true,
+            Goal::Defragment => self.defragmented.contains(node),
+            Goal::Remedy | Goal::Unlock => true,
         };
-        let missed = run.nodes.iter().find(|(node, reboots)| !is_serviced(node, **reboots));
+        let missed = run
+            .nodes
+            .iter()
+            .find(|(node, reboots)| !is_serviced(node, **reboots) && !self.excluded.contains_key(*node));
         if let Some((node, _)) = missed.filter(|_| !run.has_skipped) {
             self.violate(
                 "success/not-serviced",

@@ -1,12 +1,19 @@
 //! The in-memory test environment and the scenario runner, which builds a cluster, starts a run, injects actions and
 //! checks the final state.
 
+#[path = "auditor.rs"]
+mod auditor;
 #[path = "forecast.rs"]
 mod forecast;
+#[path = "history.rs"]
+pub mod history;
+#[path = "invariants.rs"]
+pub mod invariants;
 #[path = "witness.rs"]
 pub mod witness;
 
 use crate::test_case::{ExpectedState as Expected, TestAction, TestCase};
+use auditor::Auditor;
 use pitstop::backend::dial::{Dialer, Stream};
 use pitstop::backend::etcd::{Access, Etcd, EtcdOptions};
 use pitstop::backend::host::{Hosts, SshOptions, Via};
@@ -40,6 +47,7 @@ pub struct TestEnv {
     pub sim: Arc<sim::Cluster>,
     pub backends: Backends,
     pub dir: tempfile::TempDir,
+    auditor: Option<Auditor>,
 }
 
 impl TestEnv {
@@ -68,7 +76,17 @@ impl TestEnv {
         let sim = Arc::new(sim::Cluster::start(scenario, pace).expect("a cluster"));
         let dir = tempfile::tempdir().expect("a directory");
         let backends = build_backends(&sim, dir.path(), user, sim_dialer(sim.clone()));
-        Self { sim, backends, dir }
+        Self { auditor: Some(Auditor::start(&sim)), sim, backends, dir }
+    }
+
+    /// Wraps a cluster whose history the caller checks.
+    pub fn without_auditor(sim: Arc<sim::Cluster>, backends: Backends, dir: tempfile::TempDir) -> Self {
+        Self { sim, backends, dir, auditor: None }
+    }
+
+    /// Allows one class of violation of the safety invariants, because the test's user gives up that guarantee.
+    pub fn excuse(&self, class: &'static str) {
+        self.auditor.as_ref().expect("an auditor").excuse(class);
     }
 
     /// Switches to host pods, with SSH disabled and with no etcd certificates or direct route to etcd.

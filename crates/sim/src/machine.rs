@@ -58,13 +58,15 @@ pub enum RebootOutcome {
     Ignored,
 }
 
-/// A command that a host has accepted, and that interrupts what runs on it.
+/// A request that a host or its etcd member has accepted, and that interrupts what runs on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disruption {
     Reboot,
     KubeletRestart,
     /// `kubeadm upgrade`, which restarts the control plane and the etcd member of the node.
     Kubeadm,
+    /// Blocks the etcd member of the node.
+    Defragment,
 }
 
 type DisruptionHook = Box<dyn Fn(Disruption) + Send>;

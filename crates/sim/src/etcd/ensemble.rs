@@ -74,6 +74,11 @@ impl Ensemble {
         ensemble
     }
 
+    /// Returns the machine that the member at `index` runs on.
+    pub(super) fn machine(&self, index: usize) -> Option<Machine> {
+        self.inner.member_machines.get(index).map(|machine| machine.borrow().clone())
+    }
+
     /// Returns `true` if a majority of the voting members is active.
     pub fn has_quorum(&self) -> bool {
         self.inner.health.borrow().quorum

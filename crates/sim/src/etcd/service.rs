@@ -248,6 +248,9 @@ impl Maintenance for MemberService {
 
     async fn defragment(&self, _: Request<pb::DefragmentRequest>) -> Reply<pb::DefragmentResponse> {
         self.require_voter().await?;
+        if let Some(machine) = self.ensemble.machine(self.index) {
+            machine.report(crate::machine::Disruption::Defragment);
+        }
         tokio::time::sleep(self.ensemble.pace().scale(DEFRAGMENT_DURATION)).await;
         self.ensemble.update(|state| state.defragment(self.index))?;
         Ok(Response::new(pb::DefragmentResponse { header: None }))
