@@ -18,6 +18,8 @@ pub struct RollState {
     active_nodes: Mutex<BTreeSet<NodeName>>,
     /// The problems that existed before the first node started.
     baseline: Mutex<Option<Baseline>>,
+    /// In a resumed roll of reboots, the boot ID of each node when the roll started.
+    initial_boots: Mutex<BTreeMap<NodeName, String>>,
     apps: Mutex<ReadyPods>,
     /// Findings accepted when the roll was resumed, as name and reason.
     accepted: Mutex<BTreeMap<String, String>>,
@@ -100,6 +102,15 @@ impl RollState {
         self.raise_baseline(&mut checkpoint.apps);
         self.apps.lock().endpoints = checkpoint.endpoints;
         *self.accepted.lock() = checkpoint.accepted_on_resume;
+    }
+
+    pub(crate) fn set_initial_boots(&self, boots: BTreeMap<NodeName, String>) {
+        *self.initial_boots.lock() = boots;
+    }
+
+    /// Returns the boot ID that `node` must still have for a resumed roll to reboot it.
+    pub(crate) fn initial_boot(&self, node: &NodeName) -> Option<String> {
+        self.initial_boots.lock().get(node).filter(|boot| !boot.is_empty()).cloned()
     }
 
     /// Replaces the findings that the next node runs inherit as accepted.

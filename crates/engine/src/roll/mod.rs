@@ -109,6 +109,10 @@ impl Driver {
         let mut begun = roll.node_runs.iter().filter(|node_run| node_run.began.is_some());
         runs.is_past_canary = begun.any(|node_run| node_run.group == RollGroup::Workers);
         runs.siblings.restore(self.shared.checkpoint());
+        if self.is_resumed() && roll.options.action == RollAction::Reboot {
+            let nodes = self.shared.checkpoint().found.into_iter().flat_map(|found| found.nodes);
+            runs.siblings.set_initial_boots(nodes.map(|(name, node)| (name, node.boot_id)).collect());
+        }
         let mut committed: Vec<&NodeRunView> = Vec::new();
         for node_run in
             roll.node_runs.iter().filter(|node| node.run.is_some() && roll.queue.contains(&node.step))

@@ -7,7 +7,9 @@ use crate::{DetailCache, GateInput, StepContext, StepResult, Timing, checklist};
 use pitstop_domain::checklist::summary;
 use pitstop_domain::finding::collect_findings;
 use pitstop_domain::node::baseline::NodeBaseline;
-use pitstop_domain::{EtcdView, Failure, GateId, Kind, NodeName, Outcome, RunChange, Step, StepKind, cmd};
+use pitstop_domain::{
+    EtcdView, Failure, GateId, Kind, NodeName, Outcome, RunChange, Step, StepKind, StepView, cmd,
+};
 
 /// Plans the preflight step for `node`.
 pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
@@ -40,6 +42,7 @@ pub(super) async fn run_preflight(ctx: &StepContext) -> StepResult {
         report_existing_problems(ctx, &input).await;
     }
     save_baseline(ctx, &input)?;
+    ensure_not_patched_elsewhere(ctx, &input)?;
     // Within a roll, the roll itself limits how many workers may be unavailable.
     let unready = if ctx.shared.plan.parent.is_some() { Vec::new() } else { unready_workers(&input) };
     let mut passed = format!("{}; {}", summarize_passed(&gates, ""), count_components(ctx, &input).await?);
@@ -49,6 +52,27 @@ pub(super) async fn run_preflight(ctx: &StepContext) -> StepResult {
     }
     let message = format!("{passed}; already NotReady: {}", unready.join(", "));
     Ok(ctx.finding_outcome(&GateId::NodesAway, message).await)
+}
+
+/// Fails if another process may have patched and rebooted the node for this run, which an outdated journal would not show.
+///
+/// Without a patch, the reboot step sees the new boot ID. A patch must be followed by a reboot, which would be the second.
+fn ensure_not_patched_elsewhere(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
+    let (Some(row), Some(before)) = (input.target(), ctx.checkpoint().boot_at_start) else { return Ok(()) };
+    let is_due = |step: &StepView| step.step.not_applicable.is_none() && !step.state.is_done_or_skipped();
+    let has_rebooted = !row.boot_id.is_empty()
+        && row.boot_id != before
+        && ctx.shared.events.any_step(StepKind::Reboot, is_due);
+    // A process that had serviced the node would also have uncordoned it.
+    if !has_rebooted
+        || !ctx.shared.events.any_step(StepKind::Patch, is_due)
+        || super::cordon::owns_cordon(ctx, row)
+    {
+        return Ok(());
+    }
+    let (node, reboot) = (&row.name, cmd!("pitstop reboot {}", row.name));
+    Err(failure!(Denied, "{node} has rebooted since this run started, and is not rebooted again")
+        .with_hint(format!("abort the run; if {node} still needs the patch command, run {reboot}")))
 }
 
 /// Logs the problems that exist before the run, which later checks ignore.
@@ -97,7 +121,9 @@ fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     let from_roll = ctx.shared.siblings.as_ref().and_then(|siblings| siblings.baseline());
     let baseline = from_roll.unwrap_or_else(|| build_baseline(input));
     let manifests = manifest_hashes(input.cluster.pods());
-    let boot = input.target().map(|row| row.boot_id.clone()).filter(|boot| !boot.is_empty());
+    let current = input.target().map(|row| row.boot_id.clone());
+    let initial = ctx.shared.siblings.as_ref().and_then(|roll| roll.initial_boot(input.node.as_ref()?));
+    let boot = initial.or(current).filter(|boot| !boot.is_empty());
     let before = input.target().filter(|_| ctx.shared.plan.kind == Kind::Reboot).map(|row| {
         let pods = input.cluster.pods().on_node(&row.name).iter().map(|pod| &**pod);
         (row.name.clone(), NodeBaseline::record(row, pods))
