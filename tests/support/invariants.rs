@@ -117,7 +117,7 @@ impl Checker {
             Fact::Paused(is_paused) => self.pause(is_paused),
             Fact::Excluded { node } => self.exclude(node),
             Fact::Unjournaled { change } => {
-                self.violate("journal/missing", format!("no journal has: {change}"))
+                self.violate("journal/missing", format!("no journal has: {change}"));
             }
             Fact::Panicked { message } => self.violate("recovery/panic", message),
             Fact::Disruption { node, kind } => self.check_disruption(&node, kind),
@@ -176,7 +176,7 @@ impl Checker {
     fn check_brakes(&mut self, number: RunNumber, node: &str) {
         let run = self.runs.get_mut(&number).expect("a run");
         let Some(limit) = run.max_unavailable else { return };
-        // A node that had started, but was not cordoned yet, cannot be told from one that starts now.
+        // A node that had started, but was not cordoned yet, looks like one that starts now.
         run.begun_before_pause.insert(node.to_owned());
         if self.is_paused && run.begun_before_pause.len() > limit && !self.drained.contains(node) {
             self.violate("brakes/paused", format!("{node} is started while rolls are paused"));
@@ -350,16 +350,13 @@ impl Checker {
             let marks = &self.nodes[name].marks;
             let is_cordoned = marks.contains(&Mark::Cordon) && !self.foreign_cordons.contains(name);
             let is_reported = report.cordons.contains(name);
+            let is_drained = report.is_complete && run.goal == Goal::Drain;
             for mark in marks {
                 let kind = match mark {
                     Mark::Taint if !report.has_taints => "taint",
-                    Mark::Cordon
-                        if is_cordoned
-                            && !is_reported
-                            && !(report.is_complete && run.goal == Goal::Drain) =>
-                    {
-                        "cordon"
-                    }
+                    Mark::Cordon if is_cordoned && !is_reported && !is_drained => "cordon",
+                    // A drained node says so, whoever cordoned it.
+                    Mark::Condition if is_drained && self.nodes[name].is_cordoned => continue,
                     // These belong to the cordon for as long as it stays.
                     Mark::Annotation | Mark::Label | Mark::Condition
                         if !is_cordoned && !is_reported && !report.marked.contains(name) =>

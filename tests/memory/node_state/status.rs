@@ -91,8 +91,8 @@ async fn resume_after_the_uncordon_clears_the_conditions() {
         }
         kind == StepKind::Settle
     };
-    let (view, warnings) = follow(begin(&env, &request(Kind::Reboot, &[NODE])).await, on_step).await;
-    assert!(warnings.iter().any(|text| text.contains("could not remove")), "{warnings:?}");
+    let (view, _) = follow(begin(&env, &request(Kind::Reboot, &[NODE])).await, on_step).await;
+    assert!(view.open.contains(&Some(pitstop::domain::Change::Tidy(NODE.into()))), "{:?}", view.left);
     env.sim.faults().clear();
     assert_eq!(take_over(&env.backends, &view, Some(&[])).await.state, RunState::Done);
     assert_eq!(conditions(&env), Vec::<String>::new());

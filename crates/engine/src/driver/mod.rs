@@ -279,8 +279,8 @@ impl Driver {
         }
         self.untaint_if_parked(end).boxed().await;
         let mut leftovers = self.finalize_leftovers(end).await;
-        let may_have_conditions = self.finish_status(end).await;
-        let unrecorded = self.find_unrecorded(&leftovers, end, may_have_conditions).boxed().await;
+        let uncleared = self.finish_status(end).await;
+        let unrecorded = self.find_unrecorded(&leftovers, end, &uncleared).boxed().await;
         leftovers.extend(unrecorded);
         let lock = self.find_unrecorded_lock(&leftovers).boxed().await;
         leftovers.extend(lock);

@@ -212,8 +212,8 @@ async fn set_conditions(ctx: &StepContext, node: &NodeName, state: MaintenanceSt
 
 impl Driver {
     /// Publishes an abort, waits briefly for the requests in flight, and reports a missing permission.
-    /// Returns whether conditions may remain that should have been removed.
-    pub(super) async fn finish_status(&mut self, end: RunState) -> bool {
+    /// Returns the nodes whose conditions could not be removed.
+    pub(super) async fn finish_status(&mut self, end: RunState) -> BTreeSet<NodeName> {
         let publishes = |kind| completed_action(kind, self.shared.plan.kind).is_some();
         let step = self.shared.plan.steps.iter().position(|step| publishes(step.kind)).unwrap_or(0);
         if let Some(ctx) = self.step_context(step).filter(|ctx| end == RunState::Aborted && has_begun(ctx)) {
@@ -240,7 +240,7 @@ impl Driver {
         if !forbidden.is_empty() {
             self.report_denial(step, &forbidden).await;
         }
-        !uncleared.is_empty()
+        uncleared
     }
 
     async fn report_denial(&self, step: usize, forbidden: &BTreeSet<Channel>) {

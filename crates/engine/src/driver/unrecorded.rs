@@ -5,9 +5,10 @@
 use super::Driver;
 use pitstop_domain::change::SCHEDULED_TAINT;
 use pitstop_domain::{
-    Change, Leftover, NodeName, NodeRow, RunChange, RunState, RunView, TemporaryChange, cmd,
+    Change, FailureKind, Leftover, NodeName, NodeRow, RunChange, RunState, RunView, StepKind,
+    TemporaryChange, cmd,
 };
-use pitstop_domain::{Outcome, StepKind, StepState};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -50,12 +51,12 @@ impl Driver {
     }
 
     /// Returns what the run has left on its nodes in addition to `known`. Marks that outlived their cordon are removed if
-    /// possible.
+    /// possible. `uncleared` are the nodes whose conditions the run has failed to remove.
     pub(super) async fn find_unrecorded(
         &self,
         known: &[Leftover],
         end: RunState,
-        may_have_conditions: bool,
+        uncleared: &BTreeSet<NodeName>,
     ) -> Vec<Leftover> {
         let plan = &self.shared.plan;
         let Some(view) = self.shared.events.view() else { return Vec::new() };
@@ -63,7 +64,7 @@ impl Driver {
         let is_roll = view.roll.is_some() && !plan.is_query();
         if plan.parent.is_some()
             || !plan.kind.rules().drains
-            || !(self.is_resumed() || is_roll || may_have_conditions)
+            || !(self.is_resumed() || is_roll || !uncleared.is_empty())
         {
             return Vec::new();
         }
@@ -71,7 +72,8 @@ impl Driver {
             .await
         {
             Ok(Ok(rows)) => rows,
-            _ if may_have_conditions || known.is_empty() && self.is_resumed() && end != RunState::Done => {
+            _ if !uncleared.is_empty() => return uncleared.iter().map(leftover_marks).collect(),
+            _ if known.is_empty() && self.is_resumed() && end != RunState::Done => {
                 let text =
                     format!("unknown, because the nodes could not be read; run {}", cmd!("pitstop check"));
                 return vec![Leftover::from_description(text)];
@@ -110,26 +112,33 @@ impl Driver {
                 return None;
             }
         }
-        let uncordon = cmd!("pitstop uncordon {}", node);
-        let description = format!("{node} still has a label, annotation or condition of pitstop: {uncordon}");
-        Some(Leftover { description, change: Some(change) })
+        Some(leftover_marks(node))
     }
 
-    /// Returns the lock if this process failed to acquire it, and it is held under this run's ID all the same. Two pods of a
-    /// Job can start the same run.
+    /// Reports the other process that holds the lock under this run's ID, if this one never acquired it. Two pods of a Job can
+    /// start the same run.
     pub(super) async fn find_unrecorded_lock(&self, known: &[Leftover]) -> Option<Leftover> {
         let (shared, change) = (&self.shared, Some(Change::TakeLock));
-        let has_failed = shared
-            .events
-            .any_step(StepKind::Lock, |step| matches!(step.state, StepState::Ended(Outcome::Failed(_), _)));
-        if !has_failed || known.iter().any(|leftover| leftover.change == change) {
+        let is_missing = shared.events.any_step(StepKind::Lock, |step| !step.state.is_done_or_skipped());
+        let is_known = known.iter().any(|leftover| leftover.change == change);
+        if !self.is_in_job() || shared.plan.parent.is_some() || !is_missing || is_known {
             return None;
         }
         let fetch = shared.backends.cluster.fetch_lease(&shared.backends.settings.lease_namespace);
-        let lease = tokio::time::timeout(READ_TIMEOUT, fetch).await.ok()?.ok()??;
         let show = cmd!("pitstop runs show {}", shared.run);
-        let description = format!("another process of this run holds the maintenance lock; run {show}");
-        (lease.run.as_ref() == Some(&shared.run)).then_some(Leftover { description, change })
+        match tokio::time::timeout(READ_TIMEOUT, fetch).await {
+            Ok(Ok(lease)) if lease.as_ref().and_then(|lease| lease.run.as_ref()) == Some(&shared.run) => {
+                let description =
+                    format!("another process of this run holds the maintenance lock; run {show}");
+                Some(Leftover { description, change })
+            }
+            Ok(Ok(_)) => None,
+            // The roles allow no lock at all, for any pod.
+            Ok(Err(error)) if error.kind == FailureKind::Forbidden => None,
+            _ => Some(Leftover::from_description(format!(
+                "unknown, because the lock could not be read; run {show}"
+            ))),
+        }
     }
 
     fn unrecorded_cordon(&self, view: &RunView, row: &NodeRow, known: &[Leftover]) -> Option<Leftover> {
@@ -147,6 +156,12 @@ impl Driver {
             format!("{node} is cordoned by run {run} of {holder}; verify the node, then run {uncordon}");
         Some(Leftover { description, change })
     }
+}
+
+fn leftover_marks(node: &NodeName) -> Leftover {
+    let uncordon = cmd!("pitstop uncordon {}", node);
+    let description = format!("{node} may still have pitstop's label, annotations or conditions: {uncordon}");
+    Leftover { description, change: Some(Change::Tidy(node.clone())) }
 }
 
 fn unrecorded_taints(rows: &[&NodeRow], known: &[Leftover]) -> Option<Leftover> {
