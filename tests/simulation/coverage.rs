@@ -7,14 +7,13 @@ use std::collections::BTreeSet;
 /// Returns whether a generated run can have a step of this kind.
 fn is_simulated(kind: StepKind) -> bool {
     use StepKind as S;
-    match kind {
-        // These start a local program, or connect to a server that the simulator lacks.
-        S::Command | S::Provision | S::Power | S::Before | S::After | S::BeforeNode | S::AfterNode => false,
-        S::Health | S::HealthAfter => false,
-        // The remaining steps of a replacement and a migration, which cannot run without the above.
-        S::RemoveMember | S::DeleteNode | S::Join | S::ByHand | S::Inspect | S::Measure => false,
-        _ => true,
-    }
+    // These start a local program, or connect to a server that the simulator lacks.
+    let is_external = matches!(kind, S::Command | S::Provision | S::Power | S::Health | S::HealthAfter)
+        || matches!(kind, S::Before | S::After | S::BeforeNode | S::AfterNode);
+    // The remaining steps of a replacement and a migration, which cannot run without those.
+    let is_dependent =
+        matches!(kind, S::RemoveMember | S::DeleteNode | S::Join | S::ByHand | S::Inspect | S::Measure);
+    !is_external && !is_dependent
 }
 
 /// Returns the names of the counters that must not be zero.

@@ -177,7 +177,7 @@ impl World {
         }
     }
 
-    /// Sets values that no remedy would, so that the edit can be told from pitstop's.
+    /// Sets values that no remedy would, so that the edit differs from pitstop's.
     pub fn edit_settings(&self) {
         self.edit_setting(&DEPLOYMENTS, "ledger", |spec| spec["replicas"] = json!(4));
         self.edit_setting(&POD_DISRUPTION_BUDGETS, "ledger", |spec| {

@@ -46,6 +46,9 @@ async fn reboot_waits_with_the_label_set_and_then_removes_it() {
         set_cordon(&env, was_cordoned);
         let mut request = request(Kind::Reboot, &[NODE]);
         request.drain.skip = skips_drain;
+        if skips_drain {
+            env.excuse("drained/pods");
+        }
         let (started, mut seen) = (Instant::now(), None);
         let on_step = |kind: StepKind| {
             if kind == StepKind::Reboot {
