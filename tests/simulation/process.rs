@@ -101,7 +101,7 @@ impl Process {
             let argv = vec!["sleep".to_owned(), world.spec.patch_seconds.to_string()];
             settings.service.patch = Some(CommandSpec { argv, timeout: Duration::from_mins(5) });
         }
-        let env = TestEnv::without_auditor(world.sim.clone(), backends, dir);
+        let env = TestEnv { sim: world.sim.clone(), backends, dir, auditor: None };
         if world.spec.host_pods { env.via_pod() } else { env }
     }
 

@@ -47,7 +47,8 @@ pub struct TestEnv {
     pub sim: Arc<sim::Cluster>,
     pub backends: Backends,
     pub dir: tempfile::TempDir,
-    auditor: Option<Auditor>,
+    /// `None` if the test checks the cluster's history itself.
+    pub auditor: Option<Auditor>,
 }
 
 impl TestEnv {
@@ -77,11 +78,6 @@ impl TestEnv {
         let dir = tempfile::tempdir().expect("a directory");
         let backends = build_backends(&sim, dir.path(), user, sim_dialer(sim.clone()));
         Self { auditor: Some(Auditor::start(&sim)), sim, backends, dir }
-    }
-
-    /// Wraps a cluster whose history the caller checks.
-    pub fn without_auditor(sim: Arc<sim::Cluster>, backends: Backends, dir: tempfile::TempDir) -> Self {
-        Self { sim, backends, dir, auditor: None }
     }
 
     /// Allows one class of violation of the safety invariants, because the test's user gives up that guarantee.

@@ -89,7 +89,7 @@ pub(super) async fn run_power_action(ctx: &StepContext) -> StepResult {
 
 /// Applies the rules under which the run was confirmed to the cluster as it is now.
 ///
-/// The API server may be down with the node, so nodes that cannot be read only cause a warning. etcd is asked directly.
+/// The API server may be down with the node, so nodes that cannot be read only cause a warning. etcd is queried directly.
 pub(super) async fn ensure_expendable(ctx: &StepContext) -> Result<(), Failure> {
     let (backends, node) = (ctx.backends(), ctx.node()?);
     let list_nodes = async {
