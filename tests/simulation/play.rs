@@ -221,7 +221,9 @@ impl Stage<'_> {
                 if self.is_over(run) || command == "unlock" && is_stored.is_some() {
                     break;
                 }
-                let process = self.spawn(run, Invocation::new(command, user));
+                // Clearing the lock is a run of its own, whose result says nothing about this one.
+                let number = if command == "unlock" { self.confirm(command) } else { run };
+                let process = self.spawn(number, Invocation::new(command, user));
                 self.wait_for(&process).await;
             }
         }

@@ -36,9 +36,12 @@ struct Run {
     has_skipped: bool,
     /// The nodes that may be in progress although rolls are paused.
     begun_before_pause: BTreeSet<String>,
-    /// The newest process that has changed anything.
+    /// The newest process that has changed anything, unless an older one has acquired the lock since.
     driver: ProcessNumber,
+    former_drivers: BTreeSet<ProcessNumber>,
     final_report: Option<Report>,
+    /// The marks that were on each node at the final report, and have been there since.
+    checked_marks: BTreeMap<String, BTreeSet<Mark>>,
 }
 
 #[derive(Default)]
@@ -130,7 +133,9 @@ impl Checker {
                     has_skipped: false,
                     begun_before_pause: BTreeSet::new(),
                     driver: 0,
+                    former_drivers: BTreeSet::new(),
                     final_report: None,
+                    checked_marks: BTreeMap::new(),
                 };
                 self.runs.insert(run, new);
             }
@@ -205,6 +210,9 @@ impl Checker {
         }
         if !state.marks.is_empty() && !self.runs.is_empty() && self.runs_of(&name).next().is_none() {
             self.violate("scope/node", format!("{name} was not confirmed, but has {:?}", state.marks));
+        }
+        for marks in self.runs.values_mut().filter_map(|run| run.checked_marks.get_mut(&name)) {
+            marks.retain(|mark| state.marks.contains(mark));
         }
         self.nodes.insert(name, state);
     }
@@ -303,13 +311,18 @@ impl Checker {
     fn check_write(&mut self, process: ProcessNumber, sent: Duration, write: &Write) {
         let run = self.runs.get_mut(&self.processes[&process]).expect("a run");
         // A user with an outdated journal can take up a run that has ended, which must then end again.
-        if process > run.driver {
+        let is_newer = process > run.driver && !run.former_drivers.contains(&process);
+        let takes_lock = *write == Write::Lock && self.lock_owner.as_ref().is_none_or(|it| it.0 != process);
+        if is_newer || takes_lock && process != run.driver {
+            run.former_drivers.insert(run.driver);
+            run.former_drivers.remove(&process);
             (run.driver, run.final_report) = (process, None);
+            run.checked_marks.clear();
         }
         let is_taken_over = self.former_lock_owners.contains(&process)
             && self.lock_owner.as_ref().is_some_and(|owner| owner.0 != process && sent > owner.1);
         match write {
-            Write::Lock if self.lock_owner.as_ref().is_none_or(|owner| owner.0 != process) => {
+            Write::Lock if takes_lock => {
                 self.former_lock_owners
                     .extend(self.lock_owner.replace(Since(process, self.now)).map(|it| it.0));
             }
@@ -351,7 +364,8 @@ impl Checker {
             let is_cordoned = marks.contains(&Mark::Cordon) && !self.foreign_cordons.contains(name);
             let is_reported = report.cordons.contains(name);
             let is_drained = report.is_complete && run.goal == Goal::Drain;
-            for mark in marks {
+            let checked = run.checked_marks.get(name);
+            for mark in marks.iter().filter(|mark| checked.is_none_or(|checked| !checked.contains(mark))) {
                 let kind = match mark {
                     Mark::Taint if !report.has_taints => "taint",
                     Mark::Cordon if is_cordoned && !is_reported && !is_drained => "cordon",
@@ -372,7 +386,11 @@ impl Checker {
         if self.is_locked && is_owner && !report.has_lock {
             found.push(("lock", "the lock".to_owned()));
         }
-        if self.runs.len() == 1 && !report.has_host_pods {
+        let mut may_own_pods = self.runs.iter().filter(|(_, run)| run.goal != Goal::Unlock);
+        if run.goal != Goal::Unlock
+            && may_own_pods.all(|(other, _)| *other == number)
+            && !report.has_host_pods
+        {
             found.extend(self.host_pods.iter().map(|pod| ("host-pod", pod.clone())));
         }
         if run.goal == Goal::Remedy && !report.has_setting {
@@ -384,8 +402,13 @@ impl Checker {
 
     fn check_report(&mut self, process: ProcessNumber, report: Report) {
         let number = self.processes[&process];
+        let run = self.runs.get_mut(&number).expect("a run");
+        let is_taken_over = run.driver > process || run.former_drivers.contains(&process);
+        // Each report has to account for every mark again.
+        let checked = std::mem::take(&mut run.checked_marks);
         let unreported = self.unreported(number, &report);
-        if self.runs[&number].driver > process {
+        self.runs.get_mut(&number).expect("a run").checked_marks = checked;
+        if is_taken_over {
             // A process that was taken over cannot list what remains, but must not claim that nothing does.
             if let Some((_, what)) = unreported.first().filter(|_| report.remaining == 0) {
                 self.violate(
@@ -402,7 +425,9 @@ impl Checker {
             self.completed.insert(process);
         }
         if report.is_final {
-            self.runs.get_mut(&number).expect("a run").final_report = Some(report);
+            let marks = self.nodes.iter().map(|(name, node)| (name.clone(), node.marks.clone())).collect();
+            let run = self.runs.get_mut(&number).expect("a run");
+            (run.final_report, run.checked_marks) = (Some(report), marks);
         }
     }
 
