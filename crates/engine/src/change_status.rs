@@ -6,6 +6,7 @@ use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::change::SCHEDULED_TAINT;
 use pitstop_domain::leftover::ObjectReading;
+use pitstop_domain::node::condition::NodeCondition;
 use pitstop_domain::{
     Change, FailureKind, Leftover, LeftoverChange, LeftoverState, NodeName, NodeRow, RunId, RunView,
     TemporaryChange,
@@ -119,7 +120,8 @@ async fn evaluate_change(
         Change::Exclude(node) => evaluate_node(cluster, node, exclusion_state).await?,
         Change::Tidy(node) => {
             let state = |row: &NodeRow| {
-                if row.has_stale_marks { LeftoverState::Still } else { LeftoverState::PutBack }
+                let is_marked = row.has_stale_marks || row.conditions.iter().any(NodeCondition::is_own);
+                if is_marked { LeftoverState::Still } else { LeftoverState::PutBack }
             };
             evaluate_node(cluster, node, state).await?
         }

@@ -282,14 +282,15 @@ impl Driver {
         let uncleared = self.finish_status(end).await;
         let unrecorded = self.find_unrecorded(&leftovers, end, &uncleared).boxed().await;
         leftovers.extend(unrecorded);
-        let lock = self.find_unrecorded_lock(&leftovers).boxed().await;
-        leftovers.extend(lock);
-        let (leftovers, open) =
-            leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
         self.compare_with_initial_state(end).await;
         self.finish_probes().await;
         self.report_remaining_nodes(end).await;
         self.log_backup_locations(end).await;
+        // Read last, so that the result is as recent as possible.
+        let lock = self.find_unrecorded_lock(&leftovers, end).boxed().await;
+        leftovers.extend(lock);
+        let (leftovers, open) =
+            leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
         self.shared.events.emit(RunChange::Finished { state: end, left: leftovers, open }).await;
         self.shared.sync_journal_copy(step, false).await;
         self.store_final_copy().await;

@@ -4,6 +4,7 @@
 
 use super::Driver;
 use pitstop_domain::change::SCHEDULED_TAINT;
+use pitstop_domain::node::condition::NodeCondition;
 use pitstop_domain::{
     Change, FailureKind, Leftover, NodeName, NodeRow, RunChange, RunState, RunView, StepKind,
     TemporaryChange, cmd,
@@ -62,10 +63,14 @@ impl Driver {
         let Some(view) = self.shared.events.view() else { return Vec::new() };
         // A roll drops the leftovers of a node run that has ended, which can include the cordon of a node that is down.
         let is_roll = view.roll.is_some() && !plan.is_query();
-        if plan.parent.is_some()
-            || !plan.kind.rules().drains
-            || !(self.is_resumed() || is_roll || !uncleared.is_empty())
-        {
+        let has_cordon = |node: &NodeName, leftovers: &[Leftover]| {
+            leftovers.iter().any(|it| it.change == Some(Change::Cordon(node.clone())))
+        };
+        // Conditions are reported with their cordon, but a run also sets them on a node that someone else has cordoned.
+        let mut unfinished = nodes_under_maintenance(&view, end);
+        unfinished.retain(|node| !has_cordon(node, known));
+        let has_doubts = self.is_resumed() || is_roll || !uncleared.is_empty() || !unfinished.is_empty();
+        if plan.parent.is_some() || !plan.kind.rules().drains || !has_doubts {
             return Vec::new();
         }
         let rows = match tokio::time::timeout(READ_TIMEOUT, self.shared.backends.cluster.list_node_objects())
@@ -73,6 +78,9 @@ impl Driver {
         {
             Ok(Ok(rows)) => rows,
             _ if !uncleared.is_empty() => return uncleared.iter().map(leftover_marks).collect(),
+            _ if !is_roll && known.is_empty() && !unfinished.is_empty() => {
+                return unfinished.iter().map(leftover_conditions).collect();
+            }
             _ if known.is_empty() && self.is_resumed() && end != RunState::Done => {
                 let text =
                     format!("unknown, because the nodes could not be read; run {}", cmd!("pitstop check"));
@@ -89,8 +97,11 @@ impl Driver {
         if view.roll.is_some() {
             found.extend(unrecorded_taints(&rows, known));
         }
-        let is_known =
-            |node: &NodeName| known.iter().any(|it| it.change == Some(Change::Cordon(node.clone())));
+        for row in rows.iter().filter(|row| row.cordoned && unfinished.contains(&row.name)) {
+            if row.conditions.iter().any(NodeCondition::is_own) && !has_cordon(&row.name, &found) {
+                found.push(leftover_conditions(&row.name));
+            }
+        }
         let has_cordoned =
             |run: &RunView| run.steps.iter().any(|it| it.step.kind == StepKind::Cordon && it.attempts > 0);
         // A run that was refused must change nothing, and the marks on its nodes are not its own.
@@ -98,7 +109,8 @@ impl Driver {
             || has_cordoned(&view)
             || view.roll.iter().flat_map(|roll| &roll.node_runs).any(|node_run| node_run.run.is_some());
         let deadline = Instant::now() + READ_TIMEOUT;
-        for row in rows.iter().filter(|row| has_begun && row.has_stale_marks && !is_known(&row.name)) {
+        for row in rows.iter().filter(|row| has_begun && row.has_stale_marks && !has_cordon(&row.name, known))
+        {
             found.extend(self.remove_or_report_marks(&row.name, deadline).await);
         }
         found
@@ -115,13 +127,16 @@ impl Driver {
         Some(leftover_marks(node))
     }
 
-    /// Reports the other process that holds the lock under this run's ID, if this one never acquired it. Two pods of a Job can
-    /// start the same run.
-    pub(super) async fn find_unrecorded_lock(&self, known: &[Leftover]) -> Option<Leftover> {
+    /// Reports another process that holds the lock under this run's ID. Two pods of a Job can start the same run, and two
+    /// users can take up a run that has released its lock.
+    pub(super) async fn find_unrecorded_lock(&self, known: &[Leftover], end: RunState) -> Option<Leftover> {
         let (shared, change) = (&self.shared, Some(Change::TakeLock));
         let is_missing = shared.events.any_step(StepKind::Lock, |step| !step.state.is_done_or_skipped());
         let is_known = known.iter().any(|leftover| leftover.change == change);
-        if !self.is_in_job() || shared.plan.parent.is_some() || !is_missing || is_known {
+        let may_be_second_pod = self.is_in_job() && is_missing;
+        let may_be_second_user =
+            self.is_resumed() && end != RunState::Done && shared.events.any_step(StepKind::Lock, |_| true);
+        if !(may_be_second_pod || may_be_second_user) || shared.plan.parent.is_some() || is_known {
             return None;
         }
         let fetch = shared.backends.cluster.fetch_lease(&shared.backends.settings.lease_namespace);
@@ -135,6 +150,8 @@ impl Driver {
             Ok(Ok(_)) => None,
             // The roles allow no lock at all, for any pod.
             Ok(Err(error)) if error.kind == FailureKind::Forbidden => None,
+            // The result already shows that the run needs attention.
+            _ if !may_be_second_pod && !known.is_empty() => None,
             _ => Some(Leftover::from_description(format!(
                 "unknown, because the lock could not be read; run {show}"
             ))),
@@ -156,6 +173,31 @@ impl Driver {
             format!("{node} is cordoned by run {run} of {holder}; verify the node, then run {uncordon}");
         Some(Leftover { description, change })
     }
+}
+
+/// Returns the nodes whose maintenance a run that has stopped has begun and not ended.
+fn nodes_under_maintenance(view: &RunView, end: RunState) -> BTreeSet<NodeName> {
+    if !matches!(end, RunState::Failed | RunState::Interrupted) {
+        return BTreeSet::new();
+    }
+    let mut nodes = BTreeSet::new();
+    for step in &view.steps {
+        let Some(node) = &step.step.node else { continue };
+        let is_over = step.state.is_done_or_skipped();
+        match step.step.kind {
+            StepKind::Cordon if step.attempts > 0 => drop(nodes.insert(node.clone())),
+            StepKind::NodeRun if step.attempts > 0 && !is_over => drop(nodes.insert(node.clone())),
+            StepKind::Uncordon if is_over => drop(nodes.remove(node)),
+            _ => {}
+        }
+    }
+    nodes
+}
+
+fn leftover_conditions(node: &NodeName) -> Leftover {
+    let description =
+        format!("{node} may have pitstop's maintenance conditions until the run ends or is aborted");
+    Leftover { description, change: Some(Change::Tidy(node.clone())) }
 }
 
 fn leftover_marks(node: &NodeName) -> Leftover {
