@@ -5,7 +5,7 @@ mod monitoring;
 pub mod phase;
 pub mod prompt;
 mod remote;
-mod result;
+mod summary;
 pub mod text;
 mod view;
 
@@ -13,7 +13,7 @@ pub use estimate::{Estimate, RunEstimate, TypicalDurations};
 pub use monitoring::Monitoring;
 pub use phase::{PhaseState, PhaseView, RunPhase};
 pub use remote::{Contact, RunPosition, job_of_holder};
-pub use result::{summarize_recorded_result, summarize_result, uncordon_reminder};
+pub use summary::{summarize_recorded_result, summarize_result, uncordon_reminder};
 #[cfg(test)]
 pub(crate) use view::sample;
 pub use view::{RunView, StepState, StepView};
