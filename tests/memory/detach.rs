@@ -10,7 +10,6 @@ use pitstop::domain::config::Policy;
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::gate::{GateId, Verdict};
 use pitstop::domain::run::RunState;
-use pitstop::engine::prepare::LEFT_TO_JOB;
 use pitstop::engine::remote_runs;
 use pitstop::sim::api::faults::{Connection, RequestFilter};
 use pitstop::sim::store::resources::{CRON_JOBS, JOBS, NAMESPACES, NODES};
@@ -64,8 +63,8 @@ async fn needs_no_access_to_hosts_or_etcd_and_no_permission_to_change_nodes() {
         for name in [GateId::Permissions, GateId::HostReady, GateId::EtcdQuorum] {
             let gate = prepared.checks.iter().find(|gate| gate.name == name).expect("a check");
             assert_eq!(
-                (&gate.verdict, gate.evidence.as_str()),
-                (&Verdict::NotApplicable, LEFT_TO_JOB),
+                (&gate.verdict, prepared.left_to_job.contains(&name)),
+                (&Verdict::NotApplicable, true),
                 "{line}"
             );
         }

@@ -214,7 +214,9 @@ async fn unattended_run_does_not_start_if_probe_already_fails() {
     app.set_failing(true);
     let mut run = RunDriver::start(&env, &app, "worker-1", Confirmation::Flag { context: None }, false).await;
     let held = run.wait_until(|change, _| matches!(change, RunChange::Held { .. })).await;
-    let RunChange::Held { step: 0, why: reason, is_repeat: false } = &held.change else { panic!("{held:?}") };
+    let RunChange::Held { step: 0, why: reason, is_repeat: false, .. } = &held.change else {
+        panic!("{held:?}")
+    };
     assert!(reason.starts_with("probe web.example.org is already failing: "), "{reason}");
     run.wait_until(is_state(RunState::Waiting)).await;
     run.run.cancel.cancel();

@@ -233,7 +233,7 @@ fn large_roll_is_summarized_and_estimated_from_its_finished_nodes() {
     assert_shows(&screen(&model), &["(default estimate)"]);
     runs::emit(&mut model, ago(40), RunChange::StepStarted { step: 0, attempt: 1 });
     let outcome = Outcome::Done(String::new());
-    runs::emit(&mut model, ago(10), RunChange::StepEnded { step: 0, outcome, took_ms: 12_000 });
+    runs::emit(&mut model, ago(10), RunChange::StepEnded { step: 0, outcome, took_ms: 12_000, caveat: None });
     assert_shows(
         &screen(&model),
         &["about 25h left  ", "workers 1/5000", "next worker-2, worker-3", " more"],

@@ -109,7 +109,8 @@ pub use remedy::{Analysis, Remedy, Resolution, Waiting};
 pub use roll::{Brake, NodeRunView, Roll, RollAction, RollGroup, RollNode, RollOptions, RollView};
 pub use rolling_update::{NodeTracker, RollEnd, RollPace, RollStage, RollingUpdate};
 pub use run::{
-    Outcome, Progress, RunChange, RunCommand, RunEvent, RunState, RunView, SkipReason, StepState, StepView,
+    Caveat, Hold, HoldReason, Outcome, Progress, RunChange, RunCommand, RunEvent, RunState, RunView,
+    SkipReason, StepState, StepView,
 };
 pub use shared::Shared;
 pub use table::Table;

@@ -184,6 +184,16 @@ impl StepKind {
         )
     }
 
+    /// Returns `true` for the last steps of a run, which `--yes` runs even after a warning so that the lock is released.
+    pub fn is_closing(self) -> bool {
+        matches!(self, Self::Settle | Self::Unlock)
+    }
+
+    /// Returns `true` if the step checks what the work on a node has done to the cluster.
+    pub fn is_final_check(self) -> bool {
+        matches!(self, Self::Settle | Self::WorkloadRecovery | Self::Components)
+    }
+
     /// Returns the display name. Files and JSON use `name` instead.
     pub fn label(self) -> &'static str {
         match self {

@@ -1,19 +1,25 @@
 //! The events and commands of a run, and the view built from them that the console, CLI and report share.
 
+mod caveat;
 mod estimate;
+mod hold;
 mod monitoring;
 pub mod phase;
 pub mod prompt;
 mod remote;
 mod summary;
 pub mod text;
+mod unanswered;
 mod view;
 
+pub use caveat::Caveat;
 pub use estimate::{Estimate, RunEstimate, TypicalDurations};
+pub use hold::{Hold, HoldReason};
 pub use monitoring::Monitoring;
 pub use phase::{PhaseState, PhaseView, RunPhase};
 pub use remote::{Contact, RunPosition, job_of_holder};
 pub use summary::{summarize_recorded_result, summarize_result, uncordon_reminder};
+pub use unanswered::{ReportedHold, Unanswered};
 #[cfg(test)]
 pub(crate) use view::sample;
 pub use view::{RunView, StepState, StepView};
@@ -317,6 +323,8 @@ pub enum RunChange {
         outcome: Outcome,
         /// The step's duration in milliseconds.
         took_ms: u64,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        caveat: Option<Caveat>,
     },
     /// A user made a decision about the run. Automatic actions do not emit this event.
     Decided {
@@ -365,6 +373,8 @@ pub enum RunChange {
         /// The index of the step that is now waiting.
         step: usize,
         why: String,
+        #[serde(default)]
+        reason: HoldReason,
         /// Whether `why` only repeats the outcome of a step, which has its own log entry.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_repeat: bool,

@@ -327,7 +327,7 @@ fn cordon_refused_on_every_attempt_needs_no_undo() {
         apply_change(&mut view, RunChange::StepStarted { step: 1, attempt });
         view.record(1, &Change::Cordon("cp-1".into()), false);
         let outcome = Outcome::Failed(Failure::new(FailureKind::Forbidden, "forbidden"));
-        apply_change(&mut view, RunChange::StepEnded { step: 1, outcome, took_ms: 0 });
+        apply_change(&mut view, RunChange::StepEnded { step: 1, outcome, took_ms: 0, caveat: None });
         assert_eq!(kinds(&plan_undo(&view)), [StepKind::Unlock]);
     }
 }

@@ -21,7 +21,7 @@ use pitstop_backend::{Cluster, Error};
 use pitstop_domain::change::RecordedChanges;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
-    Failure, FailureKind, Gate, GateId, LeaseRow, NodeName, NodeRow, Outcome, Permit, Plan, Progress,
+    Caveat, Failure, FailureKind, Gate, GateId, LeaseRow, NodeName, NodeRow, Outcome, Permit, Plan, Progress,
     RunChange, RunId, RunView, Severity, Stamp, Step, TemporaryChange, Verdict,
 };
 use std::collections::BTreeSet;
@@ -235,9 +235,15 @@ pub struct StepContext {
     pub deadline: Option<Stamp>,
     /// Time added to the step's timeout.
     pub extension: Arc<Mutex<Duration>>,
+    /// What the result must say about this attempt, even if it succeeds.
+    pub caveat: Arc<Mutex<Option<Caveat>>>,
 }
 
 impl StepContext {
+    pub fn set_caveat(&self, caveat: Option<Caveat>) {
+        *self.caveat.lock() = caveat;
+    }
+
     /// Returns the time added to the step's timeout so far.
     pub fn extra_time(&self) -> Duration {
         *self.extension.lock()

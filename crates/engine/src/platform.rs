@@ -76,7 +76,7 @@ pub(crate) fn excluded_nodes(
         let platform = row.platform().filter(|platform| platform.is_provider_managed())?;
         obstacle(row, action, &input.settings.service)?;
         let is_new = excluded.iter().all(|entry| entry.node != *node);
-        is_new.then(|| ExcludedNode { node: node.clone(), why: platform.limit() })
+        is_new.then(|| ExcludedNode::by_platform(node, platform))
     };
     let managed: Vec<ExcludedNode> = nodes.iter().filter_map(managed).collect();
     if excluded.len() + managed.len() < nodes.len() {

@@ -22,7 +22,6 @@ use crate::cli::DetachFlags;
 use crate::cmd;
 use crate::domain::text::join;
 use crate::domain::{Failure, FailureKind, Permit, Policy, Request, RunId};
-use crate::engine::prepare::LEFT_TO_JOB;
 use crate::engine::{Backends, Caller, Prepared, prepare, run_id};
 use confirmed::Confirmed;
 use launch::Launch;
@@ -92,8 +91,7 @@ impl Detachment {
     /// Returns the rows that a summary has only for a detached run.
     fn summary_rows(&self) -> Vec<(&'static str, String)> {
         let Self { template, prepared, .. } = self;
-        let left =
-            prepared.checks.iter().filter(|gate| gate.evidence == LEFT_TO_JOB).map(|gate| gate.name.as_str());
+        let left = prepared.left_to_job.iter().map(crate::domain::GateId::as_str);
         let all = prepared.plan.awaits_selection().then_some("the cluster, hosts");
         let left = join(left.chain(all).chain(["configuration", "snapshot storage"]), ", ");
         let mut rows = vec![

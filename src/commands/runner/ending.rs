@@ -2,7 +2,7 @@
 
 use super::stop::describe_failure;
 use crate::commands::headless::Exit;
-use crate::domain::roll::ExcludedNode;
+use crate::domain::roll::Exclusion;
 use crate::domain::run::summarize_recorded_result;
 use crate::domain::{
     Failure, GateId, Outcome, RunChange, RunCommand, RunState, RunView, StepKind, StepState, StepView,
@@ -33,8 +33,10 @@ impl Ending {
             (describe_failure(view).filter(|_| has_failed), String::new())
         };
         let skipped = view.roll.iter().flat_map(|roll| &roll.left_alone);
-        let is_incomplete =
-            view.state == RunState::Done && skipped.clone().any(ExcludedNode::needs_attention);
+        let is_incomplete = view.state == RunState::Done
+            && skipped
+                .clone()
+                .any(|node| matches!(node.reason, Exclusion::UnknownNeed | Exclusion::NoSnapshot));
         let exit = if problem.is_some() || is_incomplete { Exit::Findings } else { Exit::Done };
         let mut ending = Self::new(exit, format!("run {} {}{result}", view.id, view.state.verb_phrase()));
         ending.add_lines(problem);

@@ -3,8 +3,9 @@
 use super::Runner;
 use crate::backend::clock::now;
 use crate::domain::roll::Brake;
-use crate::domain::{Outcome, RunState, RunView, Stamp, StepKind, StepState, StepView, WindowState};
-use crate::engine::driver::is_held_by_window;
+use crate::domain::{
+    HoldReason, Outcome, RunState, RunView, Stamp, StepKind, StepState, StepView, WindowState,
+};
 
 /// Why a run does not advance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +37,9 @@ impl Stop {
         let cause = match view.state {
             _ if view.ended.is_some() => return None,
             RunState::Failed => problem_cause(view),
-            RunState::Waiting | RunState::Paused if is_held_by_window(view) => StopCause::Window,
+            RunState::Waiting | RunState::Paused if view.hold_reason() == Some(HoldReason::Window) => {
+                StopCause::Window
+            }
             _ if brake == Some(Brake::Paused) => StopCause::Brake,
             RunState::Paused => StopCause::Person,
             RunState::Waiting if brake == Some(Brake::Approval) => StopCause::Person,

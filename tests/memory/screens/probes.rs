@@ -48,7 +48,7 @@ pub fn failing_probe() -> Model {
         emit(&mut model, ago(secs_ago), RunChange::Probed { probes });
     }
     let reason = "probe shop: 3 of 20 failed in the last 10s: connection refused".to_owned();
-    emit(&mut model, ago(1), RunChange::Held { step: 11, why: reason, is_repeat: false });
+    emit(&mut model, ago(1), pitstop::domain::Hold::Probes(reason).at(11));
     emit(&mut model, ago(1), RunChange::State { state: RunState::Running, automatic: false });
     model
 }

@@ -213,7 +213,7 @@ pub fn after_steps(done: usize) -> Model {
         send(&mut model, Msg::Tick(at));
         apply_step_effects(&mut model, STEPS[index].0);
         let outcome = Outcome::Done((*message).to_owned());
-        emit(&mut model, at, RunChange::StepEnded { step: index, outcome, took_ms: *took_ms });
+        emit(&mut model, at, RunChange::StepEnded { step: index, outcome, took_ms: *took_ms, caveat: None });
     }
     send(&mut model, Msg::Tick(NOW));
     model
@@ -386,7 +386,8 @@ pub fn failed() -> Model {
     let failure = Failure::new(FailureKind::Denied, "2 of 12 checks failed")
         .with_cause("etcd-quorum: without cp-1 1 voter remains, 2 required")
         .with_hint("recover cp-3, then retry");
-    let ended = RunChange::StepEnded { step: 8, outcome: Outcome::Failed(failure), took_ms: 6_200 };
+    let ended =
+        RunChange::StepEnded { step: 8, outcome: Outcome::Failed(failure), took_ms: 6_200, caveat: None };
     emit(&mut model, ago(13), ended);
     set_state(&mut model, RunState::Failed, false);
     model
@@ -406,7 +407,8 @@ pub fn failed_overridable() -> Model {
     );
     emit(&mut model, ago(14), RunChange::GateRead { step: 8, gate: pods });
     let failure = Failure::new(FailureKind::Denied, "1 check failed: critical-pods");
-    let ended = RunChange::StepEnded { step: 8, outcome: Outcome::Failed(failure), took_ms: 6_200 };
+    let ended =
+        RunChange::StepEnded { step: 8, outcome: Outcome::Failed(failure), took_ms: 6_200, caveat: None };
     emit(&mut model, ago(13), ended);
     set_state(&mut model, RunState::Failed, false);
     model
@@ -436,7 +438,11 @@ pub fn draining_two_nodes() -> Model {
         let started = 58 - 9 * i64::try_from(index).unwrap();
         let outcome = Outcome::Done((*message).to_owned());
         emit(&mut model, ago(started), RunChange::StepStarted { step: index, attempt: 1 });
-        emit(&mut model, ago(started - 8), RunChange::StepEnded { step: index, outcome, took_ms: 8_000 });
+        emit(
+            &mut model,
+            ago(started - 8),
+            RunChange::StepEnded { step: index, outcome, took_ms: 8_000, caveat: None },
+        );
     }
     emit(&mut model, ago(30), RunChange::StepStarted { step: 3, attempt: 1 });
     model
@@ -456,7 +462,11 @@ pub fn finished() -> Model {
 /// Returns a run that was aborted during the drain and awaits confirmation of its first undo step.
 pub fn awaiting_undo() -> Model {
     let mut model = draining();
-    emit(&mut model, ago(9), RunChange::StepEnded { step: 6, outcome: Outcome::Aborted, took_ms: 93_000 });
+    emit(
+        &mut model,
+        ago(9),
+        RunChange::StepEnded { step: 6, outcome: Outcome::Aborted, took_ms: 93_000, caveat: None },
+    );
     let steps = [&STEPS[13], &STEPS[15]].map(build_step).to_vec();
     emit(&mut model, ago(8), RunChange::Undoing { steps });
     set_state(&mut model, RunState::Waiting, false);
@@ -466,17 +476,21 @@ pub fn awaiting_undo() -> Model {
 /// Returns a run that was aborted during the drain and has completed its two undo steps.
 pub fn undone() -> Model {
     let mut model = draining();
-    emit(&mut model, ago(9), RunChange::StepEnded { step: 6, outcome: Outcome::Aborted, took_ms: 93_000 });
+    emit(
+        &mut model,
+        ago(9),
+        RunChange::StepEnded { step: 6, outcome: Outcome::Aborted, took_ms: 93_000, caveat: None },
+    );
     apply_step_effects(&mut model, StepKind::Uncordon);
     apply_step_effects(&mut model, StepKind::Unlock);
     let steps = [&STEPS[13], &STEPS[15]].map(build_step).to_vec();
     emit(&mut model, ago(8), RunChange::Undoing { steps });
     emit(&mut model, ago(8), RunChange::StepStarted { step: 16, attempt: 1 });
     let ended = Outcome::Done("schedulable again".to_owned());
-    emit(&mut model, ago(7), RunChange::StepEnded { step: 16, outcome: ended, took_ms: 110 });
+    emit(&mut model, ago(7), RunChange::StepEnded { step: 16, outcome: ended, took_ms: 110, caveat: None });
     emit(&mut model, ago(7), RunChange::StepStarted { step: 17, attempt: 1 });
     let ended = Outcome::Done("released".to_owned());
-    emit(&mut model, ago(6), RunChange::StepEnded { step: 17, outcome: ended, took_ms: 35 });
+    emit(&mut model, ago(6), RunChange::StepEnded { step: 17, outcome: ended, took_ms: 35, caveat: None });
     let leftovers = vec!["5 pods evicted from cp-1 do not move back".to_owned()];
     emit(
         &mut model,

@@ -51,7 +51,7 @@ mod tests {
         assert!(type_keys(&mut model, "N").is_empty(), "open the run first");
         emit(&mut model, RunChange::StepStarted { step: 0, attempt: 1 });
         let outcome = Outcome::Done("cordoned".into());
-        emit(&mut model, RunChange::StepEnded { step: 0, outcome, took_ms: 5 });
+        emit(&mut model, RunChange::StepEnded { step: 0, outcome, took_ms: 5, caveat: None });
         let effects = emit(&mut model, RunChange::State { state: RunState::Failed, automatic: false });
         assert!(
             model.background_runs[0].needs_input()

@@ -168,7 +168,7 @@ fn perform(model: &mut Model, act: &Action) {
             let Some(step) = model.runs.first().and_then(RunView::current) else { return };
             let outcome = if *succeeded { Outcome::Done("ok".into()) } else { Outcome::Aborted };
             let state = if *succeeded { RunState::Waiting } else { RunState::Failed };
-            assert!(emit(model, RunChange::StepEnded { step, outcome, took_ms: 5 }).is_empty());
+            assert!(emit(model, RunChange::StepEnded { step, outcome, took_ms: 5, caveat: None }).is_empty());
             assert!(emit(model, RunChange::State { state, automatic: false }).is_empty());
         }
     }

@@ -57,7 +57,7 @@ fn remove_pod(model: &mut Model, namespace: &str, app: &str) {
 
 fn finish_drain(model: &mut Model) -> Vec<Effect> {
     let outcome = Outcome::Warned("2 pods evicted".into());
-    emit(model, RunChange::StepEnded { step: 0, outcome, took_ms: 90 });
+    emit(model, RunChange::StepEnded { step: 0, outcome, took_ms: 90, caveat: None });
     emit(model, RunChange::Finished { state: RunState::Done, left: Vec::new(), open: Vec::new() })
 }
 
@@ -194,7 +194,10 @@ fn selection_returns_to_waiting_step() {
     assert_eq!(model.lists.run.selected, Some(2));
     emit(&mut model, RunChange::StepStarted { step: 0, attempt: 1 });
     assert_eq!(model.lists.run.selected, Some(2), "nothing jumps while the user is reading");
-    emit(&mut model, RunChange::StepEnded { step: 0, outcome: Outcome::Done("ok".into()), took_ms: 9 });
+    emit(
+        &mut model,
+        RunChange::StepEnded { step: 0, outcome: Outcome::Done("ok".into()), took_ms: 9, caveat: None },
+    );
     emit(&mut model, RunChange::State { state: RunState::Waiting, automatic: false });
     assert_eq!(crate::panes::selected_index(&model, Pane::Run), Some(1));
 }

@@ -35,7 +35,7 @@ fn waiting_at(kinds: &[StepKind]) -> Model {
 fn finish_step(model: &mut Model, step: usize, outcome: Outcome) {
     emit(model, RunChange::State { state: RunState::Running, automatic: false });
     emit(model, RunChange::StepStarted { step, attempt: 1 });
-    emit(model, RunChange::StepEnded { step, outcome, took_ms: 1 });
+    emit(model, RunChange::StepEnded { step, outcome, took_ms: 1, caveat: None });
     emit(model, RunChange::State { state: RunState::Waiting, automatic: false });
 }
 
@@ -92,7 +92,7 @@ fn irreversible_actions_ignore_y() {
 fn retry_of_a_reboot_ignores_y() {
     let mut model = waiting_at(&[StepKind::Reboot]);
     let outcome = Outcome::Failed(Failure::new(FailureKind::Timeout, "timed out"));
-    emit(&mut model, RunChange::StepEnded { step: 0, outcome, took_ms: 1 });
+    emit(&mut model, RunChange::StepEnded { step: 0, outcome, took_ms: 1, caveat: None });
     emit(&mut model, RunChange::State { state: RunState::Failed, automatic: false });
     assert!("Ty".chars().all(|ch| after(&mut model, 1_000, ch).is_empty()));
     assert_eq!(after(&mut model, 1_000, 'R'), [Effect::Command { op: OpId(1), command: RunCommand::Retry }]);

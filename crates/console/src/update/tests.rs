@@ -70,7 +70,7 @@ pub(super) fn with_run(kinds: &[StepKind]) -> Model {
 
 fn run_step(model: &mut Model, step: usize, outcome: Outcome, next_state: RunState) {
     emit(model, RunChange::StepStarted { step, attempt: 1 });
-    emit(model, RunChange::StepEnded { step, outcome, took_ms: 1200 });
+    emit(model, RunChange::StepEnded { step, outcome, took_ms: 1200, caveat: None });
     emit(model, RunChange::State { state: next_state, automatic: false });
 }
 
@@ -426,7 +426,7 @@ fn drain_prompt_shows_forecast_and_down_nodes() {
     emit(&mut model, RunChange::StepStarted { step: 0, attempt: 1 });
     emit(&mut model, RunChange::Progressed { step: 0, progress });
     let outcome = Outcome::Warned("3 move, 1 blocked".into());
-    emit(&mut model, RunChange::StepEnded { step: 0, outcome, took_ms: 5 });
+    emit(&mut model, RunChange::StepEnded { step: 0, outcome, took_ms: 5, caveat: None });
     emit(&mut model, RunChange::State { state: RunState::Waiting, automatic: false });
     let down = NodeRow { readiness: pitstop_domain::node::Readiness::NotReady, ..node("cp-2") };
     observe(&mut model, Observation::Nodes(Delta::Upsert(down)));

@@ -21,7 +21,7 @@ fn with_failed_gates(gates: &[&str]) -> Model {
         emit(&mut model, RunChange::GateRead { step: 0, gate });
     }
     let outcome = Outcome::Failed(Failure::new(FailureKind::Denied, "checks failed"));
-    emit(&mut model, RunChange::StepEnded { step: 0, outcome, took_ms: 1 });
+    emit(&mut model, RunChange::StepEnded { step: 0, outcome, took_ms: 1, caveat: None });
     emit(&mut model, RunChange::State { state: RunState::Failed, automatic: false });
     model
 }

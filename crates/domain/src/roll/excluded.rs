@@ -3,23 +3,60 @@
 //! A node that someone took out of service is excluded so that the roll does not return it to service.
 
 use super::RollAction;
+use super::legacy::StoredExclusion;
 use crate::node::platform::Platform;
 use crate::{ClusterState, NodeName, NodeRow};
 use serde::{Deserialize, Serialize};
 
-/// A requested node that a roll does not service, and the reason.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExcludedNode {
-    pub node: NodeName,
-    pub why: String,
+enum_table! {
+    /// Why a roll does not service a node.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum Exclusion {
+        /// Someone gave it the exclude label.
+        Label => false,
+        /// It has no machine, or its provider maintains it.
+        Platform => false,
+        MachineDeployment => true,
+        Windows => true,
+        /// It was cordoned or not Ready before the run.
+        OutOfService => true,
+        /// Its host did not tell whether it needs a reboot.
+        UnknownNeed => true,
+        /// A Job has no place for the snapshot that this control-plane node needs.
+        NoSnapshot => true,
+        /// Another version excluded it for a reason that it did not record.
+        #[serde(other)]
+        Other => true,
+    }
+
+    /// Returns whether work that the user asked for is left undone.
+    pub fn needs_attention(self) -> bool;
 }
 
-const LABELED: &str = "it has the label pitstop.dev/exclude";
+/// A requested node that a roll does not service, and the reason.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredExclusion")]
+pub struct ExcludedNode {
+    pub node: NodeName,
+    /// The reason as text, for display only.
+    pub why: String,
+    pub reason: Exclusion,
+}
 
 impl ExcludedNode {
+    pub fn new(node: &NodeName, reason: Exclusion, why: impl Into<String>) -> Self {
+        Self { node: node.clone(), why: why.into(), reason }
+    }
+
+    /// Excludes a node that pitstop cannot service on its platform.
+    pub fn by_platform(node: &NodeName, platform: Platform) -> Self {
+        Self::new(node, Exclusion::Platform, platform.limit())
+    }
+
     /// Returns whether someone excluded the node on purpose, with the exclude label.
     pub fn is_labeled(&self) -> bool {
-        self.why == LABELED
+        self.reason == Exclusion::Label
     }
 
     /// Formats the exclusion for the run log.
@@ -29,8 +66,7 @@ impl ExcludedNode {
 
     /// Returns `true` if the node has no machine or its provider maintains it, so that no work is left undone.
     pub fn is_by_platform(&self) -> bool {
-        let platforms = [Platform::Fargate, Platform::Virtual, Platform::Autopilot, Platform::EksAuto];
-        platforms.iter().any(|platform| platform.limit() == self.why)
+        self.reason == Exclusion::Platform
     }
 }
 
@@ -38,7 +74,9 @@ impl ExcludedNode {
 pub fn excluded_nodes(action: &RollAction, nodes: &[NodeName], cluster: &ClusterState) -> Vec<ExcludedNode> {
     let is_labeled = |node: &NodeName| cluster.nodes.get(node).is_some_and(NodeRow::is_excluded);
     let (labeled, others): (Vec<NodeName>, Vec<NodeName>) = nodes.iter().cloned().partition(is_labeled);
-    let labeled = labeled.into_iter().map(|node| ExcludedNode { node, why: LABELED.to_owned() });
+    let labeled = labeled
+        .iter()
+        .map(|node| ExcludedNode::new(node, Exclusion::Label, "it has the label pitstop.dev/exclude"));
     labeled.chain(excluded_workers(action, &others, nodes.len(), cluster)).collect()
 }
 
@@ -55,51 +93,50 @@ fn excluded_workers(
     let only_drains = *action == RollAction::DrainOnly;
     let names = || nodes.iter().filter(|node| !cluster.hosts_control_plane_or_etcd(node));
     let workers = || names().filter_map(|node| cluster.nodes.get(node));
-    let list = |reason: &dyn Fn(&NodeRow) -> Option<String>| -> Vec<ExcludedNode> {
-        workers().filter_map(|row| Some(ExcludedNode { node: row.name.clone(), why: reason(row)? })).collect()
-    };
     let unserviceable = |row: &NodeRow| {
-        no_machine_reason(row).filter(|_| !only_drains).or_else(|| machine_deployment_reason(action, row))
+        if only_drains { None } else { without_machine(row).or_else(|| by_machine_deployment(action, row)) }
     };
-    let all = list(&|row| {
+    let any_reason = |row: &NodeRow| {
         if only_drains {
-            return no_machine_reason(row);
+            return without_machine(row);
         }
-        unserviceable(row).or_else(|| windows_reason(row)).or_else(|| out_of_service_reason(row))
-    });
-    if all.len() < requested { all } else { list(&unserviceable) }
+        unserviceable(row).or_else(|| on_windows(row)).or_else(|| out_of_service(row))
+    };
+    let all: Vec<ExcludedNode> = workers().filter_map(any_reason).collect();
+    if all.len() < requested { all } else { workers().filter_map(unserviceable).collect() }
 }
 
 /// Excludes KubeOne workers from in-place upgrades, because the next machine would have the old version again.
-fn machine_deployment_reason(action: &RollAction, row: &NodeRow) -> Option<String> {
+fn by_machine_deployment(action: &RollAction, row: &NodeRow) -> Option<ExcludedNode> {
     let RollAction::Upgrade(upgrade) = action else { return None };
-    row.labels.contains_key("machine-controller/owned-by").then(|| {
-        let patch =
-            serde_json::json!({"spec": {"template": {"spec": {"versions": {"kubelet": upgrade.to.without_prefix()}}}}});
-        let command = crate::cmd!(
-            "kubectl -n kube-system patch machinedeployments.cluster.k8s.io NAME --type merge -p {}",
-            patch
-        );
-        format!(
-            "it is managed by a MachineDeployment, which sets the version of new machines; run {command}"
-        )
-    })
+    if !row.labels.contains_key("machine-controller/owned-by") {
+        return None;
+    }
+    let patch = serde_json::json!({"spec": {"template": {"spec": {"versions": {"kubelet": upgrade.to.without_prefix()}}}}});
+    let command = crate::cmd!(
+        "kubectl -n kube-system patch machinedeployments.cluster.k8s.io NAME --type merge -p {}",
+        patch
+    );
+    let why = format!(
+        "it is managed by a MachineDeployment, which sets the version of new machines; run {command}"
+    );
+    Some(ExcludedNode::new(&row.name, Exclusion::MachineDeployment, why))
 }
 
-fn no_machine_reason(row: &NodeRow) -> Option<String> {
-    row.platform().filter(|platform| !platform.has_machine()).map(Platform::limit)
+fn without_machine(row: &NodeRow) -> Option<ExcludedNode> {
+    let platform = row.platform().filter(|platform| !platform.has_machine())?;
+    Some(ExcludedNode::by_platform(&row.name, platform))
 }
 
 /// A command that is configured for the Linux nodes rarely suits Windows, so those nodes must be selected separately.
-fn windows_reason(row: &NodeRow) -> Option<String> {
-    row.is_windows().then(|| "it runs Windows; select Windows nodes separately".to_owned())
+fn on_windows(row: &NodeRow) -> Option<ExcludedNode> {
+    let why = "it runs Windows; select Windows nodes separately";
+    row.is_windows().then(|| ExcludedNode::new(&row.name, Exclusion::Windows, why))
 }
 
-fn out_of_service_reason(row: &NodeRow) -> Option<String> {
-    if !row.is_ready() {
-        return Some("it was not Ready before this run".to_owned());
-    }
-    manual_cordon_reason(row).map(|reason| format!("{reason} before this run"))
+fn out_of_service(row: &NodeRow) -> Option<ExcludedNode> {
+    let state = if row.is_ready() { manual_cordon_reason(row)? } else { "it was not Ready".to_owned() };
+    Some(ExcludedNode::new(&row.name, Exclusion::OutOfService, format!("{state} before this run")))
 }
 
 /// Describes the node's cordon if it was set manually. A cordon from an earlier pitstop run is ignored so that the work

@@ -6,13 +6,14 @@
 
 pub mod brakes;
 mod excluded;
+mod legacy;
 mod needed;
 mod quota;
 mod skipped;
 mod view;
 
 pub use brakes::Brake;
-pub use excluded::{ExcludedNode, excluded_nodes, manual_cordon_reason};
+pub use excluded::{ExcludedNode, Exclusion, excluded_nodes, manual_cordon_reason};
 pub use needed::Selection;
 pub use quota::{QuotaDecision, Unavailable, next_worker, unavailable_workers};
 pub use skipped::{order, up_to_date};

@@ -1,23 +1,17 @@
 //! Selects and orders the nodes of a roll with `--if-needed`.
 
-use super::{ExcludedNode, RollGroup, RollNode, RollOptions, zone};
+use super::{ExcludedNode, Exclusion, RollGroup, RollNode, RollOptions, zone};
 use crate::host::{RebootNeed, RebootRequirement};
 use crate::text::{abbreviate, natural_cmp, pluralize};
 use crate::{ClusterState, EtcdView, Failure, FailureKind, NodeName, Request};
 
 const MAX_LISTED_NODES: usize = 8;
-const UNKNOWN: &str = "unknown whether it needs a reboot";
-const NO_SNAPSHOT: &str = "it needs a reboot, but the Job has no place for the etcd snapshot";
 
 impl ExcludedNode {
     /// Skips a control-plane node whose snapshot would not outlast the Job. `fix` says what to configure.
     pub fn without_snapshot(node: NodeName, fix: &str) -> Self {
-        Self { node, why: format!("{NO_SNAPSHOT}; {fix}") }
-    }
-
-    /// Returns whether the node is skipped although it needs a reboot, or may need one.
-    pub fn needs_attention(&self) -> bool {
-        self.why.starts_with(UNKNOWN) || self.why.starts_with(NO_SNAPSHOT)
+        let why = format!("it needs a reboot, but the Job has no place for the etcd snapshot; {fix}");
+        Self { node, why, reason: Exclusion::NoSnapshot }
     }
 }
 
@@ -58,8 +52,8 @@ impl Selection {
                 RebootRequirement::Needed(_) => selection.needed.push(node.clone()),
                 RebootRequirement::NotNeeded => {}
                 RebootRequirement::Unknown(reason) => {
-                    let why = format!("{UNKNOWN}: {reason}");
-                    selection.unknown.push(ExcludedNode { node: node.clone(), why });
+                    let why = format!("unknown whether it needs a reboot: {reason}");
+                    selection.unknown.push(ExcludedNode::new(node, Exclusion::UnknownNeed, why));
                 }
             }
         }

@@ -117,7 +117,7 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
             LogEntry::for_step(*step, describe_deleted_pods(pods)).into_detail()
         }
         RunChange::Noted { step, text, warn, .. } => LogEntry::for_step(*step, text).warn_if(*warn),
-        RunChange::StepEnded { step, outcome, took_ms } => step_ended_entry(*step, outcome, *took_ms),
+        RunChange::StepEnded { step, outcome, took_ms, .. } => step_ended_entry(*step, outcome, *took_ms),
         RunChange::Decided { step, command, by } => {
             let entry =
                 LogEntry::for_step(*step, format!("{by} {}", describe_command(command))).warn_if(true);
@@ -137,7 +137,7 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
             LogEntry::warn(format!("run {id} is being aborted by {by}"))
         }
         RunChange::Compared { differences } => comparison_entry(differences),
-        RunChange::Held { step, why, is_repeat } => {
+        RunChange::Held { step, why, is_repeat, .. } => {
             LogEntry { is_detail: *is_repeat, ..LogEntry::new(Level::Warn, Some(*step), why) }
         }
         RunChange::NodeRunStarted { step, run } => LogEntry::for_step(*step, format!("run {run} started")),
@@ -388,7 +388,12 @@ mod tests {
         view.state = StepState::Ended(Outcome::Warned("the window is closed".into()), Duration::ZERO);
         let run = sample(Kind::Reboot, vec![view]);
         for is_repeat in [false, true] {
-            let change = RunChange::Held { step: 1, why: "the window is closed".into(), is_repeat };
+            let change = RunChange::Held {
+                step: 1,
+                why: "the window is closed".into(),
+                reason: crate::run::HoldReason::Window,
+                is_repeat,
+            };
             let event = RunEvent { op: OpId(1), run: run.id.clone(), at: Stamp(0), change };
             assert_eq!(log_entries(&run, &event)[0].is_detail, is_repeat);
         }

@@ -1,7 +1,8 @@
 //! The state of a run, built by applying its events in order.
 
 use super::{
-    Contact, Monitoring, Outcome, Progress, RunChange, RunCommand, RunEvent, RunState, job_of_holder,
+    Caveat, Contact, HoldReason, Monitoring, Outcome, Progress, RunChange, RunCommand, RunEvent, RunState,
+    Unanswered, job_of_holder,
 };
 use crate::change::{PatchHistory, PatchState, RecordedChanges};
 use crate::state_diff::StateDiff;
@@ -48,6 +49,8 @@ pub struct StepView {
     pub request_sent: bool,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub deleted: BTreeSet<PodKey>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caveat: Option<Caveat>,
 }
 
 /// A request to end a run early.
@@ -77,6 +80,8 @@ pub struct RunView {
     pub open: Vec<Option<Change>>,
     /// The reason why the run stopped advancing automatically. Cleared when the next step starts.
     pub held: Option<String>,
+    #[serde(default, skip_serializing_if = "Unanswered::is_empty")]
+    pub unanswered: Unanswered,
     #[serde(default)]
     pub window: WindowState,
     #[serde(default, rename = "debts")]
@@ -116,6 +121,12 @@ impl RunView {
         self.roll.as_ref()?.brake
     }
 
+    /// Returns the reason for the hold that the run is waiting in, if any.
+    pub fn hold_reason(&self) -> Option<HoldReason> {
+        self.held.as_ref()?;
+        Some(self.unanswered.hold.as_ref().map_or(HoldReason::Unknown, |hold| hold.reason))
+    }
+
     /// Returns the run's node if it has exactly one.
     pub fn single_node(&self) -> Option<&NodeName> {
         if let [node] = &self.nodes[..] { Some(node) } else { None }
@@ -147,6 +158,7 @@ impl RunView {
             left: Vec::new(),
             open: Vec::new(),
             held: None,
+            unanswered: Unanswered::default(),
             window: WindowState::Always,
             temporary_changes: Vec::new(),
             recorded: Some(RecordedChanges::default()),
@@ -166,6 +178,15 @@ impl RunView {
     /// Returns whether the run only checks which hosts need a reboot, or has yet to finish doing so.
     pub fn is_query(&self) -> bool {
         self.steps.iter().any(|view| view.step.kind == StepKind::Query)
+    }
+
+    /// Applies `event` to the view of a listener, which the first event creates.
+    pub fn observe<'v>(view: &'v mut Option<Self>, event: &RunEvent) -> Option<&'v Self> {
+        match view {
+            Some(view) => view.apply(event),
+            None => *view = Self::from_first_event(event),
+        }
+        view.as_ref()
     }
 
     /// Returns the changes that the run has made and not undone.
@@ -222,6 +243,7 @@ impl RunView {
         self.automatic = false;
         self.ended = None;
         self.stop = None;
+        self.unanswered = Unanswered::default();
         self.left.clear();
         self.open.clear();
         self.compared.clear();
@@ -298,6 +320,7 @@ impl RunView {
         if let Some(roll) = &mut self.roll {
             roll.apply(event);
         }
+        self.unanswered.apply(&event.change, &self.steps);
         match &event.change {
             RunChange::Planned { .. } if self.is_query() => {
                 if let Some(selected) = Self::from_first_event(event) {
@@ -348,7 +371,10 @@ impl RunView {
                 self.update_step(*step, |view| view.progress = Some(progress.clone()));
             }
             RunChange::GateRead { step, gate } => self.update_step(*step, |view| view.record_gate(gate)),
-            RunChange::StepEnded { step, outcome, took_ms } => self.end_step(*step, outcome, *took_ms),
+            RunChange::StepEnded { step, outcome, took_ms, caveat } => {
+                self.update_step(*step, |view| view.caveat.clone_from(caveat));
+                self.end_step(*step, outcome, *took_ms);
+            }
             RunChange::TemporaryChanges { changes } => self.temporary_changes.clone_from(changes),
             RunChange::Probed { .. } | RunChange::Measured { .. } | RunChange::Counted { .. } => {
                 self.watched.apply(&event.change);
@@ -507,6 +533,7 @@ impl StepView {
             is_undo,
             request_sent: false,
             deleted: BTreeSet::new(),
+            caveat: None,
         }
     }
 }

@@ -21,7 +21,7 @@ use pitstop_backend::kube::Eviction;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::undo::describe_deleted_pods;
-use pitstop_domain::{Change, DrainOptions, Failure, NodeName, Outcome, PodKey, Progress, RunChange};
+use pitstop_domain::{Caveat, Change, DrainOptions, Failure, NodeName, Outcome, PodKey, Progress, RunChange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -459,13 +459,10 @@ impl<'a> Drain<'a> {
         }
         let mut pending = replacement_lines(&self.drains, &self.ledger, &self.replacements);
         pending.retain(|line| !line.is_settled);
-        if let Some(first) = pending.first().map(|line| &line.text) {
-            message.push_str(&match pending.len() {
-                1 => format!("; no Ready replacement yet for {first}"),
-                count => {
-                    format!("; no Ready replacement yet for {count} pods ({first} and {} more)", count - 1)
-                }
-            });
+        if let Some(first) = pending.first() {
+            let caveat = Caveat::ReplacementsNotReady { count: pending.len(), first: first.text.clone() };
+            message.push_str(&format!("; {caveat}"));
+            self.ctx.set_caveat(Some(caveat));
         }
         for arrival in self.drains.iter().flat_map(|drain| drain.describe_late_arrivals(true)) {
             message.push_str(&format!("; {arrival}"));

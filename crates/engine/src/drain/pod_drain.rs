@@ -61,6 +61,8 @@ pub(super) struct Hold {
     pub(super) wait: Wait,
     /// Set if waiting does not help.
     pub(super) obstacle: Option<Obstacle>,
+    /// Whether the pod only waits for the check that its replacement can start.
+    pub(super) awaits_inspection: bool,
 }
 
 /// A pod on a node that is being drained.

@@ -16,6 +16,7 @@ use pitstop_backend::clock::now as wall;
 use pitstop_backend::kube::MAX_INSPECTED_OWNERS;
 use pitstop_domain::apps::{AppBefore, Application};
 use pitstop_domain::forecast::{Hazard, Inspection, is_protected, needs_inspection, replicated_app};
+use pitstop_domain::text::prefixed;
 use pitstop_domain::{BudgetKey, Failure, FailureKind, GateId, NodeName, PodKey, PodRow, TableKind, Text};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -186,7 +187,7 @@ impl<'a> Safeguards<'a> {
             is_held
                 && last.is_none_or(|(at, _)| now - *at >= INSPECTION_TTL)
                 && (self.has_hazard(&entry.row)
-                    || entry.wait().is_some_and(|wait| wait.reason.starts_with(INSPECTING)))
+                    || entry.hold.as_ref().is_some_and(|hold| hold.awaits_inspection))
         };
         let due = drains.iter().flat_map(|drain| drain.pods.values()).filter(is_due);
         let rows: Vec<PodRow> = due.take(MAX_INSPECTED_OWNERS).map(|entry| entry.row.clone()).collect();
@@ -226,14 +227,16 @@ impl<'a> Safeguards<'a> {
                 format!("its replacement would not start: {why}"),
                 Some(GateId::CannotStart),
             )),
-            Some(Hazard::Transient(why)) if !is_accepted => {
-                Some(Hold { wait: Wait::new(format!("waiting because {why}")).uncertain(), obstacle: None })
-            }
+            Some(Hazard::Transient(why)) if !is_accepted => Some(Hold {
+                wait: Wait::new(format!("waiting because {why}")).uncertain(),
+                obstacle: None,
+                awaits_inspection: false,
+            }),
             _ if last.is_some_and(|(at, _)| now - *at < INSPECTION_TTL) => None,
-            _ => Some(Hold::waiting(match &self.inspection_error {
-                Some(error) => format!("{INSPECTING}: {error}"),
-                None => INSPECTING.to_owned(),
-            })),
+            _ => {
+                let reason = format!("{INSPECTING}{}", prefixed(": ", self.inspection_error.as_ref()));
+                Some(Hold { awaits_inspection: true, ..Hold::waiting(reason) })
+            }
         }
     }
 
@@ -335,7 +338,7 @@ fn last_replica_hold(app: &Application, why: &str) -> Hold {
 
 impl Hold {
     fn waiting(reason: String) -> Self {
-        Self { wait: Wait::new(reason), obstacle: None }
+        Self { wait: Wait::new(reason), obstacle: None, awaits_inspection: false }
     }
 
     /// Creates a hold that ends the drain, unless it clears while other pods leave or `finding` is accepted.
@@ -350,6 +353,7 @@ impl Hold {
         Self {
             wait: Wait::new(format!("blocked: {reason}")).blocked(),
             obstacle: Some(Obstacle { failure, finding }),
+            awaits_inspection: false,
         }
     }
 }

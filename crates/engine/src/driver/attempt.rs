@@ -49,7 +49,8 @@ impl Driver {
         if matches!(outcome, Outcome::Failed(_)) {
             self.end_silences().await;
         }
-        let change = RunChange::StepEnded { step: index, outcome: outcome.clone(), took_ms };
+        let caveat = ctx.caveat.lock().take();
+        let change = RunChange::StepEnded { step: index, outcome: outcome.clone(), took_ms, caveat };
         self.shared.events.emit(change).await;
         // A resume repeats a step that only reads or waits, so its success can go with the next write.
         let is_repeatable = !ctx.step.kind.is_mutating() && ctx.step.kind != StepKind::Verify;
@@ -76,7 +77,15 @@ impl Driver {
         }
         let deadline = (!step.timeout.is_zero()).then(|| now().plus(step.timeout));
         let (shared, cancel) = (self.shared.clone(), CancellationToken::new());
-        Some(StepContext { shared, index, step, cancel, deadline, extension: Arc::default() })
+        Some(StepContext {
+            shared,
+            index,
+            step,
+            cancel,
+            deadline,
+            extension: Arc::default(),
+            caveat: Arc::default(),
+        })
     }
 
     async fn supervise(&mut self, ctx: &StepContext) -> (Outcome, Option<Attempt>) {

@@ -2,7 +2,7 @@
 
 use pitstop_domain::plan::StepKind;
 use pitstop_domain::remedy::Waiting;
-use pitstop_domain::run::{RunChange, RunCommand, RunState, RunView};
+use pitstop_domain::run::{Hold, RunChange, RunCommand, RunState, RunView};
 
 use super::Driver;
 use crate::context::StepContext;
@@ -44,9 +44,7 @@ impl Driver {
                 warn: false,
                 is_output: false,
             },
-            Some(reason) => {
-                RunChange::Held { step, why: format!("the handover failed: {reason}"), is_repeat: false }
-            }
+            Some(reason) => Hold::HandoverFailed(reason).at(step),
         };
         shared.events.emit(change).await;
     }

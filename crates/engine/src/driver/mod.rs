@@ -23,7 +23,6 @@ pub use imported::verified_plan;
 pub(super) use probes::wait_for_alarm as probe_alarm;
 pub(super) use takeover::take_over_node_run;
 pub use takeover::{check_takeover, resume, undo_run};
-pub use window::is_held_by_window;
 
 use super::context::RunContext;
 use super::event_log::EventLog;
@@ -41,7 +40,7 @@ use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_domain::resume::OnResume;
 use pitstop_domain::{
-    Confirmation, Failure, Kind, OpId, Outcome, Permit, Plan, RunChange, RunCommand, RunEvent, RunId,
+    Confirmation, Failure, Hold, Kind, OpId, Outcome, Permit, Plan, RunChange, RunCommand, RunEvent, RunId,
     RunState, RunView, StepKind, WindowState,
 };
 use run_probes::RunProbes;
@@ -299,7 +298,7 @@ impl Driver {
     async fn fail_at_start(&mut self, failure: Failure) -> RunState {
         self.shared.events.emit(RunChange::StepStarted { step: 0, attempt: 1 }).await;
         let outcome = Outcome::Failed(failure);
-        self.shared.events.emit(RunChange::StepEnded { step: 0, outcome, took_ms: 0 }).await;
+        self.shared.events.emit(RunChange::StepEnded { step: 0, outcome, took_ms: 0, caveat: None }).await;
         RunState::Failed
     }
 
@@ -419,9 +418,9 @@ impl Driver {
             return;
         }
         if self.confirms_each_step() && std::mem::replace(&mut self.is_automatic, false) {
-            let name = self.shared.plan.steps.get(index).map_or("the step", |step| step.kind.label());
-            let reason = format!("{name} finished with a warning: {message}");
-            self.shared.events.emit(RunChange::Held { step: index + 1, why: reason, is_repeat: true }).await;
+            let hold =
+                Hold::StepWarned { step: self.shared.plan.steps[index].kind, message: message.to_owned() };
+            self.shared.events.emit(hold.at(index + 1)).await;
         }
     }
 
@@ -464,6 +463,6 @@ impl Driver {
     pub(super) async fn skip_step(&mut self, step: usize, outcome: Outcome) {
         // Force a state event, so that listeners see the next step waiting even though the state is unchanged.
         self.state = None;
-        self.shared.events.emit(RunChange::StepEnded { step, outcome, took_ms: 0 }).await;
+        self.shared.events.emit(RunChange::StepEnded { step, outcome, took_ms: 0, caveat: None }).await;
     }
 }

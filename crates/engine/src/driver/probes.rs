@@ -6,7 +6,7 @@ use super::run_probes::RunProbes;
 use crate::cancel::unless_cancelled;
 use crate::probe::Baselines;
 use pitstop_domain::probe::suggest_longer_interval;
-use pitstop_domain::{Kind, ReportTrigger, RunChange, RunCommand, RunView, StepKind};
+use pitstop_domain::{Hold, Kind, ReportTrigger, RunChange, RunCommand, RunView, StepKind};
 
 /// Waits until the error budget is exhausted. Never completes if there are no probes.
 pub(crate) async fn wait_for_alarm(run_probes: &mut Option<RunProbes>) -> String {
@@ -79,10 +79,7 @@ impl Driver {
         }
         if self.advances_unprompted() {
             self.is_automatic = false;
-            self.shared
-                .events
-                .emit(RunChange::Held { step: index, why: reason.clone(), is_repeat: false })
-                .await;
+            self.shared.events.emit(Hold::Probes(reason.clone()).at(index)).await;
             // Publish the change of automatic mode, although the state is unchanged.
             self.set_state(pitstop_domain::run::RunState::Running).await;
         } else {
@@ -156,13 +153,14 @@ impl Driver {
         {
             self.shared.events.warn(index, text).await;
         }
-        self.hold(index, reason).await;
+        self.hold(index, Hold::Probes(reason)).await;
         true
     }
 
     /// Returns why automatic mode cannot be turned on now, if it cannot.
     pub(crate) async fn automatic_mode_blocker(&mut self, index: usize) -> Option<String> {
-        self.window_blocker(index).await.or_else(|| self.probes.as_ref()?.alarm_reason())
+        let window = self.window_blocker(index).await.map(|hold| hold.to_string());
+        window.or_else(|| self.probes.as_ref()?.alarm_reason())
     }
 
     /// Records the final probe readings and stops the probes.

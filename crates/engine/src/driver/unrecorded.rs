@@ -185,9 +185,15 @@ fn nodes_under_maintenance(view: &RunView, end: RunState) -> BTreeSet<NodeName> 
         let Some(node) = &step.step.node else { continue };
         let is_over = step.state.is_done_or_skipped();
         match step.step.kind {
-            StepKind::Cordon if step.attempts > 0 => drop(nodes.insert(node.clone())),
-            StepKind::NodeRun if step.attempts > 0 && !is_over => drop(nodes.insert(node.clone())),
-            StepKind::Uncordon if is_over => drop(nodes.remove(node)),
+            StepKind::Cordon if step.attempts > 0 => {
+                nodes.insert(node.clone());
+            }
+            StepKind::NodeRun if step.attempts > 0 && !is_over => {
+                nodes.insert(node.clone());
+            }
+            StepKind::Uncordon if is_over => {
+                nodes.remove(node);
+            }
             _ => {}
         }
     }

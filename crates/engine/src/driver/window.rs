@@ -2,20 +2,11 @@
 
 use super::Driver;
 use pitstop_backend::clock::now;
-use pitstop_domain::time::format_duration;
-use pitstop_domain::{RunChange, RunView, WindowState};
+use pitstop_domain::{Hold, NodeName, RunChange, WindowState};
 use std::time::Duration;
 
 /// Divisor for the safety margin that is added to duration estimates.
 const MARGIN_DIVISOR: u32 = 4;
-
-const TOO_SHORT: &str = "would not finish within the maintenance window";
-
-/// Returns whether the maintenance window is the reason why the run of `view` has stopped.
-pub fn is_held_by_window(view: &RunView) -> bool {
-    let is_closed = |reason: &str| !view.window.is_open() && reason.ends_with(&view.window.describe());
-    view.held.as_deref().is_some_and(|reason| reason.contains(TOO_SHORT) || is_closed(reason))
-}
 
 impl Driver {
     /// Evaluates the window at the start of the run.
@@ -48,21 +39,21 @@ impl Driver {
     }
 
     /// Returns why the window prevents the step from starting automatically, if it does.
-    pub(crate) async fn window_blocker(&mut self, index: usize) -> Option<String> {
+    pub(crate) async fn window_blocker(&mut self, index: usize) -> Option<Hold> {
         if !self.shared.plan.steps.get(index).is_some_and(|step| step.kind.is_mutating()) {
             return None;
         }
         let opening = self.refresh_window().await;
-        (!opening.is_open()).then(|| opening.describe())
+        if opening.is_open() { None } else { Some(Hold::WindowClosed(opening)) }
     }
 
-    /// Turns off automatic mode if an operation would not finish before the window closes, and returns whether it did.
+    /// Turns off automatic mode if the run of `node` would not finish before the window closes, and returns whether it did.
     ///
     /// `duration` is the expected duration, and `estimate` describes it along with its basis.
     pub(crate) async fn hold_if_window_too_short(
         &mut self,
         index: usize,
-        operation: &str,
+        node: NodeName,
         (duration, estimate): (Duration, String),
     ) -> bool {
         if self.is_undoing || !self.is_unattended() {
@@ -74,12 +65,8 @@ impl Driver {
         if start.plus(duration + duration / MARGIN_DIVISOR) <= closes.at {
             return false;
         }
-        let remaining = format_duration(closes.at.since(start));
-        let reason = format!(
-            "{operation} {TOO_SHORT}: it takes {estimate}, and the window closes at {} (in {remaining})",
-            closes.clock
-        );
-        self.hold(index, reason).await;
+        let remaining = closes.at.since(start);
+        self.hold(index, Hold::WindowTooShort { node, estimate, closes: closes.clock, remaining }).await;
         true
     }
 
@@ -95,9 +82,9 @@ impl Driver {
     }
 
     /// Turns off automatic mode before step `index`, and pauses a run whose steps are not confirmed individually.
-    pub(super) async fn hold(&mut self, index: usize, reason: String) {
+    pub(super) async fn hold(&mut self, index: usize, hold: Hold) {
         self.is_automatic = false;
         self.is_paused |= !self.confirms_each_step();
-        self.shared.events.emit(RunChange::Held { step: index, why: reason, is_repeat: false }).await;
+        self.shared.events.emit(hold.at(index)).await;
     }
 }

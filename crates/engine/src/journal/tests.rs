@@ -41,7 +41,7 @@ fn started_journal(dir: &Path) -> Journal {
     for change in [
         RunChange::Planned { plan },
         RunChange::StepStarted { step: 0, attempt: 1 },
-        RunChange::StepEnded { step: 0, outcome: Outcome::Done("cordoned".into()), took_ms: 7 },
+        RunChange::StepEnded { step: 0, outcome: Outcome::Done("cordoned".into()), took_ms: 7, caveat: None },
     ] {
         journal.write_event(&event(change)).unwrap();
     }

@@ -35,6 +35,7 @@ pub(super) async fn admit(
         refusals: Vec::new(),
         limits: Vec::new(),
         unchecked: Vec::new(),
+        left_to_job: Vec::new(),
         pod_refusal: None,
         stops: Vec::new(),
         warnings: Vec::new(),

@@ -12,7 +12,7 @@ use pitstop_domain::{Failure, FailureKind, Gate, GateId, Plan, Request, RollActi
 use std::collections::BTreeSet;
 
 /// The evidence of a check that only the Job can evaluate.
-pub const LEFT_TO_JOB: &str = "left to the Job";
+const LEFT_TO_JOB: &str = "left to the Job";
 
 /// The checks whose result depends on the permissions, programs or credentials of whoever evaluates them.
 const ACCESS_GATES: [GateId; 9] = [
@@ -34,11 +34,7 @@ pub(super) async fn run_checks(
     accepted: &Overrides,
 ) -> Result<(), Failure> {
     let plan = &prepared.plan.clone();
-    let left = |name: &GateId| name.gate(Verdict::NotApplicable, LEFT_TO_JOB, now());
-    let defer = |gate: Gate| {
-        let is_left = ACCESS_GATES.contains(&gate.name) || gate.verdict == Verdict::Unknown;
-        if is_left { left(&gate.name) } else { gate }
-    };
+    let mut left = LeftToJob::default();
     for step in plan.applicable_steps() {
         match (step.kind, plan.roll_action()) {
             (StepKind::Preflight, _) => {
@@ -46,14 +42,20 @@ pub(super) async fn run_checks(
                 let checks = StepChecks { backends, plan, step, accepted, siblings, is_patched: false };
                 let (_, mut gates) =
                     checks.read(before_change(plan, None, false), &mut DetailCache::default()).await?;
-                gates.extend(step.gates.iter().filter(|name| **name == GateId::HostAccess).map(left));
-                record_checks(prepared, gates.into_iter().map(defer).collect(), Unreached::default());
+                gates = gates.into_iter().map(|gate| left.defer_if_unknown(gate)).collect();
+                if step.gates.contains(&GateId::HostAccess) {
+                    gates.push(left.defer(&GateId::HostAccess));
+                }
+                record_checks(prepared, gates, Unreached::default());
             }
-            (StepKind::Health, _) => prepared.checks.extend(step.gates.iter().map(left)),
+            (StepKind::Health, _) => prepared.checks.extend(step.gates.iter().map(|name| left.defer(name))),
             (StepKind::Versions, Some(RollAction::Upgrade(target))) => {
                 let mut upgrade = check_upgrade(backends, plan, target.to).await?;
-                upgrade.gates =
-                    upgrade.gates.into_iter().map(|gate| defer(accepted.apply(gate, step.kind))).collect();
+                upgrade.gates = upgrade
+                    .gates
+                    .into_iter()
+                    .map(|gate| left.defer_if_unknown(accepted.apply(gate, step.kind)))
+                    .collect();
                 record_checks(prepared, upgrade.gates.clone(), Unreached::default());
                 prepared.warnings.extend(upgrade.warnings.clone());
                 prepared.upgrade = Some(upgrade);
@@ -61,7 +63,27 @@ pub(super) async fn run_checks(
             _ => {}
         }
     }
+    prepared.left_to_job = left.0;
     Ok(())
+}
+
+/// The checks that have been left to the Job so far.
+#[derive(Default)]
+struct LeftToJob(Vec<GateId>);
+
+impl LeftToJob {
+    fn defer(&mut self, name: &GateId) -> Gate {
+        if !self.0.contains(name) {
+            self.0.push(name.clone());
+        }
+        name.gate(Verdict::NotApplicable, LEFT_TO_JOB, now())
+    }
+
+    /// Defers a check that has no result here, or whose result depends on this machine's access.
+    fn defer_if_unknown(&mut self, gate: Gate) -> Gate {
+        let is_unknown = ACCESS_GATES.contains(&gate.name) || gate.verdict == Verdict::Unknown;
+        if is_unknown { self.defer(&gate.name) } else { gate }
+    }
 }
 
 impl Prepared {

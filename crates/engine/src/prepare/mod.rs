@@ -12,7 +12,7 @@ mod detached;
 mod limits;
 
 pub use admission::lock_holder;
-pub use detached::{LEFT_TO_JOB, find_later_obstacles};
+pub use detached::find_later_obstacles;
 
 use super::roll::{RollEstimate, estimate_plan};
 use super::step::upgrade::UpgradePlan;
@@ -80,6 +80,8 @@ pub struct Prepared {
     pub limits: Vec<Failure>,
     /// The checks that could not be evaluated because of `limits`.
     pub unchecked: Vec<GateId>,
+    /// The checks of a detached run that only its Job can evaluate.
+    pub left_to_job: Vec<GateId>,
     /// The index in `refusals` of the one that lists the pods that the drain cannot move.
     pub pod_refusal: Option<usize>,
     /// Failing health checks and findings of the forecast that stop `--yes` and have not been accepted.

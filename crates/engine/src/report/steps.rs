@@ -61,7 +61,7 @@ pub(super) fn step_reports(record: &Record) -> Vec<StepReport> {
                 let attempt = AttemptReport { began: event.at, ended: None, took_ms: None, outcome: None };
                 steps[*step].attempts.push(attempt);
             }
-            RunChange::StepEnded { step, outcome, took_ms } if *step < steps.len() => {
+            RunChange::StepEnded { step, outcome, took_ms, .. } if *step < steps.len() => {
                 record_step_end(&mut steps[*step], event.at, outcome, *took_ms);
             }
             RunChange::GateRead { step, gate } if *step < steps.len() => record_gate(&mut steps[*step], gate),

@@ -65,7 +65,7 @@ fn unfinished_journal(dir: &Path) -> Journal {
     write_event(
         &journal,
         1010,
-        RunChange::StepEnded { step: 0, outcome: Outcome::Failed(failure), took_ms: 9 },
+        RunChange::StepEnded { step: 0, outcome: Outcome::Failed(failure), took_ms: 9, caveat: None },
     );
     let command = RunCommand::Accept { step: 0, gate: "api".into(), reason: "firewall".into() };
     write_event(&journal, 1020, RunChange::Decided { step: 0, command, by: "ann@desk".into() });
@@ -73,7 +73,7 @@ fn unfinished_journal(dir: &Path) -> Journal {
     write_event(
         &journal,
         1040,
-        RunChange::StepEnded { step: 0, outcome: Outcome::Done("ok".into()), took_ms: 10 },
+        RunChange::StepEnded { step: 0, outcome: Outcome::Done("ok".into()), took_ms: 10, caveat: None },
     );
     let forecast = |name: &str, message: &str| PodForecast { pod: pod(name), description: message.into() };
     let pods =
@@ -100,7 +100,7 @@ fn report_covers_original_and_resuming_process() {
     write_event(
         &journal,
         5009,
-        RunChange::StepEnded { step: 1, outcome: Outcome::Done("gone".into()), took_ms: 8 },
+        RunChange::StepEnded { step: 1, outcome: Outcome::Done("gone".into()), took_ms: 8, caveat: None },
     );
     write_event(
         &journal,
@@ -158,7 +158,7 @@ fn outside_text_is_escaped_in_every_part_of_the_report() {
     let command = RunCommand::Accept { step: 0, gate: "api".into(), reason: hostile.into() };
     write_event(&journal, 1080, RunChange::Decided { step: 0, command, by: hostile.into() });
     let outcome = Outcome::Failed(Failure::new(FailureKind::Refused, hostile));
-    write_event(&journal, 1090, RunChange::StepEnded { step: 1, outcome, took_ms: 1 });
+    write_event(&journal, 1090, RunChange::StepEnded { step: 1, outcome, took_ms: 1, caveat: None });
     let mut report = RunReport::new(&journal::read(journal.path()).expect("readable"));
     (report.what, report.result) = (hostile.into(), Some(hostile.into()));
     (report.sessions[0].by, report.context) = (hostile.into(), "a`*b*".into());

@@ -2,7 +2,7 @@
 
 use super::state::{Disposition, NodeRunMessage, NodeRuns};
 use crate::Driver;
-use pitstop_domain::{RollGroup, RunChange, RunEvent, RunState, RunView};
+use pitstop_domain::{Hold, RollGroup, RunChange, RunEvent, RunState, RunView};
 
 impl Driver {
     /// Dispatches a message from the node run for `step`.
@@ -83,15 +83,14 @@ impl Driver {
             child.commands = None;
             return;
         }
-        let text = format!("{}: {reason}", child.node);
-        self.hold_roll(step, text, has_failed).await;
+        let (node, own_reason) = (child.node.clone(), child.view.as_ref().and_then(RunView::hold_reason));
+        self.hold_roll(step, Hold::NodeStopped { node, cause: reason, reason: own_reason, has_failed }).await;
     }
 
     /// Leaves automatic mode, and emits the reason if the roll was automatic or confirmed with a flag.
-    /// `is_repeat` is whether the reason only repeats the outcome of a step.
-    pub(super) async fn hold_roll(&mut self, step: usize, reason: String, is_repeat: bool) {
+    pub(super) async fn hold_roll(&mut self, step: usize, hold: Hold) {
         if std::mem::replace(&mut self.is_automatic, false) || self.shared.is_confirmed_by_flag() {
-            self.shared.events.emit(RunChange::Held { step, why: reason, is_repeat }).await;
+            self.shared.events.emit(hold.at(step)).await;
         }
     }
 }

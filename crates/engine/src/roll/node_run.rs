@@ -11,7 +11,7 @@ use crate::{Driver, PlanInput};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::upgrade::KUBERNETES_COMPONENTS;
 use pitstop_domain::{
-    Failure, FailureKind, Kind, NodeName, NodeRow, Outcome, Permit, RollAction, RunChange, RunCommand,
+    Failure, FailureKind, Hold, Kind, NodeName, NodeRow, Outcome, Permit, RollAction, RunChange, RunCommand,
     RunState, StepKind, TemporaryChange, Upgrade, Version, cmd,
 };
 use std::time::Duration;
@@ -271,7 +271,7 @@ impl Driver {
         if let Some(reason) =
             warning.filter(|_| !self.continues_after_failure() && self.first_queued().is_some())
         {
-            self.hold_roll(step, format!("{} finished with a warning: {reason}", child.node), true).await;
+            self.hold_roll(step, Hold::NodeWarned { node: child.node.clone(), message: reason }).await;
         }
     }
 
@@ -306,7 +306,7 @@ impl Driver {
 
     async fn end_step(&mut self, step: usize, outcome: Outcome, elapsed: Duration) {
         let took_ms = millis(elapsed);
-        self.shared.events.emit(RunChange::StepEnded { step, outcome, took_ms }).await;
+        self.shared.events.emit(RunChange::StepEnded { step, outcome, took_ms, caveat: None }).await;
     }
 
     /// Moves `step` to the end of the queue.

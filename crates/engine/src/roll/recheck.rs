@@ -12,8 +12,8 @@ use pitstop_backend::clock::now;
 use pitstop_domain::checklist::regressions;
 use pitstop_domain::gate::GateGroup;
 use pitstop_domain::{
-    Gate, GateId, NodeRunView, Outcome, RollGroup, RunChange, RunView, Stamp, StepKind, StepState, StepView,
-    Verdict,
+    Gate, GateId, Hold, NodeRunView, Outcome, RollGroup, RunChange, RunView, Stamp, StepKind, StepState,
+    StepView, Verdict,
 };
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -135,7 +135,8 @@ impl Driver {
             runs.recheck = ResumeCheck::Passed;
             return ControlFlow::Continue(());
         }
-        let why = format!("the cluster has not recovered from an earlier node: {}", findings.join("; "));
+        let hold = Hold::NotRecovered(findings);
+        let why = hold.to_string();
         if since.is_some_and(|since| since.elapsed() < GRACE_PERIOD) {
             runs.recheck = ResumeCheck::Pending { step, since };
             self.publish_wait_status(runs, why, None, None).await;
@@ -146,8 +147,7 @@ impl Driver {
         // After the last node there is nothing to hold back, and the roll must still release its taints and its lock.
         self.is_automatic &= next.is_none();
         if since.is_some() {
-            let held = RunChange::Held { step: next.unwrap_or(step), why: why.clone(), is_repeat: false };
-            self.shared.events.emit(held).await;
+            self.shared.events.emit(hold.at(next.unwrap_or(step))).await;
         }
         self.publish_wait_status(runs, why, None, next).await;
         ControlFlow::Break(None)

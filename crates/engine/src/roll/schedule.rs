@@ -9,11 +9,10 @@ use futures::future::OptionFuture;
 use pitstop_backend::clock::now;
 use pitstop_domain::guard::check_node_run;
 use pitstop_domain::roll::{QuotaDecision, manual_cordon_reason, next_worker, unavailable_workers};
-use pitstop_domain::time::format_duration;
 use pitstop_domain::window::Windows;
 use pitstop_domain::{
-    ClusterState, GuardInput, NodeName, NodeRunView, RollAction, RollGroup, RollNode, RollView, RunView,
-    Stamp,
+    ClusterState, GuardInput, Hold, NodeName, NodeRunView, RollAction, RollGroup, RollNode, RollView,
+    RunView, Stamp,
 };
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -28,7 +27,7 @@ pub(super) enum NextNode {
     /// own runs and pauses.
     Wait(String, Option<Stamp>, bool),
     /// The user must check the canary before this step starts.
-    ConfirmCanary(String, usize),
+    ConfirmCanary(Hold, usize),
     /// Skip this step, because its node has the exclude label.
     Exclude(usize, NodeName),
     /// The queue is empty.
@@ -130,7 +129,7 @@ impl Driver {
             Some((node_run.node.clone(), estimate_next_run(roll, view, node_run.group.role(), &historical)))
         });
         let Some((node, estimate)) = estimate.flatten() else { return false };
-        self.hold_if_window_too_short(step, &format!("the node run for {node}"), estimate).await
+        self.hold_if_window_too_short(step, node, estimate).await
     }
 
     fn next_node_prompt(&self, step: usize) -> String {
@@ -161,8 +160,8 @@ impl Driver {
             let status = (text, until, next);
             // Report this once, not on every poll.
             if self.is_automatic || runs.wait_status.as_ref() != Some(&status) {
-                let reason = format!("{}; unchanged for {}", status.0, format_duration(timeout));
-                self.hold_roll(next.unwrap_or(0), reason, false).await;
+                self.hold_roll(next.unwrap_or(0), Hold::Stalled { cause: status.0.clone(), lasted: timeout })
+                    .await;
             }
             let (text, until, next) = status;
             self.publish_wait_status(runs, text, until, next).await;
@@ -178,16 +177,16 @@ impl Driver {
     async fn await_canary_confirmation(
         &mut self,
         runs: &mut NodeRuns,
-        text: String,
+        hold: Hold,
         step: usize,
     ) -> Option<Option<Stamp>> {
         if runs.confirmed == Some(step) {
             runs.is_past_canary = true;
             return None;
         }
-        let status = (text, None, Some(step));
+        let status = (hold.to_string(), None, Some(step));
         if self.is_automatic || runs.wait_status.as_ref() != Some(&status) {
-            self.hold_roll(step, status.0.clone(), false).await;
+            self.hold_roll(step, hold).await;
         }
         self.publish_wait_status(runs, status.0, None, Some(step)).await;
         Some(None)
@@ -278,9 +277,7 @@ impl Driver {
         let is_clean = is_clean || runs.recheck == ResumeCheck::Passed;
         let needs_review = !is_clean && !self.continues_after_failure();
         if needs_review || !self.shared.is_confirmed_by_flag() {
-            let warning_suffix = if is_clean { "" } else { ", but its final check had a warning" };
-            let text = format!("canary {node} is done{warning_suffix}. Verify it before continuing");
-            return Some(NextNode::ConfirmCanary(text, step));
+            return Some(NextNode::ConfirmCanary(Hold::Canary { node, is_clean }, step));
         }
         if until > now() {
             return Some(NextNode::Wait(format!("pausing after canary {node}"), Some(until), false));

@@ -6,7 +6,8 @@ use pitstop_backend::clock::now;
 use pitstop_domain::node::CordonNote;
 use pitstop_domain::node::annotation::AUTOSCALER_GUARDS;
 use pitstop_domain::{
-    Change, Failure, FailureKind, Kind, NodeName, NodeRow, Outcome, RollView, RunId, Step, StepKind, cmd,
+    Caveat, Change, Failure, FailureKind, Kind, NodeName, NodeRow, Outcome, RollView, RunId, Step, StepKind,
+    cmd,
 };
 
 /// Plans the step that cordons `node`.
@@ -75,21 +76,38 @@ pub(super) fn describe_cordon_owner(row: &NodeRow) -> String {
 /// Cordons the node and, if the run stops its pods, excludes it from load balancers.
 pub(super) async fn cordon(ctx: &StepContext) -> StepResult {
     let departure = Box::pin(runner::plan_departure(ctx)).await?;
-    let outcome = ensure_cordoned(ctx).await?;
+    let cordoned = ensure_cordoned(ctx).await?;
     super::load_balancer::after_cordon(ctx).await?;
     if let Some(departure) = departure {
         runner::depart(ctx, departure).await?;
     }
-    Ok(match outcome {
-        Outcome::Done(message) if ctx.changes().contains(&Change::Exclude(ctx.node()?.clone())) => {
-            Outcome::Done(message.replacen(';', ", and is excluded from load balancers;", 1))
-        }
-        outcome => outcome,
-    })
+    let node = ctx.node()?;
+    let state = match cordoned {
+        Cordoned::ByThisRun => "is cordoned",
+        Cordoned::Inherited => "stays cordoned (inherited from the earlier run)",
+        Cordoned::ByAnother(message) => return Ok(Outcome::not_needed(message)),
+    };
+    let mut message = format!("{node} {state}");
+    if ctx.shared.plan.kind == Kind::Reboot {
+        message += " and protected from autoscalers";
+    }
+    if ctx.changes().contains(&Change::Exclude(node.clone())) {
+        message += ", and is excluded from load balancers";
+    }
+    Ok(Outcome::Done(format!("{message}; it was schedulable before")))
+}
+
+/// Whose cordon a node has.
+enum Cordoned {
+    ByThisRun,
+    /// That of the run whose lock this run took over.
+    Inherited,
+    /// That of another user or tool, with a description.
+    ByAnother(String),
 }
 
 /// Cordons the node. An existing cordon by another user or tool is left in place and is not claimed.
-async fn ensure_cordoned(ctx: &StepContext) -> StepResult {
+async fn ensure_cordoned(ctx: &StepContext) -> Result<Cordoned, Failure> {
     let node = ctx.node()?;
     let result = ctx.retry("reading the node", || ctx.cluster().fetch_node_object(node)).await;
     let row = result.map_err(|failure| super::node_check::explain_not_found(failure, node))?;
@@ -109,7 +127,7 @@ async fn ensure_cordoned(ctx: &StepContext) -> StepResult {
         let message =
             format!("{node} is already cordoned {}; it will stay cordoned", describe_cordon_owner(&row));
         release_own_marks(ctx, &row).await?;
-        return Ok(Outcome::not_needed(message));
+        return Ok(Cordoned::ByAnother(message));
     }
     let mut fresh = Some(row.clone());
     let row = ctx.retry("cordoning", || try_cordon(ctx, &row, fresh.take())).await.map_err(add_rbac_hint)?;
@@ -117,15 +135,12 @@ async fn ensure_cordoned(ctx: &StepContext) -> StepResult {
         let message =
             format!("{node} was just cordoned {}; it will stay cordoned", describe_cordon_owner(&row));
         release_own_marks(ctx, &row).await?;
-        return Ok(Outcome::not_needed(message));
+        return Ok(Cordoned::ByAnother(message));
     }
     if !row.cordoned {
         bail!(Unexpected, "{node} is still schedulable after cordoning");
     }
-    let state = if is_inherited { "stays cordoned (inherited from the earlier run)" } else { "is cordoned" };
-    let autoscaler_note =
-        if ctx.shared.plan.kind == Kind::Reboot { " and protected from autoscalers" } else { "" };
-    Ok(Outcome::Done(format!("{node} {state}{autoscaler_note}; it was schedulable before")))
+    Ok(if is_inherited { Cordoned::Inherited } else { Cordoned::ByThisRun })
 }
 
 /// Makes one cordon attempt and returns the resulting node. A concurrent cordon by another client is not claimed.
@@ -220,6 +235,7 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
             };
             ctx.retry("removing annotations", remove_annotations).await.map_err(add_rbac_hint)?;
         }
+        ctx.set_caveat(Caveat::for_uncordoned(&row));
         let already = if row.blocking_taints().next().is_none() { " already" } else { "" };
         return Ok(Outcome::not_needed(format!("{node} is{already} {}", row.describe_scheduling())));
     }
@@ -251,6 +267,7 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
     if was_excluded {
         super::load_balancer::record_return(ctx, node);
     }
+    ctx.set_caveat(Caveat::for_uncordoned(&row));
     let owner_note =
         if is_standalone { format!("; it was cordoned {previous_owner}") } else { String::new() };
     Ok(Outcome::Done(format!("{node} is {}{owner_note}", row.describe_scheduling())))

@@ -42,7 +42,7 @@ impl Harness {
     }
 
     fn end(&mut self, outcome: Outcome) -> String {
-        self.emit(1, RunChange::StepEnded { step: 0, outcome, took_ms: 1000 })
+        self.emit(1, RunChange::StepEnded { step: 0, outcome, took_ms: 1000, caveat: None })
     }
 
     fn due(&mut self, seconds: i64) -> String {
