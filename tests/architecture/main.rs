@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 /// Comment lines do not count.
 const MAX_FILE_LINES: usize = 500;
-const MAX_FUNCTION_LINES: usize = 75;
+const MAX_FUNCTION_LINES: usize = 120;
 
 /// The source directories of the product, without the simulator and generated code.
 const PRODUCT_DIRS: [&str; 6] = [

@@ -83,18 +83,19 @@ impl EvictedPods {
             self.owners.keys().map(|uid| (uid, count_missing(uid))).collect();
         let lacking = missing.values().sum();
         let rows = cluster.pods().rows().values();
-        let mut waiting: Vec<_> = rows.filter(|pod| !is_serving(pod)).collect();
-        waiting.sort_by_key(|pod| (pod.node.is_some(), &pod.key));
-        // Keep only as many pods per owner as are missing.
-        waiting.retain(|pod| {
-            let remaining = pod
-                .owner
-                .as_ref()
-                .and_then(|owner| missing.get_mut(&owner.uid))
-                .filter(|remaining| **remaining > 0);
-            remaining.map(|remaining| *remaining -= 1).is_some()
-        });
-        let waiting = waiting.into_iter().take(MAX_LISTED_PODS).map(|pod| pod.key.clone()).collect();
+        let mut candidates: Vec<_> = rows.filter(|pod| !is_serving(pod)).collect();
+        candidates.sort_by_key(|pod| (pod.node.is_some(), &pod.key));
+        // List only as many pods per owner as are missing.
+        let mut waiting = Vec::new();
+        for pod in candidates {
+            let Some(remaining) = pod.owner.as_ref().and_then(|owner| missing.get_mut(&owner.uid)) else {
+                continue;
+            };
+            if *remaining > 0 && waiting.len() < MAX_LISTED_PODS {
+                *remaining -= 1;
+                waiting.push(pod.key.clone());
+            }
+        }
         (self.lacking, self.waiting) = (lacking, waiting);
     }
 }

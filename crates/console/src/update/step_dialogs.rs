@@ -21,64 +21,86 @@ const AUTOMATIC_ARMING_DELAY: Duration = Duration::from_millis(750);
 
 /// Updates the dialog for the open run's next step, closes it if the run has moved on, and opens it once per step.
 pub(super) fn refresh(model: &mut Model) {
-    if let Some(Dialog::Step(shown)) = model.dialog()
-        && matches!(shown.command, Command::Confirm | Command::Retry)
-    {
-        let run = model.run(shown.op).filter(|_| rejection_reason(model, shown.command).is_none());
-        let fresh = run.map(|run| step::build(model, run, shown.command));
-        match fresh.filter(|fresh| (fresh.step, &fresh.verb) == (shown.step, &shown.verb)) {
-            Some(fresh) => {
-                if let Some(Dialog::Step(shown)) = model.dialogs.last_mut() {
-                    (shown.title, shown.facts) = (fresh.title, fresh.facts);
-                }
-            }
-            None => drop(model.dialogs.pop()),
-        }
+    update_open_dialog(model);
+    open_once_per_step(model);
+}
+
+/// Shows the latest facts in a dialog that confirms or retries a step. Closes it if its key would now do something else.
+fn update_open_dialog(model: &mut Model) {
+    let Some(Dialog::Step(shown)) = model.dialog() else { return };
+    if !matches!(shown.command, Command::Confirm | Command::Retry) {
+        return;
     }
-    let run = model.open_run().filter(|run| run.state == RunState::Waiting);
-    let waiting = run.and_then(|run| Some((run.op, run.current()?)));
+    let Some(fresh) = rebuild(model, shown) else {
+        model.dialogs.pop();
+        return;
+    };
+    // The prompt is kept, because it holds the time at which the dialog is armed.
+    if let Some(Dialog::Step(shown)) = model.dialogs.last_mut() {
+        shown.title = fresh.title;
+        shown.facts = fresh.facts;
+    }
+}
+
+/// Builds `shown` again from the run's current state. Returns `None` if the run has moved on.
+fn rebuild(model: &Model, shown: &StepDialog) -> Option<StepDialog> {
+    if rejection_reason(model, shown.command).is_some() {
+        return None;
+    }
+    let fresh = step::build(model, model.run(shown.op)?, shown.command);
+    if fresh.step == shown.step && fresh.verb == shown.verb { Some(fresh) } else { None }
+}
+
+/// Opens the dialog for the step that awaits confirmation, unless the user has already seen it.
+fn open_once_per_step(model: &mut Model) {
+    let can_confirm = rejection_reason(model, Command::Confirm).is_none();
+    let Some(run) = model.open_run().filter(|run| can_confirm && run.state == RunState::Waiting) else {
+        model.prompted = None;
+        return;
+    };
+    let waiting = run.current().map(|step| (run.op, step));
     let is_watching = model.focus == Pane::Run && model.dialogs.is_empty() && model.editing.is_none();
     let may_open = model.setup.confirms_actions && is_watching && is_large_enough(model.size);
-    match run.filter(|_| rejection_reason(model, Command::Confirm).is_none()) {
-        Some(run) if may_open && model.prompted != waiting => {
-            let mut dialog = step::build(model, run, Command::Confirm);
-            dialog.prompt.delay = Some(AUTOMATIC_ARMING_DELAY);
-            model.dialogs.push(Dialog::Step(Box::new(dialog)));
-            // The result of the previous step would cover a tall dialog.
-            (model.prompted, model.flash) = (waiting, None);
-        }
-        Some(_) if matches!(model.dialog(), Some(Dialog::Step(_))) => model.prompted = waiting,
-        Some(_) => {}
-        None => model.prompted = None,
+    if may_open && model.prompted != waiting {
+        let mut dialog = step::build(model, run, Command::Confirm);
+        dialog.prompt.delay = Some(AUTOMATIC_ARMING_DELAY);
+        model.dialogs.push(Dialog::Step(Box::new(dialog)));
+        // The result of the previous step would cover a tall dialog.
+        model.flash = None;
+    }
+    // A dialog that the user opened counts too.
+    if matches!(model.dialog(), Some(Dialog::Step(_))) {
+        model.prompted = waiting;
     }
 }
 
 /// Handles a key in a step dialog.
 pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
-    let (now, command) = (model.now, command_for_key(model.setup.preset, Pane::Run, key));
+    if key.ctrl {
+        return Vec::new();
+    }
+    let now = model.now;
+    let command = command_for_key(model.setup.preset, Pane::Run, key);
     let Some(Dialog::Step(dialog)) = model.dialogs.last_mut() else { return Vec::new() };
-    let (confirm_key, is_next_step) = (dialog.key(), dialog.command == Command::Confirm);
-    let StepDialog { prompt, notice, verb, .. } = &mut **dialog;
-    match (key.code, command) {
-        _ if key.ctrl => {}
-        (Code::Char(ch), _) if ch == confirm_key => {
-            return if accept_confirm_key(prompt, notice, key, now) {
-                runs::submit(model)
-            } else {
-                Vec::new()
-            };
-        }
-        (Code::Char('y' | 'Y'), _) | (_, Some(Command::Confirm)) => {
-            *notice = Some(format!("Press {confirm_key} to {verb}, or Esc to cancel"));
-        }
-        (Code::Esc | Code::Enter | Code::Char('n' | 'q'), _) => drop(model.dialogs.pop()),
-        (_, Some(command)) if is_next_step && leaves_dialog(command) => {
-            model.dialogs.pop();
-            return keys::execute(model, command, None);
-        }
-        // The user is typing something else.
-        (Code::Char(_), _) => prompt.shown = now,
-        _ => {}
+    let confirm_key = dialog.key();
+    if key.code == Code::Char(confirm_key) {
+        let is_accepted = accept_confirm_key(&mut dialog.prompt, &mut dialog.notice, key, now);
+        return if is_accepted { runs::submit(model) } else { Vec::new() };
+    }
+    if matches!(key.code, Code::Char('y' | 'Y')) || command == Some(Command::Confirm) {
+        // The usual keys do not confirm an action that has a key of its own.
+        dialog.notice = Some(format!("Press {confirm_key} to {}, or Esc to cancel", dialog.verb));
+    } else if matches!(key.code, Code::Esc | Code::Enter | Code::Char('n' | 'q')) {
+        model.dialogs.pop();
+    } else if let Some(command) = command
+        && dialog.command == Command::Confirm
+        && leaves_dialog(command)
+    {
+        model.dialogs.pop();
+        return keys::execute(model, command, None);
+    } else if matches!(key.code, Code::Char(_)) {
+        // The user is typing something else, so the arming delay starts again.
+        dialog.prompt.shown = now;
     }
     Vec::new()
 }

@@ -1,4 +1,7 @@
 //! Handles removed and added nodes. A replacement takes over the update of the node that it replaces.
+//!
+//! Kubernetes does not record which new node replaces which old one. A new node therefore starts as a *surge node*, a
+//! removed node is kept as *gone*, and [`Matcher`] pairs them. A node that returns under its own name undoes its pairing.
 
 use super::surge::{Arrival, SurgeVersions};
 use super::timeline::{Entries, TimelineEntry, TimelineEvent};
@@ -19,6 +22,26 @@ type Group<'a> = (Role, Option<&'a str>);
 
 fn group(track: &NodeTracker) -> Group<'_> {
     (track.role, track.pool.as_deref())
+}
+
+/// How unlikely a spare is to be the replacement of a node. The fields are in order of importance, and less is better.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_in_another_pool: bool,
+    has_same_software: bool,
+    is_not_ready: bool,
+    arrived: Option<Stamp>,
+}
+
+impl Rank {
+    fn new(old: &NodeTracker, new: &NodeTracker) -> Self {
+        Self {
+            is_in_another_pool: new.pool != old.pool,
+            has_same_software: old.now.has_same_software(&new.now),
+            is_not_ready: new.readiness != Readiness::Ready,
+            arrived: new.arrival.map(|arrival| arrival.at),
+        }
+    }
 }
 
 /// What the update has shown so far about how it replaces nodes.
@@ -44,8 +67,9 @@ impl<'a> Matcher<'a> {
         added: &'a BTreeSet<NodeName>,
         now: Stamp,
     ) -> Self {
-        let (mut established, mut reimaged, mut renamed) =
-            (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let mut established = BTreeSet::new();
+        let mut reimaged = BTreeSet::new();
+        let mut renamed = BTreeSet::new();
         let mut has_surged = false;
         for track in update.tracks.values().filter(|track| !track.is_extra) {
             established.insert(group(track));
@@ -63,45 +87,34 @@ impl<'a> Matcher<'a> {
 
     /// Returns the names of removed nodes with those of their replacements, earliest removal first within a zone.
     fn pairs(&self) -> Vec<(NodeName, NodeName)> {
-        let is_spare = |track: &&NodeTracker| {
-            !track.is_gone
-                && !track.phase.is_unfinished()
-                && !track.marks.is_surplus
-                && !track.marks.is_disrupted
-        };
-        let mut spares: Vec<&NodeTracker> = self.update.surge_nodes().filter(is_spare).collect();
-        let mut gone: Vec<&NodeTracker> = self.update.awaiting_replacement().collect();
-        gone.sort_by_key(|track| track.since);
+        let mut spares: Vec<&NodeTracker> =
+            self.update.surge_nodes().filter(|track| track.is_spare()).collect();
+        let mut unmatched: Vec<&NodeTracker> = self.update.awaiting_replacement().collect();
+        unmatched.sort_by_key(|track| track.since);
         let mut pairs = Vec::new();
+        // The first round keeps an early removal from taking the only spare in another node's zone.
         for needs_same_zone in [true, false] {
-            gone.retain(|old| {
-                let fits =
-                    |new: &NodeTracker| (!needs_same_zone || new.zone == old.zone) && self.fits(old, new);
-                let candidates = spares.iter().enumerate().filter(|(_, new)| fits(new));
-                let best = candidates.min_by_key(|(_, new)| Self::rank(old, new)).map(|(index, _)| index);
-                pairs.extend(best.map(|index| (old.name.clone(), spares.remove(index).name.clone())));
-                best.is_none()
-            });
+            for old in std::mem::take(&mut unmatched) {
+                match self.best_spare(old, &spares, needs_same_zone) {
+                    Some(index) => pairs.push((old.name.clone(), spares.remove(index).name.clone())),
+                    None => unmatched.push(old),
+                }
+            }
         }
         pairs
     }
 
-    /// Orders candidates by preference: the same pool, other software, Ready, and then the earliest arrival.
-    fn rank(old: &NodeTracker, new: &NodeTracker) -> (bool, bool, bool, Option<Stamp>) {
-        let is_unchanged = old.now.has_same_software(&new.now);
-        (
-            new.pool != old.pool,
-            is_unchanged,
-            new.readiness != Readiness::Ready,
-            new.arrival.map(|arrival| arrival.at),
-        )
+    /// Returns the index of the spare that most likely replaces `old`.
+    fn best_spare(&self, old: &NodeTracker, spares: &[&NodeTracker], needs_same_zone: bool) -> Option<usize> {
+        let is_candidate =
+            |new: &NodeTracker| (!needs_same_zone || new.zone == old.zone) && self.fits(old, new);
+        let candidates = spares.iter().enumerate().filter(|(_, new)| is_candidate(new));
+        candidates.min_by_key(|(_, new)| Rank::new(old, new)).map(|(index, _)| index)
     }
 
+    /// Returns whether `new` may be taken for the replacement of `old` now.
     fn fits(&self, old: &NodeTracker, new: &NodeTracker) -> bool {
-        let has_waited = |delay: Duration| match old.phase {
-            NodePhase::Down => old.time_in_phase(self.now) > delay.min(self.down_timeout),
-            phase => phase == NodePhase::Failed,
-        };
+        let has_waited = |delay: Duration| old.has_been_gone_for(delay.min(self.down_timeout), self.now);
         if new.role != old.role {
             return false;
         }
@@ -109,9 +122,11 @@ impl<'a> Matcher<'a> {
             // The new node comes from a scale-up of another pool, unless it has not been labeled yet.
             return new.pool.is_none() && has_waited(DOUBTFUL_MATCH_DELAY);
         }
+        // A node that joins while another is missing is its replacement.
         if self.added.contains(&new.name) {
             return true;
         }
+        // The old node is expected back under its own name.
         if self.reimaged.contains(&group(old)) {
             return false;
         }
@@ -126,6 +141,10 @@ impl<'a> Matcher<'a> {
 
     /// Returns whether `new`, which joined before `old` was removed, may have joined for another reason.
     fn is_doubtful(&self, old: &NodeTracker, new: &NodeTracker) -> bool {
+        // Karpenter starts the replacement before it removes a node.
+        if old.is_disrupted {
+            return false;
+        }
         let aim = &self.update.aim;
         let is_scale_up = matches!(aim, UpdateTarget::Version(_))
             && !aim.is_met(new)
@@ -133,7 +152,7 @@ impl<'a> Matcher<'a> {
         // It may replace a node in its own zone that was removed before the watch started.
         let is_late = new.arrival.is_none_or(|arrival| Some(arrival.at) >= self.update.began());
         let is_stray = is_late && old.zone.is_some() && new.zone.is_some() && old.zone != new.zone;
-        (is_scale_up || (is_stray && !self.has_surged)) && !old.is_disrupted
+        is_scale_up || (is_stray && !self.has_surged)
     }
 }
 
@@ -144,8 +163,8 @@ impl RollingUpdate {
         let removed: Vec<NodeName> =
             self.tracks.values().filter(is_gone).map(|track| track.name.clone()).collect();
         if !removed.is_empty() {
-            let (is_updating, surges) =
-                (self.is_rolling() && !self.has_only_cordons(), self.surge_versions());
+            let is_updating = self.is_rolling() && !self.has_only_cordons();
+            let surges = self.surge_versions();
             for name in &removed {
                 self.handle_removed(name, is_updating, &surges, now, entries);
             }
@@ -174,6 +193,7 @@ impl RollingUpdate {
         self.tracks.values().filter(|track| track.is_gone && !track.is_retired)
     }
 
+    /// Keeps a removed node as gone if the update has removed it, so that a replacement is expected. Otherwise forgets it.
     fn handle_removed(
         &mut self,
         name: &NodeName,
@@ -186,10 +206,11 @@ impl RollingUpdate {
         let is_included = !track.is_skipped || track.role != Role::Worker;
         let is_part_of_update = if track.phase.is_unfinished() {
             is_included || track.had_cordon
+        } else if track.marks.is_surplus || track.was_ill {
+            // An autoscaler or a repair has removed it.
+            false
         } else {
-            !track.marks.is_surplus
-                && !track.was_ill
-                && ((is_updating && is_included) || surges.differ_from(track))
+            (is_updating && is_included) || surges.differ_from(track)
         };
         if is_part_of_update && !track.is_extra {
             track.is_gone = true;
@@ -251,20 +272,29 @@ impl RollingUpdate {
     /// Stops waiting for the replacement of nodes that an autoscaler removed. In a rolling update, such a node is done
     /// once no more pods are pending than before.
     fn retire_scaled_down_nodes(&mut self, now: Stamp, entries: &mut Entries) {
-        let is_due = |track: &&NodeTracker| match track.phase {
-            NodePhase::Down => track.time_in_phase(now) > SCALE_DOWN_DELAY,
-            phase => phase == NodePhase::Failed,
+        let is_due = |track: &&NodeTracker| {
+            track.may_be_scaled_down() && track.has_been_gone_for(SCALE_DOWN_DELAY, now)
         };
-        let due = self.awaiting_replacement().filter(|track| track.may_be_scaled_down()).filter(is_due);
-        let due: Vec<NodeName> = due.map(|track| track.name.clone()).collect();
-        let is_roll = !due.is_empty() && self.is_roll();
-        let counts = self.before.as_ref().zip(self.pods.as_ref());
-        let has_room = counts.is_none_or(|(before, pods)| pods.pending <= before.pending);
-        for name in due.iter().filter(|_| has_room || !is_roll) {
+        let due: Vec<NodeName> =
+            self.awaiting_replacement().filter(is_due).map(|track| track.name.clone()).collect();
+        if due.is_empty() {
+            return;
+        }
+        let is_roll = self.is_roll();
+        // Pending pods mean that the autoscaler will still add a node.
+        if is_roll
+            && let (Some(before), Some(pods)) = (&self.before, &self.pods)
+            && pods.pending > before.pending
+        {
+            return;
+        }
+        for name in &due {
             let Some(mut track) = self.tracks.remove(name) else { continue };
             entries.push(track.removed_entry(now));
             if is_roll {
-                (track.is_retired, track.phase, track.done_at) = (true, NodePhase::Done, Some(track.since));
+                track.is_retired = true;
+                track.phase = NodePhase::Done;
+                track.done_at = Some(track.since);
                 track.took = track.entered.map(|entered| track.since.since(entered));
                 track.updates += 1;
                 self.tracks.insert(name.clone(), track);
@@ -274,17 +304,29 @@ impl RollingUpdate {
 }
 
 impl NodeTracker {
+    /// Returns whether a surge node is there to stay, and is not being updated or removed itself.
+    fn is_spare(&self) -> bool {
+        !self.is_gone && !self.phase.is_unfinished() && !self.marks.is_surplus && !self.marks.is_disrupted
+    }
+
+    /// Returns whether a removed node has been missing for longer than `delay`, or for so long that it counts as failed.
+    fn has_been_gone_for(&self, delay: Duration, now: Stamp) -> bool {
+        self.phase == NodePhase::Failed || self.phase == NodePhase::Down && self.time_in_phase(now) > delay
+    }
+
     pub(super) fn joined_entry(&self) -> TimelineEntry {
         let at = self.arrival.map_or(self.since, |arrival| arrival.at);
         self.timeline_entry(at, TimelineEvent::Added, format!("{} joined", self.name))
     }
 
     fn removed_entry(&self, at: Stamp) -> TimelineEntry {
-        let tool = self
-            .marks
-            .is_surplus
-            .then_some("cluster-autoscaler")
-            .or(self.is_disrupted.then_some("Karpenter"));
+        let tool = if self.marks.is_surplus {
+            Some("cluster-autoscaler")
+        } else if self.is_disrupted {
+            Some("Karpenter")
+        } else {
+            None
+        };
         let subject = if self.is_extra && tool.is_none() { "surge node " } else { "" };
         let text = format!("{subject}{} was removed{}", self.name, prefixed(" by ", tool));
         self.timeline_entry(at, TimelineEvent::Removed, text)
