@@ -71,6 +71,8 @@ struct Checker {
     drained: BTreeSet<String>,
     runs: BTreeMap<RunNumber, Run>,
     processes: BTreeMap<ProcessNumber, RunNumber>,
+    started: BTreeMap<ProcessNumber, Duration>,
+    last_writes: BTreeMap<ProcessNumber, Duration>,
     completed: BTreeSet<ProcessNumber>,
     violations: Vec<Violation>,
 }
@@ -139,7 +141,10 @@ impl Checker {
                 };
                 self.runs.insert(run, new);
             }
-            Fact::Started { process, run } => drop(self.processes.insert(process, run)),
+            Fact::Started { process, run } => {
+                self.processes.insert(process, run);
+                self.started.insert(process, self.now);
+            }
             Fact::Wrote { process, sent, write } => self.check_write(process, sent, &write),
             Fact::Skipped { run } => self.runs.get_mut(&run).expect("a run").has_skipped = true,
             Fact::Edited { node, cordons: false } => drop(self.foreign_cordons.remove(&node)),
@@ -309,11 +314,12 @@ impl Checker {
     }
 
     fn check_write(&mut self, process: ProcessNumber, sent: Duration, write: &Write) {
+        self.last_writes.insert(process, self.now);
         let run = self.runs.get_mut(&self.processes[&process]).expect("a run");
         // A user with an outdated journal can take up a run that has ended, which must then end again.
         let is_newer = process > run.driver && !run.former_drivers.contains(&process);
         let takes_lock = *write == Write::Lock && self.lock_owner.as_ref().is_none_or(|it| it.0 != process);
-        if is_newer || takes_lock && process != run.driver {
+        if is_newer || *write == Write::Lock && process != run.driver {
             run.former_drivers.insert(run.driver);
             run.former_drivers.remove(&process);
             (run.driver, run.final_report) = (process, None);
@@ -400,6 +406,13 @@ impl Checker {
         found
     }
 
+    /// Returns whether another process of the same run holds the lock, and has been active since `process` started.
+    fn has_live_rival(&self, process: ProcessNumber) -> bool {
+        let Some(Since(owner, _)) = self.lock_owner.as_ref().filter(|_| self.is_locked) else { return false };
+        let is_rival = *owner != process && self.processes[owner] == self.processes[&process];
+        is_rival && self.last_writes[owner] > self.started[&process]
+    }
+
     fn check_report(&mut self, process: ProcessNumber, report: Report) {
         let number = self.processes[&process];
         let run = self.runs.get_mut(&number).expect("a run");
@@ -408,8 +421,8 @@ impl Checker {
         let checked = std::mem::take(&mut run.checked_marks);
         let unreported = self.unreported(number, &report);
         self.runs.get_mut(&number).expect("a run").checked_marks = checked;
-        if is_taken_over {
-            // A process that was taken over cannot list what remains, but must not claim that nothing does.
+        if is_taken_over || self.has_live_rival(process) {
+            // A process that does not drive the run cannot list what remains, but must not claim that nothing does.
             if let Some((_, what)) = unreported.first().filter(|_| report.remaining == 0) {
                 self.violate(
                     "report/taken-over",
